@@ -67,7 +67,13 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
     'client.ts',
     'testing',
   ],
-  'open-engine.ts': [...ENGINE, 'engine/memory', 'engine/etcd', 'engine/postgres', 'engine/directory'],
+  'open-engine.ts': [
+    ...ENGINE,
+    'engine/memory',
+    'engine/etcd',
+    'engine/postgres',
+    'engine/directory',
+  ],
   'client.ts': [
     ...ENGINE,
     'engine/etcd',
@@ -198,6 +204,12 @@ const PART_OF: Readonly<Record<string, string>> = {
   'src/wire/http2/receiver.ts': './connection.ts',
   'src/wire/http2/stream.ts': './connection.ts',
   'src/wire/net/server/send-in-parts.ts': './grpc-server-call.ts',
+  'src/engine/etcd/session/batch.ts': './session.ts',
+  'src/engine/etcd/session/ended-claims.ts': './session.ts',
+  'src/engine/etcd/session/join.ts': './session.ts',
+  'src/engine/etcd/session/operations.ts': './session.ts',
+  'src/engine/etcd/session/sequence.ts': './session.ts',
+  'src/engine/etcd/session/turn.ts': './session.ts',
 };
 
 /** This file contains the banned patterns. */

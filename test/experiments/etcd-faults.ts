@@ -17,10 +17,10 @@ import { prefixRange } from '../../src/kv/model/range.ts';
 import { openKv } from '../../src/kv/open.ts';
 import { type Etcd, startEtcdCluster } from '../support/servers/etcd.ts';
 import { NETWORK_NEEDS, Network } from '../support/servers/network.ts';
+import { Consumer } from './etcd/consumer.ts';
 import { readHistory } from './etcd/etcdctl-history.ts';
 import { Members } from './etcd/members.ts';
 import { Probe } from './etcd/probe.ts';
-import { Consumer } from './postgres/consumer.ts';
 import { WorkerPool } from './postgres/worker-pool.ts';
 
 const CLIENTS = 8;

@@ -35,7 +35,7 @@ import {
 import { formatSessionId, parseSessionId } from './keys.ts';
 import { readHolder } from './read-claims.ts';
 import { followHolders, followRecords, historyOf, readQueues, readRecords } from './reads.ts';
-import { Session, type Time } from './session.ts';
+import { Session, type Time } from './session/session.ts';
 import { ignore, read, Store } from './store.ts';
 
 export interface EtcdEngineOptions {

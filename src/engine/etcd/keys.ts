@@ -5,7 +5,7 @@
  *   orders/42/51c0-1                       a claim of ours; its value describes it (`claim.ts`)
  *   orders/42/51c0-c2                      a candidate; its value is what it proclaims, as etcd's clients expect
  *   orders/42.holdfast/candidate/51c0-c2   the description of that candidate
- *   <namespace>.holdfast/session/51c0/…    the sequence of a session (`sequence.ts`), and the notes of forced releases
+ *   <namespace>.holdfast/session/51c0/…    the sequence of a session (`session/sequence.ts`), and the notes of forced releases
  *
  * All of these end with their lease. A record is stored under its own key, with its own value.
  */

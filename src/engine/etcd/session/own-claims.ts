@@ -1,10 +1,10 @@
 /** What the opener of a session remembers of its claims, and the notices about them. */
-import { type Bytes, utf8 } from '../../base/bytes.ts';
-import type { LeaseId, Revision } from '../../kv/model/transaction.ts';
-import type { ClaimId, Notice } from '../contract.ts';
-import type { Mailbox } from '../mailbox.ts';
-import type { Description } from './claim.ts';
-import { candidateKey, claimKey } from './keys.ts';
+import { type Bytes, utf8 } from '../../../base/bytes.ts';
+import type { LeaseId, Revision } from '../../../kv/model/transaction.ts';
+import type { ClaimId, Notice } from '../../contract.ts';
+import type { Mailbox } from '../../mailbox.ts';
+import type { Description } from '../claim.ts';
+import { candidateKey, claimKey } from '../keys.ts';
 
 /** A claim in one of its queues. */
 export interface Place {

@@ -1,10 +1,10 @@
 /** A session in the process that opened it: a lease, the progress of its last batch, and its claims. */
-import { linkAbort } from '../../base/abort.ts';
-import { type Clock, waitAtMost } from '../../base/clock.ts';
-import type { Random } from '../../base/random.ts';
-import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
-import { attachesLease } from '../../kv/model/txn-contents.ts';
-import { HoldfastError, withOutcome } from '../../model/errors.ts';
+import { linkAbort } from '../../../base/abort.ts';
+import { type Clock, waitAtMost } from '../../../base/clock.ts';
+import type { Random } from '../../../base/random.ts';
+import type { Header, LeaseId, TxnRequest, TxnResult } from '../../../kv/model/transaction.ts';
+import { attachesLease } from '../../../kv/model/txn-contents.ts';
+import { HoldfastError, withOutcome } from '../../../model/errors.ts';
 import {
   type Batch,
   type Hold,
@@ -15,15 +15,15 @@ import {
   type SessionId,
   type SessionRequest,
   sessionEnded,
-} from '../contract.ts';
-import { Mailbox } from '../mailbox.ts';
+} from '../../contract.ts';
+import { Mailbox } from '../../mailbox.ts';
+import type { Description } from '../claim.ts';
+import { asTransient, ignore, type Store, type Txn } from '../store.ts';
 import { applyBatch } from './batch.ts';
 import { BatchRun } from './batch-run.ts';
-import type { Description } from './claim.ts';
 import { checkKeys, readNotes, watchNotes } from './ended-claims.ts';
 import { OwnClaims, type Place } from './own-claims.ts';
 import { Sequence } from './sequence.ts';
-import { asTransient, ignore, type Store, type Txn } from './store.ts';
 
 export interface Time {
   readonly clock: Clock;

@@ -1,9 +1,9 @@
 /** Translates the operations of the contract into steps of transactions. Claims and releases are in `join.ts`. */
-import { utf8 } from '../../base/bytes.ts';
-import { crc32c } from '../../base/checksum.ts';
-import type { Compare, PlainOperation } from '../../kv/model/transaction.ts';
-import { HoldfastError } from '../../model/errors.ts';
-import type { ClaimId, Hold, Operation, Result, WriteOperation } from '../contract.ts';
+import { utf8 } from '../../../base/bytes.ts';
+import { crc32c } from '../../../base/checksum.ts';
+import type { Compare, PlainOperation } from '../../../kv/model/transaction.ts';
+import { HoldfastError } from '../../../model/errors.ts';
+import type { ClaimId, Hold, Operation, Result, WriteOperation } from '../../contract.ts';
 import {
   createdAt,
   type Description,
@@ -11,22 +11,15 @@ import {
   parseClaim,
   type StoredClaim,
   unchanged,
-} from './claim.ts';
+} from '../claim.ts';
+import { candidateKey, formatSessionId, noteKey } from '../keys.ts';
+import { lacksSlot } from '../queues.ts';
+import { readHolder, readQueue } from '../read-claims.ts';
 import { planClaim, planRelease } from './join.ts';
-import { candidateKey, formatSessionId, noteKey } from './keys.ts';
 import type { End, Place } from './own-claims.ts';
-import { lacksSlot } from './queues.ts';
-import { readHolder, readQueue } from './read-claims.ts';
-import type { Outcome, Step } from './sequence.ts';
+import type { Plan, Step } from './sequence.ts';
 import type { Session } from './session.ts';
 import { storeSlots } from './turn.ts';
-
-/** An operation that can share a transaction with others. */
-export interface Plan extends Step {
-  finish(outcome: Outcome): Result | Promise<Result>;
-  /** Called instead of `finish` if the store refuses the step. */
-  cancel?(): void;
-}
 
 const DONE: Result = { type: 'done' };
 const NOT_HELD: Result = { type: 'not-held' };

@@ -2,10 +2,10 @@
  * Keeps the progress of a batch, which may take several requests. When one of them fails, so does the call of `apply`, but
  * the work only pauses. The next copy of the batch sends that request again. So the client alone decides about retries.
  */
-import { onAbort } from '../../base/abort.ts';
-import { abortError, HoldfastError, withOutcome } from '../../model/errors.ts';
-import type { Result } from '../contract.ts';
-import { asTransient, mayPass } from './store.ts';
+import { onAbort } from '../../../base/abort.ts';
+import { abortError, HoldfastError, withOutcome } from '../../../model/errors.ts';
+import type { Result } from '../../contract.ts';
+import { asTransient, mayPass } from '../store.ts';
 
 interface Caller {
   readonly signal: AbortSignal | undefined;

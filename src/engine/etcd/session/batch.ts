@@ -2,10 +2,10 @@
  * Applies the operations of a batch in as few transactions as their order allows. A transaction has one revision, and all
  * its comparisons see the state before it. So operations on the same name or key go into different ones.
  */
-import { HoldfastError } from '../../model/errors.ts';
-import type { Operation, Result } from '../contract.ts';
-import { type Plan, planOperation } from './operations.ts';
-import { isFatal, type Outcome, TxnSize } from './sequence.ts';
+import { HoldfastError } from '../../../model/errors.ts';
+import type { Operation, Result } from '../../contract.ts';
+import { planOperation } from './operations.ts';
+import { isFatal, type Outcome, type Plan, TxnSize } from './sequence.ts';
 import type { Session } from './session.ts';
 
 /** The operations of one transaction. */

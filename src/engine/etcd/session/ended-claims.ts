@@ -2,15 +2,15 @@
  * Finds the claims that a session has lost while it lives. A forced release leaves a note, which the session watches for.
  * Other programs just delete a key, so each renewal also checks the keys.
  */
-import { text } from '../../base/bytes.ts';
-import { parseObject } from '../../base/text.ts';
-import { prefixRange } from '../../kv/model/range.ts';
-import type { Compare, KeyValue, Revision } from '../../kv/model/transaction.ts';
-import { sessionEnded } from '../contract.ts';
-import { noteKey } from './keys.ts';
+import { text } from '../../../base/bytes.ts';
+import { parseObject } from '../../../base/text.ts';
+import { prefixRange } from '../../../kv/model/range.ts';
+import type { Compare, KeyValue, Revision } from '../../../kv/model/transaction.ts';
+import { sessionEnded } from '../../contract.ts';
+import { noteKey } from '../keys.ts';
+import { foundIn, inChunks, read, type Txn } from '../store.ts';
 import { hasEnded, type Place } from './own-claims.ts';
 import type { Session } from './session.ts';
-import { foundIn, inChunks, read, type Txn } from './store.ts';
 
 /** Handles the notes that exist, and returns the revision of the read. Errors: `session-lost`. */
 export async function readNotes(session: Session, txn: Txn): Promise<Revision> {

@@ -1,15 +1,14 @@
 /** The operations `claim` and `release`. The token of a claim is the revision that creates its keys. */
-import { utf8 } from '../../base/bytes.ts';
-import type { Compare, PlainOperation } from '../../kv/model/transaction.ts';
-import type { ClaimId, ClaimOperation, Result } from '../contract.ts';
-import { sessionEnded } from '../contract.ts';
-import { encodeDescription } from './claim.ts';
-import { queueRange } from './keys.ts';
-import type { Plan } from './operations.ts';
+import { utf8 } from '../../../base/bytes.ts';
+import type { Compare, PlainOperation } from '../../../kv/model/transaction.ts';
+import type { ClaimId, ClaimOperation, Result } from '../../contract.ts';
+import { sessionEnded } from '../../contract.ts';
+import { encodeDescription } from '../claim.ts';
+import { queueRange } from '../keys.ts';
+import { isFree } from '../queues.ts';
+import { readQueue } from '../read-claims.ts';
 import { hasEnded, type Place } from './own-claims.ts';
-import { isFree } from './queues.ts';
-import { readQueue } from './read-claims.ts';
-import { isFatal, type Outcome } from './sequence.ts';
+import { isFatal, type Outcome, type Plan } from './sequence.ts';
 import type { Session } from './session.ts';
 import { type Ahead, findAhead, newestKeys, takeTurn, waitForTurn } from './turn.ts';
 

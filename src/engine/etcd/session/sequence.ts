@@ -8,9 +8,9 @@
  *
  * A step has failed if its receipt has the revision of the sequence key. Receipts are overwritten, so they stay few.
  */
-import { type Bytes, EMPTY, equalBytes, utf8 } from '../../base/bytes.ts';
-import type { Capabilities } from '../../kv/contract.ts';
-import { prefixRange } from '../../kv/model/range.ts';
+import { type Bytes, EMPTY, equalBytes, utf8 } from '../../../base/bytes.ts';
+import type { Capabilities } from '../../../kv/contract.ts';
+import { prefixRange } from '../../../kv/model/range.ts';
 import type {
   Compare,
   LeaseId,
@@ -24,13 +24,13 @@ import type {
   Revision,
   TxnRequest,
   TxnResult,
-} from '../../kv/model/transaction.ts';
-import { countBytes } from '../../kv/model/txn-contents.ts';
-import { HoldfastError } from '../../model/errors.ts';
-import { sessionEnded } from '../contract.ts';
-import { sessionKey } from './keys.ts';
+} from '../../../kv/model/transaction.ts';
+import { countBytes } from '../../../kv/model/txn-contents.ts';
+import { HoldfastError } from '../../../model/errors.ts';
+import { type Result, sessionEnded } from '../../contract.ts';
+import { sessionKey } from '../keys.ts';
+import { type Found, foundIn, ignore, read } from '../store.ts';
 import type { Session } from './session.ts';
-import { type Found, foundIn, ignore, read } from './store.ts';
 
 /** The atomic part of a transaction that belongs to one operation. */
 export interface Step {
@@ -45,6 +45,13 @@ export interface Outcome {
   readonly revision: Revision;
   /** Absent if the first answer was lost. */
   readonly results?: readonly OperationResult[] | undefined;
+}
+
+/** An operation that can share a transaction with others. */
+export interface Plan extends Step {
+  finish(outcome: Outcome): Result | Promise<Result>;
+  /** Called instead of `finish` if the store refuses the step. */
+  cancel?(): void;
 }
 
 /** The value of the sequence key after a transaction that only used up its number. */

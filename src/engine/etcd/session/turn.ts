@@ -5,25 +5,25 @@
  * The next waiter sees this write. When a confirmed exclusive claim is gone, no older claim can be left, so the queue
  * is not read again, and a hand-over does not depend on its length. etcd's clients and candidates show no such write.
  */
-import { backOff } from '../../base/backoff.ts';
-import { text } from '../../base/bytes.ts';
-import type { KeyRange } from '../../kv/model/range.ts';
+import { backOff } from '../../../base/backoff.ts';
+import { text } from '../../../base/bytes.ts';
+import type { KeyRange } from '../../../kv/model/range.ts';
 import type {
   Compare,
   PutOperation,
   RangeOperation,
   Revision,
-} from '../../kv/model/transaction.ts';
-import { HoldfastError } from '../../model/errors.ts';
-import type { Mode } from '../contract.ts';
-import { createdAt, encodeDescription, parseClaim, type StoredClaim, unchanged } from './claim.ts';
+} from '../../../kv/model/transaction.ts';
+import { HoldfastError } from '../../../model/errors.ts';
+import type { Mode } from '../../contract.ts';
+import { createdAt, encodeDescription, parseClaim, type StoredClaim, unchanged } from '../claim.ts';
+import { queueRange } from '../keys.ts';
+import { countHolders, findClaims, findHolders, freeSlots, isFree, lacksSlot } from '../queues.ts';
+import { readQueue } from '../read-claims.ts';
+import { type Found, inChunks, mayPass, read, type Txn } from '../store.ts';
 import { explainLoss } from './ended-claims.ts';
-import { queueRange } from './keys.ts';
 import type { Place } from './own-claims.ts';
-import { countHolders, findClaims, findHolders, freeSlots, isFree, lacksSlot } from './queues.ts';
-import { readQueue } from './read-claims.ts';
 import type { Session } from './session.ts';
-import { type Found, inChunks, mayPass, read, type Txn } from './store.ts';
 
 /** The claim to wait for is nearly always among this many of the newest keys. */
 const NEWEST_KEYS = 4;
