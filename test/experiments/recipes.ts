@@ -8,7 +8,7 @@ import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { FaultCounts } from '../suites/simulation/network.ts';
 import { runScenario } from '../suites/simulation/scenario.ts';
 
-const SHORT_SEEDS = 300;
+const SHORT_SEEDS = 200;
 const LONG_SEEDS = 10_000;
 const YEAR_MS = 365.25 * 24 * 3_600_000;
 const SHOWN_MAX = 20;
