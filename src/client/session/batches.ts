@@ -2,8 +2,6 @@
  * A session's operations travel in numbered batches, one at a time. The engine applies each number once, so a batch can
  * be repeated until it is answered, and a late copy does nothing. What arrives meanwhile goes into the next batch.
  */
-
-import { AsyncResource } from 'node:async_hooks';
 import { onAbort } from '../../base/abort.ts';
 import { LIMITS, type OpenedSession, type Operation, type Result } from '../../engine/contract.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
@@ -14,15 +12,13 @@ import { CONFIRMATION_MS } from '../limits.ts';
 export type Answer = Exclude<Result, { type: 'refused' }>;
 
 interface Entry {
-  /** Only for traces: a batch belongs to the call of its first operation, not to that of an earlier batch. */
-  readonly caller: AsyncResource | undefined;
   readonly operation: Operation;
   readonly sizeBytes: number;
   readonly resolve: (answer: Answer) => void;
   readonly reject: (error: unknown) => void;
 }
 
-type BatchContext = Pick<ClientContext, 'instrumentation' | 'engine' | 'clock' | 'requests'>;
+type BatchContext = Pick<ClientContext, 'engine' | 'clock' | 'requests'>;
 
 /** On etcd, each claim on one name takes a request of its own, and a batch must be answered well within the TTL. */
 const CLAIMS_PER_NAME_MAX = 16;
@@ -64,8 +60,7 @@ export class Batches {
     let cleanUp: (() => void) | undefined;
     try {
       return await new Promise<Answer>((resolve, reject) => {
-        const caller = this.#context.instrumentation && new AsyncResource('holdfast');
-        const entry = { caller, operation, sizeBytes, resolve, reject };
+        const entry = { operation, sizeBytes, resolve, reject };
         this.#unsent.add(entry);
         this.#sending ??= this.#sendAll();
         cleanUp =
@@ -102,14 +97,13 @@ export class Batches {
     return undefined;
   }
 
+  /** Ends as soon as nothing waits, so that the batch of the next call is sent in the trace of that call. */
   async #sendAll(): Promise<void> {
-    for (;;) {
+    while (this.#unsent.size > 0) {
       // All tasks that can run now add their operations first.
       await new Promise((resolve) => nextTick(resolve));
       if (this.#unsent.size === 0) break;
-      const entries = this.#takeBatch();
-      const send = (): Promise<void> => this.#sendBatch(entries);
-      await (entries[0]!.caller?.runInAsyncScope(send) ?? send());
+      await this.#sendBatch(this.#takeBatch());
     }
     this.#sending = undefined;
   }
