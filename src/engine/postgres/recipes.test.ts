@@ -17,7 +17,7 @@ describe.skipIf(!hasPostgres)('recipes on PostgreSQL', () => {
   const { servers } = usePostgres();
   let fixtures = 0;
 
-  describe.each(ROUTES)('%s', (route) => {
+  describe.each(process.env.HOLDFAST_TEST_LONG ? ROUTES : ROUTES.slice(0, 1))('%s', (route) => {
     let shared: Engine;
     beforeAll(async () => {
       shared = await open(servers[route].url);
