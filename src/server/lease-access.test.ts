@@ -66,6 +66,7 @@ function callOf(user: string): Call {
     connection: {},
     queueKey,
     countBytesUntilEnd: () => true,
+    header: () => undefined,
   };
   return call as unknown as Call;
 }

@@ -107,6 +107,7 @@ class Client {
       queueKey: this.queueKey,
       signal: this.gone.signal,
       countBytesUntilEnd: () => true,
+      header: () => undefined,
       countAnswerBytes: () => {},
     } as unknown as Call;
     const decoded = decode(method.request, encode(method.request, request)) as never;

@@ -41,6 +41,7 @@ test.each([
     connection: {},
     queueKey,
     countBytesUntilEnd: () => true,
+    header: () => undefined,
   };
   const put = { type: 'put', key: KEY } as const;
   const refused = expect(
@@ -77,6 +78,7 @@ test.each([undefined, 'root'])(
       signal: leaving.signal,
       queueKey: { group: '', member: {} },
       countBytesUntilEnd: () => true,
+      header: () => undefined,
     };
     const writes = [
       { type: 'put', key: KEY, ignoreValue: true },
@@ -119,6 +121,7 @@ test.each([
       signal: leaving.signal,
       queueKey: { group: '', member: {} },
       countBytesUntilEnd: () => true,
+      header: () => undefined,
     };
     const put = { type: 'put', key: KEY, ignoreValue } as const;
     const { succeeded } = await backend.txn({ success: [put] }, call as unknown as Call);

@@ -103,7 +103,9 @@ function parseClaim({ key, lease }: ClaimRequest): ParsedClaim {
  */
 function resourceOf(name: Bytes): string {
   const resource = text(name);
-  if (!equalBytes(utf8(resource), name) || resource.length > NAME_LENGTH_MAX) {
+  // Many decoders drop a byte order mark at the start, and a guard would then read the name of another lock.
+  const isAmbiguous = !equalBytes(utf8(resource), name) || resource.startsWith('\ufeff');
+  if (isAmbiguous || resource.length > NAME_LENGTH_MAX) {
     throw invalidArgument(
       `the name must be valid UTF-8 of 1 to ${NAME_LENGTH_MAX} characters to be sealed`,
     );

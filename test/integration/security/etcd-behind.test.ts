@@ -209,7 +209,7 @@ describe.skipIf(!installed('etcd'))('a server that loses its etcd', { timeout: 6
         await candidate.election('board').campaign({ value: 'second' });
       });
     }
-    expect(seen).toEqual([utf8('first'), utf8('second')]);
+    expect(seen).toEqual(['first', 'second']);
   });
 });
 
