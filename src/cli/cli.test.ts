@@ -188,7 +188,9 @@ test('a tenant can be counted, exported, imported under another name, and delete
   vi.stubEnv('HOLDFAST_PASSWORD', password);
   expect(await start('copy', nameOf('acme'), data()).done).toMatchObject(copied);
   // The server's tokens must be above those of the copy.
-  expect((await start('advance', '--url', `etcd://root@127.0.0.1:${port}`).done).code).toBe(0);
+  const { out } = await start('copy', data(), nameOf('copy')).done;
+  const advice = /advance --above \d+/.exec(out)![0].split(' ');
+  expect((await start(...advice, '--url', `etcd://root@127.0.0.1:${port}`).done).code).toBe(0);
   expect(await start('copy', data(), nameOf('copy')).done).toMatchObject(copied);
   vi.unstubAllEnvs();
   const values: string[] = [];

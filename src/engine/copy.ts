@@ -5,6 +5,7 @@
  * cooldown lasts, and the holder stops before the next one starts. Waiters are not copied.
  */
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { REVISIONS_PER_MS } from '../model/new-history.ts';
 import { SIGNER_KEY } from '../model/signer-key.ts';
 import {
   type Batch,
@@ -39,6 +40,8 @@ const SESSION: SessionRequest = {
 };
 /** Long enough to make the claim. */
 const TTL_MS_MIN = 5_000;
+/** A directory lifts its tokens to the clock at each opening. This leaves an hour for the next attempt. */
+const ADVICE_MARGIN = 3_600_000 * REVISIONS_PER_MS;
 
 /** After a failure the target may hold a part of the data. Errors: `conflict` if the source changes meanwhile. */
 export async function copy(
@@ -72,9 +75,11 @@ async function continueTokens(to: Engine, { lastToken, authority }: Status): Pro
   const request = { after: target.history, above: lastToken, authority };
   const begun = await to.beginHistory(request).catch(async (error) => {
     // A tenant may take the name, but not raise the tokens. An administrator can do that before the copy.
-    const present = HoldfastError.is(error, 'permission-denied') && (await to.status());
-    if (present && continues(present)) return present;
-    throw error;
+    if (!HoldfastError.is(error, 'permission-denied')) throw error;
+    const present = await to.status();
+    if (continues(present)) return present;
+    const text = `this user may not raise the tokens of the target, or rename it: as root, run holdfast advance --above ${lastToken + ADVICE_MARGIN} there, and copy again as a user that may write all keys`;
+    throw new HoldfastError('permission-denied', text, { cause: error });
   });
   if (continues(begun)) return;
   throw new HoldfastError(
