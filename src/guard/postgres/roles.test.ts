@@ -80,9 +80,9 @@ describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)'
       await using hf = await connect(asRole(url, 'app'));
       const db = await guardPostgres(application, { hf });
       const { rows } = await db.withLock('a', (tx) =>
-        tx.query('select cluster from holdfast.meta'),
+        tx.query('select authority from holdfast.meta'),
       );
-      identities.add(rows[0].cluster);
+      identities.add(rows[0].authority);
     }
     expect(identities.size).toBe(3);
   }, 60_000);
