@@ -138,6 +138,8 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     await using watch = engine.watch({ key: utf8('settings') });
     await watch.created;
     const revision = await put('unrelated');
+    await using ahead = engine.watch({ key: utf8('flags'), startRevision: revision + 1 });
+    await ahead.created;
     watch.requestProgress();
     const { value } = await watch[Symbol.asyncIterator]().next();
     expect(value).toMatchObject({ header: { revision }, events: [] });
