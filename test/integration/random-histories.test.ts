@@ -6,7 +6,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { MUTANTS } from '../experiments/conformance/mutants.ts';
+import { MUTANTS } from '../experiments/kv-conformance/mutants.ts';
 import type { OpenKvFixture } from '../suites/kv/conformance/suite.ts';
 import { openFileIn, openMemory } from '../suites/kv/fixtures.ts';
 import { compareWithModel, describeComparison } from '../suites/kv/random-histories.ts';
