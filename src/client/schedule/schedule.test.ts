@@ -65,7 +65,7 @@ function puts({ operations }: Pick<Batch, 'operations'>, part: string): boolean 
 /** The engine refuses these writes of the first process, until the result is called. */
 function refusePuts(part: string, code: 'no-space' | 'permission-denied'): () => void {
   const { engine } = world.processes[0]!.client;
-  const apply = engine.apply.bind(network);
+  const apply = engine.apply.bind(engine);
   const nothing: Operation = { type: 'write', expect: [], holds: [], changes: [] };
   engine.apply = async (batch) => {
     const operations = batch.operations.map((one) =>
@@ -681,7 +681,7 @@ test('during an outage, stop also ends while a tick is being started', async () 
   await until(-1);
   const { network } = world.processes[0]!;
   const { engine } = world.processes[0]!.client;
-  const apply = engine.apply.bind(network);
+  const apply = engine.apply.bind(engine);
   engine.apply = (request, ...rest) => {
     if (puts(request, 'schedule/s/')) network.partitioned = true;
     return apply(request, ...rest);
@@ -699,7 +699,7 @@ test('a tick whose lock is broken while it is being started runs again', async (
   await until(-1);
 
   const { engine } = world.processes[0]!.client;
-  const apply = engine.apply.bind(network);
+  const apply = engine.apply.bind(engine);
   let isBroken = false;
   engine.apply = async (request, ...rest) => {
     const answer = await apply(request, ...rest);
@@ -939,7 +939,7 @@ test('an hourly schedule goes on if a read of the history is never answered', as
   const { clock } = world.processes[0]!;
   const { engine } = world.processes[0]!.client;
   const client = new Client(engine, { clock, ttl: '1h' });
-  const records = engine.records.bind(network);
+  const records = engine.records.bind(engine);
   let isLost = false;
   engine.records = (request, ...rest) => {
     if (isLost || !JSON.stringify(request).includes('/tick/s/')) return records(request, ...rest);
