@@ -1,4 +1,4 @@
-import type { RefusalRecord } from '../src/client/refusal-record.ts';
+import type { RefusalRecord } from '../src/client/report/refusal-record.ts';
 import type { StoredRecord } from '../src/engine/contract.ts';
 import { parseToken, type Token } from '../src/model/token.ts';
 

@@ -5,7 +5,7 @@
  * watches get the time of the browser. Without either, a tenure ends at the latest when the next one begins, and is marked
  * as estimated.
  */
-import { claimantName } from '../src/client/describe-queue.ts';
+import { claimantName } from '../src/client/report/describe-queue.ts';
 import type { Claim } from '../src/engine/contract.ts';
 import type { Token } from '../src/model/token.ts';
 

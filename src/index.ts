@@ -11,19 +11,7 @@ export {
   connect,
 } from './client/client.ts';
 export type { DetachOptions, Grant } from './client/grant.ts';
-export type {
-  AcquireResult,
-  HoldEnd,
-  Observer,
-  RecipeEvent,
-  RecipeKind,
-  SchedulerEvent,
-  SchedulerStatus,
-  TickEnd,
-  TickStart,
-} from './client/instrumentation.ts';
 export type { WaitOptions } from './client/limits.ts';
-export type { LevelLogger, Log, LogFields, LogLevel } from './client/log.ts';
 export type { Share, ShareInit } from './client/offline/share.ts';
 export type { Barrier } from './client/recipes/barrier.ts';
 export type { Cell } from './client/recipes/cell.ts';
@@ -46,7 +34,19 @@ export type { ShareRecord, Stock, StockReport } from './client/recipes/stock.ts'
 export type { Transaction } from './client/recipes/transact.ts';
 export type { Unique, UniqueClaim } from './client/recipes/unique.ts';
 export type { View } from './client/recipes/view.ts';
-export type { Refusal } from './client/refusals.ts';
+export type {
+  AcquireResult,
+  HoldEnd,
+  Observer,
+  RecipeEvent,
+  RecipeKind,
+  SchedulerEvent,
+  SchedulerStatus,
+  TickEnd,
+  TickStart,
+} from './client/report/instrumentation.ts';
+export type { LevelLogger, Log, LogFields, LogLevel } from './client/report/log.ts';
+export type { Refusal } from './client/report/refusals.ts';
 export type { FenceOptions, TryResult } from './client/run-with-grant.ts';
 export type { Recurrence } from './client/schedule/expression.ts';
 export type { ScheduleStatus } from './client/schedule/records.ts';

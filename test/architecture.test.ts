@@ -20,7 +20,9 @@ import {
  * numbers and the file system.
  */
 const COMMON = ['base', 'base/node', 'model'] as const;
-const ENGINE = [...COMMON, 'mvcc', 'engine/contract.ts', 'engine'] as const;
+const ENGINE = [...COMMON, 'engine/contract.ts', 'engine'] as const;
+const KV = [...COMMON, 'kv/model', 'kv/contract.ts', 'kv'] as const;
+const CLIENT = [...COMMON, 'engine/contract.ts', 'client', 'client/schedule'] as const;
 
 /**
  * A module is a folder or file of `src/`; the longest matching name decides. It may import itself
@@ -31,72 +33,61 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   base: [],
   'base/node': ['base'],
   model: ['base'],
-  mvcc: ['base', 'model', 'engine/contract.ts'],
-  wire: ['base', 'model'],
-  'wire/net': [...COMMON, 'wire'],
+
   'engine/contract.ts': ['base', 'model'],
-  engine: [...COMMON, 'mvcc', 'engine/contract.ts'],
-  'engine/memory': [...ENGINE, 'storage'],
-  storage: COMMON,
-  'kv/file': [...COMMON, 'kv', 'storage'],
+  engine: [...ENGINE, 'engine/local'],
   'engine/local': ['base', 'model', 'engine/contract.ts', 'engine'],
-  'engine/directory': [...COMMON, 'engine/contract.ts', 'engine/local', 'storage'],
-  'engine/etcd': [...ENGINE, 'wire', 'wire/net'],
+  'engine/directory': [...ENGINE, 'engine/local', 'storage'],
   'engine/postgres': ENGINE,
-  offline: COMMON,
-  recipes: [...COMMON, 'engine/contract.ts', 'offline'],
-  guard: [...COMMON, 'schedule'],
-  schedule: [...COMMON, 'engine/contract.ts', 'recipes'],
-  witness: [...COMMON, 'engine/contract.ts', 'guard'],
-  server: [...COMMON, 'engine/contract.ts', 'recipes', 'wire', 'wire/net'],
-  testing: [...COMMON, 'engine/contract.ts', 'engine'],
-  'open-engine.ts': [
-    ...ENGINE,
-    'engine/memory',
-    'engine/etcd',
-    'engine/postgres',
-    'engine/directory',
-  ],
-  'client.ts': [
-    ...ENGINE,
-    'engine/etcd',
-    'engine/postgres',
-    'recipes',
-    'schedule',
-    'engine/directory',
-    'open-engine.ts',
-  ],
-  'index.ts': [
-    ...COMMON,
-    'engine/contract.ts',
-    'offline',
-    'recipes',
-    'schedule',
-    'client.ts',
-    'open-engine.ts',
-  ],
-  // Separate entry points, so that a program loads only the one that it uses.
-  'witness.ts': ['model', 'witness', 'open-engine.ts'],
-  'node-cron.ts': ['base', 'model', 'recipes', 'client.ts'],
-  'nestjs.ts': ['model', 'schedule', 'client.ts'],
-  'jobs.ts': ['base', 'model', 'schedule', 'cli/run'],
-  'metrics.ts': ['base', 'model', 'recipes', 'guard'],
-  'opentelemetry.ts': ['base'],
+  'engine/etcd': [...ENGINE, ...KV],
+  'engine/open.ts': [...ENGINE, 'engine/directory', 'engine/postgres', 'engine/etcd'],
+
+  client: [...CLIENT, 'engine/open.ts'],
+  'client/schedule': CLIENT,
+  'index.ts': [...CLIENT, 'engine/open.ts'],
+  guard: [...COMMON, 'client/schedule'],
+  witness: [...CLIENT, 'engine', 'engine/open.ts', 'guard'],
+  integrations: [...CLIENT, 'guard', 'cli/run'],
+  http: CLIENT,
+  testing: ENGINE,
+
+  storage: COMMON,
+  'kv/model': ['base', 'model'],
+  'kv/contract.ts': ['base', 'model', 'kv/model'],
+  'kv/mvcc': ['base', 'model', 'kv/model', 'kv/contract.ts', 'storage'],
+  kv: [...KV, 'kv/mvcc', 'storage', 'wire', 'wire/net'],
+  wire: ['base', 'model', 'kv/model'],
+  'wire/net': [...COMMON, 'wire'],
+  server: [...KV, 'engine/etcd', 'http', 'wire', 'wire/net'],
+
   // Also used by jobs of schedules.
-  'cli/run': [...COMMON, 'recipes', 'schedule', 'cli'],
+  'cli/run': CLIENT,
   cli: ['*'],
   // Beside `src/`.
   lab: ['base'],
 };
 
 /** Modules of which only types may be imported. A guard takes a client as an option, but must not load it. */
-const TYPES_ONLY: Readonly<Record<string, readonly string[]>> = { guard: ['client.ts', 'recipes'] };
+const TYPES_ONLY: Readonly<Record<string, readonly string[]>> = {
+  guard: ['client'],
+  'engine/open.ts': ['kv'],
+};
 
 /**
  * Modules without `node:` imports, packages, clocks, random numbers and timers. They also run in
  * browsers and simulators.
  */
-const PURE = ['base', 'model', 'mvcc', 'wire', 'engine/contract.ts', 'lab'];
+const PURE = [
+  'base',
+  'model',
+  'engine/contract.ts',
+  'engine/local',
+  'kv/model',
+  'kv/contract.ts',
+  'kv/mvcc',
+  'wire',
+  'lab',
+];
 
 interface Ban {
   readonly pattern: RegExp;
@@ -120,7 +111,7 @@ const SOURCE_BANS: readonly Ban[] = [
     instead: 'a Clock (base/clock.ts)',
     except: [
       'base/node/system.ts',
-      'recipes/session/watchdog.ts',
+      'client/session/watchdog.ts',
       'server/access/passwords.ts',
       'cli',
       'cli/run',
@@ -182,8 +173,8 @@ const FOLDER_FILES_MAX = 17;
  */
 const PART_OF: Readonly<Record<string, string>> = {
   'src/storage/table/savepoint.ts': './ordered-table.ts',
-  'src/client/session/attempt.ts': './session.ts',
-  'src/client/session/claim-monitor.ts': './session.ts',
+  'src/client/session/claim.ts': './session.ts',
+  'src/client/report/instrumentation.ts': '../grant.ts',
   'src/wire/http2/receiver.ts': './connection.ts',
   'src/wire/http2/stream.ts': './connection.ts',
   'src/wire/net/server/send-in-parts.ts': './grpc-server-call.ts',
@@ -394,51 +385,56 @@ describe('control: planted faults are reported', () => {
     );
 
   test.each([
-    ['an upward import', 'src/model/a.ts', "import { x } from '../mvcc/b.ts';", 'src/kv/mvcc/b.ts'],
+    [
+      'an upward import',
+      'src/model/a.ts',
+      "import { x } from '../kv/mvcc/b.ts';",
+      'src/kv/mvcc/b.ts',
+    ],
     ['a type import', 'src/base/a.ts', "import type { X } from '../model/b.ts';", 'src/model/b.ts'],
     ['a re-export', 'src/base/a.ts', "export { x } from '../model/b.ts';", 'src/model/b.ts'],
     [
       'a side-effect import',
       'src/guard/a.ts',
-      "import '../recipes/b.ts';",
+      "import '../client/recipes/b.ts';",
       'src/client/recipes/b.ts',
     ],
     ['a dynamic import', 'src/wire/a.ts', "await import('./net/b.ts');", 'src/wire/net/b.ts'],
     [
       'an import over several lines',
       'src/model/a.ts',
-      "import {\n  type X,\n  y,\n} from '../mvcc/b.ts';",
+      "import {\n  type X,\n  y,\n} from '../kv/mvcc/b.ts';",
       'src/kv/mvcc/b.ts',
     ],
     [
       'an engine that imports another',
-      'src/storage/file/a.ts',
-      "import { x } from '../memory/b.ts';",
-      'src/kv/memory/b.ts',
+      'src/engine/postgres/a.ts',
+      "import { x } from '../etcd/b.ts';",
+      'src/engine/etcd/b.ts',
     ],
     [
       'a recipe that names an engine',
       'src/client/recipes/a.ts',
-      "import { x } from '../engine/memory/b.ts';",
-      'src/kv/memory/b.ts',
+      "import { x } from '../../engine/etcd/b.ts';",
+      'src/engine/etcd/b.ts',
     ],
     [
       'a pure module that uses the real clock',
       'src/kv/mvcc/a.ts',
-      "import { systemClock } from '../base/node/system.ts';",
+      "import { systemClock } from '../../base/node/system.ts';",
       'src/base/node/system.ts',
     ],
     [
       'a module that uses the testing kit',
       'src/client/recipes/a.ts',
-      "import { x } from '../testing/b.ts';",
+      "import { x } from '../../testing/b.ts';",
       'src/testing/b.ts',
     ],
     ['a module that is not in the table', 'src/attic/a.ts', '', 'src/base/b.ts'],
     [
       'a laboratory that imports a recipe',
       'lab/a.ts',
-      "import '../src/recipes/b.ts';",
+      "import '../src/client/recipes/b.ts';",
       'src/client/recipes/b.ts',
     ],
     [
@@ -452,7 +448,7 @@ describe('control: planted faults are reported', () => {
   });
 
   test('an allowed import and an import in a comment are accepted', () => {
-    const text = "// import { x } from '../mvcc/b.ts';\nimport { y } from '../base/c.ts';";
+    const text = "// import { x } from '../kv/mvcc/b.ts';\nimport { y } from '../base/c.ts';";
     expect(importsIn('src/model/a.ts', text, 'src/kv/mvcc/b.ts', 'src/base/c.ts')).toEqual([]);
   });
 

@@ -1,6 +1,6 @@
 /** The leases page: all leases, and one lease with its keys. */
 import type { JSX } from 'preact';
-import { claimantName, displayName } from '../../src/client/describe-queue.ts';
+import { claimantName, displayName } from '../../src/client/report/describe-queue.ts';
 import type { Queue } from '../../src/engine/contract.ts';
 import { parseSessionId } from '../../src/engine/etcd/keys.ts';
 import { leaseHex } from '../../src/kv/model/lease.ts';

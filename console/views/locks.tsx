@@ -1,7 +1,12 @@
 /** The locks page: every lock, election, semaphore and group, with its holders. */
 import { useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
-import { claimantName, displayName, KINDS, kindOf } from '../../src/client/describe-queue.ts';
+import {
+  claimantName,
+  displayName,
+  KINDS,
+  kindOf,
+} from '../../src/client/report/describe-queue.ts';
 import type { Claim, Queue } from '../../src/engine/contract.ts';
 import { QUEUES_MAX } from '../../src/http/console-protocol.ts';
 import { connection, snapshot } from '../live-queues.ts';

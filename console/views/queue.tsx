@@ -2,7 +2,7 @@
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect, useMemo } from 'preact/hooks';
-import { claimantName, displayName, kindOf } from '../../src/client/describe-queue.ts';
+import { claimantName, displayName, kindOf } from '../../src/client/report/describe-queue.ts';
 import type { Claim, Queue } from '../../src/engine/contract.ts';
 import { parseSessionId, queueRange } from '../../src/engine/etcd/keys.ts';
 import { followHolders, isServer } from '../api.ts';

@@ -1,5 +1,5 @@
 import type { Command as Commander } from 'commander';
-import { displayName } from '../client/describe-queue.ts';
+import { displayName } from '../client/report/describe-queue.ts';
 import { openToRead } from './client-options.ts';
 import { Command } from './command.ts';
 import { readLocks } from './locks/list-locks.ts';

@@ -12,25 +12,25 @@ import { openMemoryKv } from '../kv/memory/kv.ts';
 import { serve } from '../server/serve.ts';
 import { connect } from './client.ts';
 
-it.each([
-  ['etcd', {}],
-  ['postgres', { callTimeout: 600_000 }],
-])('%s: after the time limit no connection keeps the process running', async (scheme, engine) => {
-  const sockets = new Set<Socket>();
-  const silent = createServer((socket) => {
-    sockets.add(socket.resume().on('error', () => {}));
-  }).listen(0, '127.0.0.1');
-  await once(silent, 'listening');
-  const { port } = silent.address() as AddressInfo;
-  const clock = new ManualClock();
-  const options = { wait: 1_000, clock, engine };
-  const connecting = connect(`${scheme}://u@127.0.0.1:${port}/`, options).catch(String);
-  await eventually(() => sockets.size > 0, 'a connection');
-  clock.advance(1_000);
-  expect(await connecting).toContain('no answer from the engine in 1000 ms');
-  await eventually(() => [...sockets].every((socket) => socket.destroyed), 'the end of it');
-  silent.close();
-});
+it.each(['etcd', 'postgres'])(
+  '%s: after the time limit no connection keeps the process running',
+  async (scheme) => {
+    const sockets = new Set<Socket>();
+    const silent = createServer((socket) => {
+      sockets.add(socket.resume().on('error', () => {}));
+    }).listen(0, '127.0.0.1');
+    await once(silent, 'listening');
+    const { port } = silent.address() as AddressInfo;
+    const clock = new ManualClock();
+    const options = { wait: 1_000, clock };
+    const connecting = connect(`${scheme}://u@127.0.0.1:${port}/`, options).catch(String);
+    await eventually(() => sockets.size > 0, 'a connection');
+    clock.advance(1_000);
+    expect(await connecting).toContain('no answer from the engine in 1000 ms');
+    await eventually(() => [...sockets].every((socket) => socket.destroyed), 'the end of it');
+    silent.close();
+  },
+);
 
 it.each(['etcd', 'postgres'])(
   '%s: a refused connection is logged at once, and is the cause of the error',

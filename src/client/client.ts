@@ -28,9 +28,7 @@ import type { Token } from '../model/token.ts';
 import type { ClientContext } from './context.ts';
 import { Drain } from './drain.ts';
 import type { Grant } from './grant.ts';
-import { Instrumentation, type Observer } from './instrumentation.ts';
 import { type WaitOptions, withLimits } from './limits.ts';
-import { type LevelLogger, type Log, retryLogger, toLogFunction } from './log.ts';
 import { checkText } from './names.ts';
 import { Reader } from './reader.ts';
 import { Barrier } from './recipes/barrier.ts';
@@ -48,7 +46,9 @@ import { Stock } from './recipes/stock.ts';
 import { type Transaction, transact } from './recipes/transact.ts';
 import { Unique } from './recipes/unique.ts';
 import { View } from './recipes/view.ts';
-import { type Refusal, RefusalReporter } from './refusals.ts';
+import { Instrumentation, type Observer } from './report/instrumentation.ts';
+import { type LevelLogger, type Log, retryLogger, toLogFunction } from './report/log.ts';
+import { type Refusal, RefusalReporter } from './report/refusals.ts';
 import type { Recurrence } from './schedule/expression.ts';
 import type { Schedule } from './schedule/schedule.ts';
 import { type ScheduleOptions, Scheduler } from './schedule/scheduler.ts';
@@ -188,7 +188,8 @@ async function openWithRetry(target: EngineTarget, options: ClientOptions): Prom
 export interface CloseOptions {
   /**
    * How long to wait for running work: until ticks have ended, and locks are neither held nor awaited. Meanwhile no new
-   * tick starts, and the signal of a leader's work aborts. Default: no wait.
+   * tick starts, and the signal of a leader's work aborts. `lead` returns only after the drain, so give it `within`
+   * if it runs under another lock. Default: no wait.
    */
   readonly drain?: Duration | undefined;
 }

@@ -1,33 +1,14 @@
 /** What the recipes of one client share. */
-import type { Clock } from '../base/clock.ts';
-import type { Random } from '../base/random.ts';
-import type { Engine, Identity } from '../engine/contract.ts';
 import type { Drain } from './drain.ts';
-import type { Instrumentation } from './instrumentation.ts';
-import type { Log } from './log.ts';
 import type { Reader } from './reader.ts';
-import type { Requests } from './session/requests.ts';
+import type { Instrumentation } from './report/instrumentation.ts';
+import type { SessionContext } from './session/context.ts';
 import type { Sessions } from './session/sessions.ts';
 
-export interface ClientContext {
-  readonly engine: Engine;
-  readonly clock: Clock;
-  readonly random: Random;
-  /** The prefix of every name and key. */
-  readonly namespace: string;
-  readonly identity: Identity;
-  readonly log: Log;
+export interface ClientContext extends SessionContext {
   /** Absent if the client has neither an observer nor a tracer. */
   readonly instrumentation: Instrumentation | undefined;
   readonly drain: Drain;
-  readonly requests: Requests;
   readonly reader: Reader;
   readonly sessions: Sessions;
-  /** Aborts all calls, once `close` has ended the sessions. */
-  readonly closed: AbortSignal;
-  /**
-   * Undefined until the client closes. Failing calls wait for this promise before they throw. It settles only after the
-   * code that follows `await close()` has run. Otherwise an uncaught error could end the program before that code.
-   */
-  readonly closing: () => Promise<void> | undefined;
 }

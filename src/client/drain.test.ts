@@ -81,3 +81,18 @@ test.each(['run', 'lead'] as const)(
     expect(order).toEqual(['closed', 'candidate']);
   },
 );
+
+test('a drain ends a leader that works within another grant', async () => {
+  const hf = await connect('memory:');
+  const begun = deferred<void>();
+  const running = hf
+    .lock('a')
+    .run((within) =>
+      hf
+        .election('e')
+        .lead(({ signal }) => Promise.all([once(signal, 'abort'), begun.resolve()]), { within }),
+    );
+  await begun.promise;
+  await hf.close({ drain: '5s' });
+  await expect(running).resolves.toBeUndefined();
+});

@@ -7,7 +7,7 @@ import { refProcess, unrefProcess } from '../base/node/system.ts';
 import { type Duration, parseDuration } from '../model/duration.ts';
 import { abortError, HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkOptions, type OptionCheck, type OptionNames } from '../model/options.ts';
-import type { ClientContext } from './context.ts';
+import type { SessionContext } from './session/context.ts';
 
 /** Limits of one call. They apply to every step of it, also while the engine cannot be reached. */
 export interface WaitOptions {
@@ -30,7 +30,7 @@ export const TRY_TIMEOUT_MS = 2_000;
 /** A cancelled call waits this long for the engine, to report a known outcome. */
 export const CONFIRMATION_MS = 75;
 
-type LimitContext = Pick<ClientContext, 'clock' | 'requests' | 'closed' | 'closing'>;
+type LimitContext = Pick<SessionContext, 'clock' | 'requests' | 'closed' | 'closing'>;
 
 interface CallTerms {
   /** All options that the call accepts. */

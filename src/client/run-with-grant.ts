@@ -10,7 +10,7 @@ import { hasTimedOut, type WaitOptions, withLimits } from './limits.ts';
 export interface FenceOptions {
   /**
    * Their marks are raised durably before the work starts, so that no earlier holder changes what the work reads.
-   * `wait` limits this step, too.
+   * `wait` limits this step, too. `tryRun` gives it 10 s.
    */
   readonly guards?: readonly Fenceable[] | undefined;
 }

@@ -19,7 +19,8 @@ export interface Engine extends AsyncDisposable {
 
   /**
    * The engine chooses the id and never reuses it, so a late copy only makes an empty session. Works on a full store,
-   * where the session may be good only for `break` and for deletes that expect a version.
+   * where the session may be good only for `break` and for deletes that expect a version. A full store may limit the
+   * number of empty sessions. Errors: `no-space`.
    */
   open(request: SessionRequest, signal?: AbortSignal): Promise<OpenedSession>;
 
@@ -76,6 +77,8 @@ export interface Properties {
   readonly name: string;
   /** False if acknowledged writes can be lost while clients go on running. */
   readonly isDurable: boolean;
+  /** For an engine that could not always answer a full batch within a short TTL: the client sends smaller ones. */
+  readonly batchOperations?: number;
 }
 
 /** Every engine accepts this much, so a program that works on one works on all. The client checks it. */
@@ -113,7 +116,7 @@ export interface SessionRequest {
   readonly namespace: string;
 }
 
-export interface Origin {
+interface Origin {
   /** The name that guards pin. Copies and backups keep it. Absent if the user may not read it. */
   readonly authority?: string | undefined;
   /** Changes after a loss of data. Histories have no order. */

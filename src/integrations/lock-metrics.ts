@@ -1,7 +1,7 @@
 /** Metrics of locks and the other recipes. The names are those that the dashboards query. */
 import { Counter, Histogram, type Registry } from 'prom-client';
 import { collectors, SECONDS_BUCKETS } from '../base/node/collectors.ts';
-import type { Observer } from '../client/instrumentation.ts';
+import type { Observer } from '../client/report/instrumentation.ts';
 import { scheduleMetrics } from './schedule-metrics.ts';
 
 /** The metrics of a client. Lock names are not used as labels, because their number is unbounded. */

@@ -9,7 +9,7 @@ import { eventually, turn } from '../../test/support/waiting.ts';
 import { ManualClock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import { type Client, connect } from '../client/client.ts';
-import type { AcquireResult, HoldEnd } from '../client/instrumentation.ts';
+import type { AcquireResult, HoldEnd } from '../client/report/instrumentation.ts';
 import type { Tick } from '../client/schedule/tick.ts';
 import type { Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory.ts';

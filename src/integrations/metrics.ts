@@ -8,7 +8,7 @@
  * A program with another library for metrics implements the hooks `Observer` and `GuardHooks` instead.
  */
 import type { Registry, RegistryContentType } from 'prom-client';
-import type { Observer } from '../client/instrumentation.ts';
+import type { Observer } from '../client/report/instrumentation.ts';
 import { type GuardHooks, guardMetrics } from '../guard/metrics.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { metricsObserver } from './lock-metrics.ts';
@@ -23,7 +23,7 @@ export type {
   SchedulerStatus,
   TickEnd,
   TickStart,
-} from '../client/instrumentation.ts';
+} from '../client/report/instrumentation.ts';
 export type { Renewal } from '../client/session/session.ts';
 export type { GuardHooks } from '../guard/metrics.ts';
 

@@ -11,7 +11,7 @@ import type {
   SchedulerEvent,
   SchedulerStatus,
   TickEnd,
-} from '../client/instrumentation.ts';
+} from '../client/report/instrumentation.ts';
 
 type ScheduleStatus = SchedulerStatus['schedules'][number];
 type Sample = readonly [Labels, number];

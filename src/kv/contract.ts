@@ -185,7 +185,7 @@ export interface SynchronousKv {
 }
 
 /** The source of an engine's metrics. */
-export interface KvMetrics {
+interface KvMetrics {
   /** Returns `undefined` while another process owns the store. */
   read(): KvMetricsSnapshot | undefined;
   /**

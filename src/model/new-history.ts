@@ -15,11 +15,11 @@ export const FIRST_MS: number = Date.UTC(2020, 0, 1);
 export const REVISIONS_PER_MS = 100;
 export const REVISIONS_PER_DAY: number = 86_400_000 * REVISIONS_PER_MS;
 /** If the clock is far ahead, half of all revisions and eras are still left for normal use. */
-export const CLOCK_REVISION_MAX: number = (REVISION_MAX + 1) / 2;
+const CLOCK_REVISION_MAX: number = (REVISION_MAX + 1) / 2;
 /** Tokens can be advanced this far, which leaves a quarter of all revisions. */
 const ADVANCE_MAX = 1.5 * CLOCK_REVISION_MAX;
 /** A new history adds at least this much to a revision that is ahead of the clock. */
-export const RESTORE_GAP = 1_000_000_000;
+const RESTORE_GAP = 1_000_000_000;
 
 /** Checks the arguments of `Kv.raiseEra`. Errors: `invalid-argument`. */
 export function checkRaise(era: number, above = 0): void {

@@ -9,7 +9,6 @@
  */
 import { fromBase64url, toBase64url } from '../base/base64url.ts';
 import { type Bytes, text, utf8 } from '../base/bytes.ts';
-import type { LeaseId } from '../kv/model/transaction.ts';
 import { HoldfastError, invalidArgument, type SealFault } from './errors.ts';
 import { parseToken, type Token } from './token.ts';
 
@@ -52,9 +51,9 @@ export interface SealedToken {
 }
 
 /** Asks the authority to seal the token of a lock or an election. */
-export interface SealRequest {
+interface SealRequest {
   readonly key: Bytes;
-  readonly lease: LeaseId;
+  readonly lease: bigint;
   readonly token: Token;
 }
 

@@ -12,7 +12,7 @@ import {
   signedText,
 } from './certificate.ts';
 import { type Policy, parsePolicy } from './policy.ts';
-import { THRESHOLD, ThresholdCertifier } from './threshold.ts';
+import { THRESHOLD, ThresholdCertifier } from './threshold/threshold.ts';
 
 export type WitnessGroupOptions = Omit<AskOptions, 'signal'>;
 

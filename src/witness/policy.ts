@@ -21,7 +21,7 @@ import {
   verifyNote,
   WITNESS_KEY,
 } from './note.ts';
-import { parseThresholdKey, type ThresholdKey } from './threshold-key.ts';
+import { parseThresholdKey, type ThresholdKey } from './threshold/threshold-key.ts';
 
 export interface KnownWitness {
   readonly name: string;

@@ -18,7 +18,7 @@ import { writeCertificate } from './certificate.ts';
 import type { Checkpoint } from './checkpoint.ts';
 import { type SignerKey, signNote, WITNESS_KEY } from './note.ts';
 import { type Plan, put, remove, SignerStore, unchanged } from './signer-store.ts';
-import { readShare, signShare } from './threshold.ts';
+import { readShare, signShare } from './threshold/threshold.ts';
 
 /** How many locks are tracked individually. All other locks share `FLOOR`: only tokens above it are signed for them. */
 const LOCKS_MAX = 100_000;

@@ -29,7 +29,7 @@ import type { Token } from '../../src/model/token.ts';
 import { joinSignatures, signedText } from '../../src/witness/certificate.ts';
 import { signerKey, type VerifierKey, WITNESS_KEY } from '../../src/witness/note.ts';
 import { type KnownWitness, parsePolicy } from '../../src/witness/policy.ts';
-import { dealShares } from '../../src/witness/threshold.ts';
+import { dealShares } from '../../src/witness/threshold/threshold.ts';
 import { quantile } from './support/child.ts';
 import { type Form, listForm, thresholdForm } from './witnesses/forms.ts';
 import {

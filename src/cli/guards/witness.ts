@@ -14,7 +14,7 @@ import { requiredSigners } from '../../witness/certificate.ts';
 import { parseVerifierKey } from '../../witness/note.ts';
 import { parsePolicy } from '../../witness/policy.ts';
 import { witnessServer } from '../../witness/server.ts';
-import { dealShares } from '../../witness/threshold.ts';
+import { dealShares } from '../../witness/threshold/threshold.ts';
 import { Witness } from '../../witness/witness.ts';
 import { Command } from '../command.ts';
 import { listenAt } from '../metrics-server.ts';

@@ -1,8 +1,8 @@
 /** Reads and prints the queues of an engine. */
 import { compareText } from '../../base/text.ts';
 import type { Client } from '../../client/client.ts';
-import { claimantName, displayName, kindOf } from '../../client/describe-queue.ts';
 import { reservedKey } from '../../client/names.ts';
+import { claimantName, displayName, kindOf } from '../../client/report/describe-queue.ts';
 import type { Claim, Page, Query, Queue } from '../../engine/contract.ts';
 import { readPages } from '../../engine/pages.ts';
 import { HoldfastError } from '../../model/errors.ts';

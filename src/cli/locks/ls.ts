@@ -1,4 +1,4 @@
-import { claimantName, displayName, kindOf } from '../../client/describe-queue.ts';
+import { claimantName, displayName, kindOf } from '../../client/report/describe-queue.ts';
 import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';

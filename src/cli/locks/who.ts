@@ -1,6 +1,6 @@
 /** `holdfast who`: shows the holder of a lock, and the clients that wait for it. */
 
-import { claimantName } from '../../client/describe-queue.ts';
+import { claimantName } from '../../client/report/describe-queue.ts';
 import type { Claim } from '../../engine/contract.ts';
 import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';

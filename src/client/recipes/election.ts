@@ -110,7 +110,9 @@ export class Election {
     } finally {
       unlink();
       // The end of this call often ends the program, which must not cut off the work that still drains.
-      if (drain.signal.aborted && signal.reason === drain.signal.reason) await drain.closed.promise;
+      // Within another grant, the caller is such work itself.
+      const isDrained = drain.signal.aborted && signal.reason === drain.signal.reason;
+      if (isDrained && !options.within) await drain.closed.promise;
     }
   }
 

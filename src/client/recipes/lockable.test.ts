@@ -1,4 +1,5 @@
 import { expect, test, vi } from 'vitest';
+import { setUp } from '../../../test/support/clients.ts';
 import { deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
@@ -101,4 +102,16 @@ test('a guard that was not awaited is refused', async () => {
   await using hf = await connect('memory:');
   const guards = [Promise.resolve({ fence: fenceMock() }) as never];
   await expect(hf.lock('a').run(() => {}, { guards })).rejects.toThrow('a list of open guards');
+});
+
+test('`tryRun` gives up on a guard that does not answer, and releases the lock', async () => {
+  const { hf, pass } = await setUp();
+  const guards = [{ fence: () => new Promise<void>(() => {}) }];
+  const failed = vi.fn();
+  hf.lock('a')
+    .tryRun(() => {}, { guards })
+    .catch(failed);
+  await pass(11_000);
+  expect(failed.mock.calls).toMatchObject([[{ code: 'deadline-exceeded' }]]);
+  expect(hf.stats().grants).toBe(0);
 });

@@ -7,8 +7,8 @@ import type { OptionNames } from '../../model/options.ts';
 import { type AcquireOptions, acquire, type TryOptions } from '../acquire.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant, type GrantInit } from '../grant.ts';
-import type { RecipeKind } from '../instrumentation.ts';
 import { mayWait, TRY_TIMEOUT_MS, WAIT_OPTIONS, withLimits } from '../limits.ts';
+import type { RecipeKind } from '../report/instrumentation.ts';
 import {
   type FenceOptions,
   runWithGrant,
@@ -41,6 +41,9 @@ const ACQUIRE_OPTIONS: OptionNames<AcquireOptions> = {
   within: true,
   onWait: 'function',
 };
+
+/** A try must end, but a guard may first have to remove a paused holder. */
+const TRY_FENCE_MS = 10_000;
 
 export class Lockable<G extends Grant> {
   readonly #context: ClientContext;
@@ -82,7 +85,9 @@ export class Lockable<G extends Grant> {
     work: (grant: G) => T | Promise<T>,
     options: TryOptions & FenceOptions = {},
   ): Promise<TryResult<T>> {
-    return tryRunWithGrant(this.#context, (rest) => this.tryAcquire(rest), work, options);
+    const { guards, signal, ...rest } = { ...options };
+    const take = () => this.tryAcquire({ ...rest, signal });
+    return tryRunWithGrant(this.#context, take, work, { guards, signal, wait: TRY_FENCE_MS });
   }
 
   /** A client that drains waits for the call and for its grant. */

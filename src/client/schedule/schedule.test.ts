@@ -6,7 +6,7 @@ import type { Batch, Engine, Operation } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import { Client } from '../client.ts';
-import type { TickEnd } from '../instrumentation.ts';
+import type { TickEnd } from '../report/instrumentation.ts';
 import { stateKey } from './records.ts';
 import type { ScheduleOptions } from './scheduler.ts';
 import type { ScheduleState } from './state.ts';

@@ -13,11 +13,11 @@ import { type Duration, parseDuration, parseDurationStrict } from '../../model/d
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { ClientContext } from '../context.ts';
-import type { SchedulerStatus } from '../instrumentation.ts';
 import type { WaitOptions } from '../limits.ts';
 import { withLimits } from '../limits.ts';
 import { checkName } from '../names.ts';
 import { Group, type Membership } from '../recipes/group.ts';
+import type { SchedulerStatus } from '../report/instrumentation.ts';
 import { findDayWithoutRun } from './clock-changes.ts';
 import { processName } from './definition.ts';
 import { cronOf, firstTickAfter, type Recurrence } from './expression.ts';

@@ -1,6 +1,5 @@
 /** Tests the steps of a schedule's state, which are pure functions. */
 import { describe, expect, test } from 'vitest';
-import { utf8 } from '../../base/bytes.ts';
 import { describeAttempts, parseState, statusOf } from './records.ts';
 import {
   backfill,
@@ -333,7 +332,7 @@ test('a period may be a single moment, but cannot run backwards or begin at zero
 test.each(['text', '{"open":[]}', '{"cron":"* * * * *"}'])(
   '%s is not read as a state',
   (stored) => {
-    expect(() => parseState({ value: utf8(stored) })).toThrow('not the state of a schedule');
+    expect(() => parseState({ value: stored })).toThrow('not the state of a schedule');
   },
 );
 

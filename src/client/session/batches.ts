@@ -5,8 +5,8 @@
 import { onAbort } from '../../base/abort.ts';
 import { LIMITS, type OpenedSession, type Operation, type Result } from '../../engine/contract.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
-import type { ClientContext } from '../context.ts';
 import { CONFIRMATION_MS } from '../limits.ts';
+import type { SessionContext } from './context.ts';
 
 /** A refusal is thrown. */
 export type Answer = Exclude<Result, { type: 'refused' }>;
@@ -18,10 +18,7 @@ interface Entry {
   readonly reject: (error: unknown) => void;
 }
 
-type BatchContext = Pick<ClientContext, 'engine' | 'clock' | 'requests'>;
-
-/** On etcd, each claim on one name takes a request of its own, and a batch must be answered well within the TTL. */
-const CLAIMS_PER_NAME_MAX = 16;
+type BatchContext = Pick<SessionContext, 'engine' | 'clock' | 'requests'>;
 
 // Not looked up at each call, because the fake timers of a test may replace it.
 const { nextTick } = process;
@@ -110,18 +107,13 @@ export class Batches {
 
   #takeBatch(): Entry[] {
     const entries: Entry[] = [];
-    const claimsByName = new Map<string, number>();
+    const { batchOperations = LIMITS.operations } = this.#context.engine.properties;
     let sizeBytes = 0;
     for (const entry of this.#unsent) {
       sizeBytes += entry.sizeBytes;
-      if (sizeBytes > LIMITS.batchBytes || entries.length === LIMITS.operations) break;
+      if (sizeBytes > LIMITS.batchBytes || entries.length === batchOperations) break;
       this.#unsent.delete(entry);
       entries.push(entry);
-      if (entry.operation.type !== 'claim') continue;
-      const name = entry.operation.names[0]!;
-      const claims = (claimsByName.get(name) ?? 0) + 1;
-      if (claims === CLAIMS_PER_NAME_MAX) break;
-      claimsByName.set(name, claims);
     }
     return entries;
   }

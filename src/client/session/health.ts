@@ -3,7 +3,7 @@ import { abortable } from '../../base/abort.ts';
 import { inBackground, waitAtMost, waitUntil } from '../../base/clock.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import type { ClientContext } from '../context.ts';
+import type { SessionContext } from './context.ts';
 
 /** Runs before each renewal. After a failed check, the process renews no session and takes no lock, so that another can take over. */
 export interface HealthCheck {
@@ -13,7 +13,7 @@ export interface HealthCheck {
   readonly loopLag?: Duration | undefined;
 }
 
-type HealthContext = Pick<ClientContext, 'clock' | 'requests'>;
+type HealthContext = Pick<SessionContext, 'clock' | 'requests'>;
 
 export class Health {
   isFailing = false;

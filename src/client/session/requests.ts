@@ -5,7 +5,7 @@ import { type Clock, inBackground } from '../../base/clock.ts';
 import type { Random } from '../../base/random.ts';
 import { isTransient } from '../../engine/contract.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
-import { type Log, retryLogger } from '../log.ts';
+import { type Log, retryLogger } from '../report/log.ts';
 
 /** A request without an answer is sent again after this time. */
 export const ANSWER_MS_MAX = 5_000;

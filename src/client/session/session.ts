@@ -7,10 +7,10 @@
  */
 import type { ClaimId, OpenedSession, Operation, SessionId } from '../../engine/contract.ts';
 import { HoldfastError, type LossReason } from '../../model/errors.ts';
-import type { ClientContext } from '../context.ts';
 import { TRY_TIMEOUT_MS } from '../limits.ts';
 import { type Answer, Batches } from './batches.ts';
 import { OwnClaim } from './claim.ts';
+import type { SessionContext } from './context.ts';
 import type { Health } from './health.ts';
 import { SharedTimeout } from './shared-timeout.ts';
 import type { DeadlineGuard } from './watchdog.ts';
@@ -22,8 +22,6 @@ export interface Renewal {
   /** Less than a third of the TTL was left, because renewals failed or the event loop was blocked. */
   readonly late: boolean;
 }
-
-export type SessionContext = Omit<ClientContext, 'sessions'>;
 
 export interface SessionInit extends OpenedSession {
   readonly sentAtMs: number;

@@ -8,8 +8,9 @@ import type { OpenedSession, Operation, SessionRequest } from '../../engine/cont
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { type Answer, Batches } from './batches.ts';
+import type { SessionContext } from './context.ts';
 import { Health, type HealthCheck } from './health.ts';
-import { Session, type SessionContext } from './session.ts';
+import { Session } from './session.ts';
 
 export interface SessionOptions {
   /** How long the locks of this client stay taken after it crashes or loses its connection. Default 10 s. */

@@ -55,7 +55,8 @@ export function etcdEngine(
 }
 
 class EtcdEngine implements Engine {
-  readonly properties: Properties = { name: 'etcd', isDurable: true };
+  /** Permits, and claims on one name, each take requests of their own. */
+  readonly properties: Properties = { name: 'etcd', isDurable: true, batchOperations: 64 };
   readonly #store: Store;
   readonly #time: Time;
   readonly #sessions = new Map<SessionId, Session>();

@@ -153,11 +153,6 @@ export function encodeVersion(kv: Omit<KeyValue, 'key'>): Bytes {
 /** The initial checksum of a store. It is not 0, because clients of etcd take that for "no checksum". */
 export const HASH_OF_NOTHING = 1;
 
-/** Adds one key to the checksum of a store. All engines compute the same checksum. */
-export function addToHash(hash: number, kv: KeyValue): number {
-  return hashVersion(hash, kv.key, encodeVersion(kv));
-}
-
 /** Like `addToHash`, for a version that is already encoded. */
 export function hashVersion(hash: number, key: Bytes, record: Bytes): number {
   return crc32c(record, crc32c(key, hash));

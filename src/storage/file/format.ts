@@ -17,7 +17,7 @@ export interface Format {
   beginHistory(table: Table, known: KnownHistory, wallMs: number): Progress;
 }
 
-export interface Progress {
+interface Progress {
   /** 0 in a format without eras. */
   readonly era: number;
   /** The highest token. */

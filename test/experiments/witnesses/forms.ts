@@ -3,17 +3,17 @@ import { fromBase64url } from '../../../src/base/base64url.ts';
 import { type Bytes, EMPTY } from '../../../src/base/bytes.ts';
 import type { SealRule } from '../../../src/guard/grants/guard-options.ts';
 import { certificateKeys, joinSignatures, signatureOf } from '../../../src/witness/certificate.ts';
-import { calculate, type Share } from '../../../src/witness/curve-thread.ts';
 import { type WitnessGroup, witnessGroup } from '../../../src/witness/group.ts';
 import type { VerifierKey } from '../../../src/witness/note.ts';
 import { parsePolicy } from '../../../src/witness/policy.ts';
+import { calculate, type Share } from '../../../src/witness/threshold/curve-thread.ts';
 import {
   dealShares,
   readShare,
   THRESHOLD,
   ThresholdCertifier,
-} from '../../../src/witness/threshold.ts';
-import { parseThresholdKey } from '../../../src/witness/threshold-key.ts';
+} from '../../../src/witness/threshold/threshold.ts';
+import { parseThresholdKey } from '../../../src/witness/threshold/threshold-key.ts';
 
 type Keys = SealRule['keys'];
 type Signatures = ReadonlyMap<VerifierKey, Bytes>;

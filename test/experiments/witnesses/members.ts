@@ -13,7 +13,7 @@ import { type SealKeySet, verifySeal } from '../../../src/guard/seals/seal.ts';
 import type { SealClaims } from '../../../src/model/seal.ts';
 import { writeCertificate } from '../../../src/witness/certificate.ts';
 import type { SignerKey, VerifierKey } from '../../../src/witness/note.ts';
-import { readShare, signShare } from '../../../src/witness/threshold.ts';
+import { readShare, signShare } from '../../../src/witness/threshold/threshold.ts';
 import { Witness } from '../../../src/witness/witness.ts';
 import { listen } from '../../support/listening.ts';
 import { MAIN } from '../../support/servers/holdfast.ts';

@@ -124,13 +124,11 @@ export class Model {
       ...claim,
       token: this.#tokens.toEngine(claim.token),
     });
-    return this.#machine
-      .queues({ exactly })
-      .items.map(({ name, holders, waiters }) => ({
-        name,
-        holders: holders.map(translate),
-        waiters: waiters.map(translate),
-      }));
+    return this.#machine.queues({ exactly }).items.map(({ name, holders, waiters }) => ({
+      name,
+      holders: holders.map(translate),
+      waiters: waiters.map(translate),
+    }));
   }
 
   records(exactly: readonly string[]): StoredRecord[] {

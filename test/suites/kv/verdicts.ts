@@ -18,7 +18,6 @@ export {
   duplicate,
   failWith,
   onCall,
-  pass,
   sometimes,
   type Verdict,
 } from '../../../src/testing/verdicts.ts';

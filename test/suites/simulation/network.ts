@@ -32,7 +32,7 @@ export const GOOD_CONDITIONS: NetworkConditions = {
 const TIMEOUT_MS = 1_500;
 const LATE_MS_MAX = 20_000;
 
-export const FAULTS = [
+const FAULTS = [
   'lost requests',
   'lost answers',
   'late requests',

@@ -31,7 +31,7 @@ export interface ScenarioResult {
 }
 
 /** Observes the leader of the election. */
-export type Observe = (
+type Observe = (
   process: SimulatedProcess,
   signal: AbortSignal,
 ) => AsyncIterable<Leader | undefined>;

@@ -24,7 +24,7 @@ export type KvFeature =
   /** The case may raise the era. */
   | 'era';
 
-export interface OpenOptions {
+interface OpenOptions {
   /** The space quota in bytes. Set for cases that need `quota`. */
   readonly quotaBytes?: number;
 }

@@ -4,9 +4,9 @@
  */
 import { createRequire } from 'node:module';
 import { Worker } from 'node:worker_threads';
-import type { Bytes } from '../base/bytes.ts';
-import { type Deferred, deferred } from '../base/deferred.ts';
-import { HoldfastError } from '../model/errors.ts';
+import type { Bytes } from '../../base/bytes.ts';
+import { type Deferred, deferred } from '../../base/deferred.ts';
+import { HoldfastError } from '../../model/errors.ts';
 
 /** Calculations that may wait for the thread. Further ones are refused. */
 const WAITING_MAX = 1_000;

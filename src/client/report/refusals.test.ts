@@ -1,6 +1,6 @@
 /** The records of refused writes are bounded in number and in time. */
 import { expect, it, vi } from 'vitest';
-import { setUp } from '../../test/support/clients.ts';
+import { setUp } from '../../../test/support/clients.ts';
 
 const HOUR_MS = 3_600_000;
 

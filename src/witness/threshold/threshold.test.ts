@@ -1,18 +1,18 @@
 /** Certificates with one signature, from witnesses on real stores. The network is replaced by calls. */
 import { Worker } from 'node:worker_threads';
 import { beforeAll, expect, test, vi } from 'vitest';
-import { ManualClock } from '../base/clock.ts';
-import { openMemoryEngine } from '../engine/memory.ts';
-import { GrantVerifier } from '../guard/grants/grant-verifier.ts';
-import { generateSealKey, sealKeySet, sealToken, verifySeal } from '../guard/seals/seal.ts';
-import type { SealedToken } from '../model/seal.ts';
-import { signedText } from './certificate.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { openMemoryEngine } from '../../engine/memory.ts';
+import { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
+import { generateSealKey, sealKeySet, sealToken, verifySeal } from '../../guard/seals/seal.ts';
+import type { SealedToken } from '../../model/seal.ts';
+import { signedText } from '../certificate.ts';
+import { type WitnessGroup, witnessGroup } from '../group.ts';
+import { toBase64 } from '../note.ts';
+import { answer } from '../requests.ts';
+import { Witness } from '../witness.ts';
 import { calculate } from './curve-thread.ts';
-import { type WitnessGroup, witnessGroup } from './group.ts';
-import { toBase64 } from './note.ts';
-import { answer } from './requests.ts';
 import { dealShares, readShare, THRESHOLD } from './threshold.ts';
-import { Witness } from './witness.ts';
 
 const clock = new ManualClock({ wallMs: 1_000_000 });
 const sealKeys = sealKeySet([generateSealKey('k')]);

@@ -6,14 +6,14 @@
  * operation was refused all the same. Records are written at most once a second, however often a stale
  * holder tries.
  */
-import { sleep, waitAtMost } from '../base/clock.ts';
-import type { Token } from '../model/token.ts';
-import type { ClientContext } from './context.ts';
-import { withLimits } from './limits.ts';
-import { reservedKey } from './names.ts';
+import { sleep, waitAtMost } from '../../base/clock.ts';
+import type { Token } from '../../model/token.ts';
+import type { ClientContext } from '../context.ts';
+import { withLimits } from '../limits.ts';
+import { reservedKey } from '../names.ts';
+import { ANSWER_MS_MAX } from '../session/requests.ts';
+import type { UnrenewedSession } from '../session/sessions.ts';
 import type { RefusalRecord } from './refusal-record.ts';
-import { ANSWER_MS_MAX } from './session/requests.ts';
-import type { UnrenewedSession } from './session/sessions.ts';
 
 /** An operation that a guard refused. */
 export interface Refusal {

@@ -1,9 +1,9 @@
 /** The public key of threshold certificates (`threshold.ts`), as it stands in a policy file. */
 
 import { createHash } from 'node:crypto';
-import type { Bytes } from '../base/bytes.ts';
-import { invalidArgument } from '../model/errors.ts';
-import { fromBase64, toBase64 } from './note.ts';
+import type { Bytes } from '../../base/bytes.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import { fromBase64, toBase64 } from '../note.ts';
 
 const COEFFICIENT_BYTES = 96;
 

@@ -1,5 +1,5 @@
 /** What the client stores about a refusal, and the console reads. */
-import type { Token } from '../model/token.ts';
+import type { Token } from '../../model/token.ts';
 
 /** Its times are from the wall clock of the guard. */
 export interface RefusalRecord {

@@ -2,12 +2,12 @@
  * Reports acquires and holds to a tracer, as spans, and to an observer, as events. Recipes use it only if
  * the client has one of the two.
  */
-import type { Clock } from '../base/clock.ts';
-import type { Span, Tracer } from '../base/tracer.ts';
-import { type ErrorCode, HoldfastError, type LossReason } from '../model/errors.ts';
-import type { Token } from '../model/token.ts';
-import type { Grant } from './grant.ts';
-import type { Renewal } from './session/session.ts';
+import type { Clock } from '../../base/clock.ts';
+import type { Span, Tracer } from '../../base/tracer.ts';
+import { type ErrorCode, HoldfastError, type LossReason } from '../../model/errors.ts';
+import type { Token } from '../../model/token.ts';
+import type { Grant } from '../grant.ts';
+import type { Renewal } from '../session/session.ts';
 
 export type RecipeKind = 'lock' | 'read-write-lock' | 'semaphore' | 'multi-lock' | 'election';
 

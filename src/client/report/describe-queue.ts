@@ -1,6 +1,6 @@
 /** Names queues and claims for people, in the commands and in the console. */
-import { decodeComponent } from '../base/url.ts';
-import type { Claim, Queue } from '../engine/contract.ts';
+import { decodeComponent } from '../../base/url.ts';
+import type { Claim, Queue } from '../../engine/contract.ts';
 
 export const KINDS = ['lock', 'election', 'read-write lock', 'semaphore', 'group'] as const;
 export type QueueKind = (typeof KINDS)[number];

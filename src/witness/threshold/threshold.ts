@@ -5,14 +5,14 @@
  * no witness knows.
  */
 
-import { fromBase64url, toBase64url } from '../base/base64url.ts';
-import { type Bytes, EMPTY, text } from '../base/bytes.ts';
-import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import { type AskOptions, askWitnesses } from './ask.ts';
-import { joinSignatures, signedText } from './certificate.ts';
+import { fromBase64url, toBase64url } from '../../base/base64url.ts';
+import { type Bytes, EMPTY, text } from '../../base/bytes.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { type AskOptions, askWitnesses } from '../ask.ts';
+import { joinSignatures, signedText } from '../certificate.ts';
+import type { VerifierKey } from '../note.ts';
+import type { Policy } from '../policy.ts';
 import { calculate, type Share } from './curve-thread.ts';
-import type { VerifierKey } from './note.ts';
-import type { Policy } from './policy.ts';
 import { parseThresholdKey, type ThresholdKey, writeThresholdKey } from './threshold-key.ts';
 
 /** The key id of these certificates. */
