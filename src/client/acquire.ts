@@ -93,7 +93,7 @@ async function acquireOn(
     if (claim.loss) throw brokenError(request, claim);
     return claim;
   } catch (error) {
-    throw await giveUp(context, request, claim, { error: session.refusal ?? error, signal });
+    throw await giveUp(context, request, claim, { error: session.noticesError ?? error, signal });
   }
 }
 

@@ -2,7 +2,7 @@
 import type { Hold } from '../engine/contract.ts';
 import type { ClientContext } from './context.ts';
 import { checkText } from './names.ts';
-import { sendOnce } from './write.ts';
+import { applyOnce } from './write.ts';
 
 const NOTE_LENGTH_MAX = 500;
 
@@ -20,5 +20,5 @@ export async function breakHold(
   const text = `forced release by ${by}: ${reason}`.slice(0, NOTE_LENGTH_MAX).toWellFormed();
   const hold = { name, token, generation };
   const note = checkText(text, 'reason');
-  return (await sendOnce(context, { type: 'break', hold, note }, signal)).type === 'done';
+  return (await applyOnce(context, { type: 'break', hold, note }, signal)).type === 'done';
 }

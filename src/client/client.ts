@@ -195,7 +195,7 @@ export interface CloseOptions {
 }
 
 export interface ClientStats {
-  /** The number of live sessions: one for each TTL in use. */
+  /** The number of live sessions: one for each TTL in use, and for each claim with a lock-delay. */
   readonly sessions: number;
   /** The number of grants that are held on them. */
   readonly grants: number;
@@ -215,7 +215,7 @@ export class Client implements AsyncDisposable {
   readonly #calls = new AbortController();
   #closing: Promise<void> | undefined;
   /** Settles after `#closing`; see `ClientContext.closing`. */
-  #closed: Promise<void> | undefined;
+  #afterClose: Promise<void> | undefined;
 
   /** `ownsEngine`: `close` closes the engine, too. @internal */
   constructor(
@@ -245,7 +245,7 @@ export class Client implements AsyncDisposable {
       instrumentation:
         tracer || observer ? new Instrumentation({ clock, backend, tracer, observer }) : undefined,
       closed: this.#calls.signal,
-      closing: () => this.#closed,
+      closing: () => this.#afterClose,
     };
     this.#context = { ...shared, sessions: new Sessions(shared, options) };
     this.#refusals = new RefusalReporter(this.#context);
@@ -386,7 +386,7 @@ export class Client implements AsyncDisposable {
     if (drainMs > 0 && !this.#closing) return this.#drain(drainMs).then(() => this.close());
     if (!this.#closing) {
       this.#closing = this.#close();
-      this.#closed = this.#closing
+      this.#afterClose = this.#closing
         .then(nextTurn, nextTurn)
         .then(this.#context.drain.closed.resolve);
     }

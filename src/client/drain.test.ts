@@ -1,7 +1,9 @@
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test, vi } from 'vitest';
+import { setUp } from '../../test/support/clients.ts';
 import { deferred } from '../base/deferred.ts';
+import { delay, onMethod } from '../testing/verdicts.ts';
 import { type Client, connect } from './client.ts';
 
 const QUIET = { log: () => {} };
@@ -95,4 +97,25 @@ test('a drain ends a leader that works within another grant', async () => {
   await begun.promise;
   await hf.close({ drain: '5s' });
   await expect(running).resolves.toBeUndefined();
+});
+
+test('a drain waits until a grant is detached', async () => {
+  const { hf, other, link, finish } = await setUp();
+  const grant = await hf.lock('a').acquire();
+  link.inject(onMethod('apply', delay(100)));
+  const [, text] = await finish(Promise.all([hf.close({ drain: '30s' }), grant.detach()]));
+  expect((await other.resume(text)).token).toBe(grant.token);
+});
+
+test('a client that closes delays only the locks that it has held', async () => {
+  const { hf, other, pass, finish, queues } = await setUp();
+  const held = await other.lock('awaited').acquire();
+  await hf.lock('held', { lockDelay: '1h' }).acquire();
+  hf.lock('awaited', { lockDelay: '1h' })
+    .acquire()
+    .catch(() => {});
+  await pass();
+  await finish(hf.close());
+  await held.release();
+  expect(await queues()).toMatchObject([{ name: 'held' }]);
 });

@@ -282,10 +282,11 @@ export class Grant implements AsyncDisposable {
         void this.release();
       }
     };
+    const endWork = context.drain.beginWork();
     return await withLimits(context, options, detach, {
       names: DETACH_OPTIONS,
       until: session.signal,
-    });
+    }).finally(endWork);
   }
 
   toJSON(): GrantRecord {

@@ -1,4 +1,5 @@
 /** The reads of a client. They are repeated until they are answered. Names and keys include the namespace. */
+import { SharedCalls } from '../base/shared-calls.ts';
 import { SharedReads } from '../base/shared-reads.ts';
 import {
   type Claim,
@@ -23,6 +24,7 @@ export class Reader {
   readonly #requests: Requests;
   readonly #limit = new ConcurrencyLimit(READS_MAX);
   readonly #glances = new SharedReads<Page<Queue>>();
+  readonly #waits = new SharedCalls<void>();
 
   constructor(engine: Engine, requests: Requests) {
     this.#engine = engine;
@@ -31,7 +33,7 @@ export class Reader {
 
   async queue(name: string, signal: AbortSignal): Promise<Queue> {
     const { items } = await this.#read(
-      (limit) => this.#engine.queues({ exactly: [name] }, limit),
+      (attempt) => this.#engine.queues({ exactly: [name] }, attempt),
       signal,
     );
     return items[0] ?? { name, holders: [], waiters: [] };
@@ -44,7 +46,7 @@ export class Reader {
   ): Promise<readonly Queue[] | undefined> {
     const read = () =>
       this.#requests.once(
-        (limit) => this.#engine.queues({ exactly: names }, limit),
+        (attempt) => this.#engine.queues({ exactly: names }, attempt),
         ANSWER_MS_MAX,
         closed,
       );
@@ -52,8 +54,8 @@ export class Reader {
   }
 
   async records(query: Query, signal: AbortSignal): Promise<Page<StoredRecord>> {
-    if ('exactly' in query) checkKeys(query.exactly);
-    return await this.#read((limit) => this.#engine.records(query, limit), signal);
+    if ('exactly' in query) checkRequestSize(query.exactly);
+    return await this.#read((attempt) => this.#engine.records(query, attempt), signal);
   }
 
   async record(key: string, signal: AbortSignal): Promise<StoredRecord | undefined> {
@@ -75,11 +77,29 @@ export class Reader {
 
   /** Streams end only with an error, which may be the reason of `signal`. */
   followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]> {
-    return this.#requests.follow((limit) => this.#engine.followHolders(name, limit), signal);
+    return this.#requests.follow((attempt) => this.#engine.followHolders(name, attempt), signal);
   }
 
   followRecords(prefix: string, signal: AbortSignal): AsyncIterable<RecordUpdate> {
-    return this.#requests.follow((limit) => this.#engine.followRecords(prefix, limit), signal);
+    return this.#requests.follow((attempt) => this.#engine.followRecords(prefix, attempt), signal);
+  }
+
+  /** Waits until a record is deleted or replaced. Thousands of calls may wait for one, so they share a stream. */
+  waitForChange(
+    { key, version }: StoredRecord,
+    history: string,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const follow = async (shared: AbortSignal): Promise<void> => {
+      let seen = { history, version };
+      for await (const update of this.followRecords(key, shared)) {
+        const record = update.records.find((one) => one.key === key);
+        if (!record && !update.isWhole && !update.deleted.includes(key)) continue;
+        if (!record || (seen.history === update.history && seen.version !== record.version)) return;
+        seen = { history: update.history, version: record.version };
+      }
+    };
+    return this.#waits.join(`${history} ${version} ${key}`, follow, signal);
   }
 
   #read<T>(send: (signal: AbortSignal) => Promise<T>, signal: AbortSignal): Promise<T> {
@@ -88,7 +108,7 @@ export class Reader {
 }
 
 /** Checks the keys of one request. Errors: `request-too-large`. */
-export function checkKeys(keys: readonly string[]): void {
+export function checkRequestSize(keys: readonly string[]): void {
   if (keys.length > LIMITS.items) {
     const text = `a transaction has at most ${LIMITS.items} reads and writes, and a required lock counts as two: split it`;
     throw new HoldfastError('request-too-large', text);

@@ -3,7 +3,7 @@ import { backOff } from '../base/backoff.ts';
 import type { Operation, WriteOperation } from '../engine/contract.ts';
 import { HoldfastError, withOutcome } from '../model/errors.ts';
 import type { ClientContext } from './context.ts';
-import { checkKeys } from './reader.ts';
+import { checkRequestSize } from './reader.ts';
 import type { Answer } from './session/batches.ts';
 import type { Session } from './session/session.ts';
 
@@ -20,7 +20,7 @@ export function write(
   { expect = [], holds = [], changes = [], history, session: given }: Write,
   signal: AbortSignal,
 ): Promise<Answer> {
-  checkKeys([
+  checkRequestSize([
     ...[...expect, ...changes].map(({ key }) => key),
     ...holds.flatMap(({ name }) => [name, name]),
   ]);
@@ -28,7 +28,8 @@ export function write(
     const isCurrent = history === undefined || history === session.history;
     if (isCurrent && changes.length > 0)
       return await session.send({ type: 'write', expect, holds, changes }, signal);
-    // Without changes, every outcome is known. If the session is outdated, and not the read, the engine refuses this.
+    // If the histories differ, the read or the session is stale. A write without changes tells which: a stale session
+    // fails, and is replaced. Its outcome is always known.
     const answer = await session
       .send({ type: 'write', expect, holds, changes: [] }, signal)
       .catch((error) => {
@@ -39,7 +40,7 @@ export function write(
   return given ? send(given) : onAnySession(context, send, signal);
 }
 
-export function sendOnce(
+export function applyOnce(
   context: ClientContext,
   operation: Operation,
   signal: AbortSignal,

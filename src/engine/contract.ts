@@ -77,8 +77,8 @@ export interface Properties {
   readonly name: string;
   /** False if acknowledged writes can be lost while clients go on running. */
   readonly isDurable: boolean;
-  /** For an engine that could not always answer a full batch within a short TTL: the client sends smaller ones. */
-  readonly batchOperations?: number;
+  /** How many of these operations to send at once, at least one. For an engine that may be too slow for a full batch. */
+  readonly batchLength?: (operations: readonly Operation[]) => number;
 }
 
 /** Every engine accepts this much, so a program that works on one works on all. The client checks it. */

@@ -4,7 +4,7 @@ import { utf8 } from '../base/bytes.ts';
 import { type Client, connect } from '../client/client.ts';
 import { withLimits } from '../client/limits.ts';
 import { checkText, reservedKey } from '../client/names.ts';
-import { checkKeys } from '../client/reader.ts';
+import { checkRequestSize } from '../client/reader.ts';
 import { parseSchedules, schedulesPrefix, stateKey } from '../client/schedule/records.ts';
 import { addTick } from '../client/schedule/store.ts';
 import type { Engine } from '../engine/contract.ts';
@@ -81,7 +81,7 @@ export async function serveApi(
   const query = new URL(request.url).searchParams;
   const prefix = checkText(query.get('prefix') ?? '', 'prefix');
   const name = checkText(query.get('name') ?? '', 'name');
-  checkKeys([prefix, name]);
+  checkRequestSize([prefix, name]);
   // On a server, the page watches the keys instead, which also have a past.
   if (request.method === 'GET' && path === 'holders' && !source.about.isServer) {
     return streamHolders(source.engine, name, request.signal);

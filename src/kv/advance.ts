@@ -1,4 +1,4 @@
-/** Lets tokens go on from the clock, after a loss of history that the engine could not notice. */
+/** Lets tokens go on from the clock, after a loss of history that the kv could not notice. */
 
 import { eraByClock, revisionByClock } from '../model/new-history.ts';
 import { type Token, tokenAt } from '../model/token.ts';
@@ -7,12 +7,12 @@ import type { Header } from './model/transaction.ts';
 
 /** Ends all sessions. Later tokens are above the clock, above `above`, and above the token that is returned. */
 export async function advanceFrom(
-  engine: Kv,
+  kv: Kv,
   header: Header,
   { wallMs, above }: { readonly wallMs: number; readonly above: Token },
 ): Promise<Token> {
   // Running clients accept only a higher era than they know, and a restored store has forgotten its later eras.
   const era = Math.max(header.era + 1, eraByClock(wallMs));
-  const raised = await engine.raiseEra(era, { above: Math.max(above, revisionByClock(wallMs)) });
+  const raised = await kv.raiseEra(era, { above: Math.max(above, revisionByClock(wallMs)) });
   return tokenAt(raised, raised.revision);
 }

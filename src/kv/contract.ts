@@ -45,12 +45,12 @@ export interface CallOptions {
   /** An abort ends the wait. A write in progress may still happen (`outcome: 'unknown'`). */
   readonly signal?: AbortSignal | undefined;
   /**
-   * Refuses a write by throwing. An embedded engine calls it in the commit, immediately before it evaluates the
+   * Refuses a write by throwing. An embedded kv calls it in the commit, immediately before it evaluates the
    * write, so that nothing can change in between. Other engines ignore it.
    */
   readonly authorize?: ((leases?: LeaseKeys) => void) | undefined;
   /**
-   * An embedded engine refuses the call with `TOO_COSTLY`, and changes nothing, if it would read or replace more data
+   * An embedded kv refuses the call with `TOO_COSTLY`, and changes nothing, if it would read or replace more data
    * than it can in a fraction of a millisecond. Other engines ignore this.
    */
   readonly onlyIfCheap?: boolean | undefined;
@@ -77,7 +77,7 @@ export interface RaiseOptions extends CallOptions {
   readonly above?: Token | undefined;
 }
 
-/** The properties and limits of an engine. */
+/** The properties and limits of a kv. */
 export interface Capabilities {
   /** A short name for messages: `memory`, `file`, `etcd`. */
   readonly name: string;
@@ -184,10 +184,9 @@ export interface SynchronousKv {
   keepAlive(id: LeaseId): LeaseRenewal | undefined;
 }
 
-/** The source of an engine's metrics. */
+/** The source of a kv's metrics. */
 interface KvMetrics {
-  /** Returns `undefined` while another process owns the store. */
-  read(): KvMetricsSnapshot | undefined;
+  read(): KvMetricsSnapshot;
   /**
    * Sets the listener for commits. It gets the milliseconds from the evaluation until the commit is durable.
    */

@@ -6,6 +6,7 @@
  */
 
 import { openEngine } from '../engine/open.ts';
+import { invalidArgument } from '../model/errors.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
 import { CertifiedLog, type LogOptions } from './log.ts';
 
@@ -27,5 +28,10 @@ export async function openLog(
   options: LogOptions = {},
 ): Promise<CertifiedLog> {
   checkOptions(options, LOG_OPTIONS);
+  if (/^(?!file:|memory:)[a-z][a-z0-9+]+:/i.test(`${place}`)) {
+    throw invalidArgument(
+      'openLog: give a directory, because other users of a database could read the key of the log',
+    );
+  }
   return await CertifiedLog.open(await openEngine(place), options);
 }

@@ -92,8 +92,8 @@ describe('holdfast run', () => {
         '--',
         'true',
       ],
-      // The generation of an earlier process that had this grant.
-      lost: ['release', grant.replace(/"generation":\d+/, '"generation":1')],
+      // Not the generation that holds the lock.
+      lost: ['release', grant.replace(/"generation":\d+/, '"generation":2')],
       timedOut: ['run', '--wait', '10s', 'taken', '--', 'true'],
       cannotStart: ['run', 'a', '--', '/'],
       notFound: ['run', 'b', '--', './missing'],

@@ -1,5 +1,5 @@
 /** Barriers that are open only for a moment, and waiting during an outage. */
-import { expect, it } from 'vitest';
+import { expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../../test/suites/recipes/world.ts';
 import { NEVER_ARRIVES, setUp, TTL_MS } from '../../../test/support/clients.ts';
 import { delayAnswer, onMethod } from '../../testing/verdicts.ts';
@@ -21,9 +21,13 @@ it.each([true, false])(
 );
 
 it('a stream that never begins is opened again', async () => {
-  const { hf, link, finish } = await setUp();
+  const { hf, link, pass, finish } = await setUp();
+  await hf.barrier('x').hold();
   const loss = link.inject(onMethod('followRecords', NEVER_ARRIVES, 1));
-  await finish(hf.barrier('x').wait(), TTL_MS);
+  const waiting = hf.barrier('x').wait();
+  await pass();
+  await hf.barrier('x').release();
+  await finish(waiting, TTL_MS);
   expect(loss.hits).toBe(1);
 });
 
@@ -33,4 +37,16 @@ it.each([0, 600])('a closed barrier is not reported as an outage after %d ms', a
   await expect(finish(hf.barrier('x').wait({ wait }), wait)).rejects.toMatchObject({
     code: 'deadline-exceeded',
   });
+});
+
+it('waiters share one stream, which outlasts the first of them', async () => {
+  const { hf, link, pass, finish } = await setUp();
+  await hf.barrier('x').hold();
+  const streams = vi.spyOn(link, 'followRecords');
+  trackSettlement(hf.barrier('x').wait({ wait: 100 }));
+  const waits = Array.from({ length: 50 }, () => hf.barrier('x').wait());
+  await pass(200);
+  await hf.barrier('x').release();
+  await finish(Promise.all(waits));
+  expect(streams).toHaveBeenCalledOnce();
 });

@@ -1,6 +1,5 @@
 /** A barrier that one process closes and opens for all others. It is closed while its record exists. */
 import { HoldfastError } from '../../model/errors.ts';
-import type { Token } from '../../model/token.ts';
 import type { ClientContext } from '../context.ts';
 import { hasTimedOut, mayWait, type WaitOptions, withLimits } from '../limits.ts';
 import { checkName, reservedKey } from '../names.ts';
@@ -40,22 +39,13 @@ export class Barrier {
   wait(options: WaitOptions = {}): Promise<void> {
     const { reader, namespace } = this.#context;
     return withLimits(this.#context, options, async (signal) => {
-      let closed: { readonly history: string; readonly version: Token } | undefined;
+      const { history, items } = await reader.records({ exactly: [namespace + this.#key] }, signal);
+      if (!items[0]) return;
       try {
-        for await (const {
-          history,
-          isWhole,
-          records: [record],
-          deleted,
-        } of reader.followRecords(namespace + this.#key, signal)) {
-          if (!record && !isWhole && deleted.length === 0) continue;
-          // The record is never rewritten, so a new version shows that the barrier was open in between.
-          if (!record || (closed?.history === history && closed.version !== record.version)) return;
-          closed = { history, version: record.version };
-          if (!mayWait(options)) break;
-        }
+        // The record is never rewritten, so a new version shows that the barrier was open in between.
+        if (mayWait(options)) return await reader.waitForChange(items[0], history, signal);
       } catch (error) {
-        if (!closed || !hasTimedOut(signal)) throw error;
+        if (!hasTimedOut(signal)) throw error;
       }
       throw new HoldfastError('deadline-exceeded', 'no opening of the barrier was seen in time');
     });

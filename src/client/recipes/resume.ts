@@ -8,7 +8,7 @@ import { Grant } from '../grant.ts';
 import { WAIT_OPTIONS, type WaitOptions, withLimits } from '../limits.ts';
 import { checkName } from '../names.ts';
 import type { Session } from '../session/session.ts';
-import { isUnsent, sendOnce } from '../write.ts';
+import { applyOnce, isUnsent } from '../write.ts';
 import { Permit } from './semaphore.ts';
 
 export interface ResumeOptions extends WaitOptions {
@@ -94,7 +94,7 @@ export function releaseDetached(
     await renewSession(context, detached, signal).catch((error) => {
       if (!HoldfastError.is(error, 'permission-denied')) throw error;
     });
-    const { type } = await sendOnce(
+    const { type } = await applyOnce(
       context,
       { type: 'break', hold: holdOf(detached), note: '' },
       signal,

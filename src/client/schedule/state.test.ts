@@ -332,7 +332,9 @@ test('a period may be a single moment, but cannot run backwards or begin at zero
 test.each(['text', '{"open":[]}', '{"cron":"* * * * *"}'])(
   '%s is not read as a state',
   (stored) => {
-    expect(() => parseState({ value: stored })).toThrow('not the state of a schedule');
+    expect(() => parseState({ key: 'k', value: stored, version: 1 })).toThrow(
+      'not the state of a schedule',
+    );
   },
 );
 

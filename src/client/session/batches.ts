@@ -107,14 +107,15 @@ export class Batches {
 
   #takeBatch(): Entry[] {
     const entries: Entry[] = [];
-    const { batchOperations = LIMITS.operations } = this.#context.engine.properties;
     let sizeBytes = 0;
     for (const entry of this.#unsent) {
       sizeBytes += entry.sizeBytes;
-      if (sizeBytes > LIMITS.batchBytes || entries.length === batchOperations) break;
-      this.#unsent.delete(entry);
+      if (sizeBytes > LIMITS.batchBytes || entries.length === LIMITS.operations) break;
       entries.push(entry);
     }
+    const { batchLength } = this.#context.engine.properties;
+    if (batchLength) entries.length = batchLength(entries.map(({ operation }) => operation));
+    for (const entry of entries) this.#unsent.delete(entry);
     return entries;
   }
 

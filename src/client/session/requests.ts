@@ -24,7 +24,7 @@ export class Requests {
   lastFailure: unknown;
   readonly #time: { readonly clock: Clock; readonly random: Random };
   readonly #log: Log;
-  /** That of the last request that was answered. A new one for each request would be slow. */
+  /** Reused after a success, because creating one is slow. */
   #spareController: AbortController | undefined;
 
   constructor(clock: Clock, random: Random, log: Log) {

@@ -43,7 +43,7 @@ export class Session {
   /** Limits the time for which a release waits for its answer. */
   readonly releaseTimeout: SharedTimeout;
   /** Why the engine refuses to send notices. Another session would fare no better. */
-  refusal: unknown;
+  noticesError: unknown;
   readonly #context: SessionContext;
   readonly #init: SessionInit;
   readonly #claims = new Map<ClaimId, OwnClaim>();
@@ -205,7 +205,7 @@ export class Session {
         for (const notice of notices) this.#claims.get(notice.id)?.notice(notice);
       }
     } catch (error) {
-      if (!HoldfastError.is(error, 'session-lost')) this.refusal = error;
+      if (!HoldfastError.is(error, 'session-lost')) this.noticesError = error;
       this.#fail(error);
     }
   }

@@ -1,9 +1,11 @@
 /**
- * The sessions of a client: one for each TTL and lock-delay in use. A session is opened when a call needs it, and ends when
+ * The sessions of a client: one for each TTL in use. A session is opened when a call needs it, and ends when
  * it is idle, so a client that holds nothing sends nothing.
  */
+
 import { abortable, onAbort } from '../../base/abort.ts';
 import { abortAfter, inBackground, waitAtMost, waitUntil } from '../../base/clock.ts';
+import { SharedCalls } from '../../base/shared-calls.ts';
 import type { OpenedSession, Operation, SessionRequest } from '../../engine/contract.ts';
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -35,10 +37,11 @@ export interface UnrenewedSession extends OpenedSession {
   send(operation: Operation, signal: AbortSignal): Promise<Answer>;
 }
 
-interface Opening {
-  readonly session: Promise<Session>;
-  readonly controller: AbortController;
-  callers: number;
+interface SessionKind {
+  /** Calls with the same key share a session. */
+  readonly key: string;
+  readonly ttlMs: number;
+  readonly delayMs: number;
 }
 
 export const TTL_MS_DEFAULT = 10_000;
@@ -57,10 +60,11 @@ export class Sessions {
   readonly #ttlMs: number;
   readonly #health: Health | undefined;
   readonly #live = new Map<string, Session>();
-  readonly #opening = new Map<string, Opening>();
+  readonly #opening = new SharedCalls<Session>();
   /** Lost sessions that the engine may still have. */
   readonly #ending = new Map<Session, Promise<void>>();
   readonly #closing = new AbortController();
+  #delayedClaims = 0;
   #hasWarnedOfName = false;
 
   constructor(context: SessionContext, options: SessionOptions) {
@@ -78,12 +82,17 @@ export class Sessions {
   async forClaim({ ttl, delayMs = 0 }: SessionTerms, signal: AbortSignal): Promise<Session> {
     const ttlMs = ttl === undefined ? this.#ttlMs : parseTtl(ttl);
     if (this.#health) await this.#health.waitUntilPassing(ttlMs, signal);
-    return this.#find(ttlMs, delayMs) ?? (await this.#open(ttlMs, delayMs, signal));
+    // A lost holder's session stays for its lock-delay, and so would other claims of that session.
+    const key = delayMs > 0 ? `delayed ${++this.#delayedClaims}` : `${ttlMs}`;
+    const session = this.#find(key) ?? (await this.#open({ key, ttlMs, delayMs }, signal));
+    if (session.authority === undefined) this.#warnOfMissingName();
+    return session;
   }
 
-  /** A session for a write, which no earlier write of a lost session can follow. */
+  /** Waits for the pending batches of lost sessions, so that none lands after this write. */
   async forWrite(signal: AbortSignal): Promise<Session> {
-    const session = this.#find(this.#ttlMs, 0) ?? (await this.#open(this.#ttlMs, 0, signal));
+    const kind = { key: `${this.#ttlMs}`, ttlMs: this.#ttlMs, delayMs: 0 };
+    const session = this.#find(kind.key) ?? (await this.#open(kind, signal));
     for (const { batches } of this.#ending.keys()) {
       if (batches.sending) await abortable(batches.sending, signal);
     }
@@ -120,39 +129,21 @@ export class Sessions {
     await Promise.all(this.#ending.values());
   }
 
-  #find(ttlMs: number, delayMs: number): Session | undefined {
+  #find(key: string): Session | undefined {
     this.#closing.signal.throwIfAborted();
-    const session = this.#live.get(`${ttlMs}+${delayMs}`);
+    const session = this.#live.get(key);
     return session?.alive ? session : undefined;
   }
 
-  /** Concurrent calls share one request, which ends with the last of them. */
-  async #open(ttlMs: number, delayMs: number, signal: AbortSignal): Promise<Session> {
-    const key = `${ttlMs}+${delayMs}`;
-    let opening = this.#opening.get(key);
-    if (!opening) {
-      const controller = new AbortController();
-      opening = { controller, callers: 0, session: this.#start(ttlMs, delayMs, controller.signal) };
-      this.#opening.set(key, opening);
-    }
-    opening.callers++;
-    try {
-      return await abortable(opening.session, signal);
-    } finally {
-      if (--opening.callers === 0) {
-        this.#opening.delete(key);
-        if (signal.aborted) opening.controller.abort(signal.reason);
-      }
-    }
+  #open(kind: SessionKind, signal: AbortSignal): Promise<Session> {
+    return this.#opening.join(kind.key, (shared) => this.#start(kind, shared), signal);
   }
 
-  async #start(ttlMs: number, delayMs: number, signal: AbortSignal): Promise<Session> {
-    const key = `${ttlMs}+${delayMs}`;
+  async #start({ key, ttlMs, delayMs }: SessionKind, signal: AbortSignal): Promise<Session> {
     const { drift = 0.05, watchdog: hasWatchdog } = this.#options;
     await abortable(this.#tidy(ttlMs), signal);
     const life = delayMs > 0 ? 'ttl' : 'process';
     const opened = await this.#request({ ttlMs: Math.ceil(ttlMs + delayMs), life }, signal, ttlMs);
-    if (opened.authority === undefined) this.#warnOfMissingName();
     const watchdog = hasWatchdog
       ? await (await import('./watchdog.ts')).startWatchdog()
       : undefined;

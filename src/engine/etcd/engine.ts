@@ -2,6 +2,7 @@
  * The engine for etcd and Holdfast servers: an adapter from the contract to keys, leases and watches. A session is a lease,
  * a queue is the keys below its name (`keys.ts`), a token is a revision, and a history is an era.
  */
+
 import { toHex } from '../../base/bytes.ts';
 import { type Clock, inBackground } from '../../base/clock.ts';
 import { systemClock, systemRandom } from '../../base/node/system.ts';
@@ -35,6 +36,7 @@ import {
 import { formatSessionId, parseSessionId } from './keys.ts';
 import { readHolder } from './read-claims.ts';
 import { followHolders, followRecords, historyOf, readQueues, readRecords } from './reads.ts';
+import { batchLength } from './session/batch.ts';
 import { Session, type Time } from './session/session.ts';
 import { ignore, read, Store } from './store.ts';
 
@@ -55,8 +57,7 @@ export function etcdEngine(
 }
 
 class EtcdEngine implements Engine {
-  /** Permits, and claims on one name, each take requests of their own. */
-  readonly properties: Properties = { name: 'etcd', isDurable: true, batchOperations: 64 };
+  readonly properties: Properties = { name: 'etcd', isDurable: true, batchLength };
   readonly #store: Store;
   readonly #time: Time;
   readonly #sessions = new Map<SessionId, Session>();

@@ -1,9 +1,10 @@
 /** Which keys are claims, and which claims hold their name. */
+
 import { expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import type { KeyValue } from '../../kv/model/transaction.ts';
-import { type Description, encodeDescription } from './claim.ts';
-import { findQueues, isQueueKey } from './queues.ts';
+import { type Description, encodeDescription, parseClaim } from './claim.ts';
+import { findQueues } from './queues.ts';
 
 type Entry = readonly [key: string, value: string | Description, lease?: bigint];
 
@@ -72,8 +73,12 @@ test('a reader waits behind a client of etcd', () => {
 });
 
 test('a key that does not end with its own lease is no claim, unless it was moved', () => {
-  expect(isQueueKey(toKv(['a/7a-0', { mode: 'exclusive', generation: 1 }, 0x7bn]))).toBe(true);
-  expect(isQueueKey(toKv(['a/7a-0', '{}', 0x7bn]))).toBe(false);
-  expect(isQueueKey(toKv(['a/7a', '', 0n]))).toBe(false);
-  expect(isQueueKey(toKv(['.holdfast/session/7/sequence/7', '', 7n]))).toBe(false);
+  expect(isClaim(toKv(['a/7a-0', { mode: 'exclusive', generation: 1 }, 0x7bn]))).toBe(true);
+  expect(isClaim(toKv(['a/7a-0', '{}', 0x7bn]))).toBe(false);
+  expect(isClaim(toKv(['a/7a', '', 0n]))).toBe(false);
+  expect(isClaim(toKv(['.holdfast/session/7/sequence/7', '', 7n]))).toBe(false);
 });
+
+function isClaim(kv: Parameters<typeof parseClaim>[0]): boolean {
+  return parseClaim(kv) !== undefined;
+}

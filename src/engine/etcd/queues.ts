@@ -4,12 +4,7 @@ import { compareText } from '../../base/text.ts';
 import type { Header, KeyValue } from '../../kv/model/transaction.ts';
 import type { Mode, Queue } from '../contract.ts';
 import { describeCandidate, parseClaim, type StoredClaim, toClaim } from './claim.ts';
-import { candidateKey, isCandidateKey } from './keys.ts';
-
-/** Whether `findQueues` needs this key. */
-export function isQueueKey(kv: KeyValue): boolean {
-  return isCandidateKey(text(kv.key)) || parseClaim(kv) !== undefined;
-}
+import { candidateKey } from './keys.ts';
 
 /** The queues among any keys, in the order of their names. Includes the locks and elections of etcd's clients. */
 export function findQueues(kvs: Iterable<KeyValue>, header: Header): Queue[] {

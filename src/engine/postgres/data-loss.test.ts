@@ -137,6 +137,15 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     expectNewHistories([...grants, await grantOnce()]);
   });
 
+  test('a lock whose renewals were lost stays taken for a TTL', async () => {
+    await (await startClient(servers.direct.url, { ttl: '10m' })).lock('renewed').acquire();
+    await sql(
+      `update holdfast.deadline set expires = now(); update holdfast.meta set incarnation = ''`,
+    );
+    const other = await startClient(servers.direct.url);
+    expect(await other.lock('renewed').tryAcquire()).toBeUndefined();
+  });
+
   test('a restart is no loss: history and sessions continue', async () => {
     await using before = await open(servers.direct.url);
     const { id } = await openSession(before);

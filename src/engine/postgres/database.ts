@@ -62,7 +62,7 @@ export class Database {
     const values = [
       JSON.stringify({ lockMs: LOCK_MS_MAX, ...request, type, tidy, expire: isMain }),
     ];
-    const isUrgent = type === 'apply' || type === 'renew';
+    const isUrgent = type === 'open' || type === 'apply' || type === 'renew';
     const text = await (isMain ? main : this.#reserved)
       .query(`call "${schema}".serve($1, null)`, { ...options, values, isUrgent })
       .catch((error: HoldfastError) => Promise.reject(this.#allowForRestore(error)));

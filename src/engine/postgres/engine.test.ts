@@ -159,6 +159,26 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
     await killing;
   });
 
+  test('retries do not use up the connections while the synchronous standby is away', async () => {
+    const server = await startPostgres();
+    onTestFinished(() => server.stop());
+    const client = await startClient(server.url, { ttl: '1s' });
+    await client.engine.status();
+    await server.psql("alter system set synchronous_standby_names = 'lost'");
+    await server.psql('select pg_reload_conf()');
+    await eventually(
+      async () => (await server.psql('show synchronous_standby_names')).stdout === 'lost',
+      'the setting',
+    );
+    await expect(client.lock('a').acquire({ wait: '3s' })).rejects.toMatchObject({
+      code: 'unavailable',
+    });
+    const stuck = await server.psql(
+      "select count(*) from pg_stat_activity where wait_event = 'SyncRep'",
+    );
+    expect(stuck.stdout).toBe('1');
+  });
+
   test('no copy of a batch is acknowledged without the synchronous standby, whatever the settings are', async () => {
     const server = await startPostgres({
       settings: { synchronous_commit: 'off', statement_timeout: '2s' },

@@ -19,7 +19,7 @@ import {
   GrpcClient,
   type StreamClientCall,
 } from '../../wire/net/client/grpc-client.ts';
-import { LAST_TOKEN_HEADER } from '../model/last-token.ts';
+import { LAST_TOKEN_HEADER } from '../model/login-header.ts';
 import { NOT_AN_ENGINE, SERVER_HEADER } from '../model/server-engine.ts';
 import type { Endpoint, EtcdConfig } from './config.ts';
 

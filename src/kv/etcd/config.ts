@@ -1,4 +1,4 @@
-/** The options of an etcd engine, and its URL. */
+/** The options of an etcd kv, and its URL. */
 
 import { unescape as decode } from 'node:querystring';
 import type { ConnectionOptions as TlsOptions } from 'node:tls';
@@ -21,7 +21,7 @@ export interface Endpoint {
 export interface EtcdOptions {
   readonly clock?: Clock | undefined;
   readonly random?: Random | undefined;
-  /** Aborts the opening of the engine. */
+  /** Aborts the opening of the kv. */
   readonly signal?: AbortSignal | undefined;
   /** CA, client certificate and key. If set, all connections use TLS. */
   readonly tls?: TlsOptions | undefined;
@@ -36,7 +36,7 @@ export interface EtcdOptions {
   /** Called when a connection has ended, even if it had no open call. */
   readonly onDisconnect?: (() => void) | undefined;
   /**
-   * Set by a Holdfast server that serves this engine. The members must be etcd: Holdfast servers refuse its
+   * Set by a Holdfast server that serves this kv. The members must be etcd: Holdfast servers refuse its
    * requests.
    */
   readonly isForServer?: boolean | undefined;

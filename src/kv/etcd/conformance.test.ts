@@ -7,6 +7,7 @@ import { conformanceCases } from '../../../test/suites/kv/conformance/cases.ts';
 import { runCase, runConformance, skipReason } from '../../../test/suites/kv/conformance/run.ts';
 import type { ConformanceCase, OpenKvFixture } from '../../../test/suites/kv/conformance/suite.ts';
 import type { Fixture } from '../../../test/suites/kv/conformance/test-store.ts';
+import { CONFORMANCE_SKIPS } from '../../../test/suites/kv/etcd-skips.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import {
   type Etcd,
@@ -17,7 +18,6 @@ import {
 import { utf8 } from '../../base/bytes.ts';
 import type { Kv } from '../contract.ts';
 import { open } from './open.ts';
-import { CONFORMANCE_SKIPS } from './skips.ts';
 
 let cases = 0;
 

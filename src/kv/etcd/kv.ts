@@ -1,5 +1,5 @@
 /**
- * The engine for an etcd cluster or a Holdfast server.
+ * The kv for an etcd cluster or a Holdfast server.
  *
  * The operations of the contract are those of etcd, so most of this code converts requests and answers. It
  * adds the era (`era/history.ts`), failover, and watches that survive their connection.
@@ -88,7 +88,7 @@ export class EtcdKv implements Kv {
   readonly operator?: Operator;
   readonly sealer?: Sealer;
   readonly authorityName?: () => Promise<string | undefined>;
-  /** Calls any method of the server, with the login of this engine. */
+  /** Calls any method of the server, with the login of this kv. */
   readonly unary: Channel['unary'];
   readonly #channel: Channel;
   readonly #clock: Clock;
@@ -115,10 +115,10 @@ export class EtcdKv implements Kv {
     const serverSendsEra = await isHoldfastServer(channel);
     const version = serverSendsEra ? undefined : (await readStatus(channel))?.version;
     const warning = version === undefined ? undefined : versionWarning(version);
-    const engine = new EtcdKv(config, channel, clock, new History(serverSendsEra), version);
-    await engine.#eras.readEnd();
+    const kv = new EtcdKv(config, channel, clock, new History(serverSendsEra), version);
+    await kv.#eras.readEnd();
     if (warning) config.onWarning?.(warning);
-    return engine;
+    return kv;
   }
 
   private constructor(

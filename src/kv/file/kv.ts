@@ -1,4 +1,4 @@
-/** The embedded engine on files: `mvcc` on a durable store that this process owns. */
+/** The embedded kv on files: `mvcc` on a durable store that this process owns. */
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import { checkRaise, revisionByClock } from '../../model/new-history.ts';
@@ -45,31 +45,28 @@ export async function openFileKv(path: string, options: InternalFileOptions = {}
     ...limits,
     format: SERVER_FORMAT,
   });
-  let engine: EmbeddedKv | undefined;
+  let kv: EmbeddedKv | undefined;
   try {
     // A new store may replace a lost one, so it begins at the clock, too.
     const revision = revisionByClock((options.clock ?? systemClock).wall());
-    engine = await embeddedKv(
-      { ...rules, store, term: BigInt(term), firstRevision: revision },
-      'file',
-    );
+    kv = await embeddedKv({ ...rules, store, term: BigInt(term), firstRevision: revision }, 'file');
     const known = readEraFile(path) ?? NO_RECORD;
     // A restore may have been interrupted after it recorded its era and before it replaced the data. Use
     // the recorded era, or the next era if the clock is behind the recorded revision.
     const nextEra = known.era + (revision <= known.revision ? 1 : 0);
-    const { header } = await engine.status();
+    const { header } = await kv.status();
     const { era } =
-      header.era < known.era ? await engine.raiseEra(nextEra, { above: known.revision }) : header;
+      header.era < known.era ? await kv.raiseEra(nextEra, { above: known.revision }) : header;
     // Recorded in advance: the first write raises the revision to the clock, and the process may end right after it.
     store.record({ era, revision });
   } catch (error) {
-    await (engine ?? store).close().catch(() => {});
+    await (kv ?? store).close().catch(() => {});
     // Only a takeover makes a new store unavailable. The caller may try again.
     throw HoldfastError.is(error, 'unavailable') ? ownedElsewhere() : error;
   }
-  const { raiseEra } = engine;
+  const { raiseEra } = kv;
   return {
-    ...engine,
+    ...kv,
     path,
     socket,
     prepareClose: () => store.prepareClose(),

@@ -1,4 +1,4 @@
-/** The engine in memory, for tests and simulations. Its data ends with the process. */
+/** The kv in memory, for tests and simulations. Its data ends with the process. */
 
 import { KEY_BYTES_MAX } from '../../storage/table/record-heap.ts';
 import { type EmbeddedKv, embeddedKv } from '../embedded.ts';

@@ -1,4 +1,4 @@
-/** A store in memory. Its engine passes the same conformance suite as the others. */
+/** A store in memory. Its kv passes the same conformance suite as the others. */
 import { engineClosed } from '../../model/errors.ts';
 import { OrderedTable } from '../../storage/table/ordered-table.ts';
 import type { Snapshot, Store, Table, TableReader } from '../../storage/table.ts';

@@ -10,7 +10,7 @@ import type { Header, LeaseId } from './transaction.ts';
 export interface LeaseGrantRequest {
   /** If it is 0n or absent, the authority chooses an id. */
   readonly id?: LeaseId;
-  /** Raised to the minimum of the engine. The answer has the granted TTL. */
+  /** Raised to the minimum of the kv. The answer has the granted TTL. */
   readonly ttlMs: number;
 }
 
@@ -41,7 +41,7 @@ export interface LeaseKeysRequest {
   readonly keys?: boolean;
   /**
    * Asks for only the first key in each of these ranges, so the cost does not depend on how many keys the lease has. An
-   * engine that does not support this returns all keys.
+   * kv that does not support this returns all keys.
    */
   readonly firstIn?: readonly KeyRange[];
 }

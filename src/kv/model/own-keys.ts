@@ -1,4 +1,4 @@
-/** Keys that Holdfast stores among the keys of its users, because every engine supports that. */
+/** Keys that Holdfast stores among the keys of its users, because every kv supports that. */
 import { type Bytes, utf8 } from '../../base/bytes.ts';
 
 /**

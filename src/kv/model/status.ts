@@ -1,4 +1,4 @@
-/** What an engine reports about itself. */
+/** What a kv reports about itself. */
 import type { Header, Revision } from './transaction.ts';
 
 export const ALARM_NAMES = ['no-space', 'corrupt'] as const;
@@ -13,10 +13,10 @@ export interface Status {
   readonly leader: bigint;
   readonly term: bigint;
   readonly version: string;
-  /** Bytes on disk, or in memory if the engine keeps all data there. */
+  /** Bytes on disk, or in memory if the kv keeps all data there. */
   readonly sizeBytes: number;
   readonly sizeInUseBytes: number;
-  /** The limit of `sizeInUseBytes`; absent if the engine does not know one. */
+  /** The limit of `sizeInUseBytes`; absent if the kv does not know one. */
   readonly quotaBytes?: number;
   readonly alarms: readonly AlarmName[];
 }

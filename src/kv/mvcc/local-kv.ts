@@ -1,5 +1,5 @@
 /**
- * Implements the engine contract on a `Store`. All embedded engines use this.
+ * Implements the kv contract on a `Store`. All embedded engines use this.
  *
  * Writes go through the group commit in `write/committer.ts`. Most renewals change only memory. Reads take data and
  * revision from the same view of the committed table, so they are consistent and see durable data only.
@@ -101,7 +101,7 @@ export class LocalKv {
   #failure: HoldfastError | undefined;
 
   /**
-   * Opens the engine on a store. A new store gets its identity. Each later start raises the revision to
+   * Opens the kv on a store. A new store gets its identity. Each later start raises the revision to
    * `revisionByClock`, because a store whose files were all overwritten in place with an older copy cannot detect that.
    */
   static async open(options: LocalKvOptions): Promise<LocalKv> {
@@ -117,9 +117,9 @@ export class LocalKv {
           table.put(STATE_KEY, encodeState({ ...state, revision: firstRevision }));
       });
     }
-    const engine = new LocalKv(options, isFresh ? 0 : revisionByClock(clock.wall()));
-    await engine.#leaseManager.load(store.committed);
-    return engine;
+    const kv = new LocalKv(options, isFresh ? 0 : revisionByClock(clock.wall()));
+    await kv.#leaseManager.load(store.committed);
+    return kv;
   }
 
   private constructor(options: LocalKvOptions, revisionMin: Revision) {

@@ -1,6 +1,6 @@
 /** The Auth service: users, roles and logins. The rules are in `access/users.ts`. */
 
-import { LAST_TOKEN_HEADER } from '../../kv/model/last-token.ts';
+import { LAST_TOKEN_HEADER } from '../../kv/model/login-header.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';
 import type { Permission as WirePermission } from '../../wire/messages/gen/auth.ts';

@@ -8,6 +8,27 @@ import { planOperation } from './operations.ts';
 import { isFatal, type Outcome, type Plan, TxnSize } from './sequence.ts';
 import type { Session } from './session.ts';
 
+/** A batch that takes longer than the TTL costs the client its session. */
+const SEPARATE_OPERATIONS_MAX = 16;
+
+/** Limits the operations that may need requests of their own. */
+export function batchLength(operations: readonly Operation[]): number {
+  const touched = new Set<string>();
+  let separate = 0;
+  for (const [at, operation] of operations.entries()) {
+    if (operation.type === 'release') continue;
+    const isClaim = operation.type === 'claim';
+    const isPlain = isClaim
+      ? operation.wait && typeof operation.mode === 'string'
+      : operation.type === 'write';
+    const targets = isClaim ? operation.names : keysOf(operation);
+    if (!isPlain || targets.some((target) => touched.has(target))) separate++;
+    if (separate > SEPARATE_OPERATIONS_MAX) return at;
+    for (const target of targets) touched.add(target);
+  }
+  return operations.length;
+}
+
 /** The operations of one transaction. */
 class Group {
   readonly plans: Plan[] = [];

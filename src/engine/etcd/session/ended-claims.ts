@@ -44,7 +44,7 @@ export async function watchNotes(
   );
 }
 
-export async function checkKeys(session: Session): Promise<void> {
+export async function detectEndedClaims(session: Session): Promise<void> {
   const { lease, claims, sendOnce } = session;
   for (const places of inChunks(
     claims.places.filter((place) => place.revision > 0 && !hasEnded(place)),

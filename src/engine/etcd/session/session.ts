@@ -21,7 +21,7 @@ import type { Description } from '../claim.ts';
 import { asTransient, ignore, type Store, type Txn } from '../store.ts';
 import { applyBatch } from './batch.ts';
 import { BatchRun } from './batch-run.ts';
-import { checkKeys, readNotes, watchNotes } from './ended-claims.ts';
+import { detectEndedClaims, readNotes, watchNotes } from './ended-claims.ts';
 import { OwnClaims, type Place } from './own-claims.ts';
 import { Sequence } from './sequence.ts';
 
@@ -130,7 +130,7 @@ export class Session {
   async checkClaims(): Promise<void> {
     if (this.#isChecking) return;
     this.#isChecking = true;
-    await checkKeys(this).catch(() => {});
+    await detectEndedClaims(this).catch(() => {});
     this.#isChecking = false;
   }
 

@@ -80,6 +80,8 @@ begin
     -- A clock that is behind the known tokens says nothing about the lost ones.
     if above > holdfast.clock_token() then above := above + 1000000000; end if;
     messages := holdfast.begin_history(known.history, above, null);
+    -- Renewals may be lost too, and their holders must still stop first.
+    update holdfast.deadline set renewed = clock_timestamp(), expires = clock_timestamp() + ttl where expires > 'epoch';
     -- Transaction ids of another cluster mean nothing here.
     delete from holdfast.tombstone;
     update holdfast.meta set pruned = '0';

@@ -5,6 +5,8 @@ declare
   me text := gen_random_uuid();
   life interval := (request -> 'ttlMs')::float8 * interval '1 ms';
 begin
+  -- Without its synchronous standby, a commit waits even if the client has left. Retries must not pile up beside it.
+  perform pg_advisory_xact_lock(hashtextextended(request ->> 'by', 0));
   -- After this insert, no history can begin before the commit.
   insert into holdfast.session (id, identity, channel) values (me, request -> 'by', request ->> 'channel');
   insert into holdfast.deadline values (me, life, clock_timestamp(), clock_timestamp() + life);

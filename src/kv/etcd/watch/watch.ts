@@ -1,4 +1,4 @@
-/** One watch of the etcd engine: its position, and whether it is paused because of a slow reader. */
+/** One watch of the etcd kv: its position, and whether it is paused because of a slow reader. */
 import { HoldfastError } from '../../../model/errors.ts';
 import type { Interval } from '../../model/range.ts';
 import type { Header, Revision } from '../../model/transaction.ts';

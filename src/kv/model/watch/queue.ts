@@ -1,7 +1,7 @@
 /**
  * The reader's side of a watch: the batches that the reader has not taken, and how the watch ended.
  *
- * All queues of an engine share a limited memory. When `offer` refuses a batch, the producer remembers its
+ * All queues of a kv share a limited memory. When `offer` refuses a batch, the producer remembers its
  * position instead, and continues there after `onDrained`.
  */
 import { onAbort } from '../../../base/abort.ts';
@@ -17,7 +17,7 @@ import {
   weighEvents,
 } from './watch.ts';
 
-/** The engine's side of a watch. */
+/** The kv's side of a watch. */
 export interface WatchProducer {
   /** The reader has taken all batches and waits for more. */
   onDrained(): void;

@@ -30,7 +30,7 @@ export function watchedInterval(request: WatchRequest): Interval {
   return interval(request.key.length === 0 ? { ...request, key: FIRST_KEY } : request);
 }
 
-/** The reason why no engine creates this watch, if there is one. */
+/** The reason why no kv creates this watch, if there is one. */
 export function refusalOfWatch(request: WatchRequest): HoldfastError | undefined {
   if (!isEmptyInterval(watchedInterval(request))) return undefined;
   return invalidArgument('the range to watch is empty');

@@ -98,7 +98,7 @@ export class CatchUp {
     try {
       while (this.#waiting.size > 0) await this.#runner.run(this.#pass());
     } catch {
-      // The engine is closing. It ends the watches itself.
+      // The kv is closing. It ends the watches itself.
     }
     this.#running = undefined;
   }

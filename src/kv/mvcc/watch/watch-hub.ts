@@ -134,7 +134,7 @@ export class WatchHub implements WatchSource {
 
   /** Sends progress to watches that asked for it and had no events. */
   tick(): void {
-    // Fails only if the engine is closing.
+    // Fails only if the kv is closing.
     this.#runner.run(this.#tickInSteps()).catch(() => {});
   }
 
@@ -209,7 +209,7 @@ export class WatchHub implements WatchSource {
     try {
       while (this.#due.size > 0) await this.#runner.run(this.#serveInSteps());
     } catch {
-      // The engine is closing. It ends the watches itself.
+      // The kv is closing. It ends the watches itself.
     }
     this.#serving = undefined;
   }
