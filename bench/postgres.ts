@@ -6,7 +6,7 @@ import type { ChildProcess } from 'node:child_process';
 import type { Context, Experiment } from '../scripts/experiment.ts';
 import { ask, quantile, startChild } from '../test/experiments/support/child.ts';
 import { startPgBouncer, startPostgres } from '../test/support/servers/postgres.ts';
-import { type Load, machineMs, type Sample, type Work } from './postgres/client.ts';
+import { CLIENT_PROGRAM, type Load, machineMs, type Sample, type Work } from './postgres/client.ts';
 import { type Design, LEASE_TABLE } from './postgres/designs.ts';
 
 interface Row extends Work {
@@ -113,7 +113,7 @@ class Clients {
   }
 
   async #measure({ clients, ...load }: Side): Promise<Figures> {
-    const program = new URL('./postgres/client.ts', import.meta.url);
+    const program = new URL(CLIENT_PROGRAM);
     while (this.#processes.length < clients)
       this.#processes.push((await startChild(this.#context, program, []))[0]);
     const ms = this.#context.options.quick ? 700 : 2_000;

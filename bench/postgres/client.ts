@@ -2,6 +2,8 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { DESIGNS, type Design, type Locks } from './designs.ts';
 
+export const CLIENT_PROGRAM: string = import.meta.url;
+
 export interface Work {
   readonly atOnce?: number;
   /** All tasks want the same lock. */
