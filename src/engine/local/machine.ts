@@ -351,7 +351,8 @@ export class Machine {
     return Array.from(places?.values() ?? [], (place) => {
       const { token, generation, session, mode, slot, value, sinceMs, heldSinceMs } = place;
       const { by } = this.#session(session).row;
-      return { ...by, token, generation, session, mode, slot, value, sinceMs, heldSinceMs };
+      // A spread at the start would be many times slower on Node.js 20.
+      return { token, generation, session, mode, slot, value, sinceMs, heldSinceMs, ...by };
     });
   }
 

@@ -13,7 +13,7 @@ import { Subscriptions } from './subscriptions.ts';
 
 export const LOCK_MS_MAX = 1_000;
 const TIDY_EVERY_MS = 5_000;
-/** A notification is lost if its backend dies right after the commit. So listeners also read this often. */
+/** A notification is lost if its backend dies right after the commit, and `dueMs` misses a session that is just opening. So listeners also read this often. */
 const RECHECK_MS = 5_000;
 
 export interface DatabaseOptions {
@@ -60,11 +60,11 @@ export class Database {
     const tidy = isMain && this.clock.now() >= this.#tidyAtMs;
     if (tidy) this.#tidyAtMs = this.clock.now() + TIDY_EVERY_MS;
     const values = [
-      JSON.stringify({ lockMs: LOCK_MS_MAX, ...request, type, tidy, expire: isMain }),
+      JSON.stringify({ type, tidy, expire: isMain, lockMs: LOCK_MS_MAX, ...request }),
     ];
     const isUrgent = type === 'open' || type === 'apply' || type === 'renew';
     const text = await (isMain ? main : this.#reserved)
-      .query(`call "${schema}".serve($1, null)`, { ...options, values, isUrgent })
+      .query(`call "${schema}".serve($1, null)`, { values, isUrgent, ...options })
       .catch((error: HoldfastError) => Promise.reject(this.#allowForRestore(error)));
     const reply = JSON.parse(text!);
     if (reply.answer === null) throw sessionEnded((request as { session: SessionId }).session);

@@ -77,7 +77,7 @@ export class PostgresEngine implements Engine {
   async apply(batch: Batch, signal?: AbortSignal): Promise<readonly Result[]> {
     const { session, number, operations } = batch;
     const own = this.#use(session);
-    const request = { ...batch, ...own, ...findFootprint(operations) };
+    const request = { session, number, operations, ...own, ...findFootprint(operations) };
     const { answer, dueMs } = await this.#call('apply', request, signal).catch(
       (error: HoldfastError) => {
         if (!mayConcernOneOperation(error)) throw error;

@@ -23,7 +23,7 @@ export function followHolders(
 ): AsyncIterable<readonly Claim[]> {
   let last: string | undefined;
   const read = async () => {
-    const { answer, dueMs } = await database.call('holders', { name, isWaiting: true });
+    const { answer, dueMs } = await database.call('holders', { name });
     const previous = last;
     last = JSON.stringify(answer);
     return { answer: last === previous ? undefined : answer, dueMs };
@@ -39,11 +39,7 @@ export function followRecords(
   let cursor: unknown;
   const read = async () => {
     const limitMs = cursor ? undefined : WHOLE_READ_MS_MAX;
-    const { answer, dueMs } = await database.call(
-      'changes',
-      { prefix, cursor, isWaiting: true },
-      { limitMs },
-    );
+    const { answer, dueMs } = await database.call('changes', { prefix, cursor }, { limitMs });
     const { cursor: next, ...update } = answer;
     cursor = next;
     const hasChanged = update.isWhole || update.records.length + update.deleted.length > 0;

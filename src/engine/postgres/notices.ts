@@ -8,7 +8,7 @@ import { type ClaimChanges, Subscription } from './subscriptions.ts';
 /** A program that takes a free lock and ends within this time never needs the second connection. */
 const START_MS = 100;
 /** About the time that a hand-over takes. */
-const POLL_MS_PER_WAITER = 2;
+const POLL_MS_PER_WAITER = 4;
 
 export async function* followNotices(
   database: Database,
@@ -36,7 +36,6 @@ export async function* followNotices(
     const { answer, dueMs } = await database.call('notices', {
       session,
       names,
-      isWaiting: database.channel !== undefined,
     });
     if (answer.ahead !== position.ahead) position = { ahead: answer.ahead, sinceMs: clock.now() };
     return { notices: answer.notices, dueMs };

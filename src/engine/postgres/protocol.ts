@@ -28,14 +28,14 @@ export interface Calls {
     { results: Result[]; notices: ClaimState[] },
   ];
   notices: [
-    { session: SessionId; names: string[] | undefined } & Waiting,
+    { session: SessionId; names: string[] | undefined },
     { notices: ClaimState[]; ahead: number },
   ];
   queues: [Query, Page<Queue>];
   records: [Query, Page<StoredRecord>];
   follow: [Address & { channel: string }, true];
-  holders: [{ name: string } & Waiting, Claim[]];
-  changes: [{ prefix: string; cursor: unknown } & Waiting, RecordUpdate & { cursor: unknown }];
+  holders: [{ name: string }, Claim[]];
+  changes: [{ prefix: string; cursor: unknown }, RecordUpdate & { cursor: unknown }];
   status: [object, Status];
   history: [HistoryRequest, Status];
 }
@@ -44,11 +44,6 @@ export interface Reply<T> {
   readonly answer: T;
   /** The time until any session can expire. Nothing ends it unless a client then sends a request. */
   readonly dueMs: number | null;
-}
-
-interface Waiting {
-  /** The caller relies on `dueMs`. */
-  readonly isWaiting: boolean;
 }
 
 /** What the opener of a session knows. */
@@ -70,7 +65,7 @@ export interface Address {
 }
 
 /** What a batch must lock. The database knows the names of existing claims. */
-interface Footprint extends Waiting {
+interface Footprint {
   readonly names: readonly string[];
   readonly keys: readonly string[];
   readonly ids: readonly ClaimId[];
@@ -102,6 +97,5 @@ export function findFootprint(operations: readonly Operation[]): Footprint {
     names,
     keys,
     ids,
-    isWaiting: operations.some((one) => one.type === 'claim' && one.wait),
   };
 }

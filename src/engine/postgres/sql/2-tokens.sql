@@ -13,6 +13,11 @@ declare
   reached bigint;
   locked int := 0;
 begin
+  -- The usual case needs no sorting.
+  if cardinality(names) = 1 then
+    update holdfast.stripe set last = greatest(last + count, wanted) where id = hashtext(names[1]) & 16383 returning last into reached;
+    if found then return reached - count; end if;
+  end if;
   for reached in
     insert into holdfast.stripe as s select distinct hashtext(name) & 16383, wanted from unnest(names) name order by 1
     on conflict (id) do update set last = greatest(s.last + count, wanted) returning last

@@ -77,10 +77,7 @@ begin
       array(select session from holdfast.deadline where expires < now() order by expires limit 64), now());
   else
     done := holdfast.dispatch(request, floor);
-    -- Waiters and followers come back when a session can expire. It may have been opened during this request.
-    if request -> 'isWaiting' = 'true' then
-      select expires into due from holdfast.deadline order by expires limit 1;
-    end if;
+    -- Waiters and followers come back when a session can expire.
     done.answer := jsonb_build_object('answer', done.answer, 'dueMs', date_part('epoch', due - clock_timestamp()) * 1000);
   end if;
   return done;
@@ -93,6 +90,7 @@ set search_path = pg_catalog, pg_temp set plan_cache_mode = force_generic_plan
 set enable_seqscan = off set enable_bitmapscan = off set jit = off as $$
 declare
   message jsonb;
+  is_followed boolean;
 begin
   -- A timeout during a commit only ends the wait for the synchronous standby, and reports no error.
   if current_setting('statement_timeout')::interval between interval '1 us' and clock_timestamp() - statement_timestamp() then
@@ -103,7 +101,9 @@ begin
     if octet_length(message::text) >= 8000 then message := message - 'notice'; end if;
     perform pg_notify(message ->> 'channel', message::text);
   end loop;
-  if done.names <> '{}' then
+  -- Most names have no followers, and this is cheaper than the join.
+  if done.names <> '{}' then select true into is_followed from holdfast.follower where kind = 'holders'; end if;
+  if is_followed then
     perform pg_notify(channel, to_json(f)::text) from unnest(done.names) name,
       lateral (select * from holdfast.follower where kind = 'holders' and topic = left(name, 256) offset 0) f;
   end if;
