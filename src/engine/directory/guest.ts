@@ -1,9 +1,11 @@
 /** A process that uses a directory through the socket of its owner, and notices when the owner stops answering. */
+
 import { connect, type Socket } from 'node:net';
 import { abortable } from '../../base/abort.ts';
+import { sleep } from '../../base/clock.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { socketAddress } from '../../base/node/local-socket.ts';
-import { systemClock } from '../../base/node/system.ts';
+import { backgroundClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type Owner, ownerText } from '../../storage/file/owner.ts';
 import type { SessionId } from '../contract.ts';
@@ -35,6 +37,9 @@ export interface GuestOptions {
 const URGENT_RENEWALS = 3;
 /** An owner that is opening the store blocks in its syncs. On a slow disk, owners must not replace each other for ever. */
 const FIRST_ANSWER_FACTOR = 5;
+/** The owner is watched only while a call is this late. Hundreds of guests that always watch would starve it. */
+const LATE_MS = 50;
+const PING_EVERY_MS = 1_000;
 
 export class Guest implements Membership {
   readonly role = 'guest';
@@ -43,19 +48,28 @@ export class Guest implements Membership {
   readonly #owner: Owner;
   readonly #lost = new AbortController();
   readonly #pending = new Map<number, Deferred<unknown>>();
+  readonly #options: GuestOptions;
   #lastId = 0;
+  #openCalls = 0;
+  #hasAnswered = false;
+  #stopWatching = (): void => {};
 
   /** Calls can be made at once. They fail if the connection does. */
   static connect(path: string, owner: Owner, options: GuestOptions): Guest {
     const address = socketAddress(path, owner.socket);
-    const guest = new Guest(connect(address.path).unref().once('close', address.release), owner);
+    const guest = new Guest(
+      connect(address.path).unref().once('close', address.release),
+      owner,
+      options,
+    );
     guest.#listen();
     options.renewals.clear();
-    void guest.#watchOwner(options);
+    void guest.#pingForStreams();
     return guest;
   }
 
-  private constructor(socket: Socket, owner: Owner) {
+  private constructor(socket: Socket, owner: Owner, options: GuestOptions) {
+    this.#options = options;
     this.#socket = socket;
     this.#owner = owner;
   }
@@ -64,8 +78,18 @@ export class Guest implements Membership {
     return this.#lost.signal;
   }
 
-  call<M extends keyof Calls>(method: M, argument: Argument<M>): Promise<Value<M>> {
-    return this.#ask({ id: ++this.#lastId, type: 'call', method, argument });
+  async call<M extends keyof Calls>(method: M, argument: Argument<M>): Promise<Value<M>> {
+    if (this.#openCalls++ === 0) {
+      this.#stopWatching = backgroundClock.wakeAt(backgroundClock.now() + LATE_MS, () =>
+        this.#watchOwner(),
+      );
+    }
+    try {
+      return await this.#ask({ id: ++this.#lastId, type: 'call', method, argument });
+    } finally {
+      this.#hasAnswered = true;
+      if (--this.#openCalls === 0) this.#stopWatching();
+    }
   }
 
   async *follow<M extends keyof Streams>(
@@ -115,25 +139,27 @@ export class Guest implements Membership {
     });
   }
 
-  async #watchOwner({ ownerTimeoutMs, renewals }: GuestOptions): Promise<void> {
-    const isUrgent = (): boolean =>
-      [...renewals.values()].some((count) => count >= URGENT_RENEWALS);
-    const first = this.call('hello', null);
-    const stop = this.#startHeartbeat(FIRST_ANSWER_FACTOR * ownerTimeoutMs, isUrgent);
-    await first.then(stop, stop);
-    if (!this.lost.aborted)
-      this.lost.addEventListener('abort', this.#startHeartbeat(ownerTimeoutMs, isUrgent));
+  /** A silent stream shows nothing about the owner. A guest that waits for nothing sends nothing. */
+  async #pingForStreams(): Promise<void> {
+    try {
+      for (;;) {
+        await sleep(backgroundClock, PING_EVERY_MS, this.lost);
+        if (this.#pending.size > 0) await this.call('hello', null);
+      }
+    } catch {
+      this.#lose('refuses requests');
+    }
   }
 
-  /** A guest that waits for nothing sends nothing. */
-  #startHeartbeat(timeoutMs: number, isUrgent: () => boolean): () => void {
-    return startHeartbeat({
-      clock: systemClock,
-      timeoutMs,
-      isUrgent,
-      isStopped: () => this.#pending.size > 0 && isStopped(this.#owner),
+  #watchOwner(): void {
+    const { ownerTimeoutMs, renewals } = this.#options;
+    this.#stopWatching = startHeartbeat({
+      clock: backgroundClock,
+      timeoutMs: this.#hasAnswered ? ownerTimeoutMs : FIRST_ANSWER_FACTOR * ownerTimeoutMs,
+      isUrgent: () => [...renewals.values()].some((count) => count >= URGENT_RENEWALS),
+      isStopped: () => isStopped(this.#owner),
       processorWaitMs: () => processorWaitMs(this.#owner),
-      ask: async () => this.#pending.size > 0 && (await this.call('hello', null)),
+      ask: () => this.#ask({ id: ++this.#lastId, type: 'call', method: 'hello', argument: null }),
       failed: (reason) =>
         reason === 'unresponsive' ? this.#giveUp() : this.#lose('refuses requests'),
     });
