@@ -54,10 +54,6 @@ export function candidateKey(claim: string): string {
   return `${claim.slice(0, slash)}.holdfast/candidate${claim.slice(slash)}`;
 }
 
-export function isCandidateKey(key: string): boolean {
-  return key.includes('.holdfast/candidate/');
-}
-
 /** Whether a key is neither a claim nor a record. */
 export function isInternalKey(key: string): boolean {
   return /\.holdfast\/(session|candidate)\/|^\.holdfast\/(era|authority)$|\0/.test(key);
