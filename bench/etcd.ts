@@ -70,9 +70,8 @@ export const experiment: Experiment = {
     const [shortMs, longMs] = [await measureHandOver(url, 8), await measureHandOver(url, 1_000)];
     results['hand-over, 8 waiters: median ms'] = Number(shortMs.toFixed(2));
     results['hand-over, 1,000 waiters: median ms'] = Number(longMs.toFixed(2));
-    const meetsTargets =
-      results['64 at once: times etcd3']! >= TIMES_MIN && longMs <= SLOWDOWN_MAX * shortMs;
-    return { ok: true, meetsTargets, results, control: {} };
+    const ok = results['64 at once: times etcd3']! >= TIMES_MIN && longMs <= SLOWDOWN_MAX * shortMs;
+    return { ok, results, control: {} };
   },
 };
 

@@ -103,8 +103,7 @@ function verdict(
   };
   const [throughput = 0, latency = 0, handovers = 0, served = 0] = Object.values(ratios);
   return {
-    ok: true,
-    meetsTargets:
+    ok:
       throughput >= 2 &&
       latency <= 0.7 &&
       handovers <= 1.3 &&
