@@ -1,6 +1,6 @@
 /** The process that has the files of a directory open. It runs the machine, for itself and for its guests. */
 import { linkAbort } from '../../base/abort.ts';
-import { sleep } from '../../base/clock.ts';
+import { sleep, waitAtMost } from '../../base/clock.ts';
 import { backgroundClock } from '../../base/node/system.ts';
 import { engineClosed, HoldfastError } from '../../model/errors.ts';
 import { checkRaise } from '../../model/new-history.ts';
@@ -30,6 +30,8 @@ const FILE_SIZES = {
   segmentBytesMax: 2 ** 21,
   checkpointEveryBytes: 2 ** 23,
 };
+/** On an overloaded machine a sweep takes many seconds, and guests would replace an owner that is silent for so long. */
+const FIRST_SWEEP_MS_MAX = 500;
 const SWEEP_EVERY_MS = 250;
 /** Sweeps are less frequent with over ten processes, because probing hundreds would keep the machine busy. */
 const SWEEP_MS_PER_PROCESS = 25;
@@ -66,8 +68,9 @@ async function start(path: string, files: FileStore, settings: Settings): Promis
   // The first caller must not find a lock taken by a session that is over.
   const expired = saved.sessions.filter(({ id }) => store.leftMs(id) === 0);
   await Promise.allSettled(expired.map(({ id }) => engine.end(id)));
-  await engine.sweep(path);
-  void keepSweeping(() => engine.sweep(path), lost);
+  const firstSweep = engine.sweep(path);
+  void firstSweep.then(() => keepSweeping(() => engine.sweep(path), lost));
+  await waitAtMost(backgroundClock, FIRST_SWEEP_MS_MAX, firstSweep);
   const served: Calls & Streams = engine;
   return {
     role: 'owner',
