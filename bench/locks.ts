@@ -220,14 +220,14 @@ async function handover(engine: Engine, length: number): Promise<number[]> {
   const join = async (client: Client): Promise<{ readonly grant: Promise<Turn | undefined> }> => {
     const controller = new AbortController();
     controllers.add(controller);
-    const before = await queueLength(engine);
     const grant = client
       .lock('queue')
       .acquire({ signal: controller.signal })
       .then(({ release }): Turn => ({ client, release, atMs: performance.now() }))
       .catch(() => undefined)
       .finally(() => controllers.delete(controller));
-    while ((await queueLength(engine)) <= before) await new Promise((soon) => setTimeout(soon, 1));
+    // A session's requests keep their order, so this answer shows that it has joined.
+    await client.lock('queue').tryAcquire();
     return { grant };
   };
   const queue: Promise<Turn | undefined>[] = [];
@@ -246,11 +246,6 @@ async function handover(engine: Engine, length: number): Promise<number[]> {
   await holder?.release();
   await Promise.all(clients.map((client) => client.close()));
   return times.slice(10);
-}
-
-async function queueLength(engine: Engine): Promise<number> {
-  const [queue] = (await engine.queues({ exactly: ['queue'] })).items;
-  return queue ? queue.holders.length + queue.waiters.length : 0;
 }
 
 interface Turn {

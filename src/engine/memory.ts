@@ -23,9 +23,13 @@ export async function open(_url: string, options?: MemoryOptions): Promise<Engin
   return openMemoryEngine(options);
 }
 
-export function openMemoryEngine(
+export function openMemoryEngine(options?: MemoryOptions): Engine {
+  return openOnTables(new MemoryTables(), options);
+}
+
+export function openOnTables(
+  store: MemoryTables,
   { clock = systemClock, random = systemRandom }: MemoryOptions = {},
-  store: MemoryTables = new MemoryTables(),
 ): Engine {
   const [authority, history] = [toHex(random.bytes(8)), toHex(random.bytes(8))];
   const counters = { authority, history, lastToken: 0, lastSession: 0 };

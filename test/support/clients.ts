@@ -7,7 +7,7 @@ import type { AcquireOptions } from '../../src/client/acquire.ts';
 import { Client, type ClientOptions } from '../../src/client/client.ts';
 import type { Grant } from '../../src/client/grant.ts';
 import type { Engine } from '../../src/engine/contract.ts';
-import { MemoryTables, openMemoryEngine } from '../../src/engine/memory.ts';
+import { MemoryTables, openOnTables } from '../../src/engine/memory.ts';
 import { faultyEngine } from '../../src/testing/faults.ts';
 import { delay, delayAnswer } from '../../src/testing/verdicts.ts';
 import { advanceManualClock } from '../suites/recipes/manual-time.ts';
@@ -46,10 +46,10 @@ export async function setUp({ isEngineTimeStopped, ...options }: Options = {}) {
   const clock = new ManualClock();
   const random = seededRandom(1);
   const tables = new MemoryTables();
-  const engine = openMemoryEngine(
-    { clock: isEngineTimeStopped ? new ManualClock() : clock, random },
-    tables,
-  );
+  const engine = openOnTables(tables, {
+    clock: isEngineTimeStopped ? new ManualClock() : clock,
+    random,
+  });
   const link = faultyEngine(engine, { clock });
   const logged: string[] = [];
   const log = (_level: string, message: string): unknown => logged.push(message);

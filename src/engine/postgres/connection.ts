@@ -92,7 +92,7 @@ export class Connection {
         running.reject = reject;
         this.#send(running, sql, options).then(resolve, reject);
       });
-      return [answer].flat().at(-1)?.rows[0]?.reply;
+      return (Array.isArray(answer) ? answer.at(-1) : answer)?.rows[0]?.reply;
     } catch (error) {
       if (HoldfastError.is(error))
         throw withOutcome(error, running.isSent ? 'unknown' : 'rejected');

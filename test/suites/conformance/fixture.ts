@@ -1,7 +1,7 @@
 /** What the conformance suite needs of an engine, and that fixture for `memory:`. */
 import { ManualClock } from '../../../src/base/clock.ts';
 import type { Engine } from '../../../src/engine/contract.ts';
-import { MemoryTables, openMemoryEngine } from '../../../src/engine/memory.ts';
+import { MemoryTables, openOnTables } from '../../../src/engine/memory.ts';
 
 export interface Fixture {
   readonly engine: Engine;
@@ -26,7 +26,7 @@ export type OpenFixture = (options: { readonly isAlone: boolean }) => Promise<Fi
 export async function openMemory(): Promise<Fixture> {
   const clock = new ManualClock();
   const tables = new MemoryTables();
-  const engine = openMemoryEngine({ clock }, tables);
+  const engine = openOnTables(tables, { clock });
   const fill = (): void => {
     tables.isFull = true;
   };

@@ -82,13 +82,33 @@ begin
   return jsonb_build_object('type', 'claimed', 'token', drawn, 'notices', notices);
 end $$;
 
+-- The usual claim in one statement: a plain lock with an empty queue. Returns null for all others.
+create function holdfast.claim_if_empty(me text, operation jsonb, drawn bigint) returns jsonb language plpgsql as $$
+declare
+  queue text := operation -> 'names' ->> 0;
+  claim_id bigint := (operation -> 'id')::bigint;
+begin
+  if operation -> 'mode' <> '"exclusive"' or coalesce(operation -> 'names' -> 1, operation -> 'value') is not null then
+    return null;
+  end if;
+  insert into holdfast.claim (name, state, token, session, id, mode, held_since)
+  select queue, 'held', drawn, me, claim_id, '"exclusive"', now()
+  where not exists (select from holdfast.claim where name = queue and state >= 'held');
+  if not found then return null; end if;
+  return format('{"type": "claimed", "token": %s, "notices": [{"id": %s, "name": %s, "state": "held"}]}',
+    drawn, claim_id, operation -> 'names' -> 0);
+end $$;
+
 create function holdfast.apply_release(me text, claim_id bigint) returns jsonb[] language plpgsql as $$
 declare
   queue text;
+  has_waiters boolean;
   messages jsonb[];
 begin
-  for queue in delete from holdfast.claim where session = me and id = claim_id returning name loop
-    messages := messages || holdfast.promote(queue);
+  for queue, has_waiters in delete from holdfast.claim c where session = me and id = claim_id
+    returning name, (select true from holdfast.claim where name = c.name and state = 'waiting' limit 1)
+  loop
+    if has_waiters then messages := messages || holdfast.promote(queue); end if;
   end loop;
   return messages;
 end $$;
@@ -172,7 +192,8 @@ declare
   done holdfast.outcome;
 begin
   case operation ->> 'type'
-    when 'claim' then done.answer := holdfast.apply_claim(me, operation, drawn);
+    when 'claim' then
+      done.answer := coalesce(holdfast.claim_if_empty(me, operation, drawn), holdfast.apply_claim(me, operation, drawn));
     when 'release' then done.messages := coalesce(holdfast.apply_release(me, (operation -> 'id')::bigint), '{}');
     when 'proclaim' then done.answer := holdfast.apply_proclaim(me, operation);
     when 'move' then done.messages := holdfast.apply_move(me, operation);

@@ -80,7 +80,6 @@ declare
   answers jsonb[] := '{}';
   notices jsonb[] := '{}';
   message jsonb;
-  claim_id bigint;
   base bigint;
 begin
   select * into known from holdfast.session where id = me for update;
@@ -98,9 +97,10 @@ begin
   end if;
 
   -- Not `id = any (...)`: if that is planned for an empty table, it reads all claims of the session.
-  foreach claim_id in array holdfast.texts(request -> 'ids')::bigint[] loop
-    done.names := done.names || array(select name from holdfast.claim where session = me and id = claim_id);
-  end loop;
+  if request -> 'ids' <> '[]' then
+    done.names := done.names || array(select name from (select jsonb_array_elements(request -> 'ids')::bigint) listed (wanted),
+      lateral (select name from holdfast.claim where session = me and id = wanted offset 0) c);
+  end if;
   base := holdfast.lock_stripes(done.names || done.keys, jsonb_array_length(operations), floor);
 
   for i in 1 .. jsonb_array_length(operations) loop
