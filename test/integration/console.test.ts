@@ -1,4 +1,5 @@
 /** Tests the console in a real browser, with a real server and locks of real clients. */
+
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -23,6 +24,7 @@ import { AuthService } from '../../src/wire/messages/methods.ts';
 import { lockNetwork, NETWORK_LOCK_MS } from '../support/network-lock.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { holdfast, waitForOutput } from '../support/servers/holdfast.ts';
+import { startPostgres } from '../support/servers/postgres.ts';
 import { PASSWORDS, ServerFixture } from './security/server-fixture.ts';
 
 const FLAGS = ['--no-sandbox', '--ignore-certificate-errors'];
@@ -113,33 +115,38 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page.getByText(`${late.token} < ${next.token}`).waitFor();
   });
 
-  test('holdfast console shows the locks, ghosts and schedules of a directory, and nothing of etcd', async () => {
-    const directory = mkdtempSync(join(tmpdir(), 'holdfast-console-'));
-    onTestFinished(() => rmSync(directory, { recursive: true }));
-    await using app = await connect(directory, { holder: 'api-9' });
-    const late = await app.lock('printer').acquire();
-    app.schedule('billing', '0 2 1 * *', () => {});
-    const run = holdfast(['console', directory, '--port', '0', '--allow-actions']);
-    onTestFinished(() => void run.child.kill('SIGKILL'));
-    const page = await open((await waitForOutput(run, /http:\S+/))[0]);
-    const row = page.locator('a.row', { hasText: 'printer' });
-    await row.locator('.ttl.well').waitFor();
-    expect(await page.locator('body').textContent()).not.toMatch(/keys|revision|etcd/i);
-    await row.click();
-    await page.locator('.tenure.held').waitFor();
-    await late.release();
-    const next = await app.lock('printer').acquire();
-    await page.locator('.tenure.past').waitFor();
-    app.reportRefusal({ guard: 'file', resource: 'pages', token: late.token, mark: next.token });
-    await page.locator('.ghost title').waitFor({ state: 'attached' });
-    await page.getByRole('link', { name: 'Schedules' }).click();
-    await page.locator('a.row', { hasText: 'billing' }).click();
-    await page.getByRole('button', { name: 'Run now' }).click();
-    await page.locator('.row', { hasText: 'done' }).waitFor();
-    await page.close();
-    run.child.kill('SIGTERM');
-    expect(await run.ended).toBe(0);
-  });
+  test.for(['directory', 'postgres'])(
+    'holdfast console shows locks, ghosts and schedules, and nothing of etcd: %s',
+    async (engine, { skip }) => {
+      skip(engine === 'postgres' && !installed('postgres'));
+      const server = engine === 'postgres' ? await startPostgres() : undefined;
+      const url = server?.url ?? mkdtempSync(join(tmpdir(), 'holdfast-console-'));
+      onTestFinished(() => (server ? server.stop() : rmSync(url, { recursive: true })));
+      await using app = await connect(url, { holder: 'api-9' });
+      const late = await app.lock('printer').acquire();
+      app.schedule('billing', '0 2 1 * *', () => {});
+      const run = holdfast(['console', url, '--port', '0', '--allow-actions']);
+      onTestFinished(() => void run.child.kill('SIGKILL'));
+      const page = await open((await waitForOutput(run, /http:\S+/))[0]);
+      const row = page.locator('a.row', { hasText: 'printer' });
+      await row.locator('.ttl.well').waitFor();
+      expect(await page.locator('body').textContent()).not.toMatch(/keys|revision|etcd/i);
+      await row.click();
+      await page.locator('.tenure.held').waitFor();
+      await late.release();
+      const next = await app.lock('printer').acquire();
+      await page.locator('.tenure.past').waitFor();
+      app.reportRefusal({ guard: 'file', resource: 'pages', token: late.token, mark: next.token });
+      await page.locator('.ghost title').waitFor({ state: 'attached' });
+      await page.getByRole('link', { name: 'Schedules' }).click();
+      await page.locator('a.row', { hasText: 'billing' }).click();
+      await page.getByRole('button', { name: 'Run now' }).click();
+      await page.locator('.row', { hasText: 'done' }).waitFor();
+      await page.close();
+      run.child.kill('SIGTERM');
+      expect(await run.ended).toBe(0);
+    },
+  );
 
   test('names with HTML are shown as text', async () => {
     const name = '<img src=x onerror=alert(1)>"\'&';
