@@ -1,0 +1,23 @@
+/** What the engine needs of a driver, whichever it is and however the primary is found. */
+
+/** One socket to one server. It never reconnects or repeats a command, and does not keep the process running. */
+export interface Link {
+  /** Commands are pipelined. An error of the server has its reply as the message, such as `NOSCRIPT …`. */
+  send(words: readonly string[]): Promise<unknown>;
+  /** The link then serves nothing else. */
+  subscribe(channel: string, onMessage: (text: string) => void): Promise<void>;
+  /** Closes it at once. Idempotent. */
+  close(): void;
+}
+
+export interface LinkRequest {
+  /** In a cluster, it chooses the node. */
+  readonly key: string;
+  /** Aborts the attempt. */
+  readonly signal: AbortSignal;
+  /** The link has broken, or leads to a server that is no longer the primary. */
+  onEnd(error: unknown): void;
+}
+
+/** Makes one attempt to connect to the present primary. */
+export type Connector = (request: LinkRequest) => Promise<Link>;
