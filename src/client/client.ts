@@ -34,6 +34,7 @@ import { Reader } from './reader.ts';
 import { Barrier } from './recipes/barrier.ts';
 import { Cell } from './recipes/cell.ts';
 import { Counter } from './recipes/counter.ts';
+import { ensureDurable } from './recipes/durability.ts';
 import { Election } from './recipes/election.ts';
 import { Group } from './recipes/group.ts';
 import { Lock, type LockOptions } from './recipes/lock.ts';
@@ -292,6 +293,7 @@ export class Client implements AsyncDisposable {
   }
 
   counter(name: string): Counter {
+    ensureDurable(this.engine, 'counter');
     return new Counter(name, this.#context);
   }
 
@@ -300,6 +302,7 @@ export class Client implements AsyncDisposable {
    * engine, even offline.
    */
   stock(name: string): Stock {
+    ensureDurable(this.engine, 'stock');
     return new Stock(name, this.#context);
   }
 
@@ -310,6 +313,7 @@ export class Client implements AsyncDisposable {
 
   /** A permanent unique claim, such as a user name. */
   unique(name: string): Unique {
+    ensureDurable(this.engine, 'unique');
     return new Unique(name, this.#context);
   }
 
@@ -328,15 +332,17 @@ export class Client implements AsyncDisposable {
 
   /** One key below the namespace, with compare-and-set. */
   cell(key: string): Cell {
+    ensureDurable(this.engine, 'cell');
     return new Cell(key, this.#context);
   }
 
   /** Reads and writes keys below the namespace in one atomic transaction; see `Transaction`. */
-  transact<T>(
+  async transact<T>(
     work: (transaction: Transaction) => T | Promise<T>,
     options: WaitOptions = {},
   ): Promise<T> {
-    return transact(this.#context, work, options);
+    ensureDurable(this.engine, 'transact');
+    return await transact(this.#context, work, options);
   }
 
   /**

@@ -8,6 +8,7 @@
  *   aborts `signal` when it has given up on an answer.
  * - A loss of data begins a new history. Older sessions can then only end, and get no grants. What they hold stays
  *   taken until they end, so that holders still stop first, but it is `not-held` for everything except `break`.
+ * - An engine that may have forgotten holders grants nothing for a while. A queue can then have waiters and no holder.
  * - An engine never keeps the process running by itself. The client does, while a call is open.
  */
 import { type ErrorCode, HoldfastError } from '../model/errors.ts';
@@ -73,7 +74,7 @@ export interface Engine extends AsyncDisposable {
 }
 
 export interface Properties {
-  /** For messages: `memory`, `directory`, `postgres`, `etcd`. */
+  /** For messages: `memory`, `directory`, `postgres`, `redis`, `etcd`. */
   readonly name: string;
   /** False if acknowledged writes can be lost while clients go on running. */
   readonly isDurable: boolean;
@@ -240,6 +241,7 @@ export type Query = { readonly exactly: readonly string[] } | PrefixQuery;
 export interface PrefixQuery {
   readonly prefix: string;
   readonly after?: string | undefined;
+  /** A page may be shorter, and still have more. */
   readonly limit: number;
 }
 

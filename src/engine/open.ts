@@ -8,13 +8,15 @@ import type { Engine, OnRetry } from './contract.ts';
 import type { DirectoryOptions } from './directory/options.ts';
 import type { PgPool } from './postgres/driver.ts';
 import type { PostgresOptions } from './postgres/open.ts';
+import type { RedisTarget } from './redis/drivers/connector.ts';
+import type { RedisOptions } from './redis/open.ts';
 
-export type EngineTarget = string | URL | PgPool;
-export type EngineOptions = DirectoryOptions | EtcdOptions | PostgresOptions;
+export type EngineTarget = string | URL | PgPool | RedisTarget;
+export type EngineOptions = DirectoryOptions | EtcdOptions | PostgresOptions | RedisOptions;
 
 interface EngineModule {
   open(
-    target: string | PgPool,
+    target: EngineTarget,
     options: Readonly<Record<string, unknown>>,
     onRetry?: OnRetry,
   ): Promise<Engine>;
@@ -29,11 +31,14 @@ const ENGINES: Readonly<Record<string, () => Promise<unknown>>> = {
   'etcd+unix': () => import('./etcd/open.ts'),
   postgres: () => import('./postgres/open.ts'),
   postgresql: () => import('./postgres/open.ts'),
+  redis: () => import('./redis/open.ts'),
+  rediss: () => import('./redis/open.ts'),
+  'redis+sentinel': () => import('./redis/open.ts'),
 };
 
 /**
  * Opens the engine of a URL: `file:./path` or `./path`, `memory:`, `etcd://a:2379,b:2379`,
- * `postgres://…`. A pool of `pg` stands for its database.
+ * `postgres://…`, `redis://…`. A pool of `pg` or a client of Redis stands for its server.
  */
 export async function openEngine(
   target: EngineTarget,
@@ -55,11 +60,12 @@ export async function openEngine(
   const { open, URL_OPTIONS } = (await engine()) as EngineModule;
   // `connect` gives its tracer and a signal to every engine.
   checkOptions(options, { ...URL_OPTIONS, tracer: true, signal: true });
-  return await open(isPool(target) ? target : url, options, onRetry);
+  return await open(isPool(target) || isRedisClient(target) ? target : url, options, onRetry);
 }
 
 /** Names the target in messages. Errors: `invalid-argument`. */
 export function describeTarget(target: EngineTarget): string {
+  if (isRedisClient(target)) return 'the Redis of the client';
   return isPool(target) ? 'the database of the pool' : withoutCredentials(urlOf(target));
 }
 
@@ -67,11 +73,17 @@ function isPool(target: EngineTarget): target is PgPool {
   return typeof (target as PgPool)?.totalCount === 'number';
 }
 
+function isRedisClient(target: EngineTarget): target is RedisTarget {
+  const { duplicate, sendCommand } = Object(target);
+  return typeof (duplicate ?? sendCommand) === 'function';
+}
+
 function urlOf(target: EngineTarget): string {
   if (isPool(target)) return 'postgres:';
+  if (isRedisClient(target)) return 'redis:';
   const url = (target as URL)?.href ?? target;
   if (typeof url === 'string' && url !== '') return url;
   throw invalidArgument(
-    `connect: expected a URL, a path, a Pool of "pg" or an engine, got ${url === '' ? '""' : url}; is a setting missing?`,
+    `connect: expected a URL, a path, a Pool of "pg", a client of Redis or an engine, got ${url === '' ? '""' : url}; is a setting missing?`,
   );
 }

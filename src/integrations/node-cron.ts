@@ -1,6 +1,7 @@
 import type { Client } from '../client/client.ts';
 import type { Grant } from '../client/grant.ts';
 import { reservedKey } from '../client/names.ts';
+import { transact } from '../client/recipes/transact.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 
 /** The interface that `node-cron` expects. A key is `<name of the task>:<moment>`. */
@@ -62,7 +63,7 @@ async function start(client: Client, task: string, moment: string): Promise<Gran
   if (!grant) return undefined;
   let isFirst = false;
   try {
-    isFirst = await client.transact(async (transaction) => {
+    isFirst = await transact(client.context, async (transaction) => {
       const lastRunKey = reservedKey('node-cron', task);
       transaction.require(grant);
       const last = await transaction.get(lastRunKey);

@@ -3,18 +3,35 @@
  * and lock no names, so a renewal never waits behind a batch.
  */
 import type { Clock } from '../../base/clock.ts';
-import { engineClosed, HoldfastError } from '../../model/errors.ts';
-import { type SessionId, sessionEnded } from '../contract.ts';
-import { Connection, type QueryOptions } from './connection.ts';
+import { engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
+import {
+  type Batch,
+  type Properties,
+  type SessionId,
+  type SessionRequest,
+  sessionEnded,
+} from '../contract.ts';
+import type { CallOptions, Database } from '../database/database.ts';
+import type { Calls, Reply } from '../database/protocol.ts';
+import { Subscriptions } from '../database/subscriptions.ts';
+import { Connection } from './connection.ts';
 import type { Connector } from './driver.ts';
-import type { Calls, Reply } from './protocol.ts';
+import { mayConcernOneOperation } from './faults.ts';
+import { findFootprint } from './footprint.ts';
 import { grantsSql } from './schema.ts';
-import { Subscriptions } from './subscriptions.ts';
 
-export const LOCK_MS_MAX = 1_000;
+const LOCK_MS_MAX = 1_000;
 const TIDY_EVERY_MS = 5_000;
-/** A notification is lost if its backend dies right after the commit, and `dueMs` misses a session that is just opening. So listeners also read this often. */
-const RECHECK_MS = 5_000;
+/** Sessions may expire unseen, so only those that were used last are remembered. */
+const OWN_SESSIONS_MAX = 1_000;
+
+/** What the opener of a session knows. */
+interface OwnSession {
+  /** The longest wait for a lock in the database. */
+  readonly lockMs: number;
+  /** The number of the last batch that was answered. */
+  answered: number;
+}
 
 export interface DatabaseOptions {
   readonly connector: Connector;
@@ -22,23 +39,27 @@ export interface DatabaseOptions {
   readonly clock: Clock;
   readonly schema: string;
   readonly role: string;
-  /** Absent behind a pooler. It is random, because any role may notify a channel that it knows. */
   readonly channel: string | undefined;
   readonly pollMsMax: number;
 }
 
-export class Database {
+export class PostgresDatabase implements Database {
+  readonly properties: Properties = { name: 'postgres', isDurable: true };
+  readonly topicLength = 256;
+  readonly pollMsMax: number;
   readonly subscriptions: Subscriptions = new Subscriptions();
   readonly clock: Clock;
   readonly channel: string | undefined;
   readonly #options: DatabaseOptions;
   readonly #reserved: Connection;
+  readonly #own = new Map<SessionId, OwnSession>();
   #listening: Promise<unknown> | undefined;
   #tidyAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: DatabaseOptions) {
     this.clock = options.clock;
     this.channel = options.channel;
+    this.pollMsMax = options.pollMsMax;
     this.#options = options;
     this.#reserved = new Connection(options.connector, options.clock, {
       isNeeded: () => this.#listening !== undefined && !this.subscriptions.isEmpty,
@@ -50,10 +71,70 @@ export class Database {
     });
   }
 
-  async call<T extends keyof Calls>(
+  call<T extends keyof Calls>(
     type: T,
     request: Calls[T][0],
-    options?: QueryOptions,
+    options?: CallOptions,
+  ): Promise<Reply<Calls[T][1]>> {
+    if (type === 'apply') return this.#apply(request as Batch, options);
+    if (type === 'open') return this.#open(request as SessionRequest, options);
+    if (type !== 'renew' && type !== 'end') return this.#send(type, request, options);
+    const { session } = request as Calls['end'][0];
+    const own = this.#use(session);
+    if (type === 'end') this.#own.delete(session);
+    return this.#send(type, { session, ...own }, options);
+  }
+
+  listen(): Promise<unknown> | undefined {
+    if (!this.channel) return undefined;
+    this.#listening ??= this.#reserved.query(`listen ${this.channel}`).catch((error) => {
+      this.#listening = undefined;
+      throw error;
+    });
+    return this.#listening;
+  }
+
+  close(): void {
+    this.subscriptions.fail(engineClosed());
+    this.#options.main.close();
+    this.#reserved.close();
+  }
+
+  async #open(request: SessionRequest, options?: CallOptions): Promise<Reply<Calls['open'][1]>> {
+    // The client repeats a request after a quarter of the TTL. The first copy must have stopped waiting by then.
+    const own = { answered: 0, lockMs: Math.ceil(Math.min(LOCK_MS_MAX, request.ttlMs / 5)) };
+    const reply = await this.#send('open', { ...request, ...own }, options);
+    this.#own.set(reply.answer.id, own);
+    if (this.#own.size > OWN_SESSIONS_MAX) this.#own.delete(this.#own.keys().next().value!);
+    return reply;
+  }
+
+  async #apply(
+    { session, number, operations }: Batch,
+    options?: CallOptions,
+  ): Promise<Reply<Calls['apply'][1]>> {
+    const own = this.#use(session);
+    const request = { session, number, operations, ...own, ...findFootprint(operations) };
+    const reply = await this.#send('apply', request, options).catch((error: HoldfastError) => {
+      if (!mayConcernOneOperation(error)) throw error;
+      return this.#send('apply', { ...request, mayRefuse: true }, options).catch((second) =>
+        Promise.reject(withOutcome(second, 'unknown')),
+      );
+    });
+    if (own) own.answered = number;
+    return reply;
+  }
+
+  #use(session: SessionId): OwnSession | undefined {
+    const own = this.#own.get(session);
+    if (own && this.#own.delete(session)) this.#own.set(session, own);
+    return own;
+  }
+
+  async #send<T extends keyof Calls>(
+    type: T,
+    request: object,
+    options?: CallOptions,
   ): Promise<Reply<Calls[T][1]>> {
     const { main, schema } = this.#options;
     const isMain = type !== 'renew' && type !== 'follow';
@@ -69,28 +150,6 @@ export class Database {
     const reply = JSON.parse(text!);
     if (reply.answer === null) throw sessionEnded((request as { session: SessionId }).session);
     return reply;
-  }
-
-  /** Resolves when notifications arrive. It returns the same promise until the connection is lost; none behind a pooler. */
-  listen(): Promise<unknown> | undefined {
-    if (!this.channel) return undefined;
-    this.#listening ??= this.#reserved.query(`listen ${this.channel}`).catch((error) => {
-      this.#listening = undefined;
-      throw error;
-    });
-    return this.#listening;
-  }
-
-  /** The time until a stream that waits reads again. `pollMs` is what it wants if there are no notifications. */
-  choosePause(dueMs: number | null | undefined, pollMs: number): number {
-    const pauseMs = this.channel ? RECHECK_MS : Math.min(pollMs, this.#options.pollMsMax);
-    return Math.max(1, Math.min(pauseMs, (dueMs ?? pauseMs) + 1));
-  }
-
-  close(): void {
-    this.subscriptions.fail(engineClosed());
-    this.#options.main.close();
-    this.#reserved.close();
   }
 
   /** While a dump is restored, the parts of the schema disappear and come back one by one, and the rights last. */

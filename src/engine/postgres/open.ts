@@ -1,22 +1,17 @@
 /** Opens the engine on the database of a URL, or of a pool of `pg`. */
-import { backOff } from '../../base/backoff.ts';
 import { toHex } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
-import { refProcess, systemClock, systemRandom, unrefProcess } from '../../base/node/system.ts';
+import { systemClock, systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
-import {
-  abortError,
-  errorMessage,
-  type HoldfastError,
-  invalidArgument,
-} from '../../model/errors.ts';
+import { errorMessage, invalidArgument } from '../../model/errors.ts';
 import type { OptionNames } from '../../model/options.ts';
-import { type Engine, isTransient, type OnRetry } from '../contract.ts';
+import type { Engine, OnRetry } from '../contract.ts';
+import { DatabaseEngine } from '../database/engine.ts';
+import { makeFirstContact } from '../database/first-contact.ts';
 import { Connection } from './connection.ts';
-import { Database } from './database.ts';
+import { PostgresDatabase } from './database.ts';
 import { type Connector, loadPg, type PgClient, type PgPool } from './driver.ts';
-import { PostgresEngine } from './engine.ts';
 import { checkSchema, prepare } from './schema.ts';
 
 export interface PostgresOptions {
@@ -41,9 +36,6 @@ export const URL_OPTIONS: OptionNames<PostgresOptions> = {
   random: true,
 };
 
-/** The database may be starting at the same time as the program. */
-const OPEN_MS_MAX = 10_000;
-
 export async function open(
   target: string | PgPool,
   options: PostgresOptions = {},
@@ -55,26 +47,18 @@ export async function open(
   const connector =
     typeof target === 'string' ? await connectByUrl(target) : connectLikePool(target);
   const main = new Connection(connector, clock);
-  const endMs = clock.now() + OPEN_MS_MAX;
-  const tryToPrepare = (attempt: number): ReturnType<typeof prepare> =>
-    prepare(main, { schema, allowUnsafe, signal }).catch(async (error: HoldfastError) => {
-      if (!isTransient(error) || signal?.aborted || clock.now() >= endMs) throw error;
-      onRetry?.(error);
-      await backOff({ clock, random }, attempt, 250, signal);
-      return await tryToPrepare(attempt + 1);
-    });
-  refProcess();
   try {
-    const { isDirect, role } = await tryToPrepare(0);
+    const { isDirect, role } = await makeFirstContact(
+      () => prepare(main, { schema, allowUnsafe, signal }),
+      { clock, random, signal, onRetry },
+    );
     const channel = isDirect ? `holdfast_${toHex(random.bytes(16))}` : undefined;
-    return new PostgresEngine(
-      new Database({ connector, main, clock, schema, role, channel, pollMsMax }),
+    return new DatabaseEngine(
+      new PostgresDatabase({ connector, main, clock, schema, role, channel, pollMsMax }),
     );
   } catch (error) {
     main.close();
-    throw signal?.aborted ? abortError(signal, 'rejected') : error;
-  } finally {
-    unrefProcess();
+    throw error;
   }
 }
 

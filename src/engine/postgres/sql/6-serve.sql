@@ -1,4 +1,4 @@
--- The procedure that clients call; `protocol.ts` has the types of its requests and answers. It commits before it
+-- The procedure that clients call; `database/protocol.ts` has the types of its requests and answers. It commits before it
 -- answers, so a client that is paused or gone holds no lock in the database.
 
 -- Housekeeping that waits for no lock. Each client asks for it every few seconds, along with another request.

@@ -1,7 +1,7 @@
 /** The notices of a session, from answers, notifications and polls. While no claim waits, the stream sends nothing. */
 import { abortable } from '../../base/abort.ts';
 import type { ClaimId, Notice, SessionId } from '../contract.ts';
-import type { Database } from './database.ts';
+import { choosePause, type Database } from './database.ts';
 import type { ClaimState } from './protocol.ts';
 import { type ClaimChanges, Subscription } from './subscriptions.ts';
 
@@ -28,7 +28,7 @@ export async function* followNotices(
       position.ahead * POLL_MS_PER_WAITER,
       (clock.now() - position.sinceMs) / 4,
     );
-    subscription.wakeWithin(hasStarted ? database.choosePause(dueMs, pollMs) : 0);
+    subscription.wakeWithin(hasStarted ? choosePause(database, dueMs, pollMs) : 0);
   };
 
   const read = async (names?: string[]): Promise<ClaimChanges> => {

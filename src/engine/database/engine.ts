@@ -1,10 +1,11 @@
-/** The engine on PostgreSQL. The rules are in `sql/`, and each method is one request. */
+/** The engine on PostgreSQL and on Redis. The rules run in the database, and each method is one request. */
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
-import { HoldfastError, withOutcome } from '../../model/errors.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { checkRaise } from '../../model/new-history.ts';
 import type {
   Batch,
   Claim,
+  ClaimId,
   Engine,
   HistoryRequest,
   Notice,
@@ -21,46 +22,32 @@ import type {
   Status,
   StoredRecord,
 } from '../contract.ts';
-import { type Database, LOCK_MS_MAX } from './database.ts';
-import { mayConcernOneOperation } from './faults.ts';
+import type { Database } from './database.ts';
 import { followHolders, followRecords } from './follow.ts';
 import { followNotices } from './notices.ts';
-import {
-  type Calls,
-  type ClaimState,
-  findFootprint,
-  type OwnSession,
-  type Reply,
-} from './protocol.ts';
+import type { Calls, ClaimState, Reply } from './protocol.ts';
 import type { Event } from './subscriptions.ts';
 
-/** Sessions may expire unseen, so only those that were used last are remembered. */
-const OWN_SESSIONS_MAX = 1_000;
 /** Above the longest attempt of the client. */
 const CALL_MS_MAX = 15_000;
 
-export class PostgresEngine implements Engine {
-  readonly properties: Properties = { name: 'postgres', isDurable: true };
+export class DatabaseEngine implements Engine {
+  readonly properties: Properties;
   readonly #database: Database;
-  readonly #own = new Map<SessionId, OwnSession>();
 
   constructor(database: Database) {
+    this.properties = database.properties;
     this.#database = database;
   }
 
   async open(request: SessionRequest, signal?: AbortSignal): Promise<OpenedSession> {
-    // The client repeats a request after a quarter of the TTL. The first copy must have stopped waiting by then.
-    const own = { answered: 0, lockMs: Math.ceil(Math.min(LOCK_MS_MAX, request.ttlMs / 5)) };
     const { channel } = this.#database;
-    const { answer } = await this.#call('open', { ...request, ...own, channel }, signal);
-    this.#own.set(answer.id, own);
-    if (this.#own.size > OWN_SESSIONS_MAX) this.#own.delete(this.#own.keys().next().value!);
-    return answer;
+    return (await this.#call('open', { channel, ...request }, signal)).answer;
   }
 
   async renew(session: SessionId, signal?: AbortSignal): Promise<void> {
     try {
-      const { answer } = await this.#call('renew', { session, ...this.#use(session) }, signal);
+      const { answer } = await this.#call('renew', { session }, signal);
       this.#tell(session, answer);
     } catch (error) {
       if (HoldfastError.is(error, 'session-lost')) this.#tell(session, 'stale');
@@ -69,29 +56,20 @@ export class PostgresEngine implements Engine {
   }
 
   async end(session: SessionId, signal?: AbortSignal): Promise<void> {
-    await this.#call('end', { session, ...this.#own.get(session) }, signal);
-    this.#own.delete(session);
+    await this.#call('end', { session }, signal);
     this.#tell(session, 'stale');
   }
 
   async apply(batch: Batch, signal?: AbortSignal): Promise<readonly Result[]> {
-    const { session, number, operations } = batch;
-    const own = this.#use(session);
-    const request = { session, number, operations, ...own, ...findFootprint(operations) };
-    const { answer, dueMs } = await this.#call('apply', request, signal).catch(
-      (error: HoldfastError) => {
-        if (!mayConcernOneOperation(error)) throw error;
-        return this.#call('apply', { ...request, mayRefuse: true }, signal).catch((second) =>
-          Promise.reject(withOutcome(second, 'unknown')),
-        );
-      },
-    );
-    if (own) own.answered = number;
-    const waiting = operations.flatMap((operation, at) =>
-      findWaiting(operation, answer.results[at]),
-    );
-    const released = operations.flatMap((one) => (one.type === 'release' ? one.id : []));
-    const notices = [...waiting, ...answer.notices];
+    const { session, operations } = batch;
+    const { answer, dueMs } = await this.#call('apply', batch, signal);
+    const notices: ClaimState[] = [];
+    const released: ClaimId[] = [];
+    for (const [at, operation] of operations.entries()) {
+      if (operation.type === 'release') released.push(operation.id);
+      else notices.push(...findWaiting(operation, answer.results[at]));
+    }
+    for (const notice of answer.notices) notices.push(notice);
     if (notices.length + released.length > 0) this.#tell(session, { notices, released, dueMs });
     return answer.results;
   }
@@ -145,12 +123,6 @@ export class PostgresEngine implements Engine {
     // The client always passes a signal. A program that uses the engine directly must not end before the answer.
     refProcess();
     return reply.finally(unrefProcess);
-  }
-
-  #use(session: SessionId): OwnSession | undefined {
-    const own = this.#own.get(session);
-    if (own && this.#own.delete(session)) this.#own.set(session, own);
-    return own;
   }
 
   #tell(session: SessionId, event: Event): void {

@@ -1,12 +1,11 @@
 /** Follows holders and records. A notification only says that something may have changed, and the stream then reads. */
 import { abortable } from '../../base/abort.ts';
 import type { Claim, RecordUpdate } from '../contract.ts';
-import type { Database } from './database.ts';
+import { choosePause, type Database } from './database.ts';
 import type { Address, Reply } from './protocol.ts';
 import { Subscription } from './subscriptions.ts';
 
-/** The table `follower` keeps this many characters, for a minute. */
-const TOPIC_LENGTH = 256;
+/** The database remembers a follower for a minute. */
 const REGISTER_EVERY_MS = 20_000;
 const POLL_MS_MIN = 20;
 const WHOLE_READ_MS_MAX = 60_000;
@@ -54,7 +53,7 @@ async function* follow<T>(
   signal: AbortSignal,
 ): AsyncIterable<T> {
   const { clock } = database;
-  const address = { kind, topic: [...topic].slice(0, TOPIC_LENGTH).join('') };
+  const address = { kind, topic: [...topic].slice(0, database.topicLength).join('') };
   const subscription = new Subscription(clock);
   const unsubscribe = database.subscriptions.add(address, subscription);
   const register = createRegistration(database, address);
@@ -66,7 +65,7 @@ async function* follow<T>(
       const { answer, dueMs } = await abortable(register().then(read), signal);
       if (answer) changedAtMs = clock.now();
       subscription.wakeWithin(
-        database.choosePause(dueMs, POLL_MS_MIN + (clock.now() - changedAtMs) / 4),
+        choosePause(database, dueMs, POLL_MS_MIN + (clock.now() - changedAtMs) / 4),
       );
       if (answer) yield answer;
     } while (await subscription.wait(signal));

@@ -1,0 +1,85 @@
+-- The files of this folder are one script, in their order. All data is in two keys that share a slot, have no TTL and
+-- are never empty, so a missing key is a loss.
+--
+-- The hash has rows in MessagePack:         The sorted set is an index. All scores are 0, so entries sort by bytes:
+--   meta                                      c<session>:<id>               the claims of a session
+--   s<session>       a session                e<session>:<key>              its ephemeral records
+--   b<session>       its last results         q<name> NUL h|w <token><row>  the holders and waiters of a name
+--   c<session>:<id>  a claim                  r<key>                        the records
+--   q<name>          the counts of a queue    d<time><row>                  when a row needs attention
+--   r<key>           a record
+--   l<number>        a key that has changed
+--   f<kind>:<topic>  followers
+
+local DATA, INDEX = KEYS[1], KEYS[2]
+local call, format, quote, concat = redis.call, string.format, cjson.encode, table.concat
+local request = cjson.decode(ARGV[1])
+
+-- Redis serves nothing else during a script, so longer work is spread over several calls.
+local stepsLeft = 1024
+
+-- Changes are collected and written together, because each command has a fixed cost. A missing row is `false`.
+local rows, changedRows, changedEntries = {}, {}, {}
+
+local function load(field)
+  local row = rows[field]
+  if row == nil then
+    row = call('HGET', DATA, field)
+    row = row and cmsgpack.unpack(row)
+    rows[field] = row
+  end
+  return row
+end
+
+local function save(field, row)
+  rows[field], changedRows[field] = row, row
+end
+
+local function setEntry(entry, isPresent)
+  changedEntries[entry] = isPresent
+end
+
+-- Lua passes only a few thousand arguments.
+local function callInParts(command, key, words)
+  for from = 1, #words, 2000 do call(command, key, unpack(words, from, math.min(from + 1999, #words))) end
+end
+
+local function writeEntries()
+  local added, removed = {}, {}
+  for entry, isPresent in pairs(changedEntries) do
+    if isPresent then added[#added + 1], added[#added + 2] = '0', entry else removed[#removed + 1] = entry end
+  end
+  changedEntries = {}
+  callInParts('ZADD', INDEX, added)
+  callInParts('ZREM', INDEX, removed)
+end
+
+local function writeRows()
+  local put, deleted = {}, {}
+  for field, row in pairs(changedRows) do
+    if row then put[#put + 1], put[#put + 2] = field, cmsgpack.pack(row) else deleted[#deleted + 1] = field end
+  end
+  callInParts('HSET', DATA, put)
+  callInParts('HDEL', DATA, deleted)
+end
+
+-- The first entries with a prefix, beyond `after`. No text contains the byte 255.
+local function entries(prefix, limit, after)
+  writeEntries()
+  return call('ZRANGEBYLEX', INDEX, after and '(' .. after or '[' .. prefix, '(' .. prefix .. '\255', 'LIMIT', 0, limit)
+end
+
+local DIGITS = 16
+
+local function sortable(number)
+  return format('%016d', number)
+end
+
+-- Answers are written by hand, because cjson rounds numbers to 14 digits, and makes an object of an empty list.
+local function list(items)
+  return '[' .. concat(items, ',') .. ']'
+end
+
+local function optional(name, value)
+  return value and ',"' .. name .. '":' .. quote(value) or ''
+end

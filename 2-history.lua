@@ -1,0 +1,118 @@
+-- Notices that Redis has lost data, and begins a new history. Tokens follow the clock, so they also rise across a loss
+-- that nothing reveals.
+
+local FORMAT = '1'
+-- After a loss, nothing is granted for the longest TTL that was in use during the last hour.
+local GRACE_MS_MAX, GRACE_MS_UNKNOWN, TTL_MEMORY_MS = 60000, 10000, 3600000
+-- A clock that is behind the known tokens says nothing about the lost ones. This covers ten seconds of them.
+local TOKEN_GAP = 1000000
+
+local time = call('TIME')
+local wallMs = time[1] * 1000 + math.floor(time[2] / 1000)
+-- Steps of 10 microseconds since 2020.
+local clockToken = (time[1] - 1577836800) * 100000 + math.floor(time[2] / 10)
+-- `now` is like `wallMs`, but never goes back.
+local meta, now, isFull
+
+local function infoField(info, name)
+  local _, at = info:find('\n' .. name .. ':', 1, true)
+  if not at then error({ err = 'UNSUITABLE its INFO has no ' .. name .. ', so a failover would go unnoticed' }) end
+  return info:match('%w*', at + 1)
+end
+
+local function drawToken()
+  meta.lastToken = math.max(meta.lastToken + 1, clockToken)
+  return meta.lastToken
+end
+
+local function newId()
+  meta.ids = meta.ids + 1
+  return redis.sha1hex(concat({ meta.runId, DATA, time[1], time[2], meta.ids }, ' ')):sub(1, 16)
+end
+
+local function beginHistory(above)
+  meta.history, meta.lastToken = newId(), math.max(meta.lastToken, above)
+end
+
+local function rememberTtl(ttlMs)
+  ttlMs = math.min(ttlMs, GRACE_MS_MAX)
+  if ttlMs >= (meta.ttlMs or 0) or now > meta.ttlSeenAt + TTL_MEMORY_MS then meta.ttlMs, meta.ttlSeenAt = ttlMs, now end
+end
+
+-- A full Redis refuses only the first write of a script, and no delete. So this comes before all changes, and then lets
+-- the script go on to renew and release. It fails on a replica.
+local function probeMemory()
+  local reply = redis.pcall('HSETNX', DATA, 'format', FORMAT)
+  if type(reply) ~= 'table' then return end
+  if not reply.err:find('OOM') then error(reply) end
+  isFull = true
+  call('HDEL', DATA, '')
+end
+
+-- Returns whether a part of the store was evicted, which makes the rest useless.
+local function loadStore()
+  local found, hasIndex = call('HGET', DATA, 'format'), call('ZSCORE', INDEX, '')
+  if found and found ~= FORMAT then
+    error({ err = 'UNSUITABLE ' .. DATA .. ' has another format: upgrade holdfast, or choose another prefix' })
+  end
+  if (not found and call('EXISTS', DATA) == 1) or (not hasIndex and call('EXISTS', INDEX) == 1) then
+    error({ err = 'WRONGTYPE the keys have other contents' })
+  end
+  probeMemory()
+  meta = load('meta')
+  if meta and hasIndex then return false end
+  local isEvicted = meta or hasIndex
+  call('UNLINK', DATA, INDEX)
+  -- Without a long value, Redis would use an encoding that it searches linearly.
+  local padding = string.rep(' ', 256)
+  call('HSET', DATA, 'format', FORMAT, 'padding', padding)
+  call('ZADD', INDEX, 0, '', 0, padding)
+  meta = meta or { authority = request.seen.authority, lastToken = 0, ids = 0, changes = 0, graceUntil = 0, now = 0, aheadMs = 0 }
+  return isEvicted
+end
+
+-- Whether the data was last written by another process, which may have had more.
+local function hasServerChanged(replication)
+  local id = infoField(replication, 'master_replid')
+  if id == meta.replicationId then return false end
+  local previous = meta.runId
+  meta.replicationId, meta.runId = id, infoField(call('INFO', 'server'), 'run_id')
+  -- The id also changes when the first replica comes or the last one has gone. Only a promotion keeps the earlier id.
+  return previous and (previous ~= meta.runId or infoField(replication, 'master_replid2'):find('[^0]'))
+end
+
+-- `seen` is from the last answer that this client has got.
+local function checkHistory(seen)
+  local replication = call('INFO', 'replication')
+  if infoField(replication, 'role') ~= 'master' then error({ err = 'READONLY this is a replica' }) end
+  local isEvicted = loadStore()
+  now = math.max(wallMs + meta.aheadMs, meta.now)
+  meta.now, meta.aheadMs = now, now - wallMs
+  save('meta', meta)
+
+  local seenToken = seen.token or 0
+  local isBehind = seenToken > meta.lastToken and (seen.history == meta.history or seenToken >= clockToken)
+  local isLoss = hasServerChanged(replication) or isEvicted or isBehind
+  if isLoss or not meta.history then
+    local known = math.max(meta.lastToken, seenToken)
+    beginHistory(known < clockToken and clockToken or known + TOKEN_GAP + clockToken % TOKEN_GAP)
+    meta.lostAt = now
+  end
+  -- An empty Redis may be new. It was flushed if a client knows an earlier history.
+  if isLoss or (meta.lostAt and seen.history and seen.history ~= meta.history) then
+    if seen.ttlMs then rememberTtl(seen.ttlMs) end
+    meta.graceUntil = math.max(meta.graceUntil, meta.lostAt + (meta.ttlMs or GRACE_MS_UNKNOWN))
+  end
+end
+
+local function isLive(session)
+  return session and session.history == meta.history and session.expiresAt > now
+end
+
+-- Moves the time at which a row needs attention. Either time may be missing. No row is due before `meta.dueAt`.
+local function reschedule(field, from, to)
+  if from then setEntry('d' .. sortable(from) .. field, false) end
+  if not to then return end
+  setEntry('d' .. sortable(to) .. field, true)
+  meta.dueAt = math.min(meta.dueAt or to, to)
+end

@@ -1,0 +1,53 @@
+-- Messages go only to the processes that they concern, each of which has its own channel.
+
+local FOLLOWER_MS = 60000
+
+-- Pairs of channel and text, to publish at the end.
+local messages = {}
+-- A batch gets the notices of its own session in its answer.
+local ownNotices = {}
+local toldFollowers = {}
+
+local function noticeOf(claim, place)
+  return '{"id":' .. claim.id .. ',"name":' .. quote(place.name) .. ',"state":"' .. place.state .. '"'
+    .. optional('slot', place.slot) .. optional('note', place.note) .. '}'
+end
+
+-- A message without a notice makes the session read all its claims.
+local function tellSession(id, notice)
+  if notice and request.type == 'apply' and id == request.session then return table.insert(ownNotices, notice) end
+  local text = '{"kind":"session","topic":"' .. id .. (notice and '","notice":' .. notice .. '}' or '"}')
+  table.insert(messages, { load('s' .. id).channel, text })
+end
+
+local function tellFollowers(kind, topic)
+  if (meta.followedUntil or 0) < now then return end
+  local field = 'f' .. kind .. ':' .. topic
+  local followers = not toldFollowers[field] and load(field)
+  if not followers then return end
+  toldFollowers[field] = true
+  for channel in pairs(followers.channels) do table.insert(messages, { channel, quote({ kind = kind, topic = topic }) }) end
+end
+
+-- The row `lengths` has the lengths of the prefixes that are followed, so that few must be tried.
+local function tellFollowersOfKey(key)
+  for length in pairs(load('lengths') or {}) do tellFollowers('records', key:sub(1, length)) end
+end
+
+-- Renews one member of a table of deadlines, and drops those that are over.
+local function refresh(deadlines, member)
+  for other, expiresAt in pairs(deadlines) do
+    if expiresAt <= now then deadlines[other] = nil end
+  end
+  deadlines[member] = now + FOLLOWER_MS
+  return deadlines
+end
+
+local function follow(kind, topic, channel)
+  local field = 'f' .. kind .. ':' .. topic
+  local old = load(field) or { channels = {} }
+  meta.followedUntil = now + FOLLOWER_MS
+  save(field, { channels = refresh(old.channels, channel), expiresAt = meta.followedUntil })
+  reschedule(field, old.expiresAt, meta.followedUntil)
+  if kind == 'records' then save('lengths', refresh(load('lengths') or {}, #topic)) end
+end

@@ -1,0 +1,129 @@
+-- Sessions, their batches and their records, and the work that falls due. Nothing in Redis runs by itself, so the next
+-- call of any client does that work.
+
+-- Followers find the keys of so many changes. If they are further behind, they read all their records again.
+local LOG_LENGTH = 10000
+local NO_SPACE = '{"type":"refused","code":"no-space","message":"Redis is full: delete keys, or raise maxmemory"}'
+
+-- `false` deletes it.
+local function setRecord(key, record)
+  local old = load('r' .. key)
+  if not old and not record then return end
+  if old and old.session then setEntry('e' .. old.session .. ':' .. key, false) end
+  if record and record.session then setEntry('e' .. record.session .. ':' .. key, true) end
+  save('r' .. key, record)
+  setEntry('r' .. key, record ~= false)
+  meta.changes = meta.changes + 1
+  save('l' .. meta.changes % LOG_LENGTH, key)
+  tellFollowersOfKey(key)
+end
+
+local function write(session, operation)
+  for _, change in ipairs(operation.changes) do
+    if isFull and change.value ~= cjson.null then return NO_SPACE end
+  end
+  for _, hold in ipairs(operation.holds) do
+    if not findLiveHolder(hold) then return NOT_HELD end
+  end
+  for _, expected in ipairs(operation.expect) do
+    local record = load('r' .. expected.key)
+    if (record and record.version or 0) ~= expected.version then return '{"type":"conflict"}' end
+  end
+  local version = drawToken()
+  for _, change in ipairs(operation.changes) do
+    local record = { value = change.value, version = version, session = change.isEphemeral and session or nil }
+    setRecord(change.key, change.value ~= cjson.null and record)
+  end
+  return format('{"type":"written","version":%d}', version)
+end
+
+local function setDeadline(id, session, expiresAt)
+  reschedule('s' .. id, session.expiresAt, expiresAt)
+  session.expiresAt = expiresAt
+  save('s' .. id, session)
+end
+
+-- `now` is rounded down, and a session must not end early.
+local function renew(id, session)
+  setDeadline(id, session, now + session.ttlMs + 1)
+  if session.hasClaimed then rememberTtl(session.ttlMs) end
+end
+
+-- For `holdfast/redlock`, whose sessions have one claim each.
+local function extend(id, session, ttlMs)
+  local field = entries('c' .. id .. ':', 1)[1]
+  for _, place in ipairs(field and load(field).places or {}) do
+    if place.state == 'ended' then return NOT_HELD end
+    if now + ttlMs + 1 < session.expiresAt then warnWaiters(place.name) end
+  end
+  session.ttlMs = math.ceil(ttlMs)
+  renew(id, session)
+  return DONE
+end
+
+local function applyOne(id, session, operation)
+  local kind = operation.type
+  if kind == 'release' then return release(format('c%s:%d', id, operation.id)) end
+  if kind == 'write' then return write(id, operation) end
+  if kind == 'break' then return breakHold(operation.hold, operation.note) end
+  if kind == 'extend' then return extend(id, session, operation.ttlMs) end
+  if isFull then return NO_SPACE end
+  if kind == 'proclaim' then return proclaim(format('c%s:%d', id, operation.id), operation.value) end
+  if kind == 'move' then return move(id, operation.id, operation.hold) end
+  session.hasClaimed = true
+  return applyClaim(id, operation)
+end
+
+-- Returns nothing for an unexpected number.
+local function apply(id, session, batch)
+  if batch.number == session.number then
+    -- The notices of the first answer are lost.
+    tellSession(id)
+  elseif batch.number == session.number + 1 then
+    local results = {}
+    for i, operation in ipairs(batch.operations) do results[i] = applyOne(id, session, operation) end
+    if session.hasClaimed then rememberTtl(session.ttlMs) end
+    session.number = batch.number
+    save('s' .. id, session)
+    save('b' .. id, list(results))
+  else
+    return
+  end
+  return '{"results":' .. load('b' .. id) .. ',"notices":' .. list(ownNotices) .. '}'
+end
+
+-- Removes what an expired session has, as far as this call can afford. Returns whether it is gone.
+local function clearSession(id)
+  for _, field in ipairs(entries('c' .. id .. ':', stepsLeft + 1)) do
+    if stepsLeft <= 0 then return false end
+    stepsLeft = stepsLeft - 2 * #load(field).places
+    release(field)
+  end
+  local prefix = 'e' .. id .. ':'
+  for _, entry in ipairs(entries(prefix, math.max(stepsLeft, 0) + 1)) do
+    if stepsLeft <= 0 then return false end
+    stepsLeft = stepsLeft - 1
+    setRecord(entry:sub(#prefix + 1), false)
+  end
+  tellSession(id)
+  save('s' .. id, false)
+  save('b' .. id, false)
+  return true
+end
+
+-- Returns whether nothing is due any more. Until then only renewals are served, so no client sees half of the work.
+local function doDueWork()
+  while meta.dueAt and meta.dueAt <= now do
+    if stepsLeft <= 0 then return false end
+    local entry = entries('d', 1)[1]
+    meta.dueAt = entry and tonumber(entry:sub(2, DIGITS + 1))
+    if not entry or meta.dueAt > now then break end
+    local kind, subject = entry:sub(DIGITS + 2, DIGITS + 2), entry:sub(DIGITS + 3)
+    if kind == 's' and not clearSession(subject) then return false end
+    setEntry(entry, false)
+    if kind == 'q' then promote(subject) end
+    if kind == 'f' then save(kind .. subject, false) end
+    stepsLeft = stepsLeft - 4
+  end
+  return true
+end

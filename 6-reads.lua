@@ -1,0 +1,88 @@
+-- Reads. A page ends early when the steps of a call are used up, but has at least one item. A queue is read whole.
+
+local BYTES_PER_STEP = 4096
+
+local function readClaims(name, state, hasTtl)
+  local items = {}
+  for _, entry in ipairs(entries(queuePrefix(name, state), -1)) do
+    local claim, place = resolve(name, entry)
+    local session = load('s' .. claim.session)
+    stepsLeft = stepsLeft - 2
+    -- Waiters of an older history are dropped when their turn comes.
+    if state == 'held' or isLive(session) then
+      items[#items + 1] = quote(session.by):sub(1, -2)
+        .. format(',"token":%d,"generation":%d,"session":"%s","sinceMs":%d', claim.token, claim.generation or 0,
+          claim.session, claim.sinceMs)
+        .. optional('mode', claim.mode) .. optional('value', claim.value) .. optional('slot', place.slot)
+        .. optional('heldSinceMs', place.heldSinceMs) .. optional('ttlLeftMs', hasTtl and session.expiresAt - now - 1) .. '}'
+    end
+  end
+  return list(items)
+end
+
+local function readQueue(name)
+  local holders, waiters = readClaims(name, 'held', true), readClaims(name, 'waiting')
+  if holders == '[]' and waiters == '[]' then return nil end
+  return '{"name":' .. quote(name) .. ',"holders":' .. holders .. ',"waiters":' .. waiters .. '}'
+end
+
+local function readRecord(key)
+  local record = load('r' .. key)
+  if not record then return nil end
+  stepsLeft = stepsLeft - 1 - math.floor(#record.value / BYTES_PER_STEP)
+  return '{"key":' .. quote(key) .. ',"value":' .. quote(record.value) .. format(',"version":%d}', record.version)
+end
+
+-- Adds the items with a prefix. `section` is 'q' or 'r'. Returns the last name or key, if there are more.
+local function scan(section, query, items)
+  local read, after = section == 'q' and readQueue or readRecord, query.after
+  while true do
+    local entry = entries(section .. query.prefix, 1, after and section .. after .. '\0\255')[1]
+    if not entry then return nil end
+    if after ~= query.after and #items > 0 and (#items == query.limit or stepsLeft <= 0) then return after end
+    after = entry:match('^.(%Z*)')
+    items[#items + 1] = read(after)
+  end
+end
+
+local function readPage(section, query)
+  local items, read = {}, section == 'q' and readQueue or readRecord
+  for _, name in ipairs(query.exactly or {}) do items[#items + 1] = read(name) end
+  local hasMore = not query.exactly and scan(section, query, items) ~= nil
+  return '{"history":"' .. meta.history .. '","items":' .. list(items) .. ',"hasMore":' .. tostring(hasMore) .. '}'
+end
+
+-- A page of the claims of a session, with the `after` of the next page.
+local function readNotices(id, after)
+  local notices = {}
+  for _, field in ipairs(entries('c' .. id .. ':', math.max(stepsLeft, 1), after)) do
+    local claim = load(field)
+    for _, place in ipairs(claim.places) do notices[#notices + 1] = noticeOf(claim, place) end
+    stepsLeft = stepsLeft - #claim.places
+    if stepsLeft <= 0 then return '{"ahead":0,"notices":' .. list(notices) .. optional('after', field) .. '}' end
+  end
+  return '{"ahead":0,"notices":' .. list(notices) .. '}'
+end
+
+-- The changes since the cursor, and then more records while it `isScanning`. The pages up to one without `hasMore`
+-- add up to one snapshot, because each key is read again after its last change.
+local function readChanges(prefix, cursor)
+  local isWhole = not cursor or cursor.history ~= meta.history or meta.changes - cursor.changes > LOG_LENGTH
+  if isWhole then cursor = { history = meta.history, changes = meta.changes, isScanning = true } end
+  local records, deleted, isRead = {}, {}, {}
+  while cursor.changes < meta.changes and stepsLeft > 0 do
+    cursor.changes, stepsLeft = cursor.changes + 1, stepsLeft - 0.25
+    local key = load('l' .. cursor.changes % LOG_LENGTH)
+    if not isRead[key] and key:sub(1, #prefix) == prefix then
+      isRead[key] = true
+      local record = readRecord(key)
+      table.insert(record and records or deleted, record or quote(key))
+    end
+  end
+  if cursor.isScanning then
+    cursor.after = scan('r', { prefix = prefix, after = cursor.after }, records)
+    cursor.isScanning = cursor.after ~= nil
+  end
+  return format('{"history":"%s","cursor":%s,"isWhole":%s,"hasMore":%s,"records":%s,"deleted":%s}', meta.history,
+    quote(cursor), tostring(isWhole), tostring(cursor.isScanning or cursor.changes < meta.changes), list(records), list(deleted))
+end

@@ -1,0 +1,51 @@
+-- Answers one request; `database/protocol.ts` has the types. The answer is null for a session that has ended, and false
+-- if the client must ask again, because due work has used up this call.
+
+local function readStatus()
+  return format('{"authority":%s,"history":"%s","lastToken":%d}', quote(meta.authority), meta.history, meta.lastToken)
+end
+
+local function openSession()
+  local id, ttlMs = newId(), math.ceil(request.ttlMs)
+  renew(id, { history = meta.history, ttlMs = ttlMs, by = request.by, channel = request.channel, number = 0 })
+  return format('{"id":"%s","ttlMs":%d,"authority":%s,"history":"%s"}', id, ttlMs, quote(meta.authority), meta.history)
+end
+
+local function dispatch(kind, id)
+  local session = id and load('s' .. id)
+  if kind == 'renew' then
+    if not isLive(session) then return end
+    renew(id, session)
+    return '{"notices":[]}'
+  end
+  if kind == 'end' and session then setDeadline(id, session, 0) end
+  if not doDueWork() then return 'false' end
+
+  if kind == 'apply' then return isLive(session) and apply(id, session, request) end
+  if kind == 'notices' then return isLive(session) and readNotices(id, request.after) end
+  if kind == 'open' then return openSession() end
+  if kind == 'end' then return 'true' end
+  if kind == 'queues' then return readPage('q', request) end
+  if kind == 'records' then return readPage('r', request) end
+  if kind == 'holders' then return readClaims(request.name, 'held') end
+  if kind == 'changes' then return readChanges(request.prefix, request.cursor) end
+  if kind == 'follow' then
+    follow(request.kind, request.topic, request.channel)
+    return 'true'
+  end
+  if kind == 'history' and request.after == meta.history then
+    beginHistory(request.above)
+    meta.authority, meta.lostAt = request.authority or meta.authority, nil
+  end
+  return readStatus()
+end
+
+checkHistory(request.seen)
+local answer = dispatch(request.type, request.session) or 'null'
+writeEntries()
+writeRows()
+-- A message may be lost. A user without the right to channels gets an error when it subscribes.
+for _, message in ipairs(messages) do redis.pcall('PUBLISH', message[1], message[2]) end
+return format('{"answer":%s,"dueMs":%s,"seen":{"authority":%s,"history":"%s","token":%d%s}}', answer,
+  meta.dueAt and format('%d', math.max(meta.dueAt - now, 0)) or 'null', quote(meta.authority), meta.history, meta.lastToken,
+  optional('ttlMs', meta.ttlMs))

@@ -1,0 +1,18 @@
+/** Some recipes keep their data in the engine itself, so no guard can make up for its loss. */
+import type { Engine } from '../../engine/contract.ts';
+import { HoldfastError } from '../../model/errors.ts';
+
+const HARMS = {
+  unique: 'a name could get two owners',
+  counter: 'a number could be given twice',
+  stock: 'units could be handed out twice',
+  cell: 'a value could go back to an earlier one',
+  transact: 'a committed transaction could be undone',
+};
+
+/** Errors: `unsupported`. */
+export function ensureDurable({ properties }: Engine, recipe: keyof typeof HARMS): void {
+  if (properties.isDurable) return;
+  const text = `hf.${recipe}(): ${properties.name} can forget acknowledged writes, so ${HARMS[recipe]}. Keep this data in your database, or connect with { engine: { acceptLoss: true } }`;
+  throw new HoldfastError('unsupported', text);
+}

@@ -1,0 +1,53 @@
+/** The requests and answers of the code in the database: `postgres/sql/6-serve.sql` and `redis/lua/7-serve.lua`. */
+import type {
+  Batch,
+  Claim,
+  ClaimId,
+  HistoryRequest,
+  Notice,
+  OpenedSession,
+  Page,
+  Query,
+  Queue,
+  RecordUpdate,
+  Result,
+  SessionId,
+  SessionRequest,
+  Status,
+  StoredRecord,
+} from '../contract.ts';
+
+/** For each type, the request and its answer. */
+export interface Calls {
+  open: [SessionRequest & { channel: string | undefined }, OpenedSession];
+  renew: [{ session: SessionId }, { notices: Notice[] }];
+  end: [{ session: SessionId }, true];
+  apply: [Batch, { results: Result[]; notices: ClaimState[] }];
+  notices: [
+    { session: SessionId; names: string[] | undefined },
+    { notices: ClaimState[]; ahead: number },
+  ];
+  queues: [Query, Page<Queue>];
+  records: [Query, Page<StoredRecord>];
+  follow: [Address & { channel: string }, true];
+  holders: [{ name: string }, Claim[]];
+  changes: [{ prefix: string; cursor: unknown }, RecordUpdate & { cursor: unknown }];
+  status: [object, Status];
+  history: [HistoryRequest, Status];
+}
+
+export interface Reply<T> {
+  readonly answer: T;
+  /** The time until any session can expire. Nothing ends it unless a client then sends a request. */
+  readonly dueMs: number | null;
+}
+
+export type ClaimState =
+  | Notice
+  | { readonly id: ClaimId; readonly name: string; readonly state: 'waiting' };
+
+/** The streams that a notification is for. */
+export interface Address {
+  readonly kind: 'session' | 'holders' | 'records';
+  readonly topic: string;
+}
