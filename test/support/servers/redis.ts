@@ -1,55 +1,233 @@
-/** Starts Redis, in memory or with an append-only file that is synced before each answer. */
-import { spawnSync } from 'node:child_process';
-import { locate } from '../../../scripts/packages.mjs';
+/** Starts Redis or Valkey: one server, replicas, Sentinel, or a cluster. */
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
+import { Redis as Client } from 'ioredis';
 import { COMMAND_MS_MAX, type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
+import { startProxy } from './proxy.ts';
 
 export interface Redis extends Daemon {
   readonly url: string;
+  readonly options: RedisOptions;
+  /** Sends one command on a connection of its own. */
+  command(name: string, ...args: (string | number)[]): Promise<unknown>;
   /** Starts it again after `kill()`, on the same port and files. */
   restart(): Promise<Redis>;
 }
 
 export interface RedisOptions {
+  readonly program?: 'redis' | 'valkey';
   /** Without it, no data survives a restart. */
   readonly appendFsync?: 'always' | 'everysec';
   /** Starts it as the only node of a cluster, without slots. */
   readonly cluster?: boolean;
+  /** Of the default user. It is part of `url`. */
+  readonly password?: string;
+  readonly args?: readonly string[];
 }
 
 export async function startRedis(options: RedisOptions = {}): Promise<Redis> {
-  return await serve(freshDirectory('redis'), await freePort(), options);
+  const { appendFsync, password, args = [] } = options;
+  const directory = freshDirectory('redis');
+  return await serve({ directory, port: await freePort() }, options, [
+    ...['--dir', directory, '--save', '', '--repl-diskless-sync-delay', '0'],
+    // A replica would otherwise leave a file that a restart loads.
+    ...['--repl-diskless-load', 'swapdb'],
+    ...(appendFsync ? ['--appendonly', 'yes', '--appendfsync', appendFsync] : []),
+    ...(password ? ['--masterauth', password] : []),
+    ...(options.cluster
+      ? ['--cluster-enabled', 'yes', '--cluster-port', String(await freePort())]
+      : []),
+    ...args,
+  ]);
 }
 
-async function serve(directory: string, port: number, options: RedisOptions): Promise<Redis> {
-  const { appendFsync } = options;
+async function serve(
+  place: { readonly directory: string; readonly port: number },
+  options: RedisOptions,
+  args: readonly string[],
+): Promise<Redis> {
+  const { port } = place;
+  const { password, program = 'redis' } = options;
+  const url = `redis://${password ? `:${password}@` : ''}127.0.0.1:${port}`;
+  const command: Redis['command'] = (name, ...words) => {
+    const once = { retryStrategy: null, enableReadyCheck: false, disconnectTimeout: 0 };
+    const client = new Client(url, { ...once, protocol: 2, commandTimeout: COMMAND_MS_MAX });
+    client.on('error', () => {});
+    return client.call(name, words).finally(() => client.disconnect());
+  };
   const daemon = await startDaemon({
-    command: 'redis-server',
+    ...place,
+    command: `${program}-server`,
     args: [
-      ...['--port', String(port), '--bind', '127.0.0.1', '--dir', directory, '--save', ''],
-      ...['--appendonly', appendFsync ? 'yes' : 'no'],
-      ...(appendFsync ? ['--appendfsync', appendFsync] : []),
-      ...(options.cluster
-        ? ['--cluster-enabled', 'yes', '--cluster-port', String(await freePort())]
-        : []),
+      ...args,
+      '--port',
+      String(port),
+      '--bind',
+      '127.0.0.1',
+      ...(password ? ['--requirepass', password] : []),
     ],
-    port,
-    directory,
-    ready: async () => ping(port),
+    // Redis accepts connections before it has loaded its file.
+    ready: async () => (await command('PING')) === 'PONG',
+    // With SIGTERM, a primary waits for replicas that lag.
+    stopSignal: 'SIGKILL',
   });
+  return { ...daemon, url, options, command, restart: () => serve(place, options, args) };
+}
+
+export interface Replica extends Redis {
+  /** It receives no more writes, while both sides believe that they are connected. */
+  lag(): void;
+  /** Closes its connection to the primary, and refuses new ones. */
+  cutOff(): void;
+  /** Ends `lag` or `cutOff`, and resolves when it has all earlier writes. */
+  catchUp(): Promise<void>;
+  promote(): Promise<void>;
+}
+
+/** Resolves when the replica has the data of the primary. */
+export async function startReplica(primary: Redis): Promise<Replica> {
+  const server = await startRedis(primary.options);
+  const proxy = await startProxy(primary.port);
+  const offset = async (of: Redis): Promise<number> =>
+    Number(/master_repl_offset:(\d+)/.exec(String(await of.command('INFO', 'replication')))?.[1]);
+  let stopped: Promise<unknown> | undefined;
+  const stop = async (): Promise<void> => {
+    stopped ??= Promise.all([proxy.close(), server.stop()]);
+    await stopped;
+  };
+  const replica: Replica = {
+    ...server,
+    lag() {
+      proxy.target = undefined;
+      proxy.silence();
+    },
+    cutOff() {
+      proxy.target = undefined;
+      proxy.cut();
+    },
+    async catchUp() {
+      if (proxy.target === undefined) proxy.cut();
+      proxy.target = primary.port;
+      await untilReply(server, ['INFO', 'replication'], 'master_link_status:up');
+      // After a full copy, the primary sends nothing until the replica has confirmed it.
+      await primary.command('PUBLISH', 'catch-up', '');
+      const wanted = await offset(primary);
+      await until('the replica has caught up', async () => (await offset(server)) >= wanted);
+    },
+    promote: async () => void (await server.command('REPLICAOF', 'NO', 'ONE')),
+    stop,
+    [Symbol.asyncDispose]: stop,
+  };
+  await server.command('REPLICAOF', '127.0.0.1', proxy.port);
+  await replica.catchUp();
+  return replica;
+}
+
+export interface Sentinel extends Redis {
+  /** Of the primary. */
+  readonly name: string;
+  primaryPort(): Promise<number>;
+  /** Promotes a replica although the primary may be up. Resolves when Sentinel names the new primary. */
+  failOver(): Promise<void>;
+}
+
+/** One Sentinel with a quorum of one; its `url` is for `connect`. Start the replicas first. */
+export async function startSentinel(
+  primary: Redis,
+  options: { readonly downAfterMs?: number; readonly password?: string } = {},
+): Promise<Sentinel> {
+  const name = 'main';
+  const { password } = primary.options;
+  const directory = freshDirectory('sentinel');
+  const file = join(directory, 'sentinel.conf');
+  const lines = [
+    `sentinel monitor ${name} 127.0.0.1 ${primary.port} 1`,
+    `sentinel down-after-milliseconds ${name} ${options.downAfterMs ?? 2_000}`,
+    ...(password ? [`sentinel auth-pass ${name} ${password}`] : []),
+  ];
+  writeFileSync(file, `${lines.join('\n')}\n`);
+  const server = await serve({ directory, port: await freePort() }, options, [file, '--sentinel']);
+  if (String(await primary.command('INFO', 'replication')).includes('slave0:')) {
+    await untilReply(server, ['SENTINEL', 'replicas', name], 'master-link-status,ok');
+  }
+  const primaryPort = async (): Promise<number> =>
+    Number(((await server.command('SENTINEL', 'get-master-addr-by-name', name)) as string[])[1]);
   return {
-    ...daemon,
-    url: `redis://127.0.0.1:${port}`,
-    restart: () => serve(directory, port, options),
+    ...server,
+    name,
+    url: `redis+sentinel://${password ? `:${password}@` : ''}127.0.0.1:${server.port}/${name}`,
+    primaryPort,
+    async failOver() {
+      const before = await primaryPort();
+      await untilReply(server, ['SENTINEL', 'failover', name], 'OK');
+      await until('the primary has changed', async () => (await primaryPort()) !== before);
+    },
   };
 }
 
-/** Redis accepts connections before it has loaded its file. Only PONG means that it is ready. */
-function ping(port: number): boolean {
-  const cli = locate('redis-cli');
-  if (!cli) return true;
-  const { stdout } = spawnSync(cli, ['-p', String(port), 'ping'], {
-    encoding: 'utf8',
-    timeout: COMMAND_MS_MAX,
-  });
-  return stdout.trim() === 'PONG';
+export interface RedisCluster extends AsyncDisposable {
+  /** Of the first node. */
+  readonly url: string;
+  readonly nodes: readonly Redis[];
+  owner(key: string): Promise<Redis>;
+  /** Migrates the slot of a key to another node. */
+  moveSlot(key: string): Promise<void>;
+  stop(): Promise<void>;
+}
+
+/** Three primaries. */
+export async function startRedisCluster(options: RedisOptions = {}): Promise<RedisCluster> {
+  const nodes: Redis[] = [];
+  for (const [from, to] of [
+    [0, 5_460],
+    [5_461, 10_922],
+    [10_923, 16_383],
+  ] as const) {
+    const node = await startRedis({ ...options, cluster: true });
+    await node.command('CLUSTER', 'ADDSLOTSRANGE', from, to);
+    await node.command('CLUSTER', 'SET-CONFIG-EPOCH', nodes.length + 1);
+    const [, bus = ''] = (await node.command('CONFIG', 'GET', 'cluster-port')) as string[];
+    for (const other of nodes) await other.command('CLUSTER', 'MEET', '127.0.0.1', node.port, bus);
+    nodes.push(node);
+  }
+  for (const node of nodes) await untilReply(node, ['CLUSTER', 'INFO'], 'cluster_state:ok');
+  const stop = async (): Promise<void> =>
+    void (await Promise.all(nodes.map((node) => node.stop())));
+  const owner = (key: string): Promise<Redis> =>
+    Promise.any(nodes.map((node) => node.command('EXISTS', key).then(() => node)));
+  const moveSlot = async (key: string): Promise<void> => {
+    const from = await owner(key);
+    const [to, third] = nodes.filter((node) => node !== from) as [Redis, Redis];
+    const slot = Number(await from.command('CLUSTER', 'KEYSLOT', key));
+    const set = async (node: Redis, state: string, other: Redis): Promise<unknown> =>
+      await node.command(
+        'CLUSTER',
+        'SETSLOT',
+        slot,
+        state,
+        String(await other.command('CLUSTER', 'MYID')),
+      );
+    await set(to, 'IMPORTING', from);
+    await set(from, 'MIGRATING', to);
+    const keys = (await from.command('CLUSTER', 'GETKEYSINSLOT', slot, 1_000)) as string[];
+    const login = options.password ? ['AUTH', options.password] : [];
+    await from.command('MIGRATE', '127.0.0.1', to.port, '', 0, 5_000, ...login, 'KEYS', ...keys);
+    for (const node of [to, from, third]) await set(node, 'NODE', to);
+  };
+  return { url: nodes[0]!.url, nodes, owner, moveSlot, stop, [Symbol.asyncDispose]: stop };
+}
+
+function untilReply(server: Redis, words: [string, ...string[]], part: string): Promise<void> {
+  return until(`${words.join(' ')} says ${part}`, async () =>
+    String(await server.command(...words).catch(() => '')).includes(part),
+  );
+}
+
+async function until(what: string, isTrue: () => Promise<boolean>): Promise<void> {
+  const endMs = performance.now() + COMMAND_MS_MAX;
+  while (!(await isTrue())) {
+    if (performance.now() > endMs) throw new Error(`gave up waiting until ${what}`);
+    await pause(50);
+  }
 }

@@ -1,0 +1,175 @@
+/**
+ * Finds the primary and connects to it. The drivers' own routing is not used: it repeats commands on other servers, and
+ * its sockets keep the process running. A client of the user is only a source of settings.
+ */
+import { abortable, linkAbort, onAbort } from '../../../base/abort.ts';
+import type { Clock } from '../../../base/clock.ts';
+import { systemClock } from '../../../base/node/system.ts';
+import { errorMessage, invalidArgument } from '../../../model/errors.ts';
+import type { Connector, Link, LinkRequest } from '../link.ts';
+import type { Address, Endpoint, Topology } from './driver.ts';
+import * as ioredis from './ioredis.ts';
+import * as nodeRedis from './node-redis.ts';
+import { readUrl } from './url.ts';
+
+/** A client of `ioredis` or `redis`: of one server, of Sentinel or of a cluster. It need not be connected. */
+export interface RedisTarget {
+  duplicate(): unknown;
+}
+
+/** The time for one seed, if there is another one to ask. */
+const SEED_MS_MAX = 2_000;
+const CONFIRM_EVERY_MS = 2_000;
+const CONFIRM_MS_MAX = 10_000;
+const REDIRECTS_MAX = 4;
+
+/** Opens no connection. Errors: `invalid-argument`, and `unsupported` without a driver. */
+export async function createConnector(
+  target: string | RedisTarget,
+  clock: Clock = systemClock,
+): Promise<Connector> {
+  const topology = await readTopology(target);
+  if (topology.seeds.length === 0)
+    throw invalidArgument('connect: the Redis client has no address');
+  return topology.primaryName
+    ? throughSentinels(topology, topology.primaryName, clock)
+    : throughNodes(topology, clock);
+}
+
+async function readTopology(target: string | RedisTarget): Promise<Topology> {
+  if (typeof target === 'string')
+    return readUrl(target, await ioredis.load().catch(nodeRedis.load));
+  if ('isCluster' in target) return await ioredis.readTopology(target);
+  if ('destroy' in target && typeof target.duplicate === 'function')
+    return await nodeRedis.readTopology(target);
+  throw invalidArgument(
+    'connect: expected a client of "ioredis" or "redis", version 5 or later, and not a pool; pass the URL instead',
+  );
+}
+
+/** For one server or a cluster. The nodes of a cluster are remembered, because the seeds may fail. */
+function throughNodes({ seeds, locate }: Topology, clock: Clock): Connector {
+  let known = [...seeds];
+  let mayBeCluster = true;
+  const learn = async (link: Link): Promise<void> => {
+    const slots = (await link.send(['CLUSTER', 'SLOTS'])) as [
+      number,
+      number,
+      ...[string, number][],
+    ][];
+    const nodes = slots.flatMap(([, , ...owners]) => owners);
+    const distinct = new Map(nodes.map(([host, port]) => [`${host}:${port}`, { host, port }]));
+    const rotated = known.filter((endpoint) => seeds.includes(endpoint));
+    known = [...rotated, ...[...distinct.values()].map(locate)];
+  };
+  const follow = (endpoint: Endpoint, request: LinkRequest, redirects = 0): Promise<Link> =>
+    dial(endpoint, request, async (link) => {
+      await link.send(['EXISTS', request.key]);
+      if (!mayBeCluster) return;
+      await learn(link).catch((error) => {
+        mayBeCluster = !/^(ERR|NOPERM) /.test(errorMessage(error));
+      });
+    }).catch((error) => {
+      const [, host = '', port] = /^MOVED \d+ (.*):(\d+)$/.exec(errorMessage(error)) ?? [];
+      if (!port || redirects === REDIRECTS_MAX) throw error;
+      return follow(locate({ host, port: Number(port) }), request, redirects + 1);
+    });
+  return (request) =>
+    askInTurn(known, { clock, ...request }, (seed, signal) => follow(seed, { ...request, signal }));
+}
+
+function throughSentinels({ seeds, locate }: Topology, name: string, clock: Clock): Connector {
+  const sentinels = [...seeds];
+  const findPrimary = (signal: AbortSignal): Promise<Address> =>
+    askInTurn(sentinels, { clock, signal }, (seed, each) => askSentinel(seed, name, each));
+  return async (request) => {
+    const primary = await findPrimary(request.signal);
+    const link = await dial(locate(primary), request, (fresh) =>
+      fresh.send(['EXISTS', request.key]),
+    );
+    let confirmAtMs = clock.now() + CONFIRM_EVERY_MS;
+    // A deposed primary answers as before, until a Sentinel reaches it.
+    const confirm = async (): Promise<void> => {
+      confirmAtMs = Infinity;
+      const { host, port } = await within({ clock }, CONFIRM_MS_MAX, findPrimary).catch(
+        () => primary,
+      );
+      if (host === primary.host && port === primary.port)
+        confirmAtMs = clock.now() + CONFIRM_EVERY_MS;
+      else link.fail(new Error(`Sentinel has made ${host}:${port} the primary`));
+    };
+    return {
+      ...link,
+      send(words) {
+        if (clock.now() >= confirmAtMs) void confirm();
+        return link.send(words);
+      },
+    };
+  };
+}
+
+async function askSentinel(seed: Endpoint, name: string, signal: AbortSignal): Promise<Address> {
+  const link = await dial(seed, { signal, onEnd() {} });
+  const asked = link.send(['SENTINEL', 'get-master-addr-by-name', name]);
+  const reply = (await abortable(asked, signal).finally(link.close)) as [string, string] | null;
+  if (!reply) throw invalidArgument(`Sentinel knows no primary named ${JSON.stringify(name)}`);
+  return { host: reply[0], port: Number(reply[1]) };
+}
+
+interface Limit {
+  readonly clock: Clock;
+  readonly signal?: AbortSignal;
+}
+
+/** Moves a seed that fails to the end of `seeds`, so that the next attempt begins with another one. */
+async function askInTurn<T>(
+  seeds: Endpoint[],
+  limit: Required<Limit>,
+  ask: (seed: Endpoint, signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  for (const left = [...seeds]; ; ) {
+    const seed = left.shift() as Endpoint;
+    try {
+      if (left.length === 0) return await ask(seed, limit.signal);
+      return await within(limit, SEED_MS_MAX, (signal) => ask(seed, signal));
+    } catch (error) {
+      if (seeds[0] === seed) seeds.push(...seeds.splice(0, 1));
+      if (left.length === 0 || limit.signal.aborted) throw error;
+    }
+  }
+}
+
+function within<T>(
+  limit: Limit,
+  ms: number,
+  work: (signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  const { controller, signal, unlink } = linkAbort(limit.signal);
+  const cancel = limit.clock.wakeAt(limit.clock.now() + ms, () => controller.abort(), true);
+  return work(signal).finally(cancel).finally(unlink);
+}
+
+/** `onEnd` is called at most once: only for a link that was returned, and not after `close`. */
+async function dial(
+  endpoint: Endpoint,
+  { signal, onEnd }: Omit<LinkRequest, 'key'>,
+  check?: (link: Link) => Promise<unknown>,
+): Promise<Link & { fail(error: unknown): void }> {
+  signal.throwIfAborted();
+  const { controller, signal: failed, unlink } = linkAbort(signal);
+  const fail = (error: unknown): void => controller.abort(error);
+  const link = endpoint(fail);
+  onAbort(failed, link.close);
+  await abortable(
+    link.connect().then(() => check?.(link)),
+    failed,
+  ).catch(fail);
+  unlink();
+  failed.throwIfAborted();
+  const stopReporting = onAbort(failed, () => onEnd(failed.reason));
+  const close = (): void => {
+    stopReporting();
+    controller.abort();
+  };
+  return { ...link, fail, close };
+}

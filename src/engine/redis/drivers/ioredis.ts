@@ -1,0 +1,122 @@
+/** Links through the package `ioredis`. */
+import type { Socket } from 'node:net';
+import {
+  type AddressMap,
+  type Endpoint,
+  loadPackage,
+  mapAddress,
+  type Settings,
+  type Topology,
+} from './driver.ts';
+
+interface Options {
+  readonly [name: string]: unknown;
+  readonly name?: string;
+  readonly sentinels?: readonly object[];
+  readonly redisOptions?: object;
+  readonly natMap?: AddressMap;
+}
+
+interface Client {
+  readonly isCluster: false;
+  readonly options: Options;
+  readonly stream?: Socket;
+  duplicate(options: object): Client;
+  connect(): Promise<void>;
+  disconnect(): void;
+  call(command: string, args: readonly string[]): Promise<unknown>;
+  subscribe(channel: string): Promise<unknown>;
+  on(event: 'error' | 'end', listener: (error?: Error) => void): unknown;
+  on(event: 'message', listener: (channel: string, text: string) => void): unknown;
+}
+
+interface Cluster {
+  readonly isCluster: true;
+  readonly options: Options;
+  readonly startupNodes: readonly unknown[];
+  nodes(): readonly Client[];
+}
+
+/** Earlier arguments take precedence. */
+type ClientClass = new (...options: readonly unknown[]) => Client;
+
+/** Turns off all that would repeat, delay or rewrite a command or its reply. */
+const PLAIN = {
+  lazyConnect: true,
+  retryStrategy: null,
+  reconnectOnError: null,
+  enableReadyCheck: false,
+  enableAutoPipelining: false,
+  disableClientInfo: true,
+  disconnectTimeout: 0,
+  commandTimeout: undefined,
+  socketTimeout: undefined,
+  sentinels: null,
+  readOnly: false,
+  keyPrefix: '',
+  stringNumbers: false,
+  protocol: 2,
+  replyMapping: 'legacy',
+};
+
+export async function load(): Promise<(settings: Settings) => Endpoint> {
+  const Redis = await loadPackage<ClientClass>('ioredis');
+  const template = new Redis(PLAIN);
+  return (settings) => endpoint(template, settings);
+}
+
+export async function readTopology(target: object): Promise<Topology> {
+  const client = target as Client | Cluster;
+  if (client.isCluster) return await readCluster(client);
+  const { sentinels, natMap, name, ...options } = client.options;
+  const tls = sentinels && !options.enableTLSForSentinelMode ? undefined : options.tls;
+  const sentinel = {
+    port: 26_379,
+    db: 0,
+    username: options.sentinelUsername,
+    password: options.sentinelPassword,
+    tls: options.sentinelTLS,
+  };
+  const seeds = sentinels?.map((address) => ({ ...sentinel, ...address })) ?? [{}];
+  return {
+    seeds: seeds.map((seed) => endpoint(client, seed)),
+    primaryName: sentinels ? name : undefined,
+    locate: (address) => endpoint(client, { ...mapAddress(address, natMap), tls }),
+  };
+}
+
+async function readCluster(cluster: Cluster): Promise<Topology> {
+  const { redisOptions, natMap } = cluster.options;
+  const Redis = (cluster.nodes()[0]?.constructor ?? (await loadPackage('ioredis'))) as ClientClass;
+  const template = (node: unknown): Client => new Redis({ ...PLAIN, db: 0 }, node, redisOptions);
+  const first = template(cluster.startupNodes[0]);
+  return {
+    seeds: cluster.startupNodes.map((node) => endpoint(template(node), {})),
+    locate: (address) => endpoint(first, mapAddress(address, natMap)),
+  };
+}
+
+function endpoint(template: Client, options: object): Endpoint {
+  return (onError) => {
+    const client = template.duplicate({ ...options, ...PLAIN });
+    client.on('error', onError);
+    client.on('end', () => onError(new Error('the connection was closed')));
+    const unref = (): unknown => client.stream?.unref();
+    return {
+      connect() {
+        // No event tells that the socket exists, and an attempt may hang.
+        setImmediate(unref);
+        return client.connect().then(unref);
+      },
+      send: (words) => client.call(words[0] as string, words.slice(1)),
+      async subscribe(channel, onMessage) {
+        client.on('message', (_, text) => onMessage(text));
+        await client.subscribe(channel);
+      },
+      close() {
+        client.disconnect();
+        client.stream?.destroy();
+      },
+    };
+  };
+}

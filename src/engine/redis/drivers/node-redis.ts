@@ -1,0 +1,120 @@
+/** Links through the package `redis`. */
+import {
+  type Address,
+  type AddressMap,
+  type Endpoint,
+  loadPackage,
+  mapAddress,
+  type Settings,
+  type Topology,
+} from './driver.ts';
+
+interface Options {
+  readonly [name: string]: unknown;
+  readonly socket?: object;
+}
+
+/** Of a cluster, or of a client of Sentinel. */
+interface GroupOptions {
+  readonly rootNodes?: readonly Options[];
+  readonly defaults?: Options;
+  readonly name?: string;
+  readonly sentinelRootNodes?: readonly Address[];
+  readonly sentinelClientOptions?: Options;
+  readonly nodeClientOptions?: Options;
+  readonly nodeAddressMap?: AddressMap;
+}
+
+interface Client {
+  readonly options?: Options;
+  duplicate(options?: Options): Client;
+  connect(): Promise<unknown>;
+  destroy(): void;
+  unref(): void;
+  sendCommand(words: readonly string[]): Promise<unknown>;
+  subscribe(channel: string, listener: (text: string) => void): Promise<void>;
+  on(event: 'error', listener: (error: Error) => void): unknown;
+}
+
+interface Package {
+  createClient(options: Options): Client;
+}
+
+/** Turns off all that would repeat, delay or rewrite a command or its reply. */
+const PLAIN = {
+  // A client has parsed its URL into the other options.
+  url: undefined,
+  RESP: 2,
+  commandOptions: { timeout: undefined },
+  commandsQueueMaxLength: undefined,
+  clientSideCache: undefined,
+  emitInvalidate: false,
+  maintNotifications: 'disabled',
+  disableClientInfo: true,
+  pingInterval: undefined,
+  readonly: false,
+  keyPrefix: undefined,
+};
+
+export async function load(): Promise<(settings: Settings) => Endpoint> {
+  const template = (await loadPackage<Package>('redis')).createClient({});
+  return ({ host, port, tls, db, ...login }) =>
+    endpoint(template, { ...login, database: db, socket: { host, port, ...tls, tls: !!tls } });
+}
+
+export async function readTopology(target: object): Promise<Topology> {
+  const client = target as Client;
+  if ('options' in target) {
+    return {
+      seeds: [endpoint(client, {})],
+      locate: (address) => endpoint(client, { socket: mapAddress(address) }),
+    };
+  }
+  const group = readGroupOptions(client);
+  const { createClient } = await loadPackage<Package>('redis');
+  const { defaults, rootNodes = [], sentinelRootNodes = [], nodeAddressMap } = group;
+  const template = (options?: Options): Client =>
+    createClient({ ...defaults, ...options, socket: { ...defaults?.socket, ...options?.socket } });
+  const at = (options: Options | undefined) => {
+    const base = template(options);
+    return (address: Address) => endpoint(base, { socket: mapAddress(address, nodeAddressMap) });
+  };
+  return {
+    seeds: group.name
+      ? sentinelRootNodes.map(at(group.sentinelClientOptions))
+      : rootNodes.map((node) => endpoint(template(node), {})),
+    primaryName: group.name,
+    locate: at(group.nodeClientOptions ?? rootNodes[0]),
+  };
+}
+
+/** These options are private. `duplicate` passes them to the constructor, and `new Object(x)` returns `x`. */
+function readGroupOptions(client: Client): GroupOptions {
+  return Object.create(Object.create(client, { constructor: { value: Object } })).duplicate();
+}
+
+function endpoint(template: Client, options: Options): Endpoint {
+  return (onError) => {
+    // `destroy` does not reach a socket that is still connecting.
+    const closed = new AbortController();
+    const plain = { reconnectStrategy: false, socketTimeout: undefined, signal: closed.signal };
+    const socket = { ...template.options?.socket, ...options.socket, ...plain };
+    const client = template.duplicate({ ...options, ...PLAIN, socket });
+    // The driver first fails its commands with this error, which says more than that of `destroy`.
+    client.on('error', (error) => queueMicrotask(() => onError(error)));
+    client.unref();
+    return {
+      connect: () => client.connect(),
+      send: (words) => client.sendCommand(words),
+      subscribe: async (channel, onMessage) => await client.subscribe(channel, onMessage),
+      close() {
+        try {
+          client.destroy();
+        } catch {
+          // Some versions throw if the socket has closed by itself.
+        }
+        closed.abort();
+      },
+    };
+  };
+}
