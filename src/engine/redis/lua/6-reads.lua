@@ -59,9 +59,9 @@ local function readNotices(id, after)
     local claim = load(field)
     for _, place in ipairs(claim.places) do notices[#notices + 1] = noticeOf(claim, place) end
     stepsLeft = stepsLeft - #claim.places
-    if stepsLeft <= 0 then return '{"ahead":0,"notices":' .. list(notices) .. optional('after', field) .. '}' end
+    if stepsLeft <= 0 then return '{"notices":' .. list(notices) .. optional('after', field) .. '}' end
   end
-  return '{"ahead":0,"notices":' .. list(notices) .. '}'
+  return '{"notices":' .. list(notices) .. '}'
 end
 
 -- The changes since the cursor, and then more records while it `isScanning`. The pages up to one without `hasMore`

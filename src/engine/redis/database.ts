@@ -1,0 +1,160 @@
+/** Sends requests to the script in `lua/`. Its work for each call is bounded, so one request may take several calls. */
+import type { Clock } from '../../base/clock.ts';
+import { compareText } from '../../base/text.ts';
+import { engineClosed } from '../../model/errors.ts';
+import {
+  type Page,
+  type PrefixQuery,
+  type Properties,
+  type Queue,
+  type SessionId,
+  type StoredRecord,
+  sessionEnded,
+} from '../contract.ts';
+import type { CallOptions, Database } from '../database/database.ts';
+import type { Calls, ClaimState, Reply } from '../database/protocol.ts';
+import { Subscriptions } from '../database/subscriptions.ts';
+import { Connection } from './connection.ts';
+import type { Connector } from './link.ts';
+
+/** An operation that only this engine has. It sets and restarts the TTL of a session with one claim. `done` or `not-held`. */
+export interface Extend {
+  readonly type: 'extend';
+  readonly ttlMs: number;
+}
+
+export interface Settings {
+  readonly connector: Connector;
+  readonly clock: Clock;
+  readonly channel: string;
+  readonly prefix: string;
+  readonly authority: string;
+  readonly replicas: number;
+  readonly acceptLoss: boolean;
+}
+
+/** Each request repeats this from the last reply, so that a Redis that has lost data finds out. */
+interface Seen {
+  readonly authority: string;
+  readonly history?: string;
+  readonly token?: number;
+  readonly ttlMs?: number;
+}
+
+const REPLICATED: ReadonlySet<keyof Calls> = new Set(['open', 'renew', 'apply', 'history']);
+
+export class RedisDatabase implements Database {
+  readonly properties: Properties;
+  readonly subscriptions: Subscriptions = new Subscriptions();
+  readonly clock: Clock;
+  readonly channel: string;
+  readonly #settings: Settings;
+  #connection: Connection | undefined;
+  #seen: Seen;
+  #isClosed = false;
+
+  constructor(settings: Settings) {
+    this.properties = { name: 'redis', isDurable: settings.acceptLoss };
+    this.clock = settings.clock;
+    this.channel = settings.channel;
+    this.#settings = settings;
+    this.#seen = { authority: settings.authority };
+  }
+
+  call<T extends keyof Calls>(
+    type: T,
+    request: Calls[T][0],
+    { signal }: CallOptions = {},
+  ): Promise<Reply<Calls[T][1]>> {
+    if (type === 'notices') return this.#readNotices(request as Calls['notices'][0]);
+    if (type === 'changes') return this.#readChanges(request as Calls['changes'][0]);
+    if (!('prefix' in request)) return this.#send(type, request, signal);
+    // Lua would compare them by the locale of the server.
+    const { prefix, after = '', limit } = request as PrefixQuery;
+    const query = { prefix, after: compareText(after, prefix) < 0 ? undefined : after, limit };
+    return type === 'queues' ? this.#readQueues(query, signal) : this.#send(type, query, signal);
+  }
+
+  listen(): Promise<unknown> {
+    return this.#connect().listen();
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.subscriptions.fail(engineClosed());
+    this.#connection?.end(engineClosed());
+  }
+
+  #connect(): Connection {
+    if (this.#isClosed) throw engineClosed();
+    if (this.#connection && !this.#connection.hasEnded) return this.#connection;
+    this.#connection = new Connection({
+      ...this.#settings,
+      isListenerNeeded: () => !this.subscriptions.isEmpty,
+      onNotification: (text) => this.subscriptions.onNotification(text),
+      onDisconnect: () => this.subscriptions.markAllStale(),
+    });
+    return this.#connection;
+  }
+
+  async #send<T>(type: keyof Calls, request: object, signal?: AbortSignal): Promise<Reply<T>> {
+    const replicas = REPLICATED.has(type) ? this.#settings.replicas : 0;
+    for (;;) {
+      const text = JSON.stringify({ type, seen: this.#seen, ...request });
+      const reply = JSON.parse(await this.#connect().run(text, replicas, signal));
+      if (reply.seen.history !== this.#seen.history) this.subscriptions.markAllStale();
+      this.#seen = reply.seen;
+      if (reply.answer === false) continue;
+      if (reply.answer === null) throw sessionEnded((request as { session: SessionId }).session);
+      // A release has left waiters for the next call, and they do not know it.
+      if (type === 'apply' && reply.dueMs === 0) this.#send('status', {}).catch(() => {});
+      return reply;
+    }
+  }
+
+  async #readNotices({ session }: Calls['notices'][0]): Promise<Reply<Calls['notices'][1]>> {
+    const notices: ClaimState[] = [];
+    for (let after: string | undefined; ; ) {
+      const reply: Reply<{ notices: ClaimState[]; after?: string }> = await this.#send('notices', {
+        session,
+        after,
+      });
+      notices.push(...reply.answer.notices);
+      after = reply.answer.after;
+      if (!after) return { answer: { notices, ahead: 0 }, dueMs: reply.dueMs };
+    }
+  }
+
+  async #readQueues(
+    { prefix, after, limit }: PrefixQuery,
+    signal?: AbortSignal,
+  ): Promise<Reply<Page<Queue>>> {
+    const items: Queue[] = [];
+    for (;;) {
+      const rest = { prefix, after: items.at(-1)?.name ?? after, limit: limit - items.length };
+      const { answer, dueMs } = await this.#send<Page<Queue>>('queues', rest, signal);
+      items.push(...answer.items);
+      if (!answer.hasMore || items.length >= limit) return { answer: { ...answer, items }, dueMs };
+    }
+  }
+
+  /** Only all pages together are a snapshot. */
+  async #readChanges({ prefix, cursor }: Calls['changes'][0]): Promise<Reply<Calls['changes'][1]>> {
+    const changes = new Map<string, StoredRecord | undefined>();
+    for (let isWhole = false; ; ) {
+      const { answer, dueMs } = await this.#send<Calls['changes'][1] & { hasMore: boolean }>(
+        'changes',
+        { prefix, cursor },
+      );
+      if (answer.isWhole) changes.clear();
+      for (const key of answer.deleted) changes.set(key, undefined);
+      for (const record of answer.records) changes.set(record.key, record);
+      isWhole ||= answer.isWhole;
+      cursor = answer.cursor;
+      if (answer.hasMore) continue;
+      const records = [...changes.values()].filter((record) => record !== undefined);
+      const deleted = isWhole ? [] : [...changes.keys()].filter((key) => !changes.get(key));
+      return { answer: { history: answer.history, cursor, isWhole, records, deleted }, dueMs };
+    }
+  }
+}

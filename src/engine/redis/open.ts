@@ -1,0 +1,92 @@
+/** Opens the engine on the Redis or Valkey of a URL, or of a client of `ioredis` or `redis`. */
+import { toHex } from '../../base/bytes.ts';
+import type { Clock } from '../../base/clock.ts';
+import { systemClock, systemRandom } from '../../base/node/system.ts';
+import type { Random } from '../../base/random.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import type { OptionNames } from '../../model/options.ts';
+import type { Engine, OnRetry } from '../contract.ts';
+import { DatabaseEngine } from '../database/engine.ts';
+import { makeFirstContact } from '../database/first-contact.ts';
+import { RedisDatabase, type Settings } from './database.ts';
+import { createConnector, type RedisTarget } from './drivers/connector.ts';
+
+/** The first four can also be in the query of the URL: `redis://cache?prefix=shop&replicas=1`. */
+export interface RedisOptions {
+  /** The two keys are `{prefix}:data` and `{prefix}:index`. @default 'holdfast' */
+  readonly prefix?: string | undefined;
+  /** The name by which guards tell this engine from others. Redis may forget it, so all processes must know it. @default `redis-${prefix}` */
+  readonly authority?: string | undefined;
+  /** Claims and renewals wait for so many replicas. Without them, nothing is granted. @default 0 */
+  readonly replicas?: number | undefined;
+  /** Allows unique names, counters, stock, cells and transactions, although Redis can forget their writes. */
+  readonly acceptLoss?: boolean | undefined;
+  /** Aborts the opening of the engine. */
+  readonly signal?: AbortSignal | undefined;
+  readonly clock?: Clock | undefined;
+  readonly random?: Random | undefined;
+}
+
+export const URL_OPTIONS: OptionNames<RedisOptions> = {
+  prefix: 'string',
+  authority: 'string',
+  replicas: 'number',
+  acceptLoss: 'boolean',
+  signal: true,
+  clock: true,
+  random: true,
+};
+
+type StoreOption = 'prefix' | 'authority' | 'replicas' | 'acceptLoss';
+
+export async function open(
+  given: string | RedisTarget,
+  options: RedisOptions = {},
+  onRetry?: OnRetry,
+): Promise<Engine> {
+  const { clock = systemClock, random = systemRandom, signal } = options;
+  const { target, ...settings } = parseSettings(given, options);
+  const connector = await createConnector(target);
+  const channel = `${settings.prefix}:${toHex(random.bytes(16))}`;
+  const engine = new DatabaseEngine(new RedisDatabase({ connector, clock, channel, ...settings }));
+  try {
+    const { authority } = await makeFirstContact(() => engine.status(signal), {
+      clock,
+      random,
+      signal,
+      onRetry,
+    });
+    if (authority === settings.authority) return engine;
+    throw invalidArgument(
+      `the engine in this Redis is named "${authority}", and would lose that name with its data: add ?authority=${authority} to the URL, or pass { engine: { authority } }`,
+    );
+  } catch (error) {
+    await engine.close();
+    throw error;
+  }
+}
+
+/** Returns the URL without our options. Errors: `invalid-argument`. */
+export function parseSettings(
+  given: string | RedisTarget,
+  options: RedisOptions = {},
+): Pick<Settings, StoreOption> & { readonly target: string | RedisTarget } {
+  const [address, search] = typeof given === 'string' ? given.split(/\?(?!.*@)(.*)/s) : [];
+  const query = new URLSearchParams(search);
+  const take = (name: StoreOption, pattern: RegExp, expected: string): string | undefined => {
+    const value = (options[name] ?? query.get(name))?.toString();
+    query.delete(name);
+    if (value === undefined || pattern.test(value)) return value;
+    throw invalidArgument(`${name}: expected ${expected}, got ${JSON.stringify(value)}`);
+  };
+  const prefix =
+    take('prefix', /^[\w.:-]{1,58}$/, 'up to 58 letters, digits and _ . : -') ?? 'holdfast';
+  return {
+    prefix,
+    authority:
+      take('authority', /^[!-~]{1,64}$/, 'up to 64 characters of ASCII') ?? `redis-${prefix}`,
+    replicas: Number(take('replicas', /^\d{1,2}$/, 'a small whole number') ?? 0),
+    acceptLoss: take('acceptLoss', /^(true|false)$/, 'true or false') === 'true',
+    target: query.size > 0 ? `${address}?${query}` : (address ?? given),
+  };
+}
