@@ -34,6 +34,7 @@ const ENGINES: Readonly<Record<string, () => Promise<unknown>>> = {
   redis: () => import('./redis/open.ts'),
   rediss: () => import('./redis/open.ts'),
   'redis+sentinel': () => import('./redis/open.ts'),
+  'rediss+sentinel': () => import('./redis/open.ts'),
 };
 
 /**

@@ -46,7 +46,7 @@ export async function open(
 ): Promise<Engine> {
   const { clock = systemClock, random = systemRandom, signal } = options;
   const { target, ...settings } = parseSettings(given, options);
-  const connector = await createConnector(target);
+  const connector = await createConnector(target, clock);
   const channel = `${settings.prefix}:${toHex(random.bytes(16))}`;
   const engine = new DatabaseEngine(new RedisDatabase({ connector, clock, channel, ...settings }));
   try {

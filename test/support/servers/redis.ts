@@ -82,6 +82,7 @@ export interface Replica extends Redis {
   cutOff(): void;
   /** Ends `lag` or `cutOff`, and resolves when it has all earlier writes. */
   catchUp(): Promise<void>;
+  bytesBehind(): Promise<number>;
   promote(): Promise<void>;
 }
 
@@ -115,6 +116,7 @@ export async function startReplica(primary: Redis): Promise<Replica> {
       const wanted = await offset(primary);
       await until('the replica has caught up', async () => (await offset(server)) >= wanted);
     },
+    bytesBehind: async () => (await offset(primary)) - (await offset(server)),
     promote: async () => void (await server.command('REPLICAOF', 'NO', 'ONE')),
     stop,
     [Symbol.asyncDispose]: stop,

@@ -43,6 +43,7 @@ it.each([
   'redis://a:70000',
   'redis+sentinel://a',
   'redis:a',
+  'redis://a?password=secret',
 ])('refuses the URL %s, and shows no password', async (url) => {
   const message = expect.not.stringContaining(password);
   await expect(createConnector(url)).rejects.toMatchObject({ code: 'invalid-argument', message });
@@ -68,7 +69,7 @@ describe.skipIf(!installed('redis-server', 'openssl'))('on real servers', () => 
   type Nat = Record<string, { host: string; port: number }>;
   const seeds = (live: Redis) => [dead, live.port].map((port) => ({ host, port }));
   const TARGETS: Record<string, (nat: Nat) => string | RedisTarget> = {
-    'a URL': () => `${server.url}/3`,
+    'a URL': () => `${server.url}/3?family=4`,
     'a URL of Sentinel': () => `${sentinel.url.replace('@', `@${host}:${dead},`)}/3`,
     'a URL of a cluster': () => cluster.url,
     ioredis: () => new IoRedis(`${server.url}/3`, IO),

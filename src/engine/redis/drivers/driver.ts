@@ -9,6 +9,7 @@ export interface Address {
 
 /** What a URL says about a server. */
 export interface Settings extends Address {
+  readonly family: number;
   readonly username?: string | undefined;
   readonly password?: string | undefined;
   readonly db?: number | undefined;

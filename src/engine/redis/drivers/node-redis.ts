@@ -58,8 +58,12 @@ const PLAIN = {
 
 export async function load(): Promise<(settings: Settings) => Endpoint> {
   const template = (await loadPackage<Package>('redis')).createClient({});
-  return ({ host, port, tls, db, ...login }) =>
-    endpoint(template, { ...login, database: db, socket: { host, port, ...tls, tls: !!tls } });
+  return ({ host, port, family, tls, db, ...login }) =>
+    endpoint(template, {
+      ...login,
+      database: db,
+      socket: { host, port, family, ...tls, tls: !!tls },
+    });
 }
 
 export async function readTopology(target: object): Promise<Topology> {

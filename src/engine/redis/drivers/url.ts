@@ -4,10 +4,11 @@ import { decodeComponent, withoutCredentials } from '../../../base/url.ts';
 import { errorMessage, invalidArgument } from '../../../model/errors.ts';
 import type { Address, Endpoint, Settings, Topology } from './driver.ts';
 
-const URL_PARTS = /^redis(s)?(\+sentinel)?:\/\/(?:([^:/]*)(?::(.*))?@)?([^/?@]*)\/?([^?]*)$/i;
+const URL_PARTS =
+  /^redis(s)?(\+sentinel)?:\/\/(?:([^:/]*)(?::(.*))?@)?([^/?@]*)\/?([^?]*)\??(.*)$/i;
 
 export function readUrl(url: string, endpoint: (settings: Settings) => Endpoint): Topology {
-  const [isUrl, isTls, isSentinel, user, password, hosts = '', path = ''] =
+  const [isUrl, isTls, isSentinel, user, password, hosts = '', path = '', query] =
     URL_PARTS.exec(url) ?? [];
   const [isPath, name, db] = (isSentinel ? /^([^/]+)\/?(\d*)$/ : /^()(\d*)$/).exec(path) ?? [];
   const addresses = hosts.split(',').map((text) => parseAddress(text, isSentinel ? 26_379 : 6_379));
@@ -16,22 +17,33 @@ export function readUrl(url: string, endpoint: (settings: Settings) => Endpoint)
       `cannot use ${JSON.stringify(withoutCredentials(url))}: write redis://user:password@host:6379/0 or redis+sentinel://a:26379,b:26379/name`,
     );
   }
+  const family = parseFamily(new URLSearchParams(query));
   const firstHost = addresses[0]?.host || 'localhost';
   const login = {
     username: user ? decodeComponent(user) : undefined,
-    password: password ? decodeComponent(password) : undefined,
+    // The variable keeps the password out of the arguments of a command.
+    password: password ? decodeComponent(password) : user && (process.env.HOLDFAST_PASSWORD ?? ''),
   };
   const at = (address: Address, more?: Partial<Settings>): Endpoint => {
     const host = address.host || firstHost;
     // A cluster announces IP addresses, while its certificate has the name in the URL.
     const servername = [host, firstHost].find((each) => !isIP(each));
-    return endpoint({ ...address, host, tls: isTls ? { servername } : undefined, ...more });
+    return endpoint({ ...address, host, family, tls: isTls ? { servername } : undefined, ...more });
   };
   const locate = (address: Address): Endpoint => at(address, { ...login, db: Number(db) });
   if (!name) return { seeds: addresses.map(locate), locate };
   const words = [login.username, login.password].filter((word) => word !== undefined);
   const seeds = addresses.map((address) => logInOnDemand(at(address), words));
   return { seeds, primaryName: decodeComponent(name), locate };
+}
+
+/** Some providers put the version of IP into their URLs. The engine has taken its own options already. */
+function parseFamily(query: URLSearchParams): number {
+  const [unknown] = [...query].find((pair) => !/^family=[046]$/.test(pair.join('='))) ?? [];
+  if (unknown === undefined) return Number(query.get('family'));
+  throw invalidArgument(
+    `cannot use ${JSON.stringify(unknown)} in a Redis URL, which takes prefix, authority, replicas, acceptLoss and family: for settings of the driver, pass its client`,
+  );
 }
 
 function parseAddress(text: string, defaultPort: number): Address {
