@@ -27,7 +27,7 @@ async function main(args: readonly string[]): Promise<number> {
 function refusePasswords(args: readonly string[]): void {
   if (!args.some((arg) => /^(--[\w-]+=)?[a-z+]+:\/\/[^/?]*:[^/?]*@/i.test(arg))) return;
   const text =
-    'other users can see a password in an argument: write the URL without it, and set HOLDFAST_PASSWORD (for PostgreSQL PGPASSWORD)';
+    'other users can see a password in an argument: write the URL without it, and set HOLDFAST_PASSWORD (for PostgreSQL PGPASSWORD; for Redis without users, write redis://default@HOST)';
   throw invalidArgument(text);
 }
 

@@ -6,7 +6,7 @@ import { invalidArgument } from '../model/errors.ts';
 
 export const URL_OPTION = [
   '--url <url>',
-  'where the locks are: a directory, etcd://HOST, etcds://HOST?ca=FILE&cert=FILE&key=FILE, postgres://… (default: HOLDFAST_URL, or a directory for this user on this machine)',
+  'where the locks are: a directory, etcd://HOST, etcds://HOST?ca=FILE&cert=FILE&key=FILE, postgres://…, redis://… (default: HOLDFAST_URL, or a directory for this user on this machine)',
 ] as const;
 export const JSON_OPTION = ['--json', 'print JSON, for programs'] as const;
 export const ABOVE_OPTION = [

@@ -10,3 +10,13 @@ export const SERVER_MS_MAX = 120_000;
 export function isDirectory(url: string): boolean {
   return !/^[a-z][a-z0-9+.-]+:/i.test(url) || /^file:/i.test(url);
 }
+
+export function isRedis(url: string): boolean {
+  return /^rediss?(\+sentinel)?:/i.test(url);
+}
+
+/** The name of the product, if the locks are in a database of the user. */
+export function databaseOf(url: string): string | undefined {
+  if (isRedis(url)) return 'Redis';
+  return /^postgres(ql)?:/i.test(url) ? 'PostgreSQL' : undefined;
+}

@@ -27,6 +27,8 @@ const REPORT_EVERY_MS = 1_000;
 /** Two tasks of one process may wait for each other for ever, or one task for itself. */
 const SAME_PROCESS_HINT =
   ', a task of this same process: does it wait for this one? If it has lost its session, this wait ends by itself';
+const NO_HOLDER_HINT =
+  ', which has no holder: after a loss of data, former holders get time to stop';
 
 /** Returns the function to call when the wait has ended. */
 export function reportWait(context: ClientContext, wait: Wait, claim: OwnClaim): () => void {
@@ -49,7 +51,7 @@ export function reportWait(context: ClientContext, wait: Wait, claim: OwnClaim):
   };
   const cancelLog = clock.wakeAt(sinceMs + LONG_WAIT_MS, async () => {
     const position = await findPosition(context, claim);
-    if (!isOver) logWait(context, wait, position?.holder, Math.round(clock.now() - sinceMs));
+    if (!isOver) logWait(context, wait, position, Math.round(clock.now() - sinceMs));
   });
   if (wait.onWait) void report();
   return () => {
@@ -65,8 +67,9 @@ export async function findPosition(
   { names, token }: Pick<OwnClaim, 'names' | 'token'>,
 ): Promise<WaitReport | undefined> {
   const isOlder = (claim: Claim): boolean => token === 0 || claim.token < token;
-  const queue = (await reader.glanceAt(names, closed))?.find(({ holders }) =>
-    holders.some(isOlder),
+  // After a loss of data, an engine may grant nothing for a time. A queue then has only waiters.
+  const queue = (await reader.glanceAt(names, closed))?.find(
+    ({ holders }) => holders.length === 0 || holders.some(isOlder),
   );
   return (
     queue && {
@@ -84,11 +87,13 @@ export function tell(onWait: OnWait | undefined, report: WaitReport): void {
 function logWait(
   { identity, log }: ClientContext,
   { name, value }: Wait,
-  claim: Claim | undefined,
+  position: WaitReport | undefined,
   waitedMs: number,
 ): void {
   const isStandby = value !== undefined;
-  const behind = claim ? `, behind ${describeClaim(claim)}` : '';
+  const claim = position?.holder;
+  const withoutHolder = position ? NO_HOLDER_HINT : '';
+  const behind = claim ? `, behind ${describeClaim(claim)}` : withoutHolder;
   const isOwn = !isStandby && claim?.host === identity.host && claim.pid === identity.pid;
   const { holder, heldSinceMs } = claim ?? {};
   const fields = { name, waitedMs, holder, heldSinceMs, ...(isStandby && { isStandby }) };

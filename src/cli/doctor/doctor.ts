@@ -9,12 +9,13 @@ import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { table } from '../locks/list-locks.ts';
 import { repeated, URL_OPTION } from '../options.ts';
-import { isDirectory } from '../stores.ts';
+import { isDirectory, isRedis } from '../stores.ts';
 import { checkClock } from './clock.ts';
 import { checkDirectory } from './directory.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
 import { checkGuard, type FreshGrant } from './guards.ts';
 import { checkPostgres } from './postgres.ts';
+import { checkRedis } from './redis.ts';
 
 const WAIT = '10s';
 const CYCLES = 10;
@@ -32,8 +33,8 @@ export const command = new Command('doctor')
   holdfast doctor --url etcd://10.0.0.1:2379
   holdfast doctor --guard ./orders                      also whether this guard accepts new locks
 
-Checks versions, clock, disk, file system, connection poolers, latency and guards. A state is "ok", "warning" or "fault". With a
-fault, the exit code is ${EXIT.unavailable}.`)
+Checks versions, clock, disk, file system, connection poolers, latency and guards, and what a Redis can forget. A state is
+"ok", "warning" or "fault". With a fault, the exit code is ${EXIT.unavailable}.`)
   .option(
     '--guard <dir>',
     'a directory that a guard protects, or with its marks; can be repeated',
@@ -60,6 +61,8 @@ async function examine(url: string, guards: readonly string[]): Promise<Finding[
     await using hf = await openToRead({ url, wait: WAIT });
     if (/^etcd\S*:/i.test(url))
       findings.push(...(await (await import('./server.ts')).checkServer(url)));
+    // Before the first lock, because a full Redis grants none.
+    if (isRedis(url)) findings.push(...(await checkRedis(url)));
     const { latency, grant } = await measure(hf);
     findings.push(latency);
     if (isDirectory(url)) findings.push(checkClock(undefined));

@@ -1,4 +1,6 @@
 /** `holdfast del`: deletes keys. */
+import { withLimits } from '../../client/limits.ts';
+import { commit } from '../../client/recipes/transact.ts';
 import { openToRead } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
 import { LIMIT } from '../requests.ts';
@@ -16,9 +18,16 @@ The exit code is ${EXIT.free} if there is no such key. To end a lock, use "holdf
     await using hf = await openToRead(values);
     let deleted = 0;
     for await (const page of readRecords(hf, key, prefix)) {
-      await hf.transact((transaction) => {
-        for (const record of page) transaction.delete(record.key);
-      }, LIMIT);
+      // `hf.transact` would refuse an engine that is not durable.
+      await withLimits(hf.context, LIMIT, (signal) =>
+        commit(
+          hf.context,
+          (transaction) => {
+            for (const record of page) transaction.delete(record.key);
+          },
+          signal,
+        ),
+      );
       deleted += page.length;
     }
     if (values.json) console.log(JSON.stringify({ deleted }));

@@ -20,8 +20,8 @@ export const command = new Command('ls')
       const rows = queues.map((queue) => [
         displayName(queue.name),
         kindOf(queue),
-        queue.holders.map(({ token }) => token).join(' '),
-        queue.holders.map(claimantName).join(', '),
+        queue.holders.map(({ token }) => token).join(' ') || '-',
+        queue.holders.map(claimantName).join(', ') || 'none',
         String(queue.waiters.length),
       ]);
       console.log(table([['NAME', 'KIND', 'TOKEN', 'HOLDER', 'WAITING'], ...rows]));

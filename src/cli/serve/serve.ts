@@ -11,6 +11,7 @@ import { Command } from '../command.ts';
 import { LEVELS, logger, type Threshold } from '../log/log.ts';
 import { duration, flagOf, oneOf, wholeNumber } from '../options.ts';
 import { waitForStopSignal } from '../signals.ts';
+import { databaseOf } from '../stores.ts';
 import { followCertificates, tlsFrom } from './certificates.ts';
 import { tracerOfProcess } from './tracing.ts';
 import { welcome } from './welcome.ts';
@@ -119,7 +120,7 @@ async function serveUntilSignal(settings: Values): Promise<number> {
   lines.threshold = settings.logLevel;
   const { log } = lines;
   const url = settings.engine;
-  refusePostgres(url);
+  refuseDatabase(url);
   const tracer = await tracerOfProcess(log);
   const graceMs = parseDuration(settings.grace, '--grace');
   const delayMs = parseDuration(settings.drainDelay, '--drain-delay');
@@ -223,10 +224,11 @@ function isEtcd(url: string): boolean {
   return /^etcd(s|\+unix)?:/i.test(url);
 }
 
-function refusePostgres(url: string): void {
-  if (!/^postgres(ql)?:/i.test(url)) return;
+function refuseDatabase(url: string): void {
+  const database = databaseOf(url);
+  if (!database) return;
   throw invalidArgument(
-    'PostgreSQL needs no server: pass its URL to connect() or as --url, and see its locks with holdfast console URL. For clients of etcd, give --engine a directory or etcd://…',
+    `${database} needs no server: pass its URL to connect() or as --url, and see its locks with holdfast console URL. For clients of etcd, give --engine a directory or etcd://…`,
   );
 }
 

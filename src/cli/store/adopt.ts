@@ -1,7 +1,9 @@
 import { invalidArgument } from '../../model/errors.ts';
 import { Command } from '../command.ts';
 import { ABOVE_OPTION, printResult } from '../options.ts';
+import { isRedis } from '../stores.ts';
 import { beginHistory } from './begin-history.ts';
+import { adviseAuthority } from './open-store.ts';
 
 export const command = new Command('adopt')
   .description(`let a new store replace one that is lost
@@ -26,6 +28,7 @@ The clock of this machine must be right. If the former store was ahead of it, pa
     }
     const above = await beginHistory(store, { authority: name, above: values.above });
     const text = `${store} is now the authority ${name}, with tokens above ${above}: restart the programs that use it`;
-    printResult(values.json, text, { authority: name, above });
+    const advice = isRedis(store) ? `. ${adviseAuthority(name)}` : '';
+    printResult(values.json, text + advice, { authority: name, above });
     return 0;
   });

@@ -4,14 +4,14 @@ import { DirectoryEngine } from '../../engine/directory/engine.ts';
 import { parseEtcdUrl } from '../../kv/etcd/config.ts';
 import { EtcdKv } from '../../kv/etcd/kv.ts';
 import { openFileKv } from '../../kv/file/kv.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { readBackup } from '../../storage/backup.ts';
 import { pathOf } from '../../storage/directory-url.ts';
 import { readFormatName } from '../../storage/file/checkpoint/format.ts';
 import { Command } from '../command.ts';
 import { printResult } from '../options.ts';
 import { saveFile } from '../save-file.ts';
-import { isDirectory, serverUrl } from '../stores.ts';
+import { databaseOf, isDirectory, serverUrl } from '../stores.ts';
 
 export const command = new Command('backup')
   .description(`save a store to a file while it is in use
@@ -34,6 +34,11 @@ See holdfast restore.`)
   });
 
 async function* source(from: string): AsyncGenerator<Uint8Array> {
+  const database = databaseOf(from);
+  if (database)
+    throw invalidArgument(
+      `back up ${database} with its own tools, or move its locks with holdfast copy URL ./locks`,
+    );
   if (!isDirectory(from)) {
     await using engine = await EtcdKv.open(parseEtcdUrl(from));
     yield* engine.snapshot();

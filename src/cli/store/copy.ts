@@ -1,13 +1,21 @@
 /** `holdfast copy`: copies a store to another one, with any engines. */
-import { type CopyOptions, copy } from '../../engine/copy.ts';
+import { type Copied, type CopyOptions, copy } from '../../engine/copy.ts';
 import { Command } from '../command.ts';
 import { printResult } from '../options.ts';
-import { isServerStore, openServerStore, openStore, toEngine } from './open-store.ts';
+import { isRedis } from '../stores.ts';
+import {
+  adviseAuthority,
+  isServerStore,
+  openServerStore,
+  openStore,
+  toEngine,
+} from './open-store.ts';
 
 export const command = new Command('copy')
   .description(`copy a store to another one, with any engines
 
   holdfast copy ./locks etcd://10.0.0.1:2379
+  holdfast copy ./locks redis://10.0.0.1                      prints what to add to this URL from then on
   holdfast copy etcd://acme%2Fadmin@127.0.0.1:2379 ./acme     a tenant, with its password in HOLDFAST_PASSWORD
 
 Copies the records, and keeps held locks taken for the rest of their time. Tokens continue to rise. From one server to
@@ -20,9 +28,10 @@ the copy, the copy fails. The second one must be empty.`)
   .option('--json', 'print {"records":40,"holders":2}, or between servers {"keys":40,"leases":2}')
   .handle(async ({ from, to, json, forServer = isServerStore(to), intoNonEmpty }) => {
     const copyStore = forServer && isServerStore(from) ? copyKeys : copyRecords;
-    const counts = await copyStore(from, to, { forServer, intoNonEmpty });
+    const { authority, ...counts } = await copyStore(from, to, { forServer, intoNonEmpty });
     const parts = Object.entries(counts).map(([what, count]) => `${count} ${what}`);
-    printResult(json, `copied ${parts.join(' and ')}`, counts);
+    const advice = authority ? `. ${adviseAuthority(authority)}` : '';
+    printResult(json, `copied ${parts.join(' and ')}${advice}`, { ...counts, authority });
     return 0;
   });
 
@@ -30,20 +39,26 @@ interface Options extends CopyOptions {
   readonly forServer: boolean;
 }
 
+type Summary = (Copied | { readonly keys: number; readonly leases: number }) & {
+  /** Only if the users of the target must name it. */
+  readonly authority?: string | undefined;
+};
+
 const CREATE = { create: true };
 
-async function copyRecords(from: string, to: string, options: Options): Promise<object> {
+async function copyRecords(from: string, to: string, options: Options): Promise<Summary> {
   await using kv = isServerStore(from) ? await openServerStore(from) : undefined;
   await kv?.checkCopy?.();
   await using source = await (kv ? toEngine(kv) : openStore(from));
   await using target = await (options.forServer
     ? openServerStore(to, CREATE).then(toEngine)
     : openStore(to, CREATE));
-  return await copy(source, target, options);
+  const copied = await copy(source, target, options);
+  return isRedis(to) ? { ...copied, authority: (await target.status()).authority } : copied;
 }
 
 /** Also copies what is no record: accounts, tenants, and the data of etcd's own clients. */
-async function copyKeys(from: string, to: string, options: Options): Promise<object> {
+async function copyKeys(from: string, to: string, options: Options): Promise<Summary> {
   await using source = await openServerStore(from);
   await using target = await openServerStore(to, CREATE);
   const { keys, leases } = await (await import('../../kv/copy.ts')).copy(source, target, options);

@@ -36,3 +36,8 @@ export async function openServerStore(
 export async function toEngine(kv: Kv): Promise<Engine> {
   return (await import('../../engine/etcd/engine.ts')).etcdEngine(kv);
 }
+
+/** Redis can lose its name with its data, so each of its clients must know the name. */
+export function adviseAuthority(name: string): string {
+  return `From now on, use its URL with ?authority=${encodeURIComponent(name)}`;
+}

@@ -1,0 +1,91 @@
+/** Checks what a Redis can forget, and its clock. It reads only `INFO` and `TIME`: managed services forbid `CONFIG`. */
+import { abortable } from '../../base/abort.ts';
+import { systemClock } from '../../base/node/system.ts';
+import { createConnector } from '../../engine/redis/drivers/connector.ts';
+import type { Link } from '../../engine/redis/link.ts';
+import { parseSettings } from '../../engine/redis/open.ts';
+import { checkClock } from './clock.ts';
+import { type Finding, fault, ok, warning } from './finding.ts';
+
+const CHECK_MS_MAX = 10_000;
+const MEMORY_SHARE_MAX = 0.9;
+
+type Settings = ReturnType<typeof parseSettings>;
+type Info = Readonly<Record<string, string | undefined>>;
+
+export async function checkRedis(url: string): Promise<Finding[]> {
+  const settings = parseSettings(url);
+  const signal = AbortSignal.timeout(CHECK_MS_MAX);
+  const connector = await createConnector(settings.target);
+  const link = await connector({
+    key: `{${settings.prefix}}:data`,
+    signal,
+    onEnd() {},
+  });
+  return await abortable(checkServer(link, settings), signal).finally(link.close);
+}
+
+async function checkServer(link: Link, settings: Settings): Promise<Finding[]> {
+  const lines = String(await link.send(['INFO'])).split('\r\n');
+  const info: Info = Object.fromEntries(lines.map((line) => line.split(':')));
+  const beforeMs = systemClock.wall();
+  const [seconds, micros] = (await link.send(['TIME'])) as string[];
+  const serverMs = Number(seconds) * 1_000 + Math.floor(Number(micros) / 1_000);
+  return [
+    ok(
+      'version',
+      info.valkey_version ? `Valkey ${info.valkey_version}` : `Redis ${info.redis_version}`,
+    ),
+    checkClock({ beforeMs, serverMs, afterMs: systemClock.wall() }),
+    checkMemory(info),
+    checkPersistence(info),
+    checkReplicas(Number(info.connected_slaves ?? 0), settings.replicas),
+    checkAuthority(settings),
+  ];
+}
+
+function checkMemory({ maxmemory, maxmemory_policy: policy, used_memory: used }: Info): Finding {
+  const hasLimit = maxmemory !== '0';
+  if (hasLimit && policy?.startsWith('allkeys')) {
+    const advice =
+      'set maxmemory-policy to noeviction or a volatile-* policy, or use a Redis that is not a cache';
+    return warning(
+      'memory',
+      `with ${policy}, a full Redis may evict all locks and schedules`,
+      advice,
+    );
+  }
+  if (hasLimit && Number(used) > MEMORY_SHARE_MAX * Number(maxmemory)) {
+    const advice =
+      'a full Redis grants no locks unless it can evict other keys: raise maxmemory, or delete data';
+    return warning('memory', `${used} of ${maxmemory} bytes are in use`, advice);
+  }
+  return ok('memory', `locks are not evicted (${hasLimit ? policy : 'no maxmemory'})`);
+}
+
+function checkPersistence(info: Info): Finding {
+  if (info.aof_enabled === '1') return ok('persistence', 'there is an append-only file');
+  const text = 'there is no append-only file: a restart forgets all writes since the last snapshot';
+  const advice = 'tokens still rise. To keep schedules, cooldowns and values, set appendonly yes';
+  return warning('persistence', text, advice);
+}
+
+function checkReplicas(connected: number, awaited: number): Finding {
+  const text = `${connected} connected, and writes wait for ${awaited}`;
+  if (connected < awaited)
+    return fault('replicas', text, 'start the missing replicas, or lower ?replicas= in the URL');
+  if (connected === 0 || awaited > 0) return ok('replicas', text);
+  const advice =
+    'a primary that was replaced may go on granting locks: protect data with a guard, or add ?replicas=1 to the URL';
+  return warning('replicas', text, advice);
+}
+
+function checkAuthority({ authority, prefix }: Settings): Finding {
+  if (authority !== `redis-${prefix}`)
+    return ok('authority', `guards know this Redis as ${authority}`);
+  const text =
+    'it has the default name, so guards cannot tell it from another Redis, such as that of staging';
+  const advice =
+    'before a guard has seen it, choose a name with holdfast adopt URL NAME, and add ?authority=NAME to the URL';
+  return warning('authority', text, advice);
+}
