@@ -1,7 +1,8 @@
 /**
  * Real processes move money under locks and guards and share a schedule, through the public interface only. They are paused,
  * killed and deployed anew, and their engine restarts and fails over. No money may be lost or doubled, and work must go on
- * after each fault. The money is in a PostgreSQL of its own, which has no faults.
+ * after each fault. The money is in a PostgreSQL of its own, which has no faults. No tick may be doubled. A tick may be
+ * missing only if it was due while a Redis recovered from the loss of all its data.
  *
  * `--engine` names an engine to start (`support/engines.ts`). With a URL instead, only the processes have faults. The short
  * form makes each fault once. The long one goes on for five minutes on each engine, or for `--seconds`.
@@ -18,6 +19,7 @@ import {
   chooseEngines,
   ENGINE_PACKAGES,
   type Faults,
+  REDIS_PACKAGES,
   type RunningEngine,
   withEngine,
 } from './support/engines.ts';
@@ -28,20 +30,21 @@ const CONTROL_PAUSES_MAX = 3;
 
 export const experiment: Experiment = {
   about: 'processes move money under pauses, kills, deployments and failovers: none is lost',
-  needs: ENGINE_PACKAGES,
+  needs: { ...ENGINE_PACKAGES, ...REDIS_PACKAGES },
   async run(context) {
     const results: Record<string, number> = {};
     const control: Record<string, number> = {};
     let ok = true;
     let broke = true;
-    for (const target of chooseEngines(context)) {
+    for (const target of chooseEngines(context, ['redis', 'valkey'])) {
       const name = withoutCredentials(target);
       context.log(`on ${name}`);
       await withEngine(context, target, async (engine, own) => {
-        const { events, audit } = await runGuarded(own, engine);
+        const { events, audit, skipped } = await runGuarded(own, engine);
         const harm = await runUnguarded(own, engine);
         for (const [what, count] of Object.entries({ ...events, ...audit }))
           results[`${name}: ${what}`] = count;
+        if (engine.totalLosses) results[`${name}: ticks skipped after a total loss`] = skipped;
         for (const [what, count] of Object.entries(harm)) control[`${name}: ${what}`] = count;
         ok &&=
           Object.values(events).every((count) => count > 0) &&
@@ -57,7 +60,11 @@ export const experiment: Experiment = {
 async function runGuarded(
   context: Context,
   engine: RunningEngine,
-): Promise<{ readonly events: Record<string, number>; readonly audit: Audit }> {
+): Promise<{
+  readonly events: Record<string, number>;
+  readonly audit: Audit;
+  readonly skipped: number;
+}> {
   const { long, options, seed, log } = context;
   const random = seededRandom(seed);
   const bank = await openBank(context);
@@ -82,8 +89,10 @@ async function runGuarded(
   while (notMade.length > 0 || performance.now() < untilMs) {
     const fault = notMade.shift() ?? random.pick(Object.keys(faults));
     await pause(random.integer(0, 500));
+    const lastTick = await bank.lastTick();
     await faults[fault]!();
     const tookMs = await fleet.waitForProgress(`after the fault "${fault}"`);
+    if (engine.totalLosses?.includes(fault)) await bank.excuseTicksAfter(lastTick);
     log(`${fault}: work goes on after ${tookMs} ms`);
     recoveryMs = Math.max(recoveryMs, tookMs);
     counts[fault] = (counts[fault] ?? 0) + 1;
@@ -97,7 +106,11 @@ async function runGuarded(
     'late writes refused': fleet.refusals,
     'longest recovery, ms': recoveryMs,
   };
-  return { events, audit: await bank.audit(fleet.transfers) };
+  return {
+    events,
+    audit: await bank.audit(fleet.transfers),
+    skipped: await bank.countSkippedTicks(),
+  };
 }
 
 async function runUnguarded(context: Context, engine: RunningEngine): Promise<Audit> {

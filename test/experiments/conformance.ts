@@ -5,11 +5,12 @@
  * The control is a list of engines with one known bug each, all of which the suite must find.
  */
 import { randomUUID } from 'node:crypto';
+import { createClient } from 'redis';
 import type { Context, Experiment } from '../../scripts/experiment.ts';
 import { seededRandom } from '../../src/base/random.ts';
 import { withoutCredentials } from '../../src/base/url.ts';
 import { etcdEngine } from '../../src/engine/etcd/engine.ts';
-import { openEngine } from '../../src/engine/open.ts';
+import { type EngineTarget, openEngine } from '../../src/engine/open.ts';
 import { openMemoryKv } from '../../src/kv/memory/kv.ts';
 import {
   arriveLate,
@@ -24,11 +25,11 @@ import { type OpenFixture, openMemory } from '../suites/conformance/fixture.ts';
 import { compareWithMachine, FAULTS } from '../suites/conformance/histories.ts';
 import { faultyKv } from '../suites/kv/faults.ts';
 import type { Rule } from '../suites/kv/verdicts.ts';
-import { chooseEngines, ENGINE_PACKAGES, withEngine } from './support/engines.ts';
+import { chooseEngines, ENGINE_PACKAGES, REDIS_PACKAGES, withEngine } from './support/engines.ts';
 
 export const experiment: Experiment = {
   about: 'every engine agrees with the machine, on faulty and on concurrent histories',
-  needs: ENGINE_PACKAGES,
+  needs: { ...ENGINE_PACKAGES, ...REDIS_PACKAGES },
   async run(context) {
     const { options, long, seed, log } = context;
     const histories = Number(options.histories ?? (long ? 2_000 : 100));
@@ -60,10 +61,14 @@ export const experiment: Experiment = {
       await check('etcd adapter', openOverFaultyKv(seed, faults));
       results['etcd adapter: faults beneath it'] = faults.count;
     }
-    for (const target of chooseEngines(context)) {
-      await withEngine(context, target, async ({ url }, own) =>
-        check(withoutCredentials(target), await openShared(own, url)),
-      );
+    for (const target of chooseEngines(context, ['redis', 'valkey', 'redis-cluster'])) {
+      await withEngine(context, target, async ({ url }, own) => {
+        const name = withoutCredentials(target);
+        await check(name, await openShared(own, url));
+        // A URL has used ioredis. A client cannot take the options in a query.
+        if (/^rediss?:[^?]*$/.test(url))
+          await check(`${name}, node-redis`, await openShared(own, createClient({ url })));
+      });
     }
     const found = await countFoundBugs(context);
     const broke = found === BROKEN_ENGINES.length;
@@ -75,8 +80,8 @@ export const experiment: Experiment = {
   },
 };
 
-async function openShared({ cleanup }: Context, url: string): Promise<OpenFixture> {
-  const [engine, other] = [await openEngine(url), await openEngine(url)];
+async function openShared({ cleanup }: Context, target: EngineTarget): Promise<OpenFixture> {
+  const [engine, other] = [await openEngine(target), await openEngine(target)];
   // Engines do not keep the process running.
   const timer = setInterval(() => {}, 1_000);
   cleanup(() =>

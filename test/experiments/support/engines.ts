@@ -12,6 +12,7 @@ import {
   startStandby,
 } from '../../support/servers/postgres.ts';
 import { startProxy } from '../../support/servers/proxy.ts';
+import { startRedis, startRedisCluster, startReplica } from '../../support/servers/redis.ts';
 import { eventually } from '../../support/waiting.ts';
 
 /** By name. Each resolves when the fault is over, and throws if it could not be made. */
@@ -20,14 +21,34 @@ export type Faults = Readonly<Record<string, () => Promise<void>>>;
 export interface RunningEngine {
   readonly url: string;
   readonly faults: Faults;
+  /** The faults after which the engine has no data at all. */
+  readonly totalLosses?: readonly string[];
 }
 
-const ENGINES: Readonly<Record<string, (context: Context) => Promise<RunningEngine>>> = {
+type Engines = Readonly<Record<string, (context: Context) => Promise<RunningEngine>>>;
+
+const DURABLE_ENGINES: Engines = {
   directory: async ({ scratch }) => ({ url: await mkdtemp(join(scratch, 'locks-')), faults: {} }),
   postgres: startPrimary,
   pgbouncer: startPooler,
   etcd: startCluster,
   server: startServer,
+};
+
+const ENGINES: Engines = {
+  ...DURABLE_ENGINES,
+  redis: (context) => startRedisPrimary(context, 'redis'),
+  valkey: (context) => startRedisPrimary(context, 'valkey'),
+  async 'redis-cluster'({ cleanup }) {
+    const { url, stop } = await startRedisCluster();
+    cleanup(stop);
+    return { url, faults: {} };
+  },
+};
+
+export const REDIS_PACKAGES = {
+  'redis-server': 'redis-server',
+  'valkey-server': 'conda-forge:valkey-server',
 };
 
 export const ENGINE_PACKAGES = {
@@ -36,10 +57,13 @@ export const ENGINE_PACKAGES = {
   pgbouncer: 'pgbouncer',
 };
 
-/** The engine of `--engine`. Otherwise all in the long form, and a directory in the short one. */
-export function chooseEngines({ options: { engine }, long }: Context): readonly string[] {
+/** The engine of `--engine`. Otherwise the durable ones and `others` in the long form, and a directory in the short one. */
+export function chooseEngines(
+  { options: { engine }, long }: Context,
+  others: readonly string[] = [],
+): readonly string[] {
   if (typeof engine === 'string') return [engine];
-  return long ? Object.keys(ENGINES) : ['directory'];
+  return long ? [...Object.keys(DURABLE_ENGINES), ...others] : ['directory'];
 }
 
 /** `target` is the name of an engine to start, or the URL of a running one. All that `work` starts ends with it. */
@@ -108,6 +132,39 @@ async function startPooler(context: Context): Promise<RunningEngine> {
   const pooler = await startPgBouncer({ port: Number(new URL(url).port) }, { poolSize: 4 });
   context.cleanup(() => pooler.stop());
   return { url: pooler.url, faults };
+}
+
+async function startRedisPrimary(
+  { cleanup }: Context,
+  program: 'redis' | 'valkey',
+): Promise<RunningEngine> {
+  let primary = await startRedis({ program });
+  cleanup(() => primary.stop());
+  const proxy = await startProxy(primary.port);
+  cleanup(() => proxy.close());
+  const losses: Faults = {
+    async 'restart without persistence'() {
+      await primary.kill();
+      primary = await primary.restart();
+    },
+    FLUSHALL: async () => void (await primary.command('FLUSHALL')),
+  };
+  const failOver = async (): Promise<void> => {
+    const replica = await startReplica(primary);
+    cleanup(() => replica.stop());
+    replica.lag();
+    await pause(1_500);
+    if ((await replica.bytesBehind()) <= 0) throw new Error('the replica does not lag');
+    await primary.stop();
+    await replica.promote();
+    primary = replica;
+    proxy.target = replica.port;
+  };
+  return {
+    url: `redis://127.0.0.1:${proxy.port}`,
+    faults: { ...losses, 'failover to a lagging replica': failOver },
+    totalLosses: Object.keys(losses),
+  };
 }
 
 async function startCluster({ cleanup }: Context): Promise<RunningEngine> {
