@@ -37,13 +37,19 @@ export function wasClockSet(
 
 /**
  * Stores the expression. `earlier` is set if this process has stored it before. Then an existing state is replaced only
- * if it was stored before the clock was set, or was defined by `ended`, a process that has ended.
+ * if it was stored before the clock was set, or was defined by `ended`, a process that has ended. A missing state
+ * continues from `lost`, the last one before the engine lost its data.
  */
 export async function storeExpression(
   context: ClientContext,
   name: string,
   expression: Expression & Pick<Rules, 'delayMs'>,
-  { earlier, ended, ...options }: WaitOptions & { earlier?: Definition; ended?: string },
+  {
+    earlier,
+    ended,
+    lost,
+    ...options
+  }: WaitOptions & { earlier?: Definition; ended?: string; lost?: ScheduleState | undefined },
 ): Promise<{ readonly definition: Definition | undefined; readonly state?: ScheduleState }> {
   const { clock } = context;
   let definition = earlier;
@@ -57,7 +63,7 @@ export async function storeExpression(
     const present =
       stored && earlier && isWrong
         ? { ...stored, decidedMs: earlier.decidedMs, nextMs: undefined }
-        : stored;
+        : (stored ?? lost);
     definition = { wallMs: nowMs, nowMs: clock.now(), decidedMs: present?.decidedMs ?? 0 };
     const [by, definedBy] = [context.identity.holder, processName(context)];
     const state = define(present, expression, { nowMs, by, definedBy });

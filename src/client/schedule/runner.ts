@@ -75,6 +75,8 @@ export class ScheduleRunner implements Schedule {
   /** The ticks that any process runs. */
   readonly #running = new Set<number>();
   #state: ScheduleState | undefined;
+  /** The last state, unless the schedule was removed. `isLost`: the engine has lost it with its history. */
+  #remembered: { readonly state: ScheduleState; isLost: boolean } | undefined;
   readonly #requests = new Requests();
   #isStopping = false;
   #isStarting = false;
@@ -218,6 +220,7 @@ export class ScheduleRunner implements Schedule {
     const earlier = this.#definition;
     const about = {
       ...options,
+      lost: this.#remembered?.isLost ? this.#remembered.state : undefined,
       ...(earlier && { earlier }),
       ...(ended !== undefined && { ended }),
     };
@@ -254,6 +257,7 @@ export class ScheduleRunner implements Schedule {
     if (state && this.#state && state.version < this.#state.version) return;
     if (state && state.decidedMs !== this.#state?.decidedMs) this.#reporter.onDecided(state);
     this.#state = state;
+    if (state) this.#remembered = { state, isLost: false };
     this.#cancelRemoved();
     this.setTimer();
   }
@@ -283,6 +287,12 @@ export class ScheduleRunner implements Schedule {
   reset(): void {
     this.#running.clear();
     this.#state = undefined;
+  }
+
+  /** The engine has no state of this schedule. After a loss, `define` brings back its pause and its due ticks. */
+  noteMissing(reason: 'removed' | 'lost'): void {
+    if (reason === 'lost' && this.#remembered) this.#remembered.isLost = true;
+    else if (!this.#remembered?.isLost) this.#remembered = undefined;
   }
 
   /** Sets the timer for the next thing to do. */

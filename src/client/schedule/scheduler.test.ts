@@ -4,7 +4,13 @@ import { expect, test } from 'vitest';
 import { ManualClock, sleep } from '../../base/clock.ts';
 import { openMemoryEngine } from '../../engine/memory.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
-import { EngineWrapper } from '../../testing/engine-wrapper.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import {
+  EngineWrapper,
+  type Message,
+  type OpenStream,
+  type Send,
+} from '../../testing/engine-wrapper.ts';
 import { Client } from '../client.ts';
 
 async function advanceUntil(
@@ -55,6 +61,45 @@ test('the time limit of a call includes the storing of its schedule', async () =
   slow.apply = engine.apply.bind(engine);
 
   expect(tookMs).toBeLessThanOrEqual(2_100);
+});
+
+test('after a loss of all records, a tick of the outage runs and a pause is kept', async () => {
+  const clock = new ManualClock();
+  await using before = openMemoryEngine({ clock });
+  await using after = openMemoryEngine({ clock });
+  await after.beginHistory({ after: (await after.status()).history, above: 1_000 });
+  let isDown = false;
+  const outage = new HoldfastError('unavailable', 'it restarts');
+  const engine = new (class extends EngineWrapper {
+    override inner = before;
+    override call<T>(_message: Message, send: Send<T>, signal?: AbortSignal): Promise<T> {
+      return isDown ? Promise.reject(outage) : send(signal);
+    }
+    override async *stream<T>(_message: Message, open: OpenStream<T>, signal: AbortSignal) {
+      try {
+        yield* open(signal);
+      } catch (error) {
+        throw isDown ? outage : error;
+      }
+    }
+  })(before);
+  await using hf = new Client(engine, { clock, log: () => {} });
+  const ran: string[] = [];
+  const at = new Date(clock.wall() + 3_000);
+  const cron = `${at.getUTCSeconds()} ${at.getUTCMinutes()} * * * *`;
+  for (const name of ['due', 'paused']) hf.schedule(name, cron, () => ran.push(name));
+  await hf.schedules.pause('paused');
+  await advanceUntil(clock, () => false, 1_000);
+
+  isDown = true;
+  await before.close();
+  await advanceUntil(clock, () => false, 4_000);
+  engine.inner = after;
+  isDown = false;
+  await advanceUntil(clock, () => false, 10_000);
+
+  expect(ran).toEqual(['due']);
+  expect(await hf.schedules.list()).toHaveLength(2);
 });
 
 test('a name that is too long for the locks of overlapping ticks is refused', async () => {

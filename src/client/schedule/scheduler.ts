@@ -92,6 +92,7 @@ export class Scheduler {
   readonly #runningKeys = new Set<string>();
   /** The watch has delivered the initial state of the schedules. */
   #isFollowing = false;
+  #history: string | undefined;
   #member: Membership | undefined;
   /** Schedules that are not stored yet, or whose expression may have changed. */
   readonly #unstored = new Set<ScheduleRunner>();
@@ -227,7 +228,7 @@ export class Scheduler {
       if (schedule.hasEnded) this.#schedules.delete(name);
       schedule.setTimer();
       if (schedule.isStopped) continue;
-      // It was deleted, or the engine was restored from a backup without it.
+      // A removed schedule comes back while a process has it.
       if (!schedule.stored || schedule.wasClockSet) this.#define([schedule]);
     }
   }
@@ -257,17 +258,30 @@ export class Scheduler {
   async #follow(): Promise<void> {
     const { reader, namespace, closed } = this.#context;
     const prefix = schedulesPrefix(namespace);
-    for await (const { isWhole, records, deleted } of reader.followRecords(prefix, closed)) {
+    for await (const { history, isWhole, records, deleted } of reader.followRecords(
+      prefix,
+      closed,
+    )) {
       if (isWhole) {
         this.#runningKeys.clear();
         for (const schedule of [...this.#schedules.values(), ...this.#replaced]) schedule.reset();
       }
       for (const record of records) this.#apply(record.key.slice(prefix.length), record);
       for (const key of deleted) this.#apply(key.slice(prefix.length), undefined);
+      if (isWhole) this.#findMissing(history);
       if (this.#isFollowing) continue;
       this.#isFollowing = true;
       this.#define([]);
     }
+  }
+
+  /** Stores lost schedules at once, because their ticks would otherwise wait for the next round. */
+  #findMissing(history: string): void {
+    const isLoss = this.#history !== undefined && history !== this.#history;
+    this.#history = history;
+    const missing = [...this.#schedules.values()].filter((one) => !one.stored && !one.isStopped);
+    for (const schedule of missing) schedule.noteMissing(isLoss ? 'lost' : 'removed');
+    if (isLoss) this.#define(missing);
   }
 
   /** Stores the schedules with limited concurrency, because thousands of simultaneous requests would time out. */
@@ -304,6 +318,7 @@ export class Scheduler {
       if (schedule?.name !== name) continue;
       if (atMs !== undefined) schedule.setRunning(atMs, !isDeleted);
       else schedule.update(isDeleted ? undefined : parseState(record));
+      if (atMs === undefined && isDeleted) schedule.noteMissing('removed');
     }
   }
 }
