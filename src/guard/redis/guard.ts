@@ -24,6 +24,8 @@ import { RedisMarks } from './marks.ts';
 /** Even with `wait: 0`, Redis needs time to answer. */
 const WAIT_MS_MIN = 1_000;
 
+let hasWarned = false;
+
 export interface RedisGuardOptions extends GuardOptions {
   /**
    * The key of a lock's mark. In a cluster the guarded keys must be in the same slot. By default the lock is the
@@ -51,6 +53,9 @@ export interface RedisHandle {
 export interface RedisGuard extends Guard<RedisHandle>, Fenceable {}
 
 /**
+ * **A guard in the same Redis as the locks loses its marks with them.** After a flush, a failover or a restart without
+ * persistence, it admits a stale holder until a newer one has entered. It still refuses a holder that was only paused.
+ *
  * Tests the server. Errors: `unsupported` when its scripts do not compare tokens exactly, or when it may evict
  * marks; `invalid-argument` when the client has a `keyPrefix`.
  */
@@ -62,6 +67,7 @@ export async function guardRedis(
   const verifier = new GrantVerifier('redis', options);
   const marks = new RedisMarks(senderOf(client), verifier, options);
   await marks.probe();
+  warnOfSharedLoss(options);
   const fence = async (
     grants: readonly VerifiedGrant[],
     { wait, signal }: EnterOptions,
@@ -106,4 +112,14 @@ export async function guardRedis(
     ...guard,
     fence: async (grant, { signal } = {}) => fence(await verifier.verifyAny(grant), { signal }),
   };
+}
+
+/** Proxies, Sentinel and clusters hide whether two clients use the same server, so the text leaves that open. */
+function warnOfSharedLoss({ hf }: GuardOptions): void {
+  if (hasWarned || hf?.engine.properties.name !== 'redis') return;
+  hasWarned = true;
+  process.emitWarning(
+    'guardRedis: if the locks are in this same Redis, a flush, restart or failover can lose the marks with them, and a stale holder can then write; see docs/guards/redis.md',
+    { type: 'HoldfastWarning', code: 'HOLDFAST_REDIS_MARKS' },
+  );
 }
