@@ -57,6 +57,7 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   witness: [...CLIENT, 'engine', 'engine/open.ts', 'guard'],
   integrations: [...CLIENT, 'guard', 'cli/run'],
   http: CLIENT,
+  'integrations/redlock': [...CLIENT, 'engine/redis'],
   testing: ENGINE,
 
   storage: COMMON,

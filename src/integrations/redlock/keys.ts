@@ -1,0 +1,42 @@
+/** The keys by which redlock itself holds a lock: one for each resource, with a random value and an expiry. */
+
+/** A `Redis` or a `Cluster` of ioredis. */
+export interface RedlockClient {
+  readonly options?: { readonly keyPrefix?: string | undefined };
+  readonly evalsha: unknown;
+  duplicate(): unknown;
+  eval(script: string, keyCount: number, ...words: string[]): Promise<unknown>;
+  quit(): Promise<unknown>;
+}
+
+/** `take` accepts its own value, because ioredis repeats a command after a lost answer. */
+const SCRIPT = `
+local action, value, duration = unpack(ARGV)
+local isOurs = true
+for at, found in ipairs(redis.call('MGET', unpack(KEYS))) do
+  if found ~= value then
+    isOurs = isOurs and action == 'take' and redis.call('EXISTS', KEYS[at]) == 0
+  elseif action == 'release' then
+    redis.call('DEL', KEYS[at])
+  end
+end
+if isOurs and action ~= 'release' then
+  for at = 1, #KEYS do redis.call('PSETEX', KEYS[at], duration, value) end
+end
+return isOurs and 1 or 0`;
+
+/** Returns whether the action applied to all keys. `take` and `extend` change all or none. */
+export type ChangeKeys = (
+  action: 'take' | 'extend' | 'release',
+  durationMs?: number,
+) => Promise<boolean>;
+
+/** Uses the client of the user, which adds its `keyPrefix` as it does for redlock. */
+export function bindKeys(
+  client: RedlockClient,
+  keys: readonly string[],
+  value: string,
+): ChangeKeys {
+  return async (action, durationMs = 0) =>
+    Number(await client.eval(SCRIPT, keys.length, ...keys, action, value, `${durationMs}`)) === 1;
+}
