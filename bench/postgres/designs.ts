@@ -2,32 +2,17 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import { connect } from '../../src/client/client.ts';
+import { holdfast, type Locks, serveLoads } from '../support/lock-client.ts';
 
-export interface Locks {
-  /** Returns the function that releases the lock. */
-  take(name: string): Promise<() => Promise<unknown>>;
-  close(): Promise<void>;
-}
+export const PROGRAM: string = import.meta.url;
 
 export const LEASE_TABLE =
   'create table lease_row (name text primary key, owner text not null, expires timestamptz not null)';
 const TAKE_LEASE = `insert into lease_row as l values ($1, $2, now() + '10 s') on conflict (name)
   do update set owner = $2, expires = excluded.expires where l.expires < now()`;
 
-export const DESIGNS = { holdfast, leaseRow, advisory };
+const DESIGNS = { holdfast, leaseRow, advisory };
 export type Design = keyof typeof DESIGNS;
-
-async function holdfast(url: string): Promise<Locks> {
-  const client = await connect(url, { log: () => {} });
-  return {
-    async take(name) {
-      const grant = await client.lock(name).acquire();
-      return () => grant.release();
-    },
-    close: () => client.close(),
-  };
-}
 
 /** Durable, but without a token or a queue. */
 async function leaseRow(connectionString: string): Promise<Locks> {
@@ -59,3 +44,5 @@ async function advisory(connectionString: string): Promise<Locks> {
     close: () => pool.end(),
   };
 }
+
+if (process.argv[1] === import.meta.filename) serveLoads(DESIGNS);

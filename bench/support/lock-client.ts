@@ -1,20 +1,28 @@
-/** A client process of `bench postgres`. It runs each load that it is sent, and answers with its samples. */
+/** A client process of a benchmark. It runs each load that it is sent, and answers with its samples. */
 import { setTimeout as pause } from 'node:timers/promises';
-import { DESIGNS, type Design, type Locks } from './designs.ts';
+import { connect } from '../../src/client/client.ts';
 
-export const CLIENT_PROGRAM: string = import.meta.url;
+export interface Locks {
+  /** Returns the function that releases the lock. */
+  take(name: string): Promise<() => Promise<unknown>>;
+  close(): Promise<void>;
+}
+
+type Designs = Readonly<Record<string, (url: string) => Promise<Locks>>>;
 
 export interface Work {
   readonly atOnce?: number;
   /** All tasks want the same lock. */
   readonly isContended?: boolean;
   readonly holdMs?: number;
+  /** Between a release and the next request of the task. */
+  readonly pauseMs?: number;
   /** Each cycle connects and closes. */
   readonly isCold?: boolean;
 }
 
 export interface Load extends Work {
-  readonly design: Design;
+  readonly design: string;
   readonly url: string;
   /** By `machineMs`. */
   readonly untilMs: number;
@@ -30,6 +38,17 @@ export interface Sample {
 /** The same for all processes of a machine. */
 export const machineMs = (): number => Number(process.hrtime.bigint()) / 1e6;
 
+export async function holdfast(url: string): Promise<Locks> {
+  const client = await connect(url, { log: () => {} });
+  return {
+    async take(name) {
+      const grant = await client.lock(name).acquire();
+      return () => grant.release();
+    },
+    close: () => client.close(),
+  };
+}
+
 async function cycle(locks: Locks, name: string, holdMs = 0): Promise<Sample> {
   const askedMs = machineMs();
   const release = await locks.take(name);
@@ -40,24 +59,20 @@ async function cycle(locks: Locks, name: string, holdMs = 0): Promise<Sample> {
   return { pid: process.pid, askedMs, grantedMs, releasedMs };
 }
 
-async function run({
-  design,
-  url,
-  untilMs,
-  atOnce = 1,
-  isContended,
-  holdMs,
-  isCold,
-}: Load): Promise<Sample[]> {
-  const kept = isCold ? undefined : await DESIGNS[design](url);
+async function run(
+  designs: Designs,
+  { design, url, untilMs, atOnce = 1, isContended, holdMs, pauseMs, isCold }: Load,
+): Promise<Sample[]> {
+  const kept = isCold ? undefined : await designs[design]!(url);
   const samples: Sample[] = [];
   const repeat = async (task: number): Promise<void> => {
     // Mixes the tasks of all processes in the queue.
     if (isContended) await pause(task * 4);
     while (machineMs() < untilMs) {
-      const locks = kept ?? (await DESIGNS[design](url));
+      const locks = kept ?? (await designs[design]!(url));
       samples.push(await cycle(locks, isContended ? 'one' : `${process.pid}/${task}`, holdMs));
       if (!kept) await locks.close();
+      if (pauseMs) await pause(pauseMs);
     }
   };
   await Promise.all(Array.from({ length: atOnce }, (_, task) => repeat(task)));
@@ -65,8 +80,10 @@ async function run({
   return samples;
 }
 
-if (process.argv[1] === import.meta.filename) {
-  process.on('message', async (load: string) => process.send!(await run(JSON.parse(load))));
+export function serveLoads(designs: Designs): void {
+  process.on('message', async (load: string) =>
+    process.send!(await run(designs, JSON.parse(load))),
+  );
   process.on('disconnect', () => process.exit());
   process.send!('ready');
 }

@@ -1,0 +1,77 @@
+/**
+ * Compares locks on Redis with redlock and redis-semaphore. Each client is a process. `1×64` is one client with 64
+ * locks at a time. Redis has no persistence.
+ */
+import { readFileSync } from 'node:fs';
+import type { Experiment } from '../scripts/experiment.ts';
+import { startRedis, startReplica } from '../test/support/servers/redis.ts';
+import { type Design, PROGRAM } from './redis/designs.ts';
+import type { Work } from './support/lock-client.ts';
+import { Clients, noteIn } from './support/lock-clients.ts';
+
+interface Row extends Work {
+  readonly clients: number;
+  /** The targets, as parts of redlock's figures. */
+  readonly rateMin: number;
+  readonly waitMax?: number;
+}
+
+const ROWS: Readonly<Record<string, Row>> = {
+  '1×64': { clients: 1, atOnce: 64, rateMin: 1.5 },
+  '1×1': { clients: 1, rateMin: 0.5 },
+  'one lock': { clients: 16, isContended: true, holdMs: 1, pauseMs: 5, rateMin: 2, waitMax: 0.15 },
+};
+const ROUND_MS = 1_300;
+
+export const experiment: Experiment = {
+  about:
+    'locks on Redis, against redlock and redis-semaphore, and the cost of waiting for a replica',
+  needs: { 'redis-server': 'redis-server' },
+  async run(context) {
+    await using server = await startRedis();
+    await using primary = await startRedis();
+    await using replica = await startReplica(primary);
+    // Without the proxy of the tests, which would add to the cost.
+    await replica.command('REPLICAOF', '127.0.0.1', primary.port);
+    await replica.catchUp();
+    const clients = new Clients(context, PROGRAM, ROUND_MS);
+    const results: Record<string, number | string> = {
+      Redis: /redis_version:(\S+)/.exec(String(await server.command('INFO', 'server')))![1]!,
+      ioredis: readVersion('ioredis'),
+      redlock: readVersion('redlock5'),
+      'redis-semaphore': readVersion('redis-semaphore'),
+    };
+    const note = noteIn(results, context);
+    const met: boolean[] = [];
+
+    for (const [name, row] of Object.entries(ROWS)) {
+      const designs: Design[] = ['holdfast', 'redlock', 'redis-semaphore', 'holdfast/redlock'];
+      // Without contention, redlock never retries.
+      if (row.isContended) designs.push('redlock, 5 ms');
+      const figures = await clients.compare([
+        ...designs.map((design) => ({ ...row, design, url: server.url })),
+        { ...row, design: 'holdfast', url: `${primary.url}?replicas=1` },
+      ]);
+      for (const [at, side] of [...designs, 'replicas: 1'].entries()) {
+        note(`${name}: ${side}, cycles/s`, figures[at]!.perSecond);
+        if (row.isContended) note(`${name}: ${side}, p99 wait, ms`, figures[at]!.waitMs);
+      }
+      const [ours, redlock, replicated] = [figures[0]!, figures[1]!, figures.at(-1)!];
+      const { rateMin, waitMax } = row;
+      note(`${name}: replicas: 1 ÷ no replica`, replicated.perSecond / ours.perSecond);
+      met.push(
+        note(`${name}: ÷ redlock (≥ ${rateMin})`, ours.perSecond / redlock.perSecond) >= rateMin,
+      );
+      if (waitMax)
+        met.push(
+          note(`${name}: p99 wait ÷ redlock (≤ ${waitMax})`, ours.waitMs / redlock.waitMs) <=
+            waitMax,
+        );
+    }
+    return { ok: true, meetsTargets: met.every(Boolean), results, control: {} };
+  },
+};
+
+function readVersion(name: string): string {
+  return JSON.parse(readFileSync(`node_modules/${name}/package.json`, 'utf8')).version;
+}

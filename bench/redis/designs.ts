@@ -1,0 +1,45 @@
+/** Libraries that lock a name in Redis. All have a TTL of 10 s, and wait without a limit. */
+import { Redis } from 'ioredis';
+import { Mutex } from 'redis-semaphore';
+import Adapter, { type Settings } from '../../src/integrations/redlock/index.ts';
+import { realRedlock } from '../../test/support/real-redlock.ts';
+import { holdfast, type Locks, serveLoads } from '../support/lock-client.ts';
+
+export const PROGRAM: string = import.meta.url;
+const TTL_MS = 10_000;
+
+const DESIGNS = {
+  holdfast,
+  redlock: redlock(realRedlock.default),
+  'redlock, 5 ms': redlock(realRedlock.default, { retryDelay: 5, retryJitter: 2 }),
+  'redis-semaphore': semaphore,
+  'holdfast/redlock': redlock(Adapter),
+};
+export type Design = keyof typeof DESIGNS;
+
+function redlock(Redlock: typeof Adapter, settings?: Partial<Settings>) {
+  return async (url: string): Promise<Locks> => {
+    const locks = new Redlock([new Redis(url)], { retryCount: -1, ...settings });
+    return {
+      async take(name) {
+        const lock = await locks.acquire([name], TTL_MS);
+        return () => lock.release();
+      },
+      close: () => locks.quit(),
+    };
+  };
+}
+
+async function semaphore(url: string): Promise<Locks> {
+  const client = new Redis(url);
+  return {
+    async take(name) {
+      const mutex = new Mutex(client, name, { lockTimeout: TTL_MS, acquireTimeout: Infinity });
+      await mutex.acquire();
+      return () => mutex.release();
+    },
+    close: async () => client.disconnect(),
+  };
+}
+
+if (process.argv[1] === import.meta.filename) serveLoads(DESIGNS);

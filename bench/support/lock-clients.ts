@@ -1,0 +1,83 @@
+/** Compares designs of locks with client processes. The designs take turns, and each figure is the median of the rounds. */
+import type { ChildProcess } from 'node:child_process';
+import type { Context } from '../../scripts/experiment.ts';
+import { ask, quantile, startChild } from '../../test/experiments/support/child.ts';
+import { type Load, machineMs, type Sample } from './lock-client.ts';
+
+export type Side = Omit<Load, 'untilMs'> & { readonly clients: number };
+type Figures = Record<'perSecond' | 'waitMs' | 'handOverMs', number>;
+
+/** Returns a function that prints a figure, adds it to the results, and returns it. */
+export function noteIn(
+  results: Record<string, number | string>,
+  context: Context,
+): (name: string, value: number) => number {
+  return (name, value) => {
+    results[name] = Number(value.toPrecision(3));
+    context.log(`${name}: ${results[name]}`);
+    return value;
+  };
+}
+
+export class Clients {
+  readonly #context: Context;
+  readonly #program: URL;
+  readonly #roundMs: number;
+  readonly #processes: ChildProcess[] = [];
+
+  /** `program` is the URL of a module that calls `serveLoads`. */
+  constructor(context: Context, program: string, roundMs = 2_000) {
+    this.#roundMs = context.options.quick ? 700 : roundMs;
+    this.#program = new URL(program);
+    this.#context = context;
+  }
+
+  async compare(sides: readonly Side[]): Promise<Figures[]> {
+    const rounds = sides.map((): Figures[] => []);
+    for (let round = 0; round < (this.#context.options.quick ? 1 : 3); round++) {
+      for (const [at, side] of sides.entries()) rounds[at]!.push(await this.#measure(side));
+    }
+    return rounds.map((all) => {
+      const median = (name: keyof Figures): number =>
+        quantile(
+          all.map((one) => one[name]),
+          0.5,
+        );
+      return {
+        perSecond: median('perSecond'),
+        waitMs: median('waitMs'),
+        handOverMs: median('handOverMs'),
+      };
+    });
+  }
+
+  async #measure({ clients, ...load }: Side): Promise<Figures> {
+    while (this.#processes.length < clients)
+      this.#processes.push((await startChild(this.#context, this.#program, []))[0]);
+    const ms = this.#roundMs;
+    // The time before is for connecting and warming up.
+    const fromMs = machineMs() + ms + clients * 50;
+    const untilMs = fromMs + ms;
+    const answers = this.#processes
+      .slice(0, clients)
+      .map((child) => ask<Sample[]>(child, JSON.stringify({ ...load, untilMs })));
+    const samples = (await Promise.all(answers))
+      .flat()
+      .filter(({ grantedMs }) => grantedMs >= fromMs && grantedMs < untilMs)
+      .sort((a, b) => a.grantedMs - b.grantedMs);
+    // Within one process, a hand-over needs no notification.
+    const handOvers = samples
+      .slice(1)
+      .flatMap(({ pid, grantedMs }, at) =>
+        pid === samples[at]!.pid ? [] : grantedMs - samples[at]!.releasedMs,
+      );
+    return {
+      perSecond: (samples.length * 1_000) / ms,
+      waitMs: quantile(
+        samples.map(({ askedMs, grantedMs }) => grantedMs - askedMs),
+        0.99,
+      ),
+      handOverMs: quantile(handOvers, 0.5),
+    };
+  }
+}
