@@ -1,0 +1,25 @@
+/** What `prove redis-faults` and its workers share. */
+import type { RedisOptions } from 'ioredis';
+
+export const TTL_MS = 2_000;
+export const SIDES = ['holdfast', 'redlock'] as const;
+export type Side = (typeof SIDES)[number];
+
+/** `value` is read and written back, and `writes` is counted in place. They differ by the lost updates. */
+export const TABLES = `
+  create table counters (side text primary key, value int default 0, writes int default 0);
+  insert into counters values ('holdfast'), ('redlock');
+  create table ticks (side text, second bigint)`;
+
+export interface Settings {
+  readonly side: Side;
+  readonly redis: Pick<RedisOptions, 'host' | 'port' | 'sentinels' | 'name'>;
+  readonly databaseUrl: string;
+}
+
+/** `delay` holds back the next write, after the last check of its lock, until `deliver`. Renewals go on. */
+export type Command = 'delay' | 'deliver';
+
+export type Event =
+  | { readonly type: 'ready' | 'delayed' | 'written' | 'refused' }
+  | { readonly type: 'granted'; readonly token: number; readonly authority: string | undefined };
