@@ -43,7 +43,7 @@ async function readTopology(target: string | RedisTarget): Promise<Topology> {
   if ('destroy' in target && typeof target.duplicate === 'function')
     return await nodeRedis.readTopology(target);
   throw invalidArgument(
-    'connect: expected a client of "ioredis" or "redis", version 5 or later, and not a pool; pass the URL instead',
+    'connect: cannot read the settings of a pool, of a client of "redis" 4, or of a Sentinel client of "redis" 5: pass the URL instead, as redis://… or redis+sentinel://…',
   );
 }
 

@@ -1,4 +1,5 @@
 /** Links through the package `redis`. */
+import { HoldfastError } from '../../../model/errors.ts';
 import {
   type Address,
   type AddressMap,
@@ -58,6 +59,11 @@ const PLAIN = {
 
 export async function load(): Promise<(settings: Settings) => Endpoint> {
   const template = (await loadPackage<Package>('redis')).createClient({});
+  if (!('destroy' in template))
+    throw new HoldfastError(
+      'unsupported',
+      'the package "redis" is older than version 5: upgrade it, or install "ioredis" beside it',
+    );
   return ({ host, port, family, tls, db, ...login }) =>
     endpoint(template, {
       ...login,
