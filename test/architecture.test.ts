@@ -58,6 +58,7 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   integrations: [...CLIENT, 'guard', 'cli/run'],
   http: CLIENT,
   'integrations/redlock': [...CLIENT, 'engine/redis'],
+  'integrations/kubernetes': [...CLIENT, 'engine'],
   testing: ENGINE,
 
   storage: COMMON,

@@ -32,14 +32,18 @@ export interface ClientValues {
 }
 
 /** Reports long waits and problems on standard error. */
-export function openClient(values: ClientValues, options: ClientOptions = {}): Promise<Client> {
+export function openClient(
+  values: ClientValues,
+  options: ClientOptions = {},
+  open: (url: string, options: ClientOptions) => Promise<Client> = connect,
+): Promise<Client> {
   const url = urlOf(values);
   if (/^memory:/i.test(url)) {
     const text = `${url} is not shared with any other process: give a directory or a server`;
     return Promise.reject(invalidArgument(text));
   }
   const wait = values.wait ?? (isDirectory(url) ? DIRECTORY_WAIT : undefined);
-  return connect(url, {
+  return open(url, {
     ttl: values.ttl ?? TTL,
     wait: values.try ? undefined : wait,
     drift: DRIFT,
@@ -48,6 +52,20 @@ export function openClient(values: ClientValues, options: ClientOptions = {}): P
     },
     ...options,
   });
+}
+
+/** For commands that need only a lock or an election, which may also be a Lease of Kubernetes. */
+export function openToLock(values: ClientValues, options: ClientOptions): Promise<Client> {
+  return openClient(
+    values,
+    options,
+    /^kubernetes:/i.test(urlOf(values)) ? connectToLeases : connect,
+  );
+}
+
+async function connectToLeases(url: string, options: ClientOptions): Promise<Client> {
+  const { connectCluster, parseClusterUrl } = await import('../integrations/kubernetes/connect.ts');
+  return await connectCluster({ ...options, ...parseClusterUrl(url) });
 }
 
 /** For read-only commands. Does not create a missing directory, because its path may be mistyped. */

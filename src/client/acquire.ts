@@ -84,7 +84,7 @@ async function acquireOn(
       session.forget(claim);
       return undefined;
     }
-    claim.token = answer.token;
+    claim.token ||= answer.token;
     for (const notice of answer.notices) claim.notice(notice);
     if (claim.isWaiting) await waitForTurn(context, request, claim, signal);
     // The process may have been paused since the engine granted the lock.

@@ -119,12 +119,21 @@ export async function connect(
   target: EngineTarget | Engine | undefined,
   options: ClientOptions = {},
 ): Promise<Client> {
+  if (typeof (target as Engine)?.followRecords !== 'function')
+    return await connectWith(target as EngineTarget, options, openEngine);
   checkClientOptions(options);
-  if (typeof (target as Engine)?.followRecords === 'function')
-    return new Client(target as Engine, options);
-  return new Client(await openWithRetry(target as EngineTarget, options), options, {
-    ownsEngine: true,
-  });
+  return new Client(target as Engine, options);
+}
+
+/** Like `connect`, with the function that opens the target. @internal */
+export async function connectWith(
+  target: EngineTarget,
+  options: ClientOptions,
+  openTarget: typeof openEngine,
+): Promise<Client> {
+  checkClientOptions(options);
+  const engine = await openWithRetry(target, options, openTarget);
+  return new Client(engine, options, { ownsEngine: true });
 }
 
 function checkClientOptions(options: ClientOptions): void {
@@ -139,7 +148,11 @@ function checkClientOptions(options: ClientOptions): void {
   toLogFunction(options.log);
 }
 
-async function openWithRetry(target: EngineTarget, options: ClientOptions): Promise<Engine> {
+async function openWithRetry(
+  target: EngineTarget,
+  options: ClientOptions,
+  openTarget: typeof openEngine,
+): Promise<Engine> {
   const { clock = systemClock, random = systemRandom, tracer, wait } = options;
   const problem = `cannot connect to ${describeTarget(target)}`;
   const log = toLogFunction(options.log);
@@ -153,7 +166,7 @@ async function openWithRetry(target: EngineTarget, options: ClientOptions): Prom
   const open = async (signal: AbortSignal): Promise<Engine> => {
     for (let attempt = 0; ; attempt++) {
       const parts = { clock, random, ...(tracer && { tracer }), ...options.engine, signal };
-      const opening = openEngine(target, parts, onRetry);
+      const opening = openTarget(target, parts, onRetry);
       try {
         return await abortable(opening, signal);
       } catch (error) {

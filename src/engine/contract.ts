@@ -78,6 +78,8 @@ export interface Properties {
   readonly name: string;
   /** False if acknowledged writes can be lost while clients go on running. */
   readonly isDurable: boolean;
+  /** Each claim needs a session of its own, because it is renewed and lost alone. For Kubernetes Leases. */
+  readonly hasSessionPerClaim?: boolean;
   /** How many of these operations to send at once, at least one. For an engine that may be too slow for a full batch. */
   readonly batchLength?: (operations: readonly Operation[]) => number;
 }
@@ -230,8 +232,11 @@ export type Result =
  * For each name, a claim goes from waiting to `held` to `ended`, and never back. The engine remembers `ended` until the
  * release. `held` extends no deadline: the client checks that of its session before the work starts.
  */
-export type Notice = { readonly id: ClaimId; readonly name: string } & (
-  | { readonly state: 'held'; readonly slot?: number | undefined }
+export type Notice = {
+  readonly id: ClaimId;
+  readonly name: string;
+} /** `token` replaces that of the result. For Kubernetes Leases, whose waiters have none yet. */ & (
+  | { readonly state: 'held'; readonly slot?: number | undefined; readonly token?: Token }
   | { readonly state: 'ended'; readonly note?: string | undefined }
 );
 

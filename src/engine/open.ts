@@ -50,6 +50,11 @@ export async function openEngine(
   // A single letter is a Windows drive.
   const scheme = /^([a-z][a-z0-9+.-]+):/i.exec(url)?.[1]?.toLowerCase() ?? 'file';
   const engine = ENGINES[scheme];
+  if (scheme === 'kubernetes') {
+    throw invalidArgument(
+      'Kubernetes is not an engine: use connectKubernetes of "holdfast/kubernetes", holdfast lead or holdfast run',
+    );
+  }
   if (!engine) {
     const [, tls = '', server] = /^(?:http(s?):\/\/)?([^/:]+(?::\d+)?)\/?$/i.exec(url) ?? [];
     const serverUrl = scheme === 'unix' ? `etcd+${url}` : server && `etcd${tls}://${server}`;

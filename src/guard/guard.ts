@@ -55,7 +55,9 @@ export function withLockOf<Handle>(
     if (typeof work !== 'function') {
       throw invalidArgument('expected withLock(name, work, options), with a function as the work');
     }
-    const lock = typeof name === 'string' ? hf.lock(name) : hf.locks(name);
+    const lock = typeof name === 'string' ? hf.lock(name) : hf.locks?.(name);
+    if (!lock)
+      throw new HoldfastError('unsupported', 'on Kubernetes Leases, withLock takes one name');
     const { wait, signal } = options;
     let hasBegun = false;
     const enterWith = (grant: Grant) => {

@@ -10,6 +10,7 @@ export type { TokenRule } from './fence.ts';
 export type {
   AdmissionEvent,
   GuardOptions,
+  LockClient,
   RefusalEvent,
   SealRule,
 } from './grants/guard-options.ts';

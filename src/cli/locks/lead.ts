@@ -4,7 +4,7 @@ import type { Leadership } from '../../client/recipes/election.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import {
   exportUrlToChildren,
-  openClient,
+  openToLock,
   TTL_OPTION,
   WAIT_FOREVER,
   warnIfLocal,
@@ -21,7 +21,7 @@ export const command = new Command('lead')
   holdfast lead gateway -- ./serve-gateway.sh
   holdfast lead gateway --ttl 6s --address '10.0.0.1/24 dev eth0'         for a pair of routers
 
-All machines need the same server in --url or HOLDFAST_URL.
+All machines need the same server in --url or HOLDFAST_URL. With kubernetes://NAMESPACE, the election is a Lease.
 
 Waits until it is the leader, then runs the command. If the leadership is lost, the command is ended as with holdfast run, and
 started again in the next term. When the command ends by itself, holdfast ends with its exit code.`)
@@ -53,7 +53,7 @@ started again in the next term. When the command ends by itself, holdfast ends w
     };
     const signal = runner.stopping;
     try {
-      await using hf = await openClient(values, { engine: { signal }, wait: WAIT_FOREVER });
+      await using hf = await openToLock(values, { engine: { signal }, wait: WAIT_FOREVER });
       exportUrlToChildren(values);
       warnIfLocal(values);
       await refuseOwnLock(hf, name);

@@ -2,7 +2,7 @@
 
 import type { Grant } from '../../client/grant.ts';
 import { invalidArgument } from '../../model/errors.ts';
-import { exportUrlToChildren, openClient, TTL_OPTION } from '../client-options.ts';
+import { exportUrlToChildren, openToLock, TTL_OPTION } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
 import { acquire, lockCommand } from './acquire.ts';
 import { CommandRunner } from './command-runner.ts';
@@ -17,7 +17,9 @@ export const command = lockCommand('run')
 The command finds the lock in HOLDFAST_LOCK, its token in HOLDFAST_TOKEN, the text for guards in HOLDFAST_GRANT, and in
 HOLDFAST_DEADLINE the time, in seconds since 1970, until which it may work if the lock is not renewed. If the lock is lost,
 the command gets SIGTERM, and SIGKILL before another process can get the lock. Processes that it leaves in the background are
-killed when it ends. The exit code is that of the command; docs/command-line.md lists the others.`)
+killed when it ends. The exit code is that of the command; docs/command-line.md lists the others.
+
+With --url kubernetes://NAMESPACE, the lock is a Lease.`)
   .takesProgram('<lock> -- <command...>')
   .option(...TTL_OPTION)
   .handle(async ({ lock: name, program, ...values }) => {
@@ -26,7 +28,7 @@ killed when it ends. The exit code is that of the command; docs/command-line.md 
     }
     using runner = new CommandRunner(program);
     try {
-      await using hf = await openClient(values, { engine: { signal: runner.stopping } });
+      await using hf = await openToLock(values, { engine: { signal: runner.stopping } });
       exportUrlToChildren(values);
       // On a very busy machine, the lock may be lost before the command has started.
       while (runner.exitCode === undefined) {

@@ -44,6 +44,7 @@ export class OwnClaim {
       this.lose({ reason: 'broken', message: notice.note ?? 'its claim was removed' });
       return;
     }
+    this.token = notice.token ?? this.token;
     this.slot = notice.slot;
     this.#awaited = this.#awaited.filter((name) => name !== notice.name);
     if (!this.isWaiting) this.onChange?.();

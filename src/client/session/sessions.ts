@@ -64,7 +64,7 @@ export class Sessions {
   /** Lost sessions that the engine may still have. */
   readonly #ending = new Map<Session, Promise<void>>();
   readonly #closing = new AbortController();
-  #delayedClaims = 0;
+  #separateClaims = 0;
   #hasWarnedOfName = false;
 
   constructor(context: SessionContext, options: SessionOptions) {
@@ -83,7 +83,8 @@ export class Sessions {
     const ttlMs = ttl === undefined ? this.#ttlMs : parseTtl(ttl);
     if (this.#health) await this.#health.waitUntilPassing(ttlMs, signal);
     // A lost holder's session stays for its lock-delay, and so would other claims of that session.
-    const key = delayMs > 0 ? `delayed ${++this.#delayedClaims}` : `${ttlMs}`;
+    const isSeparate = delayMs > 0 || this.#context.engine.properties.hasSessionPerClaim;
+    const key = isSeparate ? `claim ${++this.#separateClaims}` : `${ttlMs}`;
     const session = this.#find(key) ?? (await this.#open({ key, ttlMs, delayMs }, signal));
     if (session.authority === undefined) this.#warnOfMissingName();
     return session;

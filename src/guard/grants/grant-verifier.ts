@@ -170,7 +170,7 @@ export class GrantVerifier {
     const event = { guard: this.#guard, resource, token, holder, mark, error };
     const { onRefuse, hf } = this.#options;
     callHook(onRefuse, event);
-    hf?.reportRefusal(event);
+    hf?.reportRefusal?.(event);
   }
 
   /** Makes later refusals of the grant reach the hooks, and starts a span that ends with the guard's decision. */

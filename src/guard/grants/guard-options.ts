@@ -3,6 +3,7 @@
 import type { Clock } from '../../base/clock.ts';
 import type { Tracer } from '../../base/tracer.ts';
 import type { Client } from '../../client/client.ts';
+import type { Lock } from '../../client/recipes/lock.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { LockKind } from '../../model/grant.ts';
@@ -44,9 +45,14 @@ export interface SealRule {
   readonly skew?: Duration | undefined;
 }
 
+/** The result of `connect`, or that of `connectKubernetes`, which has only single locks. */
+export interface LockClient extends Partial<Pick<Client, 'locks' | 'schedule' | 'reportRefusal'>> {
+  lock(name: string): Pick<Lock, 'run'>;
+}
+
 export interface GuardOptions {
   /** The client that takes the locks for `withLock`. Refusals are reported to it, so that the console shows them. */
-  readonly hf?: Client | undefined;
+  readonly hf?: LockClient | undefined;
   /**
    * The lock that protects a resource, by the resource's name: `orders/{name}`. Without `{name}`, one
    * lock protects everything. @default '{name}'

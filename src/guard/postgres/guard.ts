@@ -7,7 +7,7 @@ import type { Schedule } from '../../client/schedule/schedule.ts';
 import type { ScheduleOptions } from '../../client/schedule/scheduler.ts';
 import { atomicJobs, type Tick } from '../../client/schedule/tick.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../../model/duration.ts';
-import { invalidArgument } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
@@ -140,6 +140,11 @@ export async function guardPostgres<C extends PostgresClient>(
     },
     schedule(name, when, job, scheduleOptions) {
       if (!hf) throw invalidArgument('schedule takes locks: open the guard with { hf }');
+      if (!hf.schedule)
+        throw new HoldfastError(
+          'unsupported',
+          'Kubernetes Leases keep no schedules: connect `hf` to the database',
+        );
       if (typeof job !== 'function') {
         throw invalidArgument('expected schedule(name, when, job, options)');
       }

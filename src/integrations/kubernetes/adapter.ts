@@ -1,0 +1,222 @@
+/**
+ * The part of the engine contract that locks and elections need. A session exists only in this process and has one
+ * claim, so each Lease has its own deadline.
+ */
+import { abortAfter, inBackground, sleep } from '../../base/clock.ts';
+import type { Random } from '../../base/random.ts';
+import {
+  type Batch,
+  type Claim,
+  type ClaimOperation,
+  type Engine,
+  isTransient,
+  type Notice,
+  type OpenedSession,
+  type Operation,
+  type Page,
+  type Properties,
+  type Query,
+  type Queue,
+  type Result,
+  type SessionRequest,
+  sessionEnded,
+} from '../../engine/contract.ts';
+import { Mailbox } from '../../engine/mailbox.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { TOKEN_MAX } from '../../model/token.ts';
+import { Candidate, type CandidateContext } from './candidate.ts';
+import { remainingMs, toClaim, toObjectName } from './lease.ts';
+
+interface AdapterContext extends CandidateContext {
+  readonly random: Random;
+  readonly authority: string;
+}
+
+interface Session extends SessionRequest {
+  readonly id: string;
+  readonly notices: Mailbox<Notice>;
+  readonly released: AbortController;
+  claim?: ClaimOperation & { readonly candidate: Candidate };
+  polling?: Promise<void>;
+  pollFailure?: unknown;
+}
+
+const POLL_MS_MAX = 1_000;
+const READ_MS_MAX = 5_000;
+const HISTORY = 'kubernetes';
+
+export class LeaseAdapter implements Engine {
+  readonly properties: Properties = {
+    name: 'kubernetes',
+    isDurable: true,
+    hasSessionPerClaim: true,
+  };
+  readonly records: () => Promise<never> = async () => refuse();
+  readonly status: () => Promise<never> = this.records;
+  readonly beginHistory: () => Promise<never> = this.records;
+  readonly followRecords: () => never = refuse;
+  readonly #context: AdapterContext;
+  readonly #sessions = new Map<string, Session>();
+
+  constructor(context: AdapterContext) {
+    this.#context = { ...context, clock: inBackground(context.clock) };
+  }
+
+  async open(request: SessionRequest): Promise<OpenedSession> {
+    const id = Buffer.from(this.#context.random.bytes(12)).toString('hex');
+    this.#sessions.set(id, {
+      ...request,
+      id,
+      notices: new Mailbox(),
+      released: new AbortController(),
+    });
+    return { id, ttlMs: request.ttlMs, authority: this.#context.authority, history: HISTORY };
+  }
+
+  async renew(id: string, signal: AbortSignal): Promise<void> {
+    const { claim, notices, released, pollFailure } = this.#find(id);
+    if (!claim || released.signal.aborted) return;
+    if (pollFailure) throw pollFailure;
+    if (await claim.candidate.renew(signal)) return;
+    const note = 'its Lease was deleted, or has another holder';
+    notices.add({ id: claim.id, name: claim.names[0]!, state: 'ended', note });
+    throw new HoldfastError('grant-lost', note);
+  }
+
+  /** Tries only once, because a Lease expires by itself. */
+  async end(id: string, signal: AbortSignal): Promise<void> {
+    const session = this.#sessions.get(id);
+    this.#sessions.delete(id);
+    if (session) await release(session, signal);
+  }
+
+  async apply({ session, operations }: Batch, signal: AbortSignal): Promise<Result[]> {
+    const results: Result[] = [];
+    for (const operation of operations) {
+      results.push(await this.#apply(this.#find(session), operation, signal).catch(toRefusal));
+    }
+    return results;
+  }
+
+  async *notices(id: string, signal: AbortSignal): AsyncIterable<Notice[]> {
+    const { notices } = this.#find(id);
+    while (await notices.wait(signal)) yield notices.take();
+  }
+
+  async queues(query: Query, signal?: AbortSignal): Promise<Page<Queue>> {
+    const items: Queue[] = [];
+    for (const name of 'exactly' in query ? query.exactly : refuse()) {
+      const holder = await this.#readHolder(name, signal);
+      if (holder) items.push({ name, holders: [holder], waiters: [] });
+    }
+    return { history: HISTORY, items, hasMore: false };
+  }
+
+  async *followHolders(name: string, signal: AbortSignal): AsyncIterable<Claim[]> {
+    for (let last: Claim | undefined; ; await sleep(this.#context.clock, POLL_MS_MAX, signal)) {
+      const holder = await this.#readHolder(name, signal);
+      // client-go records no token, and the version that stands for it rises with each renewal.
+      last = holder && holder.session === last?.session ? { ...holder, token: last.token } : holder;
+      yield last ? [last] : [];
+    }
+  }
+
+  async close(): Promise<void> {
+    for (const { released } of this.#sessions.values()) released.abort();
+    this.#context.api.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #find(id: string): Session {
+    const session = this.#sessions.get(id);
+    if (!session) throw sessionEnded(id);
+    return session;
+  }
+
+  async #apply(session: Session, operation: Operation, signal: AbortSignal): Promise<Result> {
+    const candidate = session.claim?.candidate;
+    switch (operation.type) {
+      case 'claim':
+        return await this.#claim(session, operation, signal);
+      case 'release':
+        await release(session, signal);
+        return { type: 'done' };
+      case 'proclaim':
+        return { type: (await candidate?.renew(signal, operation.value)) ? 'done' : 'not-held' };
+      case 'write':
+        // With an empty write, an election asks whether it still leads.
+        if (!candidate || operation.changes.length > 0) refuse();
+        return (await candidate.renew(signal))
+          ? { type: 'written', version: 0 }
+          : { type: 'not-held' };
+      default:
+        return refuse();
+    }
+  }
+
+  async #claim(session: Session, operation: ClaimOperation, signal: AbortSignal): Promise<Result> {
+    const { id, names, mode, value, wait } = operation;
+    if (mode !== 'exclusive' || names.length > 1) refuse();
+    const { by, ttlMs } = session;
+    const held = { id, name: names[0]!, state: 'held' } as const;
+    const holder = { identity: `${by.holder}_${session.id}`, holder: by.holder, ttlMs, value };
+    session.claim ??= {
+      ...operation,
+      candidate: new Candidate(this.#context, toObjectName(held.name), holder),
+    };
+    const token = await session.claim.candidate.tryAcquire(signal);
+    if (token) return { type: 'claimed', token, notices: [held] };
+    if (!wait) return { type: 'busy' };
+    session.polling ??= this.#poll(session, held).catch((error) => {
+      if (!session.released.signal.aborted) session.notices.fail(HoldfastError.from(error));
+    });
+    // Until it has its own token, the waiter sorts behind every holder.
+    return { type: 'claimed', token: TOKEN_MAX, notices: [] };
+  }
+
+  async #poll(session: Session, held: Notice & { state: 'held' }): Promise<void> {
+    const { clock, random } = this.#context;
+    const { ttlMs, claim, released } = session;
+    for (;;) {
+      const pauseMs = Math.min(ttlMs / 10, POLL_MS_MAX) * (0.5 + random.next() / 2);
+      await sleep(clock, pauseMs, released.signal);
+      const limit = abortAfter(clock, Math.min(ttlMs / 3, READ_MS_MAX), undefined);
+      try {
+        const token = await claim!.candidate.tryAcquire(limit.signal).finally(limit.unlink);
+        session.pollFailure = undefined;
+        if (token) return session.notices.add({ ...held, token });
+      } catch (error) {
+        if (!isTransient(error)) throw error;
+        session.pollFailure = error;
+      }
+    }
+  }
+
+  async #readHolder(name: string, signal?: AbortSignal): Promise<Claim | undefined> {
+    const { api, clock, tokenOffset } = this.#context;
+    const limit = abortAfter(clock, READ_MS_MAX, undefined, signal);
+    const { lease, serverMs } = await api
+      .get(toObjectName(name), limit.signal)
+      .finally(limit.unlink);
+    return lease && remainingMs(lease, serverMs) > 0 ? toClaim(lease, tokenOffset) : undefined;
+  }
+}
+
+async function release({ released, claim }: Session, signal: AbortSignal): Promise<void> {
+  released.abort();
+  await claim?.candidate.release(signal);
+}
+
+function toRefusal(error: unknown): Result {
+  if (isTransient(error) || !HoldfastError.is(error)) throw error;
+  return { type: 'refused', code: error.code, message: error.message };
+}
+
+function refuse(): never {
+  const text =
+    'Kubernetes Leases support only elections, and exclusive locks that end with their process: use PostgreSQL, Redis or etcd for this';
+  throw new HoldfastError('unsupported', text);
+}

@@ -1,0 +1,173 @@
+/**
+ * Requests for the Leases of one namespace. `@kubernetes/client-node` supplies the address and the credentials. Its
+ * generated API is not used, because that opens a connection for each request and drops unknown fields.
+ */
+import http from 'node:http';
+import https from 'node:https';
+import { text as readText } from 'node:stream/consumers';
+import { abortable } from '../../base/abort.ts';
+import {
+  type ErrorCode,
+  errorMessage,
+  HoldfastError,
+  invalidArgument,
+} from '../../model/errors.ts';
+import type { Lease } from './lease.ts';
+
+/** The part of a `KubeConfig` of `@kubernetes/client-node` that Holdfast uses. */
+export interface KubeConfigLike {
+  getCurrentCluster(): { readonly server: string; readonly proxyUrl?: string | undefined } | null;
+  getCurrentContext(): string;
+  getContextObject(name: string): { readonly namespace?: string | undefined } | null;
+  applyToHTTPSOptions(options: object): Promise<void>;
+}
+
+interface Answer {
+  readonly status: number;
+  readonly text: string;
+  readonly serverMs: number;
+}
+
+interface RulesReview {
+  readonly incomplete: boolean;
+  readonly resourceRules: Partial<Record<'verbs' | 'apiGroups' | 'resources', string[]>>[] | null;
+}
+
+type Verb = keyof typeof METHODS;
+type Request = { readonly body?: object; readonly signal: AbortSignal };
+
+const GROUP = 'coordination.k8s.io';
+const METHODS = { get: 'GET', create: 'POST', update: 'PUT', delete: 'DELETE' } as const;
+const CODES: Readonly<Record<number, ErrorCode>> = {
+  400: 'invalid-argument',
+  401: 'unauthenticated',
+  404: 'not-found',
+  413: 'request-too-large',
+  422: 'invalid-argument',
+};
+
+export class LeaseApi {
+  readonly #config: KubeConfigLike;
+  readonly #namespace: string;
+  readonly #agent = new https.Agent({ keepAlive: true, maxFreeSockets: 4, timeout: 30_000 });
+
+  constructor(config: KubeConfigLike, namespace: string) {
+    this.#config = config;
+    this.#namespace = namespace;
+  }
+
+  /** `serverMs` is the wall time of the API server. */
+  async get(name: string, signal: AbortSignal): Promise<{ lease?: Lease; serverMs: number }> {
+    const answer = await this.#call('get', name, { signal });
+    return {
+      serverMs: answer.serverMs,
+      ...(answer.status !== 404 && { lease: parse<Lease>(answer) }),
+    };
+  }
+
+  /** Creates or replaces a Lease. Returns `undefined` if another write came first. */
+  async save(body: Lease, signal: AbortSignal): Promise<Lease | undefined> {
+    const { uid, name } = body.metadata;
+    const answer = await this.#call(uid ? 'update' : 'create', uid ? name : '', { body, signal });
+    return answer.status === 409 ? undefined : parse(answer);
+  }
+
+  /** Returns `undefined` if another write came first. */
+  async delete({ metadata }: Lease, signal: AbortSignal): Promise<object | undefined> {
+    const { name, uid, resourceVersion } = metadata;
+    const body = { preconditions: { uid, resourceVersion } };
+    const answer = await this.#call('delete', name, { body, signal });
+    return answer.status === 409 || answer.status === 404 ? undefined : parse(answer);
+  }
+
+  /** A missing right would otherwise show only in a renewal or a release, which report no errors. */
+  async checkRights(signal: AbortSignal): Promise<void> {
+    if ((await this.#findMissingVerbs(signal)).length === 0) return;
+    await this.#ensureReady(signal);
+    const missing = await this.#findMissingVerbs(signal);
+    if (missing.length > 0) throw this.#deniedError(missing);
+  }
+
+  close(): void {
+    this.#agent.destroy();
+  }
+
+  async #findMissingVerbs(signal: AbortSignal): Promise<string[]> {
+    const path = '/apis/authorization.k8s.io/v1/selfsubjectrulesreviews';
+    const body = { spec: { namespace: this.#namespace } };
+    const answer = await this.#send('POST', path, { body, signal });
+    const review =
+      answer.status === 403 ? undefined : parse<{ status: RulesReview }>(answer).status;
+    if (!review || review.incomplete) return [];
+    const has = (list: string[] | undefined, item: string) =>
+      list?.includes(item) || list?.includes('*');
+    const verbs = review.resourceRules
+      ?.filter((rule) => has(rule.apiGroups, GROUP) && has(rule.resources, 'leases'))
+      .flatMap((rule) => rule.verbs ?? []);
+    return Object.keys(METHODS).filter((verb) => !has(verbs, verb));
+  }
+
+  async #call(verb: Verb, name: string, request: Request): Promise<Answer> {
+    const path = `/apis/${GROUP}/v1/namespaces/${this.#namespace}/leases${name && `/${name}`}`;
+    const first = await this.#send(METHODS[verb], path, request);
+    if (first.status !== 403) return first;
+    await this.#ensureReady(request.signal);
+    const second = await this.#send(METHODS[verb], path, request);
+    if (second.status === 403) throw this.#deniedError([verb], ` (${describe(second)})`);
+    return second;
+  }
+
+  /** An API server that starts denies requests until it has read the Roles. */
+  async #ensureReady(signal: AbortSignal): Promise<void> {
+    if ((await this.#send('GET', '/readyz', { signal })).status === 200) return;
+    throw new HoldfastError(
+      'unavailable',
+      'the API server denies access to Leases, and is not ready',
+    );
+  }
+
+  #deniedError(verbs: readonly string[], detail = ''): HoldfastError {
+    const text = `this account may not ${verbs.join(', ')} leases.${GROUP} in the namespace "${this.#namespace}": bind it to the Role in holdfast/deploy/kubernetes/role.yaml${detail}`;
+    return new HoldfastError('permission-denied', text);
+  }
+
+  async #send(method: string, path: string, { body, signal }: Request): Promise<Answer> {
+    const cluster = this.#config.getCurrentCluster();
+    if (!cluster) throw invalidArgument('the kubeconfig has no current cluster');
+    const url = cluster.server.replace(/\/$/, '') + path;
+    const isSecure = url.startsWith('https:');
+    const data = Buffer.from(body ? JSON.stringify(body) : '');
+    const headers = {
+      'content-type': 'application/json',
+      'content-length': data.length,
+      'user-agent': 'holdfast',
+    };
+    const options: https.RequestOptions = { method, headers, signal };
+    try {
+      // For each request, because the tokens of service accounts rotate.
+      await abortable(this.#config.applyToHTTPSOptions(options), signal);
+      if (isSecure && !cluster.proxyUrl) options.agent = this.#agent;
+      const response = await new Promise<http.IncomingMessage>((resolve, reject) => {
+        (isSecure ? https : http).request(url, options, resolve).on('error', reject).end(data);
+      });
+      const serverMs = Date.parse(response.headers.date ?? '');
+      return { status: response.statusCode!, text: await readText(response), serverMs };
+    } catch (cause) {
+      const text = `no answer from the API server ${cluster.server}: ${errorMessage(cause)}`;
+      throw new HoldfastError('unavailable', text, { cause, outcome: 'unknown' });
+    }
+  }
+}
+
+function parse<T>(answer: Answer): T {
+  if (answer.status < 300 && answer.text.startsWith('{')) return JSON.parse(answer.text) as T;
+  const code = CODES[answer.status];
+  const outcome = code ? 'rejected' : 'unknown';
+  throw new HoldfastError(code ?? 'unavailable', describe(answer), { outcome });
+}
+
+/** A proxy may answer with something else than JSON. */
+function describe({ status, text }: Answer): string {
+  const message = /"message":\s*"(.*?[^\\])"/.exec(text)?.[1]?.replaceAll('\\"', '"');
+  return `the API server answered ${status}: ${(message ?? text).slice(0, 400)}`;
+}
