@@ -49,7 +49,7 @@ const CODES: Readonly<Record<number, ErrorCode>> = {
 export class LeaseApi {
   readonly #config: KubeConfigLike;
   readonly #namespace: string;
-  readonly #agent = new https.Agent({ keepAlive: true, maxFreeSockets: 4, timeout: 30_000 });
+  readonly #agent = new https.Agent({ keepAlive: true, timeout: 30_000 });
 
   constructor(config: KubeConfigLike, namespace: string) {
     this.#config = config;
