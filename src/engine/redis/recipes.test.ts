@@ -11,7 +11,9 @@ import { open } from './open.ts';
 /** Long enough that no session is lost on a busy machine. */
 const TTL_MS = 3_000;
 
-for (const program of ['redis', 'valkey'] as const) {
+const PROGRAMS = ['redis', 'valkey'] as const;
+
+for (const program of process.env.HOLDFAST_TEST_LONG ? PROGRAMS : PROGRAMS.slice(0, 1)) {
   // The cases wait for sessions in real time, so they run concurrently.
   describe.concurrent.skipIf(!installed(`${program}-server`))(`recipes on ${program}`, () => {
     let server: Redis;
