@@ -65,7 +65,7 @@ const LOSSES: Record<
   },
 };
 
-describe.concurrent.skipIf(!installed('redis-server'))('a Redis that loses data', () => {
+describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data', () => {
   test.for(Object.keys(LOSSES))(
     'after %s, the holder stops first, tokens rise, and the name stays',
     async (loss, context) => {

@@ -15,7 +15,7 @@ const PROGRAMS = ['redis', 'valkey'] as const;
 
 for (const program of process.env.HOLDFAST_TEST_LONG ? PROGRAMS : PROGRAMS.slice(0, 1)) {
   // The cases wait for sessions in real time, so they run concurrently.
-  describe.concurrent.skipIf(!installed(`${program}-server`))(`recipes on ${program}`, () => {
+  describe.skipIf(!installed(`${program}-server`)).concurrent(`recipes on ${program}`, () => {
     let server: Redis;
     let fixtures = 0;
     beforeAll(async () => {
