@@ -46,7 +46,8 @@ export interface SealRule {
 }
 
 /** The result of `connect`, or that of `connectKubernetes`, which has only single locks. */
-export interface LockClient extends Partial<Pick<Client, 'locks' | 'schedule' | 'reportRefusal'>> {
+export interface LockClient
+  extends Partial<Pick<Client, 'engine' | 'locks' | 'schedule' | 'reportRefusal'>> {
   lock(name: string): Pick<Lock, 'run'>;
 }
 

@@ -116,7 +116,7 @@ export async function guardRedis(
 
 /** Proxies, Sentinel and clusters hide whether two clients use the same server, so the text leaves that open. */
 function warnOfSharedLoss({ hf }: GuardOptions): void {
-  if (hasWarned || hf?.engine.properties.name !== 'redis') return;
+  if (hasWarned || hf?.engine?.properties.name !== 'redis') return;
   hasWarned = true;
   process.emitWarning(
     'guardRedis: if the locks are in this same Redis, a flush, restart or failover can lose the marks with them, and a stale holder can then write; see docs/guards/redis.md',
