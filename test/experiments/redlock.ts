@@ -9,15 +9,17 @@ import type { Count, Task } from './redis/counter.ts';
 import { ask, startChild } from './support/child.ts';
 
 const TOTAL = 10_000;
+const CONTROL_TOTAL = 1_000;
 const KINDS = ['redlock', 'adapter', 'redlock', 'adapter'] as const;
 
 export const experiment: Experiment = {
   about: 'processes with redlock and with holdfast/redlock count to 10,000 under one lock',
   needs: { 'redis-server': 'redis-server' },
   async run(context) {
-    const results = await count(context, true);
-    const control = await count(context, false);
-    const broke = control.overlaps > 0 && control.counter < TOTAL;
+    const results = await count(context, TOTAL, true);
+    context.log(`with changeOver: ${JSON.stringify(results)}`);
+    const control = await count(context, CONTROL_TOTAL, false);
+    const broke = control.overlaps > 0 && control.counter < CONTROL_TOTAL;
     const haveMixed = results.changesOfKind >= TOTAL / 100;
     return {
       ok: results.counter === TOTAL && results.overlaps === 0 && haveMixed && broke,
@@ -27,7 +29,7 @@ export const experiment: Experiment = {
   },
 };
 
-async function count(context: Context, changeOver: boolean) {
+async function count(context: Context, total: number, changeOver: boolean) {
   const server = await startRedis();
   context.cleanup(() => server.stop());
   const redis = new Redis(server.url);
@@ -36,14 +38,16 @@ async function count(context: Context, changeOver: boolean) {
   const children = await Promise.all(KINDS.map(() => startChild(context, program, [server.url])));
   const counts = await Promise.all(
     children.map(([child], at) => {
-      const task: Task = { kind: KINDS[at]!, changeOver, steps: TOTAL / KINDS.length };
+      const task: Task = { kind: KINDS[at]!, changeOver, steps: total / KINDS.length };
       return ask<Count>(child, JSON.stringify(task));
     }),
   );
   const sum = (name: keyof Count): number => counts.reduce((all, one) => all + one[name], 0);
   return {
+    increments: total,
     counter: Number(await redis.get('counter')),
     overlaps: sum('overlaps'),
     changesOfKind: sum('changesOfKind'),
+    longestStepMs: Math.max(...counts.map((one) => one.longestStepMs)),
   };
 }

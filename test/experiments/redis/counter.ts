@@ -14,6 +14,7 @@ export interface Count {
   overlaps: number;
   /** How often the previous holder was of the other kind. */
   changesOfKind: number;
+  longestStepMs: number;
 }
 
 const DURATION_MS = 30_000;
@@ -27,7 +28,7 @@ async function run({ kind, changeOver, steps }: Task): Promise<Count> {
     retryJitter: 2,
     changeOver,
   });
-  const count = { overlaps: 0, changesOfKind: 0 };
+  const count = { overlaps: 0, changesOfKind: 0, longestStepMs: 0 };
   const increment = async (): Promise<void> => {
     const [inside, [value, last]] = await Promise.all([
       redis.incr('inside'),
@@ -41,6 +42,7 @@ async function run({ kind, changeOver, steps }: Task): Promise<Count> {
     ]);
   };
   for (let step = 0; step < steps; step++) {
+    const startMs = Date.now();
     if (step % 3 === 0) await redlock.using(['lock'], DURATION_MS, increment);
     else {
       let lock = await redlock.acquire(['lock'], DURATION_MS);
@@ -48,6 +50,7 @@ async function run({ kind, changeOver, steps }: Task): Promise<Count> {
       await increment();
       await lock.release();
     }
+    count.longestStepMs = Math.max(count.longestStepMs, Date.now() - startMs);
     // Otherwise redlock takes the lock again before any other process.
     await pause(2);
   }
