@@ -77,7 +77,7 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
       expect(await second.lock('a').tryAcquire()).toBeUndefined();
       await lose();
       const lostAtMs = performance.now();
-      expect(await second.lock('a').tryAcquire()).toBeUndefined();
+      await expect(second.lock('a').tryAcquire()).rejects.toThrow('nothing is granted');
       const next = await second.lock('a').acquire({ wait: 2 * TTL_MS });
       expect(performance.now() - lostAtMs).toBeGreaterThan(TTL_MS * 0.75);
       expect(old.held).toBe(false);
@@ -96,7 +96,11 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
       await first.close();
       await lose();
       const second = await world.join();
-      expect((await second.lock('a').tryRun(() => {})).ran).toBe(loss === 'a flush');
+      const outcome = await second
+        .lock('a')
+        .tryAcquire()
+        .then(Boolean, ({ code }) => code);
+      expect(outcome).toBe(loss === 'a flush' || 'unavailable');
       expect((await second.engine.status()).lastToken).toBeGreaterThan(token);
     },
   );

@@ -58,7 +58,7 @@ export async function open(
     });
     if (authority === settings.authority) return engine;
     throw invalidArgument(
-      `the engine in this Redis is named "${authority}", and would lose that name with its data: add ?authority=${authority} to the URL, or pass { engine: { authority } }`,
+      `the engine in this Redis is named "${authority}", and this process expects "${settings.authority}". If it is the right Redis, add ?authority=${authority} to the URL, or rename it with holdfast adopt. All processes must know the name, because Redis may forget it`,
     );
   } catch (error) {
     await engine.close();

@@ -110,6 +110,8 @@ export class LeaseApi {
   async #call(verb: Verb, name: string, request: Request): Promise<Answer> {
     const path = `/apis/${GROUP}/v1/namespaces/${this.#namespace}/leases${name && `/${name}`}`;
     const first = await this.#send(METHODS[verb], path, request);
+    // The credentials worked at the start, so they may be rotating. That must not end a campaign.
+    if (first.status === 401) throw new HoldfastError('unavailable', describe(first));
     if (first.status !== 403) return first;
     await this.#ensureReady(request.signal);
     const second = await this.#send(METHODS[verb], path, request);

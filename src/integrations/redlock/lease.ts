@@ -16,6 +16,7 @@ import type {
   Result,
 } from '../../engine/contract.ts';
 import type { Extend } from '../../engine/redis/database.ts';
+import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { GrantData } from '../../model/grant.ts';
 import type { Token } from '../../model/token.ts';
@@ -24,8 +25,6 @@ import type { ChangeKeys } from './keys.ts';
 
 /** A waiter that has crashed delays its queue for at most this time. */
 const WAITING_TTL_MS = 3_000;
-/** Only the first in the queue polls the keys of redlock. */
-const POLL_MS = 10;
 /** Redis rounds the times of expiry. */
 const ROUNDING_MS = 2;
 const CLEAN_UP_MS = 1_000;
@@ -36,6 +35,8 @@ export interface LeaseContext {
   readonly requests: Requests;
   readonly clock: Clock;
   readonly identity: Identity;
+  /** For the calls that have neither their lock nor a place in a queue. */
+  readonly joining: ConcurrencyLimit;
 }
 
 export interface Term {
@@ -49,6 +50,7 @@ interface LeaseRequest extends Term {
   readonly untilMs: number;
   /** Only during a change-over. */
   readonly changeKeys: ChangeKeys | undefined;
+  readonly drawDelayMs: () => number;
 }
 
 export class Lease {
@@ -57,6 +59,7 @@ export class Lease {
   readonly #session: OpenedSession;
   readonly #request: LeaseRequest;
   readonly #lost = new AbortController();
+  readonly #queued = deferred<void>();
   #deadlineMs = Infinity;
   #cancelDeadline = (): void => {};
   #batches = 0;
@@ -69,18 +72,31 @@ export class Lease {
     request: LeaseRequest,
     signal: AbortSignal,
   ): Promise<Lease> {
-    const { engine, requests, identity: by } = context;
+    const { engine, requests, clock, joining, identity: by } = context;
     const terms = { ttlMs: WAITING_TTL_MS, life: 'ttl', by, namespace: '' } as const;
     for (;;) {
-      const session = await requests.retry((limit) => engine.open(terms, limit), signal);
-      const lease = new Lease(context, session, request);
+      let lease: Lease | undefined;
+      const join = async () => {
+        lease = new Lease(
+          context,
+          await requests.retry((limit) => engine.open(terms, limit), signal),
+          request,
+        );
+        const taking = lease.#take(signal);
+        await Promise.race([taking, lease.#queued.promise]);
+        return { taking };
+      };
       try {
-        await lease.#take(signal);
-        return lease;
+        // The keys come first. Waiters in our queue would pass them on at once, and starve processes with redlock.
+        await takeKeys(clock, request, signal);
+        const { taking } = await joining.run(join, signal);
+        await taking;
+        return lease!;
       } catch (error) {
-        await lease.#cleanUp();
+        if (lease) await lease.#cleanUp();
+        else request.changeKeys?.('release').catch(() => {});
         // The place in the queue ends with the session, so join again.
-        if (!HoldfastError.is(error, 'session-lost')) throw error;
+        if (!HoldfastError.is(error, 'session-lost')) throw signal.reason ?? error;
       }
     }
   }
@@ -152,7 +168,8 @@ export class Lease {
     this.#renewUntil(signal).catch((error) => controller.abort(error));
     try {
       await this.#claim(signal);
-      const sentMs = await this.#takeKeys(signal);
+      // Again, because they may have expired in the queue.
+      const sentMs = await takeKeys(this.#context.clock, this.#request, signal);
       const { type } = await this.#apply(signal, {
         type: 'extend',
         ttlMs: this.#request.durationMs,
@@ -188,18 +205,18 @@ export class Lease {
     // The stream begins first, because a notice may overtake the result.
     const following = wait ? this.#follow(onNotices, signal) : undefined;
     following?.catch(() => {});
-    const result = await this.#apply(signal, {
-      type: 'claim',
-      id: CLAIM_ID,
-      names,
-      mode: 'exclusive',
-      wait,
-    });
+    const claim = { type: 'claim', id: CLAIM_ID, names, mode: 'exclusive', wait } as const;
+    const result = await this.#apply(signal, claim);
     if (result.type !== 'claimed') throw this.#lockedError('is taken');
     this.token = result.token;
     onNotices(result.notices);
+    if (awaited.size === 0) return;
+    this.#queued.resolve();
     await waitAtMost(clock, untilMs - clock.now(), Promise.race([turn.promise, following]));
-    if (awaited.size > 0) throw this.#lockedError('was not free in time');
+    if (awaited.size === 0) return;
+    // A try throws if the reason is the pause after a loss, which callers must not take for another holder.
+    await this.#apply(signal, { ...claim, id: CLAIM_ID + 1, wait: false });
+    throw this.#lockedError('was not free in time');
   }
 
   async #follow(
@@ -210,18 +227,6 @@ export class Lease {
     const open = (limit: AbortSignal) => engine.notices(this.#session.id, limit);
     for await (const notices of requests.follow(open, signal, { hasFirstItem: false }))
       onNotices(notices);
-  }
-
-  /** Returns the time at which the successful request was sent. */
-  async #takeKeys(signal: AbortSignal): Promise<number> {
-    const { clock } = this.#context;
-    const { durationMs, untilMs } = this.#request;
-    for (;;) {
-      const sentMs = clock.now();
-      if (await this.#changeKeys(signal, 'take', durationMs)) return sentMs;
-      if (clock.now() >= untilMs) throw this.#lockedError('is taken by a process with redlock');
-      await sleep(clock, POLL_MS, signal);
-    }
   }
 
   async #extend(term: Term): Promise<void> {
@@ -292,6 +297,17 @@ export class Lease {
 
   #lockedError(problem: string): ResourceLockedError {
     return new ResourceLockedError(`"${this.#request.names}" ${problem}`);
+  }
+}
+
+/** Returns the time at which the successful request was sent. */
+async function takeKeys(clock: Clock, request: LeaseRequest, signal: AbortSignal): Promise<number> {
+  const { names, durationMs, untilMs, changeKeys, drawDelayMs } = request;
+  for (;;) {
+    const sentMs = clock.now();
+    if (!changeKeys || (await abortable(changeKeys('take', durationMs), signal))) return sentMs;
+    if (clock.now() >= untilMs) throw new ResourceLockedError(`"${names}" is taken`);
+    await sleep(clock, Math.min(drawDelayMs(), untilMs - clock.now()), signal);
   }
 }
 

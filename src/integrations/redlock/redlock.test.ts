@@ -1,6 +1,6 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { realRedlock } from '../../../test/support/real-redlock.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import { startProxy } from '../../../test/support/servers/proxy.ts';
@@ -185,6 +185,52 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
       expect(signal.aborted).toBe(true);
     });
     await expect(running).rejects.toMatchObject(FAILED);
+  });
+
+  test('in a change-over, the adapter asks for a taken key no more often than redlock', async () => {
+    await new realRedlock.default([newClient(server.port, 'fair:')]).acquire(['a'], LONG_MS);
+    const client = newClient(server.port, 'fair:');
+    const requests = vi.spyOn(client, 'eval');
+    const redlock = new Redlock([client], { changeOver: true, retryCount: 4, retryJitter: 0 });
+    await expect(redlock.acquire(['a'], LONG_MS)).rejects.toMatchObject(FAILED);
+    // Five attempts and the clean-up.
+    expect(requests.mock.calls.length).toBeLessThanOrEqual(6);
+  });
+
+  test.sequential('an extension overtakes a burst of calls, and waiters hold up no other lock', async () => {
+    const redlock = new Redlock([newClient()], WAIT);
+    const lock = await redlock.acquire(['held'], LONG_MS);
+    const waiters = Array.from({ length: 40 }, () =>
+      redlock.using(['held'], LONG_MS, async () => {}),
+    );
+    await using hf = await connect(server.url);
+    const burst = Array.from({ length: 500 }, (_, i) => redlock.acquire([`burst/${i}`], LONG_MS));
+    const first = await burst[0]!;
+    const extended = await lock.extend(LONG_MS);
+    const prefix = (first.lock as string).slice(0, -1);
+    expect((await hf.engine.queues({ prefix, limit: 500 })).items.length).toBeLessThan(400);
+    await Promise.all(burst);
+    await extended.release();
+    await Promise.all(waiters);
+  });
+
+  test('the pause after a loss is not reported as another holder', async () => {
+    const redlock = new Redlock([newClient()], { engine: { prefix: 'lost' } });
+    await redlock.acquire(['a'], LONG_MS);
+    await server.command('DEL', '{lost}:data');
+    for (const retryCount of [0, 1]) {
+      await expect(redlock.acquire(['b'], LONG_MS, { retryCount })).rejects.toMatchObject({
+        cause: { code: 'unavailable' },
+      });
+    }
+  });
+
+  test('the database that a client has selected counts', async () => {
+    const client = newClient(server.port, '');
+    await client.select(3);
+    await new Redlock([client]).acquire(['selected'], LONG_MS);
+    await using hf = await connect(`${server.url}/3`);
+    expect(await hf.lock('selected').tryAcquire()).toBeUndefined();
   });
 
   test('several servers and a mistyped option are refused', () => {

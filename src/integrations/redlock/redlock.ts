@@ -7,6 +7,7 @@ import { abortAfter, inBackground, sleep } from '../../base/clock.ts';
 import { systemClock, systemRandom } from '../../base/node/system.ts';
 import { ANSWER_MS_MAX, Requests } from '../../client/session/requests.ts';
 import { open, type RedisOptions, URL_OPTIONS } from '../../engine/redis/open.ts';
+import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { formatGrant, type GrantData } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
@@ -25,6 +26,7 @@ import {
   DEFAULT_SETTINGS,
   mergeSettings,
   type RedlockOptions,
+  SETTING_NAMES,
   type Settings,
   toLockNames,
   waitMsOf,
@@ -32,6 +34,8 @@ import {
 
 /** The shortest time between the renewals of `using`. */
 const RENEWAL_MS_MIN = 100;
+/** All calls share one connection. A larger burst would delay the extensions of holders until their locks expire. */
+const JOINING_MAX = 32;
 const TIME_UP = Symbol('time up');
 
 /** Guards accept the signal itself, or its `grant`. */
@@ -111,7 +115,7 @@ export class Redlock extends EventEmitter {
     super();
     const { changeOver = false, engine = {}, ...settings } = options;
     if (scripts.some(Boolean)) throw invalidArgument('custom scripts of redlock are not supported');
-    checkOptions({ changeOver }, { changeOver: 'boolean' });
+    checkOptions<object>(options, { ...SETTING_NAMES, changeOver: 'boolean', engine: true });
     checkOptions<object>(engine, URL_OPTIONS);
     this.#client = checkClients(clients);
     this.clients = new Set([this.#client]);
@@ -137,6 +141,8 @@ export class Redlock extends EventEmitter {
       driftFactor: merged.driftFactor,
       untilMs: systemClock.now() + waitMs,
       changeKeys: this.#isChangingOver ? bindKeys(this.#client, [...resources], value) : undefined,
+      drawDelayMs: () =>
+        Math.max(0, merged.retryDelay + merged.retryJitter * (2 * systemRandom.next() - 1)),
     };
     const lease = await this.#execute(async (signal) => {
       const context = await this.#requests.retry(() => this.#connect(), signal);
@@ -225,7 +231,14 @@ export class Redlock extends EventEmitter {
     });
     const [host, pid] = [hostname(), process.pid];
     const identity = { holder: `${host}:${pid}`, host, pid };
-    return { engine, identity, requests: this.#requests, clock: inBackground(systemClock) };
+    const joining = new ConcurrencyLimit(JOINING_MAX);
+    return {
+      engine,
+      identity,
+      joining,
+      requests: this.#requests,
+      clock: inBackground(systemClock),
+    };
   }
 
   /** Limits the time of a call, keeps the process running meanwhile, and converts the errors. */

@@ -15,7 +15,7 @@ export interface Settings {
   readonly retryCount: number;
   /** @default 200 */
   readonly retryDelay: number;
-  /** Has no effect, because waiters queue. */
+  /** Only for a change-over, in which calls retry as those of redlock do. @default 100 */
   readonly retryJitter: number;
   /** `using` renews at the latest when this many ms are left. @default 500 */
   readonly automaticExtensionThreshold: number;
@@ -34,6 +34,10 @@ export const DEFAULT_SETTINGS: Settings = {
   retryJitter: 100,
   automaticExtensionThreshold: 500,
 };
+
+export const SETTING_NAMES: object = Object.fromEntries(
+  Object.keys(DEFAULT_SETTINGS).map((name) => [name, true]),
+);
 
 /** Unlike redlock, it refuses unknown names: a mistyped `changeOver` would allow two holders. */
 export function mergeSettings(base: Settings, given: Partial<Settings> = {}): Settings {

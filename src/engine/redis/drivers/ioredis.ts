@@ -20,6 +20,8 @@ interface Options {
 interface Client {
   readonly isCluster: false;
   readonly options: Options;
+  /** `select` changes the database without changing the options. */
+  readonly condition?: { readonly select: number } | null;
   readonly stream?: Socket;
   duplicate(options: object): Client;
   connect(): Promise<void>;
@@ -70,6 +72,7 @@ export async function readTopology(target: object): Promise<Topology> {
   if (client.isCluster) return await readCluster(client);
   const { sentinels, natMap, name, ...options } = client.options;
   const tls = sentinels && !options.enableTLSForSentinelMode ? undefined : options.tls;
+  const db = client.condition?.select ?? options.db;
   const sentinel = {
     port: 26_379,
     db: 0,
@@ -77,11 +80,11 @@ export async function readTopology(target: object): Promise<Topology> {
     password: options.sentinelPassword,
     tls: options.sentinelTLS,
   };
-  const seeds = sentinels?.map((address) => ({ ...sentinel, ...address })) ?? [{}];
+  const seeds = sentinels?.map((address) => ({ ...sentinel, ...address })) ?? [{ db }];
   return {
     seeds: seeds.map((seed) => endpoint(client, seed)),
     primaryName: sentinels ? name : undefined,
-    locate: (address) => endpoint(client, { ...mapAddress(address, natMap), tls }),
+    locate: (address) => endpoint(client, { ...mapAddress(address, natMap), tls, db }),
   };
 }
 

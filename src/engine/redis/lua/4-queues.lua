@@ -98,6 +98,11 @@ end
 local function applyClaim(session, operation)
   local mode, places, notices = operation.mode, {}, {}
   if not operation.wait then
+    -- "busy" would make a job believe that another process does its work.
+    if now < meta.graceUntil then
+      return format('{"type":"refused","code":"unavailable","message":"Redis may have lost locks in a restart, flush or '
+        .. 'failover, so nothing is granted for another %d ms"}', meta.graceUntil - now)
+    end
     for _, name in ipairs(operation.names) do
       if not isFree(name, mode) then return '{"type":"busy"}' end
     end
