@@ -93,7 +93,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     );
     expect(await out('ls')).toMatch(/a +lock +- +none +1/);
     expect(await out('who', 'a')).toMatch(/HOLDER\nwaits .*$/);
-    expect((await run('take', 'a', '--try')).said).toContain('was not free');
+    expect((await run('take', 'a', '--try')).said).toContain('nothing is granted');
     const answer = await fetch(`${address}api/queues`, { headers: { [CONSOLE_HEADER]: '1' } });
     expect(await answer.json()).toMatchObject({
       items: [{ name: 'a', holders: [], waiters: [{}] }],

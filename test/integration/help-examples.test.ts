@@ -1,4 +1,5 @@
 /** Runs the examples in the help of each command. Most run in this process, because many processes would take long. */
+
 import { execFile } from 'node:child_process';
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -9,7 +10,9 @@ import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 import type { Command } from '../../src/cli/command.ts';
 import { loadProgram } from '../../src/cli/program.ts';
 import { type Client, connect } from '../../src/client/client.ts';
+import { installed } from '../support/servers/daemon.ts';
 import { MAIN, type Serving, serving } from '../support/servers/holdfast.ts';
+import { startRedis } from '../support/servers/redis.ts';
 import { eventually } from '../support/waiting.ts';
 
 // Processes start slowly on a busy machine.
@@ -160,6 +163,7 @@ test('each command that prints data can print JSON', () => {
 });
 
 test('the examples in the help work', async () => {
+  await using redis = installed('redis-server') ? await startRedis() : undefined;
   const failures: string[] = [];
   const run = async (name: string, line: string): Promise<void> => {
     const ran = IN_A_SHELL.includes(name) ? runInShell(line) : runHere(line);
@@ -171,7 +175,9 @@ test('the examples in the help work', async () => {
     for (const line of BEFORE[name] ?? []) await run('', line);
     for (const example of examplesIn(usage)) {
       if ([...FICTIONAL, ...ENDLESS].some((part) => example.includes(part))) continue;
-      const local = example.replace('./locks etcd://10.0.0.1:2379', './locks ./copied');
+      const local = example
+        .replace('./locks etcd://10.0.0.1:2379', './locks ./copied')
+        .replace('redis://10.0.0.1', redis?.url ?? 'memory:');
       await run(name, local.replace(/(10|127)\.0\.0\.1:2379/, `127.0.0.1:${server.port}`));
     }
     // Its changes would disturb `copy`.

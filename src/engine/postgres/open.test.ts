@@ -73,7 +73,7 @@ describe.skipIf(!hasPostgres)('opening PostgreSQL', () => {
 
   test('a client loads nothing from kv/, wire/ or server/', async () => {
     const loaded = await listLoadedModules(servers.direct.url);
-    expect(loaded).toContain('engine/postgres/engine.ts');
+    expect(loaded).toContain('engine/postgres/database.ts');
     expect(loaded.filter((name) => /^(kv|wire|server)\//.test(name))).toEqual([]);
   }, 60_000);
 
