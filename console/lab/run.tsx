@@ -62,7 +62,11 @@ const ADDRESS_DELAY_MS = 250;
 
 function writeAddress(): () => void {
   const address = formatRun(state.value, chosenMs.value);
-  const timer = setTimeout(() => history.replaceState(null, '', address), ADDRESS_DELAY_MS);
+  const write = (): void => {
+    // A link to another page changes the address before this page learns of it.
+    if (location.hash.startsWith('#/run')) history.replaceState(null, '', address);
+  };
+  const timer = setTimeout(write, ADDRESS_DELAY_MS);
   return () => clearTimeout(timer);
 }
 
