@@ -1,0 +1,243 @@
+/*
+ * Admission to one lock by four witnesses, of which one lies. ../witness-model.ts checks it, and
+ * defines the bounds: GRANTS, TOKEN_MAX, EXPIRY_MAX, SKEW, WINDOW and LEASE_MAX. Times are in ticks.
+ *
+ * - The liar signs everything, so it needs no state: it counts toward every quorum.
+ * - A grant stands for a holder and a fresh key. Its request, with any expiry, and its release may
+ *   reach any witness at any time, often or never. That includes all that holders, the engine and
+ *   the network can do. A certificate exists as soon as its signatures do.
+ * - A signature also counts for every earlier expiry of its grant, which only adds certificates.
+ * - Each reading of a clock is between `time` and `time + SKEW`, so clocks also step back.
+ * - A witness stores before it answers, so a crash is a lost message and a restart.
+ * - Other locks and quotas only make a witness refuse more, which is a lost message too.
+ *
+ * The replacement of a witness is not modelled, nor is progress.
+ */
+
+/* Each control changes one of these rules. */
+#ifndef THRESHOLD
+#define THRESHOLD 3
+#endif
+#ifndef WAITS_FOR_EXPIRY
+#define WAITS_FOR_EXPIRY 1
+#endif
+#ifndef STORES_FLOOR
+#define STORES_FLOOR 1
+#endif
+
+#define HONEST 3
+#define LIARS 1
+#define NONE 0
+#define max(a, b) ((a) > (b) -> (a) : (b))
+
+typedef Grant {
+  byte token;
+  byte certifiedUntil; /* The highest expiry of its certificates, or 0. */
+  bool wasReleased
+}
+
+typedef Witness {
+  byte vote; /* A grant, or NONE. */
+  byte voteExpiry;
+  bool isReleased;
+  byte floorToken;
+  byte signedUntil[GRANTS + 1] /* What it has sent, by grant. Its rules never read this. */
+}
+
+byte time;
+Grant grants[GRANTS + 1]; /* From 1, in the order of their tokens. */
+Witness witnesses[HONEST];
+
+/* The current step: witness w, whose clock shows `reading`, gets a message of grant g with `expiry`. */
+byte w, reading, g, expiry;
+hidden int i, j, spare;
+
+#define self witnesses[w]
+#define hasSigned(n) (witnesses[n].signedUntil[g] >= expiry)
+#define hasQuorum (hasSigned(0) + hasSigned(1) + hasSigned(2) + LIARS >= THRESHOLD)
+#define isCertified(grant) (grants[grant].certifiedUntil > 0)
+/* The guard with the slowest clock still accepts it. */
+#define isLive(grant) (time < grants[grant].certifiedUntil)
+
+/* Prints a situation when the search first meets it. A model that does nothing would be safe too. */
+#define cover(condition, name) \
+  if \
+  :: condition -> c_code { { static int seen; if (!seen) puts("reached: " name); seen = 1; } } \
+  :: else \
+  fi
+
+/* The rules of an honest witness */
+
+#define isExpiryValid (reading < expiry && expiry <= reading + LEASE_MAX + SKEW)
+#define isLeaseOver (reading >= self.voteExpiry + SKEW)
+#define isFree (self.vote == NONE || self.isReleased || isLeaseOver || !WAITS_FOR_EXPIRY)
+#define isAboveVote (grants[g].token > grants[self.vote].token)
+#define isInWindow (max(self.floorToken, reading - WINDOW) < grants[g].token && grants[g].token <= reading + SKEW)
+#define showsCertificate (reading < grants[g].certifiedUntil)
+
+#define canRenew (isExpiryValid && self.vote == g && !self.isReleased)
+#define canAdmit (isExpiryValid && isAboveVote && isFree && (isInWindow || showsCertificate))
+#define canRelease (self.vote != NONE && !self.isReleased)
+#define canForget (self.vote != NONE && isLeaseOver && grants[self.vote].token <= reading - WINDOW)
+
+inline store(grant, end, released) {
+  self.vote = grant;
+  self.voteExpiry = end;
+  self.isReleased = released
+}
+
+inline sign() {
+  self.signedUntil[g] = max(self.signedUntil[g], expiry);
+  if
+  :: hasQuorum ->
+    cover(isLive(g) && expiry > grants[g].certifiedUntil, "a renewed certificate");
+    grants[g].certifiedUntil = max(grants[g].certifiedUntil, expiry)
+  :: else
+  fi
+}
+
+inline renew() {
+  self.voteExpiry = max(self.voteExpiry, expiry);
+  sign()
+}
+
+inline admit() {
+  cover(!isInWindow, "catching up with a certificate");
+  cover(self.floorToken > 0, "a vote after forgetting");
+  store(g, expiry, false);
+  sign()
+}
+
+/* A grant counts as released only when a witness acts on it, which excuses the fewest overlaps. */
+inline release(end) {
+  cover(self.vote != g, "a release before its request");
+  grants[g].wasReleased = true;
+  store(g, end, true)
+}
+
+inline forget() {
+  self.floorToken = max(self.floorToken, grants[self.vote].token);
+  store(NONE, 0, false)
+}
+
+inline restart() {
+  self.floorToken = (STORES_FLOOR -> self.floorToken : 0)
+}
+
+/* The properties. Of two grants, the earlier is the one with the lower token. */
+
+hidden byte sharesToken, overlaps;
+
+inline check() {
+  for (i : 1 .. GRANTS) {
+    for (j : i + 1 .. GRANTS) {
+      sharesToken = isCertified(i) && isCertified(j) && grants[i].token == grants[j].token;
+      overlaps = isLive(i) && isLive(j) && !grants[i].wasReleased;
+      assert(!sharesToken);
+      assert(!overlaps);
+      cover(isLive(i) && isLive(j), "a successor after a release");
+      cover(isCertified(i) && !grants[i].wasReleased && isLive(j), "a successor after an expiry")
+    }
+  }
+}
+
+/* Reductions of the search */
+
+#define clearUpTo(variable, limit) variable = (variable > limit -> variable : 0)
+
+/* Clears values that no rule or property can tell from 0 any more. */
+inline dropObsolete() {
+  for (j : 0 .. HONEST - 1) {
+    clearUpTo(witnesses[j].floorToken, time - WINDOW);
+    clearUpTo(witnesses[j].voteExpiry, time - SKEW);
+    for (i : 1 .. GRANTS) {
+      clearUpTo(witnesses[j].signedUntil[i], max(time, grants[i].certifiedUntil))
+    }
+  }
+}
+
+/* Of an expired certificate, it only matters that it existed. */
+inline mergeExpired() {
+  for (i : 1 .. GRANTS) {
+    grants[i].certifiedUntil = (isLive(i) -> grants[i].certifiedUntil : isCertified(i))
+  }
+}
+
+/* Honest witnesses are interchangeable, so they are kept sorted. Any order is sound. */
+#define rankVote(x) (((x.vote * 8 + x.voteExpiry) * 8 + x.floorToken) * 2 + x.isReleased)
+#define rank(x) ((rankVote(x) * 8 + x.signedUntil[1]) * 8 + x.signedUntil[2])
+#define swap(a, b, field) \
+  spare = witnesses[a].field; witnesses[a].field = witnesses[b].field; witnesses[b].field = spare
+
+inline order(a, b) {
+  if
+  :: rank(witnesses[a]) > rank(witnesses[b]) ->
+    swap(a, b, vote);
+    swap(a, b, voteExpiry);
+    swap(a, b, isReleased);
+    swap(a, b, floorToken);
+    for (i : 1 .. GRANTS) {
+      swap(a, b, signedUntil[i])
+    }
+  :: else
+  fi
+}
+
+inline normalize() {
+  dropObsolete();
+  order(0, 1);
+  order(1, 2);
+  order(0, 1);
+  skip /* A d_step cannot end in a jump. */
+}
+
+/* All that can happen */
+
+inline raise(variable, high) {
+  do
+  :: variable < high -> variable++
+  :: break
+  od
+}
+
+inline choose(value, low, highest) {
+  value = low;
+  raise(value, highest)
+}
+
+/* A request arrives, or a release that has overtaken it. */
+inline deliver() {
+  choose(g, 1, GRANTS);
+  choose(expiry, time + 1, EXPIRY_MAX);
+  if
+  :: d_step { canRenew -> renew(); check(); normalize() }
+  :: d_step { canAdmit -> admit(); check(); normalize() }
+  :: d_step { canAdmit -> release(expiry); normalize() }
+  :: else
+  fi
+}
+
+active proctype world() {
+  byte chosen = 1;
+  atomic {
+    for (g : 1 .. GRANTS) {
+      raise(chosen, TOKEN_MAX);
+      grants[g].token = chosen
+    }
+    g = 0
+  }
+  do
+  :: d_step { time + 1 < EXPIRY_MAX -> time++; mergeExpired(); normalize() }
+  :: atomic {
+      choose(w, 0, HONEST - 1);
+      choose(reading, time, time + SKEW);
+      if
+      :: deliver()
+      :: d_step { canRelease -> g = self.vote; release(self.voteExpiry); normalize() }
+      :: d_step { canForget -> forget(); normalize() }
+      :: d_step { restart(); normalize() }
+      fi;
+      w = 0; reading = 0; g = 0; expiry = 0
+    }
+  od
+}
