@@ -25,7 +25,12 @@ export type {
 } from './client/recipes/election.ts';
 export type { Group, GroupEvent, JoinOptions, Member, Membership } from './client/recipes/group.ts';
 export type { ForceReleaseOptions, Lock, LockOptions, QueueReport } from './client/recipes/lock.ts';
-export type { Lockable, RunOptions, TtlOptions } from './client/recipes/lockable.ts';
+export type {
+  ExclusiveOptions,
+  Lockable,
+  RunOptions,
+  TtlOptions,
+} from './client/recipes/lockable.ts';
 export type { MultiGrant, MultiLock } from './client/recipes/multi-lock.ts';
 export type { ReadWriteLock, ReadWriteMode } from './client/recipes/read-write-lock.ts';
 export type { ResumeOptions } from './client/recipes/resume.ts';
@@ -61,6 +66,7 @@ export type { StaleOptions, StaleReport } from './client/stale.ts';
 export type { WaitReport } from './client/waiting.ts';
 export type { Claim, Engine, Identity, Mode, Queue, StoredRecord } from './engine/contract.ts';
 export { openEngine } from './engine/open.ts';
+export type { Witnesses } from './model/certification.ts';
 export type { Duration } from './model/duration.ts';
 export {
   type ErrorCode,

@@ -148,7 +148,7 @@ function refuseSelfDeadlock(
     // The grant may belong to another client.
     const isSameEngine =
       grant.context.engine === engine ||
-      (session.authority !== undefined && grant.authorityName === session.authority);
+      (session.authority !== undefined && grant.session.authority === session.authority);
     if (isSameEngine && grant.claim.names.some((one) => names.includes(one))) held.push(grant);
   }
   const arePermits = typeof mode === 'object' && held.every(({ kind }) => kind === 'semaphore');

@@ -38,7 +38,7 @@ import { ensureDurable } from './recipes/durability.ts';
 import { Election } from './recipes/election.ts';
 import { Group } from './recipes/group.ts';
 import { Lock, type LockOptions } from './recipes/lock.ts';
-import type { TtlOptions } from './recipes/lockable.ts';
+import type { ExclusiveOptions, TtlOptions } from './recipes/lockable.ts';
 import { MultiLock } from './recipes/multi-lock.ts';
 import { ReadWriteLock } from './recipes/read-write-lock.ts';
 import { type ResumeOptions, releaseDetached, renewDetached, resume } from './recipes/resume.ts';
@@ -277,8 +277,8 @@ export class Client implements AsyncDisposable {
     return new Lock(name, this.#context, options);
   }
 
-  election(name: string, options: TtlOptions = {}): Election {
-    return new Election(name, this.#context, checkTtl(options));
+  election(name: string, options: ExclusiveOptions = {}): Election {
+    return new Election(name, this.#context, options);
   }
 
   /** Many readers or one writer. */

@@ -10,6 +10,7 @@
 
 import { abortable, onAbort } from '../base/abort.ts';
 import { waitAtMost } from '../base/clock.ts';
+import type { Certification } from '../model/certification.ts';
 import type { Duration } from '../model/duration.ts';
 import { HoldfastError, type LossReason, withOutcome } from '../model/errors.ts';
 import { formatGrant, type GrantKind, type GrantRecord } from '../model/grant.ts';
@@ -34,6 +35,7 @@ export interface GrantInit {
   /** Only for read-write locks. */
   readonly mode?: 'read' | 'write' | undefined;
   readonly canDetach?: boolean;
+  readonly certification?: Certification | undefined;
   /** The grant that encloses this one. */
   readonly within?: Grant | undefined;
   /** Never fails. */
@@ -60,6 +62,8 @@ export class Grant implements AsyncDisposable {
   readonly claim: OwnClaim;
   /** @internal */
   readonly session: Session;
+  /** With witnesses, it replaces the token, the authority and the session of the engine. @internal */
+  readonly certification: Certification | undefined;
   readonly #init: GrantInit;
   #endListeners: Set<() => void> | undefined;
   #controller: AbortController | undefined;
@@ -72,11 +76,12 @@ export class Grant implements AsyncDisposable {
 
   /** @internal */
   constructor(init: GrantInit) {
-    const { claim, within } = init;
+    const { claim, within, certification } = init;
     this.#init = init;
     this.kind = init.kind;
     this.name = init.name;
-    this.token = claim.token;
+    this.token = (certification ?? claim).token;
+    this.certification = certification;
     this.context = init.context;
     this.claim = claim;
     this.session = claim.session;
@@ -84,6 +89,7 @@ export class Grant implements AsyncDisposable {
     claim.onChange = () => this.#onClaimChange();
     this.#onClaimChange();
     if (within) this.#endWith(within);
+    if (certification) this.#endTogether(certification);
   }
 
   /** Unlike `signal`, it does not abort with the signal of the caller. @internal */
@@ -122,12 +128,12 @@ export class Grant implements AsyncDisposable {
 
   /** Identifies the authority, because guards cannot compare tokens of different authorities. @internal */
   get authorityName(): string | undefined {
-    return this.session.authority;
+    return (this.certification ?? this.session).authority;
   }
 
   /** @internal */
   get sessionId(): string {
-    return this.session.id;
+    return this.certification?.key ?? this.session.id;
   }
 
   /** @internal */
@@ -176,6 +182,18 @@ export class Grant implements AsyncDisposable {
     this.onEnd(this.abortWith(outer.signal));
   }
 
+  #endTogether(certification: Certification): void {
+    const { ended } = certification;
+    const end = (): void => {
+      if (this.#ended) return;
+      this.#end('unreachable', ended.reason.message);
+      void this.release();
+    };
+    this.onEnd(() => void certification.release());
+    if (ended.aborted) end();
+    else onAbort(ended, end);
+  }
+
   /** Whether the lock outlives this grant. @internal */
   get isDetached(): boolean {
     return this.#isDetached;
@@ -183,7 +201,13 @@ export class Grant implements AsyncDisposable {
 
   /** Whether the grant is held. Reads the clock. */
   get held(): boolean {
-    return !this.#ended && this.session.alive && this.within?.held !== false && !this.#ended;
+    return (
+      !this.#ended &&
+      this.session.alive &&
+      this.certification?.isLive !== false &&
+      this.within?.held !== false &&
+      !this.#ended
+    );
   }
 
   /** @internal */
@@ -206,6 +230,11 @@ export class Grant implements AsyncDisposable {
   /** Seals the token for one of the names of the claim. @internal */
   protected async sealAt(at: number, options?: SealOptions): Promise<SealedToken> {
     this.ensureHeld();
+    if (this.certification)
+      throw new HoldfastError(
+        'unsupported',
+        `"${this.name}": witnesses certify it, so give the guard the option \`witnesses\` instead of \`seal\``,
+      );
     if (this.generation !== undefined) {
       const text = `"${this.name}": a resumed grant cannot be sealed; release the lock and acquire it again`;
       throw new HoldfastError('unsupported', text);
@@ -323,6 +352,8 @@ export class Grant implements AsyncDisposable {
       'the grant was released; await all work that uses it before, and leave the release to `run` if you use that',
     );
     if (isOrderly) await beforeRelease();
+    // The next holder must find the lock free at the witnesses.
+    if (this.certification) await this.certification.release();
     // While the client closes, the end of the session releases the lock.
     if (!(await this.session.release(this.claim))) await this.context.closing();
   }

@@ -23,7 +23,6 @@ export {
 } from './seals/fetched-seal-keys.ts';
 export {
   type SealKeySet,
-  type SealVerifier,
   sealKeySet,
   verifySeal,
 } from './seals/seal.ts';

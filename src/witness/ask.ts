@@ -3,16 +3,20 @@
  * dishonest witnesses cause no delay.
  */
 
+import { abortable } from '../base/abort.ts';
 import { text } from '../base/bytes.ts';
 import { abortAfter, type Clock } from '../base/clock.ts';
 import { systemClock } from '../base/node/system.ts';
 import { readBody } from '../base/read-body.ts';
 import { type Duration, parseDuration } from '../model/duration.ts';
-import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { type ErrorCode, HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { VerifierKey } from './note.ts';
 import { isQuorum, type KnownWitness, type Policy } from './policy.ts';
 
 const TIMEOUT_MS = 5_000;
+/** Slow witnesses get this long after the decision. Otherwise they would miss every vote and every release. */
+const LINGER_MS = 500;
+const REFUSALS: Readonly<Record<number, ErrorCode>> = { 403: 'permission-denied', 409: 'stale' };
 const ANSWER_LENGTH_MAX = 65_536;
 const REASON_LENGTH_MAX = 200;
 
@@ -24,13 +28,12 @@ export interface AskOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** Sends a request to one witness, and returns the text of the answer. Errors: `stale` for the status 409; `unavailable`. */
+/** Sends a request to one witness, and returns the text of the answer. Errors: `stale` for 409, `permission-denied` for 403, `unavailable`. */
 export type Post = (path: string, body: string) => Promise<string>;
 
 /**
  * Returns the answers of a quorum. `ask` verifies the answer of one witness, and throws if it is wrong. Errors:
- * `unavailable`; `stale` if so many witnesses have refused as stale that the others are no quorum, so at least one
- * refusal is honest.
+ * `unavailable`; `stale` or `permission-denied` if so many witnesses have said so that one of them is honest.
  */
 export async function askWitnesses<T>(
   { witnesses, quorum }: Pick<Policy, 'witnesses' | 'quorum'>,
@@ -50,27 +53,33 @@ export async function askWitnesses<T>(
   const askOne = async (witness: KnownWitness): Promise<void> => {
     try {
       const post: Post = (path, body) =>
-        send(witness, path, { method: 'POST', body, signal }, fetch);
-      answers.set(witness.key, await ask(witness, post));
+        send(witness, path, { method: 'POST', body, signal, redirect: 'error' }, fetch);
+      answers.set(witness.key, await abortable(ask(witness, post), signal));
     } catch (error) {
       failures.set(witness, reasonOf(error));
     }
   };
+  const all = witnesses.map(askOne);
   try {
     return await new Promise((resolve, reject) => {
       const decide = (): void => {
-        if (isQuorum(quorum, new Set(answers.keys()))) resolve([...answers.values()]);
-        else if (answers.size + failures.size < witnesses.length) return;
-        else if (options.signal?.aborted) reject(options.signal.reason);
-        else reject(noQuorum({ witnesses, quorum }, failures));
+        if (isQuorum(quorum, new Set(answers.keys()))) return resolve([...answers.values()]);
+        const code = agreedRefusal({ witnesses, quorum }, failures);
+        if (!code && answers.size + failures.size < witnesses.length) return;
+        const reasons = [...failures]
+          .map(([{ name }, { message }]) => `${name}: ${message}`)
+          .sort();
+        const text = `too few witnesses have signed (${reasons.join('; ')})`;
+        reject(options.signal?.reason ?? new HoldfastError(code ?? 'unavailable', text));
       };
-      for (const witness of witnesses) void askOne(witness).then(decide);
+      for (const one of all) void one.then(decide);
       decide();
     });
   } finally {
     unlink();
-    // Ends the requests that no longer matter.
-    controller.abort(late);
+    void Promise.all(all).then(
+      clock.wakeAt(clock.now() + LINGER_MS, () => controller.abort(late), true),
+    );
   }
 }
 
@@ -91,8 +100,11 @@ async function send(
   if (!body) throw new HoldfastError('unavailable', 'its answer is too long');
   if (response.ok) return text(body);
   const why =
-    text(body).trim().slice(0, REASON_LENGTH_MAX) || `it answered with ${response.status}`;
-  throw new HoldfastError(response.status === 409 ? 'stale' : 'unavailable', why);
+    text(body)
+      .replace(/\p{Cc}/gu, ' ')
+      .trim()
+      .slice(0, REASON_LENGTH_MAX) || `it answered with ${response.status}`;
+  throw new HoldfastError(REFUSALS[response.status] ?? 'unavailable', why);
 }
 
 /** Prefers the message of the error's cause, because `fetch` itself only reports that it has failed. */
@@ -105,13 +117,13 @@ function reasonOf(error: unknown): HoldfastError {
   );
 }
 
-function noQuorum(
+/** A refusal by so many witnesses that the others are no quorum. */
+function agreedRefusal(
   { witnesses, quorum }: Pick<Policy, 'witnesses' | 'quorum'>,
   failures: ReadonlyMap<KnownWitness, HoldfastError>,
-): HoldfastError {
-  const others = witnesses.filter((witness) => failures.get(witness)?.code !== 'stale');
-  const isStale = !isQuorum(quorum, new Set(others.map(({ key }) => key)));
-  const reasons = [...failures].map(([{ name }, { message }]) => `${name}: ${message}`);
-  const text = `too few witnesses have signed (${reasons.join('; ')})`;
-  return new HoldfastError(isStale ? 'stale' : 'unavailable', text);
+): ErrorCode | undefined {
+  return Object.values(REFUSALS).find((code) => {
+    const others = witnesses.filter((witness) => failures.get(witness)?.code !== code);
+    return !isQuorum(quorum, new Set(others.map(({ key }) => key)));
+  });
 }

@@ -1,84 +1,116 @@
-/** The witnesses of a policy file, as the holders of locks and guards use them. */
-import type { SealKeySet } from '../guard/seals/seal.ts';
-import { HoldfastError } from '../model/errors.ts';
+/** The witnesses of a policy, as holders and guards use them. */
+import { readFile } from 'node:fs/promises';
+import { backOff } from '../base/backoff.ts';
+import type { Clock } from '../base/clock.ts';
+import { systemClock, systemRandom } from '../base/node/system.ts';
+import type {
+  Certification,
+  CertifyRequest,
+  VerifiedCertificate,
+  Witnesses,
+} from '../model/certification.ts';
+import { errorMessage, HoldfastError, invalidArgument } from '../model/errors.ts';
+import { revisionByClock } from '../model/new-history.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
-import { keyIdOf, type SealedToken } from '../model/seal.ts';
-import { type AskOptions, askWitnesses } from './ask.ts';
-import {
-  certificateKeys,
-  joinSignatures,
-  requiredSigners,
-  signatureOf,
-  signedText,
-} from './certificate.ts';
-import { type Policy, parsePolicy } from './policy.ts';
-import { THRESHOLD, ThresholdCertifier } from './threshold/threshold.ts';
+import { CertificateVerifier } from './admission/certificates.ts';
+import { WitnessedLease } from './admission/lease.ts';
+import { SKEW_MS } from './admission/rules.ts';
+import { parseSecretKey, type SignerKey } from './note.ts';
+import { findHolder, type Policy, parsePolicy, requiredSigners } from './policy.ts';
 
-export type WitnessGroupOptions = Omit<AskOptions, 'signal'>;
-
-const OPTIONS: OptionNames<WitnessGroupOptions> = {
-  timeout: true,
-  fetch: 'function',
-  clock: true,
-};
-
-/**
- * Witnesses that certify tokens. Pass the group to a guard as its seal keys:
- * `seal: { keys: witnesses, required: true }`. Errors: `invalid-argument` if a line of the policy is invalid (the
- * message names it), or if the quorum is too small.
- */
-export function witnessGroup(policy: string, options: WitnessGroupOptions = {}): WitnessGroup {
-  checkOptions(options, OPTIONS);
-  return new WitnessGroup(parsePolicy(policy), options);
+export interface WitnessesOptions {
+  /** The file with the secret key of a listed holder. A process that only checks needs none. */
+  readonly key?: string | URL | undefined;
+  readonly fetch?: typeof globalThis.fetch | undefined;
+  readonly clock?: Clock | undefined;
 }
 
-export class WitnessGroup implements SealKeySet {
-  readonly signer = undefined;
-  readonly verifiers: SealKeySet['verifiers'];
-  readonly #policy: Policy;
-  readonly #options: WitnessGroupOptions;
-  readonly #threshold: ThresholdCertifier | undefined;
+const OPTIONS: OptionNames<WitnessesOptions> = { key: true, fetch: 'function', clock: true };
+const RETRY_MS_MAX = 500;
 
-  constructor(policy: Policy, options: WitnessGroupOptions) {
-    this.#policy = policy;
-    this.#options = options;
-    const keys = policy.witnesses.map(({ key }) => key);
-    const needed = requiredSigners(policy);
-    const verifiers = new Map(certificateKeys(keys, needed).verifiers);
-    if (policy.threshold) {
-      this.#threshold = new ThresholdCertifier(policy.threshold, needed);
-      verifiers.set(THRESHOLD, this.#threshold.holds);
-    }
-    this.verifiers = verifiers;
+/** Reads a policy file. It opens no connection, so there is nothing to close. Errors: `invalid-argument`. */
+export async function openWitnesses(
+  policy: string | URL,
+  options: WitnessesOptions = {},
+): Promise<Witnesses> {
+  checkOptions(options, OPTIONS);
+  const { key, ...rest } = options;
+  const holder = key === undefined ? undefined : parseSecretKey(await readText(key, 'key'));
+  return new WitnessGroup(parsePolicy(await readText(policy, 'policy')), { ...rest, holder });
+}
+
+/** Errors: `invalid-argument`. */
+export async function readText(file: string | URL, what: string): Promise<string> {
+  // The error of `readFile` would show the secret.
+  if (/^\s*PRIVATE\+KEY|\n/.test(`${file}`))
+    throw invalidArgument(`${what}: expected the path of a file, not its content`);
+  return await readFile(file, 'utf8').catch((error) => {
+    throw invalidArgument(`cannot read the ${what}: ${errorMessage(error)}`);
+  });
+}
+
+export class WitnessGroup implements Witnesses {
+  readonly authority: string;
+  readonly policy: Policy;
+  readonly clock: Clock;
+  readonly fetch: WitnessesOptions['fetch'];
+  readonly #holder: SignerKey | undefined;
+  readonly #certificates: CertificateVerifier;
+
+  constructor(
+    policy: Policy,
+    options: Omit<WitnessesOptions, 'key'> & { readonly holder?: SignerKey | undefined } = {},
+  ) {
+    requiredSigners(policy);
+    this.authority = `witnesses-${policy.quorum.name}`;
+    this.policy = policy;
+    this.clock = options.clock ?? systemClock;
+    this.fetch = options.fetch;
+    this.#holder = options.holder;
+    this.#certificates = new CertificateVerifier(policy);
   }
 
-  /** Verifies a threshold certificate in advance, because that is slow. Guards call this before `verifySeal`. */
-  async ready(sealed: string): Promise<void> {
-    if (keyIdOf(sealed) === THRESHOLD) await this.#threshold?.check(sealed);
-  }
-
-  /**
-   * Lets the witnesses sign a token that the authority has sealed. The result is used like a sealed token, and expires
-   * with it. Errors: `unavailable`; `stale` if they have signed a higher token of this lock, or this one for another holder.
-   */
+  /** Votes may be split between holders. Each then releases its votes, pauses at random, and asks with a higher token. */
   async certify(
-    sealed: SealedToken,
-    { signal }: Pick<AskOptions, 'signal'> = {},
-  ): Promise<SealedToken> {
-    const options = { ...this.#options, signal };
-    if (this.#threshold) {
-      return { ...sealed, seal: await this.#threshold.certify(sealed.seal, this.#policy, options) };
+    { lock, ttlMs, wait, onRetry }: CertifyRequest,
+    signal: AbortSignal,
+  ): Promise<Certification | undefined> {
+    const { policy, authority, clock, fetch } = this;
+    const holder = this.#holder;
+    if (!holder)
+      throw invalidArgument(
+        'to hold a lock, open the witnesses with the key of a holder: openWitnesses(policy, { key })',
+      );
+    findHolder(policy, { group: policy.quorum.name, holder: holder.text, lock });
+    // Even a free lock refuses this clock's tokens for so long, if the clock of the last holder was ahead.
+    const tryUntilMs = clock.now() + SKEW_MS;
+    for (let attempt = 0; ; attempt++) {
+      const token = revisionByClock(clock.wall());
+      const lease = new WitnessedLease({
+        policy,
+        authority,
+        holder,
+        clock,
+        fetch,
+        lock,
+        token,
+        ttlMs,
+      });
+      try {
+        await lease.begin(signal);
+        return lease;
+      } catch (thrown) {
+        void lease.release();
+        const error = HoldfastError.from(thrown);
+        if (signal.aborted || error.code === 'permission-denied') throw thrown;
+        if (!wait && error.code === 'stale' && clock.now() >= tryUntilMs) return undefined;
+        onRetry?.(error);
+      }
+      await backOff({ clock, random: systemRandom }, attempt, RETRY_MS_MAX, signal);
     }
-    const signed = signedText(sealed.seal);
-    const signatures = await askWitnesses(
-      this.#policy,
-      async ({ key }, post) => {
-        const signature = signatureOf(await post('sign-token', sealed.seal), signed, key);
-        if (signature) return signature;
-        throw new HoldfastError('proof-invalid', 'its signature does not hold');
-      },
-      options,
-    );
-    return { ...sealed, seal: joinSignatures(signed, signatures) };
+  }
+
+  verify(certificate: string): Promise<VerifiedCertificate> {
+    return this.#certificates.verify(certificate);
   }
 }

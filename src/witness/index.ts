@@ -1,17 +1,12 @@
-/**
- * Entry point for witnesses: certificates for tokens, and logs whose checkpoints witnesses sign.
- *
- *   const witnesses = witnessGroup(await readFile('witnesses.policy', 'utf8'));
- *   const certified = await witnesses.certify(await grant.sealedToken());
- */
-
+/** `holdfast/witness`: locks and file metadata that stay safe while some servers lie. */
 import { openEngine } from '../engine/open.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
 import { CertifiedLog, type LogOptions } from './log.ts';
 
+export type { Witnesses } from '../model/certification.ts';
 export { type CertifiedFiles, certifyFiles } from './directory-state.ts';
-export { type WitnessGroup, type WitnessGroupOptions, witnessGroup } from './group.ts';
+export { openWitnesses, type WitnessesOptions } from './group.ts';
 export type { CertifiedLog, LogOptions } from './log.ts';
 export { type ProvenEntry, verifyProof } from './verify.ts';
 

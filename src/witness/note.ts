@@ -21,10 +21,10 @@ import {
   putUint32,
   utf8,
 } from '../base/bytes.ts';
-import type { Ed25519Pair } from '../base/node/ed25519.ts';
+import { type Ed25519Pair, generateEd25519, publicEd25519 } from '../base/node/ed25519.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 
-/** The type byte of a key: the key of a log, or of a witness. */
+/** The type byte of a key: the key of a log or a holder, or that of a witness. */
 export type KeyType = 1 | 4;
 export const LOG_KEY = 1;
 export const WITNESS_KEY = 4;
@@ -32,6 +32,8 @@ export const WITNESS_KEY = 4;
 const SIGNATURES_MAX = 100;
 const ID_BYTES = 4;
 const TIME_BYTES = 8;
+/** What comes before the 32 bytes of a secret Ed25519 key (RFC 8410). */
+const PKCS8_HEAD = Buffer.from('302e020100300506032b657004220420', 'hex');
 
 export interface VerifierKey {
   readonly name: string;
@@ -74,6 +76,31 @@ export function signerKey(name: string, type: KeyType, pair: Ed25519Pair): Signe
   const known = verifierKey(name, type, Buffer.from(x, 'base64url'));
   const jwk = { kty: 'OKP', crv: 'Ed25519', x, d };
   return { ...known, secret: createPrivateKey({ key: jwk, format: 'jwk' }) };
+}
+
+/** Makes a key for a holder or a log. Returns the content of its file, in the format of Go's `sumdb/note`. */
+export function generateSecretKey(name: string): string {
+  const pair = generateEd25519();
+  const typed = concatBytes(Uint8Array.of(LOG_KEY), Buffer.from(pair.secret, 'base64url'));
+  return `PRIVATE+KEY+${name}+${hex(signerKey(name, LOG_KEY, pair).id)}+${toBase64(typed)}\n`;
+}
+
+/** Errors: `invalid-argument`. */
+export function parseSecretKey(text: string): SignerKey {
+  const [, name = '', id, encoded = ''] =
+    /^PRIVATE\+KEY\+([^+]+)\+(\w+)\+(.+)$/.exec(text.trim()) ?? [];
+  const typed = fromBase64(encoded);
+  if (typed?.length === 33 && typed[0] === LOG_KEY) {
+    const der = Buffer.concat([PKCS8_HEAD, typed.subarray(1)]);
+    const secret = createPrivateKey({ key: der, format: 'der', type: 'pkcs8' });
+    const key = verifierKey(
+      name,
+      LOG_KEY,
+      Buffer.from(publicEd25519(createPublicKey(secret)), 'base64url'),
+    );
+    if (hex(key.id) === id) return { ...key, secret };
+  }
+  throw invalidArgument('this is not a secret key: name a file that holdfast witness has written');
 }
 
 /** Errors: `invalid-argument`. */

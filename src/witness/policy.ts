@@ -6,10 +6,12 @@
  *   witness two …
  *   group witnesses 3 one two three four
  *   quorum witnesses
+ *   holder alice+ID+KEY billing orders/*
  *   threshold ID+KEY
  *
- * The `threshold` line is our extension: the key for certificates with one signature.
+ * The last lines are our extensions: who may hold which locks, and the key for certificates with one signature.
  */
+import type { LeaseClaims } from '../model/certification.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { Checkpoint } from './checkpoint.ts';
 import {
@@ -37,7 +39,14 @@ export interface Group {
   readonly members: readonly (KnownWitness | Group)[];
 }
 
+interface KnownHolder {
+  readonly key: VerifierKey;
+  /** A `*` at the end stands for any rest. */
+  readonly locks: readonly string[];
+}
+
 export interface Policy {
+  readonly holders: readonly KnownHolder[];
   readonly logs: readonly VerifierKey[];
   readonly witnesses: readonly KnownWitness[];
   readonly quorum: Group;
@@ -46,6 +55,8 @@ export interface Policy {
 }
 
 const NONE = 'none';
+/** It becomes a part of the name that guards store. */
+const GROUP_NAME_LENGTH_MAX = 50;
 
 /** Errors: `invalid-argument` with the number of the line. */
 export function parsePolicy(text: string): Policy {
@@ -66,6 +77,7 @@ export function parsePolicy(text: string): Policy {
 }
 
 class PolicyReader {
+  readonly #holders: KnownHolder[] = [];
   readonly #logs: VerifierKey[] = [];
   readonly #witnesses: KnownWitness[] = [];
   /** Witnesses and groups by name. */
@@ -84,6 +96,18 @@ class PolicyReader {
       const witness = { name, key: newKey(second, WITNESS_KEY, known), url };
       this.#define(witness);
       this.#witnesses.push(witness);
+    } else if (type === 'holder' && words.length >= 2) {
+      const locks = words.slice(1);
+      if (locks.some((lock) => /\*./.test(lock)))
+        throw invalidArgument('a * may only end the name of a lock');
+      this.#holders.push({
+        key: newKey(
+          name,
+          LOG_KEY,
+          this.#holders.map(({ key }) => key),
+        ),
+        locks,
+      });
     } else if (type === 'group' && words.length >= 3) {
       const members = rest.map((member) => this.#takeMember(member));
       this.#define({ name, needed: neededOf(second, members.length), members });
@@ -100,7 +124,13 @@ class PolicyReader {
   end(): Policy {
     if (!this.#quorum) throw invalidArgument('the policy has no line "quorum NAME"');
     const threshold = this.#threshold;
-    return { logs: this.#logs, witnesses: this.#witnesses, quorum: this.#quorum, threshold };
+    return {
+      holders: this.#holders,
+      logs: this.#logs,
+      witnesses: this.#witnesses,
+      quorum: this.#quorum,
+      threshold,
+    };
   }
 
   #define(member: KnownWitness | Group): void {
@@ -140,6 +170,47 @@ function neededOf(text: string, members: number): number {
   if (text === 'all') return members;
   if (/^[1-9]\d*$/.test(text) && Number(text) <= members) return Number(text);
   throw invalidArgument(`${text} of ${members} members is not possible`);
+}
+
+/** Errors: `permission-denied`. */
+export function findHolder(
+  { holders, quorum }: Policy,
+  { group, holder, lock }: Pick<LeaseClaims, 'group' | 'holder' | 'lock'>,
+): VerifierKey {
+  const listed = holders.find(({ key }) => key.text === holder);
+  const matches = (pattern: string) =>
+    pattern.endsWith('*') ? lock.startsWith(pattern.slice(0, -1)) : lock === pattern;
+  if (group !== quorum.name)
+    throw new HoldfastError('permission-denied', `this is not for the group "${quorum.name}"`);
+  if (listed?.locks.some(matches)) return listed.key;
+  const text = `the policy has no line "holder" that lets ${JSON.stringify(holder.slice(0, 100))} hold ${JSON.stringify(lock)}`;
+  throw new HoldfastError('permission-denied', text);
+}
+
+/**
+ * Returns how many witnesses must sign a lease. Errors: `invalid-argument` unless the quorum is one group of all witnesses,
+ * and so large that two quorums share an honest witness while fewer than a third lie.
+ */
+export function requiredSigners({ quorum, witnesses, threshold }: Policy): number {
+  const [group] = quorum.members;
+  const isWhole = group && 'members' in group && group.members.length === witnesses.length;
+  if (!isWhole || !group.members.every((member) => 'key' in member)) {
+    throw invalidArgument('to certify locks, the quorum must be one group of all witnesses');
+  }
+  const { name, needed } = group;
+  if (name.length > GROUP_NAME_LENGTH_MAX)
+    throw invalidArgument(`the name of the quorum has at most ${GROUP_NAME_LENGTH_MAX} characters`);
+  if (threshold && threshold.needed !== needed) {
+    throw invalidArgument(
+      `the threshold key needs ${threshold.needed} witnesses, and the policy ${needed}: make another with holdfast witness deal`,
+    );
+  }
+  const liars = Math.floor((witnesses.length - 1) / 3);
+  const least = Math.floor((witnesses.length + liars) / 2) + 1;
+  if (needed >= least) return needed;
+  throw invalidArgument(
+    `with ${needed} of ${witnesses.length} witnesses, ${liars || 'none'} of which may lie, two holders could get a certificate at once: ask for ${least}`,
+  );
 }
 
 export function isQuorum({ needed, members }: Group, signers: ReadonlySet<VerifierKey>): boolean {

@@ -1,16 +1,15 @@
 /**
  * The requests that a witness answers. `add-checkpoint` and `HASH/checkpoint` are those of public witnesses
- * (c2sp.org/tlog-witness); `sign-token` and `sign-share` certify a token.
+ * (c2sp.org/tlog-witness); `sign-lease`, `sign-share` and `release` are for locks.
  */
 import { HoldfastError } from '../model/errors.ts';
 import { parseCheckpoint, parseHashes, parseSize } from './checkpoint.ts';
-import { type VerifierKey, verifyNote } from './note.ts';
+import { verifyNote } from './note.ts';
 import { EMPTY_TREE, isConsistent } from './tree.ts';
 import type { Witness } from './witness.ts';
 
 export interface WitnessResponse {
   readonly status: number;
-  /** Ends with a line feed. */
   readonly text: string;
   readonly type?: string;
 }
@@ -29,28 +28,31 @@ class Refusal extends Error {
 
 const STATUS: Readonly<Partial<Record<HoldfastError['code'], number>>> = {
   'invalid-argument': 400,
-  'token-unsealed': 403,
+  'permission-denied': 403,
   'proof-invalid': 403,
   unsupported: 404,
   stale: 409,
 };
 
-/** `logs` are the keys of the logs whose checkpoints the witness signs. Never throws. */
+/** Never throws. */
 export async function answer(
   witness: Witness,
-  logs: readonly VerifierKey[],
   { method, path, body }: { readonly method: string; readonly path: string; readonly body: string },
 ): Promise<WitnessResponse> {
   try {
     const [, hash] = /^\/([0-9a-f]{64})\/checkpoint$/.exec(path) ?? [];
-    if (method === 'POST' && path === '/sign-token') {
-      return { status: 200, text: await witness.signToken(body) };
+    if (method === 'POST' && path === '/sign-lease') {
+      return { status: 200, text: await witness.signLease(body) };
     }
     if (method === 'POST' && path === '/sign-share') {
       return { status: 200, text: await witness.signShare(body) };
     }
+    if (method === 'POST' && path === '/release') {
+      await witness.votes.release(body);
+      return { status: 200, text: '' };
+    }
     if (method === 'POST' && path === '/add-checkpoint') {
-      return { status: 200, text: `${await addCheckpoint(witness, logs, body)}\n` };
+      return { status: 200, text: `${await addCheckpoint(witness, body)}\n` };
     }
     const found = method === 'GET' && hash ? await witness.checkpoint(hash) : undefined;
     if (found !== undefined) return { status: 200, text: found };
@@ -69,11 +71,7 @@ function refuse(error: unknown): WitnessResponse {
   return { status: STATUS[code] ?? 503, text: `${message}\n` };
 }
 
-async function addCheckpoint(
-  witness: Witness,
-  logs: readonly VerifierKey[],
-  body: string,
-): Promise<string> {
+async function addCheckpoint(witness: Witness, body: string): Promise<string> {
   const end = body.indexOf('\n\n');
   const [first = '', ...lines] = body.slice(0, end).split('\n');
   if (end < 0 || !first.startsWith('old ')) throw new Refusal(400, 'the first line is "old SIZE"');
@@ -81,7 +79,7 @@ async function addCheckpoint(
   const proof = parseHashes(lines);
   const checkpoint = parseCheckpoint(body.slice(end + 2));
   const { origin, size, note } = checkpoint;
-  const keys = logs.filter(({ name }) => name === origin);
+  const keys = witness.policy.logs.filter(({ name }) => name === origin);
   if (keys.length === 0) throw new Refusal(404, `the log ${origin} is not known here`);
   const [signed] = verifyNote(note, keys);
   if (!signed) throw new Refusal(403, 'the log has not signed this checkpoint');

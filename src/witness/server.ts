@@ -3,7 +3,6 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { createServer as createTlsServer } from 'node:https';
 import type { TlsOptions } from 'node:tls';
 import { type Bytes, concatBytes } from '../base/bytes.ts';
-import type { VerifierKey } from './note.ts';
 import { answer, type WitnessResponse } from './requests.ts';
 import type { Witness } from './witness.ts';
 
@@ -12,16 +11,10 @@ const BODY_BYTES_MAX = 131_072;
 const CONNECTIONS_MAX = 1_000;
 const TIMES = { requestTimeout: 10_000, headersTimeout: 10_000, keepAliveTimeout: 60_000 };
 
-export interface WitnessServerOptions {
-  /** The keys of the logs whose checkpoints the witness signs. */
-  readonly logs: readonly VerifierKey[];
-  readonly tls?: TlsOptions | undefined;
-}
-
 /** The server does not listen yet. */
-export function witnessServer(witness: Witness, { logs, tls }: WitnessServerOptions): Server {
+export function witnessServer(witness: Witness, tls?: TlsOptions): Server {
   const handle = (request: IncomingMessage, response: ServerResponse): void => {
-    serve(request, (asked) => answer(witness, logs, asked))
+    serve(request, (asked) => answer(witness, asked))
       .then(({ status, text, type = 'text/plain; charset=utf-8' }) => {
         response.writeHead(status, { 'content-type': type });
         response.end(text);

@@ -5,7 +5,6 @@ import { type FetchedSealKeys, fetchSealKeys } from '../../guard/seals/fetched-s
 import { type SealKeySet, sealKeySet } from '../../guard/seals/seal.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type PublicSealKey, readSealKeys, writeSealKeys } from '../../model/seal-keys.ts';
-import { witnessGroup } from '../../witness/group.ts';
 import { Command } from '../command.ts';
 import { printResult } from '../options.ts';
 import { readFile } from '../read-file.ts';
@@ -61,16 +60,11 @@ async function show({ from, save, insecure = false }: typeof command.values): Pr
 }
 
 function publicKeys({ verifiers }: SealKeySet): PublicSealKey[] {
-  return [...verifiers].flatMap(([id, key]) =>
-    typeof key === 'function' ? [] : [{ id, public: publicEd25519(key) }],
-  );
+  return [...verifiers].map(([id, key]) => ({ id, public: publicEd25519(key) }));
 }
 
-/** Reads keys from a server, from a saved file, or from a policy file of witnesses. */
+/** Reads keys from a server, or from a saved file. */
 export async function sealKeysFrom(place: string): Promise<SealKeySet | FetchedSealKeys> {
   if (/^https?:/.test(place)) return await fetchSealKeys(place);
-  const document = `${readFile(place)}`;
-  return document.trimStart().startsWith('{')
-    ? sealKeySet(readSealKeys(document))
-    : witnessGroup(document);
+  return sealKeySet(readSealKeys(`${readFile(place)}`));
 }

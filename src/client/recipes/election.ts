@@ -1,7 +1,9 @@
 /** Leader election: a lock whose holder shows a value to observers. Tokens rise with each term. */
+
 import { linkAbort } from '../../base/abort.ts';
 import { sleep } from '../../base/clock.ts';
 import type { Claim } from '../../engine/contract.ts';
+import { checkWitnesses } from '../../model/certification.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
@@ -18,7 +20,7 @@ import {
 } from '../limits.ts';
 import { checkName, checkText } from '../names.ts';
 import { checkWork, type FenceOptions, runWithGrant } from '../run-with-grant.ts';
-import { type TtlOptions, takeLock } from './lockable.ts';
+import { type ExclusiveOptions, takeLock } from './lockable.ts';
 
 export interface CampaignOptions extends WaitOptions, Pick<AcquireOptions, 'within'> {
   /** The value that observers see. `proclaim` changes it. */
@@ -51,10 +53,12 @@ const FENCE_RETRY_MS = 1_000;
 export class Election {
   readonly name: string;
   readonly #context: ClientContext;
-  readonly #options: TtlOptions;
+  readonly #options: ExclusiveOptions;
 
   /** @internal */
-  constructor(name: string, context: ClientContext, options: TtlOptions = {}) {
+  constructor(name: string, context: ClientContext, options: ExclusiveOptions = {}) {
+    checkOptions(options, { ttl: true, witnesses: true });
+    checkWitnesses(options.witnesses);
     this.#options = options;
     this.name = checkName(name, context.namespace);
     this.#context = context;
@@ -69,7 +73,7 @@ export class Election {
       names: [this.name],
       mode: 'exclusive',
       value: checkText(value, 'value'),
-      ttl: this.#options.ttl,
+      ...this.#options,
       toGrant: (init: GrantInit) => new Leadership(init),
     } as const;
     return (await takeLock(this.#context, terms, rest, false))!;

@@ -1,5 +1,7 @@
 /** A fair lock: first come, first served. Each acquire is a separate claim, so tasks of one process exclude each other too. */
+
 import type { Claim } from '../../engine/contract.ts';
+import { checkWitnesses } from '../../model/certification.ts';
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
@@ -10,9 +12,9 @@ import { Grant } from '../grant.ts';
 import { WAIT_OPTIONS, type WaitOptions, withLimits } from '../limits.ts';
 import { checkName } from '../names.ts';
 import { ANSWER_MS_MAX } from '../session/requests.ts';
-import { Lockable, type TtlOptions } from './lockable.ts';
+import { type ExclusiveOptions, Lockable } from './lockable.ts';
 
-export interface LockOptions extends TtlOptions {
+export interface LockOptions extends ExclusiveOptions {
   /**
    * After a holder is lost without a release, the lock stays taken for this time. For resources that cannot
    * check tokens. A release has no delay; closing the client without a release has.
@@ -35,7 +37,7 @@ export interface ForceReleaseOptions extends WaitOptions {
   readonly by?: string | undefined;
 }
 
-const LOCK_OPTIONS: OptionNames<LockOptions> = { ttl: true, lockDelay: true };
+const LOCK_OPTIONS: OptionNames<LockOptions> = { ttl: true, lockDelay: true, witnesses: true };
 const FORCE_RELEASE_OPTIONS: OptionNames<ForceReleaseOptions> = {
   ...WAIT_OPTIONS,
   reason: 'string',
@@ -58,6 +60,7 @@ export class Lock extends Lockable<Grant> {
       mode: 'exclusive',
       ttl: options.ttl,
       delayMs,
+      witnesses: checkWitnesses(options.witnesses),
       toGrant: (init) => new Grant(init),
     });
     this.name = name;

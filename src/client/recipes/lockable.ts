@@ -1,6 +1,8 @@
 /** The four ways to take a lock, which all kinds of locks share. */
+
 import { waitAtMost } from '../../base/clock.ts';
 import type { Mode } from '../../engine/contract.ts';
+import type { Witnesses } from '../../model/certification.ts';
 import type { Duration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { OptionNames } from '../../model/options.ts';
@@ -16,16 +18,22 @@ import {
   tryRunWithGrant,
 } from '../run-with-grant.ts';
 import { findPosition, notAcquiredError } from '../waiting.ts';
+import { acquireCertified } from './certified.ts';
 
 export interface TtlOptions {
   /** How long the lock stays taken after its holder crashes or loses its connection. Default: that of the client. */
   readonly ttl?: Duration | undefined;
 }
 
+export interface ExclusiveOptions extends TtlOptions {
+  /** They certify each grant, so that the engine need not be trusted; see `holdfast/witness`. */
+  readonly witnesses?: Witnesses | undefined;
+}
+
 export interface RunOptions extends AcquireOptions, FenceOptions {}
 
 /** What makes one kind of lock differ from another. @internal */
-export interface LockTerms<G extends Grant> extends TtlOptions {
+export interface LockTerms<G extends Grant> extends ExclusiveOptions {
   readonly kind: RecipeKind;
   /** Without the namespace. */
   readonly names: readonly string[];
@@ -111,7 +119,7 @@ export async function takeLock<G extends Grant>(
   options: AcquireOptions,
   isTry: boolean,
 ): Promise<G | undefined> {
-  const { kind, mode, value, delayMs } = terms;
+  const { kind, mode, value, delayMs, witnesses } = terms;
   const name = terms.names.join('", "');
   const names = terms.names.map((one) => context.namespace + one);
   const within = checkWithin(options?.within);
@@ -128,7 +136,9 @@ export async function takeLock<G extends Grant>(
       onWait,
       wait: mayWait(options),
     };
-    const claim = await acquire(context, request, signal);
+    const { claim, certification } = witnesses
+      ? await acquireCertified(context, { ...request, witnesses }, signal)
+      : { claim: await acquire(context, request, signal) };
     if (!claim) {
       if (isTry) return undefined;
       const position = await waitAtMost(
@@ -138,8 +148,8 @@ export async function takeLock<G extends Grant>(
       );
       throw notAcquiredError(name, position?.holder);
     }
-    const canDetach = kind !== 'multi-lock' && kind !== 'election' && !delayMs;
-    return terms.toGrant({ context, claim, kind, name, canDetach, within });
+    const canDetach = kind !== 'multi-lock' && kind !== 'election' && !delayMs && !witnesses;
+    return terms.toGrant({ context, claim, kind, name, canDetach, within, certification });
   };
   const call = () =>
     withLimits(context, options, take, { names: ACQUIRE_OPTIONS, until: within?.endSignal });

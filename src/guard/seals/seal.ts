@@ -20,13 +20,10 @@ export interface SealKey {
   readonly secret?: string;
 }
 
-/** A public key, or a function that verifies signatures of another kind, such as those of several witnesses. */
-export type SealVerifier = KeyObject | ((signed: Uint8Array, signature: Uint8Array) => boolean);
-
 export interface SealKeySet {
   /** Undefined when no key of the set can sign. */
   readonly signer: { readonly id: string; readonly key: KeyObject } | undefined;
-  readonly verifiers: ReadonlyMap<string, SealVerifier>;
+  readonly verifiers: ReadonlyMap<string, KeyObject>;
 }
 
 export function generateSealKey(id: string): Required<SealKey> {
@@ -71,7 +68,6 @@ export function verifySeal(
     wallMs,
     verify: (keyId, signed, signature) => {
       const key = verifiers.get(keyId);
-      if (typeof key === 'function') return key(signed, signature);
       return key && verify(null, signed, key, signature);
     },
   });

@@ -1,0 +1,59 @@
+/** What locks and guards need of witnesses. `holdfast/witness` implements it, so other programs load none of that. */
+import type { Bytes } from '../base/bytes.ts';
+import { type HoldfastError, invalidArgument } from './errors.ts';
+import type { Token } from './token.ts';
+
+/** The result of `openWitnesses`, for the option `witnesses` of locks, elections and guards. */
+export interface Witnesses {
+  /** The name that guards pin. */
+  readonly authority: string;
+  /** Returns `undefined` if the lock is taken and the request may not wait. @internal */
+  certify(request: CertifyRequest, signal: AbortSignal): Promise<Certification | undefined>;
+  /** Checks the signatures and the holder, but not the expiry. Errors: `proof-invalid`, `permission-denied`. @internal */
+  verify(certificate: string): Promise<VerifiedCertificate>;
+}
+
+export interface CertifyRequest {
+  readonly lock: string;
+  readonly ttlMs: number;
+  readonly wait: boolean;
+  readonly onRetry?: (error: HoldfastError) => void;
+}
+
+/** What witnesses sign. */
+export interface LeaseClaims {
+  readonly group: string;
+  readonly lock: string;
+  readonly token: Token;
+  /** The public key that the holder has made for this grant, in base64url. Guards store it as the session. */
+  readonly key: string;
+  /** The listed key of the holder, as `NAME+ID+KEY`. */
+  readonly holder: string;
+  readonly expiresAtMs: number;
+}
+
+export interface VerifiedCertificate extends LeaseClaims {
+  /** Whether the key of the grant has signed this. */
+  isSigned(message: Bytes, signature: Bytes): boolean;
+}
+
+/** A lease at the witnesses, which renews itself. */
+export interface Certification extends Pick<LeaseClaims, 'token' | 'key'> {
+  readonly authority: string;
+  /** The newest one. It opens nothing without a signed use. */
+  readonly certificate: string;
+  /** Reads the clock. */
+  readonly isLive: boolean;
+  /** Aborts at the deadline, and at the release. */
+  readonly ended: AbortSignal;
+  /** Signs a use. Each kind of message must begin in its own way. Errors: `grant-lost`. */
+  sign(message: Bytes): Bytes;
+  /** Idempotent, limited in time, and never rejects. */
+  release(): Promise<void>;
+}
+
+/** Errors: `invalid-argument`. */
+export function checkWitnesses(witnesses: Witnesses | undefined): Witnesses | undefined {
+  if (witnesses === undefined || typeof witnesses?.certify === 'function') return witnesses;
+  throw invalidArgument('witnesses: expected the result of `await openWitnesses(…)`');
+}

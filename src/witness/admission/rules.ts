@@ -1,0 +1,117 @@
+/**
+ * What a witness may sign for one lock. Two quorums share an honest witness, so certificates with different keys never
+ * share a token, and overlap in time only after a release. `prove witness-model` checks these rules with Spin.
+ */
+import type { LeaseClaims } from '../../model/certification.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { revisionByClock } from '../../model/new-history.ts';
+import type { Token } from '../../model/token.ts';
+
+/** The largest difference between the clocks of honest holders, witnesses and guards. */
+export const SKEW_MS = 1_000;
+/** A token is the time of its request. A new one may be this old. */
+export const WINDOW_MS = 5_000;
+export const LEASE_MS_MAX = 60_000;
+/** After this time, nothing that a witness has signed matters any more. So the one that replaces it waits as long. */
+export const REPLACEMENT_WAIT_MS: number = LEASE_MS_MAX + WINDOW_MS + 2 * SKEW_MS;
+
+/** The last lease that the witness has signed. */
+interface Vote extends Omit<LeaseClaims, 'group' | 'lock'> {
+  readonly isReleased: boolean;
+}
+
+export interface LockState {
+  readonly vote?: Vote | undefined;
+  /** A release may overtake its request, which must then not block the lock. */
+  readonly releasedToken: Token;
+  /** The last expiry of any vote. Until then, a replayed renewal could bring a released lease back. */
+  readonly keepUntilMs: number;
+}
+
+export const UNKNOWN_LOCK: LockState = { releasedToken: 0, keepUntilMs: 0 };
+
+interface Situation {
+  readonly nowMs: number;
+  /** The highest token of all forgotten locks. It never falls, even if the clock does. */
+  readonly floor: Token;
+  /** The request shows a live certificate of its grant, which this witness has missed. */
+  readonly isCertified: boolean;
+}
+
+export function isSameGrant(
+  one: Pick<Vote, 'token' | 'key' | 'holder'> | undefined,
+  other: LeaseClaims,
+): boolean {
+  return one?.token === other.token && one.key === other.key && one.holder === other.holder;
+}
+
+/** Returns what to store before signing. Errors: `stale` if another grant is in the way; `invalid-argument` for wrong times. */
+export function admit(state: LockState, claims: LeaseClaims, situation: Situation): LockState {
+  checkNotAhead(claims, situation.nowMs);
+  if (claims.expiresAtMs <= situation.nowMs) throw clockError('the lease has expired');
+  const renewed = isSameGrant(state.vote, claims) ? state.vote : undefined;
+  if (renewed?.isReleased) throw staleError('this grant was released');
+  if (!renewed) checkNewGrant(state, claims, situation);
+  const { token, key, holder } = claims;
+  const expiresAtMs = Math.max(claims.expiresAtMs, renewed?.expiresAtMs ?? 0);
+  const vote = { token, key, holder, expiresAtMs, isReleased: false };
+  return { ...state, vote, keepUntilMs: Math.max(state.keepUntilMs, expiresAtMs) };
+}
+
+function checkNewGrant(
+  { vote, releasedToken }: LockState,
+  { token }: LeaseClaims,
+  { nowMs, floor, isCertified }: Situation,
+): void {
+  if (vote && !vote.isReleased && nowMs < vote.expiresAtMs + SKEW_MS) {
+    throw staleError(
+      `${vote.holder.split('+')[0]} has the lock for another ${Math.ceil(vote.expiresAtMs + SKEW_MS - nowMs)} ms`,
+    );
+  }
+  if (vote && token <= vote.token) throw staleError(`token ${token} is not above ${vote.token}`);
+  if (isCertified) return;
+  if (token <= Math.max(floor, revisionByClock(nowMs - WINDOW_MS)))
+    throw clockError(`token ${token} is too old`);
+  if (token <= releasedToken) throw staleError(`token ${token} is not above ${releasedToken}`);
+}
+
+/** Errors: `invalid-argument` for wrong times. */
+export function release(state: LockState, claims: LeaseClaims, nowMs: number): LockState {
+  checkNotAhead(claims, nowMs);
+  const { vote } = state;
+  if (vote && isSameGrant(vote, claims)) {
+    const keepUntilMs = Math.max(state.keepUntilMs, claims.expiresAtMs);
+    return { ...state, vote: { ...vote, isReleased: true }, keepUntilMs };
+  }
+  if (claims.token <= revisionByClock(nowMs - WINDOW_MS)) return state;
+  return { ...state, releasedToken: Math.max(state.releasedToken, claims.token) };
+}
+
+export function highestToken({ vote, releasedToken }: LockState): Token {
+  return Math.max(vote?.token ?? 0, releasedToken);
+}
+
+/** The floor must rise to `highestToken` in the same write. */
+export function canForget(state: LockState, nowMs: number): boolean {
+  return (
+    nowMs >= state.keepUntilMs + SKEW_MS &&
+    highestToken(state) <= revisionByClock(nowMs - WINDOW_MS)
+  );
+}
+
+/** So no number can block a lock for long. */
+function checkNotAhead({ token, expiresAtMs }: LeaseClaims, nowMs: number): void {
+  if (token > revisionByClock(nowMs + SKEW_MS))
+    throw clockError(`token ${token} is from the future`);
+  if (expiresAtMs > nowMs + SKEW_MS + LEASE_MS_MAX) throw clockError('the lease is too long');
+}
+
+function staleError(why: string): HoldfastError {
+  return new HoldfastError('stale', why);
+}
+
+function clockError(why: string): HoldfastError {
+  return invalidArgument(
+    `${why}: the request was delayed, or the clocks differ by more than ${SKEW_MS} ms`,
+  );
+}

@@ -1,0 +1,94 @@
+/** A group of witnesses in this process, on memory. Calls replace the network, so that a test can interfere. */
+import type { Clock } from '../../src/base/clock.ts';
+import { generateEd25519 } from '../../src/base/node/ed25519.ts';
+import { systemClock } from '../../src/base/node/system.ts';
+import type { Engine } from '../../src/engine/contract.ts';
+import { openMemoryEngine } from '../../src/engine/memory.ts';
+import { WitnessGroup } from '../../src/witness/group.ts';
+import { LOG_KEY, type SignerKey, signerKey, type VerifierKey } from '../../src/witness/note.ts';
+import { parsePolicy } from '../../src/witness/policy.ts';
+import { answer } from '../../src/witness/requests.ts';
+import { dealShares } from '../../src/witness/threshold/threshold.ts';
+import { createWitness, Witness } from '../../src/witness/witness.ts';
+
+export interface Sent {
+  /** `a` to `d`. */
+  readonly to: string;
+  readonly path: string;
+  readonly body: string;
+}
+
+export interface LocalGroup extends AsyncDisposable {
+  readonly policy: string;
+  readonly engines: readonly Engine[];
+  readonly members: Witness[];
+  /** Both may hold any lock. */
+  readonly keys: Readonly<Record<'alice' | 'bob', SignerKey>>;
+  /** The value of the option `witnesses`: for a holder, or for a guard. */
+  open(holder?: 'alice' | 'bob', policy?: string): WitnessGroup;
+  deliver(message: Sent): Promise<Response>;
+  /** Gets all requests. At first it is `deliver`. */
+  network: (message: Sent) => Promise<Response>;
+}
+
+interface Options {
+  readonly clock?: Clock;
+  readonly isThreshold?: boolean;
+  readonly locksMax?: number;
+  /** More lines of the policy. */
+  readonly lines?: (witnesses: readonly VerifierKey[]) => readonly string[];
+}
+
+const NAMES = ['a', 'b', 'c', 'd'];
+
+export async function startLocalGroup({
+  clock = systemClock,
+  isThreshold,
+  locksMax,
+  lines,
+}: Options = {}): Promise<LocalGroup> {
+  const engines = NAMES.map(() => openMemoryEngine());
+  const own = await Promise.all(
+    NAMES.map((name, i) => createWitness(engines[i]!, { name, isFounder: true })),
+  );
+  const newKey = (name: string) => signerKey(name, LOG_KEY, generateEd25519());
+  const keys = { alice: newKey('alice'), bob: newKey('bob') };
+  const dealt = isThreshold ? await dealShares(own, 3) : undefined;
+  const policy = [
+    ...own.map(({ name, text }) => `witness ${name} ${text} http://${name}`),
+    ...['group all 3 a b c d', 'quorum all'],
+    ...Object.values(keys).map(({ text }) => `holder ${text} *`),
+    ...(lines?.(own) ?? []),
+    ...(dealt ? [`threshold ${dealt.key}`] : []),
+  ].join('\n');
+  const options = { policy: parsePolicy(policy), clock, locksMax };
+  const members = await Promise.all(
+    engines.map((engine, i) => Witness.open(engine, { ...options, share: dealt?.files[i] })),
+  );
+  const deliver = async ({ to, path, body }: Sent): Promise<Response> => {
+    const { status, text } = await answer(members[NAMES.indexOf(to)]!, {
+      method: 'POST',
+      path,
+      body,
+    });
+    return new Response(text, { status });
+  };
+  const fetch: typeof globalThis.fetch = (url, request) => {
+    const { hostname: to, pathname: path } = new URL(`${url}`);
+    return group.network({ to, path, body: `${request?.body}` });
+  };
+  const group: LocalGroup = {
+    policy,
+    engines,
+    members,
+    keys,
+    deliver,
+    network: deliver,
+    open: (holder, text = policy) =>
+      new WitnessGroup(parsePolicy(text), { clock, fetch, holder: holder && keys[holder] }),
+    async [Symbol.asyncDispose]() {
+      for (const part of [...members, ...engines]) await part[Symbol.asyncDispose]();
+    },
+  };
+  return group;
+}
