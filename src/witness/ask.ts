@@ -63,7 +63,10 @@ export async function askWitnesses<T>(
   try {
     return await new Promise((resolve, reject) => {
       const decide = (): void => {
-        if (isQuorum(quorum, new Set(answers.keys()))) return resolve([...answers.values()]);
+        if (isQuorum(quorum, new Set(answers.keys()))) {
+          resolve([...answers.values()]);
+          return;
+        }
         const code = agreedRefusal({ witnesses, quorum }, failures);
         if (!code && answers.size + failures.size < witnesses.length) return;
         const reasons = [...failures]

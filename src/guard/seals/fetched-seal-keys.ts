@@ -6,6 +6,7 @@
  * guard uses the cached keys for up to `keepFor`.
  */
 
+import type { KeyObject } from 'node:crypto';
 import { text } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { clientTls } from '../../base/node/client-tls.ts';
@@ -17,7 +18,7 @@ import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import { keyIdOf } from '../../model/seal.ts';
 import { type PublicSealKey, readSealKeys, SEAL_KEYS_PATH } from '../../model/seal-keys.ts';
-import { type SealKeySet, type SealVerifier, sealKeySet } from './seal.ts';
+import { type SealKeySet, sealKeySet } from './seal.ts';
 
 export interface FetchSealKeysOptions {
   /** A copy of the keys, to start without a connection. */
@@ -100,7 +101,7 @@ export class FetchedSealKeys implements SealKeySet {
   readonly #options: FetchSealKeysOptions;
   readonly #clock: Clock;
   readonly #times: ReturnType<typeof parseTimes>;
-  #verifiers: ReadonlyMap<string, SealVerifier>;
+  #verifiers: ReadonlyMap<string, KeyObject>;
   #maxAgeMs = 0;
   #fetchedAtMs: number;
   #triedAtMs = Number.NEGATIVE_INFINITY;
@@ -116,7 +117,7 @@ export class FetchedSealKeys implements SealKeySet {
     this.#fetchedAtMs = this.#clock.now();
   }
 
-  get verifiers(): ReadonlyMap<string, SealVerifier> {
+  get verifiers(): ReadonlyMap<string, KeyObject> {
     return this.#verifiers;
   }
 
@@ -174,7 +175,7 @@ export class FetchedSealKeys implements SealKeySet {
     return await (fetch ?? globalThis.fetch)(this.#address, { redirect: 'error', signal });
   }
 
-  async #fetch(): Promise<{ verifiers: ReadonlyMap<string, SealVerifier>; maxAgeMs: number }> {
+  async #fetch(): Promise<{ verifiers: ReadonlyMap<string, KeyObject>; maxAgeMs: number }> {
     const { timeoutMs = TIMEOUT_MS } = this.#times;
     const timeout = new AbortController();
     const cancel = this.#clock.wakeAt(this.#clock.now() + timeoutMs, () =>

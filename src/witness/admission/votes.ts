@@ -134,7 +134,7 @@ export class Votes {
           `this holder has ${locksMax} recent locks here: wait until some have expired`,
         );
       }
-      // The lock may be signed and forgotten before this write. Forgetting always writes the floor.
+      // The same token may be signed and forgotten before this write, which raises the floor.
       return {
         expect: [unchanged(key, undefined), unchanged(FLOOR, floor)],
         changes: [put(key, after)],
@@ -169,11 +169,13 @@ export class Votes {
       const over = items.filter(
         (record) => record !== floor && canForget(entryOf(record), this.#options.clock.wall()),
       );
-      const raised = Math.max(Number(floor?.value ?? 0), ...over.map(entryOf).map(highestToken));
+      const highest = Math.max(...over.map(entryOf).map(highestToken));
+      // Each write of the floor makes the requests for new locks begin again.
+      const raising = highest > Number(floor?.value ?? 0) ? [put(FLOOR, `${highest}`)] : [];
       return {
         over,
         expect: [unchanged(FLOOR, floor), ...over.map((record) => unchanged(record.key, record))],
-        changes: [put(FLOOR, `${raised}`), ...over.map(({ key }) => remove(key))],
+        changes: [...raising, ...over.map(({ key }) => remove(key))],
       };
     });
     for (const record of applied!.over) this.#count(entryOf(record).addedBy, -1);
