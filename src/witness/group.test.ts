@@ -1,163 +1,130 @@
-/** Holders, guards and logs with witnesses behind real HTTP servers. */
-import { once } from 'node:events';
-import { mkdtemp, rm } from 'node:fs/promises';
-import { createServer, type Server } from 'node:http';
-import type { AddressInfo } from 'node:net';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { afterAll, beforeAll, expect, test } from 'vitest';
-import { fromBase64url, toBase64url } from '../base/base64url.ts';
+/** Certified locks. Each holder has an engine of its own, which is the worst that a lying engine can do. */
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
+import { turn } from '../../test/support/waiting.ts';
+import { type LocalGroup, startLocalGroup } from '../../test/support/witnesses.ts';
 import { utf8 } from '../base/bytes.ts';
 import { ManualClock } from '../base/clock.ts';
-import { systemClock } from '../base/node/system.ts';
 import { connect } from '../client/client.ts';
-import { openMemoryEngine } from '../engine/memory.ts';
-import { guardFiles } from '../guard/file/index.ts';
-import { generateSealKey, sealKeySet, sealToken, verifySeal } from '../guard/seals/seal.ts';
-import type { SealedToken } from '../model/seal.ts';
-import { SIGNER_KEY } from '../model/signer-key.ts';
-import { certifyFiles } from './directory-state.ts';
-import { witnessGroup } from './group.ts';
-import { CertifiedLog } from './log.ts';
-import { parseVerifierKey } from './note.ts';
-import { witnessServer } from './server.ts';
-import { verifyProof } from './verify.ts';
-import { Witness } from './witness.ts';
+import { openWitnesses } from './group.ts';
+import { generateSecretKey, parseSecretKey } from './note.ts';
 
-const authority = sealKeySet([generateSealKey('k')]);
-const directory = await mkdtemp(join(tmpdir(), 'holdfast-witnesses-'));
-const servers: Server[] = [];
-const store = openMemoryEngine();
-const log = await CertifiedLog.open(store, { name: 'example.com/log' });
-let policy = '';
+let clock: ManualClock;
+let group: LocalGroup;
+beforeEach(async () => {
+  clock = new ManualClock();
+  group = await startLocalGroup({ clock });
+});
+afterEach(() => group[Symbol.asyncDispose]());
 
-async function listen(server: Server): Promise<string> {
-  servers.push(server.listen(0, '127.0.0.1'));
-  await once(server, 'listening');
-  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+async function join(name?: 'alice' | 'bob', policy?: string) {
+  const hf = await connect('memory:', { clock, log() {} });
+  onTestFinished(() => hf.close());
+  const witnesses = group.open(name, policy);
+  return { hf, witnesses, lock: hf.lock('a', { witnesses }) };
 }
 
-beforeAll(async () => {
-  const lines = [`log ${log.key}`];
-  for (const name of ['a', 'b', 'c', 'd']) {
-    const options = { name: `w.example/${name}`, sealKeys: authority, clock: systemClock };
-    const witness = await Witness.open(openMemoryEngine(), options);
-    const server = witnessServer(witness, { logs: [parseVerifierKey(log.key)] });
-    lines.push(`witness ${name} ${witness.key.text} ${await listen(server)}`);
+async function pass<T>(ms: number, work?: Promise<T>): Promise<T | undefined> {
+  work?.catch(() => {});
+  for (let left = ms; left > 0; left -= 50) {
+    await turn();
+    clock.advance(50);
   }
-  policy = [...lines, 'group all 3 a b c d', 'quorum all'].join('\n');
-});
-
-afterAll(async () => {
-  for (const server of servers) {
-    server.close();
-    server.closeAllConnections();
-  }
-  await rm(directory, { recursive: true });
-});
-
-function seal(token: number, holder = 'a'): SealedToken {
-  const names = { tenant: '', resource: 'orders', holder };
-  const expiresAtMs = systemClock.wall() + 300_000;
-  const sealed = sealToken(authority, { token, ...names, expiresAtMs });
-  return { seal: sealed, token, ...names, validMs: 300_000 };
+  return await work;
 }
 
-/** The policy with another address for the first witnesses. */
-function redirected(count: number, url: string): string {
-  let left = count;
-  return policy.replace(/http:\S+/g, (own) => (left-- > 0 ? url : own));
+function silence(names: string): void {
+  group.network = (sent) => (names.includes(sent.to) ? new Promise(() => {}) : group.deliver(sent));
 }
 
-test('a guard accepts what three of four witnesses have signed, and nothing less', async () => {
-  // A clock that stands still: a busy machine does not end the wait for the witnesses.
-  const witnesses = witnessGroup(policy, { clock: new ManualClock() });
-  const options = { lock: 'orders', seal: { keys: witnesses, required: true } };
-  await using guard = await guardFiles(join(directory, 'orders'), options);
-  const certified = await witnesses.certify(seal(5));
-  await guard.enter(certified, (dir) => dir.write('42.json', 'five'));
-  await expect(guard.enter(seal(6), (dir) => dir.write('42.json', 'six'))).rejects.toThrow(
-    'not known here',
-  );
-  const end = certified.seal.lastIndexOf('.') + 1;
-  const signatures = fromBase64url(certified.seal.slice(end))!;
-  const shorter = certified.seal.slice(0, end) + toBase64url(signatures.subarray(68));
-  await expect(guard.enter(shorter, (dir) => dir.write('42.json', 'six'))).rejects.toThrow(
-    'signature is wrong',
-  );
-  await expect(witnesses.certify(seal(5, 'b'))).rejects.toMatchObject({ code: 'stale' });
-  await guard.enter(await witnesses.certify(seal(7, 'b')), (objects) =>
-    objects.write('42.json', 'seven'),
-  );
-  await expect(guard.enter(certified, (dir) => dir.write('42.json', 'five'))).rejects.toMatchObject(
-    { code: 'stale' },
-  );
-});
-
-test('one silent or lying witness delays nothing, and two make it impossible', async () => {
-  const silent = await listen(createServer(() => {}));
-  const liar = await listen(createServer((_, response) => response.end('hf1.x.y.z')));
-  // A clock that stands still: no time limit ends the wait for the silent one.
-  const clock = new ManualClock();
-  for (const [url, token] of [[silent, 10] as const, [liar, 11] as const]) {
-    const { seal: certificate } = await witnessGroup(redirected(1, url), { clock }).certify(
-      seal(token),
-    );
-    expect(verifySeal(witnessGroup(policy), certificate, {}, systemClock.wall()).token).toBe(token);
-  }
-  const refused = witnessGroup(redirected(2, liar)).certify(seal(12));
-  await expect(refused).rejects.toThrow('a: its signature does not hold; b: its signature');
-});
-
-test('a quorum that a third of the witnesses could deceive is refused', () => {
-  expect(() => witnessGroup(policy.replace('all 3', 'all 2'))).toThrow('ask for 3');
-  expect(() => witnessGroup(policy.replace(' c d', ' c'))).toThrow('one group of all witnesses');
-});
-
-test('a proof of a file holds without a connection, and for no other content', async () => {
-  await using guard = await guardFiles(join(directory, 'files'), { lock: 'files' });
-  for (const [token, name] of ['a', 'b', 'c'].entries()) {
-    await guard.enter({ lock: 'files', token: token + 1 }, (dir) =>
-      dir.write(name, `content of ${name}`),
-    );
-  }
-  await log.add(['an earlier entry']);
-  const certified = await certifyFiles(log, await guard.state(), policy);
-  const proof = await certified.prove('b');
-  expect(verifyProof(proof, policy, utf8('content of b'))).toMatchObject({
-    log: 'example.com/log',
-    file: 'b',
-    index: 1,
-    size: 2,
+test('holders exclude each other beyond one lease, although their engines do not', async () => {
+  const [alice, bob] = [await join('alice'), await join('bob')];
+  const grant = await alice.lock.acquire();
+  await pass(30_000);
+  expect(await pass(2_000, bob.lock.tryAcquire())).toBeUndefined();
+  await expect(pass(1_100, bob.lock.acquire({ wait: '1s' }))).rejects.toMatchObject({
+    code: 'not-acquired',
+    message: expect.stringContaining('alice has the lock'),
   });
-  expect(() => verifyProof(proof, policy, utf8('other'))).toThrow('not the content');
-  const fewer = proof.split('\n').slice(0, -2).join('\n');
-  expect(() => verifyProof(`${fewer}\n`, policy, utf8('content of b'))).toThrow('no quorum');
-  // The log grows, and the witnesses are asked to sign the new checkpoint.
-  await log.add(['more', 'entries'], 2);
-  await expect(log.add(['again'], 2)).rejects.toMatchObject({ code: 'conflict' });
-  await log.certify(policy);
-  expect(verifyProof(await log.prove(3, 'entries'), policy).entry).toBe('entries');
+  expect((await bob.hf.lock('a').tryRun(() => {})).ran).toBe(true);
+  expect(grant.toJSON()).toMatchObject({ held: true, authorityName: 'witnesses-all' });
+  await expect(grant.detach()).rejects.toMatchObject({ code: 'unsupported' });
+  await grant.release();
+  expect(() => grant.certification!.sign(utf8('late'))).toThrow('released');
+  expect((await bob.lock.acquire()).token).toBeGreaterThan(grant.token);
 });
 
-test('a conflict in the middle of an addition says that a part is in the log', async () => {
-  const entries = Array.from({ length: 100 }, (_, i) => `entry ${i}`);
-  const size = await log.size();
-  const ends = await Promise.allSettled([log.add(entries), log.add(entries)]);
-  const added = (await log.size()) - size;
-  expect(added).toBeLessThan(2 * entries.length);
-  const conflicts = ends.flatMap((end) => (end.status === 'rejected' ? [end.reason] : []));
-  expect(conflicts.length).toBeGreaterThan(0);
-  for (const one of conflicts) expect(one).toMatchObject({ code: 'conflict', outcome: 'unknown' });
+test('a leader outlasts one silent witness after another, and stops first if two are silent', async () => {
+  const { hf, witnesses } = await join('alice');
+  silence('a');
+  const leadership = await hf.election('a', { witnesses }).campaign();
+  for (const name of 'abc') {
+    silence(name);
+    await pass(20_000);
+  }
+  expect(leadership.held).toBe(true);
+  silence('ab');
+  await pass(100);
+  const { expiresAtMs } = await witnesses.verify(leadership.certification!.certificate);
+  await pass(expiresAtMs - 1_000 - clock.wall());
+  expect(leadership.signal.reason.message).toContain('did not renew');
 });
 
-test('a log cannot show two histories: the witnesses sign one', async () => {
-  const key = (await store.records({ exactly: [SIGNER_KEY] })).items[0]!.value;
-  const other = openMemoryEngine();
-  const { history } = await other.status();
-  await using thief = await connect(other);
-  await thief.cell(SIGNER_KEY).update(() => JSON.stringify({ ...JSON.parse(key), history }));
-  await using twin = await CertifiedLog.open(other);
-  await twin.add(['one', 'two', 'three', 'four', 'five']);
-  await expect(twin.certify(policy)).rejects.toThrow('does not show that the log continues');
+test('a pause ends the grant before any timer has fired', async () => {
+  const grant = await (await join('alice')).lock.acquire({ ttl: '1h' });
+  clock.skip(59_000);
+  expect(grant.ensureHeld).toThrow('did not renew');
+});
+
+test('closing the client releases the lease', async () => {
+  const { hf, lock } = await join('alice');
+  await lock.acquire();
+  await pass(100, hf.close());
+  await (await join('bob')).lock.acquire();
+});
+
+test('holders that split the votes get the lock in turn', async () => {
+  let requests = 0;
+  // Alice reaches a and b, and Bob c and d.
+  group.network = async (sent) =>
+    ++requests > 2 && requests <= 6 ? new Response('', { status: 503 }) : group.deliver(sent);
+  const holders = [await join('alice'), await join('bob')];
+  const tokens = await pass(
+    3_000,
+    Promise.all(holders.map(({ lock }) => lock.run(({ token }) => token))),
+  );
+  expect(new Set(tokens).size).toBe(2);
+});
+
+test.each([200, 403, 409])('one liar that answers %d stops no holder', async (status) => {
+  group.network = async (sent) =>
+    sent.to === 'a' ? new Response('AAAA', { status }) : group.deliver(sent);
+  const { certification } = await (await join('alice')).lock.acquire();
+  await group.open().verify(certification!.certificate);
+});
+
+test('a signature counts once, and only for a holder that the policy lists for the lock', async () => {
+  const { certificate } = (await (await join('alice')).lock.acquire()).certification!;
+  const [version, claims, encoded] = certificate.split('.');
+  const two = Buffer.from(encoded!, 'base64url').subarray(68);
+  const doubled = `${version}.${claims}.${Buffer.concat([two, two]).toString('base64url')}`;
+  await expect(group.open().verify(doubled)).rejects.toThrow('too few');
+  const narrow = group.policy.replace(' *', ' ab a/*');
+  await expect(group.open(undefined, narrow).verify(certificate)).rejects.toThrow(
+    'no line "holder"',
+  );
+  const { hf, lock, witnesses } = await join('alice', narrow);
+  await expect(lock.acquire()).rejects.toMatchObject({ code: 'permission-denied' });
+  for (const name of ['ab', 'a/1']) await hf.lock(name, { witnesses }).acquire();
+});
+
+test('mistakes in the setup are named', async () => {
+  expect(() => group.open('bob', group.policy.replace('all 3', 'all 2'))).toThrow('ask for 3');
+  expect(() => group.open('bob', group.policy.replace(' c d', ' c'))).toThrow('one group of all');
+  const { hf, lock } = await join();
+  await expect(lock.acquire()).rejects.toThrow('with the key of a holder');
+  expect(() => hf.lock('a', { witnesses: { authority: '' } as never })).toThrow('openWitnesses');
+  const key = generateSecretKey('alice');
+  expect(parseSecretKey(key).name).toBe('alice');
+  expect(() => parseSecretKey(key.replace('alice', 'bob'))).toThrow('not a secret key');
+  await expect(openWitnesses('x', { key })).rejects.toThrow('key: expected the path of a file');
 });

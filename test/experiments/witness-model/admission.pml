@@ -10,6 +10,8 @@
  * - Each reading of a clock is between `time` and `time + SKEW`, so clocks also step back.
  * - A witness stores before it answers, so a crash is a lost message and a restart.
  * - Other locks and quotas only make a witness refuse more, which is a lost message too.
+ * - So does `releasedToken` in `admission/rules.ts`, and its `keepUntilMs` only delays forgetting.
+ *   The model's witness may also store a release that comes first as a vote, which adds behaviours.
  *
  * The replacement of a witness is not modelled, nor is progress.
  */
