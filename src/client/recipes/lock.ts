@@ -53,6 +53,10 @@ export class Lock extends Lockable<Grant> {
   constructor(name: string, context: ClientContext, options: LockOptions = {}) {
     checkOptions(options, LOCK_OPTIONS);
     const delayMs = parseDurationStrict(options.lockDelay ?? 0, 'lockDelay');
+    if (delayMs > 0 && options.witnesses)
+      throw invalidArgument(
+        'lockDelay relies on the engine, which witnesses do not trust: use one of the two',
+      );
     const names = [checkName(name, context.namespace)];
     super(context, {
       kind: 'lock',
