@@ -9,12 +9,12 @@ import { command as completion } from './completion.ts';
 import { EXIT } from './exit-codes.ts';
 import { command as guard } from './guards/guard.ts';
 import { command as sealKeys } from './guards/seal-keys.ts';
-import { command as witness } from './guards/witness.ts';
 import { loadProgram } from './program.ts';
 import { command as cron } from './schedules/cron.ts';
 import { command as backup } from './store/backup.ts';
 import { command as restore } from './store/restore.ts';
 import { command as verify } from './store/verify.ts';
+import { command as witness } from './witness/witness.ts';
 
 test.each([
   ['--from', sealKeys, ['rotate', '--from', 'http://127.0.0.1:1']],
@@ -48,9 +48,9 @@ test.each([[sealKeys], [guard]])('an unknown verb is refused', async (command) =
 });
 
 test.each([
-  ['too many arguments', witness, 'a b'],
-  ['say what to sign', witness, 'a'],
-  ['--share has no effect without --seal-keys', witness, 'a --share b'],
+  ['too many arguments', witness, 'trial a b'],
+  ["required option '--policy <file>'", witness, 'run a'],
+  ['--share once for each directory', witness, 'run a b --policy c --share d'],
   ["required option '--save <dir>'", witness, 'deal a'],
   ['too many arguments', witness, 'deal a b --save c'],
   ['unknown command', completion, 'toString'],

@@ -33,7 +33,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, Load>>>> = {
     guard: () => import('./guards/guard.ts'),
     sql: () => import('./guards/sql.ts'),
     'seal-keys': () => import('./guards/seal-keys.ts'),
-    witness: () => import('./guards/witness.ts'),
+    witness: () => import('./witness/witness.ts'),
   },
   'Server:': {
     serve: () => import('./serve/serve.ts'),

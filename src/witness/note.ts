@@ -115,12 +115,17 @@ export function parseVerifierKey(text: string): VerifierKey {
   throw invalidArgument(`${JSON.stringify(text)} is not an Ed25519 key of the form NAME+ID+KEY`);
 }
 
-function verifierKey(name: string, type: KeyType, material: Bytes): VerifierKey {
+/** Errors: `invalid-argument`. */
+export function checkKeyName(name: string): void {
   if (name === '' || !name.isWellFormed() || /[\s\p{Cc}+]/u.test(name)) {
     throw invalidArgument(
       `${JSON.stringify(name)} is no name for a key: use one like example.com/orders`,
     );
   }
+}
+
+function verifierKey(name: string, type: KeyType, material: Bytes): VerifierKey {
+  checkKeyName(name);
   const typed = concatBytes(Uint8Array.of(type), material);
   const hash = createHash('sha256').update(`${name}\n`).update(typed).digest();
   const id = getUint32(hash, 0);

@@ -1,0 +1,139 @@
+/** Starts a group of witnesses, each in a process of `holdfast witness run`. */
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { createStore, saveKey, saveShares } from '../../../src/cli/witness/setup.ts';
+import { openEngine } from '../../../src/engine/open.ts';
+import { type WitnessesOptions, WitnessGroup } from '../../../src/witness/group.ts';
+import {
+  parseSecretKey,
+  type SignerKey,
+  type VerifierKey,
+  WITNESS_KEY,
+} from '../../../src/witness/note.ts';
+import { parsePolicy } from '../../../src/witness/policy.ts';
+import { SignerStore } from '../../../src/witness/signer-store.ts';
+import { type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
+import { MAIN } from './holdfast.ts';
+
+type Holder = 'alice' | 'bob';
+
+export interface WitnessProcess {
+  /** With its secret, for an adversary. */
+  readonly key: SignerKey;
+  readonly url: string;
+  readonly port: number;
+  readonly directory: string;
+  /** Exists only with `isThreshold`. */
+  readonly shareFile: string;
+  /** Reads the policy file again. */
+  start(env?: Readonly<Record<string, string>>): Promise<Daemon>;
+  /** Sends SIGKILL. */
+  kill(): Promise<void>;
+}
+
+export interface WitnessProcesses extends AsyncDisposable {
+  readonly policy: string;
+  readonly policyFile: string;
+  /** `w1`, `w2` and so on. The liars come first. */
+  readonly members: readonly WitnessProcess[];
+  /** Both may hold any lock. */
+  readonly keys: Readonly<Record<Holder, SignerKey>>;
+  readonly keyFiles: Readonly<Record<Holder, string>>;
+  /** The value of the option `witnesses`: for a holder, or for a guard. */
+  open(
+    holder?: Holder,
+    options?: Omit<WitnessesOptions, 'key'> & { readonly policy?: string },
+  ): WitnessGroup;
+  stop(): Promise<void>;
+}
+
+interface Options {
+  /** 3f + 1. @default 4 */
+  readonly count?: number;
+  /** So many are not started. The caller may answer in their place. */
+  readonly liars?: number;
+  readonly isThreshold?: boolean;
+  /** More lines of the policy. */
+  readonly lines?: (witnesses: readonly VerifierKey[]) => readonly string[];
+}
+
+export async function startWitnesses({
+  count = 4,
+  liars = 0,
+  isThreshold = false,
+  lines,
+}: Options = {}): Promise<WitnessProcesses> {
+  const home = freshDirectory('witnesses');
+  const policyFile = join(home, 'witnesses.policy');
+  const names = Array.from({ length: count }, (_, i) => `w${i + 1}`);
+  const members = await Promise.all(
+    names.map((name) => createMember(name, { home, policyFile, isThreshold })),
+  );
+  const keyFiles = { alice: join(home, 'alice.key'), bob: join(home, 'bob.key') };
+  let policy = [
+    ...members.map(({ key, url }) => `witness ${key.name} ${key.text} ${url}`),
+    `group all ${count - Math.floor((count - 1) / 3)} ${names.join(' ')}`,
+    'quorum all',
+    `holder ${await saveKey(keyFiles.alice, 'alice')} *`,
+    `holder ${await saveKey(keyFiles.bob, 'bob')} *`,
+    ...(lines?.(members.map(({ key }) => key)) ?? []),
+  ].join('\n');
+  writeFileSync(policyFile, policy);
+  if (isThreshold) policy += `\n${await saveShares(policyFile, join(home, 'shares'))}`;
+  writeFileSync(policyFile, policy);
+  const readKey = (holder: Holder) => parseSecretKey(readFileSync(keyFiles[holder], 'utf8'));
+  const keys = { alice: readKey('alice'), bob: readKey('bob') };
+  const stop = async (): Promise<void> => {
+    await Promise.all(members.map((member) => member.kill()));
+    rmSync(home, { recursive: true, force: true });
+  };
+  for (const started of await Promise.allSettled(
+    members.slice(liars).map((member) => member.start()),
+  )) {
+    if (started.status === 'fulfilled') continue;
+    await stop();
+    throw started.reason;
+  }
+  const open: WitnessProcesses['open'] = (holder, options = {}) =>
+    new WitnessGroup(parsePolicy(options.policy ?? policy), {
+      ...options,
+      holder: holder && keys[holder],
+    });
+  return { policy, policyFile, members, keys, keyFiles, open, stop, [Symbol.asyncDispose]: stop };
+}
+
+async function createMember(
+  name: string,
+  { home, policyFile, isThreshold }: { home: string; policyFile: string; isThreshold: boolean },
+): Promise<WitnessProcess> {
+  const port = await freePort();
+  const url = `http://127.0.0.1:${port}`;
+  const directory = join(home, name);
+  const shareFile = join(home, 'shares', `${name}.share`);
+  await createStore(directory, { name, url, isFounder: true });
+  await using engine = await openEngine(directory);
+  const store = await SignerStore.open(engine, WITNESS_KEY);
+  await store.close();
+  const args = [
+    MAIN,
+    'witness',
+    'run',
+    directory,
+    '--policy',
+    policyFile,
+    ...(isThreshold ? ['--share', shareFile] : []),
+  ];
+  let daemon: Daemon | undefined;
+  return {
+    key: store.key,
+    url,
+    port,
+    directory,
+    shareFile,
+    async start(env = {}) {
+      daemon = await startDaemon({ command: process.execPath, args, port, directory, env });
+      return daemon;
+    },
+    kill: async () => await daemon?.kill(),
+  };
+}
