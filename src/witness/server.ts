@@ -1,6 +1,7 @@
 /** Serves the requests of a witness over HTTP or HTTPS. */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
+import type { Socket } from 'node:net';
 import type { TlsOptions } from 'node:tls';
 import { type Bytes, concatBytes } from '../base/bytes.ts';
 import { answer, type WitnessResponse } from './requests.ts';
@@ -9,7 +10,12 @@ import type { Witness } from './witness.ts';
 /** Room for a checkpoint with 16 large signatures. */
 const BODY_BYTES_MAX = 131_072;
 const CONNECTIONS_MAX = 1_000;
-const TIMES = { requestTimeout: 10_000, headersTimeout: 10_000, keepAliveTimeout: 60_000 };
+const TIMES = {
+  requestTimeout: 10_000,
+  headersTimeout: 10_000,
+  handshakeTimeout: 10_000,
+  keepAliveTimeout: 60_000,
+};
 
 /** The server does not listen yet. */
 export function witnessServer(witness: Witness, tls?: TlsOptions): Server {
@@ -23,8 +29,19 @@ export function witnessServer(witness: Witness, tls?: TlsOptions): Server {
       .catch(() => response.destroy());
   };
   const server = tls ? createTlsServer({ ...TIMES, ...tls }, handle) : createServer(TIMES, handle);
-  server.maxConnections = CONNECTIONS_MAX;
+  limitConnections(server);
   return server;
+}
+
+/** Closes the oldest connection for a new one. If new ones were refused, a stranger could keep holders out by doing nothing. */
+function limitConnections(server: Server): void {
+  const open = new Set<Socket>();
+  server.on('connection', (socket) => {
+    socket.once('close', () => open.delete(socket));
+    if (open.add(socket).size <= CONNECTIONS_MAX) return;
+    const [oldest] = open;
+    open.delete(oldest!.destroy());
+  });
 }
 
 async function serve(

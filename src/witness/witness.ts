@@ -66,7 +66,8 @@ export class Witness {
       if (!policy.witnesses.some(({ key }) => key.text === store.key.text)) {
         throw invalidArgument(`the policy does not list this witness: ${store.key.text}`);
       }
-      const secret = share === undefined ? undefined : await readShare(share, store.key);
+      const secret =
+        share === undefined ? undefined : await readShare(share, store.key, policy.threshold);
       return new Witness(store, { ...options, votes: await Votes.open(store, options) }, secret);
     } catch (error) {
       await store.close();

@@ -14,7 +14,7 @@ import { parseThresholdKey, type ThresholdKey, writeThresholdKey } from './thres
 
 export const THRESHOLD_BYTES = 48;
 
-/** What `holdfast witness --share` reads. */
+/** What `holdfast witness run --share` reads. */
 interface ShareFile {
   /**
    * The public key of the only witness that may use this share. A witness that was set up anew has a new key and must
@@ -45,11 +45,19 @@ export async function dealShares(
 }
 
 /** Returns the secret of a share file. Errors: `invalid-argument` if it is damaged or belongs to another witness. */
-export async function readShare(file: string, own: VerifierKey): Promise<Bytes> {
+export async function readShare(
+  file: string,
+  own: VerifierKey,
+  inPolicy?: ThresholdKey,
+): Promise<Bytes> {
   const { witness, threshold, secret } = parseShareFile(file);
   if (witness !== own.text) {
     throw invalidArgument(`this share is for the witness ${witness}, and this one is ${own.text}`);
   }
+  if (inPolicy && inPolicy.text !== threshold)
+    throw invalidArgument(
+      'the policy has another threshold key: use the share that was dealt with it',
+    );
   const key = parseThresholdKey(threshold);
   const bytes = fromBase64url(secret) ?? EMPTY;
   const probe = { text: 'probe', signature: await signShare('probe', bytes) };

@@ -1,8 +1,15 @@
 /** Starts a group of witnesses, each in a process of `holdfast witness run`. */
+
+import { generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { publicEd25519 } from '../../../src/base/node/ed25519.ts';
+import { systemClock } from '../../../src/base/node/system.ts';
 import { createStore, saveKey, saveShares } from '../../../src/cli/witness/setup.ts';
 import { openEngine } from '../../../src/engine/open.ts';
+import type { LeaseClaims } from '../../../src/model/certification.ts';
+import { revisionByClock } from '../../../src/model/new-history.ts';
+import { writeRelease, writeRequest } from '../../../src/witness/admission/messages.ts';
 import { type WitnessesOptions, WitnessGroup } from '../../../src/witness/group.ts';
 import {
   parseSecretKey,
@@ -136,4 +143,31 @@ async function createMember(
     },
     kill: async () => await daemon?.kill(),
   };
+}
+
+export interface LeaseDraft {
+  readonly claims: LeaseClaims;
+  readonly request: string;
+  readonly release: string;
+  /** That of the grant. */
+  readonly secret: KeyObject;
+}
+
+/** The messages of a new grant, for a caller that delivers them itself. */
+export function draftLease(
+  holder: SignerKey,
+  own: Partial<LeaseClaims> & { readonly lock: string },
+): LeaseDraft {
+  const { publicKey, privateKey: secret } = generateKeyPairSync('ed25519');
+  const nowMs = Math.floor(systemClock.wall());
+  const claims = {
+    group: 'all',
+    token: revisionByClock(nowMs),
+    key: publicEd25519(publicKey),
+    holder: holder.text,
+    expiresAtMs: nowMs + 60_000,
+    ...own,
+  };
+  const request = writeRequest({ claims, certificate: '' }, holder.secret);
+  return { claims, request, release: writeRelease(request, secret), secret };
 }
