@@ -5,7 +5,7 @@ import type { Grant } from '../client/grant.ts';
 import type { Duration } from '../model/duration.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import { TOO_OLD_RETRIES } from '../model/grant.ts';
-import type { GuardOptions } from './grants/guard-options.ts';
+import type { GuardOptions, WitnessOption } from './grants/guard-options.ts';
 import type { PresentedGrant } from './grants/presented-grant.ts';
 
 export interface Guard<Handle> extends AsyncDisposable {
@@ -42,7 +42,7 @@ export interface EnterOptions {
 
 /** Makes the `withLock` of a guard from its `enter`. */
 export function withLockOf<Handle>(
-  { hf, kind = 'lock' }: Pick<GuardOptions, 'hf' | 'kind'>,
+  { hf, kind = 'lock', witnesses }: Pick<GuardOptions, 'hf' | 'kind'> & WitnessOption,
   enter: Guard<Handle>['enter'],
 ): Guard<Handle>['withLock'] {
   return async (name, work, options = {}) => {
@@ -55,7 +55,9 @@ export function withLockOf<Handle>(
     if (typeof work !== 'function') {
       throw invalidArgument('expected withLock(name, work, options), with a function as the work');
     }
-    const lock = typeof name === 'string' ? hf.lock(name) : hf.locks?.(name);
+    if (witnesses && typeof name !== 'string')
+      throw new HoldfastError('unsupported', 'with witnesses, withLock takes one name');
+    const lock = typeof name === 'string' ? hf.lock(name, { witnesses }) : hf.locks?.(name);
     if (!lock)
       throw new HoldfastError('unsupported', 'on Kubernetes Leases, withLock takes one name');
     const { wait, signal } = options;

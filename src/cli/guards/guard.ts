@@ -39,7 +39,7 @@ function proxyVerb(name: string, about: string) {
     .option('--metrics <host:port>', 'serve /metrics with the admitted and refused operations')
     .option(
       '--seal-keys <url|file>',
-      'admit only tokens that are sealed with the keys of this server or file, or that the witnesses of this policy file have signed',
+      'admit only tokens that are sealed with the keys of this server or file',
     )
     .option('--tenant <name>', 'the tenant whose sealed tokens are accepted')
     .option('--skew <duration>', "the largest difference to the server's clock", duration, '0s');

@@ -9,7 +9,12 @@ import { abortError, invalidArgument } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
 import { declaredLock } from '../grants/declared-lock.ts';
 import { GrantVerifier, pickGrant } from '../grants/grant-verifier.ts';
-import { checkGuardOptions, type GuardOptions, matchesLock } from '../grants/guard-options.ts';
+import {
+  checkGuardOptions,
+  type GuardOptions,
+  matchesLock,
+  type WitnessOption,
+} from '../grants/guard-options.ts';
 import type { LockGrant } from '../grants/verified-grant.ts';
 import type { EnterOptions, Guard } from '../guard.ts';
 import { createGuard, ruleOf, type WorkScope, type WriteOptions } from '../handle.ts';
@@ -21,7 +26,7 @@ import type { FileState } from './file-states.ts';
 /** A shorter `wait`, such as 0, would fail behind the commits of healthy processes. */
 const WAIT_MS_MIN = 1_000;
 
-export interface FileGuardOptions extends GuardOptions {
+export interface FileGuardOptions extends GuardOptions, WitnessOption {
   /**
    * The lock that protects a file: `orders/{name}`, where `{name}` is the file's name without its extension. Without
    * `{name}`, one lock protects the directory. The lock is stored, and every process must use the same.
@@ -59,7 +64,7 @@ export async function guardFiles(
   options: FileGuardOptions,
 ): Promise<FileGuard> {
   const declared = declaredLock(options ?? {}, `${path}`);
-  checkGuardOptions(options, { onStep: 'function' });
+  checkGuardOptions(options, { onStep: 'function', witnesses: true });
   const verifier = new GrantVerifier('file', options);
   const directory = await GuardedDirectory.open(path, { ...options, declared, verifier });
   const guard = createGuard<Files>(options, {

@@ -1,5 +1,5 @@
 /**
- * Checks a presented grant before a guard compares it with the mark: its lock, its seal, and whether it is still held.
+ * Checks a presented grant before a guard compares it with the mark: its lock, its seal or certificate, and whether it is still held.
  * Also reports the guard's decisions to hooks and traces.
  */
 import type { Clock } from '../../base/clock.ts';
@@ -11,6 +11,7 @@ import { ACCEPTED_LIFE_MS_MAX, NAME_LENGTH_MAX } from '../../model/seal.ts';
 import type { Token } from '../../model/token.ts';
 import { type Mark, refusalBy } from '../marks/mark.ts';
 import { verifySeal } from '../seals/seal.ts';
+import { parseCertified } from './certified-grant.ts';
 import type { DeclaredLock } from './declared-lock.ts';
 import {
   checkPlaceholders,
@@ -19,6 +20,7 @@ import {
   lockOf,
   matchesLock,
   type RefusalEvent,
+  type WitnessOption,
 } from './guard-options.ts';
 import { type ParsedGrant, type PresentedGrant, parsePresented } from './presented-grant.ts';
 import { type LockGrant, refuse, type VerifiedGrant } from './verified-grant.ts';
@@ -52,12 +54,12 @@ interface Expectation {
 export class GrantVerifier {
   readonly clock: Clock;
   readonly #guard: string;
-  readonly #options: GuardOptions;
+  readonly #options: GuardOptions & WitnessOption;
   /** The open spans, by the `onRefuse` that all copies of a grant share. Undefined without a tracer. */
   readonly #spans: WeakMap<object, Span> | undefined;
 
   /** `guard` is the kind of guard, such as `file`. */
-  constructor(guard: string, options: GuardOptions) {
+  constructor(guard: string, options: GuardOptions & WitnessOption) {
     checkPlaceholders(options);
     this.#guard = guard;
     this.#options = options;
@@ -208,8 +210,11 @@ export class GrantVerifier {
   async #check(presented: PresentedGrant, expected: Expectation) {
     let parsed: ParsedGrant | undefined;
     try {
-      parsed = parsePresented(presented);
-      const { generation, ensureHeld, mode, live } = parsed;
+      const { witnesses } = this.#options;
+      parsed = witnesses
+        ? await parseCertified(presented, witnesses, this.clock)
+        : parsePresented(presented);
+      const { generation, ensureHeld, mode, live, certifiedBy, useNumber } = parsed;
       ensureHeld?.();
       if (expected.mustBeLive && !live) throw lockNotNamed();
       const content = await this.#checkSeal(parsed, expected.lock);
@@ -224,6 +229,8 @@ export class GrantVerifier {
         holder,
         isSealed,
         authority,
+        certifiedBy,
+        useNumber,
         isReader,
         ensureHeld,
       };

@@ -4,8 +4,9 @@ import type { Clock } from '../../base/clock.ts';
 import type { Tracer } from '../../base/tracer.ts';
 import type { Client } from '../../client/client.ts';
 import type { Lock } from '../../client/recipes/lock.ts';
+import { checkWitnesses, type Witnesses } from '../../model/certification.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
-import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { LockKind } from '../../model/grant.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
@@ -45,10 +46,15 @@ export interface SealRule {
   readonly skew?: Duration | undefined;
 }
 
+export interface WitnessOption {
+  /** Admits only uses that a holder has signed with a certificate of these witnesses; see `holdfast/witness`. */
+  readonly witnesses?: Witnesses | undefined;
+}
+
 /** The result of `connect`, or that of `connectKubernetes`, which has only single locks. */
 export interface LockClient
   extends Partial<Pick<Client, 'engine' | 'locks' | 'schedule' | 'reportRefusal'>> {
-  lock(name: string): Pick<Lock, 'run'>;
+  lock(name: string, options?: WitnessOption): Pick<Lock, 'run'>;
 }
 
 export interface GuardOptions {
@@ -103,6 +109,7 @@ export function checkGuardOptions<T extends GuardOptions>(
   options: T,
   own: OptionNames<Omit<T, keyof GuardOptions>>,
 ): void {
+  checkWitnessOption(options ?? {}, 'witnesses' in own);
   checkOptions<GuardOptions>(options, { ...GUARD_OPTIONS, ...own });
   if (options.seal !== undefined) checkSealRule(options.seal);
   if (options.hf !== undefined && typeof options.hf?.lock !== 'function') {
@@ -117,6 +124,22 @@ export function checkGuardOptions<T extends GuardOptions>(
   if (Object.hasOwn(KINDS, kind)) return;
   const text = `kind: expected ${Object.keys(KINDS).join(', ')}, got ${JSON.stringify(kind)}`;
   throw invalidArgument(text);
+}
+
+function checkWitnessOption(
+  { witnesses, seal, kind = 'lock' }: GuardOptions & WitnessOption,
+  isSupported: boolean,
+): void {
+  if (witnesses !== undefined && !isSupported) {
+    const text =
+      'witnesses: this guard cannot check signed uses; use guardFiles, or put the resource behind guardHttp';
+    throw new HoldfastError('unsupported', text);
+  }
+  if (checkWitnesses(witnesses) && (seal || kind !== 'lock')) {
+    throw invalidArgument(
+      'witnesses certify only plain locks and elections, and need no seal: remove `kind` and `seal`',
+    );
+  }
 }
 
 function checkSealRule(rule: SealRule): void {

@@ -1,4 +1,5 @@
 /** The forms in which a caller can present a grant to a guard. */
+import type { Certification } from '../../model/certification.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import {
   type GrantData,
@@ -8,6 +9,7 @@ import {
   validateGrant,
 } from '../../model/grant.ts';
 import { isSealed, type SealedToken } from '../../model/seal.ts';
+import type { VerifiedGrant } from './verified-grant.ts';
 
 /**
  * A grant, a tick, a sealed token, `{ lock, token }`, or the text of one of them. The value of a header can be passed
@@ -30,12 +32,15 @@ export interface GrantCarrier {
 
 /** What a guard uses of a grant that this process holds. */
 interface LiveGrant {
+  readonly certification?: Certification | undefined;
   toJSON?(): GrantData;
   ensureHeld(): void;
   sealedToken?(): Promise<SealedToken>;
 }
 
-export interface ParsedGrant extends ValidatedGrant {
+export interface ParsedGrant
+  extends ValidatedGrant,
+    Pick<VerifiedGrant, 'certifiedBy' | 'useNumber'> {
   /** Absent for a grant that was received as text or data. */
   readonly live?: LiveGrant;
 }

@@ -12,6 +12,10 @@ export interface VerifiedGrant {
   readonly generation?: number | undefined;
   readonly session?: string | undefined;
   readonly authority?: string | undefined;
+  /** The witnesses whose certificate the guard has verified. Such a grant has no `authority`. */
+  readonly certifiedBy?: string | undefined;
+  /** The number of a signed request. `lockMark` admits it once. */
+  readonly useNumber?: number | undefined;
   /** The declared lock of the resource, such as `lock orders/42`. Absent where marks belong to locks. */
   readonly lock?: string | undefined;
   /** The resource, for a permit of a semaphore. Each permit has a mark of its own. */
@@ -23,7 +27,7 @@ export interface VerifiedGrant {
   readonly lockMark?: string | undefined;
   /** The lock is shared with other readers. */
   readonly isReader?: boolean;
-  /** Throws when the grant was released or lost. Absent if another process holds it. */
+  /** Throws when the grant was released or lost. Absent if another process holds it without a certificate. */
   readonly ensureHeld?: (() => void) | undefined;
   /** Passes a refusal to the guard's hooks. */
   readonly onRefuse?: (error: HoldfastError) => void;

@@ -3,11 +3,14 @@ import type { IncomingHttpHeaders } from 'node:http';
 import { HoldfastError, invalidArgument, type Outcome } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import { checkRule, NO_MARK, type TokenRule } from '../fence.ts';
+import type { SignedUse } from '../grants/certified-grant.ts';
 import { checkGuardOptions } from '../grants/guard-options.ts';
 import { FileMarks, type MarkStore } from '../marks/mark-store.ts';
 import { SAFE_METHODS } from './headers.ts';
 import { refusal, withUnknownOutcome } from './problems.ts';
+import { type AnyRequest, headersOf } from './request.ts';
 import { checkResource, type Target } from './routes.ts';
+import { RequestVerifier, SIGNATURE_OPTIONS, type SignatureOptions } from './signatures.ts';
 import { FENCED_HEADER, presentedIn, TOKEN_HEADER } from './tokens.ts';
 import {
   type Admission,
@@ -16,17 +19,16 @@ import {
   type TurnstileOptions,
 } from './turnstile.ts';
 
-/** A request of node:http, Express, Fastify or Fetch. */
-interface AnyRequest<H = IncomingHttpHeaders | Headers> {
-  readonly method?: string | undefined;
-  readonly headers: H;
-}
+export interface HttpGuardOptions extends TurnstileOptions, SignatureOptions {}
 
 type SetHeader = (name: string, value: string) => unknown;
 type AnyResponse = { setHeader: SetHeader } | { header: SetHeader } | Headers;
 
 /** What the work of an admitted request can use. */
-export type RequestHandle = Omit<Admission, 'cancel' | 'leave'>;
+export interface RequestHandle extends Omit<Admission, 'cancel' | 'leave'> {
+  /** Only with `witnesses`: the body that the holder has signed. */
+  readonly body?: Buffer | undefined;
+}
 
 export interface HttpEnterOptions {
   /** What the request reads or changes. By default its lock has the same name. */
@@ -45,17 +47,27 @@ export interface HttpEnterOptions {
 /** Opens a guard for request handlers. `marks` is a directory, which processes of one machine may share. */
 export async function guardHttp(
   marks: string | URL,
-  options: TurnstileOptions = {},
+  options: HttpGuardOptions = {},
 ): Promise<HttpGuard> {
-  checkGuardOptions(options, TURNSTILE_OPTIONS);
+  checkGuardOptions(options, { ...TURNSTILE_OPTIONS, ...SIGNATURE_OPTIONS });
+  if (
+    !options.witnesses &&
+    (options.origin ?? options.bodyBytesMax ?? options.unsignedHeaders) !== undefined
+  ) {
+    throw invalidArgument('origin, bodyBytesMax and unsignedHeaders need the option `witnesses`');
+  }
   return new HttpGuard(FileMarks.open(marks, options), options);
 }
 
 export class HttpGuard {
   readonly #turnstile: Turnstile;
+  readonly #signatures: RequestVerifier | undefined;
 
-  constructor(marks: MarkStore, options: TurnstileOptions = {}) {
+  constructor(marks: MarkStore, options: HttpGuardOptions = {}) {
     this.#turnstile = new Turnstile(marks, options);
+    const { witnesses } = options;
+    this.#signatures =
+      witnesses && new RequestVerifier(witnesses, options, this.#turnstile.verifier.clock);
   }
 
   /**
@@ -84,10 +96,19 @@ export class HttpGuard {
       const { signal } = new AbortController();
       return await work({ resource, token: NO_MARK, holder: undefined, signal, ensure: () => {} });
     }
-    const { cancel, leave, ...admitted } = await admitRequest(this.#turnstile, parts, target);
+    const signed =
+      this.#signatures &&
+      (await this.#signatures.verify(request).catch((error) => {
+        throw refusal(this.#turnstile.verifier.reportError({ resource, holder: undefined }, error));
+      }));
+    const { cancel, leave, ...admitted } = await admitRequest(
+      this.#turnstile,
+      { ...parts, ...signed },
+      target,
+    );
     try {
       setHeader?.(FENCED_HEADER, `${admitted.token}`);
-      const working = work(admitted);
+      const working = work(signed ? { ...admitted, body: signed.body } : admitted);
       if (typeof working?.then !== 'function')
         throw invalidWorkError('the function returned no promise', 'unknown');
       return await working;
@@ -119,13 +140,13 @@ export class HttpGuard {
 /** A target without a rule is only fenced, whatever the method. Errors: those of `Turnstile.enter`, as a `refusal`. */
 export async function admitRequest(
   turnstile: Turnstile,
-  request: AnyRequest<IncomingHttpHeaders>,
+  request: AnyRequest<IncomingHttpHeaders> & { readonly use?: SignedUse },
   { resource, rule }: Pick<Target, 'resource'> & Partial<Target>,
 ): Promise<Admission> {
   try {
     const presented = turnstile.verifier.reporting(resource, () => {
       checkResource(resource);
-      return presentedIn(request.headers, turnstile.lockOf(resource));
+      return request.use ?? presentedIn(request.headers, turnstile.lockOf(resource));
     });
     // A read must not use up the token for a single-use write after it.
     const isFence = !rule || (rule === 'reusable' && isRead(request));
@@ -146,20 +167,6 @@ function headerSetter(response: AnyResponse): SetHeader {
   throw invalidArgument(
     'response: expected the response, reply or context of the request, or Headers',
   );
-}
-
-function headersOf(request: AnyRequest): IncomingHttpHeaders {
-  const headers = request?.headers;
-  if (typeof headers !== 'object') {
-    const text = 'expected a request with `headers` (with Hono, write `c.req.raw`)';
-    throw invalidArgument(text);
-  }
-  return isFetchHeaders(headers) ? Object.fromEntries(headers) : headers;
-}
-
-/** Tests for a method instead of using `instanceof`, because frameworks have their own `Headers` classes. */
-function isFetchHeaders(headers: IncomingHttpHeaders | Headers): headers is Headers {
-  return typeof headers.get === 'function';
 }
 
 function invalidWorkError(problem: string, outcome: Outcome = 'rejected'): HoldfastError {

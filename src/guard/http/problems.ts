@@ -47,9 +47,12 @@ const PROBLEMS: Readonly<Record<string, readonly [status: number, title: string]
   'token-invalid': [400, 'This is not a fencing token'],
   'token-unsealed': [403, 'The token has no valid seal for this resource'],
   'wrong-lock': [403, 'The grant is of another lock'],
+  'proof-invalid': [403, 'The request has no valid, unused signature'],
+  'permission-denied': [403, 'The holder may not hold this lock'],
   stale: [409, 'A newer holder has acted'],
   'too-old': [409, 'The grant is older than the marks'],
   'grant-lost': [409, 'The grant has ended'],
+  'request-too-large': [413, 'The body is too large'],
   'token-missing': [428, 'A grant is required'],
   conflict: [503, 'An older operation has not ended'],
 };

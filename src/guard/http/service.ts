@@ -1,5 +1,6 @@
 /** The holder's side of an HTTP guard: a `fetch` that sends the grant, and accepts only answers that a guard has fenced. */
-import { type LinkedAbort, linkAbort } from '../../base/abort.ts';
+import { abortable, type LinkedAbort, linkAbort } from '../../base/abort.ts';
+import { checkWitnesses } from '../../model/certification.ts';
 import {
   abortError,
   errorMessage,
@@ -10,15 +11,19 @@ import {
 import { formatGrant } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
 import { tokenInSeal } from '../../model/seal.ts';
+import { certificationOf } from '../grants/certified-grant.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
-import type { GuardOptions } from '../grants/guard-options.ts';
+import type { GuardOptions, WitnessOption } from '../grants/guard-options.ts';
 import { type ParsedGrant, parsePresented } from '../grants/presented-grant.ts';
 import { type Guard, withLockOf } from '../guard.ts';
 import { SAFE_METHODS } from './headers.ts';
 import { readRefusal } from './problems.ts';
+import { signRequest } from './signatures.ts';
 import { FENCED_HEADER, TOKEN_HEADER } from './tokens.ts';
 
-export interface GuardedServiceOptions extends Pick<GuardOptions, 'hf' | 'onRefuse'> {
+export interface GuardedServiceOptions
+  extends Pick<GuardOptions, 'hf' | 'onRefuse'>,
+    WitnessOption {
   /** Sends a sealed token, for a guard that requires one. @default false */
   readonly sealed?: boolean | undefined;
   /** Replaces the global `fetch`, for example to add a login. It must pass `init` on. */
@@ -38,20 +43,31 @@ export async function guardedService(
   url: string | URL,
   options: GuardedServiceOptions = {},
 ): Promise<Guard<typeof fetch>> {
-  checkOptions(options, { hf: true, onRefuse: 'function', sealed: 'boolean', fetch: 'function' });
+  checkOptions(options, {
+    hf: true,
+    onRefuse: 'function',
+    sealed: 'boolean',
+    fetch: 'function',
+    witnesses: true,
+  });
   if (!/^https?:\/\//i.test(`${url}`) || !URL.canParse(`${url}`)) {
     throw invalidArgument('expected the address of the service, such as http://HOST:PORT');
   }
   const verifier = new GrantVerifier('service', options);
   const service = { ...options, verifier, url: new URL(url) };
+  if (checkWitnesses(options.witnesses)) checkSignedService(service);
   const closing = new AbortController();
   const enter: Guard<typeof fetch>['enter'] = async (presented, work, more = {}) => {
     checkOptions(more, { lock: 'string', wait: true, signal: true });
     const grant = parsePresented(presented);
+    if (options.witnesses) certificationOf(grant);
     if (more.lock !== undefined) {
       // Only the service knows which kind of lock it needs.
       const kind = grant.kind as GuardOptions['kind'];
-      await new GrantVerifier('service', { ...options, kind }).verifyAny(presented, more.lock);
+      await new GrantVerifier('service', { ...options, kind, witnesses: undefined }).verifyAny(
+        presented,
+        more.lock,
+      );
     }
     const requests = new Requests(service, grant, linkAbort(closing.signal, more.signal));
     try {
@@ -64,6 +80,14 @@ export async function guardedService(
   const close = async (): Promise<void> =>
     closing.abort(new HoldfastError('closed', 'the guard has been closed'));
   return { enter, withLock: withLockOf(options, enter), close, [Symbol.asyncDispose]: close };
+}
+
+function checkSignedService({ url, sealed }: Service): void {
+  if (sealed) throw invalidArgument('a certified grant needs no seal: remove `sealed`');
+  if (url.protocol === 'https:' || /^(localhost|127(\.\d+){3}|\[::1\])$/.test(url.hostname)) return;
+  throw invalidArgument(
+    `with witnesses, use https: the network could forge the answers of ${url.origin}`,
+  );
 }
 
 /** The requests of one call of `enter`. */
@@ -113,7 +137,7 @@ class Requests {
   }
 
   async #send(request: Request, signal: AbortSignal): Promise<Response> {
-    const { url, verifier, sealed = false, fetch: send = fetch } = this.#service;
+    const { url, verifier, witnesses, fetch: send = fetch } = this.#service;
     const { origin, pathname } = new URL(request.url);
     if (origin !== url.origin) {
       throw invalidArgument(`the grant goes only to ${url.origin}, not to ${origin}`);
@@ -123,20 +147,36 @@ class Requests {
     const refuse = (error: unknown): never => {
       throw verifier.reportError({ resource: locks?.[0] ?? pathname, token, holder }, error);
     };
-    request.headers.set(TOKEN_HEADER, await headerOf(this.#grant, sealed).catch(refuse));
+    const outgoing = await this.#addGrant(request, signal).catch(refuse);
     // A cached answer was not fenced, and a redirect could take the grant to another service.
     const init = { signal, cache: 'no-store', redirect: 'manual' } as const;
-    const response = await send(request, init).catch((cause) => {
+    const response = await send(outgoing, init).catch((cause) => {
       if (signal.aborted) throw abortError(signal, 'unknown');
       const text = `${origin} did not answer: ${errorMessage(cause)}`;
       throw new HoldfastError('unavailable', text, { outcome: 'unknown', cause });
     });
     const refusal = await readRefusal(response);
-    if (refusal) refuse(refusal);
+    // The guard may refuse one copy of a signed request, and admit another.
+    const isInDoubt = witnesses && !SAFE_METHODS.includes(request.method);
+    if (refusal) refuse(isInDoubt ? withOutcome(refusal, 'unknown') : refusal);
     const isFenced = response.headers.get(FENCED_HEADER) === `${token}`;
     if (isFenced && !REDIRECTS.includes(response.status)) return response;
     await response.body?.cancel().catch(() => {});
     throw unusableAnswer(`${request.method} ${origin}${pathname}`, response.status);
+  }
+
+  async #addGrant(request: Request, signal: AbortSignal): Promise<Request> {
+    const { witnesses, sealed = false } = this.#service;
+    if (!witnesses) {
+      request.headers.set(TOKEN_HEADER, await headerOf(this.#grant, sealed));
+      return request;
+    }
+    this.#grant.ensureHeld?.();
+    return await abortable(signRequest(request, certificationOf(this.#grant)), signal).catch(
+      (error) => {
+        throw signal.aborted ? abortError(signal, 'rejected') : error;
+      },
+    );
   }
 }
 

@@ -19,6 +19,7 @@ import {
   undoneMark,
 } from './mark.ts';
 import { MarkTable, type TableAccess, type TableReader } from './mark-table.ts';
+import { addNumber } from './used-numbers.ts';
 
 export interface MarkStore {
   /** Where the marks are stored. */
@@ -34,6 +35,8 @@ export interface MarkStore {
 
 /** The key of the name of the first admitted authority. */
 const AUTHORITY = 'authority';
+/** The key of the witnesses of the first certified grant. From then on, the marks admit no other grants. */
+const WITNESSES = 'witnesses';
 /** The key of the highest token of all forgotten marks. */
 const FLOOR = 'floor';
 const MARK = 'mark/';
@@ -51,10 +54,15 @@ interface Use {
   readonly forgetting?: Forgetting | undefined;
 }
 
-/** Raises all marks that belong to a grant, or none. Errors: `grant-lost`, `wrong-lock`. */
+/** Raises all marks that belong to a grant, or none. Errors: `grant-lost`, `wrong-lock`, `proof-invalid`. */
 function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVerdict {
-  const { resource, permitOf, lock, lockMark } = grant;
+  const { resource, permitOf, lock, lockMark, certifiedBy, useNumber } = grant;
   const { access, atMs } = use;
+  const witnesses = marks.get(WITNESSES);
+  if (witnesses && witnesses !== certifiedBy) {
+    const text = `these marks admit only grants that ${witnesses} has certified: open all their guards with the same option \`witnesses\``;
+    refuse(grant, new HoldfastError('wrong-lock', text));
+  }
   const authority = marks.get(AUTHORITY) as string | undefined;
   // Each permit has a mark of its own, so the declared lock is stored in the mark of the resource.
   const shared = permitOf === undefined ? undefined : markIn(marks, permitOf);
@@ -74,7 +82,9 @@ function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVerdict {
     const lockAccess = access === 'read' ? 'read' : 'reusable';
     const whole = compareWithMark(markIn(marks, lockMark), ofLock, lockAccess, atMs);
     if (!whole.admitted) return whole;
-    store(marks, lockMark, { ...whole, ...use });
+    const used = useNumber && addNumber(grant, useNumber, whole.mark.used);
+    const changed = used ? { mark: { ...whole.mark, used }, raised: true } : whole;
+    store(marks, lockMark, { ...changed, ...use });
   }
   if (permitOf !== undefined) {
     const mark = { token: NO_MARK, ...decodeMark(marks.get(MARK + permitOf)), lock };
@@ -82,6 +92,7 @@ function raiseMarks(marks: Marks, grant: VerifiedGrant, use: Use): MarkVerdict {
   }
   store(marks, resource, { ...verdict, ...use });
   if (grant.authority && !authority) marks.put(AUTHORITY, grant.authority);
+  if (certifiedBy && !witnesses) marks.put(WITNESSES, certifiedBy);
   return verdict;
 }
 

@@ -13,6 +13,7 @@ import {
   type TokenRule,
 } from '../fence.ts';
 import { ensureCanWrite, refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
+import type { UsedNumbers } from './used-numbers.ts';
 
 export interface Mark {
   /** The newest writer. */
@@ -23,6 +24,8 @@ export interface Mark {
   readonly readersGeneration?: number | undefined;
   /** The session of the newest holder. */
   readonly session?: string | undefined;
+  /** The signed requests of the newest holder. */
+  readonly used?: UsedNumbers | undefined;
   /** The declared lock. Two guards with different locks would each admit a holder. */
   readonly lock?: string | undefined;
   /** The newest holder, and when it last stored the mark. */
@@ -179,7 +182,7 @@ function quoted(lock: string): string {
 
 export function decodeMark(stored: unknown): Mark | undefined {
   if (stored === undefined) return undefined;
-  const { token, readers, readersGeneration, holder, atMs, generation, session, lock } =
+  const { token, readers, readersGeneration, holder, atMs, generation, session, lock, used } =
     stored as Record<string, unknown>;
   return {
     // A reader may come before the first writer.
@@ -191,5 +194,6 @@ export function decodeMark(stored: unknown): Mark | undefined {
     ...(typeof generation === 'number' ? { generation } : {}),
     ...(typeof session === 'string' ? { session } : {}),
     ...(typeof lock === 'string' ? { lock } : {}),
+    ...(used ? { used: used as UsedNumbers } : {}),
   };
 }

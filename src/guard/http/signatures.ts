@@ -1,0 +1,158 @@
+/**
+ * Signs and verifies the requests of certified grants (RFC 9421). `Holdfast-Token` is the certificate. The key of the
+ * grant signs the method, the target URI, the headers with `Content-Digest` (RFC 9530), and a counter as `nonce`.
+ */
+import { createHash } from 'node:crypto';
+import type { Request as Message, Verifier } from 'http-message-signatures';
+import { type Clock, waitAtMost } from '../../base/clock.ts';
+import type { Certification, VerifiedCertificate, Witnesses } from '../../model/certification.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { ensureUnexpired, SignedUse } from '../grants/certified-grant.ts';
+import type { WitnessOption } from '../grants/guard-options.ts';
+import { type AnyRequest, headersOf, readContent, readPath } from './request.ts';
+import { serviceAddress } from './target.ts';
+import { TOKEN_HEADER } from './tokens.ts';
+
+export interface SignatureOptions extends WitnessOption {
+  /** Required with `witnesses`: the address by which holders call this service, such as `https://shop.example`. */
+  readonly origin?: string | undefined;
+  /** With `witnesses`, the guard reads each body into memory. @default 1 MiB */
+  readonly bodyBytesMax?: number | undefined;
+  /** With `witnesses`: further headers that proxies may add. The work must not depend on them. */
+  readonly unsignedHeaders?: readonly string[] | undefined;
+}
+
+export const SIGNATURE_OPTIONS = {
+  witnesses: true,
+  origin: 'string',
+  bodyBytesMax: 'number',
+  unsignedHeaders: true,
+} as const;
+
+const DIGEST_HEADER = 'content-digest';
+const DERIVED = ['@method', '@target-uri'];
+/** Each hop may change them. */
+const NEVER_SIGNED =
+  /^(:.*|host|connection|keep-alive|content-length|transfer-encoding|signature(-input)?)$/;
+/** `fetch`, tracers and usual proxies add them after the signature. */
+const ADDED_LATER =
+  /^(accept(-encoding|-language)?|cache-control|pragma|sec-fetch-mode|user-agent|trace(parent|state)|via|forwarded|x-forwarded-(for|host|port|proto)|x-real-ip|x-request-id)$/;
+
+const lastNumbers = new WeakMap<Certification, number>();
+let library: Promise<typeof import('http-message-signatures')> | undefined;
+
+async function loadLibrary() {
+  library ??= import('http-message-signatures').then((module) => module.default);
+  return (await library).httpbis;
+}
+
+/** Consumes the request. Errors: `grant-lost`. */
+export async function signRequest(
+  request: Request,
+  certification: Certification,
+): Promise<Request> {
+  const { signMessage } = await loadLibrary();
+  const body = request.body && new Uint8Array(await request.arrayBuffer());
+  const { origin, pathname, search } = new URL(request.url);
+  const headers = {
+    ...Object.fromEntries(request.headers),
+    [TOKEN_HEADER]: certification.certificate,
+    [DIGEST_HEADER]: digest(body ?? ''),
+  };
+  const number = (lastNumbers.get(certification) ?? 0) + 1;
+  lastNumbers.set(certification, number);
+  const signed = await signMessage(
+    {
+      key: { sign: async (base) => Buffer.from(certification.sign(base)) },
+      fields: [...DERIVED, ...Object.keys(headers).filter((name) => !NEVER_SIGNED.test(name))],
+      params: ['nonce'],
+      paramValues: { nonce: `${number}` },
+    },
+    { method: request.method, url: origin + pathname + search, headers },
+  );
+  return new Request(request, { headers: signed.headers, body });
+}
+
+export class RequestVerifier {
+  readonly #witnesses: Witnesses;
+  readonly #clock: Clock;
+  readonly #origin: string;
+  readonly #bytesMax: number;
+  readonly #unsigned: readonly string[];
+
+  /** Errors: `invalid-argument`. */
+  constructor(
+    witnesses: Witnesses,
+    { origin, bodyBytesMax = 2 ** 20, unsignedHeaders = [] }: SignatureOptions,
+    clock: Clock,
+  ) {
+    // With `Host` instead, a request for another service could be replayed here.
+    if (!origin)
+      throw invalidArgument(
+        "with witnesses, say how holders call this service: origin: 'https://shop.example'",
+      );
+    if (!Array.isArray(unsignedHeaders))
+      throw invalidArgument('unsignedHeaders: expected a list of names');
+    this.#witnesses = witnesses;
+    this.#clock = clock;
+    this.#origin = serviceAddress(origin).origin;
+    this.#bytesMax = bodyBytesMax;
+    this.#unsigned = unsignedHeaders.map((name) => `${name}`.toLowerCase());
+  }
+
+  /** The marks must still check the number. Errors: `proof-invalid`, `permission-denied`, `grant-lost`, and those of `readContent`. */
+  async verify(request: AnyRequest): Promise<{ readonly use: SignedUse; readonly body: Buffer }> {
+    const clock = this.#clock;
+    const headers = headersOf(request) as Message['headers'];
+    // A comma separates signatures, and each would cost a check.
+    if (!/^[^,]+$/.test(`${headers['signature-input'] ?? ''}`)) {
+      throw invalid(
+        'this request needs one signature of a certified grant: send it with guardedService(url, { hf, witnesses })',
+      );
+    }
+    const claims = await this.#witnesses.verify(`${headers[TOKEN_HEADER]}`);
+    ensureUnexpired(claims, clock);
+    const url = this.#origin + readPath(request);
+    const number = await this.#checkSignature(
+      { method: request.method ?? '', url, headers },
+      claims,
+    );
+    const body = await waitAtMost(
+      clock,
+      claims.expiresAtMs - clock.wall(),
+      readContent(request, this.#bytesMax),
+    );
+    if (!body) throw new HoldfastError('grant-lost', 'the certificate expired during the upload');
+    if (digest(body) !== headers[DIGEST_HEADER]) throw invalid('the body is not the signed one');
+    return { use: new SignedUse(claims, number), body };
+  }
+
+  /** Returns the signed number. */
+  async #checkSignature(message: Message, certificate: VerifiedCertificate): Promise<number> {
+    const { verifyMessage } = await loadLibrary();
+    const names = Object.keys(message.headers).filter(
+      (name) =>
+        !NEVER_SIGNED.test(name) && !ADDED_LATER.test(name) && !this.#unsigned.includes(name),
+    );
+    const requiredFields = [...new Set([...DERIVED, TOKEN_HEADER, DIGEST_HEADER, ...names])];
+    let nonce = '';
+    const verify: Verifier = async (base, signature, parameters) => {
+      nonce = `${parameters?.nonce}`;
+      return /^[1-9]\d{0,14}$/.test(nonce) && certificate.isSigned(base, signature);
+    };
+    const keyLookup = async () => ({ algs: ['ed25519'], verify });
+    if (await verifyMessage({ keyLookup, requiredFields }, message).catch(() => false))
+      return Number(nonce);
+    throw invalid(
+      `the grant has not signed ${message.method} ${message.url} with the headers ${names.join(', ')}: behind a proxy, check the guard's options origin and unsignedHeaders`,
+    );
+  }
+}
+
+function digest(body: Uint8Array | string): string {
+  return `sha-256=:${createHash('sha256').update(body).digest('base64')}:`;
+}
+
+function invalid(text: string): HoldfastError {
+  return new HoldfastError('proof-invalid', text);
+}
