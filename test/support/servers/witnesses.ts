@@ -1,6 +1,6 @@
 /** Starts a group of witnesses, each in a process of `holdfast witness run`. */
 
-import { generateKeyPairSync, type KeyObject } from 'node:crypto';
+import { generateKeyPairSync, sign } from 'node:crypto';
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { publicEd25519 } from '../../../src/base/node/ed25519.ts';
@@ -149,8 +149,8 @@ export interface LeaseDraft {
   readonly claims: LeaseClaims;
   readonly request: string;
   readonly release: string;
-  /** That of the grant. */
-  readonly secret: KeyObject;
+  /** With the key of the grant. */
+  sign(message: Uint8Array): Uint8Array;
 }
 
 /** The messages of a new grant, for a caller that delivers them itself. */
@@ -169,5 +169,10 @@ export function draftLease(
     ...own,
   };
   const request = writeRequest({ claims, certificate: '' }, holder.secret);
-  return { claims, request, release: writeRelease(request, secret), secret };
+  return {
+    claims,
+    request,
+    release: writeRelease(request, secret),
+    sign: (message) => sign(null, message, secret),
+  };
 }
