@@ -24,8 +24,8 @@ const CHECKS = {
   'witness: held by another': /^witness 409 \w+ has the lock/,
   'witness: token too low': /^witness (409 .* not above|400 .* too old)/,
   'HTTP guard: signature': /^guard 403 .*has not signed/,
-  'HTTP guard: digest': /^guard 403 .*digest/i,
-  'HTTP guard: used number': /^guard 409 .*"outcome":"unknown"/,
+  'HTTP guard: digest': /^guard 403 .*body is not the signed one/,
+  'HTTP guard: used number': /^guard 403 .*has come before/,
   'HTTP guard: stale token': /^guard 409 .*urn:holdfast:stale/,
   'file guard: refused': /^files 0/,
 };
@@ -70,8 +70,6 @@ export class Replays {
       'forgeries keep no write of a holder out',
     );
     const count = (pattern: RegExp) => this.#answers.filter((one) => pattern.test(one)).length;
-    if (process.env.DBG)
-      console.log(new Set(this.#answers.map((a) => a.replace(/200 .*|\d{4,}/g, '').slice(0, 260))));
     return {
       sent: this.#answers.length,
       reached: Object.fromEntries(

@@ -1,0 +1,65 @@
+/** Measures a certified grant with four witness processes, and the check of a signed request. All figures are medians. */
+import type { Context, Experiment } from '../scripts/experiment.ts';
+import { systemClock } from '../src/base/node/system.ts';
+import { connect } from '../src/client/client.ts';
+import { RequestVerifier, signRequest } from '../src/guard/http/signatures.ts';
+import type { Certification } from '../src/model/certification.ts';
+import { quantile } from '../test/experiments/support/child.ts';
+import { startWitnesses } from '../test/support/servers/witnesses.ts';
+import { noteIn } from './support/lock-clients.ts';
+
+const GRANT_MS_MAX = 30;
+const CHECK_MS_MAX = 1;
+const ORIGIN = 'https://shop.example';
+const BODY = Buffer.alloc(1_000);
+
+export const experiment: Experiment = {
+  about: 'a certified grant with four witnesses, and the check of a signed use',
+  async run(context) {
+    const results: Record<string, number> = {};
+    const note = noteIn(results, context);
+    const list = await measureAdmission(context, false);
+    const met = [
+      note(`list: a grant, ms (≤ ${GRANT_MS_MAX})`, list.grantMs) <= GRANT_MS_MAX,
+      note(`list: a signed use, ms (≤ ${CHECK_MS_MAX})`, list.checkMs) <= CHECK_MS_MAX,
+    ];
+    note('list: the first use of a certificate, ms', list.firstCheckMs);
+    const threshold = await measureAdmission(context, true);
+    note('threshold: a grant, ms', threshold.grantMs);
+    note('threshold: a signed use, ms', threshold.checkMs);
+    note('threshold: the first use of a certificate, ms', threshold.firstCheckMs);
+    return { ok: true, meetsTargets: met.every(Boolean), results, control: {} };
+  },
+};
+
+/** The engine is a directory. The first third of the samples is the warm-up. */
+async function measureAdmission({ options, scratch }: Context, isThreshold: boolean) {
+  await using group = await startWitnesses({ isThreshold });
+  await using hf = await connect(`${scratch}/locks`);
+  const lock = hf.lock('orders', { witnesses: group.open('alice') });
+  const verifier = new RequestVerifier(group.open(), { origin: ORIGIN }, systemClock);
+  const [grants, firstChecks, checks]: [number[], number[], number[]] = [[], [], []];
+  const untilMs = systemClock.now() + (options.quick ? 1_500 : 5_000);
+  while (systemClock.now() < untilMs) {
+    const askedAtMs = systemClock.now();
+    await using grant = await lock.acquire();
+    grants.push(systemClock.now() - askedAtMs);
+    firstChecks.push(await timeCheck(verifier, grant.certification!));
+    for (let i = 0; i < 10; i++) checks.push(await timeCheck(verifier, grant.certification!));
+  }
+  const median = (samples: number[]) =>
+    quantile(samples.slice(Math.floor(samples.length / 3)), 0.5);
+  return { grantMs: median(grants), firstCheckMs: median(firstChecks), checkMs: median(checks) };
+}
+
+/** The certificate, the signature and the digest. It leaves out the network and the durable write of the mark. */
+async function timeCheck(verifier: RequestVerifier, certification: Certification): Promise<number> {
+  const { method, headers } = await signRequest(
+    new Request(`${ORIGIN}/orders`, { method: 'PUT', body: BODY }),
+    certification,
+  );
+  const request = { method, url: '/orders', headers: Object.fromEntries(headers), body: BODY };
+  const startMs = systemClock.now();
+  await verifier.verify(request);
+  return systemClock.now() - startMs;
+}
