@@ -30,6 +30,14 @@ describe('an example succeeds with the guard and fails without', () => {
     });
   }, 120_000);
 
+  test('an engine lies to a validator: no height is signed twice', async () => {
+    expect(await outcome('validator')).toEqual({
+      ok: true,
+      results: { 'signed heights': '1 2', 'double signatures': 0 },
+      control: { 'signed heights': '1 1 2', 'double signatures': 1 },
+    });
+  }, 120_000);
+
   test('two gates and lost answers: each ticket lets one person in', async () => {
     const { ok, results, control } = await outcome('ticket-gates');
     expect({ ok, results }).toEqual({
