@@ -107,7 +107,7 @@ test('the first certified grant closes a directory to guards without witnesses',
 });
 
 test('all other guards refuse the option', async () => {
-  const { hf, witnesses, directory } = await start();
+  const { witnesses, directory } = await start();
   const options = { witnesses, lock: 'a' } as never;
   const url = 'http://127.0.0.1:1';
   const client = {} as never;
