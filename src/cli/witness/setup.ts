@@ -1,9 +1,10 @@
 /** Writes the stores of witnesses, keys and shares. Nothing that exists is replaced. */
 import { randomBytes } from 'node:crypto';
 import { existsSync } from 'node:fs';
-import { chmod, mkdir, readdir } from 'node:fs/promises';
+import { chmod, readdir } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { utf8 } from '../../base/bytes.ts';
+import { makeDirectory } from '../../base/node/directories.ts';
 import { openEngine } from '../../engine/open.ts';
 import { errorMessage, invalidArgument } from '../../model/errors.ts';
 import { checkKeyName, generateSecretKey, parseSecretKey } from '../../witness/note.ts';
@@ -78,7 +79,7 @@ export async function saveShares(policyFile: string, directory: string): Promise
 
 async function makeEmptyDirectory(path: string): Promise<void> {
   try {
-    await mkdir(path, { recursive: true });
+    makeDirectory(path, 0o777);
     if ((await readdir(path)).length > 0) throw new Error('it is not empty');
     await chmod(path, 0o700);
   } catch (error) {
