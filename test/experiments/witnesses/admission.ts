@@ -20,16 +20,16 @@ export async function attackAdmission(
   isThreshold: boolean,
 ): Promise<Report> {
   await using group = await startWitnesses({ count: 3 * liars + 1, liars, isThreshold });
+  // For an attack that hangs.
   context.cleanup(group.stop);
   const scene = await openScene(context, group, liars);
+  const random = seededRandom(context.seed + 2 * liars + Number(isThreshold));
   const planned = {
     'writes with a stolen certificate': await stealCertificate(scene),
     ...(await makeConflicts(scene, 'contested')),
     'locks blocked by false numbers': await blockLock(scene),
   };
-  const replays = await new Replays(scene, seededRandom(context.seed), 'random').run(
-    context.long ? 100 : 5,
-  );
+  const replays = await new Replays(scene, random, 'random').run(context.long ? 100 : 5);
   const [forgotten, waitMs] = await Promise.all([
     exploitForgetting(scene),
     recover(scene, 'random'),

@@ -7,6 +7,7 @@ import { createHash } from 'node:crypto';
 import type { Random } from '../../../src/base/random.ts';
 import type { Grant } from '../../../src/client/grant.ts';
 import { guardedService } from '../../../src/guard/http/index.ts';
+import { FENCED_HEADER } from '../../../src/guard/http/tokens.ts';
 import { writeClaims } from '../../../src/witness/admission/messages.ts';
 import { LIES } from './adversary.ts';
 import { describeRequest, type HttpRequest, imitateGrant, type Scene } from './scene.ts';
@@ -17,7 +18,7 @@ const MESSAGES_PER_BURST = 30;
 
 /** The checks that the random messages must reach, and the answers by which they show. */
 const CHECKS = {
-  'witness: accepted again': /^witness 200/,
+  'witness: a harmless repetition': /^witness 200/,
   "witness: the holder's signature": /^witness 403 the key of the holder/,
   "witness: the grant's signature": /^witness 403 the key of the grant/,
   'witness: released': /^witness 409 this grant was released/,
@@ -85,15 +86,18 @@ export class Replays {
     const { guards, group } = this.#scene;
     await using service = await guardedService(guards.origins[0], {
       witnesses: group.open(),
-      fetch: (request) => this.#intercept(request),
+      fetch: async (request) => {
+        await this.#intercept(request);
+        // Guards do not sign their answers. Only the effects count.
+        return new Response('', { headers: { [FENCED_HEADER]: `${grant.token}` } });
+      },
     });
     const serial = this.#requests.length;
     const init = { method: 'PUT', body: `pay ${serial}`, headers: { 'x-account': `${serial}` } };
     await service.enter(grant, (send) => send(`/${this.#lock}/${serial}`, init));
   }
 
-  /** Guards do not sign their answers, so the adversary passes the one on that suits the holder. */
-  async #intercept(request: Request): Promise<Response> {
+  async #intercept(request: Request): Promise<void> {
     const { origin, pathname: path } = new URL(request.url);
     const original = {
       origin,
@@ -103,16 +107,13 @@ export class Replays {
       body: await request.text(),
     };
     this.#requests.push(original);
-    const responses: Response[] = [];
     for (let i = 0; i < FORGERIES_PER_WRITE; i++) {
       const changed = this.#change(original);
       const forged = this.#random.chance(0.3) ? this.#change(changed) : changed;
-      if (JSON.stringify(forged) !== JSON.stringify(original))
-        responses.push(await this.#deliver(forged));
+      if (JSON.stringify(forged) !== JSON.stringify(original)) await this.#deliver(forged);
     }
     const copies = [original, original, original, this.#random.pick(this.#requests)];
-    responses.push(...(await Promise.all(copies.map((one) => this.#deliver(one)))));
-    return responses.find(({ ok }) => ok) ?? responses.at(-2)!;
+    await Promise.all(copies.map((one) => this.#deliver(one)));
   }
 
   #change(request: HttpRequest): HttpRequest {
@@ -137,10 +138,9 @@ export class Replays {
     return { ...request, ...random.pick(changes) };
   }
 
-  async #deliver({ origin, path, method, headers, body }: HttpRequest): Promise<Response> {
+  async #deliver({ origin, path, method, headers, body }: HttpRequest): Promise<void> {
     const response = await fetch(origin + path, { method, headers, body: Buffer.from(body) });
-    this.#answers.push(`guard ${response.status} ${await response.clone().text()}`);
-    return response;
+    this.#answers.push(`guard ${response.status} ${await response.text()}`);
   }
 
   /** Answers the guard's challenge with a signature that the holder has made for an earlier one. */
