@@ -166,6 +166,7 @@ test.skipIf(!installed('faketime'))(
     await Promise.all(group.members.filter((one) => one !== other).map((one) => restart(one, env)));
     const clock: Clock = {
       now: () => systemClock.now(),
+      uptime: () => systemClock.uptime(),
       wakeAt: (...args) => systemClock.wakeAt(...args),
       wall: () => systemClock.wall() + REPLACEMENT_WAIT_MS,
     };
