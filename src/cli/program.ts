@@ -34,6 +34,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, Load>>>> = {
     sql: () => import('./guards/sql.ts'),
     'seal-keys': () => import('./guards/seal-keys.ts'),
     witness: () => import('./witness/witness.ts'),
+    keeper: () => import('./witness/keeper.ts'),
   },
   'Server:': {
     serve: () => import('./serve/serve.ts'),

@@ -52,8 +52,9 @@ export async function askWitnesses<T>(
   const failures = new Map<KnownWitness, HoldfastError>();
   const askOne = async (witness: KnownWitness): Promise<void> => {
     try {
+      if (!witness.url) throw invalidArgument(`the policy has no URL of ${witness.name}`);
       const post: Post = (path, body) =>
-        send(witness, path, { method: 'POST', body, signal, redirect: 'error' }, fetch);
+        postText(`${witness.url}/${path}`, body, { fetch, signal, bytesMax: ANSWER_LENGTH_MAX });
       answers.set(witness.key, await abortable(ask(witness, post), signal));
     } catch (error) {
       failures.set(witness, reasonOf(error));
@@ -86,20 +87,23 @@ export async function askWitnesses<T>(
   }
 }
 
-async function send(
-  { name, url }: KnownWitness,
-  path: string,
-  request: RequestInit,
-  fetch: typeof globalThis.fetch,
+/** Errors: those of `Post` and of `fetch`. */
+export async function postText(
+  url: string,
+  request: string,
+  {
+    fetch,
+    signal,
+    bytesMax,
+  }: { fetch: typeof globalThis.fetch; signal: AbortSignal; bytesMax: number },
 ): Promise<string> {
-  if (!url) throw invalidArgument(`the policy has no URL of ${name}`);
-  const ask = (): Promise<Response> => fetch(`${url}/${path}`, request);
-  // Retry once, because the witness may just have closed an idle connection. Its requests are safe to repeat.
+  const ask = () => fetch(url, { method: 'POST', body: request, signal, redirect: 'error' });
+  // Retry once, because the server may just have closed an idle connection. Its requests are safe to repeat.
   const response = await ask().catch((error: unknown) => {
-    if (request.signal?.aborted) throw error;
+    if (signal.aborted) throw error;
     return ask();
   });
-  const body = await readBody(response, request.signal ?? undefined, ANSWER_LENGTH_MAX);
+  const body = await readBody(response, signal, bytesMax);
   if (!body) throw new HoldfastError('unavailable', 'its answer is too long');
   if (response.ok) return text(body);
   const why =

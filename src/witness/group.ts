@@ -49,6 +49,12 @@ export async function readText(file: string | URL, what: string): Promise<string
   });
 }
 
+/** Errors: `invalid-argument`. */
+export function requireGroup(witnesses: Witnesses): WitnessGroup {
+  if (witnesses instanceof WitnessGroup) return witnesses;
+  throw invalidArgument('witnesses: expected the result of `await openWitnesses(…)`');
+}
+
 export class WitnessGroup implements Witnesses {
   readonly authority: string;
   readonly policy: Policy;

@@ -36,13 +36,13 @@ function signedBy(...signers: readonly SignerKey[]) {
 test('a checkpoint needs the log, and a quorum of nested groups', () => {
   const policy = parsePolicy(POLICY);
   expect(policy.witnesses[1]!.url).toBe('https://x2.example');
-  expect(verifyCheckpoint(signedBy(log, x1, x3, y2), policy)).toHaveLength(3);
+  expect(verifyCheckpoint(signedBy(log, x1, x3, y2), log, policy)).toHaveLength(1 + 3);
   const refused = [[log, x1, x2, x3], [log, x1, y1, y2], [x1, x3, y2], [log]];
   for (const signers of refused) {
-    expect(() => verifyCheckpoint(signedBy(...signers), policy)).toThrow('signed');
+    expect(() => verifyCheckpoint(signedBy(...signers), log, policy)).toThrow('signed');
   }
   const none = parsePolicy(`log ${log.text}\nquorum none`);
-  expect(verifyCheckpoint(signedBy(log), none)).toEqual([]);
+  expect(verifyCheckpoint(signedBy(log), log, none)).toMatchObject([{ by: log }]);
 });
 
 test.each([

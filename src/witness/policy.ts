@@ -7,13 +7,15 @@
  *   group witnesses 3 one two three four
  *   quorum witnesses
  *   holder alice+ID+KEY billing orders/*
+ *   files example.com/files+ID+KEY orders/{name} GENERATION ROOT ID
  *   threshold ID+KEY
  *
- * The last lines are our extensions: who may hold which locks, and the key for certificates with one signature.
+ * The last lines are our extensions: who may hold which locks, logs of file metadata, and the key for certificates
+ * with one signature.
  */
 import type { LeaseClaims } from '../model/certification.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
-import type { Checkpoint } from './checkpoint.ts';
+import { type Checkpoint, parseSize } from './checkpoint.ts';
 import {
   type KeyType,
   LOG_KEY,
@@ -45,7 +47,20 @@ interface KnownHolder {
   readonly locks: readonly string[];
 }
 
+/** A log of file metadata. Witnesses sign its checkpoints only for valid commits. */
+export interface FilesLine {
+  readonly key: VerifierKey;
+  /** The lock of a file, as for `guardFiles`. */
+  readonly lock: string;
+  /** Rises with each successor of the log. */
+  readonly generation: number;
+  /** Of the trie before the first commit. */
+  readonly root: string;
+  readonly id: string;
+}
+
 export interface Policy {
+  readonly files: readonly FilesLine[];
   readonly holders: readonly KnownHolder[];
   readonly logs: readonly VerifierKey[];
   readonly witnesses: readonly KnownWitness[];
@@ -77,6 +92,7 @@ export function parsePolicy(text: string): Policy {
 }
 
 class PolicyReader {
+  readonly #files: FilesLine[] = [];
   readonly #holders: KnownHolder[] = [];
   readonly #logs: VerifierKey[] = [];
   readonly #witnesses: KnownWitness[] = [];
@@ -108,6 +124,16 @@ class PolicyReader {
         ),
         locks,
       });
+    } else if (type === 'files' && words.length === 5) {
+      const [generation = '', root = '', id = ''] = rest;
+      const known = this.#files.map(({ key }) => key);
+      this.#files.push({
+        key: newKey(name, LOG_KEY, known),
+        lock: second,
+        generation: parseSize(generation),
+        root,
+        id,
+      });
     } else if (type === 'group' && words.length >= 3) {
       const members = rest.map((member) => this.#takeMember(member));
       this.#define({ name, needed: neededOf(second, members.length), members });
@@ -123,8 +149,12 @@ class PolicyReader {
 
   end(): Policy {
     if (!this.#quorum) throw invalidArgument('the policy has no line "quorum NAME"');
+    // `add-checkpoint` would sign its checkpoints without a check of the commits.
+    if (this.#files.some(({ id }) => this.#logs.some(({ name }) => name.endsWith(`/${id}`))))
+      throw invalidArgument('a log of files cannot have a line "log", too');
     const threshold = this.#threshold;
     return {
+      files: this.#files,
       holders: this.#holders,
       logs: this.#logs,
       witnesses: this.#witnesses,
@@ -219,19 +249,13 @@ export function isQuorum({ needed, members }: Group, signers: ReadonlySet<Verifi
   return members.filter(hasSigned).length >= needed;
 }
 
-/**
- * Checks that a known log and enough witnesses have signed, and returns the signatures of the witnesses. Errors:
- * `proof-invalid`.
- */
-export function verifyCheckpoint({ origin, note }: Checkpoint, policy: Policy): Signed[] {
-  const logs = policy.logs.filter(({ name }) => name === origin);
-  if (verifyNote(note, logs).length === 0) {
-    const text = `no log of the policy has signed this: it is of the log ${JSON.stringify(origin)}`;
-    throw new HoldfastError('proof-invalid', text);
-  }
+/** Returns the signature of the log, and then those of at least a quorum of witnesses. Errors: `proof-invalid`. */
+export function verifyCheckpoint({ note }: Checkpoint, log: VerifierKey, policy: Policy): Signed[] {
+  const [own] = verifyNote(note, [log]);
+  if (!own) throw new HoldfastError('proof-invalid', `the log ${log.name} has not signed this`);
   const keys = policy.witnesses.map(({ key }) => key);
   const signed = verifyNote(note, keys);
-  if (isQuorum(policy.quorum, new Set(signed.map(({ by }) => by)))) return signed;
+  if (isQuorum(policy.quorum, new Set(signed.map(({ by }) => by)))) return [own, ...signed];
   const text = `only ${signed.length} of ${keys.length} witnesses have signed, which is no quorum`;
   throw new HoldfastError('proof-invalid', text);
 }

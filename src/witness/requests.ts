@@ -1,12 +1,16 @@
 /**
  * The requests that a witness answers. `add-checkpoint` and `HASH/checkpoint` are those of public witnesses
- * (c2sp.org/tlog-witness); `sign-lease`, `sign-share` and `release` are for locks.
+ * (c2sp.org/tlog-witness); `sign-lease`, `sign-share` and `release` are for locks; `sign-commit` and `head` for metadata.
  */
 import { HoldfastError } from '../model/errors.ts';
 import { parseCheckpoint, parseHashes, parseSize } from './checkpoint.ts';
+import { answerHead, answerSignCommit } from './metadata/witnessing.ts';
 import { verifyNote } from './note.ts';
 import { EMPTY_TREE, isConsistent } from './tree.ts';
 import type { Witness } from './witness.ts';
+
+/** Room for a commit with its proof, or a checkpoint with 16 large signatures. */
+export const BODY_BYTES_MAX = 131_072;
 
 export interface WitnessResponse {
   readonly status: number;
@@ -30,8 +34,18 @@ const STATUS: Readonly<Partial<Record<HoldfastError['code'], number>>> = {
   'invalid-argument': 400,
   'permission-denied': 403,
   'proof-invalid': 403,
+  'wrong-lock': 403,
   unsupported: 404,
   stale: 409,
+};
+
+const POSTS: Readonly<Record<string, (witness: Witness, body: string) => Promise<string>>> = {
+  '/sign-lease': (witness, body) => witness.signLease(body),
+  '/sign-share': (witness, body) => witness.signShare(body),
+  '/release': (witness, body) => witness.votes.release(body).then(() => ''),
+  '/add-checkpoint': async (witness, body) => `${await addCheckpoint(witness, body)}\n`,
+  '/sign-commit': answerSignCommit,
+  '/head': answerHead,
 };
 
 /** Never throws. */
@@ -41,19 +55,8 @@ export async function answer(
 ): Promise<WitnessResponse> {
   try {
     const [, hash] = /^\/([0-9a-f]{64})\/checkpoint$/.exec(path) ?? [];
-    if (method === 'POST' && path === '/sign-lease') {
-      return { status: 200, text: await witness.signLease(body) };
-    }
-    if (method === 'POST' && path === '/sign-share') {
-      return { status: 200, text: await witness.signShare(body) };
-    }
-    if (method === 'POST' && path === '/release') {
-      await witness.votes.release(body);
-      return { status: 200, text: '' };
-    }
-    if (method === 'POST' && path === '/add-checkpoint') {
-      return { status: 200, text: `${await addCheckpoint(witness, body)}\n` };
-    }
+    if (method === 'POST' && Object.hasOwn(POSTS, path))
+      return { status: 200, text: await POSTS[path]!(witness, body) };
     const found = method === 'GET' && hash ? await witness.checkpoint(hash) : undefined;
     if (found !== undefined) return { status: 200, text: found };
     throw new Refusal(404, 'there is nothing here');
@@ -62,7 +65,7 @@ export async function answer(
   }
 }
 
-function refuse(error: unknown): WitnessResponse {
+export function refuse(error: unknown): WitnessResponse {
   if (error instanceof Refusal) {
     const { status, type, message } = error;
     return { status, text: `${message}\n`, ...(type ? { type } : {}) };

@@ -1,14 +1,13 @@
-/** Serves the requests of a witness over HTTP or HTTPS. */
+/** Serves the requests of a witness or a keeper over HTTP or HTTPS. */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
 import type { Socket } from 'node:net';
 import type { TlsOptions } from 'node:tls';
 import { type Bytes, concatBytes } from '../base/bytes.ts';
-import { answer, type WitnessResponse } from './requests.ts';
+import type { Keeper } from './metadata/keeper.ts';
+import { answer, BODY_BYTES_MAX, refuse, type WitnessResponse } from './requests.ts';
 import type { Witness } from './witness.ts';
 
-/** Room for a checkpoint with 16 large signatures. */
-const BODY_BYTES_MAX = 131_072;
 const CONNECTIONS_MAX = 1_000;
 const TIMES = {
   requestTimeout: 10_000,
@@ -19,8 +18,20 @@ const TIMES = {
 
 /** The server does not listen yet. */
 export function witnessServer(witness: Witness, tls?: TlsOptions): Server {
+  return textServer((asked) => answer(witness, asked), tls);
+}
+
+export function keeperServer(keeper: Keeper): Server {
+  return textServer(({ body }) =>
+    keeper.answer(body).then((text) => ({ status: 200, text }), refuse),
+  );
+}
+
+type Respond = (asked: { method: string; path: string; body: string }) => Promise<WitnessResponse>;
+
+function textServer(respond: Respond, tls?: TlsOptions): Server {
   const handle = (request: IncomingMessage, response: ServerResponse): void => {
-    serve(request, (asked) => answer(witness, asked))
+    serve(request, respond)
       .then(({ status, text, type = 'text/plain; charset=utf-8' }) => {
         response.writeHead(status, { 'content-type': type });
         response.end(text);
@@ -44,10 +55,7 @@ function limitConnections(server: Server): void {
   });
 }
 
-async function serve(
-  request: IncomingMessage,
-  handle: (asked: { method: string; path: string; body: string }) => Promise<WitnessResponse>,
-): Promise<WitnessResponse> {
+async function serve(request: IncomingMessage, handle: Respond): Promise<WitnessResponse> {
   const { method = '', url: path = '' } = request;
   const parts: Bytes[] = [];
   let length = 0;

@@ -1,5 +1,5 @@
 /**
- * The durable state and the key of a signer (a witness or a log). A signer that forgets what it has signed may
+ * The durable state and the key of a witness. A witness that forgets what it has signed may
  * contradict itself. So the key is kept in the same store, and backups leave it out. A copied or restored store has
  * another history, and refuses to sign.
  */
@@ -50,7 +50,7 @@ export class SignerStore {
     const hf = await connect(engine, { log: () => {} });
     try {
       await createKeyIfEmpty(hf, type, name);
-      const { items, history } = await read(hf, { exactly: [SIGNER_KEY] });
+      const { items, history } = await readRecords(hf, { exactly: [SIGNER_KEY] });
       const known = items[0] && (JSON.parse(items[0].value) as StoredKey);
       if (known?.history !== history) throw retired();
       if (name !== undefined && name !== known.name) {
@@ -66,7 +66,7 @@ export class SignerStore {
   }
 
   async read(query: Query): Promise<Page<StoredRecord>> {
-    const page = await read(this.#hf, query);
+    const page = await readRecords(this.#hf, query);
     if (page.history !== this.#history) throw retired();
     return page;
   }
@@ -79,7 +79,7 @@ export class SignerStore {
   async change<P extends Plan>(plan: () => Promise<P | undefined>): Promise<P | undefined> {
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
       const planned = await plan();
-      if (!planned || (await apply(this.#hf, planned, this.#history))) return planned;
+      if (!planned || (await applyPlan(this.#hf, planned, this.#history))) return planned;
     }
     throw new HoldfastError('conflict', 'too many requests for this at once: try again');
   }
@@ -95,7 +95,7 @@ async function createKeyIfEmpty(
   type: KeyType,
   name: string | undefined,
 ): Promise<void> {
-  const { items, history } = await read(hf, { prefix: '', limit: 1 });
+  const { items, history } = await readRecords(hf, { prefix: '', limit: 1 });
   if (items.length > 0) return;
   if (name === undefined)
     throw invalidArgument('a new key needs a name, such as witness.example/one');
@@ -103,14 +103,19 @@ async function createKeyIfEmpty(
   // Refuses an unsuitable name before it is stored.
   signerKey(name, type, stored.pair);
   const changes = [put(SIGNER_KEY, JSON.stringify(stored))];
-  await apply(hf, { expect: [unchanged(SIGNER_KEY, undefined)], changes }, history);
+  await applyPlan(hf, { expect: [unchanged(SIGNER_KEY, undefined)], changes }, history);
 }
 
-function read({ context }: Client, query: Query): Promise<Page<StoredRecord>> {
+export function readRecords({ context }: Client, query: Query): Promise<Page<StoredRecord>> {
   return withLimits(context, LIMIT, (signal) => context.reader.records(query, signal));
 }
 
-async function apply({ context }: Client, plan: Plan, history: string): Promise<boolean> {
+/** Returns false after a conflict. */
+export async function applyPlan(
+  { context }: Client,
+  plan: Plan,
+  history: string,
+): Promise<boolean> {
   const { type } = await withLimits(context, LIMIT, (signal) =>
     write(context, { ...plan, history }, signal),
   );

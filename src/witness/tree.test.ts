@@ -1,13 +1,14 @@
 import { expect, test } from 'vitest';
+import { consistencyProof, inclusionProof } from '../../test/support/merkle-tree.ts';
 import { type Bytes, toHex } from '../base/bytes.ts';
 import {
-  consistencyProof,
+  appendLeaf,
+  EMPTY_TREE,
   hashLeaf,
-  inclusionProof,
   isConsistent,
   isIncluded,
+  type LastLeaf,
   type TreeHead,
-  treeOf,
 } from './tree.ts';
 
 /** The entries and roots with which implementations of RFC 6962 are compared. */
@@ -27,27 +28,31 @@ const ROOTS = [
   '5dc9da79a70659a9ad559cb701ded9a2ab9d823aad2f4960cfe370eff4604328',
 ];
 
-async function headsOf(entries: readonly Bytes[]): Promise<TreeHead[]> {
-  const sizes = Array.from({ length: entries.length + 1 }, (_, size) => size);
-  return await Promise.all(
-    sizes.map(async (size) => (await treeOf(entries.slice(0, size).map(hashLeaf))).head),
-  );
+function headsOf(entries: readonly Bytes[]): TreeHead[] {
+  const heads = [EMPTY_TREE];
+  let last: LastLeaf | undefined;
+  for (const entry of entries) {
+    const next = appendLeaf(last, hashLeaf(entry));
+    last = next.last;
+    heads.push(next.tree);
+  }
+  return heads;
 }
 
-test('roots are those of RFC 6962', async () => {
-  const heads = await headsOf(ENTRIES);
+test('roots are those of RFC 6962', () => {
+  const heads = headsOf(ENTRIES);
   expect(heads.map(({ root }) => toHex(root))).toEqual(ROOTS);
 });
 
-test('every proof holds, and no other hash, place or size', async () => {
+test('every proof holds, and no other hash, place or size', () => {
   const entries = Array.from({ length: 21 }, (_, i) => Uint8Array.of(i));
-  const heads = await headsOf(entries);
-  const { read } = await treeOf(entries.map(hashLeaf));
+  const heads = headsOf(entries);
+  const leaves = entries.map(hashLeaf);
   const other = hashLeaf('other');
   for (const head of heads) {
     for (let i = 0; i < head.size; i++) {
       const leaf = hashLeaf(entries[i]!);
-      const proof = await inclusionProof(i, head.size, read);
+      const proof = inclusionProof(i, head.size, leaves);
       expect(isIncluded(leaf, i, head, proof)).toBe(true);
       expect(isIncluded(other, i, head, proof)).toBe(false);
       expect(isIncluded(leaf, i + 1, head, proof)).toBe(false);
@@ -55,7 +60,7 @@ test('every proof holds, and no other hash, place or size', async () => {
       if (proof.length > 0) expect(isIncluded(leaf, i, head, proof.slice(1))).toBe(false);
     }
     for (const old of heads.slice(0, head.size + 1)) {
-      const proof = await consistencyProof(old.size, head.size, read);
+      const proof = consistencyProof(old.size, head.size, leaves);
       expect(isConsistent(old, head, proof)).toBe(true);
       expect(isConsistent(old, head, [...proof, other])).toBe(false);
       if (old.size === 0) continue;

@@ -7,14 +7,11 @@ import { type Bytes, equalBytes } from '../base/bytes.ts';
 
 export const HASH_BYTES = 32;
 
-/** Returns the hash of the complete subtree over the entries from `index · 2^level` to `(index + 1) · 2^level`. */
-export type ReadNode = (level: number, index: number) => Bytes | Promise<Bytes>;
-
-/** A node is stored as soon as all entries below it exist. */
-export interface TreeNode {
-  readonly level: number;
+/** The last leaf of a tree, with its inclusion proof. */
+export interface LastLeaf {
+  readonly leaf: Bytes;
   readonly index: number;
-  readonly hash: Bytes;
+  readonly hashes: readonly Bytes[];
 }
 
 export interface TreeHead {
@@ -29,67 +26,35 @@ export function hashLeaf(entry: Bytes | string): Bytes {
   return createHash('sha256').update(Uint8Array.of(0)).update(entry).digest();
 }
 
-function hashNode(left: Bytes, right: Bytes): Bytes {
+export function hashNode(left: Bytes, right: Bytes): Bytes {
   return createHash('sha256').update(Uint8Array.of(1)).update(left).update(right).digest();
 }
 
 /** The largest power of two below `count`. */
-function split(count: number): number {
+export function split(count: number): number {
   let size = 1;
   while (size * 2 < count) size *= 2;
   return size;
 }
 
-/** The nodes that become complete with the leaf at `index`, the leaf itself first. */
-export async function completedNodes(
-  index: number,
+/** The proof of the last leaf consists of the complete subtrees before it. They merge like carries in binary counting. */
+export function appendLeaf(
+  previous: LastLeaf | undefined,
   leaf: Bytes,
-  read: ReadNode,
-): Promise<TreeNode[]> {
-  const nodes: TreeNode[] = [{ level: 0, index, hash: leaf }];
-  for (let node = nodes[0]!; node.index % 2 === 1; nodes.push(node)) {
-    const hash = hashNode(await read(node.level, node.index - 1), node.hash);
-    node = { level: node.level + 1, index: (node.index - 1) / 2, hash };
-  }
-  return nodes;
-}
-
-/** A tree in memory. */
-export async function treeOf(
-  leaves: readonly Bytes[],
-): Promise<{ readonly head: TreeHead; readonly read: ReadNode }> {
-  const nodes = new Map<string, Bytes>();
-  const read: ReadNode = (level, index) => nodes.get(`${level}/${index}`)!;
-  for (const [i, leaf] of leaves.entries()) {
-    for (const { level, index, hash } of await completedNodes(i, leaf, read)) {
-      nodes.set(`${level}/${index}`, hash);
-    }
-  }
-  return { head: { size: leaves.length, root: await rootHash(leaves.length, read) }, read };
-}
-
-export async function rootHash(size: number, read: ReadNode): Promise<Bytes> {
-  return size === 0 ? EMPTY_TREE.root : await hashRange(0, size, read);
-}
-
-/** The root over the entries from `from` to `to`, a range that occurs in a tree. */
-async function hashRange(from: number, to: number, read: ReadNode): Promise<Bytes> {
-  const count = to - from;
-  const left = split(count);
-  if (count === 1 || left * 2 === count) return await read(Math.log2(count), from / count);
-  return hashNode(await hashRange(from, from + left, read), await hashRange(from + left, to, read));
+): { last: LastLeaf; tree: TreeHead } {
+  const hashes = previous ? [previous.leaf, ...previous.hashes] : [];
+  const index = previous ? previous.index + 1 : 0;
+  for (let count = index; count > 0 && count % 2 === 0; count /= 2)
+    hashes.splice(0, 2, hashNode(hashes[1]!, hashes[0]!));
+  const root = hashes.reduce((right, left) => hashNode(left, right), leaf);
+  return { last: { leaf, index, hashes }, tree: { size: index + 1, root } };
 }
 
 /** The way from the root down to a subtree, and the subtree itself. */
 interface Way {
   readonly from: number;
-  readonly to: number;
-  /** The lowest one first. */
-  readonly steps: readonly {
-    /** Whether the way goes to the left, and the sibling is on the right. */
-    readonly isLeft: boolean;
-    readonly sibling: readonly [from: number, to: number];
-  }[];
+  /** Whether each step goes to the left. The lowest one comes first. */
+  readonly steps: readonly boolean[];
 }
 
 function wayToLeaf(index: number, size: number): Way {
@@ -102,54 +67,16 @@ function wayToEnd(old: number, size: number): Way {
 }
 
 function way(leaf: number, size: number, isFound: (from: number, to: number) => boolean): Way {
-  const steps: Way['steps'][number][] = [];
+  const steps: boolean[] = [];
   let [from, to] = [0, size];
   while (!isFound(from, to)) {
     const middle = from + split(to - from);
     const isLeft = leaf < middle;
-    steps.push({ isLeft, sibling: isLeft ? [middle, to] : [from, middle] });
+    steps.push(isLeft);
     if (isLeft) to = middle;
     else from = middle;
   }
-  return { from, to, steps: steps.reverse() };
-}
-
-/** Shows that the tree has an entry at `index`. */
-export async function inclusionProof(
-  index: number,
-  size: number,
-  read: ReadNode,
-): Promise<Bytes[]> {
-  return await hashSiblings(wayToLeaf(index, size), read);
-}
-
-/** Shows that the tree begins with the entries of the earlier one of size `old`. */
-export async function consistencyProof(
-  old: number,
-  size: number,
-  read: ReadNode,
-): Promise<Bytes[]> {
-  if (old === 0) return [];
-  const end = wayToEnd(old, size);
-  const siblings = await hashSiblings(end, read);
-  // If the earlier tree is a complete subtree, the proof omits its root, which the verifier already knows.
-  return end.from === 0 ? siblings : [await hashRange(end.from, end.to, read), ...siblings];
-}
-
-async function hashSiblings({ steps }: Way, read: ReadNode): Promise<Bytes[]> {
-  return await Promise.all(steps.map(({ sibling: [from, to] }) => hashRange(from, to, read)));
-}
-
-/** The root of a tree of this size that has the leaf at `index`; `undefined` if the proof has the wrong length. */
-export function rootFromProof(
-  leaf: Bytes,
-  { index, size }: { readonly index: number; readonly size: number },
-  proof: readonly Bytes[],
-): Bytes | undefined {
-  if (!(index >= 0 && index < size)) return undefined;
-  const { steps } = wayToLeaf(index, size);
-  if (steps.length !== proof.length) return undefined;
-  return steps.reduce((hash, { isLeft }, i) => join(hash, proof[i]!, isLeft), leaf);
+  return { from, steps: steps.reverse() };
 }
 
 export function isIncluded(
@@ -158,8 +85,11 @@ export function isIncluded(
   { size, root }: TreeHead,
   proof: readonly Bytes[],
 ): boolean {
-  const found = rootFromProof(leaf, { index, size }, proof);
-  return found !== undefined && equalBytes(found, root);
+  if (!(index >= 0 && index < size)) return false;
+  const { steps } = wayToLeaf(index, size);
+  if (steps.length !== proof.length) return false;
+  const found = steps.reduce((hash, isLeft, i) => join(hash, proof[i]!, isLeft), leaf);
+  return equalBytes(found, root);
 }
 
 /** Whether the tree begins with all entries of the `old` one. */
@@ -171,7 +101,7 @@ export function isConsistent(old: TreeHead, tree: TreeHead, proof: readonly Byte
   const [first, ...siblings] = from === 0 ? [old.root, ...proof] : proof;
   if (!first || siblings.length !== steps.length) return false;
   let [before, after] = [first, first];
-  for (const [i, { isLeft }] of steps.entries()) {
+  for (const [i, isLeft] of steps.entries()) {
     // Siblings on the right were added later, so they are not part of the earlier root.
     if (!isLeft) before = join(before, siblings[i]!, isLeft);
     after = join(after, siblings[i]!, isLeft);

@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
 import { listening } from '../../test/support/listening.ts';
+import { consistencyProof, rootHash } from '../../test/support/merkle-tree.ts';
 import { ManualClock } from '../base/clock.ts';
 import { generateEd25519 } from '../base/node/ed25519.ts';
 import { restore } from '../cli/store/formats.ts';
@@ -23,7 +24,7 @@ import { LOG_KEY, parseNote, signerKey, signNote, toBase64, verifyNote } from '.
 import { parsePolicy } from './policy.ts';
 import { answer } from './requests.ts';
 import { witnessServer } from './server.ts';
-import { consistencyProof, EMPTY_TREE, hashLeaf, rootHash, treeOf } from './tree.ts';
+import { EMPTY_TREE, hashLeaf } from './tree.ts';
 import { createWitness, Witness } from './witness.ts';
 
 const directory = await mkdtemp(join(tmpdir(), 'holdfast-witness-'));
@@ -101,15 +102,15 @@ test('a copied or restored witness no longer signs', async () => {
 
 test('a witness signs a checkpoint only if the log continues the last one', async () => {
   const witness = await open(openMemoryEngine());
-  const { read } = await treeOf(Array.from({ length: 9 }, (_, i) => hashLeaf(`${i}`)));
+  const leaves = Array.from({ length: 9 }, (_, i) => hashLeaf(`${i}`));
   const note = async (size: number, signer = log, root?: Uint8Array): Promise<string> => {
-    const head = { size, root: root ?? (await rootHash(size, read)) };
+    const head = { size, root: root ?? rootHash(size, leaves) };
     const text = writeCheckpointText(signer.name, head);
     return `${text}\n${signNote(text, signer)}\n`;
   };
   const add = async (old: number, proofFrom: number, signed: string) => {
     const { size } = parseCheckpoint(signed);
-    const proof = proofFrom === 0 ? [] : await consistencyProof(proofFrom, size, read);
+    const proof = proofFrom === 0 ? [] : consistencyProof(proofFrom, size, leaves);
     const body = [`old ${old}`, ...proof.map(toBase64), '', signed].join('\n');
     return await answer(witness, { method: 'POST', path: '/add-checkpoint', body });
   };

@@ -41,7 +41,7 @@ export async function createWitness(
 export class Witness {
   readonly policy: Policy;
   readonly votes: Votes;
-  readonly #store: SignerStore;
+  readonly store: SignerStore;
   readonly #clock: Clock;
   readonly #share: Bytes | undefined;
 
@@ -52,7 +52,7 @@ export class Witness {
   ) {
     this.policy = parts.policy;
     this.votes = parts.votes;
-    this.#store = store;
+    this.store = store;
     this.#clock = parts.clock;
     this.#share = share;
   }
@@ -77,11 +77,11 @@ export class Witness {
 
   /** Leaves the engine open. */
   [Symbol.asyncDispose](): Promise<void> {
-    return this.#store.close();
+    return this.store.close();
   }
 
   get key(): SignerKey {
-    return this.#store.key;
+    return this.store.key;
   }
 
   /** Returns an entry for the list of a certificate. Errors: those of `Votes.vote`. */
@@ -98,7 +98,7 @@ export class Witness {
 
   /** The last checkpoint of a log that this witness has signed, with its signature. */
   async checkpoint(originHash: string): Promise<string | undefined> {
-    const last = await this.#store.get(logKey(originHash));
+    const last = await this.store.get(logKey(originHash));
     return last?.value;
   }
 
@@ -114,8 +114,8 @@ export class Witness {
     const key = logKey(sha256Hex(origin));
     const seconds = Math.floor(this.#clock.wall() / 1_000);
     const line = signNote(note.text, this.key, seconds);
-    await this.#store.change(async () => {
-      const last = await this.#store.get(key);
+    await this.store.change(async () => {
+      const last = await this.store.get(key);
       ensureFollows(last?.value);
       const signed = `${note.text}\n${logSignature}\n${line}\n`;
       return { expect: [unchanged(key, last)], changes: [put(key, signed)] };

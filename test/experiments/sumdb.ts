@@ -1,6 +1,7 @@
 /**
  * Exchanges signed checkpoints and proofs with the packages by which Go checks its modules (`sumdb/note` and `sumdb/tlog`):
- * they accept ours, and we accept theirs, for each pair of sizes up to 40.
+ * they accept ours, and we accept theirs, for each pair of sizes up to 40. A keeper writes only checkpoints and the proof
+ * of the last entry, so our other proofs come from the definitions in the RFC.
  *
  * Control: each side refuses the same checkpoints and proofs after one change.
  */
@@ -19,15 +20,14 @@ import {
   WITNESS_KEY,
 } from '../../src/witness/note.ts';
 import {
-  consistencyProof,
+  appendLeaf,
   hashLeaf,
-  inclusionProof,
   isConsistent,
   isIncluded,
-  rootHash,
+  type LastLeaf,
   type TreeHead,
-  treeOf,
 } from '../../src/witness/tree.ts';
+import { consistencyProof, inclusionProof } from '../support/merkle-tree.ts';
 
 const GOPATH = '/usr/share/gocode';
 const SIZE = 40;
@@ -66,7 +66,7 @@ async function run({ scratch }: Context): Promise<Report> {
   const theirs = JSON.parse(
     execFileSync(program, ['make'], { maxBuffer: 2 ** 27 }).toString(),
   ) as Log;
-  const ours = await makeLog();
+  const ours = makeLog();
   const accepted = execFileSync(program, ['check'], { input: JSON.stringify(ours) }).toString();
   const { held, refused } = check(theirs);
   const proofs = SIZE * (SIZE + 1);
@@ -80,21 +80,23 @@ async function run({ scratch }: Context): Promise<Report> {
   };
 }
 
-async function makeLog(): Promise<Log> {
+function makeLog(): Log {
   const log = signerKey('holdfast.example/log', LOG_KEY, generateEd25519());
   const witness = signerKey('holdfast.example/witness', WITNESS_KEY, generateEd25519());
   const Entries = Array.from({ length: SIZE }, (_, i) => `entry ${i} of Holdfast`);
-  const { read } = await treeOf(Entries.map(hashLeaf));
+  const leaves = Entries.map(hashLeaf);
   const Checkpoints: string[] = [];
   const [Inclusion, Consistency]: [Proof[], Proof[]] = [[], []];
+  let last: LastLeaf | undefined;
   for (let Size = 1; Size <= SIZE; Size++) {
-    const head = { size: Size, root: await rootHash(Size, read) };
-    const text = writeCheckpointText(log.name, head);
+    const next = appendLeaf(last, leaves[Size - 1]!);
+    last = next.last;
+    const text = writeCheckpointText(log.name, next.tree);
     Checkpoints.push(`${text}\n${signNote(text, log)}\n${signNote(text, witness, SIGNED_AT)}\n`);
     for (let Of = 0; Of < Size; Of++) {
-      const inclusion = await inclusionProof(Of, Size, read);
+      const inclusion = Of === last.index ? last.hashes : inclusionProof(Of, Size, leaves);
       Inclusion.push({ Of, Size, Hashes: inclusion.map(toBase64) });
-      const consistency = await consistencyProof(Of + 1, Size, read);
+      const consistency = consistencyProof(Of + 1, Size, leaves);
       Consistency.push({ Of: Of + 1, Size, Hashes: consistency.map(toBase64) });
     }
   }

@@ -19,7 +19,16 @@ import { eventually } from '../support/waiting.ts';
 vi.setConfig({ testTimeout: 600_000, hookTimeout: 300_000 });
 
 /** They run until they are stopped, or need what only their own tests have. */
-const TESTED_ELSEWHERE = ['migrate', 'serve', 'demo', 'console', 'guard', 'witness', 'watch'];
+const TESTED_ELSEWHERE = [
+  'migrate',
+  'serve',
+  'demo',
+  'console',
+  'guard',
+  'witness',
+  'keeper',
+  'watch',
+];
 /** They start processes. */
 const IN_A_SHELL = ['run', 'lead'];
 
@@ -47,7 +56,7 @@ const BEFORE: Readonly<Record<string, readonly string[]>> = {
 };
 
 /** Examples that cannot succeed here: a token or proof that exists only in the help, and an address of the network. */
-const FICTIONAL = ['--token 33', 'tlog-proof', '--address'];
+const FICTIONAL = ['--token 33', '42.proof', '--address'];
 
 /** These run until they are stopped. */
 const ENDLESS = ["cron '", 'cron --file'];
@@ -156,6 +165,7 @@ test('each command that prints data can print JSON', () => {
     'console',
     'guard',
     'witness',
+    'keeper',
     'completion',
   ];
   const without = [...usages].filter(([, usage]) => !usage.includes('--json'));

@@ -2,28 +2,39 @@
 import { statSync } from 'node:fs';
 import { invalidArgument } from '../../model/errors.ts';
 import { pathOf } from '../../storage/directory-url.ts';
-import { verifyProof } from '../../witness/verify.ts';
+import { checkContent, findFile } from '../../witness/metadata/commit.ts';
+import { MetadataLog } from '../../witness/metadata/log.ts';
+import { parsePolicy } from '../../witness/policy.ts';
 import { Command } from '../command.ts';
 import { checkOptionDependencies, printResult } from '../options.ts';
 import { readFile } from '../read-file.ts';
 import { verifyStore } from './formats.ts';
 
 export const command = new Command('verify')
-  .description(`check every record of a store, or the proof that an entry is in a log
+  .description(`check every record of a store, or a proof of file metadata
 
   holdfast verify ./locks
-  holdfast verify 7.tlog-proof --policy policy.txt
+  holdfast verify 42.proof --policy witnesses.policy --file 42.json --content orders/42.json
 
 The directory is ./holdfast-data by default. No other process may use it at the same time. The exit code is 0 if all
 records are intact; otherwise the output says what is damaged. Changes nothing.
 
-A proof is a file that shows that an entry is in a log. It is checked without a connection.`)
+A proof shows the content or the absence of a file at one commit. It is checked without a connection, so newer commits
+may exist: the output has the number and the time.`)
   .argument('[path]')
   .option('--policy <file>', 'for a proof: the logs and witnesses to trust')
-  .option('--content <file>', 'the entry, if the proof does not contain it')
+  .option('--file <name>', 'the name of the file in the log')
+  .option('--content <file>', 'what it must contain')
+  .option('--absent', 'it must not exist')
+  .option('--log <name>', 'the log, if the policy has several')
   .option('--json', 'print what was found, such as {"revision":33,"era":0,"records":40,…}')
   .handle(async ({ path: place = './holdfast-data', ...values }) => {
-    checkOptionDependencies(values, { content: 'policy' });
+    checkOptionDependencies(values, {
+      content: 'policy',
+      file: 'policy',
+      absent: 'policy',
+      log: 'policy',
+    });
     if (values.policy !== undefined) {
       verifyFile(place, values.policy, values);
       return 0;
@@ -38,21 +49,39 @@ A proof is a file that shows that an entry is in a log. It is checked without a 
     return 0;
   });
 
+interface Claim {
+  readonly file: string | undefined;
+  readonly content: string | undefined;
+  readonly absent: boolean | undefined;
+  readonly log: string | undefined;
+  readonly json: boolean | undefined;
+}
+
 function verifyFile(
   proof: string,
   policy: string,
-  { content, json }: { readonly content?: string | undefined; readonly json?: boolean | undefined },
+  { file, content, absent = false, log: name, json }: Claim,
 ): void {
-  const given = content === undefined ? undefined : readFile(content);
-  const found = verifyProof(`${readFile(proof)}`, `${readFile(policy)}`, given);
-  const { log, index, size, file, entry, witnesses } = found;
-  if (json) {
-    console.log(JSON.stringify(found));
-    return;
-  }
-  console.log(`${file ?? 'the content'} is in ${log}, in entry ${index} of ${size}`);
-  for (const { name, atSeconds } of witnesses) {
-    console.log(`signed by ${name} at ${new Date(atSeconds * 1_000).toISOString()}`);
-  }
-  if (!given) console.log(entry);
+  if (file === undefined || absent === (content !== undefined))
+    throw invalidArgument(
+      'say what the proof must show: --file NAME, and either --content FILE or --absent',
+    );
+  const log = MetadataLog.find(parsePolicy(`${readFile(policy)}`), name);
+  const state = log.readState(`${readFile(proof)}`);
+  checkContent(state, file, content === undefined ? undefined : readFile(content));
+  const { number, cosignatures } = state.head;
+  const witnesses = cosignatures.map(({ by, atSeconds = 0 }) => ({
+    name: by.name,
+    at: new Date(atSeconds * 1_000).toJSON(),
+  }));
+  const lines = [
+    `${file} ${absent ? 'does not exist' : 'has this content'} at commit ${number} of ${log.origin}`,
+    ...witnesses.map((one) => `signed by ${one.name} at ${one.at}`),
+  ];
+  printResult(json, lines.join('\n'), {
+    log: log.origin,
+    commit: number,
+    file: findFile(state.trie, file) ?? null,
+    witnesses,
+  });
 }

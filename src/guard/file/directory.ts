@@ -30,7 +30,6 @@ import { type Access, fenceAccess, type MarkVerdict } from '../marks/mark.ts';
 import { FileMarks, restoreMark, type StoredMark, storedMark } from '../marks/mark-store.ts';
 import { MarkTable, type TableTransaction } from '../marks/mark-table.ts';
 import { checkName, type FileChange, foldCase, PRIVATE } from './changes.ts';
-import { type FileState, FileStates } from './file-states.ts';
 import { StagingFolder } from './staging.ts';
 
 const INTENT = 'intent';
@@ -79,7 +78,6 @@ export class GuardedDirectory {
   readonly #table: MarkTable;
   readonly #verifier: GrantVerifier;
   readonly #marks: FileMarks;
-  readonly #states: FileStates;
   readonly #ignoresCase: boolean;
   readonly #lock: DeclaredLock;
   readonly #onStep: (step: FileStep) => void;
@@ -93,7 +91,6 @@ export class GuardedDirectory {
     this.#ignoresCase = existsSync(join(this.root, PRIVATE.toUpperCase()));
     this.#verifier = options.verifier;
     this.clock = options.verifier.clock;
-    this.#states = new FileStates(this.root, this.clock);
     this.#onStep = options.onStep ?? (() => {});
   }
 
@@ -193,17 +190,6 @@ export class GuardedDirectory {
       throw notFinished(error);
     }
     if (failure) throw failure;
-  }
-
-  /**
-   * The size and hash of each file, taken between two commits. Commits wait until it returns. Only files that have
-   * changed since the last call are read.
-   */
-  async state(): Promise<readonly FileState[]> {
-    return await this.#table.transact(async (table) => {
-      await this.#finishIntent(table);
-      return await this.#states.read();
-    });
   }
 
   async close(): Promise<void> {

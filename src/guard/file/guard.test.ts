@@ -147,18 +147,8 @@ describe('a fenced directory', () => {
     await directory.close();
   });
 
-  it.skipIf(process.platform !== 'linux')('names a file whose name is no text', async () => {
-    const directory = await guardFiles(root, { lock: 'r' });
-    writeFileSync(Buffer.concat([Buffer.from(`${root}/caf`), Buffer.of(0xe9)]), 'x');
-    await expect(directory.state()).rejects.toThrow('"caf\uFFFD" is not valid UTF-8: rename it');
-    await directory.close();
-  });
-
-  it('does not list the file with which another process tests the directory', async () => {
+  it('reserves the names with which a process tests the directory', async () => {
     await using directory = await guardFiles(root, { lock: 'r' });
-    const before = await directory.state();
-    writeFileSync(join(root, '.holdfast-1'), 'probe');
-    expect(await directory.state()).toEqual(before);
     await expect(directory.enter(held(1), (dir) => dir.write('.holdfast-2', ''))).rejects.toThrow(
       'is not the name',
     );

@@ -21,7 +21,6 @@ import { createGuard, ruleOf, type WorkScope, type WriteOptions } from '../handl
 import { stillLocked } from '../marks/mark-table.ts';
 import { checkChanges, type FileChange } from './changes.ts';
 import { type FileStep, GuardedDirectory } from './directory.ts';
-import type { FileState } from './file-states.ts';
 
 /** A shorter `wait`, such as 0, would fail behind the commits of healthy processes. */
 const WAIT_MS_MIN = 1_000;
@@ -50,10 +49,7 @@ export interface Files {
   commit(changes: readonly FileChange[], options?: WriteOptions): Promise<void>;
 }
 
-export interface FileGuard extends Guard<Files>, Fenceable {
-  /** The size and hash of each file, for witnesses. Commits wait until it returns. */
-  state(): Promise<readonly FileState[]>;
-}
+export interface FileGuard extends Guard<Files>, Fenceable {}
 
 /**
  * Creates the directory if it is missing, and finishes the commit of a crashed process. Errors: `unsupported`
@@ -80,7 +76,6 @@ export async function guardFiles(
   return {
     ...guard,
     fence: (grant, entry) => guard.enter(grant, () => {}, entry),
-    state: () => directory.state(),
   };
 }
 

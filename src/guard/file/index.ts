@@ -1,3 +1,2 @@
 export type { FileChange } from './changes.ts';
-export type { FileState } from './file-states.ts';
 export { type FileGuard, type FileGuardOptions, type Files, guardFiles } from './guard.ts';

@@ -1,0 +1,59 @@
+/** Logs of file metadata for tests, and the proposals of a keeper that follows no rules. */
+import { type Commit, listUpdates, type Writer } from '../../src/witness/metadata/commit.ts';
+import {
+  type DraftHead,
+  type MetadataLog,
+  type State,
+  writeFilesLine,
+} from '../../src/witness/metadata/log.ts';
+import {
+  hashTrie,
+  type Trie,
+  type Update,
+  update,
+  writeProof,
+} from '../../src/witness/metadata/trie.ts';
+import type { Proposal } from '../../src/witness/metadata/witnessing.ts';
+import { type SignerKey, signNote, type VerifierKey } from '../../src/witness/note.ts';
+import { parsePolicy } from '../../src/witness/policy.ts';
+
+/** For the option `lines` of a group. The lock of a file is `orders/{name}`. */
+export function filesLine(
+  key: VerifierKey,
+  witnesses: readonly VerifierKey[],
+  trie: Trie = null,
+): string {
+  const needed = witnesses.length - Math.floor((witnesses.length - 1) / 3);
+  const lines = [
+    ...witnesses.map(({ name, text }) => `witness ${name} ${text}`),
+    `group all ${needed} ${witnesses.map(({ name }) => name).join(' ')}`,
+    'quorum all',
+  ];
+  return writeFilesLine(
+    { key, lock: 'orders/{name}', generation: 1, root: hashTrie(trie) },
+    parsePolicy(lines.join('\n')),
+  );
+}
+
+export interface Attempt {
+  readonly state: State;
+  readonly commit: Commit;
+  readonly writer: Writer;
+  /** What the keeper applies. By default, what the commit says. */
+  readonly updates?: readonly Update[];
+}
+
+export function propose(
+  log: MetadataLog,
+  key: SignerKey,
+  { state, commit, writer, updates = listUpdates(commit, writer) }: Attempt,
+): { proposal: Proposal; draft: DraftHead; trie: Trie } {
+  const trie = update(state.trie, updates);
+  const draft = log.draftHead(state.head, hashTrie(trie));
+  const signature = signNote(draft.checkpoint, key);
+  return {
+    proposal: { head: state.head.text, proof: writeProof(state.trie), commit, signature },
+    draft,
+    trie,
+  };
+}
