@@ -61,9 +61,10 @@ async function serve(request: IncomingMessage, handle: Respond): Promise<Witness
   let length = 0;
   for await (const part of request as AsyncIterable<Buffer>) {
     length += part.length;
-    if (length > BODY_BYTES_MAX) return { status: 413, text: 'the request is too long\n' };
-    parts.push(part);
+    // The excess is read too. Closing during an upload resets the connection, which may lose the refusal.
+    if (length <= BODY_BYTES_MAX) parts.push(part);
   }
+  if (length > BODY_BYTES_MAX) return { status: 413, text: 'the request is too long\n' };
   try {
     // Decode strictly. Otherwise invalid UTF-8 would be replaced, and the witness would sign a different text.
     const body = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(
