@@ -1,4 +1,4 @@
-/** Measures a certified grant with four witness processes, and the check of a signed request. All figures are medians. */
+/** Measures a certified grant with four witness processes, the check of a signed request, and commits. All figures are medians. */
 import type { Context, Experiment } from '../scripts/experiment.ts';
 import { systemClock } from '../src/base/node/system.ts';
 import { connect } from '../src/client/client.ts';
@@ -7,6 +7,7 @@ import type { Certification } from '../src/model/certification.ts';
 import { quantile } from '../test/experiments/support/child.ts';
 import { startWitnesses } from '../test/support/servers/witnesses.ts';
 import { noteIn } from './support/lock-clients.ts';
+import { measureCommits } from './witnesses/commits.ts';
 
 const GRANT_MS_MAX = 30;
 const CHECK_MS_MAX = 1;
@@ -14,7 +15,8 @@ const ORIGIN = 'https://shop.example';
 const BODY = Buffer.alloc(1_000);
 
 export const experiment: Experiment = {
-  about: 'a certified grant with four witnesses, and the check of a signed use',
+  about:
+    'a certified grant with four witnesses, the check of a signed use, and commits of metadata',
   async run(context) {
     const results: Record<string, number> = {};
     const note = noteIn(results, context);
@@ -28,6 +30,11 @@ export const experiment: Experiment = {
     note('threshold: a grant, ms', threshold.grantMs);
     note('threshold: a signed use, ms', threshold.checkMs);
     note('threshold: the first use of a certificate, ms', threshold.firstCheckMs);
+    const { smallMs, largeMs, startMs } = await measureCommits(context);
+    note('a commit to 1,000 files, ms', smallMs);
+    note('a commit to 100,000 files, ms', largeMs);
+    met.push(note('commits: 100,000 against 1,000 files (≤ 2)', largeMs / smallMs) <= 2);
+    note('one start of a keeper with 100,000 files, ms', startMs);
     return { ok: true, meetsTargets: met.every(Boolean), results, control: {} };
   },
 };

@@ -95,7 +95,7 @@ describe('an example succeeds with the guard and fails without', () => {
   }, 120_000);
 });
 
-/** Runs an example that starts no processes of its own from its source, because a bundle would take longer. */
+/** Runs an example that starts no workers from its source, because a bundle would take longer. */
 async function outcomeHere(name: string): Promise<Report> {
   const { story } = (await import(`../../examples/${name}.ts`)) as { readonly story: Story };
   return (await runExperiment(story)).report;
@@ -103,6 +103,10 @@ async function outcomeHere(name: string): Promise<Report> {
 
 test.each([
   ['monthly-billing', { 'bills too many': 0, 'customers without a bill': 0 }],
+  [
+    'lying-file-server',
+    { 'a wrong content': 'caught', 'a hidden file': 'caught', 'an old state': 'caught' },
+  ],
   ['shared-login', { 'still logged in': true }],
   ['bot-deployment', { 'messages answered': 3, 'messages answered twice': 0 }],
 ])(

@@ -149,6 +149,8 @@ export interface LeaseDraft {
   readonly claims: LeaseClaims;
   readonly request: string;
   readonly release: string;
+  /** That of the grant. */
+  readonly secret: KeyObject;
   /** With the key of the grant. */
   sign(message: Uint8Array): Uint8Array;
 }
@@ -173,6 +175,7 @@ export function draftLease(
     claims,
     request,
     release: writeRelease(request, secret),
+    secret,
     sign: (message) => sign(null, message, secret),
   };
 }

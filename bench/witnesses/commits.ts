@@ -1,0 +1,70 @@
+/** Commits of one file to a small and a large tree, in turns, with four witness processes and a keeper on a directory. */
+import type { Context } from '../../scripts/experiment.ts';
+import { systemClock } from '../../src/base/node/system.ts';
+import { connect } from '../../src/client/client.ts';
+import { LIMITS } from '../../src/engine/contract.ts';
+import { fileKey, hashContent } from '../../src/witness/metadata/commit.ts';
+import { guardMetadata } from '../../src/witness/metadata/guard.ts';
+import { LogKeeper } from '../../src/witness/metadata/keeper.ts';
+import { type Update, update } from '../../src/witness/metadata/trie.ts';
+import { generateSecretKey, parseSecretKey } from '../../src/witness/note.ts';
+import { applyPlan } from '../../src/witness/signer-store.ts';
+import { quantile } from '../../test/experiments/support/child.ts';
+import { filesLine } from '../../test/support/metadata.ts';
+import { startWitnesses, type WitnessProcesses } from '../../test/support/servers/witnesses.ts';
+
+export async function measureCommits(
+  context: Context,
+): Promise<{ smallMs: number; largeMs: number; startMs: number }> {
+  const trees = [makeTree(1_000), makeTree(100_000)] as const;
+  await using group = await startWitnesses({
+    lines: (own) => trees.map(({ key, leaves }) => filesLine(key, own, update(null, leaves))),
+  });
+  const large = await openTree(context, group, trees[1]);
+  const small = await openTree(context, group, trees[0]);
+  const rounds = context.options.quick ? 30 : 150;
+  for (let i = 0; i < rounds; i++) {
+    for (const { guard, samples } of [small, large]) {
+      await guard.withLock(`orders/${i}`, async (files) =>
+        samples.push(await time(() => files.record(`${i}.json`, 'paid'))),
+      );
+    }
+  }
+  const median = ({ samples }: typeof small) => quantile(samples.slice(rounds / 3), 0.5);
+  return { smallMs: median(small), largeMs: median(large), startMs: large.startMs };
+}
+
+function makeTree(length: number) {
+  const content = hashContent('unpaid');
+  const leaves = Array.from({ length }, (_, i): Update => [fileKey(`${i}.json`), content]);
+  return { leaves, key: parseSecretKey(generateSecretKey(`files-${length}`)) };
+}
+
+/** The log starts with its files, as a successor does. */
+async function openTree(
+  { scratch, cleanup }: Context,
+  group: WitnessProcesses,
+  { key, leaves }: ReturnType<typeof makeTree>,
+) {
+  const hf = await connect(`${scratch}/${key.name}`, { ttl: '60s' });
+  cleanup(() => hf.close());
+  const witnesses = group.open('alice');
+  const keeper = new LogKeeper(hf, witnesses, key);
+  const { history } = await hf.engine.status();
+  for (let at = 0; at < leaves.length; at += LIMITS.items) {
+    const changes = leaves.slice(at, at + LIMITS.items).map((leaf) => keeper.toChange(leaf));
+    await applyPlan(hf, { expect: [], changes }, history);
+  }
+  const startMs = await time(() => keeper.load());
+  return {
+    startMs,
+    samples: [] as number[],
+    guard: await guardMetadata(keeper, { hf, witnesses, log: key.name }),
+  };
+}
+
+async function time(work: () => Promise<unknown>): Promise<number> {
+  const startMs = systemClock.now();
+  await work();
+  return systemClock.now() - startMs;
+}
