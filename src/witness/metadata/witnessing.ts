@@ -3,9 +3,10 @@
  * store and return the newest certified commit. Two quorums share an honest witness, so a reader finds every head that
  * a quorum has stored.
  */
-import { randomUUID, sign, verify } from 'node:crypto';
+import { sign, verify } from 'node:crypto';
 import { fromBase64url, toBase64url } from '../../base/base64url.ts';
 import { type Bytes, EMPTY, utf8 } from '../../base/bytes.ts';
+import { systemRandom } from '../../base/node/system.ts';
 import { parseObject } from '../../base/text.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { type AskOptions, askWitnesses, type Post } from '../ask.ts';
@@ -73,7 +74,11 @@ export async function exchangeHeads(
   offered?: Head,
 ): Promise<Head[]> {
   // Answers sign the request, so the nonce keeps the network from replaying old ones.
-  const request = JSON.stringify({ origin: log.origin, nonce: randomUUID(), head: offered?.text });
+  const request = JSON.stringify({
+    origin: log.origin,
+    nonce: toBase64url(systemRandom.bytes(16)),
+    head: offered?.text,
+  });
   const ask = async ({ key }: KnownWitness, post: Post): Promise<Head> => {
     const answer = parseObject(await post('head', request));
     const signature = fromBase64url(`${answer?.signature}`) ?? EMPTY;

@@ -1,6 +1,6 @@
 /** Starts a group of witnesses, each in a process of `holdfast witness run`. */
 
-import { generateKeyPairSync, sign } from 'node:crypto';
+import { generateKeyPairSync, type KeyObject, sign } from 'node:crypto';
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { publicEd25519 } from '../../../src/base/node/ed25519.ts';
