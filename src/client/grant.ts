@@ -189,7 +189,11 @@ export class Grant implements AsyncDisposable {
       this.#end('unreachable', ended.reason.message);
       void this.release();
     };
-    this.onEnd(() => void certification.release());
+    this.onEnd(() => {
+      const { releases } = this.context.sessions;
+      const releasing = certification.release().finally(() => releases.delete(releasing));
+      releases.add(releasing);
+    });
     if (ended.aborted) end();
     else onAbort(ended, end);
   }

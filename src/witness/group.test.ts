@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { turn } from '../../test/support/waiting.ts';
 import { type LocalGroup, startLocalGroup } from '../../test/support/witnesses.ts';
 import { utf8 } from '../base/bytes.ts';
-import { ManualClock } from '../base/clock.ts';
+import { ManualClock, sleep } from '../base/clock.ts';
 import { connect } from '../client/client.ts';
 import { openWitnesses } from './group.ts';
 import { generateSecretKey, parseSecretKey } from './note.ts';
@@ -18,7 +18,7 @@ afterEach(() => group[Symbol.asyncDispose]());
 
 async function join(name?: 'alice' | 'bob', policy?: string) {
   const hf = await connect('memory:', { clock, log() {} });
-  onTestFinished(() => hf.close());
+  onTestFinished(() => pass(2_000, hf.close()));
   const witnesses = group.open(name, policy);
   return { hf, witnesses, lock: hf.lock('a', { witnesses }) };
 }
@@ -75,10 +75,18 @@ test('a pause ends the grant before any timer has fired', async () => {
   expect(grant.ensureHeld).toThrow('did not renew');
 });
 
-test('closing the client releases the lease', async () => {
+test('closing the client waits for the release of the lease', async () => {
   const { hf, lock } = await join('alice');
   await lock.acquire();
-  await pass(100, hf.close());
+  group.network = (sent) => sleep(clock, 200).then(() => group.deliver(sent));
+  const sinceMs = clock.now();
+  expect(
+    await pass(
+      1_000,
+      hf.close().then(() => clock.now() - sinceMs),
+    ),
+  ).toBeGreaterThanOrEqual(200);
+  group.network = group.deliver;
   await (await join('bob')).lock.acquire();
 });
 

@@ -1,4 +1,5 @@
 /** A witness: its key, its policy, and what it has signed. It stores each decision durably before it returns the signature. */
+
 import { createHash } from 'node:crypto';
 import { toBase64url } from '../base/base64url.ts';
 import type { Bytes } from '../base/bytes.ts';
@@ -16,6 +17,7 @@ import {
   WITNESS_KEY,
 } from './note.ts';
 import { type Policy, requiredSigners } from './policy.ts';
+import { RecentResults } from './recent-results.ts';
 import { put, SignerStore, unchanged } from './signer-store.ts';
 import { readShare, signShare } from './threshold/threshold.ts';
 
@@ -44,6 +46,7 @@ export class Witness {
   readonly store: SignerStore;
   readonly #clock: Clock;
   readonly #share: Bytes | undefined;
+  readonly #signedShares = new RecentResults<Bytes>();
 
   private constructor(
     store: SignerStore,
@@ -93,7 +96,8 @@ export class Witness {
   async signShare(request: string): Promise<string> {
     if (!this.#share)
       throw new HoldfastError('unsupported', 'this witness has no share of a threshold key');
-    return toBase64url(await signShare(signedText(await this.votes.vote(request)), this.#share));
+    const [text, share] = [signedText(await this.votes.vote(request)), this.#share];
+    return toBase64url(await this.#signedShares.get(text, () => signShare(text, share)));
   }
 
   /** The last checkpoint of a log that this witness has signed, with its signature. */

@@ -55,6 +55,8 @@ const IDLE_SESSIONS_MAX = 7;
 export class Sessions {
   /** Writes that `close` makes before it ends the sessions. */
   readonly lastWrites: Set<() => Promise<void>> = new Set();
+  /** Releases at witnesses that are on their way. `close` waits for them too. */
+  readonly releases: Set<Promise<void>> = new Set();
   readonly #context: SessionContext;
   readonly #options: SessionOptions;
   readonly #ttlMs: number;
@@ -127,7 +129,7 @@ export class Sessions {
       await waitAtMost(this.#context.clock, LAST_WRITES_MS_MAX, writes);
     }
     for (const session of this.#live.values()) session.lose('closed', 'the session was closed');
-    await Promise.all(this.#ending.values());
+    await Promise.all([...this.#ending.values(), ...this.releases]);
   }
 
   #find(key: string): Session | undefined {

@@ -1,8 +1,10 @@
 /** Faults between the adapter and its store, which the conformance suite cannot make, and the cost of its requests. */
+
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { fillAtNextWrite } from '../../../test/suites/kv/full-store.ts';
 import { turn } from '../../../test/support/waiting.ts';
 import { utf8 } from '../../base/bytes.ts';
+import { ManualClock } from '../../base/clock.ts';
 import { Client } from '../../client/client.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
@@ -180,7 +182,8 @@ test.each([8, 200])(
   'a hand-over among %i waiters is two writes, and reads no queue',
   async (length) => {
     const { engine, sent } = await setUp();
-    await using hf = new Client(engine, {});
+    // With a running clock, the log of a long wait would read the queue.
+    await using hf = new Client(engine, { clock: new ManualClock() });
     let grant = await hf.lock('a').acquire();
     const waiters = Array.from({ length }, () => hf.lock('a').acquire());
     await expect

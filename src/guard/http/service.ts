@@ -26,7 +26,7 @@ export interface GuardedServiceOptions
     WitnessOption {
   /** Sends a sealed token, for a guard that requires one. @default false */
   readonly sealed?: boolean | undefined;
-  /** Replaces the global `fetch`, for example to add a login. It must pass `init` on. */
+  /** Replaces the global `fetch`, for example to add a login. It must pass `init` on. With `witnesses` it runs after the signature, so put a login into the headers of each request. */
   readonly fetch?: ((request: Request, init: RequestInit) => Promise<Response>) | undefined;
 }
 

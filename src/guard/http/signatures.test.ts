@@ -242,7 +242,7 @@ test('the expiry counts before and during an upload', async () => {
   expect([await stalled, await send(guard, request)]).toEqual([EXPIRED, EXPIRED]);
 });
 
-test('a request that waits for an earlier holder has used its number, and can expire', async () => {
+test('a request that waits for an earlier holder has used its number, and no longer expires', async () => {
   const { open, sign, guardClock, grant, acquire } = await start();
   const guard = await open({ drain: '1m' });
   const [begun, finish] = [deferred<void>(), deferred<void>()];
@@ -263,7 +263,7 @@ test('a request that waits for an earlier holder has used its number, and can ex
   guardClock.advance(31_000);
   finish.resolve();
   await earlier;
-  expect((await Promise.all(copies)).sort()).toEqual([EXPIRED, REPEATED]);
+  expect((await Promise.all(copies)).sort()).toEqual(['paid', REPEATED]);
 });
 
 test('a revoked holder is refused, and the refusal is reported', async () => {

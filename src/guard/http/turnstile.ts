@@ -134,19 +134,20 @@ export class Turnstile {
     // The mark keeps older operations out for good, so only the first request of a writer must look for them.
     const writer =
       grant.lockMark && !grant.isReader && `${grant.token} ${grant.generation} ${grant.lockMark}`;
-    let { useNumber } = grant;
+    let admitted = grant;
     if (!writer || !this.#writersAlone.has(writer)) {
       // A single-use token is not used yet, because this operation may have to give up.
       await this.#raise(grant, access === 'single-use' ? 'admit' : access);
-      // The number is used up even then, or a replay could revive a refused request.
-      useNumber = undefined;
+      // The number is used up even then, or a replay could revive a refused request. The certificate was valid when
+      // the request came, and may expire while it waits.
+      if (grant.useNumber) admitted = { ...grant, useNumber: undefined, ensureHeld: undefined };
       await this.#endOlder(grant);
       if (this.#writersAlone.size === WRITERS_MAX) this.#writersAlone.clear();
       if (writer) this.#writersAlone.add(writer);
     }
     // This operation must be visible to newer ones before it reads the mark again, or neither would notice the other.
     await publishOperation(operation, grant, this.verifier.clock.wall(), this.#marks);
-    await this.#raise({ ...grant, useNumber }, access);
+    await this.#raise(admitted, access);
   }
 
   /** Errors: `stale`, and those of `MarkStore.raise`. */

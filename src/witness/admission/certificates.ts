@@ -1,7 +1,8 @@
 /**
- * Gets and checks certificates: `hfc1.CLAIMS.SIGNATURE`. The signature covers all before the last dot. It is one threshold
- * signature, or a list with the id of a witness's key and its Ed25519 signature in each entry.
+ * Gets and checks certificates: `hfc1.CLAIMS.SIGNATURE`. The signature covers all before the last dot. It is a list with
+ * the id of a witness's key and its Ed25519 signature in each entry, or one threshold signature that the holder has endorsed.
  */
+
 import { sign, verify } from 'node:crypto';
 import { fromBase64url, toBase64url } from '../../base/base64url.ts';
 import { type Bytes, concatBytes, EMPTY, getUint32, utf8 } from '../../base/bytes.ts';
@@ -10,13 +11,13 @@ import { HoldfastError } from '../../model/errors.ts';
 import { type AskOptions, askWitnesses } from '../ask.ts';
 import { type SignerKey, type VerifierKey, withKeyId } from '../note.ts';
 import { findHolder, type Policy, requiredSigners } from '../policy.ts';
+import { RecentResults } from '../recent-results.ts';
 import { combineShares, THRESHOLD_BYTES, verifyThreshold } from '../threshold/threshold.ts';
 import { grantKeyOf, parseClaims, writeClaims } from './messages.ts';
 
 const VERSION = 'hfc1';
 const ENTRY_BYTES = 4 + 64;
-/** A grant shows its certificate with each use, so this many valid ones are remembered. */
-const REMEMBERED_MAX = 1_000;
+const ENDORSED_BYTES = THRESHOLD_BYTES + 64;
 
 export function signedText(claims: LeaseClaims): string {
   return `${VERSION}.${writeClaims(claims)}`;
@@ -31,10 +32,20 @@ export function writeCertificate(claims: LeaseClaims, signatures: readonly Bytes
   return `${signedText(claims)}.${toBase64url(concatBytes(...signatures))}`;
 }
 
+/** A threshold signature takes long to check, so guards first check the holder's. Otherwise a stranger could keep them busy. */
+export function endorse(claims: LeaseClaims, signature: Bytes, holder: SignerKey): string {
+  const endorsement = sign(null, utf8(writeCertificate(claims, [signature])), holder.secret);
+  return writeCertificate(claims, [signature, endorsement]);
+}
+
 /** `request` is the signed request for the claims. Errors: those of `askWitnesses`. */
 export async function getCertificate(
   policy: Policy,
-  { claims, request }: { readonly claims: LeaseClaims; readonly request: string },
+  {
+    claims,
+    request,
+    holder,
+  }: { readonly claims: LeaseClaims; readonly request: string; readonly holder: SignerKey },
   options: AskOptions,
 ): Promise<string> {
   const text = signedText(claims);
@@ -69,51 +80,53 @@ export async function getCertificate(
       verifyThreshold(threshold, { text, signature: share }, id);
     signature = await combineShares(await collect('sign-share', isShare));
   }
-  return writeCertificate(claims, [signature]);
+  return endorse(claims, signature, holder);
 }
 
 export class CertificateVerifier {
   readonly #policy: Policy;
-  readonly #valid = new Map<string, VerifiedCertificate>();
+  readonly #valid = new RecentResults<VerifiedCertificate>();
 
   constructor(policy: Policy) {
     this.#policy = policy;
   }
 
   /** Does not check the expiry. Errors: `proof-invalid`, `permission-denied`. */
-  async verify(certificate: string): Promise<VerifiedCertificate> {
-    const known = this.#valid.get(certificate);
-    if (known) return known;
+  verify(certificate: string): Promise<VerifiedCertificate> {
+    return this.#valid.get(certificate, () => this.#verify(certificate));
+  }
+
+  async #verify(certificate: string): Promise<VerifiedCertificate> {
     const [version, encoded = '', signature = '', more] = `${certificate}`.split('.', 4);
     const claims = version === VERSION && more === undefined && parseClaims(encoded);
     if (!claims) throw new HoldfastError('proof-invalid', 'this is not a certificate of witnesses');
-    findHolder(this.#policy, claims);
-    if (
-      !(await isSignedByQuorum(this.#policy, signedText(claims), fromBase64url(signature) ?? EMPTY))
-    ) {
+    if (!(await isSignedByQuorum(this.#policy, claims, fromBase64url(signature) ?? EMPTY))) {
       throw new HoldfastError('proof-invalid', 'too few witnesses have signed this certificate');
     }
     const key = grantKeyOf(claims);
-    const verified: VerifiedCertificate = {
-      ...claims,
-      isSigned: (message, bytes) => verify(null, message, key, bytes),
-    };
-    if (this.#valid.set(certificate, verified).size > REMEMBERED_MAX)
-      this.#valid.delete(this.#valid.keys().next().value!);
-    return verified;
+    return { ...claims, isSigned: (message, bytes) => verify(null, message, key, bytes) };
   }
 }
 
-async function isSignedByQuorum(policy: Policy, text: string, signature: Bytes): Promise<boolean> {
+async function isSignedByQuorum(
+  policy: Policy,
+  claims: LeaseClaims,
+  bytes: Bytes,
+): Promise<boolean> {
   const { threshold, witnesses } = policy;
-  if (threshold && signature.length === THRESHOLD_BYTES)
-    return await verifyThreshold(threshold, { text, signature });
+  const holder = findHolder(policy, claims);
+  const text = signedText(claims);
+  if (!threshold || bytes.length !== ENDORSED_BYTES) {
+    const keys = witnesses.map(({ key }) => key);
+    return countSigners(text, bytes, keys) >= requiredSigners(policy);
+  }
+  const [signature, endorsement] = [
+    bytes.subarray(0, THRESHOLD_BYTES),
+    bytes.subarray(THRESHOLD_BYTES),
+  ];
   return (
-    countSigners(
-      text,
-      signature,
-      witnesses.map(({ key }) => key),
-    ) >= requiredSigners(policy)
+    verify(null, utf8(writeCertificate(claims, [signature])), holder.key, endorsement) &&
+    (await verifyThreshold(threshold, { text, signature }))
   );
 }
 

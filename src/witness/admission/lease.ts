@@ -97,7 +97,7 @@ export class WitnessedLease implements Certification {
     const timeout = Math.min(ANSWER_MS_MAX, Math.ceil(this.#leaseMs / 3));
     this.certificate = await getCertificate(
       policy,
-      { claims, request },
+      { claims, request, holder },
       { clock, fetch, signal, timeout },
     );
     // A late answer does not revive the lease.

@@ -5,10 +5,10 @@ import { systemRandom } from '../../base/node/system.ts';
 import type { Certification } from '../../model/certification.ts';
 import { abortError, errorMessage, HoldfastError, withOutcome } from '../../model/errors.ts';
 import type { WitnessGroup } from '../group.ts';
-import { checkMark, listUpdates, markKey, signCommit, type Writer } from './commit.ts';
+import { checkMark, hashCommit, markKey, readMark, signCommit, type Writer } from './commit.ts';
 import type { KeeperRequest } from './keeper.ts';
 import type { Head, MetadataLog, State } from './log.ts';
-import { lookUp, type Update } from './trie.ts';
+import type { Update } from './trie.ts';
 import { exchangeHeads } from './witnessing.ts';
 
 const RETRY_MS_MAX = 200;
@@ -23,6 +23,8 @@ export interface Call {
 
 export interface Holder extends Writer {
   readonly certification: Certification;
+  /** The number of the log at its last commit. A keeper that has stood by must catch up. */
+  atLeast: number;
 }
 
 /** The state includes every commit that was acknowledged or read before this call. */
@@ -50,31 +52,35 @@ export async function commitChanges(
   const key = markKey(holder);
   let isInDoubt = false;
   try {
-    // An old state does no harm here, because its next number is taken.
-    let state = await retry(call, 'the keeper', () => askKeeper(call, { atLeast: 0, keys: [key] }));
+    // A commit that is signed for an old mark can never land.
+    const { atLeast } = holder;
+    let state = await retry(call, 'the keeper', () => askKeeper(call, { atLeast, keys: [key] }));
     for (;;) {
       checkMark(state.trie, holder);
-      const before = lookUp(state.trie, key);
+      const { number } = state.head;
+      const previous = readMark(state.trie, holder).digest;
       const commit = signCommit(
-        { origin: call.log.origin, head: state.head, changes },
+        { origin: call.log.origin, previous, changes },
         holder.certification,
       );
       // A fence changes no file, and may be repeated.
       isInDoubt = changes.length > 0;
       state = await retry(call, 'the keeper', async () => {
         const answer = await askKeeper(call, { commit });
-        if (answer.head.number >= commit.number) return answer;
-        throw new HoldfastError('unavailable', `it has not certified commit ${commit.number}`);
+        if (answer.head.number > number && readMark(answer.trie, holder).digest !== previous)
+          return answer;
+        throw new HoldfastError('unavailable', 'it has not certified the commit');
       });
-      const after = lookUp(state.trie, key);
-      if (after === listUpdates(commit, holder)[0]![1]) break;
-      if (after === before || state.head.number === commit.number) isInDoubt = false;
+      const mark = readMark(state.trie, holder);
+      if (mark.digest === hashCommit(commit)) break;
+      if (mark.previous === previous) isInDoubt = false;
       if (isInDoubt)
         throw new HoldfastError(
           'stale',
           `a later commit under "${holder.lock}" hides whether this one was applied`,
         );
     }
+    holder.atLeast = state.head.number;
     await askForHeads(call, state.head);
   } catch (error) {
     throw withOutcome(HoldfastError.from(error), isInDoubt ? 'unknown' : 'rejected');

@@ -2,16 +2,21 @@
  * The rules of a commit, which the holder, the keeper and each witness apply. The trie has two kinds of leaves:
  *
  *   file/PATH   SIZE SHA256
- *   mark/LOCK   TOKEN GRANT-KEY DIGEST, of the last commit under that lock
+ *   mark/LOCK   TOKEN GRANT-KEY DIGEST PREVIOUS, of the last commit under that lock
+ *
+ * A holder signs the digest of the previous commit under its lock. So a commit lands at most once, never after another
+ * one of that lock, and commits of different locks do not disturb each other.
  */
+
 import { createHash } from 'node:crypto';
 import { fromBase64url, toBase64url } from '../../base/base64url.ts';
 import { type Bytes, EMPTY, utf8 } from '../../base/bytes.ts';
+import { systemRandom } from '../../base/node/system.ts';
 import { lockOfPath } from '../../guard/grants/declared-lock.ts';
 import { matchesLock } from '../../guard/grants/guard-options.ts';
 import type { Certification, LeaseClaims, Witnesses } from '../../model/certification.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import type { Head, MetadataLog, State } from './log.ts';
+import type { MetadataLog, State } from './log.ts';
 import { hashJson, listLeaves, lookUp, type Trie, type Update } from './trie.ts';
 
 /** With these limits, a commit and its proof fit into one request and one write. */
@@ -28,8 +33,10 @@ export interface FileMetadata {
 
 export interface Commit {
   readonly origin: string;
-  readonly number: number;
-  readonly oldRoot: string;
+  /** The digest of the last commit under the lock. Empty for the first. */
+  readonly previous: string;
+  /** Random, so that the proof of an earlier, equal commit cannot acknowledge this one. */
+  readonly nonce: string;
   /** By path. A commit without changes is a fence. */
   readonly changes: readonly Update[];
   readonly certificate: string;
@@ -39,27 +46,27 @@ export interface Commit {
 export type Writer = Pick<LeaseClaims, 'lock' | 'token' | 'key'>;
 
 export function signCommit(
-  { origin, head, changes }: Pick<Commit, 'origin' | 'changes'> & { readonly head: Head },
+  { origin, previous, changes }: Pick<Commit, 'origin' | 'previous' | 'changes'>,
   grant: Pick<Certification, 'certificate' | 'sign'>,
 ): Commit {
   const commit = {
     origin,
-    number: head.number + 1,
-    oldRoot: head.root,
+    previous,
+    nonce: toBase64url(systemRandom.bytes(16)),
     changes,
     certificate: grant.certificate,
   };
   return { ...commit, signature: toBase64url(grant.sign(signedBytes(commit))) };
 }
 
-function hashCommit({
+export function hashCommit({
   origin,
-  number,
-  oldRoot,
+  previous,
+  nonce,
   changes,
   certificate,
 }: Omit<Commit, 'signature'>): string {
-  return hashJson([origin, number, oldRoot, changes, certificate]);
+  return hashJson([origin, previous, nonce, changes, certificate]);
 }
 
 function signedBytes(commit: Omit<Commit, 'signature'>): Bytes {
@@ -74,19 +81,14 @@ export async function readCommit(
   given: unknown,
   certificates: Pick<Witnesses, 'verify'>,
 ): Promise<{ commit: Commit; writer: Writer }> {
-  const { origin, number, oldRoot, changes, certificate, signature } = (given ?? {}) as Commit;
-  const areTexts = [origin, oldRoot, certificate, signature].every(
+  const { origin, previous, nonce, changes, certificate, signature } = (given ?? {}) as Commit;
+  const areTexts = [origin, previous, nonce, certificate, signature].every(
     (one) => typeof one === 'string',
   );
-  if (
-    !areTexts ||
-    !Number.isSafeInteger(number) ||
-    !Array.isArray(changes) ||
-    !changes.every(isChange)
-  ) {
+  if (!areTexts || !Array.isArray(changes) || !changes.every(isChange)) {
     throw invalidArgument('this is not a signed commit');
   }
-  const commit = { origin, number, oldRoot, changes, certificate, signature };
+  const commit = { origin, previous, nonce, changes, certificate, signature };
   const writer = await certificates.verify(certificate);
   if (writer.isSigned(signedBytes(commit), fromBase64url(signature) ?? EMPTY))
     return { commit, writer };
@@ -104,12 +106,15 @@ function isChange(change: unknown): boolean {
 /** Returns the updates of the trie. Errors: `stale`, and those of `checkPaths`. */
 export function admitCommit(
   log: MetadataLog,
-  { head, trie }: State,
+  { trie }: State,
   { commit, writer }: { readonly commit: Commit; readonly writer: Writer },
 ): Update[] {
-  const { origin, number, oldRoot, changes } = commit;
-  if (origin !== log.origin || number !== head.number + 1 || oldRoot !== head.root) {
-    throw new HoldfastError('stale', `this does not follow commit ${head.number} of ${log.origin}`);
+  const { origin, previous, changes } = commit;
+  if (origin !== log.origin || previous !== readMark(trie, writer).digest) {
+    throw new HoldfastError(
+      'stale',
+      `this does not follow the last commit under "${writer.lock}" in ${log.origin}`,
+    );
   }
   const paths = changes.map(([path]) => path);
   checkPaths(log, writer, paths);
@@ -120,7 +125,10 @@ export function admitCommit(
 /** The mark comes first. */
 export function listUpdates(commit: Commit, writer: Writer): Update[] {
   const files = commit.changes.map(([path, value]): Update => [fileKey(path), value]);
-  return [[markKey(writer), `${writer.token} ${writer.key} ${hashCommit(commit)}`], ...files];
+  return [
+    [markKey(writer), `${writer.token} ${writer.key} ${hashCommit(commit)} ${commit.previous}`],
+    ...files,
+  ];
 }
 
 /** Errors: `invalid-argument`, `wrong-lock`. */
@@ -145,13 +153,21 @@ export function checkPaths(
 /** Errors: `stale`. */
 export function checkMark(trie: Trie, writer: Writer): void {
   const { lock, token } = writer;
-  const [digits = 0, key] = lookUp(trie, markKey(writer))?.split(' ') ?? [];
-  const mark = Number(digits);
+  const { token: mark, key } = readMark(trie, writer);
   if (token > mark || (token === mark && key === writer.key)) return;
   throw new HoldfastError('stale', `"${lock}" has a newer holder, with token ${mark}`, {
     token,
     mark,
   });
+}
+
+export function readMark(
+  trie: Trie,
+  writer: Pick<Writer, 'lock'>,
+): { token: number; key: string; digest: string; previous: string } {
+  const [token = 0, key = '', digest = '', previous = ''] =
+    lookUp(trie, markKey(writer))?.split(' ') ?? [];
+  return { token: Number(token), key, digest, previous };
 }
 
 export function markKey({ lock }: Pick<Writer, 'lock'>): string {

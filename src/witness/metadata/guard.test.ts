@@ -141,6 +141,48 @@ test.each([
   await orders.verify('42.json', content);
 });
 
+test('the answers to an earlier commit do not acknowledge an equal one', async () => {
+  const { hf, witnesses, keeper, open } = await start();
+  await using grant = await hf.lock('orders/42', { witnesses, ttl: '1m' }).acquire();
+  const answers: string[] = [];
+  const recording = await open(
+    async (request) => answers[answers.push(await keeper.answer(request)) - 1]!,
+  );
+  const replaying = await open(async () => answers.shift() ?? '');
+  for (const data of ['busy', 'idle'])
+    await recording.enter(grant, (files) => files.record('42.json', data));
+  await expect(
+    replaying.enter(grant, (files) => files.record('42.json', 'busy')),
+  ).rejects.toMatchObject({ code: 'proof-invalid' });
+});
+
+test('commits under different locks do not make each other sign again', async () => {
+  const { keeper, open } = await start();
+  let writes = 0;
+  const guard = await open((request) => {
+    if (isWrite(request)) writes++;
+    return keeper.answer(request);
+  });
+  await Promise.all(
+    [...'12345678'].map((name) =>
+      guard.withLock(`orders/${name}`, (files) => files.record(name, '')),
+    ),
+  );
+  expect(writes).toBe(8);
+});
+
+test('a holder goes on with a keeper that has stood by', async () => {
+  const { hf, witnesses, keeper, open } = await start();
+  const keepers = [keeper, new LogKeeper(hf, witnesses, key)];
+  await keepers[1]!.load();
+  const guard = await open((request) => keepers[0]!.answer(request));
+  await guard.withLock('orders/42', async (files) => {
+    await files.record('42.json', 'first');
+    keepers.shift();
+    await files.record('42.json', 'second');
+  });
+});
+
 test('a commit that a later one hides is not signed again, and ends its handle', async () => {
   const { hf, witnesses, keeper, open, orders } = await start();
   await using grant = await hf.lock('orders/42', { witnesses }).acquire();
@@ -183,7 +225,7 @@ test('a witness signs one valid commit for each number, and a refusal changes no
     signCommit(
       {
         origin: log.origin,
-        head: state.head,
+        previous: '',
         changes: paths.map((path) => [path, hashContent('')]),
       },
       grant.certification!,

@@ -139,7 +139,8 @@ async function verifyHolder(
       'expected a grant that this process holds with the option `witnesses`',
     );
   const { lock, token, key } = await witnesses.verify(certification.certificate);
-  if (wanted === undefined || wanted === lock) return { lock, token, key, certification };
+  if (wanted === undefined || wanted === lock)
+    return { lock, token, key, certification, atLeast: 0 };
   throw new HoldfastError('wrong-lock', `the grant is of "${lock}", not of "${wanted}"`);
 }
 

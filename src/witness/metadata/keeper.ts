@@ -17,7 +17,7 @@ import { readText, requireGroup, type WitnessGroup } from '../group.ts';
 import { parseSecretKey, type SignerKey, signNote } from '../note.ts';
 import { BODY_BYTES_MAX } from '../requests.ts';
 import { applyPlan, put, readRecords, unchanged } from '../signer-store.ts';
-import { admitCommit, CHANGES_MAX, markKey, readCommit } from './commit.ts';
+import { admitCommit, CHANGES_MAX, markKey, readCommit, readMark } from './commit.ts';
 import { MetadataLog, type State } from './log.ts';
 import { hashJson, hashTrie, type Trie, type Update, update, writeProof } from './trie.ts';
 import { certifyCommit, exchangeHeads, type Proposal } from './witnessing.ts';
@@ -65,6 +65,8 @@ export async function openKeeper(hf: Client, options: KeeperOptions): Promise<Ke
     parseSecretKey(await readText(options.key, 'key')),
   );
   await keeper.load();
+  // The holder of a stored proposal may be about to be revoked. If witnesses are down, the next commit tries again.
+  await keeper.catchUp().catch(() => {});
   return keeper;
 }
 
@@ -97,8 +99,7 @@ export class LogKeeper implements Keeper {
       keys.every((key) => typeof key === 'string');
     if (typeof atLeast !== 'number' || !(areKeys || keys === undefined))
       throw invalidArgument('this is not a request for a keeper');
-    if (!this.#state || this.#state.head.number < atLeast)
-      await this.#inTurn(() => this.#catchUp());
+    if (!this.#state || this.#state.head.number < atLeast) await this.#inTurn(() => this.catchUp());
     return JSON.stringify(this.#prove(keys));
   }
 
@@ -111,10 +112,10 @@ export class LogKeeper implements Keeper {
     const signed = await readCommit(given, this.#group);
     const { commit, writer } = signed;
     return await this.#inTurn(async () => {
-      const stored = await this.#catchUp();
+      const stored = await this.catchUp();
       const { head, trie } = this.#state!;
-      // If the number is taken, the mark shows the holder by which commit.
-      if (commit.number > head.number) {
+      // Otherwise the mark shows the holder which commit has come instead.
+      if (commit.previous === readMark(trie, writer).digest) {
         const updates = admitCommit(this.#log, { head, trie }, signed);
         const { checkpoint } = this.#log.draftHead(head, hashTrie(update(trie, updates)));
         const before = this.#prove(updates.map(([key]) => key));
@@ -123,7 +124,7 @@ export class LogKeeper implements Keeper {
         if (Buffer.byteLength(JSON.stringify(proposal)) > BODY_BYTES_MAX)
           throw invalidArgument('this commit is too large: split it');
         await this.#save(stored, { head: head.text, pending: { proposal, updates } });
-        await this.#catchUp();
+        await this.catchUp();
       }
       return JSON.stringify(this.#prove([markKey(writer)]));
     });
@@ -137,7 +138,7 @@ export class LogKeeper implements Keeper {
   }
 
   /** Completes the stored proposal, if there is one. */
-  async #catchUp(): Promise<Stored> {
+  async catchUp(): Promise<Stored> {
     for (;;) {
       const stored = await this.load();
       if (!stored.progress?.pending) return stored;

@@ -1,8 +1,10 @@
 /** Certificates with one signature. */
+
 import { Worker } from 'node:worker_threads';
 import { afterAll, afterEach, expect, test, vi } from 'vitest';
 import { type Sent, startLocalGroup } from '../../../test/support/witnesses.ts';
 import { ManualClock } from '../../base/clock.ts';
+import { endorse, writeCertificate } from '../admission/certificates.ts';
 import { toBase64 } from '../note.ts';
 import { calculate } from './curve-thread.ts';
 import { dealShares, readShare } from './threshold.ts';
@@ -41,10 +43,11 @@ const copied = (sent: Sent) => group.deliver({ ...sent, to: 'd' });
 
 test('a guard accepts one signature of three witnesses, and checks it once', async () => {
   const certificate = await certify();
-  expect(certificate.split('.').at(-1)).toHaveLength(64);
+  expect(certificate.split('.').at(-1)).toHaveLength(150);
   const guard = group.open();
   using checks = vi.spyOn(Worker.prototype, 'postMessage');
-  expect(await guard.verify(certificate)).toBe(await guard.verify(certificate));
+  await Promise.all([guard.verify(certificate), guard.verify(certificate)]);
+  await guard.verify(certificate);
   expect(checks).toHaveBeenCalledTimes(1);
 });
 
@@ -52,9 +55,28 @@ test('a guard with the threshold key also accepts a list of signatures', async (
   expect(await group.open().verify(await certify(list))).toMatchObject({ lock: `${locks}` });
 });
 
-test('a signature holds for its own claims only', async () => {
-  const mixed = (await certify()).slice(0, -64) + (await certify()).slice(-64);
-  await expect(group.open().verify(mixed)).rejects.toThrow('too few witnesses');
+test('a signature holds for its own claims only, and a stranger causes no slow check', async () => {
+  const claims = await group.open().verify(await certify());
+  const other = Buffer.from((await certify()).split('.')[2]!, 'base64url').subarray(0, 48);
+  using checks = vi.spyOn(Worker.prototype, 'postMessage');
+  for (const forged of [writeCertificate(claims, [other]), endorse(claims, other, group.keys.bob)])
+    await expect(group.open().verify(forged)).rejects.toThrow('too few witnesses');
+  expect(checks).not.toHaveBeenCalled();
+  await expect(group.open().verify(endorse(claims, other, group.keys.alice))).rejects.toThrow(
+    'too few witnesses',
+  );
+  expect(checks).toHaveBeenCalledTimes(1);
+});
+
+test('copies of a request cost a witness one signature', async () => {
+  const sent = vi.spyOn(group, 'network');
+  await certify();
+  using signatures = vi.spyOn(Worker.prototype, 'postMessage');
+  const copies = await Promise.all(
+    Array.from({ length: 20 }, () => group.deliver(sent.mock.calls[0]![0])),
+  );
+  expect(copies.every(({ ok }) => ok)).toBe(true);
+  expect(signatures).not.toHaveBeenCalled();
 });
 
 test('two of four shares make no signature; control: with a threshold of two they do', async () => {

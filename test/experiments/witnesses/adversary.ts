@@ -7,6 +7,7 @@ import type { Random } from '../../../src/base/random.ts';
 import type { LeaseClaims } from '../../../src/model/certification.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
 import {
+  endorse,
   signClaims,
   signedText,
   writeCertificate,
@@ -138,8 +139,15 @@ export class Adversary {
       bytes: await this.#sign(liar, claims),
     }));
     const all = [...(await Promise.all(own)), ...(this.#signatures.get(writeClaims(claims)) ?? [])];
-    if (this.#verifier.policy.threshold)
-      return writeCertificate(claims, [await combineShares(all.slice(0, this.#needed))]);
+    if (this.#verifier.policy.threshold) {
+      // Safety must not rest on the endorsement, so the adversary gets any that it wants.
+      const { alice, bob } = this.#group.keys;
+      return endorse(
+        claims,
+        await combineShares(all.slice(0, this.#needed)),
+        claims.holder === bob.text ? bob : alice,
+      );
+    }
     return writeCertificate(
       claims,
       Array.from({ length: this.#needed }, (_, i) => all[i % all.length]!.bytes),

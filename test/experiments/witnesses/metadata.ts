@@ -12,6 +12,7 @@ import {
   hashContent,
   listUpdates,
   readCommit,
+  readMark,
   signCommit,
 } from '../../../src/witness/metadata/commit.ts';
 import { guardMetadata } from '../../../src/witness/metadata/guard.ts';
@@ -94,14 +95,21 @@ class LyingKeeper {
   /** The holder goes on signing after its release, like a process that was paused before a signature. */
   async admit(name: 'alice' | 'bob', lock = 'orders/42') {
     const lease = draftLease(this.group.keys[name], { lock });
-    const certificate = await getCertificate(this.log.policy, lease, { timeout: '30s' });
+    const certificate = await getCertificate(
+      this.log.policy,
+      { ...lease, holder: this.group.keys[name] },
+      { timeout: '30s' },
+    );
     await post(this.group.members, 'release', lease.release);
     const grant = { certificate, sign: (bytes: Uint8Array) => sign(null, bytes, lease.secret) };
     return (
       changes: readonly Update[],
       { state = this.state, origin = this.log.origin } = {},
     ): Attempt => {
-      const commit = signCommit({ origin, head: state.head, changes }, grant);
+      const commit = signCommit(
+        { origin, previous: readMark(state.trie, lease.claims).digest, changes },
+        grant,
+      );
       this.seen.push({ state, commit, writer: lease.claims });
       return this.seen.at(-1)!;
     };
@@ -175,13 +183,13 @@ async function* listAttacks(
     state,
     commit: { ...from.commit, ...fields },
   });
-  const next = { number: valid.commit.number, oldRoot: state.head.root };
+  const next = { previous: valid.commit.previous };
   const trie = update(state.trie, [['file/7.json', PAID[1]]]);
   const draft = log.draftHead(state.head, hashTrie(trie));
   const head = {
     ...state.head,
     ...draft,
-    number: next.number,
+    number: state.head.number + 1,
     text: writeHead(draft, keeper.signAlone(draft.checkpoint)),
   };
   const twice = {
@@ -200,7 +208,7 @@ async function* listAttacks(
     'a dropped mark': { ...valid, updates: updates.slice(1) },
     'a repeated commit': altered(applied, {}),
     'a repeated fence': altered(keeper.seen.find(({ writer }) => writer === valid.writer)!, {}),
-    'a renumbered commit': altered(applied, next),
+    'a commit moved to the next place': altered(applied, next),
     'a withheld commit': withheld,
     'a withheld commit after the fence': altered(withheld, next),
     'a stale holder': alice([PAID]),
@@ -274,7 +282,7 @@ async function tryRollbacks(keeper: LyingKeeper): Promise<number> {
   return acknowledged + (await hide(() => keeper.apply(bob([UNPAID])).then(() => orders.list())));
 }
 
-/** Two holders sign the same number, and the keeper shows each commit to other witnesses first. */
+/** Two holders sign for the same mark, and the keeper shows each commit to other witnesses first. */
 async function tryFork(keeper: LyingKeeper): Promise<number> {
   const alice = await keeper.admit('alice');
   const bob = await keeper.admit('bob');

@@ -12,8 +12,8 @@ import { startPostgres } from '../../../test/support/servers/postgres.ts';
 import { startProxy } from '../../../test/support/servers/proxy.ts';
 import { eventually, within } from '../../../test/support/waiting.ts';
 import type { Engine } from '../contract.ts';
-import { toHoldfastError } from '../postgres/faults.ts';
-import { open } from '../postgres/open.ts';
+import { toHoldfastError } from './faults.ts';
+import { open } from './open.ts';
 
 test.each([
   ['40P01', 'unavailable', 'rejected'],
