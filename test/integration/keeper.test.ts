@@ -94,7 +94,7 @@ test('a log survives a keeper that is killed in a commit, and the replacement of
   const giveUp = new AbortController();
   const votes: number[] = [];
   group.network = async (sent) => {
-    if (sent.path !== '/sign-commit' || JSON.parse(sent.body).commit.number < 4)
+    if (sent.path !== '/sign-commit' || JSON.parse(sent.body).commit.changes.length === 0)
       return await group.deliver(sent);
     if (sent.to <= 'b' && votes.push((await group.deliver(sent)).status) === 2)
       await first.kill().then(() => giveUp.abort());
