@@ -189,11 +189,7 @@ export class Grant implements AsyncDisposable {
       this.#end('unreachable', ended.reason.message);
       void this.release();
     };
-    this.onEnd(() => {
-      const { releases } = this.context.sessions;
-      const releasing = certification.release().finally(() => releases.delete(releasing));
-      releases.add(releasing);
-    });
+    this.onEnd(() => void certification.release());
     if (ended.aborted) end();
     else onAbort(ended, end);
   }

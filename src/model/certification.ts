@@ -17,6 +17,8 @@ export interface CertifyRequest {
   readonly lock: string;
   readonly ttlMs: number;
   readonly wait: boolean;
+  /** Gets each attempt before its first request. Throws to prevent it. */
+  readonly onAttempt?: (lease: Certification) => void;
   readonly onRetry?: (error: HoldfastError) => void;
 }
 

@@ -75,20 +75,26 @@ test('a pause ends the grant before any timer has fired', async () => {
   expect(grant.ensureHeld).toThrow('did not renew');
 });
 
-test('closing the client waits for the release of the lease', async () => {
-  const { hf, lock } = await join('alice');
-  await lock.acquire();
-  group.network = (sent) => sleep(clock, 200).then(() => group.deliver(sent));
-  const sinceMs = clock.now();
-  expect(
-    await pass(
-      1_000,
-      hf.close().then(() => clock.now() - sinceMs),
-    ),
-  ).toBeGreaterThanOrEqual(200);
-  group.network = group.deliver;
-  await (await join('bob')).lock.acquire();
-});
+test.each(['held', 'not answered yet'])(
+  'closing the client waits for the release of a lease that is %s',
+  async (state) => {
+    const { hf, lock } = await join('alice');
+    if (state !== 'held')
+      group.network = (sent) => group.deliver(sent).then(() => new Promise(() => {}));
+    lock.acquire().catch(() => {});
+    await pass(200);
+    group.network = (sent) => sleep(clock, 200).then(() => group.deliver(sent));
+    const sinceMs = clock.now();
+    expect(
+      await pass(
+        1_000,
+        hf.close().then(() => clock.now() - sinceMs),
+      ),
+    ).toBeGreaterThanOrEqual(200);
+    group.network = group.deliver;
+    await (await join('bob')).lock.acquire();
+  },
+);
 
 test('holders that split the votes get the lock in turn', async () => {
   let requests = 0;

@@ -78,7 +78,7 @@ export class WitnessGroup implements Witnesses {
 
   /** Votes may be split between holders. Each then releases its votes, pauses at random, and asks with a higher token. */
   async certify(
-    { lock, ttlMs, wait, onRetry }: CertifyRequest,
+    { lock, ttlMs, wait, onAttempt, onRetry }: CertifyRequest,
     signal: AbortSignal,
   ): Promise<Certification | undefined> {
     const { policy, authority, clock, fetch } = this;
@@ -102,6 +102,7 @@ export class WitnessGroup implements Witnesses {
         token,
         ttlMs,
       });
+      onAttempt?.(lease);
       try {
         await lease.begin(signal);
         return lease;

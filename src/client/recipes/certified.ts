@@ -22,13 +22,14 @@ export async function acquireCertified(
     refusal = error;
     logRetry(error);
   };
+  const onAttempt = (lease: Certification): void => context.sessions.releaseAtClose(lease);
   for (;;) {
     const claim = await acquire(context, request, signal);
     if (!claim) return {};
     const { session } = claim;
     const giveBack = () => waitAtMost(clock, CONFIRMATION_MS, session.release(claim));
     const certification = await witnesses
-      .certify({ lock: names[0]!, ttlMs: session.ttlMs, wait, onRetry }, signal)
+      .certify({ lock: names[0]!, ttlMs: session.ttlMs, wait, onAttempt, onRetry }, signal)
       .catch(async (error) => {
         await giveBack();
         throw hasTimedOut(signal) ? notCertifiedError(name, refusal) : error;

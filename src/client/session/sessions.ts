@@ -7,6 +7,7 @@ import { abortable, onAbort } from '../../base/abort.ts';
 import { abortAfter, inBackground, waitAtMost, waitUntil } from '../../base/clock.ts';
 import { SharedCalls } from '../../base/shared-calls.ts';
 import type { OpenedSession, Operation, SessionRequest } from '../../engine/contract.ts';
+import type { Certification } from '../../model/certification.ts';
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { type Answer, Batches } from './batches.ts';
@@ -55,8 +56,8 @@ const IDLE_SESSIONS_MAX = 7;
 export class Sessions {
   /** Writes that `close` makes before it ends the sessions. */
   readonly lastWrites: Set<() => Promise<void>> = new Set();
-  /** Releases at witnesses that are on their way. `close` waits for them too. */
-  readonly releases: Set<Promise<void>> = new Set();
+  /** Leases at witnesses, until their release has ended. */
+  readonly #leases = new Set<Certification>();
   readonly #context: SessionContext;
   readonly #options: SessionOptions;
   readonly #ttlMs: number;
@@ -121,6 +122,13 @@ export class Sessions {
     limit.unlink();
   }
 
+  /** Errors: `closed`. */
+  releaseAtClose(lease: Certification): void {
+    this.#closing.signal.throwIfAborted();
+    this.#leases.add(lease);
+    onAbort(lease.ended, () => void lease.release().then(() => this.#leases.delete(lease)));
+  }
+
   /** Resolves when the engine has ended all sessions. */
   async close(): Promise<void> {
     this.#closing.abort(closedError());
@@ -129,7 +137,8 @@ export class Sessions {
       await waitAtMost(this.#context.clock, LAST_WRITES_MS_MAX, writes);
     }
     for (const session of this.#live.values()) session.lose('closed', 'the session was closed');
-    await Promise.all([...this.#ending.values(), ...this.releases]);
+    const releases = [...this.#leases].map((lease) => lease.release());
+    await Promise.all([...this.#ending.values(), ...releases]);
   }
 
   #find(key: string): Session | undefined {

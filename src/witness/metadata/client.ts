@@ -1,6 +1,8 @@
 /** Reads and commits through a keeper. It believes only proofs: not even an error of the keeper says what has happened. */
+
 import { abortable } from '../../base/abort.ts';
 import { backOff } from '../../base/backoff.ts';
+import type { SerialQueue } from '../../base/collections/serial-queue.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import type { Certification } from '../../model/certification.ts';
 import { abortError, errorMessage, HoldfastError, withOutcome } from '../../model/errors.ts';
@@ -25,6 +27,8 @@ export interface Holder extends Writer {
   readonly certification: Certification;
   /** The number of the log at its last commit. A keeper that has stood by must catch up. */
   atLeast: number;
+  /** One call at a time, because the mark shows only the last commit. */
+  readonly queue: SerialQueue;
 }
 
 /** The state includes every commit that was acknowledged or read before this call. */

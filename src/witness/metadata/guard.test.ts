@@ -171,6 +171,20 @@ test('commits under different locks do not make each other sign again', async ()
   expect(writes).toBe(8);
 });
 
+test('parallel work under one grant takes turns', async () => {
+  const { hf, witnesses, keeper, open } = await start();
+  await using grant = await hf.lock('orders/42', { witnesses }).acquire();
+  let commits = 0;
+  const guard = await open((request) => {
+    if (JSON.parse(request).commit) commits++;
+    return keeper.answer(request);
+  });
+  await Promise.all(
+    [...'abcd'].map((type) => guard.enter(grant, (files) => files.record(`42.${type}`, ''))),
+  );
+  expect(commits).toBe(8);
+});
+
 test('a holder goes on with a keeper that has stood by', async () => {
   const { hf, witnesses, keeper, open } = await start();
   const keepers = [keeper, new LogKeeper(hf, witnesses, key)];

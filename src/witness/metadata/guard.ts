@@ -7,7 +7,7 @@ import { TRY_TIMEOUT_MS, WAIT_OPTIONS, type WaitOptions } from '../../client/lim
 import type { GuardOptions } from '../../guard/grants/guard-options.ts';
 import type { Guard } from '../../guard/guard.ts';
 import { createGuard, type WorkScope } from '../../guard/handle.ts';
-import type { Witnesses } from '../../model/certification.ts';
+import type { Certification, Witnesses } from '../../model/certification.ts';
 import { parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
@@ -92,11 +92,14 @@ export async function guardMetadata(
     checkOptions(limits, WAIT_OPTIONS);
     return within(limits)((call) => readFresh(call, keys));
   };
+  const holders = new WeakMap<Certification, Holder>();
   const guard = createGuard<CertifiedFiles>(options, {
     async open(presented, scope, entry) {
-      const holder = await verifyHolder(presented as Grant, group, entry.lock);
+      const verified = await verifyHolder(presented as Grant, group, entry.lock);
+      const holder = holders.get(verified.certification) ?? verified;
+      holders.set(holder.certification, holder);
       checkPaths(log, holder, []);
-      await within(entry)((call) => commitChanges(call, holder, []));
+      await within(entry)((call) => holder.queue.next(() => commitChanges(call, holder, [])));
       return createHandle(holder, scope, within(entry));
     },
     close: async () => closing.abort(new HoldfastError('closed', 'the guard has been closed')),
@@ -140,17 +143,15 @@ async function verifyHolder(
     );
   const { lock, token, key } = await witnesses.verify(certification.certificate);
   if (wanted === undefined || wanted === lock)
-    return { lock, token, key, certification, atLeast: 0 };
+    return { lock, token, key, certification, atLeast: 0, queue: new SerialQueue() };
   throw new HoldfastError('wrong-lock', `the grant is of "${lock}", not of "${wanted}"`);
 }
 
 function createHandle(holder: Holder, scope: WorkScope, run: RunCall): CertifiedFiles {
-  // One call at a time, because the mark shows only the last commit.
-  const queue = new SerialQueue();
   let doubt: HoldfastError | undefined;
   const inTurn = <T>(paths: readonly string[], work: (call: Call) => Promise<T>): Promise<T> =>
     run((call) =>
-      queue.next(async () => {
+      holder.queue.next(async () => {
         // The commit in doubt could still land, after a read that has missed it.
         if (doubt) throw doubt;
         checkPaths(call.log, holder, paths);
