@@ -6,9 +6,8 @@ import { mkdirSync, readdirSync, renameSync, rmSync, statSync, writeFileSync } f
 import { join } from 'node:path';
 import { buildSync } from 'esbuild';
 
-/** Examples run this file from a bundle. */
-const isBundled = import.meta.url.includes('/.cache/bundled/');
-const ROOT = new URL(isBundled ? '../..' : '..', import.meta.url).pathname;
+/** Examples run this file from a bundle, and benchmarks from a compiled copy. */
+const ROOT = new URL('..', import.meta.url).pathname.replace(/\.cache\/(bench\/)?$/, '');
 /** Two folders below the root, because the sources find the console at `../../dist`. */
 const FOLDER = join(ROOT, '.cache/bundled');
 const KEPT_MS = 7 * 86_400_000;
