@@ -20,7 +20,7 @@ import {
  * numbers and the file system.
  */
 const COMMON = ['base', 'base/node', 'model'] as const;
-const ENGINE = [...COMMON, 'engine/contract.ts', 'engine'] as const;
+const ENGINE = [...COMMON, 'engine/contract.ts', 'engine/pages.ts', 'engine'] as const;
 const KV = [...COMMON, 'kv/model', 'kv/contract.ts', 'kv'] as const;
 const CLIENT = [...COMMON, 'engine/contract.ts', 'client', 'client/schedule'] as const;
 
@@ -50,11 +50,12 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
     'engine/etcd',
   ],
 
-  client: [...CLIENT, 'engine/open.ts'],
+  client: [...CLIENT, 'engine/open.ts', 'engine/pages.ts'],
+  'engine/pages.ts': ['engine/contract.ts'],
   'client/schedule': CLIENT,
   'index.ts': [...CLIENT, 'engine/open.ts'],
   guard: [...COMMON, 'client/schedule'],
-  witness: [...CLIENT, 'engine', 'engine/open.ts', 'guard'],
+  witness: [...CLIENT, 'engine/pages.ts', 'engine/open.ts', 'guard'],
   integrations: [...CLIENT, 'guard', 'cli/run'],
   http: CLIENT,
   'integrations/redlock': [...CLIENT, 'engine/redis'],

@@ -107,7 +107,12 @@ async function waitForTurn(
   const turn = new Promise<void>((resolve) => {
     claim.onChange = resolve;
   });
+  const { clock, summaries } = context;
+  const [{ awaited }, sinceMs] = [claim, clock.now()];
   await abortable(turn, signal).finally(reportWait(context, request, claim));
+  // Candidates wait by design.
+  if (claim.loss || request.value !== undefined) return;
+  for (const name of awaited) summaries.countWait(name, clock.now() - sinceMs);
 }
 
 /** Leaves the queue, and returns the error for the caller. Its outcome is `unknown` while the claim may still exist. */

@@ -50,6 +50,7 @@ import { View } from './recipes/view.ts';
 import { Instrumentation, type Observer } from './report/instrumentation.ts';
 import { type LevelLogger, type Log, retryLogger, toLogFunction } from './report/log.ts';
 import { type Refusal, RefusalReporter } from './report/refusals.ts';
+import { SummaryReporter } from './report/summaries.ts';
 import type { Recurrence } from './schedule/expression.ts';
 import type { Schedule } from './schedule/schedule.ts';
 import { type ScheduleOptions, Scheduler } from './schedule/scheduler.ts';
@@ -261,7 +262,8 @@ export class Client implements AsyncDisposable {
       closed: this.#calls.signal,
       closing: () => this.#afterClose,
     };
-    this.#context = { ...shared, sessions: new Sessions(shared, options) };
+    const sessions = new Sessions(shared, options);
+    this.#context = { ...shared, sessions, summaries: new SummaryReporter(shared, sessions) };
     this.#refusals = new RefusalReporter(this.#context);
     this.#scheduler = new Scheduler(this.#context);
     this.schedules = new Schedules(this.#context, this.#scheduler);

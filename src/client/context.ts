@@ -1,7 +1,9 @@
 /** What the recipes of one client share. */
+
 import type { Drain } from './drain.ts';
 import type { Reader } from './reader.ts';
 import type { Instrumentation } from './report/instrumentation.ts';
+import type { SummaryReporter } from './report/summaries.ts';
 import type { SessionContext } from './session/context.ts';
 import type { Sessions } from './session/sessions.ts';
 
@@ -11,4 +13,5 @@ export interface ClientContext extends SessionContext {
   readonly drain: Drain;
   readonly reader: Reader;
   readonly sessions: Sessions;
+  readonly summaries: SummaryReporter;
 }

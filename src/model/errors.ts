@@ -80,7 +80,7 @@ export interface ErrorDetails {
   readonly reason?: LossReason;
   /** With `deadlock`: the names in the cycle, in order. */
   readonly cycle?: readonly string[];
-  /** With `not-acquired`: the current holder, and since when it has held the grant, in milliseconds since 1970. */
+  /** With `not-acquired`: the current holder, and since when it has held the grant, in milliseconds since 1970. With `stale`: the holder that has raised the mark. */
   readonly holder?: string | undefined;
   readonly sinceMs?: number | undefined;
   /** With `internal`: the fault has stopped the embedded store, which must be opened again. */

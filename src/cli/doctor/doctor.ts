@@ -16,6 +16,7 @@ import { type Finding, fault, ok, warning } from './finding.ts';
 import { checkGuard, type FreshGrant } from './guards.ts';
 import { checkPostgres } from './postgres.ts';
 import { checkRedis } from './redis.ts';
+import { checkTrouble } from './trouble.ts';
 
 const WAIT = '10s';
 const CYCLES = 10;
@@ -33,7 +34,8 @@ export const command = new Command('doctor')
   holdfast doctor --url etcd://10.0.0.1:2379
   holdfast doctor --guard ./orders                      also whether this guard accepts new locks
 
-Checks versions, clock, disk, file system, connection poolers, latency and guards, and what a Redis can forget. A state is
+Checks versions, clock, disk, file system, connection poolers, latency and guards, and what a Redis can forget. It also
+finds deadlocks, hot locks, long waits, refused writes, and failing and overdue schedules. A state is
 "ok", "warning" or "fault". With a fault, the exit code is ${EXIT.unavailable}.`)
   .option(
     '--guard <dir>',
@@ -47,9 +49,8 @@ Checks versions, clock, disk, file system, connection poolers, latency and guard
     const rows = findings.map(({ state, check, text }) => [state, check, text]);
     if (values.json) console.log(JSON.stringify(findings));
     else console.log(table(rows));
-    for (const { check, advice } of findings) {
-      if (advice && !values.json) console.log(`\n${check}: ${advice}`);
-    }
+    const steps = findings.flatMap(({ check, advice }) => (advice ? `\n${check}: ${advice}` : []));
+    if (!values.json) for (const step of new Set(steps)) console.log(step);
     return findings.some(({ state }) => state === 'fault') ? EXIT.unavailable : 0;
   });
 
@@ -68,6 +69,7 @@ async function examine(url: string, guards: readonly string[]): Promise<Finding[
     if (isDirectory(url)) findings.push(checkClock(undefined));
     else if (/^postgres/i.test(url)) findings.push(...(await checkPostgres(url, grant)));
     for (const directory of guards) findings.push(await checkGuard(directory, grant));
+    findings.push(...(await checkTrouble(hf)));
   } catch (error) {
     const advice = isDirectory(url) ? DIRECTORY_ADVICE : SERVER_ADVICE;
     findings.push(fault('locks', HoldfastError.from(error).message, advice));

@@ -6,6 +6,8 @@ export interface RefusalRecord {
   readonly guard: string;
   readonly resource: string;
   readonly holder?: string | undefined;
+  /** The holder that has raised the mark, or else the one that had the lock at the refusal. */
+  readonly newerHolder?: string | undefined;
   readonly mark?: Token | undefined;
   readonly times: number;
   readonly firstMs: number;

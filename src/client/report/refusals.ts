@@ -6,7 +6,9 @@
  * operation was refused all the same. Records are written at most once a second, however often a stale
  * holder tries.
  */
+import { abortable } from '../../base/abort.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
+import type { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import type { ClientContext } from '../context.ts';
 import { withLimits } from '../limits.ts';
@@ -23,6 +25,8 @@ export interface Refusal {
   /** Absent if the client presented no valid token. Such refusals are not recorded. */
   readonly token?: Token | undefined;
   readonly mark?: Token | undefined;
+  /** Its `details.holder` is the holder that has raised the mark. */
+  readonly error?: HoldfastError | undefined;
 }
 
 const RECORD_LIFE_MS = 86_400_000;
@@ -65,7 +69,17 @@ export class RefusalReporter {
     if (!pending) return;
     const lastMs = this.#context.clock.wall();
     const { times = 0, firstMs = lastMs } = pending.record ?? {};
-    pending.record = { guard, resource, holder, mark, times: times + 1, firstMs, lastMs };
+    const newerHolder = refusal.error?.details?.holder ?? pending.record?.newerHolder;
+    pending.record = {
+      guard,
+      resource,
+      holder,
+      newerHolder,
+      mark,
+      times: times + 1,
+      firstMs,
+      lastMs,
+    };
     this.#unsent.add(pending);
     this.#sending ??= this.#sendAll().finally(() => {
       this.#sending = undefined;
@@ -113,8 +127,25 @@ export class RefusalReporter {
     }
   }
 
+  /** A holder that knows of its loss is refused without a look at the mark. Most resources have the name of their lock. */
+  async #findNewerHolders(records: readonly PendingRecord[]): Promise<void> {
+    const { reader, closed } = this.#context;
+    const unknown = records.filter(({ record }) => !record!.newerHolder);
+    if (unknown.length === 0) return;
+    const queues = await reader.glanceAt(
+      [...new Set(unknown.map(({ record }) => record!.resource))],
+      closed,
+    );
+    for (const pending of unknown) {
+      const holders = queues?.find(({ name }) => name === pending.record!.resource)?.holders;
+      const newer = holders?.find(({ token }) => token > pending.token);
+      if (newer) pending.record = { ...pending.record!, newerHolder: newer.holder };
+    }
+  }
+
   async #write(records: readonly PendingRecord[], signal: AbortSignal): Promise<void> {
     const { sessions, namespace } = this.#context;
+    await abortable(this.#findNewerHolders(records.slice(-RECORDS_MAX)), signal);
     this.#session ??= await sessions.openUnrenewed(RECORD_LIFE_MS, signal);
     this.#reporterId ||= this.#session.id;
     const changes = records.slice(-RECORDS_MAX).map(({ token, number, record }) => ({

@@ -42,7 +42,12 @@ export function parseScheduleKey(rest: string): { readonly name: string; readonl
 
 export function parseState({ value, version }: StoredRecord): ScheduleState {
   const state = parseObject(value) as ScheduleState | undefined;
-  if (Array.isArray(state?.open) && typeof state.cron === 'string') return { ...state, version };
+  if (
+    Array.isArray(state?.open) &&
+    typeof state.cron === 'string' &&
+    typeof (state.recent ?? '') === 'string'
+  )
+    return { ...state, version };
   throw new HoldfastError('corrupt', `this is not the state of a schedule: ${value.slice(0, 80)}`);
 }
 

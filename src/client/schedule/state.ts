@@ -53,6 +53,8 @@ export interface ScheduleState extends Expression {
   readonly definedBy: string;
   /** When a tick last succeeded. */
   readonly doneMs?: number | undefined;
+  /** The last attempts, the oldest first: `+` for a success, `-` for a failure. */
+  readonly recent?: string | undefined;
   /** The holder that made the last step. It triggers the next tick. Other processes do so only if it fails to. */
   readonly by: string;
   /** When a process with this schedule last changed the state. */
@@ -123,6 +125,7 @@ const LOST_MAX = 5;
  * limit for due ticks.
  */
 export const OPEN_MAX = 100;
+const RECENT_MAX = 8;
 const BACK_OFF_MS_MAX = 3_600_000;
 
 /** Skips new ticks until `resume`, and holds back those that wait. A tick that runs goes on. */
@@ -197,10 +200,19 @@ export function start(
     const lost = `${LOST_MAX} processes were lost while they ran it, or blocked their event loop for longer than the TTL`;
     const about = { attempts, takenOver: LOST_MAX, refused };
     const report = { atMs, state: 'failed', why: lost, ...about } as const;
-    return { state: { ...state, open: others }, reports: [...reports, report], started: undefined };
+    return {
+      state: { ...state, open: others, recent: withAttempt(state, report) },
+      reports: [...reports, report],
+      started: undefined,
+    };
   }
   const started = { ...ready, attempts: attempts + 1, notBeforeMs: undefined };
   return { state: { ...state, open: [started, ...others] }, reports, started };
+}
+
+function withAttempt({ recent = '' }: ScheduleState, { state }: Outcome): string {
+  if (state === 'cancelled') return recent;
+  return (recent + (state === 'failed' ? '-' : '+')).slice(-RECENT_MAX);
 }
 
 /** How many attempts were lost with their process. */
@@ -249,14 +261,15 @@ export function finish(
   // The schedule was removed and defined again while the attempt ran.
   if (!tick) return { state, reports: [...reports, reportOf(attempt, outcome)] };
   const others = state.open.filter((one) => one !== tick);
+  const recent = withAttempt(state, outcome);
   if (outcome.state === 'failed' && tick.failures < retries) {
     const pauseMs = Math.min(backOffMs * 2 ** tick.failures, BACK_OFF_MS_MAX);
     const again = { ...tick, failures: tick.failures + 1, notBeforeMs: endedMs + pauseMs };
-    return { state: { ...state, open: [...others, again] }, reports };
+    return { state: { ...state, open: [...others, again], recent }, reports };
   }
   const report = reportOf({ ...attempt, tick }, outcome);
   const doneMs = outcome.state === 'done' ? endedMs : state.doneMs;
-  return { state: { ...state, open: others, doneMs }, reports: [...reports, report] };
+  return { state: { ...state, open: others, doneMs, recent }, reports: [...reports, report] };
 }
 
 /**

@@ -30,6 +30,11 @@ export class OwnClaim {
     this.#awaited = names;
   }
 
+  /** The names that it does not hold yet. */
+  get awaited(): readonly string[] {
+    return this.#awaited;
+  }
+
   get isWaiting(): boolean {
     return this.#awaited.length > 0 && !this.loss;
   }

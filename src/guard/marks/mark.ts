@@ -134,7 +134,7 @@ function hasPassedOn(grant: Position, mark: Mark): boolean {
 
 /** The error for a grant that this mark has refused: `stale`, or `too-old` for a floor. */
 export function refusalBy(mark: Mark, grant: VerifiedGrant): HoldfastError {
-  const details = { token: grant.token, mark: highestToken(mark) };
+  const details = { token: grant.token, mark: highestToken(mark), holder: mark.holder };
   if (!mark.isFloor) return new HoldfastError('stale', staleText(mark, grant), details);
   const text = `token ${grant.token} is too old, because the guard has forgotten marks up to ${mark.token} (forgetAfter): acquire the lock again`;
   return new HoldfastError('too-old', text, details);

@@ -1,0 +1,72 @@
+/**
+ * Tells the console which locks this client had to wait for, because the engine sees only the present. A free lock is
+ * not counted, and the summary is written on a session of its own, so no lock waits for it.
+ */
+import { abortAfter, inBackground, sleep } from '../../base/clock.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { reservedKey } from '../names.ts';
+import type { SessionContext } from '../session/context.ts';
+import type { Sessions } from '../session/sessions.ts';
+
+export const SUMMARY_EVERY_MS = 3_000;
+/** A summary outlives its successor's delay, and then ends by itself. */
+const LIFE_MS = 2 * SUMMARY_EVERY_MS;
+const COUNTED_MAX = 1_000;
+const REPORTED_MAX = 10;
+const WAITED_MS_MIN = 100;
+
+/** The grants of one lock that had to wait, within `SUMMARY_EVERY_MS`. A record is `{ waits }`. */
+export interface Waits {
+  readonly name: string;
+  count: number;
+  totalMs: number;
+}
+
+export class SummaryReporter {
+  readonly #context: SessionContext;
+  readonly #sessions: Sessions;
+  readonly #waits = new Map<string, Waits>();
+  #key: string | undefined;
+  #isRefused = false;
+
+  constructor(context: SessionContext, sessions: Sessions) {
+    this.#context = context;
+    this.#sessions = sessions;
+  }
+
+  /** `name` includes the namespace. */
+  countWait(name: string, waitedMs: number): void {
+    if (this.#isRefused) return;
+    // A summary only informs, so it may be lost.
+    if (this.#waits.size === 0) this.#reportLater().catch(() => {});
+    const waits = this.#waits.get(name) ?? { name, count: 0, totalMs: 0 };
+    if (this.#waits.size < COUNTED_MAX) this.#waits.set(name, waits);
+    waits.count++;
+    waits.totalMs += Math.round(waitedMs);
+  }
+
+  async #reportLater(): Promise<void> {
+    const { closed } = this.#context;
+    const clock = inBackground(this.#context.clock);
+    await sleep(clock, SUMMARY_EVERY_MS, closed);
+    const waits = [...this.#waits.values()]
+      .filter(({ totalMs }) => totalMs >= WAITED_MS_MIN)
+      .sort((a, b) => b.totalMs - a.totalMs);
+    this.#waits.clear();
+    if (waits.length === 0) return;
+    const limit = abortAfter(clock, SUMMARY_EVERY_MS, undefined, closed);
+    await this.#write(waits.slice(0, REPORTED_MAX), limit.signal).finally(limit.unlink);
+  }
+
+  async #write(waits: readonly Waits[], signal: AbortSignal): Promise<void> {
+    try {
+      const session = await this.#sessions.openUnrenewed(LIFE_MS, signal);
+      this.#key ??= this.#context.namespace + reservedKey('summary', `by-${session.id}`);
+      const changes = [{ key: this.#key, value: JSON.stringify({ waits }), isEphemeral: true }];
+      await session.send({ type: 'write', expect: [], holds: [], changes }, signal);
+    } catch (error) {
+      this.#isRefused =
+        HoldfastError.is(error, 'permission-denied') || HoldfastError.is(error, 'unsupported');
+    }
+  }
+}

@@ -1,0 +1,150 @@
+/** What needs attention. The console, `holdfast doctor` and the metrics all show these findings. Pure, also for browsers. */
+import type { Queue } from '../../engine/contract.ts';
+import type { Token } from '../../model/token.ts';
+import { claimantName } from '../report/describe-queue.ts';
+import type { RefusalRecord } from '../report/refusal-record.ts';
+import { type StoredSchedule, statusOf } from '../schedule/records.ts';
+import { type CycleStep, findCycles, findStuck } from './deadlocks.ts';
+
+/** What to do about each kind, the most urgent first. */
+export const ADVICE = {
+  deadlock: 'Break one of the locks. Then take them in one order, or together with hf.locks().',
+  'refused-write':
+    'The data is safe. Look for long pauses of that process, and for a TTL that is too short.',
+  'failing-schedule': 'The history of the schedule shows the errors.',
+  'overdue-schedule': 'No process with this schedule runs, or none reaches the engine.',
+  'long-wait': 'Find out why the holder takes so long.',
+  'hot-lock': 'Hold it for less time, or split it into a lock for each item.',
+} as const;
+
+export type FindingKind = keyof typeof ADVICE;
+
+export interface Finding {
+  readonly kind: FindingKind;
+  /** The lock with its namespace, the schedule, or the resource. */
+  readonly name: string;
+  readonly text: string;
+  readonly cycle?: readonly CycleStep[];
+}
+
+/** Of the grants that had to wait, in all clients. */
+export interface Contention {
+  readonly name: string;
+  readonly grantsPerSecond: number;
+  readonly meanWaitMs: number;
+}
+
+export interface Observations {
+  readonly atMs: number;
+  readonly queues: readonly Queue[];
+  /** The most waiting first. */
+  readonly contention: readonly Contention[];
+  readonly schedules: readonly StoredSchedule[];
+  /** The newest first. */
+  readonly refusals: readonly (RefusalRecord & { readonly token: Token })[];
+}
+
+export interface Lasting {
+  readonly name: string;
+  readonly holder: string;
+  readonly ms: number;
+}
+
+const LONG_WAIT_MS = 30_000;
+const RECENT_REFUSAL_MS = 15 * 60_000;
+const HOT = { grantsPerSecond: 2, meanWaiters: 2 };
+
+export function listFindings(seen: Observations): Finding[] {
+  const { atMs, queues, contention, schedules, refusals } = seen;
+  const cycles = findCycles(findStuck(queues, atMs));
+  const inCycles = new Set(cycles.flat().map(({ name }) => name));
+  return [
+    ...cycles.map(describeCycle),
+    ...refusals.filter(({ lastMs }) => atMs - lastMs < RECENT_REFUSAL_MS).map(describeRefusal),
+    ...schedules.flatMap(checkFailures),
+    ...schedules
+      .filter((one) => statusOf(one, atMs).state === 'late')
+      .map(
+        ({ name }): Finding => ({
+          kind: 'overdue-schedule',
+          name,
+          text: `"${name}" is due, and no process has started it`,
+        }),
+      ),
+    ...listLongest(seen, 'waiters')
+      .filter(({ name, ms }) => ms >= LONG_WAIT_MS && !inCycles.has(name))
+      .map(describeWait),
+    ...contention.flatMap(checkContention),
+  ];
+}
+
+/** The oldest holder or waiter of each lock, the longest first. Elections and groups last by design, and are left out. */
+export function listLongest(
+  { queues, atMs }: Pick<Observations, 'queues' | 'atMs'>,
+  side: 'holders' | 'waiters',
+): Lasting[] {
+  const oldest = queues.flatMap(({ name, [side]: [claim] }) => {
+    const sinceMs = claim?.heldSinceMs ?? claim?.sinceMs;
+    if (!claim || sinceMs === undefined || claim.value !== undefined) return [];
+    return { name, holder: claimantName(claim), ms: Math.max(0, atMs - sinceMs) };
+  });
+  return oldest.sort((a, b) => b.ms - a.ms);
+}
+
+function describeCycle(cycle: readonly CycleStep[]): Finding {
+  const steps = cycle.map(
+    ({ name, holder }, at) =>
+      `${holder} holds "${name}" and waits for "${cycle[(at + 1) % cycle.length]!.name}"`,
+  );
+  return {
+    kind: 'deadlock',
+    name: cycle[0]!.name,
+    text: `possible deadlock: ${steps.join('; ')}`,
+    cycle,
+  };
+}
+
+function describeRefusal({
+  resource,
+  holder,
+  newerHolder,
+  token,
+  times,
+}: Observations['refusals'][number]): Finding {
+  const who = `${holder ?? 'an unnamed holder'} with token ${token}`;
+  const after = newerHolder ? `, after ${newerHolder} had taken over` : '';
+  return {
+    kind: 'refused-write',
+    name: resource,
+    text: `"${resource}" refused ${who}${times > 1 ? ` ${times} times` : ''}${after}`,
+  };
+}
+
+function describeWait({ name, holder, ms }: Lasting): Finding {
+  return {
+    kind: 'long-wait',
+    name,
+    text: `${holder} has waited for "${name}" for ${Math.round(ms / 1_000)} s`,
+  };
+}
+
+/** One success must not hide a job that fails every other time. */
+function checkFailures({ name, state: { recent = '', paused } }: StoredSchedule): Finding[] {
+  const failures = recent.replaceAll('+', '').length;
+  if (paused || (failures < 2 && !recent.endsWith('-'))) return [];
+  return [
+    {
+      kind: 'failing-schedule',
+      name,
+      text: `"${name}" failed in ${failures} of its last ${recent.length} attempts`,
+    },
+  ];
+}
+
+function checkContention({ name, grantsPerSecond, meanWaitMs }: Contention): Finding[] {
+  // Little's law.
+  const meanWaiters = (grantsPerSecond * meanWaitMs) / 1_000;
+  if (grantsPerSecond < HOT.grantsPerSecond || meanWaiters < HOT.meanWaiters) return [];
+  const text = `"${name}" changes hands ${Math.round(grantsPerSecond)} times a second, and callers wait ${Math.round(meanWaitMs)} ms on average`;
+  return [{ kind: 'hot-lock', name, text }];
+}

@@ -1,0 +1,110 @@
+/** Reads what is going on in the namespace of a client. It opens no session and writes nothing. */
+import { parseObject } from '../../base/text.ts';
+import type { Page, PrefixQuery, Queue, StoredRecord } from '../../engine/contract.ts';
+import { readPages } from '../../engine/pages.ts';
+import { errorMessage } from '../../model/errors.ts';
+import type { ClientContext } from '../context.ts';
+import { type WaitOptions, withLimits } from '../limits.ts';
+import { reservedKey } from '../names.ts';
+import { SUMMARY_EVERY_MS, type Waits } from '../report/summaries.ts';
+import { parseSchedules, schedulesPrefix } from '../schedule/records.ts';
+import { findStuck, STUCK_QUEUES_MAX } from './deadlocks.ts';
+import { type Contention, type Finding, listFindings, type Observations } from './findings.ts';
+
+const ITEMS_MAX = 20_000;
+
+export interface Survey extends Observations {
+  readonly findings: readonly Finding[];
+  /** What could not be looked at. Only without gaps does a lack of findings mean that all is well. */
+  readonly gaps: readonly string[];
+}
+
+/** Errors: those of reading the locks. */
+export function survey(
+  context: ClientContext,
+  options: WaitOptions = { wait: '10s' },
+): Promise<Survey> {
+  const { engine, requests, reader, namespace, clock } = context;
+  const gaps: string[] = [];
+  const readAll = async <T extends Queue | StoredRecord>(
+    what: string,
+    prefix: string,
+    read: (query: PrefixQuery) => Promise<Page<T>>,
+  ): Promise<T[]> => {
+    const items: T[] = [];
+    for await (const page of readPages(read, prefix)) {
+      if (items.push(...page) <= ITEMS_MAX) continue;
+      gaps.push(`only the first ${items.length} ${what} were read`);
+      break;
+    }
+    return items;
+  };
+  return withLimits(context, options, async (signal) => {
+    const readRecords = <T>(
+      what: string,
+      prefix: string,
+      parse: (records: StoredRecord[]) => T[],
+    ): Promise<T[]> =>
+      readAll(what, prefix, (query) => reader.records(query, signal))
+        .then(parse)
+        .catch((error) => {
+          gaps.push(`${what} cannot be read: ${errorMessage(error)}`);
+          return [];
+        });
+    // Before the reads, so that a slow survey makes no lock seem stuck.
+    const atMs = clock.wall();
+    const [queues, contention, schedules, refusals] = await Promise.all([
+      readAll('locks', namespace, (query) =>
+        requests.retry((limit) => engine.queues(query, limit), signal),
+      ),
+      readRecords('summaries', namespace + reservedKey('summary', ''), addUpSummaries),
+      readRecords('schedules', schedulesPrefix(namespace), (records) =>
+        parseSchedules(records, namespace),
+      ),
+      readRecords('refused writes', namespace + reservedKey('refused', ''), parseRefusals),
+    ]);
+    if (findStuck(queues, atMs).length > STUCK_QUEUES_MAX)
+      gaps.push(`only ${STUCK_QUEUES_MAX} locks were searched for deadlocks`);
+    const seen = { atMs, queues, contention, schedules, refusals };
+    return { ...seen, findings: listFindings(seen), gaps };
+  });
+}
+
+/** Any client may have written the records, so damaged ones are left out. */
+function addUpSummaries(records: readonly StoredRecord[]): Contention[] {
+  const sums = new Map<string, Waits>();
+  for (const waits of records.flatMap(({ value }) => parseObject(value)?.waits)) {
+    const { name, count, totalMs } = Object(waits) as Waits;
+    if (
+      typeof name !== 'string' ||
+      ![count, totalMs].every((one) => Number.isFinite(one) && one > 0)
+    )
+      continue;
+    const sum = sums.get(name) ?? { count: 0, totalMs: 0 };
+    sums.set(name, { name, count: sum.count + count, totalMs: sum.totalMs + totalMs });
+  }
+  return [...sums.values()]
+    .sort((a, b) => b.totalMs - a.totalMs)
+    .map(({ name, count, totalMs }) => ({
+      name,
+      grantsPerSecond: (count * 1_000) / SUMMARY_EVERY_MS,
+      meanWaitMs: totalMs / count,
+    }));
+}
+
+function parseRefusals(records: readonly StoredRecord[]): Observations['refusals'][number][] {
+  return records
+    .map(
+      ({ key, value }) =>
+        ({
+          ...parseObject(value),
+          token: Number(key.split('/').at(-2)),
+        }) as Observations['refusals'][number],
+    )
+    .filter(
+      ({ resource, guard, holder = '', newerHolder = '', token, mark = 0, times, lastMs }) =>
+        [resource, guard, holder, newerHolder].every((one) => typeof one === 'string') &&
+        [token, mark, times, lastMs].every(Number.isFinite),
+    )
+    .sort((a, b) => b.lastMs - a.lastMs);
+}
