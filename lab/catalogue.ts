@@ -7,7 +7,7 @@ import { lamport } from './algorithms/lamport.ts';
 import { maekawa } from './algorithms/maekawa.ts';
 import { type LeaseOptions, majorityLease } from './algorithms/majority-lease.ts';
 import { grid } from './algorithms/quorums.ts';
-import { LINE, raymond, STAR } from './algorithms/raymond.ts';
+import { BINARY, LINE, raymond, STAR } from './algorithms/raymond.ts';
 import { ricartAgrawala } from './algorithms/ricart-agrawala.ts';
 import { suzukiKasami } from './algorithms/suzuki-kasami.ts';
 import { termAndVote } from './algorithms/term-and-vote.ts';
@@ -102,6 +102,14 @@ export const CATALOGUE: readonly KnownAlgorithm[] = [
     tolerates: ANY_ORDER,
     hasDeadline: false,
     costs: costs.raymondCosts(costs.starDistance),
+  },
+  {
+    name: 'Raymond, binary tree',
+    purpose: 'lock',
+    make: () => raymond(BINARY),
+    tolerates: ANY_ORDER,
+    hasDeadline: false,
+    costs: costs.raymondCosts(costs.binaryDistance),
   },
   {
     name: 'Raymond, line',

@@ -4,8 +4,12 @@
  */
 import type { Random } from '../src/base/random.ts';
 
+export type Link = readonly [from: number, to: number];
+
 export interface Message {
   readonly type: string;
+  /** The ring or tree, if the algorithm sends it along. The page draws it. */
+  readonly links?: readonly Link[];
 }
 
 /** What a member of the group knows about itself when it starts. Members are numbered from 0. */
@@ -15,6 +19,8 @@ export interface Member {
   readonly random: Random;
   /** The number of earlier starts of this member. A real process would keep it on its disk. */
   readonly incarnation: number;
+  /** The members that it can reach now, as the beacons of a radio tell it. Beacons are not counted as messages. */
+  findNeighbours(): number[];
 }
 
 export type Input<M extends Message = Message> =

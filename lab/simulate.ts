@@ -18,6 +18,7 @@ export interface Outcome {
   readonly events: number;
   readonly entries: number;
   readonly traffic: Traffic;
+  readonly channelMs: number;
   readonly exclusion: ExclusionCheck;
   readonly progress: ProgressCheck;
   /** The members that still believe at the end that they hold the lock, or lead. */
@@ -45,6 +46,6 @@ export function simulate(scenario: Scenario, limits: Limits): Outcome {
   const endMs = Math.max(world.nowMs, Number.isFinite(untilMs) ? untilMs : 0);
   const { holders } = exclusion;
   exclusion.finish(endMs);
-  const { events, entries, traffic } = world;
-  return { endMs, events, entries, traffic, exclusion, progress, holders, trace };
+  const { events, entries, traffic, channelMs } = world;
+  return { endMs, events, entries, traffic, channelMs, exclusion, progress, holders, trace };
 }

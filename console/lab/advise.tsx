@@ -1,4 +1,4 @@
-/** Recommends an algorithm for a system that the reader describes, as `holdfast lab advise` does. */
+/** Recommends what to use for a system that the reader describes, as `holdfast lab advise` does. */
 import { signal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
@@ -7,6 +7,7 @@ import {
   LOADS,
   MEDIA,
   MEMBERS_MAX,
+  RESOURCES,
   type Situation,
   TROUBLES,
   USUAL,
@@ -14,7 +15,6 @@ import {
 import { formatFigure } from '../../lab/settings/format.ts';
 import { Check, Select } from './choice-fields.tsx';
 import { startTask, taskError } from './start-task.ts';
-import { Table } from './table.tsx';
 
 const MEDIUM_TITLES: Readonly<Record<Situation['medium'], string>> = {
   links: 'links',
@@ -24,6 +24,12 @@ const MEDIUM_TITLES: Readonly<Record<Situation['medium'], string>> = {
 const LOAD_TITLES: Readonly<Record<Situation['load'], string>> = {
   light: 'seldom',
   saturated: 'all the time',
+};
+const RESOURCE_TITLES: Readonly<Record<Situation['resource'], string>> = {
+  service: 'a service or a device',
+  postgres: 'PostgreSQL, in long work',
+  redis: 'Redis',
+  rows: 'rows, in one short transaction',
 };
 type Limits = readonly [least: number, most: number];
 const MEMBERS: Limits = [2, MEMBERS_MAX];
@@ -45,6 +51,7 @@ function parseSituation(query: URLSearchParams): Situation {
     medium: MEDIA.find((name) => name === query.get('medium')) ?? USUAL.medium,
     load: LOADS.find((name) => name === query.get('load')) ?? USUAL.load,
     troubles: faults ? TROUBLES.filter((name) => faults.includes(name)) : USUAL.troubles,
+    resource: RESOURCES.find((name) => name === query.get('resource')) ?? USUAL.resource,
     liars: Math.floor(number('liars', LIARS)),
     checksTokens: query.get('guard') !== 'no',
   };
@@ -93,6 +100,12 @@ export function Advise({ query }: { readonly query: URLSearchParams }): JSX.Elem
           options={LOADS.map((name) => [name, LOAD_TITLES[name]])}
           onChoose={(name) => change('load', name)}
         />
+        <Select
+          label="The holder changes"
+          value={situation.resource}
+          options={RESOURCES.map((name) => [name, RESOURCE_TITLES[name]])}
+          onChoose={(name) => change('resource', name)}
+        />
         {count('Members that may lie', 'liars', liars, LIARS)}
         <Check
           label="with a guard"
@@ -120,23 +133,36 @@ export function Advise({ query }: { readonly query: URLSearchParams }): JSX.Elem
   );
 }
 
-function Answer({ notes, options }: Advice): JSX.Element {
+function Answer({ notes, options, plan }: Advice): JSX.Element {
   return (
     <>
+      <section class="panel plan">
+        <h2>{plan.title}</h2>
+        {plan.steps.map(([topic, text]) => (
+          <p key={topic}>
+            <b>{topic}:</b> {text}
+          </p>
+        ))}
+        {plan.code && <pre>{plan.code}</pre>}
+      </section>
+      <h2>If the members coordinate among themselves</h2>
       {notes.map((note) => (
         <p key={note}>{note}</p>
       ))}
-      <Table
-        head={['The best one first', '', 'Wait', 'Messages', 'Transmissions', 'With Holdfast']}
-        rows={options.map(({ name, reason, measured, holdfast }, i) => [
-          `${i + 1}. ${name}`,
-          reason,
-          formatFigure(measured.delayMs, 'ms'),
-          formatFigure(measured.messages, 'count'),
-          formatFigure(measured.transmissions, 'count'),
-          holdfast,
-        ])}
-      />
+      {options.map(({ name, reason, measured }, i) => (
+        <p key={name}>
+          <b>
+            {i + 1}. {name}
+          </b>
+          : {reason}
+          <br />
+          <span class="faint">
+            wait {formatFigure(measured.delayMs, 'ms')}, messages{' '}
+            {formatFigure(measured.messages, 'count')}, transmissions{' '}
+            {formatFigure(measured.transmissions, 'count')}
+          </span>
+        </p>
+      ))}
     </>
   );
 }

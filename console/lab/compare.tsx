@@ -35,8 +35,8 @@ export function Compare({ query }: { readonly query: URLSearchParams }): JSX.Ele
       <h1>Which algorithm fits?</h1>
       <h2>Messages for each time that the lock is taken</h2>
       <p>
-        The line is the formula. The dots are measured in your browser just now. The thin lines are
-        the other algorithms.
+        The line is the formula. The dots are measured in your browser just now. The scale is
+        logarithmic.
       </p>
       <Select
         label="Algorithm"
@@ -51,8 +51,9 @@ export function Compare({ query }: { readonly query: URLSearchParams }): JSX.Ele
       <p>
         Each field stands for {RUNS} random runs with one kind of fault. ✓ means that no late write
         was accepted, and that all members that work got the lock in the end. <i>Stops in 3</i>{' '}
-        means that in 3 runs some never got it. After a <i>crash</i>, one member stays away, a
-        different one in each run. With <i>leave</i>, several do, but never the first three.
+        means that in 3 runs some never got it, and <i>waits</i> that the majority stood still until
+        a partition ended. After a <i>crash</i>, one member stays away, a different one in each run.
+        With <i>leave</i>, several do, but never the first three.
       </p>
       <Table
         head={['', ...TROUBLES]}
@@ -66,16 +67,38 @@ export function Compare({ query }: { readonly query: URLSearchParams }): JSX.Ele
 }
 
 const SIZE_MAX = SIZES.at(-1)!;
-const [WIDTH, HEIGHT, EDGE] = [420, 240, 34];
-const x = (members: number): number => EDGE + (members / SIZE_MAX) * (WIDTH - EDGE - 10);
+const [WIDTH, HEIGHT, EDGE, LABELS_WIDTH, LABEL_HEIGHT] = [420, 320, 34, 160, 13];
+const x = (members: number): number => EDGE + (members / SIZE_MAX) * (WIDTH - EDGE - LABELS_WIDTH);
 
 function messagesOf(entry: KnownAlgorithm, members: number): number {
   return entry.costs[loadOf(entry)]!({ members, delayMs: 1, writeMs: 0 }).messages;
 }
 
+const MOST = Math.max(...LOCKS.map((lock) => messagesOf(lock, SIZE_MAX)));
+const y = (messages: number): number =>
+  HEIGHT - EDGE - (Math.log(messages) / Math.log(MOST)) * (HEIGHT - EDGE - 10);
+
+/** Names each curve at its end, or below the name before it. */
+function drawLabels(): JSX.Element[] {
+  const ends = LOCKS.map((lock) => ({ name: lock.name, end: y(messagesOf(lock, SIZE_MAX)) }));
+  const left = x(SIZE_MAX);
+  let top = -LABEL_HEIGHT;
+  return ends
+    .sort((a, b) => a.end - b.end)
+    .map(({ name, end }) => {
+      top = Math.max(end, top + LABEL_HEIGHT);
+      return (
+        <g key={name}>
+          <polyline points={`${left},${end} ${left + 10},${top}`} />
+          <text x={left + 12} y={top + 4}>
+            {name}
+          </text>
+        </g>
+      );
+    });
+}
+
 function Chart({ entry }: { readonly entry: KnownAlgorithm }): JSX.Element {
-  const most = Math.max(4, Math.ceil(messagesOf(entry, SIZE_MAX) * 1.1));
-  const y = (messages: number): number => HEIGHT - EDGE - (messages / most) * (HEIGHT - EDGE - 10);
   const line = (other: KnownAlgorithm): string =>
     Array.from({ length: SIZE_MAX - 1 }, (_, i) => i + 2)
       .map((members) => `${x(members)},${y(messagesOf(other, members))}`)
@@ -91,15 +114,16 @@ function Chart({ entry }: { readonly entry: KnownAlgorithm }): JSX.Element {
       {costs.value.map(({ members, messages }) => (
         <circle key={members} cx={x(members)} cy={y(messages)} r="5" fill="currentcolor" />
       ))}
+      {drawLabels()}
       {SIZES.map((size) => (
         <text key={size} x={x(size)} y={HEIGHT - 16}>
           {size}
         </text>
       ))}
-      <text x={WIDTH / 2} y={HEIGHT - 2}>
+      <text x={x(SIZE_MAX / 2)} y={HEIGHT - 2}>
         members
       </text>
-      {[0, Math.round(most / 2), most].map((messages) => (
+      {[1, 3, 10, 30, 100].map((messages) => (
         <text key={messages} x={EDGE / 2} y={y(messages) + 4}>
           {messages}
         </text>
@@ -112,5 +136,6 @@ function describeSafety(algorithm: string, trouble: Trouble): ComponentChildren 
   const result = safety.value.find((own) => own.algorithm === algorithm && own.trouble === trouble);
   if (!result) return '…';
   if (result.unsafe > 0) return <b class="damage">⚠ late write in {result.unsafe}</b>;
-  return result.stuck > 0 ? `stops in ${result.stuck}` : '✓';
+  if (result.stuck > 0) return `stops in ${result.stuck}`;
+  return result.halted > 0 ? `waits in ${result.halted}` : '✓';
 }

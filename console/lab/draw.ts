@@ -175,7 +175,7 @@ function drawPartitions({ context, picture, x, bottom, colours, members }: Canva
 }
 
 /** The room that the name of a write needs. */
-const WRITE_WIDTH = 30;
+const WRITE_WIDTH = 50;
 
 function drawWrites(canvas: Canvas): void {
   const { context, picture, x, width, bottom, colours, fromMs, toMs, atMs: nowMs } = canvas;
@@ -188,12 +188,12 @@ function drawWrites(canvas: Canvas): void {
     context.fillRect(left, bottom, 1, RESOURCE_HEIGHT);
     const next = seen[i + 1];
     const hasRoom = !next || x(next.atMs) - left > WRITE_WIDTH;
-    if (result === 'accepted' && hasRoom) context.fillText(`✓ ${member}`, left + 4, middle);
+    if (result === 'accepted' && hasRoom) context.fillText(`✓ by ${member}`, left + 4, middle);
   }
   context.font = `bold ${FONT}`;
   for (const { atMs, member, result } of seen.filter((write) => write.result !== 'accepted')) {
     context.globalAlpha = atMs > nowMs ? FUTURE : 1;
-    const text = `${result === 'stale' ? '⚠ late write accepted' : '✕ refused'}: ${member}`;
+    const text = `${result === 'stale' ? '⚠ late write accepted' : '✕ refused'}: member ${member}`;
     const [back, front] =
       result === 'stale' ? [colours.alarm, colours.raised] : [colours.raised, colours.ink];
     const length = context.measureText(text).width + 8;

@@ -1,9 +1,9 @@
 /** Buttons that pause, crash, delay and separate members at the time shown, and the list of what was done. */
-import { type ReadonlySignal, useSignal } from '@preact/signals';
+import type { ReadonlySignal, Signal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { describeFault } from '../../lab/trace.ts';
 import type { Fault } from '../../lab/world/scenario.ts';
-import { formatMs, roundUp } from './draw.ts';
+import { formatMs } from './draw.ts';
 import type { Picture } from './picture.ts';
 import type { RunState } from './run-state.ts';
 
@@ -11,15 +11,17 @@ export interface FaultsProps {
   readonly state: RunState;
   readonly picture: ReadonlySignal<Picture | undefined>;
   readonly nowMs: ReadonlySignal<number>;
-  readonly endMs: ReadonlySignal<number>;
+  /** How long a pause or a delay lasts. */
+  readonly forMs: ReadonlySignal<number>;
   readonly change: (changes: Partial<RunState>) => void;
 }
 
-export function Faults(props: FaultsProps): JSX.Element {
-  const { state, picture, nowMs, endMs, change } = props;
+export function Faults(
+  props: FaultsProps & { readonly typedMs: Signal<number | undefined> },
+): JSX.Element {
+  const { state, picture, nowMs, typedMs, change } = props;
   const { selected } = state;
-  const typedMs = useSignal<number | undefined>(undefined);
-  const forMs = typedMs.value ?? roundUp(endMs.value / 10);
+  const forMs = props.forMs.value;
   const atMs = +nowMs.value.toFixed(3);
   const holder = picture.value?.periods.findLast(({ state, fromMs, toMs }) => {
     return state === 'holds' && fromMs <= atMs && toMs > atMs;

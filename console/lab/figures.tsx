@@ -2,7 +2,7 @@
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
-import { type Figure, formatFigure } from '../../lab/settings/index.ts';
+import { type Figure, formatFigure, formatTheory } from '../../lab/settings/index.ts';
 import { startTask } from './start-task.ts';
 import { Table } from './table.tsx';
 
@@ -20,10 +20,12 @@ export function Figures({ setting }: { readonly setting: string }): JSX.Element 
       <h2>Theory and measurement</h2>
       <Table
         head={['Algorithm', 'What', 'Theory', 'Measured']}
-        rows={figures.value.map(({ choice, what, unit, theory, measured, isLimit }) => {
-          const expected = `${isLimit ? 'at most ' : ''}${formatFigure(theory, unit)}`;
-          return [choice, what, expected, formatFigure(measured, unit)];
-        })}
+        rows={figures.value.map((figure) => [
+          figure.choice,
+          figure.what,
+          formatTheory(figure),
+          formatFigure(figure.measured, figure.unit),
+        ])}
       />
     </section>
   );

@@ -1,5 +1,6 @@
 /** Turns the events of a run into what a diagram shows: periods of each member, messages, and writes to the resource. */
 import type { Overlap } from '../../lab/checks/exclusion.ts';
+import type { Message } from '../../lab/machine.ts';
 import type { Outcome } from '../../lab/simulate.ts';
 import type { Fault } from '../../lab/world/scenario.ts';
 
@@ -27,6 +28,7 @@ interface Sent {
   readonly from: number;
   readonly to: number;
   readonly type: string;
+  readonly links: Message['links'];
   /** `Infinity` if it is lost. */
   readonly arrivesAtMs: number;
 }
@@ -95,7 +97,7 @@ export function drawTrace({ trace, endMs, exclusion }: Outcome): Picture {
       }
       case 'send': {
         const { from, to, arrivesAtMs, message } = event;
-        messages.push({ atMs, from, to, arrivesAtMs, type: message.type });
+        messages.push({ atMs, from, to, arrivesAtMs, type: message.type, links: message.links });
         break;
       }
       case 'fault':

@@ -1,4 +1,4 @@
-/** A run as a space-time diagram: the reader chooses it, plays it, and breaks it by hand. */
+/** A run as a map and a space-time diagram: the reader chooses it, plays it, and breaks it by hand. */
 import { batch, computed, effect, signal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
@@ -10,8 +10,9 @@ import { Faults } from './faults.tsx';
 import { Figures } from './figures.tsx';
 import { Findings } from './findings.tsx';
 import type { Picture } from './picture.ts';
-import { correct, formatRun, parseRun, type RunState } from './run-state.ts';
+import { correct, formatRun, parseRun, type RunState, scenarioOf } from './run-state.ts';
 import { startTask, taskError } from './start-task.ts';
+import { WorldMap } from './world-map.tsx';
 
 const state = signal(parseRun(new URLSearchParams()).state);
 /** `undefined` until the reader moves through the time. */
@@ -27,13 +28,24 @@ const spanMs = computed(() => {
   const wantedMs = state.value.spanMs || roundUp((MESSAGES_IN_VIEW * endMs.value) / messages);
   return Math.max(endMs.value / 1e6, Math.min(wantedMs, endMs.value));
 });
-const nowMs = computed(() => chosenMs.value ?? spanMs.value / 2);
+/** A setting with a partition opens just after it. */
+const openingMs = computed(() => {
+  const { faults } = scenarioOf({ ...state.value, faults: [] });
+  const splitMs = faults?.find(({ type }) => type === 'partition')?.atMs ?? 0;
+  return Math.min(splitMs + spanMs.value / 2, endMs.value);
+});
+const nowMs = computed(() => chosenMs.value ?? openingMs.value);
+
+const typedMs = signal<number | undefined>(undefined);
+const forMs = computed(() => typedMs.value ?? roundUp(endMs.value / 10));
 
 function moveTo(ms: number): void {
   chosenMs.value = Math.max(0, Math.min(ms, endMs.value));
 }
 
 function change(changes: Partial<RunState>): void {
+  // A fault changes the number of messages, which would move the opening time.
+  if (changes.faults) chosenMs.value = nowMs.value;
   state.value = correct({ ...state.value, ...changes });
 }
 
@@ -111,6 +123,7 @@ export function Run(): JSX.Element {
     <article class="run">
       <ChoiceFields state={state.value} chooseRun={chooseRun} />
       {taskError.value && <p role="alert">{taskError}</p>}
+      <WorldMap {...{ picture, nowMs, spanMs, forMs, change }} state={state.value} />
       <Player />
       <Diagram {...{ picture, nowMs, spanMs, change }} state={state.value} />
       <p class="faint">
@@ -118,7 +131,7 @@ export function Run(): JSX.Element {
         Coloured background: several members believe that they hold the lock. Below: the writes that
         reach the resource.
       </p>
-      <Faults {...{ picture, nowMs, endMs, change }} state={state.value} />
+      <Faults {...{ picture, nowMs, forMs, typedMs, change }} state={state.value} />
       <Findings picture={picture.value} moveTo={moveTo} />
       <Figures setting={state.value.setting} />
     </article>

@@ -1,19 +1,20 @@
 /**
  * Recommends a way of coordinating. It runs every algorithm for locks in the described situation, and ranks them: first those
- * that are safe, then those that go on after a fault, then by cost.
+ * that are made for its faults and safe, then those that go on after a fault, then by cost.
  */
-import { CATALOGUE, type KnownAlgorithm } from '../catalogue.ts';
+import { CATALOGUE, findAlgorithm, type KnownAlgorithm } from '../catalogue.ts';
 import { formatFigure } from '../settings/format.ts';
 import type { Cost } from '../theory/costs.ts';
 import { type Damage, measureEntry, runWithFaults } from './measure.ts';
-import { partOfHoldfast } from './parts.ts';
-import type { Situation } from './situation.ts';
+import { makePlan, type Plan } from './plan.ts';
+import { needsThirdMember, type Situation, type Trouble } from './situation.ts';
 
 export { type Damage, RUNS, runWithFaults } from './measure.ts';
 export {
   LOADS,
   MEDIA,
   MEMBERS_MAX,
+  RESOURCES,
   type Situation,
   TROUBLES,
   type Trouble,
@@ -27,44 +28,59 @@ export interface Option extends Damage {
   readonly measured: Cost;
   /** Why to choose it, or why not. */
   readonly reason: string;
-  /** Which part of Holdfast does this. */
-  readonly holdfast: string;
+  /** The troubles of the situation that the algorithm is not made for, whatever a few runs show. */
+  readonly untolerated: readonly Trouble[];
 }
 
 export interface Advice {
-  /** What no algorithm can solve. */
+  /** How the runs differ from the situation, and what no algorithm can solve. */
   readonly notes: readonly string[];
   /** The best one first. */
   readonly options: readonly Option[];
+  readonly plan: Plan;
 }
 
-type Candidate = Omit<Option, 'reason' | 'holdfast'>;
+type Candidate = Omit<Option, 'reason'>;
+
+const SIMULATED_MEMBERS_MAX = 64;
 
 export function advise(situation: Situation): Advice {
+  const members = needsThirdMember(situation)
+    ? 3
+    : Math.min(situation.members, SIMULATED_MEMBERS_MAX);
+  const options = rankAlgorithms({ ...situation, members });
+  const best = options[0]!;
+  const winner = { ...findAlgorithm(best.name), waitMs: best.measured.delayMs };
+  return { notes: notesFor(situation, !failure(best)), options, plan: makePlan(situation, winner) };
+}
+
+function rankAlgorithms(situation: Situation): Option[] {
   const candidates = CATALOGUE.filter((entry) => isPossible(entry, situation)).map((entry) =>
     examine(entry, situation),
   );
-  const sound = candidates.filter((candidate) => !candidate.unsafe && !candidate.stuck);
+  const sound = candidates.filter((candidate) => !failure(candidate));
   const score = costOf(sound.length > 0 ? sound : candidates, situation);
-  const rank = ({ unsafe, stuck }: Candidate): number => (unsafe ? 2 : stuck ? 1 : 0);
-  const [best, ...others] = candidates.sort((a, b) => rank(a) - rank(b) || score(a) - score(b)) as [
-    Candidate,
-    ...Candidate[],
-  ];
-  const options = [
-    { ...best, reason: failure(best) ?? praise(best) },
-    ...others.map((other) => ({
-      ...other,
-      reason: failure(other) ?? compare(other, best, situation),
-    })),
-  ];
-  return {
-    notes: notesFor(situation, sound.length > 0),
-    options: options.map((option) => ({
-      ...option,
-      holdfast: partOfHoldfast(option.name, situation.delayMs),
-    })),
-  };
+  candidates.sort(
+    (a, b) =>
+      Math.sign(a.untolerated.length) - Math.sign(b.untolerated.length) ||
+      Math.sign(a.unsafe) - Math.sign(b.unsafe) ||
+      a.stuck - b.stuck ||
+      a.halted - b.halted ||
+      score(a) - score(b),
+  );
+  return candidates.map((candidate, i) => {
+    const verdict =
+      failure(candidate) ??
+      (i === 0 ? praise(candidate) : compare(candidate, candidates[0]!, situation));
+    return { ...candidate, reason: verdict + explainExcess(candidate) };
+  });
+}
+
+function explainExcess({ name, theory, measured }: Candidate): string {
+  const isAbove = measured.messages > 1.1 * (theory.messages ?? measured.messages);
+  return isAbove && findAlgorithm(name).hasDeadline
+    ? '; theory does not count its renewals and repeated requests'
+    : '';
 }
 
 /** The backup needs a third member that votes, and some quorums need a square number. */
@@ -81,6 +97,12 @@ function examine(entry: KnownAlgorithm, situation: Situation): Candidate {
     name: entry.name,
     theory: { ...traffic, ...(medium === 'links' && waitMs !== undefined && { delayMs: waitMs }) },
     measured: measureEntry(entry, situation),
+    untolerated: situation.troubles.filter(
+      (trouble) =>
+        !entry.tolerates.includes(
+          trouble === 'loss' ? 'lost' : trouble === 'leave' ? 'crash' : trouble,
+        ),
+    ),
     ...runWithFaults(entry, situation),
   };
 }
@@ -97,11 +119,11 @@ function costOf(
   return ({ measured }) => measured.delayMs / leastMs + measured[sent] / leastSent;
 }
 
-function failure({ runs, unsafe, stuck }: Candidate): string | undefined {
+function failure({ runs, unsafe, stuck, halted, untolerated }: Candidate): string | undefined {
   if (unsafe) return `unsafe: the resource accepted a late write in ${unsafe} of ${runs} runs`;
-  return stuck
-    ? `members still waited long after the last fault in ${stuck} of ${runs} runs`
-    : undefined;
+  if (stuck) return `members still waited long after the last fault in ${stuck} of ${runs} runs`;
+  if (halted) return `the majority stood still during a partition in ${halted} of ${runs} runs`;
+  return untolerated.length > 0 ? `not made for: ${untolerated.join(', ')}` : undefined;
 }
 
 function praise({ runs }: Candidate): string {
@@ -124,7 +146,7 @@ function compare(
   };
   add('delayMs', (value) => `waits ${formatFigure(value, 'ms')}`);
   add(sent, (value) => `needs ${formatFigure(value, 'count')} ${sent}`);
-  return parts.join(', and ');
+  return parts.join(', and ') || 'costs about the same';
 }
 
 /** What costs energy and time on a medium. */
@@ -132,23 +154,15 @@ function sentOn(medium: Situation['medium']): 'messages' | 'transmissions' {
   return medium === 'radio' ? 'transmissions' : 'messages';
 }
 
-function notesFor(
-  { members, troubles, liars, checksTokens }: Situation,
-  isSolved: boolean,
-): string[] {
+function notesFor(situation: Situation, isSolved: boolean): string[] {
   const notes: string[] = [];
   if (!isSolved) notes.push('No algorithm is both safe and able to go on here.');
-  if (!checksTokens) {
-    notes.push('The resource accepts late writes. Put a guard in front of it: docs/guards.');
+  if (needsThirdMember(situation)) {
+    notes.push('Two members cannot know which of them should go on, so the runs have a third one.');
   }
-  if (members === 2 && troubles.some((trouble) => trouble === 'crash' || trouble === 'partition')) {
-    notes.push('Two members cannot know which of them should go on. Add a third one that votes.');
-  }
-  if (liars > 0) {
-    const witnesses = 3 * liars + 1;
-    notes.push(
-      `All of these trust every member. Let ${witnesses} witnesses sign the tokens, and guards require ${2 * liars + 1} signatures: docs/witnesses.md.`,
-    );
-  }
+  if (situation.members > SIMULATED_MEMBERS_MAX)
+    notes.push(`The costs of the algorithms are those of ${SIMULATED_MEMBERS_MAX} members.`);
+  if (situation.liars > 0)
+    notes.push('None of these algorithms survives a lie, and no member lies in the runs.');
   return notes;
 }

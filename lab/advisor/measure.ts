@@ -10,7 +10,6 @@ import {
   RECOVERY,
   type Situation,
   scenarioWithFaults,
-  sized,
 } from './situation.ts';
 
 export interface Damage {
@@ -19,6 +18,8 @@ export interface Damage {
   readonly unsafe: number;
   /** In how many runs members still waited long after the last fault. */
   readonly stuck: number;
+  /** In how many runs the majority stood still during a partition. */
+  readonly halted: number;
 }
 
 export const RUNS = 12;
@@ -38,14 +39,30 @@ export function runWithFaults(entry: KnownAlgorithm, situation: Situation): Dama
     runs: RUNS,
     unsafe: outcomes.filter(({ exclusion }) => exclusion.staleEffects.length > 0).length,
     stuck: outcomes.filter(isStuck).length,
+    halted: outcomes.filter((_, seed) => haltsMajority(entry, group, seed)).length,
   };
+}
+
+/** The partition is the only fault of this run, because a crash beside it may leave no majority. */
+function haltsMajority(entry: KnownAlgorithm, situation: Situation, seed: number): boolean {
+  if (!situation.troubles.includes('partition')) return false;
+  const scenario = scenarioWithFaults(entry, { ...situation, troubles: ['partition'] }, seed);
+  const cutOff = scenario.faults!.flatMap((fault) =>
+    fault.type === 'partition' ? fault.groups.flat() : [],
+  );
+  if (2 * cutOff.length >= situation.members) return false;
+  const untilMs = faultsEndMs(situation);
+  const { waiting } = simulate(scenario, { untilMs }).progress;
+  return scenario.workload.requesters!.every(
+    (id) => cutOff.includes(id) || (waiting.get(id) ?? untilMs) < untilMs / 2,
+  );
 }
 
 export function measureEntry(entry: KnownAlgorithm, situation: Situation): Cost {
   const { members, load, delayMs } = situation;
   // Under light load, deadlines are so late that renewals do not count.
   const deadlineMs = patienceMs(situation) * (load === 'light' ? 1e6 : 1);
-  const algorithm = sized(entry.make(deadlineMs, members));
+  const algorithm = entry.make(deadlineMs, members);
   const changes = { algorithm, medium: mediumOf(situation) };
   const { errors: _, ...cost } = measureCost(entry, load, {
     members,

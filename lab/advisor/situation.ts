@@ -14,17 +14,22 @@ export type Trouble = (typeof TROUBLES)[number];
 export const MEDIA = ['links', 'radio', 'antenna'] as const;
 
 export const LOADS = ['light', 'saturated'] as const;
-export const MEMBERS_MAX = 64;
+export const MEMBERS_MAX = 10_000;
+
+/** `rows`: the work fits into one short transaction. `postgres`: it takes longer, or several. */
+export const RESOURCES = ['service', 'postgres', 'redis', 'rows'] as const;
 
 export interface Situation {
   /** From 2 to `MEMBERS_MAX`. */
   readonly members: number;
-  /** How long a message takes. On the radio, the time of a transmission. */
+  /** How long a message takes. On the radio, the time of a transmission of 16 bytes. */
   readonly delayMs: number;
   readonly medium: (typeof MEDIA)[number];
   /** Whether members seldom ask at the same time, or all the time. */
   readonly load: (typeof LOADS)[number];
   readonly troubles: readonly Trouble[];
+  /** What the holder changes. */
+  readonly resource: (typeof RESOURCES)[number];
   /** How many members may lie. */
   readonly liars: number;
   /** Whether the resource can compare the token of a request with the highest one that it has seen. */
@@ -38,9 +43,18 @@ export const USUAL: Situation = {
   medium: 'links',
   load: 'light',
   troubles: ['crash', 'pause', 'partition'],
+  resource: 'service',
   liars: 0,
   checksTokens: true,
 };
+
+export function needsMajority({ troubles }: Situation): boolean {
+  return troubles.includes('crash') || troubles.includes('partition');
+}
+
+export function needsThirdMember(situation: Situation): boolean {
+  return situation.members === 2 && needsMajority(situation);
+}
 
 /** Longer than any member waits for an answer while nothing fails. */
 export function patienceMs({ members, delayMs, medium }: Situation): number {
@@ -80,7 +94,7 @@ export function scenarioWithFaults(
   const random = seededRandom(seed);
   const unitMs = patienceMs(situation);
   return {
-    algorithm: sized(entry.make(unitMs, members)),
+    algorithm: entry.make(unitMs, members),
     members,
     medium: mediumOf(situation, troubles.includes('loss') ? 0.02 : 0),
     workload: {
@@ -94,11 +108,6 @@ export function scenarioWithFaults(
     seed,
     faults: troubles.flatMap((trouble) => makeFaults(trouble, { members, unitMs, seed }, random)),
   };
-}
-
-/** On the radio, the size of a message determines its time. */
-export function sized(algorithm: Scenario['algorithm']): Scenario['algorithm'] {
-  return { ...algorithm, sizeBytes: () => MESSAGE_BYTES };
 }
 
 export function faultsEndMs(situation: Situation): number {

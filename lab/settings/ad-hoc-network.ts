@@ -1,69 +1,69 @@
-/** Phones that connect to each other and walk about: what one broken connection costs in a ring and in a tree. */
-import { changRoberts } from '../algorithms/chang-roberts.ts';
-import { BINARY } from '../algorithms/raymond.ts';
-import { treeRepair } from '../algorithms/tree-repair.ts';
-import { type Algorithm, allMembers } from '../machine.ts';
-import { constant } from '../world/laws.ts';
+/** Phones that walk about, join and leave while a token circulates. A seed gives ring and tree the same walks and absences. */
+import { seededRandom } from '../../src/base/random.ts';
+import { mobileToken, RING, type Topology, TREE } from '../algorithms/mobile-token.ts';
+import { constant, uniform } from '../world/laws.ts';
 import { links } from '../world/network.ts';
+import { randomWalks } from '../world/places.ts';
+import { randomFaults } from '../world/random-faults.ts';
 import type { Scenario } from '../world/scenario.ts';
-import type { Prediction, Setting } from './setting.ts';
+import { type Choice, meanWaitMs, type Setting } from './setting.ts';
 
-const PHONES = 64;
+const members = 16;
+const sideMetres = 100;
+export const CHURN_MS = 60_000;
 
-/** One phone notices the broken connection. */
-function repair(algorithm: Algorithm, phone: number, seed: number): Scenario {
+/** The last phone joins late. Others leave without notice, perhaps with the token, and come back. */
+export function churn(topology: Topology, seed: number): Scenario {
+  const places = randomWalks({ members, sideMetres, metresPerSecond: 2, seed });
   return {
-    algorithm,
-    members: PHONES,
-    medium: links({ delayMs: constant(5) }),
-    workload: {
-      requests: 'each-member',
-      requesters: [phone],
-      requestsEach: 1,
-      thinkMs: constant(0),
-      holdMs: constant(Number.POSITIVE_INFINITY),
-    },
+    algorithm: mobileToken(topology, { answerWithinMs: 100, roundMs: 2_000 }),
+    members,
+    medium: links({ delayMs: constant(20) }),
+    area: { places, sideMetres, rangeMetres: 45 },
+    workload: { requests: 'each-member', thinkMs: uniform(0, 4_000), holdMs: constant(80) },
+    resource: { delayMs: constant(1), checksTokens: true },
+    faults: [
+      { atMs: 0, type: 'crash', member: members - 1 },
+      { atMs: 5_000, type: 'restart', member: members - 1, memory: 'kept' },
+      ...randomFaults(
+        { kinds: ['crash'], members, untilMs: CHURN_MS, count: 6 },
+        seededRandom(seed),
+      ),
+    ],
     seed,
   };
 }
 
-const messages = (theory: number): Prediction => ({
-  what: 'messages for each broken connection',
-  unit: 'count',
-  theory,
-  measure: ({ traffic }) => traffic.messages,
-});
-
-/** The mean number of steps to the root of a binary tree. */
-const meanDepth =
-  allMembers({ members: PHONES }).reduce((sum, id) => sum + Math.floor(Math.log2(id + 1)), 0) /
-  PHONES;
+function circulate(name: string, topology: Topology): Choice {
+  return {
+    name,
+    scenario: (seed) => churn(topology, seed),
+    untilMs: CHURN_MS,
+    isTraced: true,
+    runs: 10,
+    predictions: [
+      {
+        what: 'new links in a minute',
+        unit: 'count',
+        measure: ({ trace }) =>
+          trace.filter((event) => event.type === 'send' && event.message.type === 'ACCEPT').length,
+      },
+      { what: 'mean wait for the token', unit: 'ms', measure: meanWaitMs },
+      {
+        what: 'late writes accepted',
+        unit: 'count',
+        theory: 0,
+        isLimit: true,
+        measure: ({ exclusion }) => exclusion.staleEffects.length,
+      },
+    ],
+  };
+}
 
 export const adHocNetwork: Setting = {
   name: 'ad-hoc-network',
   title: 'Phones in an ad-hoc network',
   statement:
-    'In a tree only the phone below a broken connection looks for a new neighbour. A ring that has broken needs an election among all phones.',
-  choices: [
-    {
-      name: 'Tree with local repair',
-      // Each phone is the new neighbour once. A phone without others below it has lost its connection.
-      scenario: (seed) => {
-        const phone = seed === PHONES - 2 ? PHONES - 3 : PHONES - 2;
-        return repair(treeRepair(BINARY, [seed % PHONES]), phone, seed);
-      },
-      untilMs: 1_000,
-      runs: PHONES,
-      isExhaustive: true,
-      // To the neighbour, up to the root, and the answer.
-      predictions: [messages(1 + meanDepth + 1)],
-    },
-    {
-      name: 'Ring with a new election (Chang-Roberts), at most',
-      // The phone after the one with the highest number begins.
-      scenario: (seed) => repair(changRoberts(allMembers({ members: PHONES })), 0, seed),
-      untilMs: 2_000,
-      predictions: [messages(3 * PHONES - 1)],
-    },
-  ],
+    'Phones walk about, join and leave while a token circulates. A tree replaces a broken link with one new link, but the token travels each link twice. A ring has the shorter way, but needs more new links to close again.',
+  choices: [circulate('Tree', TREE), circulate('Ring', RING)],
 };

@@ -44,14 +44,16 @@ ${parts.join('\n')}
 
 /** Figures of one kind, with a common scale, below `y`. */
 function drawBars(figures: readonly Figure[], y: number): string[] {
-  const greatest = Math.max(...figures.flatMap(({ theory, measured }) => [theory, measured]));
+  const greatest = Math.max(...figures.flatMap(({ theory = 0, measured }) => [theory, measured]));
   const scale = greatest > 0 ? BAR_WIDTH / greatest : 0;
   return figures.flatMap(({ choice, theory, measured, unit }, i) => {
     const rowY = y + (i + 1) * ROW;
     return [
       text(10, rowY, choice),
       `<rect x="${BAR_X}" y="${rowY - 12}" width="${measured * scale}" height="14" fill="#4a90d9"/>`,
-      `<path d="M${BAR_X + theory * scale} ${rowY - 15}v20" stroke="#d9534f" stroke-width="2"/>`,
+      theory === undefined
+        ? ''
+        : `<path d="M${BAR_X + theory * scale} ${rowY - 15}v20" stroke="#d9534f" stroke-width="2"/>`,
       text(BAR_X + BAR_WIDTH + 12, rowY, formatFigure(measured, unit)),
     ];
   });

@@ -1,5 +1,5 @@
 /** Figures as people write them. */
-import type { Unit } from './setting.ts';
+import type { Figure, Unit } from './setting.ts';
 
 /** Three significant digits, but all of a whole number. */
 function round(value: number): string {
@@ -14,4 +14,8 @@ export function formatFigure(value: number, unit: Unit): string {
   if (unit === 'share') return `${round(100 * value)} %`;
   if (value >= 1_000) return `${round(value / 1_000)} s`;
   return value > 0 && value < 0.1 ? `${round(value * 1_000)} µs` : `${round(value)} ms`;
+}
+
+export function formatTheory({ theory, unit, isLimit }: Figure): string {
+  return theory === undefined ? '–' : (isLimit ? 'at most ' : '') + formatFigure(theory, unit);
 }

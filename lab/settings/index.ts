@@ -15,7 +15,7 @@ import { tenants } from './tenants.ts';
 import { trafficLights } from './traffic-lights.ts';
 
 export { drawCharts, type Result } from './chart.ts';
-export { formatFigure } from './format.ts';
+export { formatFigure, formatTheory } from './format.ts';
 export type { Figure, Setting } from './setting.ts';
 export { compareSetting } from './setting.ts';
 

@@ -35,7 +35,8 @@ export type Unit = 'ms' | 'share' | 'count';
 export interface Prediction {
   readonly what: string;
   readonly unit: Unit;
-  readonly theory: number;
+  /** Missing if there is no closed form. */
+  readonly theory?: number;
   /** Theory has an upper limit, and not the mean. */
   readonly isLimit?: boolean;
   /** Returns one or more samples of a run. */
@@ -77,6 +78,8 @@ function summarize(
   samples: readonly number[],
   isExhaustive: boolean,
 ): Pick<Figure, 'measured' | 'error' | 'agrees'> {
+  if (theory === undefined)
+    return { measured: mean(samples), error: meanError(samples), agrees: true };
   // Simulated times are rounded.
   const rounding = 1e-9 * Math.abs(theory);
   if (isLimit) {

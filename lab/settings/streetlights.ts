@@ -9,14 +9,22 @@ import { airTimeMs, sharedChannel } from '../world/radio.ts';
 import type { Choice, Setting } from './setting.ts';
 
 const LIGHTS = 32;
-const PAYLOAD_BYTES = 40;
 const channel = { kilobitsPerSecond: 250 };
 
-function light(name: string, algorithm: Algorithm, transmissions: number): Choice {
+interface EntryCost {
+  readonly transmissions: number;
+  readonly meanBytes?: number;
+}
+
+function light(
+  name: string,
+  algorithm: Algorithm,
+  { transmissions, meanBytes = 16 }: EntryCost,
+): Choice {
   return {
     name,
     scenario: (seed) => ({
-      algorithm: { ...algorithm, sizeBytes: () => PAYLOAD_BYTES },
+      algorithm,
       members: LIGHTS,
       medium: sharedChannel(channel),
       workload: {
@@ -41,9 +49,8 @@ function light(name: string, algorithm: Algorithm, transmissions: number): Choic
       {
         what: 'time on the channel for each entry',
         unit: 'ms',
-        theory: transmissions * airTimeMs(channel, PAYLOAD_BYTES),
-        measure: ({ traffic, entries }) =>
-          (traffic.transmissions * airTimeMs(channel, PAYLOAD_BYTES)) / entries,
+        theory: transmissions * airTimeMs(channel, meanBytes),
+        measure: ({ channelMs, entries }) => channelMs / entries,
       },
     ],
   };
@@ -53,11 +60,13 @@ export const streetlights: Setting = {
   name: 'streetlights',
   title: 'Streetlights on one radio channel',
   statement:
-    'A request reaches all lights in one transmission, and the token needs a second one. Algorithms that wait for an answer of every light need as many transmissions as there are lights.',
+    'One transmission reaches all lights, so Suzuki-Kasami needs only two. But its token has a number for every light, and takes the channel for longer than the three short messages of a coordinator. Algorithms that wait for an answer of every light cost most.',
   choices: [
-    light('Suzuki-Kasami', suzukiKasami, 2),
-    light('Coordinator', coordinator({ ttlMs: 10_000 }), (3 * (LIGHTS - 1)) / LIGHTS),
-    light('Ricart-Agrawala', ricartAgrawala, LIGHTS),
-    light('Lamport', lamport, LIGHTS + 1),
+    light('Coordinator', coordinator({ ttlMs: 10_000 }), {
+      transmissions: (3 * (LIGHTS - 1)) / LIGHTS,
+    }),
+    light('Suzuki-Kasami', suzukiKasami, { transmissions: 2, meanBytes: (8 + 8 * LIGHTS) / 2 }),
+    light('Ricart-Agrawala', ricartAgrawala, { transmissions: LIGHTS }),
+    light('Lamport', lamport, { transmissions: LIGHTS + 1 }),
   ],
 };

@@ -117,6 +117,13 @@ export function raymondCosts(distance: (members: number) => number): Costs {
 export const starDistance = (n: number): number => (2 * (n - 1) ** 2) / n ** 2;
 export const lineDistance = (n: number): number => (n ** 2 - 1) / (3 * n);
 
+/** Grows as log n. The link above a subtree of `s` members lies between `2 s (n - s)` ordered pairs. */
+export function binaryDistance(n: number): number {
+  const size = (id: number): number => (id < n ? 1 + size(2 * id + 1) + size(2 * id + 2) : 0);
+  const sizes = Array.from({ length: n }, (_, id) => size(id));
+  return sizes.reduce((sum, s) => sum + 2 * s * (n - s), 0) / n ** 2;
+}
+
 /** An idle token costs messages without end, so only the saturated ring has a cost for each entry. */
 export const TOKEN_RING: Costs = {
   saturated: ({ delayMs }) => ({ messages: 1, transmissions: 1, delayMs }),

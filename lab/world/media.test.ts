@@ -3,8 +3,7 @@ import { seededRandom } from '../../src/base/random.ts';
 import { ricartAgrawala } from '../algorithms/ricart-agrawala.ts';
 import { simulate } from '../simulate.ts';
 import { constant } from './laws.ts';
-import { links } from './network.ts';
-import { lightTime, randomWalks, withinRange } from './places.ts';
+import { isInRange, lightTime, randomWalks } from './places.ts';
 import { directedAntennas, sharedChannel } from './radio.ts';
 import type { Scenario } from './scenario.ts';
 import { frameMs, type Switch, switched } from './switch.ts';
@@ -80,10 +79,8 @@ test('light needs 3.3 µs for a kilometre', () => {
 
 test('members that walk lose their connections and find others', () => {
   const places = randomWalks({ members: 2, sideMetres: 100, metresPerSecond: 1, seed: 3 });
-  const network = links({ delayMs: withinRange(places, 50, constant(1)) })(2, seededRandom(1));
-  const isConnected = Array.from({ length: 100 }, (_, i) =>
-    Number.isFinite(network.arrivalMs({ from: 0, to: 1, bytes: 1 }, i * 10_000)),
-  );
+  const area = { places, sideMetres: 100, rangeMetres: 50 };
+  const isConnected = Array.from({ length: 100 }, (_, i) => isInRange(area, [0, 1], i * 10_000));
   expect(new Set(isConnected)).toEqual(new Set([true, false]));
   expect(places(0, 5_000)).toEqual(places(0, 5_000));
 });

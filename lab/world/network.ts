@@ -19,6 +19,8 @@ export interface Network {
    * transmission ends. `arrivalMs` then gets that time.
    */
   transmit?(bytes: number, nowMs: number): number;
+  /** For how long the shared medium has been in use. */
+  busyMs?(): number;
   /** Whether the message that was sent last arrives a second time, at another moment. */
   repeats?(): boolean;
 }

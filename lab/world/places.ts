@@ -1,7 +1,7 @@
 /** Members that are somewhere and move: delays that follow from their distance, and links that exist only within a range. */
 import { seededRandom } from '../../src/base/random.ts';
-import type { Law } from './laws.ts';
-import { type Delay, LOST } from './network.ts';
+import type { Link } from '../machine.ts';
+import type { Delay } from './network.ts';
 
 /** In metres. */
 type Place = readonly [x: number, y: number];
@@ -21,10 +21,15 @@ export function lightTime(places: Places): Delay {
     distance(places(from, nowMs), places(to, nowMs)) / LIGHT_METRES_PER_MS;
 }
 
-/** Messages between members that are farther apart are lost. */
-export function withinRange(places: Places, metres: number, delayMs: Law): Delay {
-  return (random, { from, to }, nowMs) =>
-    distance(places(from, nowMs), places(to, nowMs)) <= metres ? delayMs(random) : LOST;
+/** A square in which members move. Messages between members that are out of range are lost. */
+export interface Area {
+  readonly places: Places;
+  readonly sideMetres: number;
+  readonly rangeMetres: number;
+}
+
+export function isInRange({ places, rangeMetres }: Area, [from, to]: Link, nowMs: number): boolean {
+  return distance(places(from, nowMs), places(to, nowMs)) <= rangeMetres;
 }
 
 export interface Walks {

@@ -21,8 +21,11 @@ export function sharedChannel(channel: Channel): Medium {
   const { loss = 0 } = channel;
   return (_, random) => {
     let freeMs = 0;
+    let idleMs = 0;
     return {
+      busyMs: () => freeMs - idleMs,
       transmit(bytes, nowMs) {
+        idleMs += Math.max(0, nowMs - freeMs);
         freeMs = Math.max(freeMs, nowMs) + airTimeMs(channel, bytes);
         return freeMs;
       },

@@ -2,6 +2,7 @@
 import type { Algorithm, Message } from '../machine.ts';
 import type { Law } from './laws.ts';
 import type { Medium } from './network.ts';
+import type { Area } from './places.ts';
 
 /** Something that goes wrong, or is repaired, at a given time. Plain data, so that a run can be stored and changed. */
 export type Fault = { readonly atMs: number } & (
@@ -49,6 +50,7 @@ export interface Scenario<M extends Message = Message> {
   readonly algorithm: Algorithm<unknown, M>;
   readonly members: number;
   readonly medium: Medium;
+  readonly area?: Area;
   readonly workload: Workload;
   readonly resource?: Resource;
   readonly seed: number;

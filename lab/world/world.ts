@@ -8,6 +8,7 @@ import { EventQueue } from './event-queue.ts';
 import type { GroupEvent, Observer } from './events.ts';
 import { Host, type HostEvent } from './host.ts';
 import { LOST, type Network } from './network.ts';
+import { isInRange } from './places.ts';
 import type { Fault, Scenario } from './scenario.ts';
 
 export type WorldEvent =
@@ -82,6 +83,11 @@ export class World {
     return Math.min(this.#queue.nextMs, this.#faults[0]?.atMs ?? Number.POSITIVE_INFINITY);
   }
 
+  /** For how long a shared channel has been in use. */
+  get channelMs(): number {
+    return this.#network.busyMs?.() ?? 0;
+  }
+
   /** Handles the next event. Returns false if there is none. */
   step(): boolean {
     const fault = this.#faults[0];
@@ -146,7 +152,11 @@ export class World {
 
   #start(host: Host): void {
     const { id, random, starts } = host;
-    const self = { id, members: this.hosts.length, random, incarnation: starts };
+    const findNeighbours = (): number[] =>
+      this.hosts
+        .filter((other) => other !== host && other.isRunning && this.#canReach(id, other.id))
+        .map((other) => other.id);
+    const self = { id, members: this.hosts.length, random, incarnation: starts, findNeighbours };
     host.state = this.#scenario.algorithm.start(self, host.record);
     host.starts++;
     host.isRunning = true;
@@ -365,6 +375,12 @@ export class World {
 
   // The network
 
+  #canReach(from: number, to: number): boolean {
+    const { area } = this.#scenario;
+    if (this.#sides && this.#sides[from] !== this.#sides[to]) return false;
+    return !area || isInRange(area, [from, to], this.nowMs);
+  }
+
   #send(host: Host, to: number | readonly number[], message: Message): void {
     const bytes = this.#scenario.algorithm.sizeBytes?.(message) ?? MESSAGE_BYTES;
     if (typeof to === 'number') {
@@ -391,7 +407,7 @@ export class World {
   #sendTo(from: number, to: number, message: Message, bytes: number, sentMs: number): void {
     const id = ++this.traffic.messages;
     this.traffic.bytes += bytes;
-    const isCut = this.#sides !== undefined && this.#sides[from] !== this.#sides[to];
+    const isCut = !this.#canReach(from, to);
     const leastMs = Math.max(this.hosts[from]!.delayedUntilMs, this.hosts[to]!.delayedUntilMs);
     const arrival = (): number =>
       isCut ? LOST : Math.max(leastMs, this.#network.arrivalMs({ from, to, bytes }, sentMs));

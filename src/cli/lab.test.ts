@@ -27,10 +27,16 @@ test('advice is printed for programs, too', async () => {
   expect(options[0]).toMatchObject({ name: 'Coordinator', unsafe: 0, stuck: 0 });
 });
 
+test('advice ends with something to use', async () => {
+  expect(await print('advise', '--faults', 'none', '--resource', 'redis')).toMatch(
+    /Use Redis, with a guard.*TTL: 10 s.*withLock.*;$/s,
+  );
+});
+
 test.each([
   [['run', 'printr'], 'name one system: headsets'],
   [['run'], "missing required argument 'system'"],
-  [['advise', '--members', '65'], 'takes a whole number from 2 to 64'],
+  [['advise', '--members', '10001'], 'takes a whole number from 2 to 10000'],
   [['advise', '--faults', 'crash,fire'], 'takes crash, pause'],
   [['advise', '--faults', 'fire', '--faults', 'crash'], "'fire' is invalid"],
   [['advise', '--delay', '0s'], '--delay must be above 0'],

@@ -6,12 +6,14 @@ import {
   MEDIA,
   MEMBERS_MAX,
   type Option,
+  RESOURCES,
   TROUBLES,
 } from '../../lab/advisor/index.ts';
 import {
   compareSetting,
   drawCharts,
   formatFigure,
+  formatTheory,
   type Result,
   SETTINGS,
   type Setting,
@@ -29,7 +31,7 @@ export const command = new Command(
   holdfast lab run streetlights       what theory predicts for a system, and what a run measures
   holdfast lab report                 the same for all systems
   holdfast lab advise --members 7 --faults crash,pause
-                                      run all algorithms in a system like yours, the best one first
+                                      rank all algorithms for a system like yours, and say what to use
 
 Systems: ${SETTINGS.map(({ name }) => name).join(', ')}`);
 
@@ -66,6 +68,12 @@ const advisor = command
     `of ${TROUBLES.join(', ')}; or none (default: crash,pause,partition)`,
     parseFaults,
   )
+  .option(
+    '--resource <name>',
+    'what the holder changes: service, postgres, redis, or rows (in one short transaction)',
+    oneOf(RESOURCES),
+    'service',
+  )
   .option('--liars <n>', 'how many members may lie', wholeNumber(0, MEMBERS_MAX), 0)
   .option('--unchecked', 'the resource cannot compare tokens')
   .option(...JSON_OPTION);
@@ -93,11 +101,11 @@ function toJson({ setting: { name, title, statement }, figures }: Result): objec
 }
 
 function describe({ setting: { title, statement }, figures }: Result): string {
-  const rows = figures.map(({ choice, what, unit, theory, measured, isLimit, agrees }) => [
-    choice,
-    what,
-    (isLimit ? 'at most ' : '') + formatFigure(theory, unit),
-    formatFigure(measured, unit) + (agrees ? '' : ' (differs)'),
+  const rows = figures.map((figure) => [
+    figure.choice,
+    figure.what,
+    formatTheory(figure),
+    formatFigure(figure.measured, figure.unit) + (figure.agrees ? '' : ' (differs)'),
   ]);
   return `${title}\n\n${wrap(statement)}\n\n${table([['', '', 'THEORY', 'RUN'], ...rows])}`;
 }
@@ -112,26 +120,39 @@ async function recommend(values: typeof advisor.values): Promise<number> {
     medium,
     load,
     liars,
+    resource,
     faults: troubles = ['crash', 'pause', 'partition'],
   } = values;
   const delayMs = parseDuration(values.delay, '--delay');
   if (delayMs === 0) throw invalidArgument('--delay must be above 0');
   const checksTokens = !values.unchecked;
-  const advice = advise({ members, delayMs, medium, load, troubles, liars, checksTokens });
+  const advice = advise({
+    members,
+    delayMs,
+    medium,
+    load,
+    troubles,
+    resource,
+    liars,
+    checksTokens,
+  });
   console.log(values.json ? JSON.stringify(advice) : explain(advice));
   return 0;
 }
 
-function explain({ notes, options }: Advice): string {
-  return [...notes, ...options.map(explainOption)].join('\n\n');
+function explain({ notes, options, plan: { title, steps, code } }: Advice): string {
+  const lines = steps.map(([topic, text]) => wrap(`${topic}: ${text}`)).join('\n');
+  return [...notes, options.map(explainOption).join('\n'), title, lines, code]
+    .join('\n\n')
+    .trimEnd();
 }
 
-function explainOption({ name, reason, theory, measured, holdfast }: Option, i: number): string {
+function explainOption({ name, reason, theory, measured }: Option, i: number): string {
   const costs = (['delayMs', 'messages', 'transmissions'] as const).map((quantity) => {
     const unit = quantity === 'delayMs' ? 'ms' : 'count';
     const form = theory[quantity];
     const expected = form === undefined ? '' : ` (theory ${formatFigure(form, unit)})`;
     return `${quantity === 'delayMs' ? 'wait' : quantity} ${formatFigure(measured[quantity], unit)}${expected}`;
   });
-  return `${i + 1}. ${name}: ${reason}\n   ${costs.join(', ')}\n   Holdfast: ${holdfast}`;
+  return `${i + 1}. ${name}: ${reason}\n   ${costs.join(', ')}`;
 }

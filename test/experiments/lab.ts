@@ -1,13 +1,16 @@
 /**
- * Runs the laboratory: costs against theory, all algorithms under the faults that they claim to tolerate, and the speed of
+ * Runs the laboratory: costs against theory, all algorithms under the faults that they claim to tolerate, churn, and the speed of
  * the simulator. The control are well-known mistakes, each of which must be found.
  */
+
+import { RING, type Topology, TREE } from '../../lab/algorithms/mobile-token.ts';
 import { findDamage, MISTAKES } from '../../lab/broken.ts';
 import { CATALOGUE } from '../../lab/catalogue.ts';
 import { compareCosts, formatRows } from '../../lab/cost-table.ts';
 import { describeStep } from '../../lab/trace.ts';
 import { randomScenario, runTrial } from '../../lab/trial.ts';
 import type { Context, Experiment, Report, Results } from '../../scripts/experiment.ts';
+import { runChurn, withoutRepair } from './lab/churn.ts';
 import { isFastEnough, measureSpeed } from './lab/speed.ts';
 
 const SIZES = [4, 9, 16, 64];
@@ -30,21 +33,31 @@ async function run(context: Context): Promise<Report> {
     log(`${entry.name}: ${trials} seeds, failures with ${failed.join(', ') || 'none'}`);
     return failed.length;
   }).reduce((sum, count) => sum + count);
-  const { broke, ...control } = findMistakes(context);
+  const churnSeeds = Array.from({ length: trials / 5 }, (_, i) => seed + i);
+  const failUnderChurn = (change: (topology: Topology) => Topology): number[] =>
+    [RING, TREE].map(
+      (topology) => churnSeeds.filter((own) => runChurn(change(topology), own).length > 0).length,
+    );
+  const [ring, tree] = failUnderChurn((topology) => topology);
+  const unrepaired = failUnderChurn(withoutRepair);
+  const control = findMistakes(context);
+  const broke = control.broke && unrepaired.every((count) => count > 0);
   const speed = measureSpeed();
   return {
-    ok: unequal === 0 && failures === 0 && broke,
+    ok: unequal === 0 && failures === 0 && ring === 0 && tree === 0 && broke,
     meetsTargets: isFastEnough(speed),
     results: {
       'costs compared with theory': rows.length,
       'costs that differ': unequal,
       'seeds for each algorithm': trials,
       'runs with a violation': failures,
+      'seeds with churn': churnSeeds.length,
+      'of these with a violation (ring, tree)': `${ring}, ${tree}`,
       'events per second': speed.eventsPerSecond,
       'events per second with checks': speed.checkedEventsPerSecond,
       'seconds for 1,000 simulated minutes': speed.minutesSeconds,
     },
-    control: { ...control, broke },
+    control: { ...control, 'violations without repair (ring, tree)': unrepaired.join(', '), broke },
   };
 }
 

@@ -399,6 +399,19 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       expect(await other.locator('article').textContent()).toBe(shown);
     });
 
+    test('a click on the map pauses a member, cuts it off and reconnects it', async () => {
+      const page = await open('lab/#/run?at=1020');
+      await page.getByRole('button', { name: 'holds the lock' }).click();
+      await page.getByText('The guard refuses a late write').waitFor();
+      await page.getByLabel('A click on a member').selectOption('cut');
+      await page.getByRole('button', { name: 'holds the lock, paused' }).click();
+      await page.locator('.broken[d^=M]').waitFor({ state: 'attached' });
+      await page.getByRole('button', { name: 'cut off' }).click();
+      await page.getByText('the network is repaired').waitFor();
+      const robots = await open('lab/#/run?setting=robots');
+      await robots.getByRole('button', { name: '1: cut off' }).waitFor();
+    });
+
     test('draws 16 members in less than a sixtieth of a second', async () => {
       const page = await open('lab/#/run?choice=Lamport&members=16');
       await page.getByText('Nothing went wrong').waitFor();
@@ -423,18 +436,19 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     test('recommends an algorithm for the system that a reader describes', async () => {
       const page = await open('lab/#/advise');
       await page.getByText('1. Coordinator with backup').waitFor();
-      await page.locator('tr', { hasText: 'Lamport' }).getByText('members still waited').waitFor();
+      await page.getByText('Lamport: members still waited').waitFor();
+      await page.locator('pre', { hasText: 'etcd://' }).waitFor();
       for (const fault of ['crash', 'pause', 'partition']) await page.getByLabel(fault).uncheck();
       await page.getByLabel('Medium').selectOption('radio');
-      const members = page.getByLabel('Members (2 to 64)');
-      await members.fill('100');
+      const members = page.getByLabel('Members (2 to 10000)');
+      await members.fill('1');
       await members.press('Enter');
-      await page.waitForFunction((input) => input.value === '64', await members.elementHandle());
+      await page.waitForFunction((input) => input.value === '2', await members.elementHandle());
       await members.fill('9');
       await members.press('Enter');
-      await page.getByText('1. Suzuki-Kasami').waitFor();
+      await page.getByText('Build "Coordinator"').waitFor();
       const other = await open(`lab/${new URL(page.url()).hash}`);
-      await other.getByText('1. Suzuki-Kasami').waitFor();
+      await other.getByText('Build "Coordinator"').waitFor();
     });
 
     test('compares algorithms, and fits on a phone in dark mode', async () => {

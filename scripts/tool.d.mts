@@ -1,0 +1,1 @@
+export function tool(name: string, ...args: readonly string[]): Promise<string | undefined>;

@@ -1,0 +1,39 @@
+/** Compiles every kind of program that the advisor of the laboratory recommends. */
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { makePlan } from '../../lab/advisor/plan.ts';
+import { RESOURCES, type Situation, USUAL } from '../../lab/advisor/situation.ts';
+import { tool } from '../../scripts/tool.mjs';
+
+const OF_THE_READER = `
+declare const pool: import('pg').Pool;
+declare const redis: import('ioredis').Redis;
+declare function work(handle: unknown): Promise<void>;`;
+
+const VARIANTS: Partial<Situation>[] = [
+  {},
+  { troubles: [] },
+  { checksTokens: false },
+  { liars: 2 },
+  { medium: 'radio' },
+];
+
+test('advised code type-checks, and a wrong option does not', { timeout: 90_000 }, async () => {
+  const winner = { name: 'Coordinator', hasDeadline: true, waitMs: 1 };
+  const programs = RESOURCES.flatMap((resource) =>
+    VARIANTS.map((variant) => makePlan({ ...USUAL, resource, ...variant }, winner).code),
+  );
+  // Inside the package, so that its own name resolves.
+  mkdirSync('.cache', { recursive: true });
+  const directory = mkdtempSync(join('.cache', 'advice-'));
+  onTestFinished(() => rmSync(directory, { recursive: true }));
+  const control = programs[0]!.replace('ttl:', 'lifetime:');
+  for (const [name, code] of [...programs.entries(), ['control', control]]) {
+    writeFileSync(join(directory, `${name}.ts`), code + OF_THE_READER);
+  }
+  const config = { extends: '../../tsconfig.json', include: ['*.ts'] };
+  writeFileSync(join(directory, 'tsconfig.json'), JSON.stringify(config));
+  const errors = (await tool('tsc', '-p', directory))?.match(/^.*error TS.*$/gm);
+  expect(errors).toEqual([expect.stringMatching(/control\.ts.*lifetime/)]);
+});
