@@ -69,7 +69,7 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   kv: [...KV, 'kv/mvcc', 'storage', 'wire', 'wire/net'],
   wire: ['base', 'model', 'kv/model'],
   'wire/net': [...COMMON, 'wire'],
-  server: [...KV, 'engine/etcd', 'http', 'wire', 'wire/net'],
+  server: [...KV, 'client', 'engine/etcd', 'http', 'wire', 'wire/net'],
 
   // Also used by jobs of schedules.
   'cli/run': CLIENT,

@@ -1,4 +1,4 @@
-/** Reads the body of an answer of `fetch` with limits on its time and its length. */
+/** Reads the body of a request or a response with limits on its time and its length. */
 import { abortable } from './abort.ts';
 import type { Bytes } from './bytes.ts';
 
@@ -7,7 +7,7 @@ import type { Bytes } from './bytes.ts';
  * it weakly, so after a garbage collection it may no longer abort the read.
  */
 export async function readBody(
-  { body }: Response,
+  { body }: Request | Response,
   signal: AbortSignal | undefined,
   bytesMax: number = Number.POSITIVE_INFINITY,
 ): Promise<Bytes | undefined> {

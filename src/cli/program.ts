@@ -38,6 +38,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, Load>>>> = {
   },
   'Server:': {
     serve: () => import('./serve/serve.ts'),
+    api: () => import('./locks/api.ts'),
     user: () => import('./accounts/user.ts'),
     role: () => import('./accounts/role.ts'),
     tenant: () => import('./accounts/tenant.ts'),

@@ -67,7 +67,8 @@ export async function acquire(
   }
 }
 
-async function acquireOn(
+/** Like `acquire`, on one session. Errors: `session-lost`. */
+export async function acquireOn(
   context: ClientContext,
   session: Session,
   request: ClaimRequest,

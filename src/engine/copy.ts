@@ -30,8 +30,8 @@ export interface Copied {
   readonly holders: number;
 }
 
-/** The client's records that end with a session: refusals, summaries, farewells and running ticks. A copy would never end. */
-const EPHEMERAL = /\.holdfast\/(refused|summary|farewell|schedule\/[^/]+)\//;
+/** The client's records that end with a session: refusals, summaries, farewells, acquires over HTTP and running ticks. A copy would never end. */
+const EPHEMERAL = /\.holdfast\/(refused|summary|farewell|http|schedule\/[^/]+)\//;
 const SESSION: SessionRequest = {
   ttlMs: 60_000,
   life: 'ttl',

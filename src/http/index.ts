@@ -1,2 +1,3 @@
 /** Handlers from `Request` to `Response`, which an application mounts behind its own login. */
+export { type LockApiOptions, lockApiHandler } from './locks/handler.ts';
 export { type Handler, type NodeHandler, toNodeHandler } from './node-handler.ts';

@@ -24,5 +24,5 @@ export function displayName(queueName: string): string {
 /** etcd's own clients give no name. */
 export function claimantName({ holder, host, pid, value, session }: Claim): string {
   if (holder === undefined) return value || `session ${session}`;
-  return !host || holder.includes(String(pid)) ? holder : `${holder} (${host} ${pid})`;
+  return !host || !pid || holder.includes(String(pid)) ? holder : `${holder} (${host} ${pid})`;
 }

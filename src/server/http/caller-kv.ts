@@ -1,12 +1,14 @@
 /**
  * The store as the sender of one HTTP request may use it. Each call goes through the handler of its etcd method, so users,
- * tenants and limits apply as they do for any client. It has no streams.
+ * tenants and limits apply as they do for any client.
  */
 import { SerialQueue } from '../../base/collections/serial-queue.ts';
 import type { Capabilities, Kv } from '../../kv/contract.ts';
+import type { Watch, WatchBatch, WatchRequest } from '../../kv/model/watch/watch.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { decode, encode } from '../../wire/messages/codec.ts';
 import {
+  eventToModel,
   headerToModel,
   rangeResultToModel,
   rangeToWire,
@@ -14,11 +16,16 @@ import {
   ttlToWire,
   txnResultToModel,
   txnToWire,
+  watchToWire,
 } from '../../wire/messages/convert.ts';
 import type { MessageType, Method } from '../../wire/messages/descriptor.ts';
-import { KVService, LeaseService } from '../../wire/messages/methods.ts';
-import type { Exchange } from './exchange.ts';
-import type { Gateway } from './gateway.ts';
+import {
+  AuthorityService,
+  KVService,
+  LeaseService,
+  WatchService,
+} from '../../wire/messages/methods.ts';
+import type { Caller } from './gateway.ts';
 
 type RequestOf<M extends Method> = M['request'] extends MessageType<infer _T, infer I> ? I : never;
 type ResponseOf<M extends Method> = M['response'] extends MessageType<infer T, never> ? T : never;
@@ -26,8 +33,8 @@ type ResponseOf<M extends Method> = M['response'] extends MessageType<infer T, n
 /** Of all answers for one request, which may keep them until it ends. */
 const READ_BYTES_MAX = 8 * 2 ** 20;
 
-export function callerKv(gateway: Gateway, exchange: Exchange, capabilities: Capabilities): Kv {
-  const call = caller(gateway, exchange);
+export function callerKv(caller: Caller, capabilities: Capabilities): Kv {
+  const call = unaryCalls(caller);
   return {
     capabilities,
     range: async (request) => rangeResultToModel(await call(KVService.Range, rangeToWire(request))),
@@ -47,8 +54,16 @@ export function callerKv(gateway: Gateway, exchange: Exchange, capabilities: Cap
         remainingTtlMs: ttlToModel(TTL),
       };
     },
-    watch: unsupported,
-    keepAlive: unsupported,
+    async keepAlive(id) {
+      for await (const { header, TTL } of stream(caller, LeaseService.LeaseKeepAlive, {
+        request: { ID: id },
+      })) {
+        if (TTL > 0) return { header: headerToModel(header), id, ttlMs: ttlToModel(TTL) };
+      }
+      throw new HoldfastError('lease-not-found', 'the lease has ended');
+    },
+    watch: (request) => watch(caller, request),
+    authorityName: async () => (await call(AuthorityService.Identify, {})).name,
     compact: unsupported,
     raiseEra: unsupported,
     status: unsupported,
@@ -57,19 +72,18 @@ export function callerKv(gateway: Gateway, exchange: Exchange, capabilities: Cap
   };
 }
 
-/** The limits of HTTP/1.1 connections rely on one call at a time. Encoding a message fills in its defaults. */
-function caller(gateway: Gateway, exchange: Exchange) {
+/** The limits of HTTP/1.1 connections rely on one call at a time. */
+function unaryCalls(caller: Caller) {
   const calls = new SerialQueue();
   let readBytes = 0;
   return <M extends Method>(method: M, request: RequestOf<M>): Promise<ResponseOf<M>> =>
     calls.next(async () => {
-      const complete = decode(method.request, encode(method.request, request as never));
       const answer = encode(
         method.response,
-        (await gateway.invoke(method, complete, exchange)) as never,
+        (await caller.invoke(method, withDefaults(method.request, request))) as never,
       );
       readBytes += answer.length;
-      if (readBytes > READ_BYTES_MAX || !exchange.countRequestBytes(answer.length)) {
+      if (readBytes > READ_BYTES_MAX || !caller.countBytes(answer.length)) {
         throw new HoldfastError(
           'request-too-large',
           'there are too many keys to search: enter a longer prefix',
@@ -77,6 +91,46 @@ function caller(gateway: Gateway, exchange: Exchange) {
       }
       return decode(method.response, answer) as ResponseOf<M>;
     });
+}
+
+async function* stream<M extends Method>(
+  caller: Caller,
+  method: M,
+  { request, signal }: { readonly request: RequestOf<M>; readonly signal?: AbortSignal },
+): AsyncGenerator<ResponseOf<M>> {
+  for await (const response of caller.stream(method, withDefaults(method.request, request), signal))
+    yield withDefaults(method.response, response) as ResponseOf<M>;
+}
+
+function watch(caller: Caller, range: WatchRequest): Watch {
+  const stop = new AbortController();
+  async function* read(): AsyncGenerator<WatchBatch> {
+    const request = { createRequest: watchToWire(range) };
+    for await (const response of stream(caller, WatchService.Watch, {
+      request,
+      signal: stop.signal,
+    })) {
+      // The engine then reads again. That read reports a missing permission.
+      if (response.canceled) throw new HoldfastError('unavailable', response.cancelReason);
+      yield { header: headerToModel(response.header), events: response.events.map(eventToModel) };
+    }
+  }
+  const batches = read();
+  const close = async (): Promise<void> => {
+    stop.abort();
+    await batches.return(undefined);
+  };
+  return {
+    created: batches.next().then(({ value }) => value.header),
+    requestProgress: unsupported,
+    close,
+    [Symbol.asyncDispose]: close,
+    [Symbol.asyncIterator]: () => batches,
+  };
+}
+
+function withDefaults(type: Method['request'], message: unknown): unknown {
+  return decode(type, encode(type, message as never));
 }
 
 function unsupported(): never {

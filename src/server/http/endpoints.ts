@@ -1,5 +1,5 @@
 /**
- * Routes plain HTTP requests: health, version, metrics, seal keys, the console, and the JSON
+ * Routes plain HTTP requests: health, version, metrics, seal keys, the console, locks, and the JSON
  * gateway.
  */
 
@@ -18,6 +18,7 @@ import { callerKv } from './caller-kv.ts';
 import { isConsolePath, redirectToConsole, serveConsole } from './console.ts';
 import { type Exchange, type Page, page, respond } from './exchange.ts';
 import type { Gateway } from './gateway.ts';
+import { isLockPath, serveLocks } from './locks.ts';
 
 export interface EndpointOptions {
   readonly clock: Clock;
@@ -121,8 +122,12 @@ export class Endpoints {
     if (!this.#isSameOrigin(exchange)) return refuseOrigin(exchange);
     if (!isHostTrusted && !this.#isOwnName(exchange)) return refuseHost(exchange);
     if (rpc) return gateway.serve(rpc, exchange);
+    if (isLockPath(path)) return serveLocks(exchange, gateway, backend);
     if (isConsolePath(path))
-      return serveConsole(exchange, callerKv(gateway, exchange, backend.engine.capabilities));
+      return serveConsole(
+        exchange,
+        callerKv(gateway.callerOf(exchange), backend.engine.capabilities),
+      );
     await this.#show(this.#pages, exchange, { path, query, number });
   }
 

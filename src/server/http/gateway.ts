@@ -6,7 +6,7 @@
  */
 
 import { STATUS_CODES } from 'node:http';
-import { linkAbort } from '../../base/abort.ts';
+import { endOf, linkAbort } from '../../base/abort.ts';
 import { type Clock, inBackground } from '../../base/clock.ts';
 import { abortError, HoldfastError } from '../../model/errors.ts';
 import type { Expiring } from '../../wire/grpc/deadlines.ts';
@@ -25,6 +25,7 @@ import {
 } from '../../wire/messages/index.ts';
 import { toJsonParts } from '../../wire/messages/json.ts';
 import { decodeJsonBytes, JsonObjectSplitter } from '../../wire/messages/json-text.ts';
+import { KVService } from '../../wire/messages/methods.ts';
 import { isLong, memoryOfLists } from '../../wire/messages/parts.ts';
 import { rpcError } from '../../wire/messages/status.ts';
 import { DeadlineTimer } from '../../wire/net/deadline-timer.ts';
@@ -49,6 +50,17 @@ export interface GatewayOptions {
   /** Whether to refuse callers that only have a client certificate, as etcd's gateway does. */
   readonly refuseCertificateUsers: () => boolean;
   readonly onFault: (error: unknown) => void;
+}
+
+/** Calls methods with the credentials of one HTTP request. */
+export interface Caller {
+  /** Refuses an anonymous caller while access control is on. */
+  requireUser(): Promise<void>;
+  invoke(method: Method, request: unknown): Promise<object>;
+  /** Sends one request, and yields the responses. */
+  stream(method: Method, request: unknown, signal?: AbortSignal): AsyncIterable<object>;
+  /** Counts memory until the request ends. Returns false if the connection holds too much. */
+  countBytes(bytes: number): boolean;
 }
 
 const OLD_PREFIX = '/v3beta/';
@@ -102,17 +114,52 @@ export class Gateway {
     }
   }
 
-  /** Calls a unary method for the sender of another request, with the credentials of that request. */
-  async invoke(method: Method, request: unknown, exchange: Exchange): Promise<object> {
-    await this.#turn(exchange);
-    if (exchange.isOver) throw abortError(exchange.signal, 'rejected');
-    const call = await this.#call(method, exchange, exchange);
-    const handler = this.#options.handlers.get(method.path) as UnaryHandler;
-    try {
-      return await handler.run(request as never, call);
-    } finally {
-      call.countAnswerBytes(0);
-    }
+  /** For pages that use the store. Like a stream, the caller is identified once. `signal` ends its calls. */
+  callerOf(exchange: Exchange, signal: AbortSignal = exchange.signal): Caller {
+    const { handlers, callers, scheduler } = this.#options;
+    let identified: Promise<Call> | undefined;
+    const begin = async (): Promise<Call> => {
+      identified ??= this.#call(KVService.Range, exchange, exchange);
+      const call = await identified;
+      await scheduler.turn(inputKeyOf(exchange.socket), endOf({ signal }));
+      if (signal.aborted) throw abortError(signal, 'rejected');
+      return { ...call, signal, answerBytes: 0 };
+    };
+    const countBytes = (bytes: number): boolean =>
+      exchange.signal.aborted || exchange.countRequestBytes(bytes);
+    return {
+      countBytes,
+      requireUser: async () => callers.requireUser((await begin()).identity),
+      async invoke(method, request) {
+        const call = await begin();
+        try {
+          return await (handlers.get(method.path) as UnaryHandler).run(request as never, call);
+        } finally {
+          call.countAnswerBytes(0);
+        }
+      },
+      async *stream(method, request, stop) {
+        const call = await begin();
+        const end = linkAbort(signal, stop);
+        // It runs beside other calls of the exchange, so it must not replace their counts.
+        let [heldBytes, answerBytes] = [0, 0];
+        const countBytesUntilEnd = (bytes: number): boolean => {
+          heldBytes += bytes;
+          return countBytes(bytes);
+        };
+        const countAnswerBytes = (bytes: number): void => {
+          countBytesUntilEnd(bytes - answerBytes);
+          answerBytes = bytes;
+        };
+        const own = { ...call, signal: end.signal, countBytesUntilEnd, countAnswerBytes };
+        try {
+          yield* (handlers.get(method.path) as StreamHandler).run(only(request as never), own);
+        } finally {
+          end.unlink();
+          countBytes(-heldBytes);
+        }
+      },
+    };
   }
 
   async #call(method: Method, exchange: Exchange, end: Pick<Call, 'signal'>): Promise<Call> {
@@ -323,6 +370,10 @@ function hasManyValues(text: string): boolean {
   const starts = /[,[{]/g;
   for (let count = 0; count <= ANONYMOUS_VALUES_MAX; count++) if (!starts.test(text)) return false;
   return true;
+}
+
+async function* only<T>(item: T): AsyncGenerator<T> {
+  yield item;
 }
 
 interface Deadline {

@@ -1,0 +1,56 @@
+/** Renews and releases the grants of HTTP callers. Each is a claim on a session that only its caller renews. */
+import type { ClientContext } from '../../client/context.ts';
+import { TRY_TIMEOUT_MS, withLimits } from '../../client/limits.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { type AcquireRecord, type Handle, readRecord, recordKey } from './records.ts';
+
+/** The largest difference in speed between the clocks of a caller and the engine. */
+export const DRIFT = 0.05;
+/** For so long after a release, a late copy of its acquire is refused. */
+const TOMBSTONE_MS = 60_000;
+
+/** Returns for how long the caller may work, from the moment at which it sent its request. Errors: `grant-lost`. */
+export async function renew(
+  { engine, requests, reader, namespace }: ClientContext,
+  { name, token, record }: Handle & { readonly record: AcquireRecord | undefined },
+  signal: AbortSignal,
+): Promise<number> {
+  const lost = (): HoldfastError =>
+    new HoldfastError(
+      'grant-lost',
+      `"${name}", token ${token}: the lock was released or lost; stop the work, and acquire with a new key`,
+    );
+  if (record?.token !== token || record.isReleased) throw lost();
+  await requests
+    .retry((attempt) => engine.renew(record.sessionId, attempt), signal, { ttlMs: record.ttlMs })
+    .catch((error) => {
+      throw HoldfastError.is(error, 'session-lost') ? lost() : error;
+    });
+  // A session outlives a forced release.
+  const { holders } = await reader.queue(namespace + name, signal);
+  if (!holders.some(({ session }) => session === record.sessionId)) throw lost();
+  return Math.floor(record.ttlMs * (1 - DRIFT));
+}
+
+/** Also succeeds if the grant has ended. */
+export async function release(
+  context: ClientContext,
+  handle: Handle,
+  signal: AbortSignal,
+): Promise<void> {
+  const { engine, requests, sessions } = context;
+  const found = await readRecord(context, handle, signal);
+  if (found?.token !== handle.token) return;
+  const { version, ...record } = found;
+  const writeTombstone = async (limit: AbortSignal): Promise<void> => {
+    const key = recordKey(context, handle);
+    const value = JSON.stringify({ ...record, isReleased: true });
+    const changes = [{ key, value, isEphemeral: true }];
+    const session = await sessions.openUnrenewed(TOMBSTONE_MS, limit);
+    await session.send({ type: 'write', expect: [{ key, version }], holds: [], changes }, limit);
+  };
+  // A full store must not keep the lock taken. Without a tombstone, a late copy blocks the lock for one TTL at worst.
+  if (!record.isReleased)
+    await withLimits(context, { wait: TRY_TIMEOUT_MS, signal }, writeTombstone).catch(() => {});
+  await requests.retry((attempt) => engine.end(record.sessionId, attempt), signal);
+}

@@ -1,0 +1,210 @@
+/** Locks as plain JSON over HTTP, as `docs/openapi.json` describes them. All state is in the engine. */
+
+import { isUtf8 } from 'node:buffer';
+import { timingSafeEqual } from 'node:crypto';
+import { text, utf8 } from '../../base/bytes.ts';
+import { abortAfter } from '../../base/clock.ts';
+import { readBody } from '../../base/read-body.ts';
+import { parseObject } from '../../base/text.ts';
+import type { Client } from '../../client/client.ts';
+import type { ClientContext } from '../../client/context.ts';
+import { withLimits } from '../../client/limits.ts';
+import { checkName, checkText } from '../../client/names.ts';
+import { claimantName } from '../../client/report/describe-queue.ts';
+import { ANSWER_MS_MAX } from '../../client/session/requests.ts';
+import { TTL_MS_DEFAULT } from '../../client/session/sessions.ts';
+import type { Claim } from '../../engine/contract.ts';
+import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { checkOptions, type OptionNames } from '../../model/options.ts';
+import { type AcquireRequest, acquire } from './acquire.ts';
+import { release, renew } from './grants.ts';
+import { toProblem } from './problems.ts';
+import { formatHandle, type Handle, hash, parseHandle, readRecord } from './records.ts';
+
+export interface LockApiOptions {
+  /** Callers must send it as `Authorization: Bearer …`. Without it, mount the handler behind your own login. */
+  readonly secret?: string | undefined;
+  /** The number of acquires that may wait at the same time. Default 1,000. */
+  readonly waitsMax?: number | undefined;
+}
+
+interface AcquireBody {
+  readonly name: string;
+  readonly holder: string;
+  readonly ttlMs: number;
+  readonly waitMs: number;
+}
+
+const BODY_BYTES_MAX = 8_192;
+const BODY_MS_MAX = 10_000;
+const ACQUIRE_FIELDS: OptionNames<AcquireBody> = {
+  name: 'string',
+  holder: 'string',
+  ttlMs: 'number',
+  waitMs: 'number',
+};
+
+/** Serves `/v1/locks` below any path, with the namespace and the rights of `hf`. */
+export function lockApiHandler(
+  hf: Client,
+  options: LockApiOptions = {},
+): (request: Request) => Promise<Response> {
+  checkOptions(options, { secret: 'string', waitsMax: 'number' });
+  // `{ secret: process.env.MISSING }` must not let every caller in.
+  if ('secret' in options && !/^[!-~]{16,}$/.test(options.secret ?? ''))
+    throw invalidArgument(
+      'the secret needs 16 or more ASCII characters without spaces: make one with openssl rand -hex 16',
+    );
+  const api = new LockApi(hf.context, options.waitsMax ?? 1_000);
+  return async (request) => {
+    try {
+      authorize(request, options.secret);
+      return Response.json(await api.answer(request), { headers: { 'cache-control': 'no-store' } });
+    } catch (error) {
+      const problem = toProblem(error);
+      // This use also keeps the request in memory. The signal of a collected request no longer aborts.
+      if (problem.status === 500 && !request.signal.aborted)
+        hf.context.log('error', `a request for a lock has failed: ${errorMessage(error)}`, {
+          error,
+        });
+      return problem;
+    }
+  };
+}
+
+function authorize({ headers }: Request, secret: string | undefined): void {
+  if (headers.has('origin'))
+    throw new HoldfastError('permission-denied', 'web pages may not use locks: send no Origin');
+  const [, sent = ''] = /^bearer +(.*)/i.exec(headers.get('authorization') ?? '') ?? [];
+  if (secret !== undefined && !timingSafeEqual(utf8(hash(sent)), utf8(hash(secret))))
+    throw new HoldfastError('unauthenticated', 'send the secret as Authorization: Bearer …');
+}
+
+class LockApi {
+  readonly #context: ClientContext;
+  #waitsLeft: number;
+
+  constructor(context: ClientContext, waitsMax: number) {
+    this.#context = context;
+    this.#waitsLeft = waitsMax;
+  }
+
+  async answer(request: Request): Promise<object> {
+    const { pathname, searchParams } = new URL(request.url);
+    const { method, signal } = request;
+    switch (`${method} ${pathname.slice(pathname.lastIndexOf('/v1/'))}`) {
+      case 'POST /v1/locks/acquire':
+        return await this.#acquire(await readAcquire(this.#context, request));
+      case 'POST /v1/locks/renew':
+        return await this.#renew(await readHandle(this.#context, request), signal);
+      case 'POST /v1/locks/release':
+        return await this.#release(await readHandle(this.#context, request));
+      case 'GET /v1/locks':
+        return await this.#inspect(searchParams.get('name') ?? '', signal);
+      default:
+        throw new HoldfastError(
+          'not-found',
+          'use POST /v1/locks/acquire, …/renew or …/release, or GET /v1/locks?name=…',
+        );
+    }
+  }
+
+  async #acquire(request: AcquireRequest): Promise<object> {
+    const { name, secret, waitMs, signal } = request;
+    const waits = waitMs > 0 ? 1 : 0;
+    if (waits > this.#waitsLeft)
+      throw new HoldfastError('resource-exhausted', 'too many callers wait: try again later');
+    this.#waitsLeft -= waits;
+    const record = await acquire(this.#context, request).finally(() => {
+      this.#waitsLeft += waits;
+    });
+    const { token, holder, sessionId, authorityName } = record;
+    const handle = { name, secret, token };
+    const lock = this.#context.namespace + name;
+    return {
+      handle: formatHandle(handle),
+      validForMs: await this.#inTime(
+        (limit) => renew(this.#context, { ...handle, record }, limit),
+        signal,
+      ),
+      grant: { lock, token, holder, generation: 0, sessionId, authorityName },
+    };
+  }
+
+  #renew(handle: Handle, signal: AbortSignal): Promise<object> {
+    return this.#inTime(async (limit) => {
+      const record = await readRecord(this.#context, handle, limit);
+      return { validForMs: await renew(this.#context, { ...handle, record }, limit) };
+    }, signal);
+  }
+
+  /** Goes on if the caller disconnects. */
+  async #release(handle: Handle): Promise<object> {
+    await this.#inTime((limit) => release(this.#context, handle, limit));
+    return {};
+  }
+
+  async #inspect(name: string, signal: AbortSignal): Promise<object> {
+    const { namespace, reader } = this.#context;
+    const lock = namespace + checkName(name, namespace);
+    const { holders, waiters } = await this.#inTime((limit) => reader.queue(lock, limit), signal);
+    return { lock, holders: holders.map(showClaim), waiters: waiters.map(showClaim) };
+  }
+
+  #inTime<T>(work: (limit: AbortSignal) => Promise<T>, signal?: AbortSignal): Promise<T> {
+    return withLimits(this.#context, { wait: ANSWER_MS_MAX, signal }, work);
+  }
+}
+
+function showClaim(claim: Claim): object {
+  const { token, sinceMs, heldSinceMs = sinceMs, ttlLeftMs } = claim;
+  return { holder: claimantName(claim), token, sinceMs: heldSinceMs, ttlLeftMs };
+}
+
+async function readAcquire(context: ClientContext, request: Request): Promise<AcquireRequest> {
+  const body = await readFields<AcquireBody>(context, request, ACQUIRE_FIELDS);
+  const { name = '', holder = 'an HTTP caller', ttlMs = TTL_MS_DEFAULT, waitMs = 0 } = body;
+  checkName(name, context.namespace);
+  checkRange('the length of holder', [...checkText(holder, 'holder')].length, [1, 200]);
+  checkRange('ttlMs', ttlMs, [1_000, 3_600_000]);
+  checkRange('waitMs', waitMs, [0, 300_000]);
+  const key = request.headers.get('idempotency-key') ?? '';
+  if (key.length < 32)
+    throw invalidArgument(
+      'Idempotency-Key: expected a header with a new random value of 32 or more characters, such as a UUID',
+    );
+  return { name, holder, ttlMs, waitMs, secret: hash(`${name}\0${key}`), signal: request.signal };
+}
+
+async function readHandle(context: ClientContext, request: Request): Promise<Handle> {
+  const { handle = '' } = await readFields<{ handle: string }>(context, request, {
+    handle: 'string',
+  });
+  return parseHandle(handle, context.namespace);
+}
+
+async function readFields<T extends object>(
+  { clock }: ClientContext,
+  request: Request,
+  fields: OptionNames<T>,
+): Promise<Partial<T>> {
+  // A form on another site cannot send this type.
+  if (!/^application\/json *(;|$)/i.test(request.headers.get('content-type') ?? ''))
+    throw invalidArgument('send the header Content-Type: application/json');
+  const limit = abortAfter(clock, BODY_MS_MAX, undefined, request.signal);
+  const bytes = await readBody(request, limit.signal, BODY_BYTES_MAX)
+    .catch(() => Promise.reject(new HoldfastError('cancelled', 'the body has not arrived')))
+    .finally(limit.unlink);
+  if (!bytes)
+    throw new HoldfastError('request-too-large', `a body has at most ${BODY_BYTES_MAX} bytes`);
+  const body = isUtf8(bytes) && parseObject(text(bytes));
+  if (!body || Object.values(body).some((value) => typeof value === 'object'))
+    throw invalidArgument('expected a JSON object in UTF-8, whose values are strings and numbers');
+  checkOptions(body as T, fields);
+  return body as T;
+}
+
+function checkRange(what: string, value: number, [least, most]: [number, number]): void {
+  if (Number.isInteger(value) && value >= least && value <= most) return;
+  throw invalidArgument(`${what}: expected a whole number from ${least} to ${most}, got ${value}`);
+}

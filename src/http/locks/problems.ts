@@ -1,0 +1,39 @@
+/** Errors as problem details (RFC 9457). Programs tell them apart by the status or by `code`. */
+import { STATUS_CODES } from 'node:http';
+import { type ErrorCode, HoldfastError } from '../../model/errors.ts';
+
+const STATUSES: Partial<Record<ErrorCode, number>> = {
+  'invalid-argument': 400,
+  unauthenticated: 401,
+  'permission-denied': 403,
+  'not-found': 404,
+  'not-acquired': 409,
+  'grant-lost': 410,
+  'request-too-large': 413,
+  conflict: 422,
+  'resource-exhausted': 429,
+  unavailable: 503,
+  'deadline-exceeded': 503,
+  'session-lost': 503,
+  cancelled: 503,
+  closed: 503,
+  'no-space': 507,
+};
+
+export function toProblem(thrown: unknown): Response {
+  const error = HoldfastError.from(thrown);
+  // The client repeats a request that exceeds a quota, and then reports a timeout.
+  const { code, message, details } = HoldfastError.is(error.cause, 'resource-exhausted')
+    ? error.cause
+    : error;
+  const status = STATUSES[code] ?? 500;
+  const headers = {
+    'content-type': 'application/problem+json',
+    'cache-control': 'no-store',
+    ...(status === 401 && { 'www-authenticate': 'Bearer' }),
+    ...((status === 429 || status === 503) && { 'retry-after': '1' }),
+  };
+  const detail = status === 500 ? 'the request has failed: see the log of the service' : message;
+  const problem = { title: STATUS_CODES[status], status, detail, code, holder: details.holder };
+  return Response.json(problem, { status, headers });
+}

@@ -1,0 +1,66 @@
+/**
+ * The record of an acquire, through which any replica finds its grant. It ends with the session of the grant.
+ *
+ * The handle contains a hash of the idempotency key, and the key of the record contains a hash of that hash. So a
+ * reader of the engine learns neither.
+ */
+import { createHash } from 'node:crypto';
+import { parseObject } from '../../base/text.ts';
+import type { ClientContext } from '../../client/context.ts';
+import { checkName, reservedKey } from '../../client/names.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import type { Token } from '../../model/token.ts';
+
+/** The same for all copies of one request. */
+export interface AcquireId {
+  /** Without the namespace. */
+  readonly name: string;
+  readonly secret: string;
+}
+
+/** A very late copy of a request gets a new grant. The token keeps the old handle from renewing or releasing that one. */
+export interface Handle extends AcquireId {
+  readonly token: Token;
+}
+
+export interface AcquireRecord {
+  readonly token: Token;
+  readonly sessionId: string;
+  readonly authorityName: string | undefined;
+  readonly holder: string;
+  /** As requested. The engine may have rounded it up. */
+  readonly ttlMs: number;
+  readonly isReleased?: boolean;
+}
+
+export function hash(text: string): string {
+  return createHash('sha256').update(text).digest('base64url');
+}
+
+export function formatHandle({ name, token, secret }: Handle): string {
+  return `${Buffer.from(name).toString('base64url')}.${token}.${secret}`;
+}
+
+/** Errors: `invalid-argument`. */
+export function parseHandle(text: string, namespace: string): Handle {
+  const [, name, token, secret] = /^([\w-]+)\.(\d{1,16})\.([\w-]{43})$/.exec(text) ?? [];
+  if (!name || !secret) throw invalidArgument('handle: expected the handle that acquire returned');
+  const decoded = Buffer.from(name, 'base64url').toString();
+  return { name: checkName(decoded, namespace), token: Number(token), secret };
+}
+
+export function recordKey({ namespace }: ClientContext, { name, secret }: AcquireId): string {
+  return namespace + reservedKey('http', name, hash(secret));
+}
+
+export async function readRecord(
+  context: ClientContext,
+  id: AcquireId,
+  signal: AbortSignal,
+): Promise<(AcquireRecord & { readonly version: Token }) | undefined> {
+  const stored = await context.reader.record(recordKey(context, id), signal);
+  const record = stored && (parseObject(stored.value) as AcquireRecord | undefined);
+  // On a server, users can write anything under this key.
+  if (!stored || typeof record?.sessionId !== 'string') return undefined;
+  return { ...record, version: stored.version };
+}

@@ -1,0 +1,207 @@
+/** Access to the lock API, its limits, and faults between its steps. */
+import { randomUUID } from 'node:crypto';
+import { createServer } from 'node:http';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Validator } from '@seriousme/openapi-schema-validator';
+import express from 'express';
+import { afterEach, expect, test, vi } from 'vitest';
+import { utf8 } from '../../../src/base/bytes.ts';
+import { deferred } from '../../../src/base/deferred.ts';
+import { command } from '../../../src/cli/locks/api.ts';
+import { type Client, connect } from '../../../src/client/client.ts';
+import type { Result } from '../../../src/engine/contract.ts';
+import { copy } from '../../../src/engine/copy.ts';
+import { type LockApiOptions, lockApiHandler, toNodeHandler } from '../../../src/http/index.ts';
+import { prefixEnd } from '../../../src/kv/model/range.ts';
+import { AuthService } from '../../../src/wire/messages/methods.ts';
+import { listening } from '../../support/listening.ts';
+import { eventually } from '../../support/waiting.ts';
+import { ServerFixture } from '../security/server-fixture.ts';
+import { Caller, OPENAPI, schemaErrors } from './caller.ts';
+
+const name = 'orders/1';
+const LONG_WAIT = { name, ttlMs: 60_000, waitMs: 60_000 };
+const closing: (() => unknown)[] = [];
+afterEach(async () => {
+  for (const close of closing.splice(0).reverse()) await close();
+});
+
+async function start(options?: LockApiOptions, beside?: Client) {
+  const hf = await connect(beside?.engine ?? 'memory:', { namespace: 'shop/' });
+  closing.push(() => hf.close());
+  const app = express()
+    .use(express.json())
+    .use('/internal', toNodeHandler(lockApiHandler(hf, options)));
+  const url = `${await listening(createServer(app), closing)}/internal`;
+  return { hf, url, api: new Caller(url) };
+}
+
+function untilWaiter(api: Caller): Promise<void> {
+  return eventually(async () => (await api.inspect(name)).waiters.length === 1, 'a waiter');
+}
+
+function onWrite(
+  { engine }: Client,
+  hook: (apply: () => Promise<readonly Result[]>) => Promise<readonly Result[]>,
+): void {
+  const apply = engine.apply.bind(engine);
+  vi.spyOn(engine, 'apply').mockImplementation((batch) =>
+    batch.operations[0]!.type === 'write' ? hook(() => apply(batch)) : apply(batch),
+  );
+}
+
+test('the OpenAPI file is valid; control: a wrong file and a wrong answer are reported', async () => {
+  const validate = (text: string) => new Validator().validate(JSON.parse(text));
+  expect(await validate(OPENAPI)).toEqual({ valid: true });
+  expect(await validate(OPENAPI.replace('"header"', '"head"'))).toMatchObject({ valid: false });
+  expect(
+    schemaErrors({ $ref: '#/components/schemas/Renewed' }, { validForMs: 1, more: 1 }),
+  ).toHaveLength(1);
+});
+
+test('only a program with the secret gets a lock', async () => {
+  const secret = randomUUID();
+  const { hf, url } = await start({ secret });
+  const authorization = `Bearer ${secret}`;
+  const acquire = (headers: Record<string, string>) => new Caller(url, headers).acquire({ name });
+  expect(await acquire({})).toMatchObject({ status: 401 });
+  expect(await acquire({ authorization: `${authorization}x` })).toMatchObject({ status: 401 });
+  expect(await acquire({ authorization, origin: 'null' })).toMatchObject({ status: 403 });
+  expect(await acquire({ authorization, 'content-type': 'text/plain' })).toMatchObject({
+    status: 400,
+  });
+  expect(await acquire({ authorization })).toMatchObject({ grant: { lock: `shop/${name}` } });
+  for (const bad of [undefined, '', 'short'])
+    expect(() => lockApiHandler(hf, { secret: bad })).toThrow('16 or more');
+});
+
+test('the command needs a secret beyond loopback', async () => {
+  await expect(command.run(['memory:', '--listen', '0.0.0.0:0'])).rejects.toThrow(
+    'set HOLDFAST_API_SECRET',
+  );
+});
+
+test('the record reveals no handle, and is not copied', async () => {
+  const { hf, api } = await start();
+  const held = await api.acquire({ name });
+  const { items } = await hf.engine.records({ prefix: '', limit: 9 });
+  expect(JSON.stringify(items)).not.toContain(held.handle.slice(-43));
+  await api.release({ handle: held.handle.slice(0, -43) + items[0]!.key.slice(-43) });
+  await using target = await connect('memory:');
+  expect(await copy(hf.engine, target.engine)).toEqual({ records: 0, holders: 1 });
+});
+
+test('waits are limited, and a replica that closes ends them but no grant', async () => {
+  const other = await start();
+  const { hf, api } = await start({ waitsMax: 1 }, other.hf);
+  const held = await api.acquire(LONG_WAIT);
+  const waiting = api.acquire(LONG_WAIT);
+  await untilWaiter(api);
+  expect(await api.acquire(LONG_WAIT)).toMatchObject({ status: 429 });
+  await hf.close();
+  expect(await waiting).toMatchObject({ status: 503 });
+  expect((await other.api.inspect(name)).waiters).toEqual([]);
+  expect(await other.api.renew(held)).toMatchObject({ status: 200 });
+});
+
+test('a repeat gets the grant of a copy whose caller has left and whose commit gets no answer', async () => {
+  const other = await start();
+  const { hf, api } = await start({}, other.hf);
+  const [key, left] = [randomUUID(), new AbortController()];
+  onWrite(hf, async (apply) => {
+    left.abort();
+    await sleep(200);
+    await apply();
+    return deferred<never>().promise;
+  });
+  await expect(api.acquire({ name }, key, left.signal)).rejects.toThrow('aborted');
+  const held = await other.api.acquire({ name }, key);
+  await hf.close();
+  await sleep(150);
+  expect(await other.api.renew(held)).toMatchObject({ status: 200 });
+});
+
+test('if records are refused, a release works and an acquire leaves the lock free', async () => {
+  const { hf, api } = await start();
+  const held = await api.acquire({ name });
+  onWrite(hf, async () => [{ type: 'refused', code: 'no-space', message: 'full' }]);
+  expect(await api.release(held)).toEqual({ status: 200 });
+  expect(await api.acquire({ name })).toMatchObject({ status: 507 });
+  expect((await api.inspect(name)).holders).toEqual([]);
+});
+
+/** Adds a user with the permissions that the page names, and logs in as the page says. */
+async function addUser(fixture: ServerFixture, user: string): Promise<Caller> {
+  const root = await fixture.as('root');
+  const login = { name: user, password: 'pw' };
+  await root.unary(AuthService.UserAdd, login);
+  await root.unary(AuthService.RoleAdd, { name: user });
+  for (const key of ['orders/', '.holdfast/http/orders%2F'].map((prefix) => utf8(prefix))) {
+    const perm = { permType: 2, key, rangeEnd: prefixEnd(key) };
+    await root.unary(AuthService.RoleGrantPermission, { name: user, perm });
+  }
+  await root.unary(AuthService.UserGrantRole, { user, role: user });
+  const response = await fixture.json('/v3/auth/authenticate', JSON.stringify(login));
+  const { token } = (await response.json()) as { token: string };
+  return new Caller(new URL(response.url).origin, { authorization: `Bearer ${token}` });
+}
+
+test('a server obeys users and tenants', async () => {
+  await using fixture = await ServerFixture.openWithAccessControl();
+  const url = `http://127.0.0.1:${fixture.server.port}`;
+  const [bob, kim, other] = [
+    await addUser(fixture, 'acme/bob'),
+    await addUser(fixture, 'acme/kim'),
+    await addUser(fixture, 'other/bob'),
+  ];
+  const key = randomUUID();
+  const held = await bob.acquire({ name }, key);
+  for (const [authorization, status] of [
+    ['', 401],
+    ['Bearer x', 401],
+    [await fixture.token('eve'), 403],
+  ] as const) {
+    const api = new Caller(url, { authorization });
+    const answers = await Promise.all([
+      api.acquire({ name }),
+      api.inspect(name),
+      api.renew(held),
+      api.release(held),
+    ]);
+    expect(answers).toMatchObject(Array(4).fill({ status }));
+  }
+  expect(await bob.acquire({ name: 'bills/1' })).toMatchObject({ status: 403 });
+  expect((await other.inspect(name)).holders).toEqual([]);
+  expect((await other.acquire({ name }, key)).grant.authorityName).not.toBe(
+    held.grant.authorityName,
+  );
+  await other.release(held);
+  expect(await kim.renew(held)).toMatchObject({ status: 410 });
+  expect(await bob.renew(held)).toMatchObject({ status: 200 });
+  const waiting = kim.acquire(LONG_WAIT);
+  await untilWaiter(bob);
+  expect(await bob.release(held)).toEqual({ status: 200 });
+  expect(await waiting).toMatchObject({ status: 200 });
+  expect(await bob.acquire({ name }, key)).toMatchObject({ status: 410 });
+});
+
+test('the wait of a deleted user ends', async () => {
+  await using fixture = await ServerFixture.openWithAccessControl();
+  const bob = await addUser(fixture, 'bob');
+  await bob.acquire(LONG_WAIT);
+  const waiting = bob.acquire(LONG_WAIT);
+  await untilWaiter(bob);
+  await (await fixture.as('root')).unary(AuthService.UserDelete, { name: 'bob' });
+  expect([401, 403]).toContain((await waiting).status);
+});
+
+test('a server that shuts down ends its waits, and removes their claims', async () => {
+  await using fixture = await ServerFixture.open();
+  const api = new Caller(`http://127.0.0.1:${fixture.server.port}`);
+  await api.acquire(LONG_WAIT);
+  const waiting = api.acquire(LONG_WAIT);
+  await untilWaiter(api);
+  await fixture.server.close();
+  expect(await waiting).toMatchObject({ status: 503 });
+  expect(await fixture.engine.operator!.leases()).toHaveLength(1);
+});

@@ -1,0 +1,157 @@
+/** Runs the programs of docs/http-api.md against `holdfast api` on PostgreSQL. Only their address and TTL are changed. */
+import { type ChildProcess, execFile } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, readFileSync } from 'node:fs';
+import { get } from 'node:http';
+import { type AddressInfo, createConnection, createServer } from 'node:net';
+import { pipeline } from 'node:stream';
+import { promisify } from 'node:util';
+import pg from 'pg';
+import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
+import { deferred } from '../../../src/base/deferred.ts';
+import { command } from '../../../src/cli/locks/api.ts';
+import { type Client, connect } from '../../../src/client/client.ts';
+import { guardPostgres } from '../../../src/guard/postgres/index.ts';
+import { installed } from '../../support/servers/daemon.ts';
+import { type Postgres, postgresCommands, startPostgres } from '../../support/servers/postgres.ts';
+import { eventually } from '../../support/waiting.ts';
+
+const stopped = deferred<void>();
+vi.mock('../../../src/cli/signals.ts', () => ({ waitForStopSignal: () => stopped.promise }));
+
+const PAGE = readFileSync('docs/http-api.md', 'utf8');
+const isInstalled =
+  installed(...postgresCommands, 'curl', 'jq', 'openssl') &&
+  existsSync('/usr/lib/python3/dist-packages/psycopg/__init__.py');
+const run = promisify(execFile);
+
+describe
+  .skipIf(!isInstalled)
+  .concurrent('the page (needs PostgreSQL, psycopg, curl and jq)', () => {
+    let postgres: Postgres;
+    let pool: pg.Pool;
+    let hf: Client;
+    let url: string;
+    let serving: Promise<number>;
+    let sellInNode: (seat: string) => Promise<unknown>;
+    const children: ChildProcess[] = [];
+
+    beforeAll(async () => {
+      postgres = await startPostgres();
+      pool = new pg.Pool({ connectionString: postgres.url }).on('error', () => {});
+      await pool.query('create table sales (seat text, customer text, id serial)');
+      hf = await connect(postgres.url);
+      const db = await guardPostgres(pool, { hf });
+      sellInNode = (seat) =>
+        db.withLock(seat, (tx) => tx.query(`insert into sales values ($1, 'node')`, [seat]));
+      const said = deferred<string>();
+      const spy = vi.spyOn(console, 'error').mockImplementation(said.resolve);
+      serving = command.run([postgres.url, '--listen', '127.0.0.1:0']);
+      url = (await said.promise).replace('locks: ', '');
+      spy.mockRestore();
+    });
+
+    afterAll(async () => {
+      for (const child of children) child.kill('SIGKILL');
+      stopped.resolve();
+      await Promise.allSettled([serving, hf?.close(), pool?.end()]);
+      await postgres[Symbol.asyncDispose]();
+    });
+
+    const programIn = (language: string): string =>
+      PAGE.split(`\`\`\`${language}\n`)[1]!
+        .split('```')[0]!
+        .replace('http://127.0.0.1:8440/v1/locks', url)
+        .replace('ttlMs=10_000', 'ttlMs=2_000');
+
+    /** Sells a seat `times` times, under the lock of the same name. `errors` is empty after a success. */
+    function sellInPython(
+      seat: string,
+      { program = programIn('python'), port = postgres.port, times = 1 } = {},
+    ) {
+      const env = { DATABASE_URL: `postgres://postgres@127.0.0.1:${port}/postgres` };
+      const running = run('/usr/bin/python3', ['-c', program, seat, ...Array(times).fill(seat)], {
+        env,
+      });
+      children.push(running.child);
+      return {
+        child: running.child,
+        errors: running.catch((error) => error).then(({ stderr }) => stderr),
+      };
+    }
+
+    async function customersOf(seat: string): Promise<string[]> {
+      const { rows } = await pool.query('select customer from sales where seat = $1 order by id', [
+        seat,
+      ]);
+      return rows.map(({ customer }) => customer);
+    }
+
+    /** Stops the program when it connects to the database, which is after its look at the clock. */
+    async function pauseBeforeWrite(seat: string, program: string): Promise<string> {
+      const relay = createServer().listen(0, '127.0.0.1').unref();
+      await once(relay, 'listening');
+      const { child, errors } = sellInPython(seat, {
+        program,
+        port: (relay.address() as AddressInfo).port,
+      });
+      const [socket] = await once(relay, 'connection');
+      child.kill('SIGSTOP');
+      relay.close();
+      pipeline(socket, createConnection(postgres.port, '127.0.0.1'), socket, () => {});
+      await sellInNode(seat);
+      child.kill('SIGCONT');
+      return await errors;
+    }
+
+    test('Python waits for Node, and Node waits while Python renews beyond its TTL', async () => {
+      const lock = hf.lock('turns');
+      const grant = await lock.acquire();
+      const { errors } = sellInPython('turns', { times: 5 });
+      await eventually(
+        async () => (await lock.inspect()).waiters.length === 1,
+        'the wait of Python',
+      );
+      expect(await customersOf('turns')).toEqual([]);
+      await grant.release();
+      await sellInNode('turns');
+      expect(await errors).toBe('');
+      expect(await customersOf('turns')).toEqual([...Array(5).fill('ada'), 'node']);
+    });
+
+    test('paused in its work, Python stops at its deadline', async () => {
+      const { child, errors } = sellInPython('deadline');
+      await once(child.stdout!, 'data');
+      child.kill('SIGSTOP');
+      await hf.lock('deadline').run(() => child.kill('SIGCONT'));
+      expect(await errors).toBe('the deadline has passed\n');
+      expect(await customersOf('deadline')).toEqual([]);
+    });
+
+    test('paused before its write, Python is refused by the guard', async () => {
+      expect(await pauseBeforeWrite('guarded', programIn('python'))).toMatch(/psycopg.*stale/);
+      expect(await customersOf('guarded')).toEqual(['node']);
+    });
+
+    test('control: without the guard, the late write lands', async () => {
+      const program = programIn('python').replace(/tx\.execute\(""".*?"grant"\]\)/s, '');
+      expect(await pauseBeforeWrite('unguarded', program)).toBe('');
+      expect(await customersOf('unguarded')).toEqual(['node', 'ada']);
+    });
+
+    test('the lines with curl take, show, renew and release a lock', async () => {
+      const { stdout } = await run('sh', ['-ec', programIn('sh')], {
+        env: { PATH: process.env.PATH },
+      });
+      expect(stdout).toMatch(
+        /^{"lock":"report","token":\d+.*\n.*"holders":\[{"holder":"ada".*{"validForMs":57000}{}$/,
+      );
+      expect((await hf.lock('report').inspect()).holders).toEqual([]);
+    });
+
+    test('without a secret, the command refuses other host names', async () => {
+      const request = get(`${url}?name=a`, { headers: { host: 'example.com' } });
+      const [response] = await once(request, 'response');
+      expect(response.resume().statusCode).toBe(403);
+    });
+  });
