@@ -201,7 +201,7 @@ test('a server that shuts down ends its waits, and removes their claims', async 
   await api.acquire(LONG_WAIT);
   const waiting = api.acquire(LONG_WAIT);
   await untilWaiter(api);
-  await fixture.server.close();
+  await fixture.server.drain(500);
   expect(await waiting).toMatchObject({ status: 503 });
   expect(await fixture.engine.operator!.leases()).toHaveLength(1);
 });

@@ -7,17 +7,13 @@ import { type AddressInfo, createConnection, createServer } from 'node:net';
 import { pipeline } from 'node:stream';
 import { promisify } from 'node:util';
 import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
-import { deferred } from '../../../src/base/deferred.ts';
-import { command } from '../../../src/cli/locks/api.ts';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { type Client, connect } from '../../../src/client/client.ts';
 import { guardPostgres } from '../../../src/guard/postgres/index.ts';
 import { installed } from '../../support/servers/daemon.ts';
+import { holdfast, waitForOutput } from '../../support/servers/holdfast.ts';
 import { type Postgres, postgresCommands, startPostgres } from '../../support/servers/postgres.ts';
 import { eventually } from '../../support/waiting.ts';
-
-const stopped = deferred<void>();
-vi.mock('../../../src/cli/signals.ts', () => ({ waitForStopSignal: () => stopped.promise }));
 
 const PAGE = readFileSync('docs/http-api.md', 'utf8');
 const isInstalled =
@@ -32,7 +28,6 @@ describe
     let pool: pg.Pool;
     let hf: Client;
     let url: string;
-    let serving: Promise<number>;
     let sellInNode: (seat: string) => Promise<unknown>;
     const children: ChildProcess[] = [];
 
@@ -44,17 +39,14 @@ describe
       const db = await guardPostgres(pool, { hf });
       sellInNode = (seat) =>
         db.withLock(seat, (tx) => tx.query(`insert into sales values ($1, 'node')`, [seat]));
-      const said = deferred<string>();
-      const spy = vi.spyOn(console, 'error').mockImplementation(said.resolve);
-      serving = command.run([postgres.url, '--listen', '127.0.0.1:0']);
-      url = (await said.promise).replace('locks: ', '');
-      spy.mockRestore();
+      const api = holdfast(['api', postgres.url, '--listen', '127.0.0.1:0']);
+      children.push(api.child);
+      [url] = await waitForOutput(api, /http:.*locks/);
     });
 
     afterAll(async () => {
       for (const child of children) child.kill('SIGKILL');
-      stopped.resolve();
-      await Promise.allSettled([serving, hf?.close(), pool?.end()]);
+      await Promise.allSettled([hf?.close(), pool?.end()]);
       await postgres[Symbol.asyncDispose]();
     });
 
