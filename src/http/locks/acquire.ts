@@ -35,9 +35,14 @@ export async function acquire(
     withLimits(context, { wait: ANSWER_MS_MAX, signal: request.signal }, (signal) =>
       work(context, request, signal),
     );
+  const explain = async (error: unknown): Promise<never> => {
+    // A session also ends when its user loses access. Then this read fails with that reason.
+    if (HoldfastError.is(error, 'session-lost')) await step(readRecord);
+    throw error;
+  };
   const record =
     (await step(readRecord)) ??
-    (await attempt(context, request, await step(openSession))) ??
+    (await attempt(context, request, await step(openSession)).catch(explain)) ??
     (await step(readRecordOfCopy));
   if (record.ttlMs === request.ttlMs && record.holder === request.holder) return record;
   const text =
