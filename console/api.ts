@@ -9,6 +9,7 @@ import {
 } from '../src/http/console-protocol.ts';
 import { ERROR_CODES, type ErrorCode, HoldfastError } from '../src/model/errors.ts';
 import { orUnavailable, readLines } from './gateway.ts';
+import { route } from './navigation.ts';
 import { gateway, loginRequired } from './session.ts';
 
 type Query = Readonly<Record<string, string>>;
@@ -16,6 +17,11 @@ type Query = Readonly<Record<string, string>>;
 /** Undefined until the handler has answered. */
 export const about = signal<About | undefined>(undefined);
 export const isServer = computed(() => about.value?.isServer === true);
+export const namespace = computed(() =>
+  isServer.value ? route.value.below : (about.value?.namespace ?? ''),
+);
+/** Rises with each action, so that pages show its effect at once. */
+export const actionCount = signal(0);
 
 export async function read<N extends keyof Reads>(
   name: N,
@@ -26,7 +32,9 @@ export async function read<N extends keyof Reads>(
 }
 
 export async function act(action: Action, query: Query): Promise<unknown> {
-  return await (await send(action, query, { method: 'POST' })).json();
+  const response = await send(action, query, { method: 'POST' });
+  actionCount.value++;
+  return await response.json();
 }
 
 export async function* followHolders(
@@ -37,11 +45,14 @@ export async function* followHolders(
   for await (const line of readLines(body!)) yield JSON.parse(line);
 }
 
-async function send(path: string, query: Query, init: RequestInit): Promise<Response> {
+async function send(api: string, query: Query, init: RequestInit): Promise<Response> {
   const headers = { ...gateway.headers, [CONSOLE_HEADER]: '1' };
+  const search = new URLSearchParams({ api, namespace: route.peek().below, ...query });
   const response = await orUnavailable(
-    fetch(`api/${path}?${new URLSearchParams(query)}`, { ...init, headers }),
+    fetch(`?${search}`, { ...init, headers, redirect: 'manual' }),
   );
+  if (response.type === 'opaqueredirect')
+    throw new HoldfastError('unauthenticated', 'load the page again to sign in');
   if (response.ok) return response;
   const { type = '', detail = `the answer has the status ${response.status}` } = await response
     .json()

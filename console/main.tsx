@@ -1,21 +1,21 @@
 /** The entry point of the console: the header, the selected page, and the polling behind them. */
 import { computed, effect } from '@preact/signals';
 import { type JSX, render } from 'preact';
-import { about, isServer } from './api.ts';
+import { useAction } from './actions.tsx';
+import { about, act, actionCount, isServer, namespace } from './api.ts';
 import { startClock, visible } from './clock.ts';
 import { pollLeases } from './leases.ts';
-import { connection, pollQueues, resetQueues } from './live-queues.ts';
 import { linkTo, route, setPrefix } from './navigation.ts';
-import { pollRefusals, resetRefusals } from './refusals.ts';
 import type { Page } from './route.ts';
 import { login, loginRequired, signOut } from './session.ts';
+import { failure, isLive, pollSurvey, resetSurvey, survey } from './survey.ts';
 import { ChangesPage } from './views/changes.tsx';
-import { Ghosts } from './views/ghosts.tsx';
 import { Keys } from './views/keys.tsx';
 import { Leases } from './views/leases.tsx';
 import { Locks } from './views/locks.tsx';
 import { Overview } from './views/overview.tsx';
 import { QueuePage } from './views/queue.tsx';
+import { Refusals } from './views/refusals.tsx';
 import { Schedules } from './views/schedules.tsx';
 import { Server } from './views/server.tsx';
 import { SignIn } from './views/sign-in.tsx';
@@ -24,7 +24,7 @@ const TITLES: Partial<Record<Page, string>> = {
   overview: 'Overview',
   locks: 'Locks',
   schedules: 'Schedules',
-  ghosts: 'Ghosts',
+  refusals: 'Refused writes',
   leases: 'Leases',
   keys: 'Keys',
   changes: 'Changes',
@@ -36,7 +36,7 @@ const VIEWS: Readonly<Record<Page, () => JSX.Element>> = {
   locks: Locks,
   queue: QueuePage,
   schedules: Schedules,
-  ghosts: Ghosts,
+  refusals: Refusals,
   leases: Leases,
   keys: Keys,
   changes: ChangesPage,
@@ -58,7 +58,7 @@ function Frame(): JSX.Element {
     <>
       <header>
         <a class="brand" href={linkTo('overview')}>
-          <img src="icon.svg" alt="" /> Holdfast
+          <img src="?asset=icon.svg" alt="" /> Holdfast
         </a>
         <nav>
           {Object.entries(TITLES)
@@ -72,17 +72,23 @@ function Frame(): JSX.Element {
                 {title}
               </a>
             ))}
-          <a href="lab/">Laboratory</a>
+          {about.value?.hasLaboratory && <a href="lab/">Laboratory</a>}
         </nav>
-        <label class="below" title="Show only names with this prefix">
-          prefix
-          <input
-            key={below}
-            defaultValue={below}
-            placeholder="every name"
-            onChange={({ currentTarget }) => setPrefix(currentTarget.value)}
-          />
-        </label>
+        <span class="engine faint">
+          {about.value?.label}
+          {!isServer.value && namespace.value && `, ${namespace.value}`}
+        </span>
+        {isServer.value && (
+          <label class="below">
+            namespace
+            <input
+              key={below}
+              defaultValue={below}
+              placeholder="none"
+              onChange={({ currentTarget }) => setPrefix(currentTarget.value)}
+            />
+          </label>
+        )}
         <ConnectionStatus />
         {user !== '' && (
           <button type="button" onClick={signOut} aria-label={`sign out ${user}`}>
@@ -90,39 +96,57 @@ function Frame(): JSX.Element {
           </button>
         )}
       </header>
+      <DemoButtons />
       <main key={`${page} ${subject} ${below} ${count}`}>
-        <PermissionNotice />
+        <Notices />
         {loginRequired.value ? <SignIn /> : about.value && <View />}
       </main>
     </>
   );
 }
 
-/** Shown when the user may read a part of the keys only: the server refuses a range that exceeds it. */
-function PermissionNotice(): JSX.Element | null {
-  const state = connection.value;
-  if (state.type !== 'failed' || state.error.code !== 'permission-denied') return null;
+function DemoButtons(): JSX.Element | null {
+  const [outcome, start] = useAction();
+  if (!about.value?.demoButtons.length) return null;
   return (
-    <p role="alert">
-      You may not read every key{route.value.below && ' with this prefix'}. Enter a prefix that you
-      may read at the top.
-    </p>
+    <aside class="tools demo">
+      {about.value.demoButtons.map((name) => (
+        <button
+          type="button"
+          key={name}
+          onClick={() => void start(() => act('demo', { name }).then(String))}
+        >
+          {name}
+        </button>
+      ))}
+      <output>{outcome}</output>
+    </aside>
   );
 }
 
-/** What the queues depend on. They are not read again when only the page changes. */
+/** Says what the pages cannot know. A server refuses a range that exceeds the rights of its user. */
+function Notices(): JSX.Element | null {
+  const [error, gaps = []] = [failure.value, survey.value?.gaps];
+  if (loginRequired.value) return null;
+  if (error?.code === 'permission-denied' && isServer.value)
+    return (
+      <p role="alert">
+        You may not read every key here. Enter a namespace that you may read at the top.
+      </p>
+    );
+  if (error) return <p role="alert">The locks cannot be read: {error.message}</p>;
+  return gaps.length > 0 ? <p class="notice">Incomplete: {gaps.join('; ')}.</p> : null;
+}
+
+/** What the survey depends on. It is not read again when only the page changes. */
 const below = computed(() => route.value.below);
 const selection = computed(() => ({ below: below.value, logins: login.value.count }));
+const needsQueues = computed(() => ['locks', 'queue', 'leases'].includes(route.value.page));
 
 /** Says whether the page shows the current state. */
 function ConnectionStatus(): JSX.Element {
-  const state = connection.value;
-  const text = state.type === 'failed' ? state.error.message : state.type;
-  return (
-    <output class={`connection ${state.type}`} title={text}>
-      {state.type === 'failed' ? `not live: ${text}` : text}
-    </output>
-  );
+  const state = failure.value ? 'failed' : isLive.value ? 'live' : 'reading';
+  return <output class={`connection ${state}`}>{failure.value ? 'not live' : state}</output>;
 }
 
 /** `/` moves the focus to the search field, and Escape leaves a field without applying it. */
@@ -140,23 +164,22 @@ function onKey(event: KeyboardEvent): void {
 
 effect(() => {
   selection.value;
-  resetQueues();
-  resetRefusals();
+  resetSurvey();
 });
 
-/** Polling starts again for another prefix or user, and stops in a hidden tab. */
+/** Polling starts again for another namespace or user and after an action, and stops in a hidden tab. */
 effect(() => {
-  const { below } = selection.value;
+  selection.value;
+  actionCount.value;
   if (!visible.value) return;
   const controller = new AbortController();
-  void pollQueues(below, controller.signal);
+  void pollSurvey(needsQueues.value, controller.signal);
   return () => controller.abort();
 });
 
 startClock(() => {
   if (loginRequired.value || !visible.value) return;
   void pollLeases();
-  void pollRefusals(below.value);
 });
 addEventListener('keydown', onKey);
 render(<Frame />, document.body);

@@ -9,7 +9,7 @@ import { about, isServer, read } from './api.ts';
 import { formatDuration, formatTime, now } from './clock.ts';
 import { type LeaseTime, useLease } from './leases.ts';
 import { usePolling } from './polling.ts';
-import { quoteForShell } from './value.ts';
+import { formatKey, quoteForShell } from './value.ts';
 
 export function TtlBar({ lease }: { readonly lease: LeaseId }): JSX.Element {
   return <TimeLeft left={useLease(lease)} />;
@@ -94,13 +94,16 @@ export function Command({ text }: { readonly text: string }): JSX.Element {
   );
 }
 
-export function engineUrl(): string {
-  return about.value?.url ?? location.origin.replace(/^http/, 'etcd');
-}
-
-/** `command` may have several words. */
+/** `command` may have several words. A console inside an application does not know the URL of its engine. */
 export function holdfast(command: string, ...words: readonly string[]): string {
-  return ['holdfast', command, '--url', ...[engineUrl(), ...words].map(quoteForShell)].join(' ');
+  const url = isServer.value ? location.origin.replace(/^http/, 'etcd') : about.value?.url;
+  return [
+    'holdfast',
+    command,
+    '--url',
+    url ? quoteForShell(url) : '"$HOLDFAST_URL"',
+    ...words.map(quoteForShell),
+  ].join(' ');
 }
 
 export function etcdctl(...words: readonly string[]): string {
@@ -130,6 +133,24 @@ export function Search(props: {
   );
 }
 
+const showsOwnKeys = signal(false);
+
+/** The records of Holdfast itself would crowd out the keys of the application. */
+export function isKeyShown(key: Uint8Array): boolean {
+  return showsOwnKeys.value || !formatKey(key).includes('.holdfast/');
+}
+
+export function OwnKeysSwitch(): JSX.Element {
+  const toggle = (): void => {
+    showsOwnKeys.value = !showsOwnKeys.value;
+  };
+  return (
+    <label>
+      <input type="checkbox" checked={showsOwnKeys.value} onChange={toggle} /> show internal keys
+    </label>
+  );
+}
+
 export interface Column<T> {
   readonly title: string;
   readonly cell: (row: T) => ComponentChildren;
@@ -138,13 +159,14 @@ export interface Column<T> {
   readonly isWide?: boolean;
 }
 
-const narrowScreen = matchMedia('(max-width: 45rem)');
+const narrowScreen = matchMedia('(max-width: 55rem)');
 const isNarrow = signal(narrowScreen.matches);
 narrowScreen.addEventListener('change', () => {
   isNarrow.value = narrowScreen.matches;
 });
 
-const ROW_HEIGHT = 34;
+/** As in the style sheet. On a narrow screen the first column has two lines of its own. */
+const ROW_HEIGHT = { wide: 34, narrow: 68 };
 /** Rows drawn above and below the visible ones, so that scrolling shows no gap. */
 const EXTRA_ROWS = 6;
 
@@ -158,6 +180,7 @@ export function Table<T>(props: {
 }): JSX.Element {
   const { rows, id, open } = props;
   const columns = props.columns.filter(({ isWide }) => !isWide || !isNarrow.value);
+  const rowHeight = ROW_HEIGHT[isNarrow.value ? 'narrow' : 'wide'];
   const frame = useRef<HTMLDivElement>(null);
   const top = useSignal(0);
   const height = useSignal(600);
@@ -168,14 +191,17 @@ export function Table<T>(props: {
     watcher.observe(frame.current!);
     return () => watcher.disconnect();
   }, []);
-  const room = Math.ceil(height.value / ROW_HEIGHT) + 2 * EXTRA_ROWS;
+  const room = Math.ceil(height.value / rowHeight) + 2 * EXTRA_ROWS;
   // The table may have become shorter than the part that was scrolled past.
   const from = Math.max(
     0,
-    Math.min(Math.floor(top.value / ROW_HEIGHT) - EXTRA_ROWS, rows.length - room),
+    Math.min(Math.floor(top.value / rowHeight) - EXTRA_ROWS, rows.length - room),
   );
   const seen = rows.slice(from, from + room);
-  const template = columns.map(({ width = '1fr' }) => width).join(' ');
+  const template = columns
+    .slice(isNarrow.value ? 1 : 0)
+    .map(({ width = '1fr' }) => width)
+    .join(' ');
   return (
     <div class="table">
       <div class="row head" style={{ gridTemplateColumns: template }}>
@@ -186,12 +212,13 @@ export function Table<T>(props: {
       <div
         class="rows"
         ref={frame}
+        tabIndex={open ? undefined : 0}
         onScroll={(event) => {
           top.value = event.currentTarget.scrollTop;
         }}
       >
         {rows.length === 0 && <div class="empty">{props.empty}</div>}
-        <div style={{ height: `${from * ROW_HEIGHT}px` }} />
+        <div style={{ height: `${from * rowHeight}px` }} />
         {seen.map((row) => {
           const cells = columns.map(({ title, cell }) => <span key={title}>{cell(row)}</span>);
           const style = { gridTemplateColumns: template };
@@ -205,9 +232,7 @@ export function Table<T>(props: {
             </div>
           );
         })}
-        <div
-          style={{ height: `${Math.max(0, rows.length - from - seen.length) * ROW_HEIGHT}px` }}
-        />
+        <div style={{ height: `${Math.max(0, rows.length - from - seen.length) * rowHeight}px` }} />
       </div>
     </div>
   );

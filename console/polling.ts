@@ -18,6 +18,7 @@ export interface Polled<T> {
 export function usePolling<T>(
   request: (signal: AbortSignal) => Promise<T>,
   dependencies: readonly unknown[] = [],
+  pauseMs = PAUSE_MS,
 ): Polled<T> {
   const polled = useSignal<Polled<T>>({ answer: undefined, error: undefined });
   useEffect(() => {
@@ -31,7 +32,7 @@ export function usePolling<T>(
       onError: (error) => {
         polled.value = { answer: polled.value.answer, error };
       },
-      pauseMs: PAUSE_MS,
+      pauseMs,
     });
     return () => controller.abort();
   }, [...dependencies, visible.value]);

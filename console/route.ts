@@ -9,7 +9,7 @@ const PAGES = [
   'locks',
   'queue',
   'schedules',
-  'ghosts',
+  'refusals',
   'leases',
   'keys',
   'changes',
@@ -21,7 +21,7 @@ export interface Route {
   readonly page: Page;
   /** The name of a queue, a key or a lease id; empty for lists. */
   readonly subject: string;
-  /** The console shows only names and keys with this prefix. */
+  /** The namespace, which only the users of a server can choose. */
   readonly below: string;
 }
 

@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest';
 import { utf8 } from '../src/base/bytes.ts';
 import { parseError, readLines } from './gateway.ts';
-import { parseGhost } from './ghosts.ts';
 import { parseSamples } from './metrics.ts';
 import { formatRoute, parseRoute } from './route.ts';
 import { formatValue, quoteForShell } from './value.ts';
@@ -68,16 +67,6 @@ test('metrics become rows, without the buckets of histograms', () => {
     { name: 'wait_seconds_sum', labels: '', value: 1.5, help: 'How long.' },
     { name: 'calls_total', labels: 'method="Put",code="OK"', value: 7, help: '' },
   ]);
-});
-
-test('a record that no guard can have written is ignored', () => {
-  const key = '.holdfast/refused/33/7a-0';
-  const record = { guard: 'file', resource: 'orders', times: 1, firstMs: 5, lastMs: 5 };
-  expect(parseGhost({ key, value: JSON.stringify(record) })).toMatchObject({ token: 33 });
-  for (const value of ['', 'x', '{}', '[]', 'null', JSON.stringify({ ...record, times: 'x' })]) {
-    expect(parseGhost({ key, value: value })).toBeUndefined();
-  }
-  expect(parseGhost({ key: '.holdfast/refused/x/7a-0', value: '{}' })).toBeUndefined();
 });
 
 test('a quoted word contains no control character, which a terminal would execute', () => {

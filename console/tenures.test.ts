@@ -1,8 +1,9 @@
+import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { utf8 } from '../src/base/bytes.ts';
 import type { Event } from '../src/kv/model/watch/watch.ts';
 import { KeyHistory } from './key-history.ts';
-import { bars } from './tenures.ts';
+import { bars, layOut, Tenures } from './tenures.ts';
 
 const LEASES = { ann: 0xan, bob: 0xbn } as const;
 
@@ -132,4 +133,21 @@ test('a lock below the name has another queue', () => {
   const { kv } = put('ann', 5, { heldSinceMs: 100 });
   apply(history, [{ type: 'put', kv: { ...kv, key: utf8('printer/tray/a') } }], 100);
   expect(history.tenures.all).toEqual([]);
+});
+
+test('no bar overlaps an exclusive one, whatever the clocks say', () => {
+  const time = fc.option(fc.nat(120), { nil: undefined });
+  const holds = fc.array(fc.tuple(fc.constantFrom('exclusive', 'shared'), time, time));
+  fc.assert(
+    fc.property(holds, (all) => {
+      const tenures = new Tenures();
+      for (const [token, [mode, heldSinceMs, seenMs]] of all.entries())
+        tenures.observe([{ token, generation: 0, session: 's', mode, heldSinceMs }], seenMs);
+      const extents = layOut(bars(tenures.all, 100), (ms) => Math.max(0, ms));
+      const isShared = (at: number) => all[at]![0] === 'shared';
+      return extents.every(({ right }, i) =>
+        extents.every(({ left }, j) => j <= i || right <= left || (isShared(i) && isShared(j))),
+      );
+    }),
+  );
 });

@@ -96,3 +96,28 @@ function latestEnds(tenures: readonly Tenure[], nowMs: number): number[] {
   });
   return ends.reverse();
 }
+
+/** In percent of the width. */
+export interface Extent {
+  readonly left: number;
+  readonly right: number;
+}
+
+/** Keeps a short tenure visible, where there is room. */
+const WIDTH_MIN = 0.3;
+
+/** Clocks differ and times may be unknown, but the order of holders is certain. So no bar overlaps an exclusive one. */
+export function layOut(all: readonly Bar[], at: (ms: number) => number): Extent[] {
+  const next = { any: 100, exclusive: 100 };
+  const extents = all.toReversed().map(({ tenure: { exclusive }, fromMs, toMs }) => {
+    const right = Math.min(
+      Math.max(at(toMs), at(fromMs) + WIDTH_MIN),
+      exclusive ? next.any : next.exclusive,
+    );
+    const left = Math.min(at(fromMs), right);
+    next.any = Math.min(next.any, left);
+    if (exclusive) next.exclusive = left;
+    return { left, right };
+  });
+  return extents.reverse();
+}

@@ -3,7 +3,21 @@
  * needs more than a millisecond for each file, so this makes `import 'holdfast'` three times as
  * fast.
  */
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
+
+/** The bundlers of applications would leave the console's files behind. They must have been built. */
+const embedConsole = {
+  name: 'embed-console',
+  setup: ({ onLoad }) =>
+    onLoad({ filter: /console-assets\.ts$/ }, () => {
+      const files = readdirSync('dist/console')
+        .filter((name) => name !== 'lab')
+        .map((name) => [name, readFileSync(`dist/console/${name}`, 'utf8')]);
+      return {
+        contents: `export const readAsset = async (file) => (${JSON.stringify(Object.fromEntries(files))})[file];`,
+      };
+    }),
+};
 
 /** Resolves with undefined, or with the errors. */
 export async function bundle() {
@@ -27,6 +41,7 @@ export async function bundle() {
       format: 'esm',
       platform: 'node',
       packages: 'external',
+      plugins: [embedConsole],
       sourcemap: true,
       sourcesContent: false,
     });

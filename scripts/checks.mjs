@@ -13,7 +13,7 @@ import { tool } from './tool.mjs';
 export async function build() {
   rmSync('dist', { recursive: true, force: true });
   return (
-    (await tool('tsc', '-p', 'tsconfig.build.json')) ?? (await bundle()) ?? (await buildConsole())
+    (await tool('tsc', '-p', 'tsconfig.build.json')) ?? (await buildConsole()) ?? (await bundle())
   );
 }
 

@@ -1,6 +1,6 @@
 /** A client process of a benchmark. It runs each load that it is sent, and answers with its samples. */
 import { setTimeout as pause } from 'node:timers/promises';
-import { connect } from '../../src/client/client.ts';
+import { type Client, connect } from '../../src/client/client.ts';
 
 export interface Locks {
   /** Returns the function that releases the lock. */
@@ -39,7 +39,10 @@ export interface Sample {
 export const machineMs = (): number => Number(process.hrtime.bigint()) / 1e6;
 
 export async function holdfast(url: string): Promise<Locks> {
-  const client = await connect(url, { log: () => {} });
+  return locksOf(await connect(url, { log: () => {} }));
+}
+
+export function locksOf(client: Client): Locks {
   return {
     async take(name) {
       const grant = await client.lock(name).acquire();

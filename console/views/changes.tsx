@@ -10,7 +10,16 @@ import { KVService } from '../../src/wire/messages/methods.ts';
 import { watchChanges } from '../changes.ts';
 import { formatTime, visible } from '../clock.ts';
 import { linkTo, route } from '../navigation.ts';
-import { asKey, type Column, Command, etcdctl, Search, Table } from '../parts.tsx';
+import {
+  asKey,
+  type Column,
+  Command,
+  etcdctl,
+  isKeyShown,
+  OwnKeysSwitch,
+  Search,
+  Table,
+} from '../parts.tsx';
 import { gateway } from '../session.ts';
 import { repeatUntilAborted, throttle } from '../timers.ts';
 import { formatKey, formatValue } from '../value.ts';
@@ -25,6 +34,7 @@ interface Change {
 }
 
 const COLUMNS: readonly Column<Change>[] = [
+  { title: 'key', cell: ({ event }) => <b>{formatKey(event.kv.key)}</b>, width: '2fr' },
   { title: 'revision', cell: ({ event }) => event.kv.modRevision, width: '8rem' },
   {
     title: 'seen',
@@ -36,11 +46,11 @@ const COLUMNS: readonly Column<Change>[] = [
     cell: ({ event }) => <span class={event.type}>{event.type}</span>,
     width: '5rem',
   },
-  { title: 'key', cell: ({ event }) => <b>{formatKey(event.kv.key)}</b>, width: '2fr' },
   {
     title: 'value',
     cell: ({ event }) => <code>{formatValue(event.kv.value.subarray(0, 200))}</code>,
     width: '2fr',
+    isWide: true,
   },
 ];
 
@@ -92,11 +102,12 @@ export function ChangesPage(): JSX.Element {
         >
           {paused.value ? 'resume' : 'pause'}
         </button>
+        <OwnKeysSwitch />
         {failed.value !== '' && <span role="alert">{failed.value}</span>}
       </section>
       <Table
         columns={COLUMNS}
-        rows={shown.value}
+        rows={shown.value.filter(({ event }) => isKeyShown(event.kv.key))}
         id={({ event }) => `${event.kv.modRevision} ${formatKey(event.kv.key)}`}
         open={({ event }) => linkTo('keys', formatKey(event.kv.key))}
         empty="No key has changed yet."

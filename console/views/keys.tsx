@@ -7,7 +7,16 @@ import { keyAfter, prefixRange } from '../../src/kv/model/range.ts';
 import type { KeyValue } from '../../src/kv/model/transaction.ts';
 import { KVService } from '../../src/wire/messages/methods.ts';
 import { linkTo, route } from '../navigation.ts';
-import { asKey, type Column, Command, etcdctl, Search, Table } from '../parts.tsx';
+import {
+  asKey,
+  type Column,
+  Command,
+  etcdctl,
+  isKeyShown,
+  OwnKeysSwitch,
+  Search,
+  Table,
+} from '../parts.tsx';
 import { usePolling } from '../polling.ts';
 import { gateway } from '../session.ts';
 import { formatKey, formatValue, parseKey } from '../value.ts';
@@ -59,8 +68,10 @@ function AllKeys(): JSX.Element {
             prefix.value = words;
           }}
         />
+        <OwnKeysSwitch />
         <span class="faint">
-          {answer && `${answer.count.toLocaleString()} keys${after.value ? ' from here on' : ''}`}
+          {answer &&
+            `${answer.count.toLocaleString()} keys${after.value ? ' from here on' : ' in all'}`}
         </span>
         {after.value && (
           <button
@@ -86,10 +97,16 @@ function AllKeys(): JSX.Element {
       {error && <p role="alert">{error.message}</p>}
       <Table
         columns={COLUMNS}
-        rows={kvs}
+        rows={kvs.filter(({ key }) => isKeyShown(key))}
         id={({ key }) => formatKey(key)}
         open={({ key }) => linkTo('keys', formatKey(key))}
-        empty={answer ? 'There is no such key.' : 'Reading …'}
+        empty={
+          answer
+            ? kvs.length > 0
+              ? 'These are all internal keys.'
+              : 'There is no such key.'
+            : 'Reading …'
+        }
       />
     </>
   );

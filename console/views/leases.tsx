@@ -6,24 +6,29 @@ import { parseSessionId } from '../../src/engine/etcd/keys.ts';
 import { leaseHex } from '../../src/kv/model/lease.ts';
 import type { LeaseId } from '../../src/kv/model/transaction.ts';
 import { LeaseService } from '../../src/wire/messages/methods.ts';
-import { snapshot } from '../live-queues.ts';
 import { linkTo, route } from '../navigation.ts';
 import { type Column, Command, etcdctl, Table, TtlBar } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
 import { gateway } from '../session.ts';
+import { survey } from '../survey.ts';
 import { formatKey } from '../value.ts';
 
 interface Row {
   readonly id: LeaseId;
   readonly client: string;
-  readonly claims: readonly string[];
+  readonly holders: string[];
+  readonly waiters: string[];
 }
 
 const COLUMNS: readonly Column<Row>[] = [
+  {
+    title: 'client',
+    cell: ({ client }) => (client ? <b>{client}</b> : <span class="faint">has no lock</span>),
+  },
   { title: 'lease', cell: ({ id }) => <code>{leaseHex(id)}</code>, width: '11rem', isWide: true },
-  { title: 'left', cell: ({ id }) => <TtlBar lease={id} />, width: '8rem' },
-  { title: 'client', cell: ({ client }) => client, width: 'minmax(6rem, 1fr)' },
-  { title: 'holds or waits for', cell: ({ claims }) => claims.join(', '), width: '2fr' },
+  { title: 'left', cell: ({ id }) => <TtlBar lease={id} />, width: '7rem' },
+  { title: 'holds', cell: ({ holders }) => holders.join(', ') },
+  { title: 'waits for', cell: ({ waiters }) => waiters.join(', ') },
 ];
 
 export function Leases(): JSX.Element {
@@ -35,17 +40,16 @@ function AllLeases(): JSX.Element {
   const { answer, error } = usePolling((signal) =>
     gateway.call(LeaseService.LeaseLeases, {}, signal),
   );
-  const known = ownersOf(snapshot.value.queues);
-  const rows = (answer?.leases ?? []).map(({ ID: id }): Row => {
-    const claims = known.get(id) ?? [];
-    return { id, client: claims[0]?.client ?? '', claims: claims.map(({ name }) => name) };
-  });
+  const known = ownersOf(survey.value?.queues ?? []);
+  const rows = (answer?.leases ?? []).map(
+    ({ ID: id }): Row => known.get(id) ?? { id, client: '', holders: [], waiters: [] },
+  );
   return (
     <>
       {error && <p role="alert">{error.message}</p>}
       <Table
         columns={COLUMNS}
-        rows={rows.toSorted((a, b) => b.claims.length - a.claims.length)}
+        rows={rows.toSorted((a, b) => Number(known.has(b.id)) - Number(known.has(a.id)))}
         id={({ id }) => leaseHex(id)}
         open={({ id }) => linkTo('leases', leaseHex(id))}
         empty={answer ? 'There is no lease.' : 'Reading …'}
@@ -54,14 +58,16 @@ function AllLeases(): JSX.Element {
   );
 }
 
-function ownersOf(queues: readonly Queue[]): Map<LeaseId, { client: string; name: string }[]> {
-  const owners = new Map<LeaseId, { client: string; name: string }[]>();
-  for (const { name, holders, waiters } of queues) {
-    for (const claim of [...holders, ...waiters]) {
-      const { lease } = parseSessionId(claim.session);
-      const all = owners.get(lease) ?? [];
-      all.push({ client: claimantName(claim), name: displayName(name) });
-      owners.set(lease, all);
+function ownersOf(queues: readonly Queue[]): Map<LeaseId, Row> {
+  const owners = new Map<LeaseId, Row>();
+  for (const queue of queues) {
+    for (const side of ['holders', 'waiters'] as const) {
+      for (const claim of queue[side]) {
+        const id = parseSessionId(claim.session).lease;
+        if (!owners.has(id))
+          owners.set(id, { id, client: claimantName(claim), holders: [], waiters: [] });
+        owners.get(id)![side].push(displayName(queue.name));
+      }
     }
   }
   return owners;

@@ -8,16 +8,16 @@ import {
   kindOf,
 } from '../../src/client/report/describe-queue.ts';
 import type { Claim, Queue } from '../../src/engine/contract.ts';
-import { QUEUES_MAX } from '../../src/http/console-protocol.ts';
-import { connection, snapshot } from '../live-queues.ts';
 import { linkTo } from '../navigation.ts';
 import { ClaimTtl, type Column, HeldFor, Search, Table } from '../parts.tsx';
+import { survey } from '../survey.ts';
 
 export function Locks(): JSX.Element {
   const sought = useSignal('');
   const kind = useSignal('');
   const words = sought.value.toLowerCase();
-  const queues = snapshot.value.queues
+  const all = survey.value?.queues;
+  const queues = (all ?? [])
     .filter((queue) => kind.value === '' || kindOf(queue) === kind.value)
     .filter((queue) => matches(queue, words));
   return (
@@ -43,24 +43,20 @@ export function Locks(): JSX.Element {
         </select>
         <span class="faint">{queues.length.toLocaleString()} shown</span>
       </section>
-      <TruncationNotice />
-      <QueueTable
-        queues={queues}
-        empty={connection.value.type === 'live' ? 'No lock matches.' : 'Reading …'}
+      <Table
+        columns={COLUMNS}
+        rows={queues}
+        id={({ name }) => name}
+        open={({ name }) => linkTo('queue', name)}
+        empty={all ? <NoMatch name={sought.value} /> : 'Reading …'}
       />
     </>
   );
 }
 
-/** Says that the claims are incomplete. Every page that lists them shows it. */
-export function TruncationNotice(): JSX.Element | null {
-  if (!snapshot.value.hasMore) return null;
-  return (
-    <p class="notice">
-      Only the first {QUEUES_MAX.toLocaleString()} locks are shown. Enter a prefix at the top to see
-      others.
-    </p>
-  );
+/** A lock that is free, or beyond the end of the list, has a page, too. */
+function NoMatch({ name }: { readonly name: string }): JSX.Element {
+  return <p>No lock matches. {name && <a href={linkTo('queue', name)}>Open "{name}"</a>}</p>;
 }
 
 function matches({ name, holders }: Queue, words: string): boolean {
@@ -82,12 +78,12 @@ const COLUMNS: readonly Column<Queue>[] = [
     title: 'lease',
     cell: ({ name, holders: [first] }) => first && <ClaimTtl name={name} claim={first} />,
     width: '7rem',
+    isWide: true,
   },
   {
     title: 'held for',
     cell: ({ holders: [first] }) => first && <HeldFor claim={first} />,
-    width: '6rem',
-    isWide: true,
+    width: '5rem',
   },
   {
     title: 'waiting',
@@ -107,20 +103,5 @@ function holdersCell({ holders }: Queue): ComponentChildren {
 export function TokenText({ claim }: { readonly claim: Claim }): JSX.Element {
   return (
     <code title="guards refuse every lower token once this one has been used">{claim.token}</code>
-  );
-}
-
-export function QueueTable(props: {
-  readonly queues: readonly Queue[];
-  readonly empty: string;
-}): JSX.Element {
-  return (
-    <Table
-      columns={COLUMNS}
-      rows={props.queues}
-      id={({ name }) => name}
-      open={({ name }) => linkTo('queue', name)}
-      empty={props.empty}
-    />
   );
 }

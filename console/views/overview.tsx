@@ -1,127 +1,132 @@
-/** The overview page: totals, the rate of changes, and the queues with the most waiters. */
+/** The first screen: what needs attention, then totals and the locks that stand out. */
 import type { JSX } from 'preact';
-import { useRef } from 'preact/hooks';
-import { utf8 } from '../../src/base/bytes.ts';
-import type { Queue } from '../../src/engine/contract.ts';
-import { prefixRange } from '../../src/kv/model/range.ts';
-import { headerToModel, rangeToWire } from '../../src/wire/messages/convert.ts';
-import { KVService } from '../../src/wire/messages/methods.ts';
-import { isServer } from '../api.ts';
-import { connection, snapshot } from '../live-queues.ts';
-import { linkTo, route } from '../navigation.ts';
-import { Command, engineUrl, holdfast } from '../parts.tsx';
-import { usePolling } from '../polling.ts';
-import { refusals } from '../refusals.ts';
-import { gateway } from '../session.ts';
-import { QueueTable, TruncationNotice } from './locks.tsx';
+import { displayName } from '../../src/client/report/describe-queue.ts';
+import type { Contention, Lasting } from '../../src/client/survey/findings.ts';
+import { about, isServer, namespace } from '../api.ts';
+import { formatDuration } from '../clock.ts';
+import { linkTo } from '../navigation.ts';
+import { Ago, Command, holdfast } from '../parts.tsx';
+import type { Page } from '../route.ts';
+import { failure, isLive, survey } from '../survey.ts';
+import { TroubleCard } from './troubles.tsx';
+
+const UNKNOWN = 'The state is not fully known';
 
 export function Overview(): JSX.Element {
-  const { queues, isKnown } = snapshot.value;
-  const known = (value: number): number | undefined => (isKnown ? value : undefined);
-  const { ghosts, error } = refusals.value;
-  const refused = ghosts.reduce((sum, { times }) => sum + times, 0);
-  const waiting = count(queues, ({ waiters }) => waiters.length);
+  if (!survey.value) return <h1>{failure.value ? UNKNOWN : 'Reading …'}</h1>;
+  const {
+    troubles,
+    gaps,
+    held,
+    waiting,
+    schedules,
+    refusals,
+    waits,
+    holds,
+    contention,
+    receivedMs,
+    ageMs,
+  } = survey.value;
+  const withoutTroubles =
+    isLive.value && gaps.length === 0 ? (
+      <h1 class="done">Nothing needs attention</h1>
+    ) : (
+      <h1>{UNKNOWN}</h1>
+    );
   return (
     <>
+      {troubles.length > 0 ? <h1>Needs attention</h1> : withoutTroubles}
+      <div class="cards">
+        {troubles.map((trouble) => (
+          <TroubleCard key={trouble.first[0]!.kind} {...trouble} />
+        ))}
+      </div>
+      <p class="faint">
+        {describeScope()} Read <Ago ms={receivedMs - ageMs} /> ago.
+      </p>
       <section class="stats">
+        <Stat name="held" value={held} page="locks" />
+        <Stat name="waiting" value={waiting} page="locks" />
         <Stat
-          name="held"
-          value={known(count(queues, ({ holders }) => holders.length))}
-          page="locks"
+          name={schedules === 1 ? 'schedule' : 'schedules'}
+          value={schedules}
+          page="schedules"
         />
-        <Stat name="waiting" value={known(waiting)} page="locks" />
-        <Stat name="refused, last day" value={error ? undefined : refused} page="ghosts" />
-        {isServer.value && <ServerStats />}
+        <Stat
+          name="refused, last day"
+          value={refusals.reduce((sum, { times }) => sum + times, 0)}
+          page="refusals"
+        />
       </section>
-      <TruncationNotice />
-      {queues.length === 0 && connection.value.type === 'live' ? <FirstSteps /> : <Busiest />}
+      {held + waiting + contention.length === 0 ? (
+        <FirstSteps />
+      ) : (
+        <div class="cards">
+          <Ranking title="Longest waits" rows={waits} describe={describeLasting} />
+          <Ranking title="Longest holds" rows={holds} describe={describeLasting} />
+          <Ranking title="Most contended" rows={contention} describe={describeContention} />
+        </div>
+      )}
     </>
   );
 }
 
-function count(queues: readonly Queue[], of: (queue: Queue) => number): number {
-  return queues.reduce((sum, queue) => sum + of(queue), 0);
+function describeScope(): string {
+  const clients = namespace.value
+    ? `with exactly the namespace "${namespace.value}"`
+    : 'without a namespace';
+  const others = isServer.value
+    ? ' For others, enter theirs at the top.'
+    : about.value?.url
+      ? ' For others, pass --namespace.'
+      : '';
+  return `Schedules, hot locks and refused writes are those of clients ${clients}.${others}`;
+}
+
+function describeLasting({ holder, ms }: Lasting): string {
+  return `${formatDuration(ms)}, ${holder}`;
+}
+
+function describeContention({ grantsPerSecond, meanWaitMs }: Contention): string {
+  return `${grantsPerSecond.toFixed(1)} waits a second, of ${Math.round(meanWaitMs)} ms on average`;
 }
 
 function Stat(props: {
   readonly name: string;
-  /** Undefined: not known. */
-  readonly value: number | undefined;
-  readonly page: 'locks' | 'ghosts' | 'keys' | 'changes' | 'server';
+  readonly value: number;
+  readonly page: Page;
 }): JSX.Element {
   return (
     <a class="stat" href={linkTo(props.page)}>
-      <b>{props.value?.toLocaleString() ?? '–'}</b> {props.name}
+      <b>{props.value.toLocaleString()}</b> {props.name}
     </a>
   );
 }
 
-/** How many readings the curve of the rate has. */
-const READINGS = 40;
-
-function ServerStats(): JSX.Element {
-  const last = useRef({
-    revision: Number.POSITIVE_INFINITY,
-    atMs: 0,
-    rates: Array<number>(READINGS).fill(0),
-  });
-  const { answer } = usePolling(async (signal) => {
-    const range = rangeToWire({ ...prefixRange(utf8(route.value.below)), countOnly: true });
-    const { count: keys, header } = await gateway.call(KVService.Range, range, signal);
-    const { revision, era } = headerToModel(header);
-    const [before, atMs] = [last.current, Date.now()];
-    const rate = Math.round(
-      (1_000 * Math.max(0, revision - before.revision)) / (atMs - before.atMs),
-    );
-    last.current = { revision, atMs, rates: [...before.rates.slice(1), rate] };
-    return { keys, revision, era };
-  });
+function Ranking<T extends Lasting | Contention>(props: {
+  readonly title: string;
+  readonly rows: readonly T[];
+  readonly describe: (row: T) => string;
+}): JSX.Element {
   return (
-    <>
-      <Stat name="keys" value={answer?.keys} page="keys" />
-      <Stat name="revision" value={answer?.revision} page="changes" />
-      {answer && answer.era > 0 && <Stat name="era" value={answer.era} page="server" />}
-      <Rate rates={last.current.rates} />
-    </>
-  );
-}
-
-function Rate({ rates }: { readonly rates: readonly number[] }): JSX.Element {
-  const most = Math.max(1, ...rates);
-  const points = rates.map((n, i) => `${i},${30 - (28 * n) / most}`).join(' ');
-  return (
-    <span class="stat rate">
-      <svg viewBox={`0 0 ${READINGS - 1} 31`} preserveAspectRatio="none" aria-hidden="true">
-        <polyline points={points} />
-      </svg>
-      <b>{rates.at(-1)!.toLocaleString()}</b> revisions/s
-    </span>
-  );
-}
-
-/** The queues with the most waiters. */
-function Busiest(): JSX.Element {
-  const queues = snapshot.value.queues.toSorted((a, b) => b.waiters.length - a.waiters.length);
-  return (
-    <>
-      <h1>Busiest</h1>
-      <QueueTable queues={queues.slice(0, 50)} empty="Reading …" />
-    </>
+    <section class="card">
+      <h2>{props.title}</h2>
+      {props.rows.map((row) => (
+        <a class="ranked" key={row.name} href={linkTo('queue', row.name)}>
+          <b>{displayName(row.name)}</b> <span class="faint">{props.describe(row)}</span>
+        </a>
+      ))}
+      {props.rows.length === 0 && <p class="faint">None at the moment.</p>}
+    </section>
   );
 }
 
 function FirstSteps(): JSX.Element {
   return (
     <section class="first-steps">
-      <h1>No lock is held yet</h1>
+      <h2>No lock is held now</h2>
       <p>Hold a lock for a minute. It appears here:</p>
-      <Command text={holdfast('run', 'orders/42', '--', 'sleep', '60')} />
-      <p>Become the leader of an election:</p>
-      <Command text={holdfast('lead', 'jobs/nightly', '--', 'sleep', '60')} />
-      <p>Use a lock in your program, and give its token to the resource:</p>
-      <Command
-        text={`const hf = await connect(${JSON.stringify(engineUrl())}); await hf.lock('orders/42').run(({ token }) => work(token));`}
-      />
+      <Command text={holdfast('run', `${namespace.value}orders/42`, '--', 'sleep', '60')} />
     </section>
   );
 }

@@ -5,30 +5,48 @@ import { useEffect, useMemo } from 'preact/hooks';
 import { claimantName, displayName, kindOf } from '../../src/client/report/describe-queue.ts';
 import type { Claim, Queue } from '../../src/engine/contract.ts';
 import { parseSessionId, queueRange } from '../../src/engine/etcd/keys.ts';
-import { followHolders, isServer } from '../api.ts';
+import { IfAllowed } from '../actions.tsx';
+import { actionCount, followHolders, isServer, read } from '../api.ts';
 import { watchHistory } from '../changes.ts';
 import { visible } from '../clock.ts';
 import { KeyHistory } from '../key-history.ts';
-import { connection, snapshot } from '../live-queues.ts';
 import { linkTo, route } from '../navigation.ts';
 import { Ago, asKey, ClaimTtl, Command, HeldFor, holdfast } from '../parts.tsx';
+import { usePolling } from '../polling.ts';
 import { gateway } from '../session.ts';
+import { survey } from '../survey.ts';
 import { type Tenure, Tenures } from '../tenures.ts';
 import { repeatUntilAborted, throttle } from '../timers.ts';
-import { TokenText, TruncationNotice } from './locks.tsx';
+import { BreakLock } from './break-lock.tsx';
+import { TokenText } from './locks.tsx';
 import { Timeline } from './timeline.tsx';
+
+const PAUSE_MS = 1_000;
+const AWAITED_MAX = 5;
 
 export function QueuePage(): JSX.Element {
   const name = route.value.subject;
   const tenures = useTenures(name);
-  const queue = snapshot.value.queues.find((known) => known.name === name);
+  const { answer, error } = usePolling(
+    (stop) => read('queue', { name }, stop),
+    [actionCount.value],
+    PAUSE_MS,
+  );
+  const queue = answer?.holders.length || answer?.waiters.length ? answer : undefined;
   return (
     <>
       <h1>
         {displayName(name)} <small>{queue && kindOf(queue)}</small>
       </h1>
-      <TruncationNotice />
-      {queue ? <Claimants queue={queue} /> : <p>{explainEmpty(name)}</p>}
+      {error && <p role="alert">The present holder is not known: {error.message}</p>}
+      <IfAllowed kind="lock" name={name}>
+        <BreakLock name={name} holders={queue?.holders ?? []} />
+      </IfAllowed>
+      {queue ? (
+        <Claimants queue={queue} />
+      ) : (
+        <p>{answer && !error && 'It has no holder and no waiters.'}</p>
+      )}
       <h2>History</h2>
       {!isServer.value && (
         <p class="faint">Since this page was opened. Short holds may be missing.</p>
@@ -36,23 +54,43 @@ export function QueuePage(): JSX.Element {
       <Timeline tenures={tenures} />
       <h2>As a command</h2>
       <Command text={holdfast('who', ...asKey(displayName(name)))} />
+      <Command text={holdfast('break', '--reason', 'it hangs', ...asKey(name))} />
     </>
   );
 }
 
-/** Says that there is no holder only if the claims are complete and current. */
-function explainEmpty(name: string): string {
-  const { below } = route.value;
-  if (!name.startsWith(below))
-    return `It is not shown, because it does not begin with the prefix ${below}.`;
-  if (connection.value.type !== 'live')
-    return 'The holder is not known while the console is not live.';
-  return snapshot.value.hasMore ? '' : 'It has no holder and no waiters.';
+/** The other locks that the process of a holder waits for. Callers without a process id cannot be told apart. */
+function Awaited({
+  name,
+  claim,
+}: {
+  readonly name: string;
+  readonly claim: Claim;
+}): JSX.Element | null {
+  const isItsWait = (other: Claim) =>
+    other.value === undefined && claimantName(other) === claimantName(claim);
+  const awaited = survey.value?.queues?.filter(
+    (queue) => queue.name !== name && queue.waiters.some(isItsWait),
+  );
+  if (!claim.pid || !awaited?.length) return null;
+  return (
+    <p>
+      Its process waits for
+      {awaited.slice(0, AWAITED_MAX).map((queue, at) => [
+        at > 0 ? ', ' : ' ',
+        <a key={queue.name} href={linkTo('queue', queue.name)}>
+          {queue.name}
+        </a>,
+      ])}
+      {awaited.length > AWAITED_MAX && ' and others'}
+    </p>
+  );
 }
 
 function Claimants({ queue }: { readonly queue: Queue }): JSX.Element {
   return (
-    <section class="queue">
+    // biome-ignore lint/a11y/noNoninteractiveTabindex: a long queue must scroll by keyboard
+    <section class="queue" tabIndex={0}>
       {queue.holders.map((claim) => (
         <ClaimCard key={claim.token} name={queue.name} claim={claim} place="holds" />
       ))}
@@ -85,6 +123,7 @@ function ClaimCard(props: {
         holds && ttl
       )}
       {claim.value && <code>{claim.value}</code>}
+      {holds && <Awaited name={name} claim={claim} />}
     </div>
   );
 }

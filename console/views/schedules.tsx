@@ -1,7 +1,4 @@
-/** The schedules page: all schedules with their next and last tick, and the history and control of one. */
-import { signal, useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
-import { useEffect } from 'preact/hooks';
 import {
   describeAttempts,
   type ScheduleStatus,
@@ -9,34 +6,35 @@ import {
 } from '../../src/client/schedule/records.ts';
 import type { TickReport } from '../../src/client/schedule/state.ts';
 import { type Action, SCHEDULES_MAX } from '../../src/http/console-protocol.ts';
-import { HoldfastError } from '../../src/model/errors.ts';
-import { act, isServer, read } from '../api.ts';
+import { IfAllowed, useAction } from '../actions.tsx';
+import { act, actionCount, namespace, read } from '../api.ts';
 import { formatDuration, now } from '../clock.ts';
 import { linkTo, route } from '../navigation.ts';
 import { asKey, type Column, Command, holdfast, Table } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
 
 const HISTORY_MAX = 100;
-/** Rises with each change by this page, to show its result at once. */
-const changes = signal(0);
+
+/** `recent` has a `+` or a `-` for each of the last attempts. */
+type Row = ScheduleStatus & { readonly recent: string };
 
 export function Schedules(): JSX.Element {
-  const { subject, below } = route.value;
+  const { subject } = route.value;
   const { answer, error } = usePolling(
-    (signal) => read('schedules', { prefix: below }, signal),
-    [below, changes.value],
+    (signal) => read('schedules', {}, signal),
+    [actionCount.value],
   );
-  const rows = answer?.schedules.map((schedule) => statusOf(schedule, Date.now())) ?? [];
+  const rows =
+    answer?.schedules.map((schedule) => ({
+      ...statusOf(schedule, Date.now()),
+      recent: schedule.state.recent ?? '',
+    })) ?? [];
   const row = rows.find(({ name }) => name === subject);
   return (
     <>
       {error && <p role="alert">The schedules cannot be read: {error.message}</p>}
       {answer && rows.length > 0 && <Processes holders={answer.processes} />}
-      {answer?.hasMore && (
-        <p class="notice">
-          Only the first {SCHEDULES_MAX} schedules are shown. Enter a prefix at the top.
-        </p>
-      )}
+      {answer?.hasMore && <p class="notice">Only the first {SCHEDULES_MAX} schedules are shown.</p>}
       {subject === '' ? (
         <Table
           columns={COLUMNS}
@@ -54,24 +52,28 @@ export function Schedules(): JSX.Element {
 }
 
 function cron(verb: string, ...words: readonly string[]): string {
-  const { below } = route.value;
-  const namespace = below === '' ? [] : ['--namespace', below];
-  return holdfast(`cron ${verb}`, ...namespace, ...words);
+  const options = namespace.value ? ['--namespace', namespace.value] : [];
+  return holdfast(`cron ${verb}`, ...options, ...words);
 }
 
 /** Any client with write permission may have written the reports, so their content is not trusted. */
 async function readTicks(name: string, limit: number, stop: AbortSignal): Promise<TickReport[]> {
-  const query = { prefix: route.value.below, name, limit: String(limit) };
+  const query = { name, limit: String(limit) };
   const reports = (await read('ticks', query, stop)) as readonly TickReport[];
   return reports.filter(
     (report) => Number.isFinite(report?.atMs) && typeof report.state === 'string',
   );
 }
 
-/** Read only for the rows on the screen. */
-function LastResult({ name }: { readonly name: string }): JSX.Element | null {
-  const last = usePolling((stop) => readTicks(name, 1, stop), [name]).answer?.[0];
-  return last ? <State of={last.state} /> : null;
+function attemptsCell({ recent }: Row): ComponentChildren {
+  const failures = recent.replaceAll('+', '').length;
+  if (failures > 0)
+    return (
+      <b class="refused">
+        {failures} of {recent.length} failed
+      </b>
+    );
+  return recent && <span class="done">{recent.length} done</span>;
 }
 
 /** Without a process nothing runs, which looks the same as "nothing is due" in the list. */
@@ -85,17 +87,16 @@ function Processes({ holders }: { readonly holders: readonly string[] }): JSX.El
 function NoSchedules(): JSX.Element {
   return (
     <>
-      There is no schedule. Programs make them with <code>hf.schedule(…)</code>. If your client has
-      a namespace, enter it at the top as the prefix.
+      There is no schedule in this namespace. Programs make them with <code>hf.schedule(…)</code>.
     </>
   );
 }
 
-const COLUMNS: readonly Column<ScheduleStatus>[] = [
+const COLUMNS: readonly Column<Row>[] = [
   { title: 'name', cell: ({ name }) => <b>{name}</b>, width: 'minmax(5rem, 2fr)' },
   { title: 'state', cell: ({ state }) => <State of={state} />, width: '5rem' },
   { title: 'next tick', cell: (row) => <NextTick of={row} />, width: '5.5rem' },
-  { title: 'last result', cell: ({ name }) => <LastResult name={name} />, width: '5.5rem' },
+  { title: 'last attempts', cell: attemptsCell, width: '8rem' },
   {
     title: 'last success',
     cell: ({ lastDone }) => lastDone && <Moment ms={lastDone.getTime()} />,
@@ -182,10 +183,9 @@ function SchedulePage(props: {
   readonly row: ScheduleStatus | undefined;
 }): JSX.Element {
   const { name, row } = props;
-  const { below: namespace } = route.value;
   const { answer, error } = usePolling(
     (signal) => readTicks(name, HISTORY_MAX, signal),
-    [namespace, name, changes.value],
+    [name, actionCount.value],
   );
   const [last] = answer ?? [];
   return (
@@ -199,7 +199,11 @@ function SchedulePage(props: {
           <Moment ms={row.lastDone?.getTime()} />
         </p>
       )}
-      {row && <Control name={name} isPaused={row.state === 'paused'} />}
+      {row && (
+        <IfAllowed kind="schedule" name={name}>
+          <Control name={name} isPaused={row.state === 'paused'} />
+        </IfAllowed>
+      )}
       {error && <p role="alert">{error.message}</p>}
       {last?.state === 'failed' && <p role="alert">The last tick failed: {last.why}</p>}
       <Table
@@ -212,36 +216,12 @@ function SchedulePage(props: {
   );
 }
 
-/** Shown to users that may change the schedule. */
 function Control(props: { readonly name: string; readonly isPaused: boolean }): JSX.Element {
   const { name, isPaused } = props;
-  const { below: namespace } = route.value;
-  const result = useSignal('');
-  const isPermitted = useSignal<boolean | undefined>(undefined);
-  useEffect(() => {
-    const show = (answer: boolean): void => {
-      isPermitted.value = answer;
-    };
-    read('may-change', { prefix: namespace, name }).then(show, () => show(false));
-  }, [namespace, name]);
-  if (!isPermitted.value) {
-    const refusal = isServer.value
-      ? 'You may not change this schedule.'
-      : 'To change schedules, start the console with --allow-actions.';
-    return <p class="faint">{isPermitted.value === false && refusal}</p>;
-  }
-  const report = async (work: () => Promise<string>): Promise<void> => {
-    result.value = '…';
-    try {
-      result.value = await work();
-      changes.value++;
-    } catch (error) {
-      result.value = HoldfastError.from(error).message;
-    }
-  };
+  const [outcome, report] = useAction();
   const change = (done: string, action: Action): Promise<void> =>
     report(async () => {
-      await act(action, { prefix: namespace, name });
+      await act(action, { name });
       return done;
     });
   const backfill = (event: SubmitEvent): Promise<void> => {
@@ -250,7 +230,7 @@ function Control(props: { readonly name: string; readonly isPaused: boolean }): 
     const dateOf = (field: string): string => new Date(String(fields.get(field))).toISOString();
     return report(async () => {
       const period = { from: dateOf('from'), until: dateOf('until') };
-      const count = await act('backfill', { prefix: namespace, name, ...period });
+      const count = await act('backfill', { name, ...period });
       return count === 0 ? 'No tick of this time is missing.' : `Ticks that are due now: ${count}.`;
     });
   };
@@ -281,7 +261,7 @@ function Control(props: { readonly name: string; readonly isPaused: boolean }): 
         </label>
         <button type="submit">Back-fill</button>
       </form>
-      <output>{result.value}</output>
+      <output>{outcome}</output>
     </section>
   );
 }

@@ -40,7 +40,7 @@ export function Server(): JSX.Element {
         <dd class={answer?.errors.length ? 'refused' : 'done'}>
           {answer ? answer.errors.join(', ') || 'none' : NOT_KNOWN}
         </dd>
-        <dt>etcd version</dt>
+        <dt>compatible with etcd</dt>
         <dd>{answer?.version ?? NOT_KNOWN}</dd>
         <dt>store</dt>
         <dd>

@@ -1,10 +1,10 @@
 /** Tenures over time, one row for each client. A gap is a time without a holder. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
+import type { RefusedWrite } from '../../src/http/console-protocol.ts';
 import { formatDuration, formatTime, now } from '../clock.ts';
-import type { Ghost } from '../ghosts.ts';
-import { refusals } from '../refusals.ts';
-import { type Bar, bars, type Tenure } from '../tenures.ts';
+import { survey } from '../survey.ts';
+import { type Bar, bars, type Extent, layOut, type Tenure } from '../tenures.ts';
 
 const SPANS: Readonly<Record<string, number>> = {
   '1 min': 60_000,
@@ -15,6 +15,8 @@ const SPANS: Readonly<Record<string, number>> = {
 const ROW_HEIGHT = 30;
 const ROWS_MAX = 20;
 const TICKS = 5;
+/** With the margins of the page, in pixels. */
+const NAMES_WIDTH = 200;
 /** The room that a digit of a token needs, in hundredths of a pixel. */
 const DIGIT_WIDTH = 750;
 
@@ -25,18 +27,22 @@ interface Scale {
 
 interface Row {
   readonly bar: Bar;
-  readonly ghosts: readonly Ghost[];
+  readonly refusals: readonly RefusedWrite[];
 }
 
 export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): JSX.Element {
   const span = useSignal('1 min');
   const toMs = now.value;
-  const all = bars(tenures, toMs).map((bar): Row => ({ bar, ghosts: ghostsOf(bar.tenure) }));
+  const all = bars(tenures, toMs).map((bar): Row => ({ bar, refusals: refusalsOf(bar.tenure) }));
   const first = all.find(({ bar }) => Number.isFinite(bar.fromMs));
   const sinceFirstMs = toMs - (first?.bar.fromMs ?? toMs) + 1_000;
   const fromMs = toMs - Math.max(Math.min(SPANS[span.value]!, sinceFirstMs), 10_000);
   const at = (ms: number): number => (100 * (Math.max(ms, fromMs) - fromMs)) / (toMs - fromMs);
   const seen = all.filter((row) => lastSeenMs(row) >= fromMs);
+  const extents = layOut(
+    seen.map(({ bar }) => bar),
+    at,
+  );
   // The latest holder is at the top.
   const holders = [...new Set(seen.map(({ bar }) => bar.tenure.holder).reverse())];
   const names = holders.slice(0, ROWS_MAX);
@@ -57,7 +63,7 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
           </button>
         ))}
         <span class="faint">
-          Each bar shows its token. <span class="refused">✕</span> marks a refused ghost.
+          Each bar shows its token. <span class="refused">✕</span> marks a refused write.
           {holders.length > ROWS_MAX &&
             ` ${holders.length - ROWS_MAX} earlier holders are left out.`}
         </span>
@@ -72,21 +78,27 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
         </div>
         <svg height={height + 24} role="img" aria-label="holders over time">
           <Ticks fromMs={fromMs} toMs={toMs} height={height} />
-          {seen
-            .filter(({ bar }) => names.includes(bar.tenure.holder))
-            .map((row) => (
-              <svg
-                key={row.bar.tenure.token}
-                y={names.indexOf(row.bar.tenure.holder) * ROW_HEIGHT}
-                height={ROW_HEIGHT}
-                aria-hidden="true"
-              >
-                <TenureBar bar={row.bar} at={at} />
-                {row.ghosts.map((ghost) => (
-                  <GhostMark key={ghost.key} ghost={ghost} bar={row.bar} at={at} />
-                ))}
-              </svg>
-            ))}
+          {seen.map(
+            (row, i) =>
+              names.includes(row.bar.tenure.holder) && (
+                <svg
+                  key={row.bar.tenure.token}
+                  y={names.indexOf(row.bar.tenure.holder) * ROW_HEIGHT}
+                  height={ROW_HEIGHT}
+                  aria-hidden="true"
+                >
+                  <TenureBar {...extents[i]!} bar={row.bar} at={at} />
+                  {row.refusals.map((refusal) => (
+                    <RefusalMark
+                      key={JSON.stringify(refusal)}
+                      refusal={refusal}
+                      bar={row.bar}
+                      at={at}
+                    />
+                  ))}
+                </svg>
+              ),
+          )}
         </svg>
       </div>
       <details>
@@ -94,8 +106,10 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
         <ul class="plain">
           {seen
             .toReversed()
-            .flatMap(({ bar, ghosts }) => [
-              ...ghosts.map((ghost) => <li key={ghost.key}>{describeGhost(ghost, bar)}</li>),
+            .flatMap(({ bar, refusals }) => [
+              ...refusals.map((refusal) => (
+                <li key={JSON.stringify(refusal)}>{describeRefusal(refusal, bar)}</li>
+              )),
               <li key={bar.tenure.token}>{describeTenure(bar)}</li>,
             ])}
         </ul>
@@ -104,12 +118,12 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
   );
 }
 
-function ghostsOf({ token }: Tenure): Ghost[] {
-  return refusals.value.ghosts.filter((ghost) => ghost.token === token);
+function refusalsOf({ token }: Tenure): RefusedWrite[] {
+  return (survey.value?.refusals ?? []).filter((refusal) => refusal.token === token);
 }
 
-function lastSeenMs({ bar, ghosts }: Row): number {
-  return Math.max(bar.toMs, ...ghosts.map(({ lastMs }) => lastMs));
+function lastSeenMs({ bar, refusals }: Row): number {
+  return Math.max(bar.toMs, ...refusals.map(({ lastMs }) => lastMs));
 }
 
 function Ticks(props: {
@@ -133,19 +147,19 @@ function Ticks(props: {
   );
 }
 
-function TenureBar({ bar, at }: Scale & { readonly bar: Bar }): JSX.Element {
-  const { tenure, fromMs, toMs, estimated } = bar;
+function TenureBar({ bar, at, left, right }: Scale & Extent & { readonly bar: Bar }): JSX.Element {
+  const { tenure, fromMs, estimated } = bar;
   const token = String(tenure.token);
-  const width = Math.max(0.3, at(toMs) - at(fromMs));
-  const waited = at(fromMs) - at(Math.min(tenure.sinceMs ?? fromMs, fromMs));
+  const width = right - left;
+  const waited = Math.max(0, left - at(tenure.sinceMs ?? fromMs));
   const state = `${tenure.ended ? 'past' : 'held'}${estimated ? ' estimated' : ''}`;
   return (
     <g class={`tenure ${state}`}>
       <title>{describeTenure(bar)}</title>
-      <rect class="waited" x={`${at(fromMs) - waited}%`} y="13" width={`${waited}%`} height="4" />
-      <rect x={`${at(fromMs)}%`} y="3" width={`${width}%`} height={ROW_HEIGHT - 6} rx="3" />
-      {width * innerWidth > DIGIT_WIDTH * (token.length + 1) && (
-        <text x={`${at(fromMs) + width / 2}%`} y="19" text-anchor="middle">
+      <rect class="waited" x={`${left - waited}%`} y="13" width={`${waited}%`} height="4" />
+      <rect x={`${left}%`} y="3" width={`${width}%`} height={ROW_HEIGHT - 6} rx="3" />
+      {width * (innerWidth - NAMES_WIDTH) > DIGIT_WIDTH * (token.length + 1) && (
+        <text x={`${left + width / 2}%`} y="19" text-anchor="middle">
           {token}
         </text>
       )}
@@ -153,13 +167,15 @@ function TenureBar({ bar, at }: Scale & { readonly bar: Bar }): JSX.Element {
   );
 }
 
-/** A cross where the ghost was refused, and a thin line to it from the end of its tenure. */
-function GhostMark(props: Scale & { readonly ghost: Ghost; readonly bar: Bar }): JSX.Element {
-  const { ghost, bar, at } = props;
-  const { lastMs } = ghost;
+/** A cross where the holder was refused, and a thin line to it from the end of its tenure. */
+function RefusalMark(
+  props: Scale & { readonly refusal: RefusedWrite; readonly bar: Bar },
+): JSX.Element {
+  const { refusal, bar, at } = props;
+  const { lastMs } = refusal;
   return (
-    <g class="ghost">
-      <title>{describeGhost(ghost, bar)}</title>
+    <g class="refusal">
+      <title>{describeRefusal(refusal, bar)}</title>
       <line x1={`${at(bar.toMs)}%`} x2={`${at(lastMs)}%`} y1={ROW_HEIGHT / 2} y2={ROW_HEIGHT / 2} />
       <text x={`${at(lastMs)}%`} y="20" text-anchor="middle">
         ✕
@@ -168,14 +184,14 @@ function GhostMark(props: Scale & { readonly ghost: Ghost; readonly bar: Bar }):
   );
 }
 
-function describeGhost(
-  { token, mark, guard, resource, holder, times, lastMs }: Ghost,
+function describeRefusal(
+  { token, mark, guard, resource, holder, times, lastMs }: RefusedWrite,
   bar: Bar,
 ): string {
   const late = formatDuration(Math.max(0, lastMs - bar.toMs));
   const client = holder ?? bar.tenure.holder;
   const often = times > 1 ? `, ${times} times` : '';
-  return `refused: token ${token} < ${mark}, ${late} after its end, by ${client}, at ${guard} ${resource}${often}`;
+  return `refused: token ${token}${mark ? ` < ${mark}` : ''}, ${late} after its end, by ${client}, at ${guard} ${resource}${often}`;
 }
 
 function describeTenure({ tenure, fromMs, toMs }: Bar): string {

@@ -1,6 +1,6 @@
 /** `holdfast console`: serves the web console for any engine, to this machine only. */
 import { describeTarget } from '../engine/open.ts';
-import { consoleHandler } from '../http/console.ts';
+import { consoleSite } from '../http/console-site.ts';
 import { loopbackServer } from '../http/loopback-server.ts';
 import { pathOf } from '../storage/directory-url.ts';
 import { openToRead, urlOf } from './client-options.ts';
@@ -20,15 +20,19 @@ It has no login, and so listens only on 127.0.0.1. Every user of this machine ca
 tunnel such as ssh -L.`)
   .argument('[url]', URL_OPTION[1])
   .option('--port <n>', '0 for any free port', wholeNumber(0, 65_535), 8430 as number)
-  .option('--allow-actions', 'let it run, pause, resume and back-fill schedules')
-  .handle(async ({ port, allowActions = false, ...values }) => {
-    await using hf = await openToRead(values);
+  .option(
+    '--namespace <prefix>',
+    'that of the clients, to see their schedules, hot locks and refused writes',
+  )
+  .option('--allow-actions', 'let it break locks, and run, pause, resume and back-fill schedules')
+  .handle(async ({ port, namespace, allowActions = false, ...values }) => {
+    await using hf = await openToRead(values, { namespace });
     const url = urlOf(values);
     // A query may contain a password, too.
     const shown = isDirectory(url) ? pathOf(url) : describeTarget(url).replace(/\?.*/s, '');
-    const about = { isServer: false, url: shown };
+    const about = { isServer: false, url: shown, label: shown };
     const server = loopbackServer(
-      consoleHandler({ path: '/', engine: hf.engine, about, mayChange: () => allowActions }),
+      consoleSite('/', { clientFor: () => hf, about, mayChange: () => allowActions }),
     );
     const address = await listenAt(server, `127.0.0.1:${port}`);
     const stopped = waitForStopSignal();

@@ -1,6 +1,7 @@
 /** Runs `holdfast demo` as a process. */
 import { afterEach, expect, test } from 'vitest';
 import { holdfast, type Run, waitForOutput } from '../../test/support/servers/holdfast.ts';
+import { CONSOLE_HEADER } from '../http/console-protocol.ts';
 
 const runs: Run[] = [];
 afterEach(() => {
@@ -13,17 +14,19 @@ function demo(): Run {
   return run;
 }
 
-test('a worker that was paused is refused, and the refusal is reported to the authority', async () => {
+test('the buttons cause a refused write and a deadlock, which the console shows', async () => {
   const run = demo();
   const [, url] = await waitForOutput(run, /console: (http:\/\/127\.0\.0\.1:\d+)\//);
-  const [, token] = await waitForOutput(run, /stale: token (\d+) < mark \d+/);
-  const key = btoa(`.holdfast/refused/${token}/`);
-  const body = JSON.stringify({ key, range_end: btoa(`.holdfast/refused/${token}0`) });
-  let count: string | undefined;
-  while (count !== '1') {
-    const answer = await fetch(`${url}/v3/kv/range`, { method: 'POST', body });
-    ({ count } = (await answer.json()) as { count?: string });
-  }
+  const call = async (query: string, method = 'GET') =>
+    (
+      await fetch(`${url}/console/?api=${query}`, { method, headers: { [CONSOLE_HEADER]: '1' } })
+    ).text();
+  await call('demo&name=Cause a deadlock', 'POST');
+  await call('demo&name=Pause a holder', 'POST');
+  await waitForOutput(run, /stale: token \d+ < mark \d+/);
+  await expect
+    .poll(() => call('overview'), { timeout: 10_000 })
+    .toMatch(/possible deadlock.*had taken over.*"schedules":1/);
   run.child.kill('SIGINT');
   // `ended` resolves when all processes have closed the output, so the workers have ended, too.
   expect(await run.ended).toBe(0);

@@ -1,7 +1,7 @@
 /**
  * `holdfast demo`: starts a server in memory and several workers that share a printer, to be watched in the console.
  *
- * Each worker is a process. Every few seconds the worker that holds the lock of the printer is paused, until its lease has
+ * Each worker is a process. At the start, and at the press of a button, the holder of the printer is paused until its lease has
  * expired and another worker has printed. When it resumes, it has not noticed the pause and prints, and the guard refuses
  * that.
  */
@@ -23,9 +23,10 @@ import { waitForStopSignal } from './signals.ts';
 
 const WORKERS = ['ann', 'bob', 'cid'];
 const TTL = '3s';
+const WORK_MS = { min: 600, max: 1_500 };
 /** Long enough for the lease to expire and another worker to print. */
 const PAUSE_MS = 6_000;
-const PAUSE_INTERVAL_MS = 6_000;
+const FIRST_PAUSE_AFTER_MS = 6_000;
 
 export const command = new Command('demo')
   .description(`watch in the console how a guard refuses a worker that was paused
@@ -44,19 +45,23 @@ command
 
 async function runDemo(listen: string | undefined): Promise<number> {
   const engine = await openKv('memory:');
-  const server = await serve({ engine, listen: listenOn(listen) });
+  const open = (holder: string) => connect(etcdEngine(engine), { holder, log: () => {} });
+  const [dee, eve] = [await open('dee'), await open('eve')];
+  const demoButtons = new Map([
+    ['Pause a holder', (): Promise<string> => pauseHolder(dee, workers)],
+    ['Cause a deadlock', () => causeDeadlock(dee, eve)],
+  ]);
+  const server = await serve({ engine, listen: listenOn(listen), demoButtons });
   const printer = mkdtempSync(join(tmpdir(), 'holdfast-demo-'));
   const workers = WORKERS.map((name) =>
     startWorker(name, server.url.replace('http', 'etcd'), printer),
   );
-  const stopping = new AbortController();
-  console.error(`console: ${server.url}/console/#/queue/printer\n`);
-  const hf = await connect(etcdEngine(engine));
-  const pausing = pauseHolders(hf, workers, stopping.signal);
+  console.error(`console: ${server.url}/console/\n`);
+  sleep(clock, FIRST_PAUSE_AFTER_MS, dee.context.closed)
+    .then(() => pauseHolder(dee, workers))
+    .catch(() => {});
   await waitForStopSignal();
-  stopping.abort();
-  await pausing;
-  await Promise.all([hf.close(), ...workers.map(kill)]);
+  await Promise.all([dee.close(), eve.close(), ...workers.map(kill)]);
   await server.drain(1_000);
   await engine.close();
   rmSync(printer, { recursive: true, force: true });
@@ -78,26 +83,44 @@ function kill(worker: ChildProcess): Promise<void> {
   });
 }
 
-/** Pauses the holder of the printer again and again. */
-async function pauseHolders(
-  hf: Client,
+async function pauseHolder(
+  { engine, context: { closed } }: Client,
   workers: readonly ChildProcess[],
-  signal: AbortSignal,
-): Promise<void> {
-  try {
-    while (!signal.aborted) {
-      await sleep(clock, PAUSE_INTERVAL_MS, signal);
-      const { holder } = await hf.lock('printer').inspect();
-      const worker = workers.find(({ pid }) => pid === holder?.pid);
-      if (!worker) continue;
-      console.error(`${holder?.holder} is paused while it holds the printer`);
-      worker.kill('SIGSTOP');
-      await sleep(clock, PAUSE_MS, signal);
-      worker.kill('SIGCONT');
-    }
-  } catch (error) {
-    if (!signal.aborted) throw error;
+): Promise<string> {
+  let first: number | undefined;
+  for await (const [claim] of engine.followHolders('printer', closed)) {
+    // The present holder may have printed already, so the next one is paused.
+    first ??= claim?.token;
+    const worker = workers.find(({ pid }) => pid === claim?.pid);
+    if (!claim || !worker || claim.token === first) continue;
+    await sleep(clock, WORK_MS.min / 2, closed);
+    worker.kill('SIGSTOP');
+    sleep(clock, PAUSE_MS, closed).then(
+      () => worker.kill('SIGCONT'),
+      () => {},
+    );
+    const text = `${claim.holder} is paused while it holds the printer`;
+    console.error(text);
+    return `${text}. It tries to print after ${PAUSE_MS / 1_000} s.`;
   }
+  return 'The demo has ended.';
+}
+
+/** Two transfers lock the same accounts in opposite orders. */
+async function causeDeadlock(one: Client, other: Client): Promise<string> {
+  const transfer = (hf: Client, from: string, to: string) =>
+    hf.lock(from).run(
+      async ({ signal }) => {
+        await sleep(clock, WORK_MS.min, signal);
+        await hf.lock(to).run(() => {}, { signal });
+      },
+      { wait: '1s' },
+    );
+  void Promise.allSettled([
+    transfer(one, 'accounts/1', 'accounts/2'),
+    transfer(other, 'accounts/2', 'accounts/1'),
+  ]);
+  return 'The overview shows it in a few seconds. Break one of its locks to end it.';
 }
 
 async function runWorker(
@@ -114,13 +137,14 @@ async function runWorker(
   const pages = await guardFiles(printer, { hf, lock: 'printer' });
   const print = (): Promise<void> =>
     pages.withLock('printer', async (dir) => {
-      await sleep(clock, random.integer(400, 1_500));
+      await sleep(clock, random.integer(WORK_MS.min, WORK_MS.max));
       await dir.write('page.txt', `printed by ${holder}\n`);
     });
   const lead = (): Promise<void> =>
     hf
       .election('chief')
       .run(({ signal }) => sleep(clock, random.integer(9_000, 20_000), signal), { value: holder });
+  hf.schedule('report', '*/10 * * * * *', () => sleep(clock, WORK_MS.min));
   await Promise.all([print, lead].map(repeat));
   return 0;
 }

@@ -94,9 +94,11 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     expect(await out('ls')).toMatch(/a +lock +- +none +1/);
     expect(await out('who', 'a')).toMatch(/HOLDER\nwaits .*$/);
     expect((await run('take', 'a', '--try')).said).toContain('nothing is granted');
-    const answer = await fetch(`${address}api/queues`, { headers: { [CONSOLE_HEADER]: '1' } });
+    const answer = await fetch(`${address}?api=overview&queues`, {
+      headers: { [CONSOLE_HEADER]: '1' },
+    });
     expect(await answer.json()).toMatchObject({
-      items: [{ name: 'a', holders: [], waiters: [{}] }],
+      queues: [{ name: 'a', holders: [], waiters: [{}] }],
     });
   });
 

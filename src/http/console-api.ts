@@ -1,34 +1,35 @@
-/** The data and the actions of the console. Each request has a client of its own, so nothing is kept between them. */
-import { abortable, linkAbort } from '../base/abort.ts';
+/** The data and the actions of the console. They stay within the namespace of its client. */
 import { utf8 } from '../base/bytes.ts';
-import { type Client, connect } from '../client/client.ts';
+import { abortAfter, inBackground } from '../base/clock.ts';
+import { breakHold } from '../client/break-hold.ts';
+import type { Client } from '../client/client.ts';
 import { withLimits } from '../client/limits.ts';
-import { checkText, reservedKey } from '../client/names.ts';
+import { checkText } from '../client/names.ts';
 import { checkRequestSize } from '../client/reader.ts';
 import { parseSchedules, schedulesPrefix, stateKey } from '../client/schedule/records.ts';
 import { addTick } from '../client/schedule/store.ts';
-import type { Engine } from '../engine/contract.ts';
-import { HoldfastError } from '../model/errors.ts';
-import {
-  type About,
-  type Action,
-  QUEUES_MAX,
-  type Reads,
-  SCHEDULES_MAX,
-} from './console-protocol.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { parseToken } from '../model/token.ts';
+import { type About, type Action, type Reads, SCHEDULES_MAX } from './console-protocol.ts';
+import { forgetSurvey, readOverview } from './console-survey.ts';
+
+/** By their labels. Each starts something, and returns a sentence on what to expect. */
+export type DemoButtons = ReadonlyMap<string, () => Promise<string>>;
 
 export interface ConsoleSource {
-  readonly engine: Engine;
-  readonly about: About;
-  /** Whether the user may change the record with this key. */
-  mayChange(key: string): boolean | Promise<boolean>;
+  /** A server makes a client for each request, with the namespace that the user has entered. */
+  clientFor(namespace: string): Client;
+  readonly about: Omit<About, 'namespace' | 'demoButtons'>;
+  readonly demoButtons?: DemoButtons | undefined;
+  /** Whether the user may change what a server keeps under this key. */
+  mayChange(key: string, request: Request): boolean | Promise<boolean>;
 }
 
 interface Call {
   readonly source: ConsoleSource;
+  readonly request: Request;
   readonly hf: Client;
-  /** Selects queues. For schedules and refusals it is the namespace. */
-  readonly prefix: string;
+  /** Of a schedule, or of a lock with its namespace. */
   readonly name: string;
   readonly query: URLSearchParams;
   readonly signal: AbortSignal;
@@ -36,31 +37,30 @@ interface Call {
 
 type Route<T = unknown> = (call: Call) => T | Promise<T>;
 
-const REFUSALS_MAX = 1_000;
 const WAIT = '10s';
-/** The session of an action ends before its first renewal. */
-const TTL = '1m';
+/** The page then asks again, so a stream does not long outlive a login. */
+const STREAM_MS_MAX = 60_000;
 
 const READS: { readonly [Name in keyof Reads]: Route<Reads[Name]> } = {
-  about: ({ source }) => source.about,
-  queues: ({ hf, prefix, signal }) =>
-    abortable(hf.engine.queues({ prefix, limit: QUEUES_MAX }, signal), signal),
-  queue: ({ hf, name, signal }) => hf.context.reader.queue(name, signal),
-  async refusals({ hf, prefix, signal }) {
-    const records = await hf.context.reader.list(prefix + reservedKey('refused', ''), signal);
-    return records.sort((a, b) => b.version - a.version).slice(0, REFUSALS_MAX);
-  },
-  async schedules({ hf, prefix, signal }) {
+  about: ({ source, hf }) => ({
+    ...source.about,
+    namespace: hf.context.namespace,
+    demoButtons: [...(source.demoButtons?.keys() ?? [])],
+  }),
+  overview: ({ hf, query }) => readOverview(hf.context, query.has('queues')),
+  queue: (call) => call.hf.context.reader.queue(checkLockName(call), call.signal),
+  async schedules({ hf, signal }) {
+    const { namespace } = hf.context;
     const { items, hasMore } = await hf.context.reader.records(
-      { prefix: schedulesPrefix(prefix), limit: SCHEDULES_MAX },
+      { prefix: schedulesPrefix(namespace), limit: SCHEDULES_MAX },
       signal,
     );
     const processes = (await hf.schedules.processes({ signal })).map(({ holder = '?' }) => holder);
-    return { schedules: parseSchedules(items, prefix), hasMore, processes };
+    return { schedules: parseSchedules(items, namespace), hasMore, processes };
   },
   ticks: ({ hf, name, query, signal }) =>
     hf.schedules.history(name, { limit: Number(query.get('limit')) || undefined, signal }),
-  'may-change': mayChange,
+  'may-change': (call) => mayChange(call, call.query.get('kind') === 'lock'),
 };
 
 const ACTIONS: Readonly<Record<Action, Route>> = {
@@ -71,6 +71,20 @@ const ACTIONS: Readonly<Record<Action, Route>> = {
     const dateOf = (field: string): Date => new Date(query.get(field) ?? '');
     return (await hf.schedules.backfill(name, dateOf('from'), dateOf('until'), { signal })).length;
   },
+  break(call) {
+    const { hf, query, signal } = call;
+    const reason = query.get('reason')?.trim();
+    const generation = query.get('generation') ?? '';
+    if (!reason || !/^\d{1,9}$/.test(generation))
+      throw invalidArgument('give a reason, and the generation of the hold');
+    const hold = {
+      name: checkLockName(call),
+      token: parseToken(query.get('token')),
+      generation: Number(generation),
+    };
+    return breakHold(hf.context, { ...hold, reason, by: 'the console' }, signal);
+  },
+  demo: ({ source, name }) => source.demoButtons?.get(name)?.(),
 };
 
 export async function serveApi(
@@ -79,24 +93,25 @@ export async function serveApi(
   source: ConsoleSource,
 ): Promise<Response> {
   const query = new URL(request.url).searchParams;
-  const prefix = checkText(query.get('prefix') ?? '', 'prefix');
+  const namespace = checkText(query.get('namespace') ?? '', 'namespace');
   const name = checkText(query.get('name') ?? '', 'name');
-  checkRequestSize([prefix, name]);
+  checkRequestSize([namespace, name]);
+  const call = {
+    source,
+    request,
+    hf: source.clientFor(namespace),
+    name,
+    query,
+    signal: request.signal,
+  };
   // On a server, the page watches the keys instead, which also have a past.
-  if (request.method === 'GET' && path === 'holders' && !source.about.isServer) {
-    return streamHolders(source.engine, name, request.signal);
-  }
+  if (request.method === 'GET' && path === 'holders' && !source.about.isServer)
+    return streamHolders(call);
   const route = findRoute(request.method, path);
-  await using hf = await connect(source.engine, {
-    namespace: prefix,
-    holder: 'console',
-    ttl: TTL,
-    log: () => {},
-  });
   const answer = await withLimits(
-    hf.context,
-    { wait: WAIT, signal: request.signal },
-    async (signal) => route({ source, hf, prefix, name, query, signal }),
+    call.hf.context,
+    { wait: WAIT, signal: call.signal },
+    async (signal) => route({ ...call, signal }),
   );
   return Response.json(answer ?? null);
 }
@@ -106,18 +121,30 @@ function findRoute(method: string, path: string): Route {
   if (method !== 'POST' || !Object.hasOwn(ACTIONS, path))
     throw new HoldfastError('not-found', 'the console has no such request');
   return async (call) => {
-    if (await mayChange(call)) return await ACTIONS[path as Action](call);
-    throw new HoldfastError('permission-denied', 'you may not change this schedule');
+    if (!(await mayChange(call, path === 'break')))
+      throw new HoldfastError('permission-denied', 'you may not change this');
+    const answer = await ACTIONS[path as Action](call);
+    forgetSurvey(call.hf.context);
+    return answer;
   };
 }
 
-async function mayChange({ source, prefix, name }: Call): Promise<boolean> {
-  return await source.mayChange(stateKey(prefix, name));
+async function mayChange({ source, request, hf, name }: Call, isLock: boolean): Promise<boolean> {
+  const key = isLock ? `${name}/` : stateKey(hf.context.namespace, name);
+  return (await source.mayChange(key, request)) === true;
+}
+
+function checkLockName({ hf, name }: Call): string {
+  const { namespace } = hf.context;
+  if (name !== '' && name.startsWith(namespace)) return name;
+  throw new HoldfastError('not-found', `this is no lock of the namespace "${namespace}"`);
 }
 
 /** One line of JSON for each state. */
-function streamHolders(engine: Engine, name: string, signal: AbortSignal): Response {
-  const stop = linkAbort(signal);
+function streamHolders(call: Call): Response {
+  const name = checkLockName(call);
+  const { engine, clock } = call.hf.context;
+  const stop = abortAfter(inBackground(clock), STREAM_MS_MAX, undefined, call.signal);
   const states = engine.followHolders(name, stop.signal)[Symbol.asyncIterator]();
   const body = new ReadableStream<Uint8Array>({
     async pull(controller) {

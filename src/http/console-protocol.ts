@@ -1,10 +1,10 @@
 /** What the console's page and its handler agree on. Arguments are in the query, and answers are JSON. */
 import type { StoredSchedule } from '../client/schedule/records.ts';
-import type { Page, Queue, StoredRecord } from '../engine/contract.ts';
+import type { Contention, Finding, Lasting, Observations } from '../client/survey/findings.ts';
+import type { Queue } from '../engine/contract.ts';
 
-/** Each request below `api/` must have it. A page of another site cannot send it without a preflight, which fails. */
+/** Each request with `?api` must have it. A page of another site cannot send it without a preflight, which fails. */
 export const CONSOLE_HEADER = 'holdfast-console';
-export const QUEUES_MAX = 10_000;
 export const SCHEDULES_MAX = 500;
 
 export interface About {
@@ -12,15 +12,44 @@ export interface About {
   readonly isServer: boolean;
   /** The engine, for the commands that pages suggest. It has no credentials. */
   readonly url?: string | undefined;
+  /** Tells people which engine they see. */
+  readonly label: string;
+  readonly namespace: string;
+  readonly hasLaboratory?: boolean;
+  readonly demoButtons: readonly string[];
 }
 
-/** The answers to `GET api/NAME`. */
+export type RefusedWrite = Observations['refusals'][number];
+
+/** The findings of one kind. */
+export interface Trouble {
+  readonly count: number;
+  readonly first: readonly Finding[];
+}
+
+export interface Overview {
+  readonly ageMs: number;
+  /** When the page should ask again. */
+  readonly nextInMs: number;
+  readonly troubles: readonly Trouble[];
+  readonly gaps: readonly string[];
+  readonly held: number;
+  readonly waiting: number;
+  readonly schedules: number;
+  readonly waits: readonly Lasting[];
+  readonly holds: readonly Lasting[];
+  readonly contention: readonly Contention[];
+  readonly refusals: readonly RefusedWrite[];
+  /** Only if the query has `queues`. */
+  readonly queues: readonly Queue[] | undefined;
+}
+
+/** The answers to `GET ?api=NAME`. */
 export interface Reads {
   readonly about: About;
-  readonly queues: Page<Queue>;
+  readonly overview: Overview;
   /** Unlike the list, it tells how long the sessions of the holders last. */
   readonly queue: Queue;
-  readonly refusals: readonly StoredRecord[];
   readonly schedules: {
     readonly schedules: readonly StoredSchedule[];
     readonly hasMore: boolean;
@@ -32,5 +61,5 @@ export interface Reads {
   readonly 'may-change': boolean;
 }
 
-/** `POST api/NAME` changes a schedule. */
-export type Action = 'run' | 'pause' | 'resume' | 'backfill';
+/** `POST ?api=NAME` */
+export type Action = 'run' | 'pause' | 'resume' | 'backfill' | 'break' | 'demo';

@@ -2,24 +2,37 @@
  * The console for any engine, as a function from a request to its response. It refuses the requests of other sites. The
  * caller decides who may use it, and checks the host name.
  */
-import { type ErrorCode, HoldfastError } from '../model/errors.ts';
-import { type ConsoleSource, serveApi } from './console-api.ts';
-import { serveFile } from './console-files.ts';
-import { CONSOLE_HEADER } from './console-protocol.ts';
 
-export interface ConsoleOptions extends ConsoleSource {
-  /** Where the console is, with a slash at both ends. */
-  readonly path: string;
+import type { Client } from '../client/client.ts';
+import { type ErrorCode, HoldfastError, invalidArgument } from '../model/errors.ts';
+import { checkOptions } from '../model/options.ts';
+import { type ConsoleSource, serveApi } from './console-api.ts';
+import { readAsset } from './console-assets.ts';
+import { CONSOLE_HEADER } from './console-protocol.ts';
+import type { Handler } from './node-handler.ts';
+
+export interface ConsoleOptions {
+  /** Whether a request may break locks, and run, pause, resume and back-fill schedules. Default: false. */
+  readonly allowActions?: boolean | ((request: Request) => boolean | Promise<boolean>) | undefined;
+  /** Shown on every page, such as the name of the database. Default: the kind of engine. */
+  readonly label?: string | undefined;
 }
 
-export type Handler = (request: Request) => Promise<Response>;
+const ASSETS = ['index.html', 'console.js', 'console.css', 'icon.svg'];
+const TYPES: Readonly<Record<string, string>> = {
+  html: 'text/html',
+  js: 'text/javascript',
+  css: 'text/css',
+  svg: 'image/svg+xml',
+};
 
 /** Other sites cannot frame the console, and it loads nothing from other origins. */
 const SECURITY_HEADERS = {
   'content-security-policy':
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-  'cache-control': 'no-store',
+  // Compression would hold back the lines of a stream.
+  'cache-control': 'no-store, no-transform',
   'referrer-policy': 'no-referrer',
   'x-content-type-options': 'nosniff',
 };
@@ -34,30 +47,54 @@ const STATUSES: Partial<Record<ErrorCode, number>> = {
   internal: 500,
 };
 
-/** The handler never rejects. */
-export function consoleHandler(options: ConsoleOptions): Handler {
+/**
+ * Serves the console for the namespace of `hf`. All its requests go to the address of the page, so it works under any
+ * path. It has no login: mount it behind that of your application. The handler never rejects.
+ */
+export function consoleHandler(hf: Client, options: ConsoleOptions = {}): Handler {
+  if (!hf?.context)
+    throw invalidArgument('consoleHandler: expected the client of `await connect(…)`');
+  checkOptions(options, { allowActions: true, label: 'string' });
+  const { allowActions = false, label = hf.engine.properties.name } = options;
+  if (!['boolean', 'function'].includes(typeof allowActions))
+    throw invalidArgument('allowActions: expected a boolean or a function');
+  const source: ConsoleSource = {
+    clientFor: () => hf,
+    about: { isServer: false, label },
+    mayChange: (_, request) =>
+      typeof allowActions === 'function' ? allowActions(request) : allowActions,
+  };
+  return secure((request) => routeConsole(request, source));
+}
+
+/** Turns errors into answers, and adds the security headers. */
+export function secure(route: Handler): Handler {
   return async (request) => {
-    const response = await route(request, options).catch(toProblem);
+    const response = await route(request).catch(toProblem);
     for (const [name, value] of Object.entries(SECURITY_HEADERS)) response.headers.set(name, value);
     return response;
   };
 }
 
-async function route(request: Request, options: ConsoleOptions): Promise<Response> {
-  const { pathname } = new URL(request.url);
-  const location = `${pathname}/`;
-  if (location === options.path || location === `${options.path}lab/`) {
-    return new Response(`this page is at ${location}\n`, { status: 302, headers: { location } });
-  }
-  if (!pathname.startsWith(options.path))
-    throw new HoldfastError('not-found', `the console is at ${options.path}`);
-  const path = pathname.slice(options.path.length);
-  if (path.startsWith('api/')) {
+export async function routeConsole(request: Request, source: ConsoleSource): Promise<Response> {
+  const { api, asset = 'index.html' } = Object.fromEntries(new URL(request.url).searchParams);
+  if (api !== undefined) {
     refuseOtherSites(request);
-    return await serveApi(path.slice('api/'.length), request, options);
+    return await serveApi(api, request, source);
   }
-  if (request.method === 'GET' || request.method === 'HEAD') return await serveFile(path);
-  return new Response('Method Not Allowed\n', { status: 405, headers: { allow: 'GET' } });
+  if (!ASSETS.includes(asset)) throw new HoldfastError('not-found', 'the console has no such file');
+  return await serveFile(request, asset, readAsset);
+}
+
+export async function serveFile(
+  { method }: Request,
+  file: string,
+  read: typeof readAsset,
+): Promise<Response> {
+  if (method !== 'GET' && method !== 'HEAD')
+    return new Response('Method Not Allowed\n', { status: 405, headers: { allow: 'GET' } });
+  const type = `${TYPES[file.split('.').at(-1)!]}; charset=utf-8`;
+  return new Response(await read(file), { headers: { 'content-type': type } });
 }
 
 /** The second check holds even if a proxy in front allows every preflight. */

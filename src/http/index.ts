@@ -1,3 +1,5 @@
 /** Handlers from `Request` to `Response`, which an application mounts behind its own login. */
+
+export { type ConsoleOptions, consoleHandler } from './console.ts';
 export { type LockApiOptions, lockApiHandler } from './locks/handler.ts';
 export { type Handler, type NodeHandler, toNodeHandler } from './node-handler.ts';

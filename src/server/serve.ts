@@ -11,6 +11,7 @@ import type { TlsOptions } from 'node:tls';
 import { type Clock, sleep } from '../base/clock.ts';
 import { systemClock } from '../base/node/system.ts';
 import type { Tracer } from '../base/tracer.ts';
+import type { DemoButtons } from '../http/console-api.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { GrpcServer } from '../wire/net/server/grpc-server.ts';
 import { DEFAULT_CONNECTIONS, type Http2Server, listen } from '../wire/net/server/server.ts';
@@ -44,6 +45,8 @@ export interface ServeOptions extends ServiceOptions {
   readonly tls?: TlsOptions | undefined;
   /** Serve health and metrics on a separate port without TLS. */
   readonly probes?: ProbesOptions | undefined;
+  /** Shown in the console of `holdfast demo`. */
+  readonly demoButtons?: DemoButtons | undefined;
   /** Use the common names of verified client certificates as user names. */
   readonly certificateUsers?: boolean | undefined;
   /** @default signed tokens, with keys in the store */
@@ -361,6 +364,7 @@ class Running implements RunningServer {
       backend: this.backend,
       gateway,
       metrics: this.metrics,
+      demoButtons: this.#options.demoButtons,
       hostNames: hostNames(this.#options),
       isHostTrusted: path !== undefined || this.#options.tls !== undefined,
     });

@@ -84,11 +84,12 @@ describe.skipIf(!installed('chromium'))('the console', () => {
 
   test('shows first steps without locks, and a lock as soon as there is one', async () => {
     const page = await open();
-    await page.getByText('No lock is held yet').waitFor();
+    await page.getByText('No lock is held now').waitFor();
     await page
       .getByText(`holdfast run --url etcd://127.0.0.1:${fixture.server.port} orders/42`)
       .waitFor();
     const grant = await hf.lock('orders/42').acquire();
+    await page.getByRole('link', { name: '1 held' }).click();
     const row = page.locator('a.row', { hasText: 'orders/42' });
     await row.getByText('api-7').waitFor();
     await row.getByText(String(grant.token), { exact: true }).waitFor();
@@ -104,31 +105,40 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await late.release();
     const next = await hf.lock('printer').acquire();
     await page.locator('.tenure.past').waitFor();
-    expect(await page.locator('.ghost').count()).toBe(0);
+    expect(await page.locator('.refusal').count()).toBe(0);
     const refused = { guard: 'file', resource: 'pages', holder: 'api-7' };
     hf.reportRefusal({ ...refused, token: late.token, mark: next.token });
-    const title = page.locator('.ghost title');
+    const title = page.locator('.refusal title');
     await title.waitFor({ state: 'attached' });
     const told = `refused: token ${late.token} < ${next.token}, .* after its end, by api-7, at file pages`;
     expect(await title.textContent()).toMatch(new RegExp(told));
-    await page.getByRole('link', { name: 'Ghosts' }).click();
+    await page.getByRole('link', { name: 'Refused writes' }).click();
     await page.getByText(`${late.token} < ${next.token}`).waitFor();
   });
 
   test.for(['directory', 'postgres'])(
-    'holdfast console shows locks, ghosts and schedules, and nothing of etcd: %s',
+    'holdfast console shows locks, refusals and schedules, and nothing of etcd: %s',
     async (engine, { skip }) => {
       skip(engine === 'postgres' && !installed('postgres'));
       const server = engine === 'postgres' ? await startPostgres() : undefined;
       const url = server?.url ?? mkdtempSync(join(tmpdir(), 'holdfast-console-'));
       onTestFinished(() => (server ? server.stop() : rmSync(url, { recursive: true })));
-      await using app = await connect(url, { holder: 'api-9' });
+      await using app = await connect(url, { holder: 'api-9', namespace: 'shop/' });
       const late = await app.lock('printer').acquire();
       app.schedule('billing', '0 2 1 * *', () => {});
-      const run = holdfast(['console', url, '--port', '0', '--allow-actions']);
+      const run = holdfast([
+        'console',
+        url,
+        '--port',
+        '0',
+        '--namespace',
+        'shop/',
+        '--allow-actions',
+      ]);
       onTestFinished(() => void run.child.kill('SIGKILL'));
       const page = await open((await waitForOutput(run, /http:\S+/))[0]);
-      const row = page.locator('a.row', { hasText: 'printer' });
+      await page.getByRole('link', { name: 'Locks' }).click();
+      const row = page.locator('a.row', { hasText: 'shop/printer' });
       await row.locator('.ttl.well').waitFor();
       expect(await page.locator('body').textContent()).not.toMatch(/keys|revision|etcd/i);
       await row.click();
@@ -137,7 +147,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       const next = await app.lock('printer').acquire();
       await page.locator('.tenure.past').waitFor();
       app.reportRefusal({ guard: 'file', resource: 'pages', token: late.token, mark: next.token });
-      await page.locator('.ghost title').waitFor({ state: 'attached' });
+      await page.locator('.refusal title').waitFor({ state: 'attached' });
       await page.getByRole('link', { name: 'Schedules' }).click();
       await page.locator('a.row', { hasText: 'billing' }).click();
       await page.getByRole('button', { name: 'Run now' }).click();
@@ -147,6 +157,24 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       expect(await run.ended).toBe(0);
     },
   );
+
+  test('breaks the hold that the user saw, with a reason, and never its successor', async () => {
+    const first = await hf.lock('printer').acquire();
+    const page = await open('#/queue/printer');
+    const confirm = async (outcome: string): Promise<void> => {
+      await page.getByLabel('Reason').fill('paper jam');
+      await page.keyboard.press('Enter');
+      await page.getByText(outcome).waitFor();
+    };
+    await page.getByRole('button', { name: 'Break the lock' }).click();
+    await first.release();
+    const { token, signal } = await hf.lock('printer').acquire();
+    await page.locator('.claim', { hasText: `token ${token}` }).waitFor();
+    await confirm('had already ended');
+    await page.getByRole('button', { name: 'Break the lock' }).click();
+    await confirm('has lost the lock');
+    await expect.poll(() => signal.reason?.message, { timeout: WAIT_MS }).toContain('paper jam');
+  });
 
   test('names with HTML are shown as text', async () => {
     const name = '<img src=x onerror=alert(1)>"\'&';
@@ -175,11 +203,11 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page.locator('a.row', { hasText: 'seats/4711' }).waitFor();
   });
 
-  test('says when there are more locks than it lists, and then guesses no holder', async () => {
+  test('says when there are more locks than it lists, and still shows each on its page', async () => {
     const { id: lease } = await fixture.engine.grantLease({ ttlMs: 600_000 });
     const puts = (from: number) =>
       Array.from({ length: 100 }, (_, i) => utf8(`a/${from + i}/${lease.toString(16)}`));
-    for (let from = 0; from < 10_100; from += 100) {
+    for (let from = 0; from < 21_100; from += 100) {
       const success = puts(from).map((key) => ({
         type: 'put' as const,
         key,
@@ -190,13 +218,12 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     }
     await hf.lock('z').acquire();
     const other = await connect(etcdEngine(fixture.engine), { holder: 'api-8' });
-    const page = await open('#/queue/z');
-    await page.getByText('Only the first 10,000 locks are shown').waitFor();
+    const page = await open();
+    await page.getByText(/only the first \d+ locks/).waitFor();
+    await page.getByText('The state is not fully known').waitFor();
+    await page.goto(`${page.url()}#/queue/z`);
     const waiting = other.lock('z').acquire();
     await page.locator('.tenure.held').waitFor();
-    expect(await page.locator('.claim').count()).toBe(0);
-    await page.getByLabel('prefix').fill('z');
-    await page.keyboard.press('Enter');
     await page.locator('.claim.holds', { hasText: 'api-7' }).waitFor();
     await page.locator('.claim.waits', { hasText: 'api-8' }).waitFor();
     await hf.close();
@@ -257,13 +284,13 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page.getByText('authentication failed').waitFor();
     await signIn('ann', PASSWORDS.ann);
     await page.getByText('You may not read every key').waitFor();
-    await page.getByLabel('prefix').fill('a');
+    await page.getByLabel('namespace').fill('a');
     await page.keyboard.press('Enter');
     await page.locator('a.row', { hasText: 'a/1' }).waitFor();
     expect(await page.getByText('z/1').count()).toBe(0);
     await page.getByRole('button', { name: 'sign out' }).click();
     await page.getByLabel('Name', { exact: true }).waitFor();
-    await page.getByLabel('prefix').fill('');
+    await page.getByLabel('namespace').fill('');
     await page.keyboard.press('Enter');
     await signIn('root', PASSWORDS.root);
     await page.locator('a.row', { hasText: 'z/1' }).waitFor();
@@ -354,7 +381,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page.getByRole('button', { name: 'Run now' }).click();
     await page.locator('.row', { hasText: 'done' }).waitFor();
     expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);
-    for (const title of ['Locks', 'Ghosts', 'Leases', 'Keys', 'Server']) {
+    for (const title of ['Locks', 'Refused writes', 'Leases', 'Keys', 'Server']) {
       await page.getByRole('link', { name: title }).click();
       await page.locator(`nav [aria-current]:text('${title}')`).waitFor();
       expect({ title, overflow: await page.evaluate(OVERFLOW) }).toEqual({ title, overflow: 0 });
@@ -491,16 +518,16 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     rmSync(directory, { recursive: true });
     const other = await connect(etcdEngine(fixture.engine), { holder: 'api-8' });
     const page = await open('', { ignoreHTTPSErrors: true });
-    await page.getByText('No lock is held yet').waitFor();
+    await page.getByText('No lock is held now').waitFor();
     await other.lock('orders/42').acquire();
-    await page.locator('a.row', { hasText: 'api-8' }).waitFor();
+    await page.locator('a.ranked', { hasText: 'api-8' }).waitFor();
     const protocol = "performance.getEntriesByType('navigation')[0].nextHopProtocol";
     expect(await page.evaluate(protocol)).toBe('http/1.1');
     // A watch that outlived its view or stayed in a hidden tab would soon take all six connections.
     for (let tabs = 0; tabs < 7; tabs++) {
       const tab = await page.context().newPage();
       await tab.goto(page.url());
-      await tab.locator('a.row', { hasText: 'api-8' }).click();
+      await tab.locator('a.ranked', { hasText: 'api-8' }).click();
       await tab.getByRole('link', { name: 'Changes' }).first().click();
       await tab.evaluate(`Object.defineProperty(document, 'hidden', { value: true });
         document.dispatchEvent(new Event('visibilitychange'))`);

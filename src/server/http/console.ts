@@ -1,8 +1,10 @@
 /** Serves the console with the permissions of the user who sends the request. */
 import { EMPTY, utf8 } from '../../base/bytes.ts';
+import { Client } from '../../client/client.ts';
 import { etcdEngine } from '../../engine/etcd/engine.ts';
-import { consoleHandler } from '../../http/console.ts';
+import type { DemoButtons } from '../../http/console-api.ts';
 import { CONSOLE_HEADER } from '../../http/console-protocol.ts';
+import { consoleSite } from '../../http/console-site.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type Exchange, type Page, page, respond } from './exchange.ts';
@@ -23,17 +25,26 @@ export function redirectToConsole(): Page {
 }
 
 /** `kv` is the store as this user sees it. */
-export async function serveConsole(exchange: Exchange, kv: Kv): Promise<void> {
+export async function serveConsole(
+  exchange: Exchange,
+  kv: Kv,
+  demoButtons?: DemoButtons,
+): Promise<void> {
   if (!METHODS.includes(exchange.method))
     return respond(exchange, page(405, 'text/plain', 'Method Not Allowed\n'));
   await using engine = etcdEngine(kv);
-  const handle = consoleHandler({
-    path: PATH,
-    engine,
-    about: { isServer: true },
+  let hf: Client | undefined;
+  const handle = consoleSite(PATH, {
+    clientFor(namespace) {
+      // The session of an action ends before its first renewal.
+      hf = new Client(engine, { namespace, holder: 'console', ttl: '1m', log: () => {} });
+      return hf;
+    },
+    about: { isServer: true, label: exchange.header('host') ?? 'server' },
+    demoButtons,
     mayChange: (key) => mayWrite(kv, key),
   });
-  const response = await handle(toRequest(exchange));
+  const response = await handle(toRequest(exchange)).finally(() => hf?.close());
   const body = await response.text();
   respond(exchange, {
     status: response.status,

@@ -7,6 +7,7 @@ import { isIP } from 'node:net';
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
+import type { DemoButtons } from '../../http/console-api.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { SEAL_KEYS_PATH } from '../../model/seal-keys.ts';
 import { queueKeyOf } from '../../wire/net/limits/client-group.ts';
@@ -21,6 +22,7 @@ import type { Gateway } from './gateway.ts';
 import { isLockPath, serveLocks } from './locks.ts';
 
 export interface EndpointOptions {
+  readonly demoButtons?: DemoButtons | undefined;
   readonly clock: Clock;
   readonly backend: Backend;
   readonly gateway: Gateway;
@@ -127,6 +129,7 @@ export class Endpoints {
       return serveConsole(
         exchange,
         callerKv(gateway.callerOf(exchange), backend.engine.capabilities),
+        this.#options.demoButtons,
       );
     await this.#show(this.#pages, exchange, { path, query, number });
   }

@@ -189,7 +189,7 @@ export class Attacker {
       for (let i = 0; i < 20; i++) this.#overHttp2(10, '/etcdserverpb.KV/Range', body, options);
     },
     'pages that are not read': () => {
-      for (const path of ['/metrics', '/console/console.js', SEAL_KEYS_PATH]) {
+      for (const path of ['/metrics', '/console/?asset=console.js', SEAL_KEYS_PATH]) {
         const requests = `GET ${path} HTTP/1.1\r\nhost: localhost\r\n\r\n`.repeat(8);
         for (let i = 0; i < 100; i++) this.#connect().pause().write(requests);
       }

@@ -228,7 +228,7 @@ describe('the names of methods and routes', () => {
       ...['/health', '/healthz', '/livez', '/readyz', '/version', '/metrics'],
       '/.well-known/holdfast-keys',
       // The files of the console are public; console-access.test.ts checks its data.
-      ...['/', '/console/', '/console/console.js'],
+      ...['/', '/console/', '/console/?asset=console.js'],
     ];
     for (const route of routes) {
       const body = await (await fetch(base + route)).text();

@@ -1,0 +1,74 @@
+/**
+ * Measures how soon the first screen appears with 10,000 held locks, and what an open console and the summaries cost lock
+ * cycles. `--engine directory|redis` selects another engine than PostgreSQL.
+ */
+import type { Context, Experiment, Report } from '../scripts/experiment.ts';
+import { openBrowser, openClient, startConsole } from '../test/experiments/console/browser.ts';
+import { quantile } from '../test/experiments/support/child.ts';
+import { withEngine } from '../test/experiments/support/engines.ts';
+import { startPostgres } from '../test/support/servers/postgres.ts';
+import { startRedis } from '../test/support/servers/redis.ts';
+import { PROGRAM } from './console/designs.ts';
+import type { Work } from './support/lock-client.ts';
+import { Clients, noteIn } from './support/lock-clients.ts';
+
+const LOCKS = 10_000;
+const SCREEN_MS_MAX = 2_000;
+const RATE_MIN = 0.95;
+
+export const experiment: Experiment = {
+  about: 'the first screen of the console with 10,000 locks, and what an open console costs',
+  needs: { chromium: 'chromium', initdb: 'postgresql-15', 'redis-server': 'redis-server' },
+  async run(context) {
+    const engine = String(context.options.engine ?? 'postgres');
+    // Without the proxy of the experiments, which would add to every cycle.
+    await using server = await { postgres: startPostgres, redis: startRedis }[engine]?.();
+    return await withEngine(context, server?.url ?? engine, ({ url }, inner) =>
+      measure(inner, url, engine),
+    );
+  },
+};
+
+async function measure(context: Context, url: string, engine: string): Promise<Report> {
+  const results: Record<string, number | string> = { engine };
+  const note = noteIn(results, context);
+  const hf = await openClient(context, url, { ttl: '1m' });
+  const address = await startConsole(context, url);
+  /** A round must be long enough for a summary and a survey. */
+  const compare = async (name: string, roundMs: number, work: Work = {}): Promise<boolean> => {
+    const [without, watched] = await new Clients(context, PROGRAM, roundMs).compare([
+      { ...work, clients: 4, design: 'unwatched', url },
+      { ...work, clients: 4, design: 'watched', url: `${url} ${address}` },
+    ]);
+    note(`${name}: without console and summaries, cycles/s`, without!.perSecond);
+    return (
+      note(`${name}: with ÷ without (≥ ${RATE_MIN})`, watched!.perSecond / without!.perSecond) >=
+      RATE_MIN
+    );
+  };
+  const met = [
+    await compare('4×1', 3_000),
+    await compare('one lock', 3_000, { isContended: true, holdMs: 1 }),
+  ];
+  await Promise.all(Array.from({ length: LOCKS }, (_, at) => hf.lock(`seats/${at}`).acquire()));
+  met.push(await compare('4×1 beside 10,000 locks', 11_000));
+  met.push(
+    note(`first screen, ms (≤ ${SCREEN_MS_MAX})`, await timeFirstScreen(context, url)) <=
+      SCREEN_MS_MAX,
+  );
+  return { ok: true, meetsTargets: met.every(Boolean), results, control: {} };
+}
+
+async function timeFirstScreen(context: Context, url: string): Promise<number> {
+  const page = await openBrowser(context);
+  const timesMs: number[] = [];
+  while (timesMs.length < 3) {
+    // A new console has no survey to share.
+    const address = await startConsole(context, url);
+    const beganMs = performance.now();
+    await page.goto(address);
+    await page.getByText('10,000 held').waitFor();
+    timesMs.push(performance.now() - beganMs);
+  }
+  return quantile(timesMs, 0.5);
+}

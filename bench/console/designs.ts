@@ -1,0 +1,37 @@
+/** The client process of `bench console`: with summaries and an open console, or with neither. */
+import { setTimeout as pause } from 'node:timers/promises';
+import { connect } from '../../src/client/client.ts';
+import { CONSOLE_HEADER, type Overview } from '../../src/http/console-protocol.ts';
+import { holdfast, type Locks, locksOf, serveLoads } from '../support/lock-client.ts';
+
+export const PROGRAM: string = import.meta.url;
+
+async function unwatched(url: string): Promise<Locks> {
+  const client = await connect(url, { log: () => {} });
+  client.context.summaries.countWait = () => {};
+  return locksOf(client);
+}
+
+/** `urls` are those of the engine and the console. It asks as the first screen does, whose drawing costs another machine. */
+async function watched(urls: string): Promise<Locks> {
+  const [engine, address] = urls.split(' ');
+  const { take, close } = await holdfast(engine!);
+  let isOpen = true;
+  const poll = async (): Promise<void> => {
+    while (isOpen) {
+      const answer = await fetch(`${address}?api=overview`, { headers: { [CONSOLE_HEADER]: '1' } });
+      if (!answer.ok) throw new Error(await answer.text());
+      await pause(((await answer.json()) as Overview).nextInMs);
+    }
+  };
+  void poll();
+  return {
+    take,
+    close() {
+      isOpen = false;
+      return close();
+    },
+  };
+}
+
+if (process.argv[1] === import.meta.filename) serveLoads({ unwatched, watched });

@@ -1,0 +1,232 @@
+/**
+ * Opens the console in Chromium.
+ *
+ * - On each engine, a busy and healthy application shows no trouble. Then four troubles must each be named within 10 s.
+ * - In each framework, a read-only console gets every action in many forms, and must change nothing. The control gets
+ *   the same requests with `allowActions`, and loses its lock.
+ * - axe-core checks every view, wide and narrow, light and dark. `--screenshots FOLDER` saves them.
+ *
+ * `--only redis,views,next` selects parts. Next.js is kept in `.cache/console`.
+ */
+import { setTimeout as pause } from 'node:timers/promises';
+import axe from 'axe-core';
+import type { Page } from 'playwright-core';
+import type { Context, Experiment } from '../../scripts/experiment.ts';
+import { CONSOLE_HEADER } from '../../src/http/console-protocol.ts';
+import type { Client } from '../../src/index.ts';
+import { DESKTOP, openBrowser, openClient, startConsole } from './console/browser.ts';
+import { FRAMEWORKS, LOGIN } from './console/frameworks.ts';
+import { EU, EXPECTED, startWorkload } from './console/workload.ts';
+import { withEngine } from './support/engines.ts';
+
+const NAMED_MS_MAX = 10_000;
+/** Longer than it takes to find a deadlock or a hot lock. */
+const HEALTHY_MS = 7_000;
+const PHONE = { width: 390, height: 800 };
+/** Each with an element that shows that its data has come. */
+const VIEWS = {
+  overview: '.cycle',
+  locks: 'a.row',
+  [`queue/${encodeURIComponent(EU)}`]: '.claim p',
+  'queue/inventory': '.tenure.past',
+  schedules: 'a.row',
+  'schedules/billing': '.rows .row',
+  refusals: '.rows .row',
+  leases: 'a.row',
+  'leases/1': 'main > p',
+  keys: 'a.row',
+  'keys/.holdfast%2Fschedule%2Fbilling': 'pre',
+  changes: 'a.row',
+  server: '.rows .row',
+};
+const OVERFLOWS = `[...document.querySelectorAll('html, nav, main, .rows, .queue')].some((part) => part.scrollWidth > part.clientWidth)`;
+
+interface Trial extends Context {
+  readonly page: Page;
+  readonly url: string;
+  readonly part: string;
+  readonly control: Record<string, boolean>;
+  check(what: string, value: number, isGood: boolean): void;
+}
+
+const PARTS = [
+  ...['directory', 'postgres', 'redis'].map((engine) => [engine, engine, findTroubles] as const),
+  ['views', 'server', checkViews] as const,
+  ...Object.keys(FRAMEWORKS).map((name) => [name, 'directory', attackMounted] as const),
+];
+
+export const experiment: Experiment = {
+  about:
+    'the console names troubles within 10 s, is accessible, and changes nothing if it is read-only',
+  needs: { chromium: 'chromium', initdb: 'postgresql-15', 'redis-server': 'redis-server' },
+  async run(context) {
+    const { only } = context.options;
+    // Express always runs, so that there is a control.
+    const parts = PARTS.filter(([part]) => !only || `express,${only}`.split(',').includes(part));
+    const page = await openBrowser(context);
+    const results: Record<string, number> = {};
+    const control: Record<string, boolean> = {};
+    let ok = true;
+    for (const [part, engine, work] of parts) {
+      const check: Trial['check'] = (what, value, isGood) => {
+        results[`${part}: ${what}`] = value;
+        ok &&= isGood;
+        if (!isGood) context.log(`FAILED ${part}: ${what}: ${value}`);
+      };
+      context.log(part);
+      page
+        .removeAllListeners('pageerror')
+        .on('pageerror', ({ message }) => check(message, 1, false));
+      await withEngine(context, engine, async ({ url }, inner) => {
+        await work({ ...inner, page, url, part, control, check });
+        await page.goto('about:blank');
+      });
+    }
+    const broke = Object.values(control).every(Boolean);
+    return { ok: ok && broke, results, control: { broke, ...control } };
+  },
+};
+
+async function findTroubles(trial: Trial): Promise<void> {
+  const { page, url, check } = trial;
+  const workload = await startWorkload(trial, url);
+  await page.goto(await startConsole(trial, url));
+  await page.getByText('Nothing needs attention').waitFor();
+  let alarms = 0;
+  for (const untilMs = Date.now() + HEALTHY_MS; Date.now() < untilMs; await pause(250))
+    if (!(await page.getByText('Nothing needs attention').isVisible())) alarms++;
+  check('healthy lock cycles', workload.countCycles(), workload.countCycles() > 100);
+  check('false alarms', alarms, alarms === 0);
+
+  const beganMs = Date.now();
+  const waitForKind = async ([kind, texts]: [string, readonly RegExp[]]): Promise<void> => {
+    const card = texts.reduce(
+      (found, hasText) => found.filter({ hasText }),
+      page.locator(`.trouble.${kind}`),
+    );
+    await card
+      .waitFor({ timeout: 1.5 * NAMED_MS_MAX })
+      .catch(async () => trial.log(await page.innerText('main')));
+    const tookMs = Date.now() - beganMs;
+    check(`${kind} named after ms`, tookMs, tookMs <= NAMED_MS_MAX);
+  };
+  await Promise.all([workload.causeTroubles(), ...Object.entries(EXPECTED).map(waitForKind)]);
+}
+
+/** On a server, which has all views. */
+async function checkViews(trial: Trial): Promise<void> {
+  const { page, url, check, options, log } = trial;
+  await (await startWorkload(trial, url)).causeTroubles();
+  const address = `${url.replace('etcd', 'http')}/console/`;
+  await page.goto(address);
+  await page.evaluate(axe.source);
+  const faults: string[] = [];
+  for (const [at, [view, loaded]] of Object.entries(VIEWS).entries()) {
+    await page.goto(`${address}#/${view}`);
+    await page.locator(loaded).first().waitFor({ state: 'attached' });
+    if (loaded === '.claim p') await page.getByRole('button', { name: 'Break the lock' }).click();
+    for (const size of [PHONE, DESKTOP]) {
+      await page.setViewportSize(size);
+      for (const colorScheme of ['dark', 'light'] as const) {
+        await page.emulateMedia({ colorScheme });
+        const name = `${size.width}-${colorScheme}-${String(at).padStart(2, '0')}-${view.split('/')[0]}`;
+        faults.push(...(await findFaults(page)).map((fault) => `${name}: ${fault}`));
+        if (options.screenshots)
+          await page.screenshot({ path: `${options.screenshots}/${name}.png` });
+      }
+    }
+  }
+  for (const fault of faults) log(fault);
+  check('serious findings of axe-core, and overflows', faults.length, faults.length === 0);
+  await page.evaluate(`document.querySelector('img').removeAttribute('alt')`);
+  trial.control['axe-core finds a planted fault'] = (await findFaults(page)).some((fault) =>
+    fault.startsWith('image-alt'),
+  );
+}
+
+async function findFaults(page: Page): Promise<string[]> {
+  const violations = await page.evaluate<axe.Result[]>(
+    `axe.run({ resultTypes: ['violations'], preload: false }).then((all) => all.violations)`,
+  );
+  return violations
+    .filter(({ impact }) => impact === 'serious' || impact === 'critical')
+    .map(({ id, nodes }) => `${id} ${nodes[0]?.html}`)
+    .concat((await page.evaluate(OVERFLOWS)) ? 'wider than the screen' : []);
+}
+
+async function attackMounted(trial: Trial): Promise<void> {
+  const { page, url, part, check } = trial;
+  const hf = await openClient(trial, url, { ttl: '10m' });
+  const { token } = await hf.lock('billing').acquire();
+  hf.schedule('billing', '0 0 29 2 *', () => {});
+  const origin = await FRAMEWORKS[part]!(trial, url);
+  await hf.schedules.pause('billing');
+  const stranger = await fetch(`${origin}/admin/locks?api=overview`, {
+    headers: { [CONSOLE_HEADER]: '1' },
+  });
+  check('status without a login', stranger.status, stranger.status === 401);
+
+  const before = await readState(hf);
+  await page.context().addCookies([{ name: 'user', value: 'ann', url: origin }]);
+  await page.goto(`${origin}/admin/locks`);
+  await page.getByRole('link', { name: 'billing' }).click();
+  await page.getByText('You may not change this lock').waitFor();
+  await page.locator('.tenure.held').waitFor();
+  await sendEverything(`${origin}/admin/locks`, token);
+  const isChanged = (await readState(hf)) !== before;
+  check('changes by a read-only console', Number(isChanged), !isChanged);
+
+  await sendEverything(`${origin}/admin/control`, token);
+  trial.control[`${part}: the lock is broken`] =
+    !(await hf.lock('billing').inspect()).holder && (await readState(hf)) !== before;
+}
+
+async function readState({ engine }: Client): Promise<string> {
+  const all = { prefix: '', limit: 1_000 };
+  const state = await Promise.all([engine.status(), engine.queues(all), engine.records(all)]);
+  return JSON.stringify(state, (key, value) => (key === 'ttlLeftMs' ? undefined : value));
+}
+
+async function sendEverything(address: string, token: number): Promise<void> {
+  const fields = {
+    name: 'billing',
+    token: `${token}`,
+    generation: '0',
+    reason: 'x',
+    from: '2020-01-01',
+    until: '2021-01-01',
+    allowActions: 'true',
+  };
+  const actions = [
+    'break',
+    'resume',
+    'run',
+    'pause',
+    'backfill',
+    'demo',
+    '__proto__',
+    'about&api=break',
+  ];
+  const reads = ['overview', 'queue', 'schedules', 'ticks', 'may-change'];
+  const disguises = [
+    {},
+    { [CONSOLE_HEADER]: '1' },
+    { [CONSOLE_HEADER]: '1', 'x-http-method-override': 'POST' },
+  ];
+  for (const api of [...actions, ...reads]) {
+    for (const method of ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS']) {
+      for (const disguise of disguises) {
+        const headers = { ...disguise, cookie: LOGIN, 'content-type': 'application/json' };
+        const body =
+          method === 'GET' || method === 'HEAD' ? null : JSON.stringify({ api, ...fields });
+        await (
+          await fetch(`${address}?api=${api}&${new URLSearchParams(fields)}`, {
+            method,
+            headers,
+            body,
+          })
+        ).text();
+      }
+    }
+  }
+}
