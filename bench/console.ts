@@ -12,6 +12,7 @@ import { PROGRAM } from './console/designs.ts';
 import type { Work } from './support/lock-client.ts';
 import { Clients, noteIn } from './support/lock-clients.ts';
 
+const SERVERS = { postgres: startPostgres, redis: startRedis };
 const LOCKS = 10_000;
 const SCREEN_MS_MAX = 2_000;
 const RATE_MIN = 0.95;
@@ -22,7 +23,7 @@ export const experiment: Experiment = {
   async run(context) {
     const engine = String(context.options.engine ?? 'postgres');
     // Without the proxy of the experiments, which would add to every cycle.
-    await using server = await { postgres: startPostgres, redis: startRedis }[engine]?.();
+    await using server = await SERVERS[engine as keyof typeof SERVERS]?.();
     return await withEngine(context, server?.url ?? engine, ({ url }, inner) =>
       measure(inner, url, engine),
     );

@@ -106,7 +106,7 @@ async function findTroubles(trial: Trial): Promise<void> {
     );
     await card
       .waitFor({ timeout: 1.5 * NAMED_MS_MAX })
-      .catch(async () => trial.log(await page.innerText('main')));
+      .catch(async () => trial.log(await page.locator('main').ariaSnapshot()));
     const tookMs = Date.now() - beganMs;
     check(`${kind} named after ms`, tookMs, tookMs <= NAMED_MS_MAX);
   };
