@@ -156,6 +156,8 @@ test('on a server, each user and tenant sees and changes only its own', async ()
   expect([
     (await breakAs(eve)).status,
     (await breakAs(tenant)).body,
-    (await breakAs(ann)).body,
-  ]).toEqual([403, 'false', 'true']);
+    // She may write the lock, but has no permission for forced releases.
+    (await breakAs(ann)).status,
+    (await breakAs(await as('root', PASSWORDS.root))).body,
+  ]).toEqual([403, 'false', 403, 'true']);
 });
