@@ -10,7 +10,7 @@ import { type Exchange, respond } from './exchange.ts';
 import type { Gateway } from './gateway.ts';
 
 /** Estimated memory of a request with its client and its session. So the memory budget limits the waits. */
-const REQUEST_BYTES = 131_072;
+const REQUEST_BYTES = 262_144;
 const HEADERS = ['content-type', 'idempotency-key', 'origin'];
 
 export function isLockPath(path: string): boolean {
