@@ -26,13 +26,15 @@ export function survey(
 ): Promise<Survey> {
   const { engine, requests, reader, namespace, clock } = context;
   const gaps: string[] = [];
+  // For each page of queues, etcd reads all keys that follow it.
+  const pageLength = engine.properties.name === 'etcd' ? ITEMS_MAX + 1 : undefined;
   const readAll = async <T extends Queue | StoredRecord>(
     what: string,
     prefix: string,
     read: (query: PrefixQuery) => Promise<Page<T>>,
   ): Promise<T[]> => {
     const items: T[] = [];
-    for await (const page of readPages(read, prefix)) {
+    for await (const page of readPages(read, prefix, pageLength)) {
       if (items.push(...page) <= ITEMS_MAX) continue;
       gaps.push(`only the first ${items.length} ${what} were read`);
       break;
