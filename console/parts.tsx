@@ -54,15 +54,23 @@ export function Ago({ ms }: { readonly ms: number | undefined }): JSX.Element {
   return <span title={formatTime(ms)}>{formatDuration(now.value - ms)}</span>;
 }
 
-/** Without the time at which a claim began to hold, its arrival gives the longest possible time. */
+/**
+ * As of the time at which the claim was read, because it may have ended since. Without the time at which it began to hold,
+ * its arrival gives the longest possible time.
+ */
 export function HeldFor({
-  claim: { heldSinceMs, sinceMs },
-}: Pick<ClaimProps, 'claim'>): JSX.Element {
-  const atMost = heldSinceMs === undefined && sinceMs !== undefined;
+  claim,
+  atMs,
+}: {
+  readonly claim: Claim;
+  readonly atMs: number;
+}): JSX.Element {
+  const fromMs = claim.heldSinceMs ?? claim.sinceMs;
+  if (fromMs === undefined) return <span class="faint">not known</span>;
   return (
-    <span>
-      {atMost && '≤ '}
-      <Ago ms={heldSinceMs ?? sinceMs} />
+    <span title={formatTime(fromMs)}>
+      {claim.heldSinceMs === undefined && '≤ '}
+      {formatDuration(atMs - fromMs)}
     </span>
   );
 }

@@ -10,6 +10,10 @@ import { repeatUntilAborted } from './timers.ts';
 const LATE_MS = 5_000;
 
 export const survey = signal<(Overview & { readonly receivedMs: number }) | undefined>(undefined);
+/** When the engine was read, by the clock of the browser. */
+export const surveyedMs = computed(() =>
+  survey.value ? survey.value.receivedMs - survey.value.ageMs : 0,
+);
 /** Why the last request failed. */
 export const failure = signal<HoldfastError | undefined>(undefined);
 export const isLive = computed(() => {

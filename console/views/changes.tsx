@@ -35,7 +35,7 @@ interface Change {
 
 const COLUMNS: readonly Column<Change>[] = [
   { title: 'key', cell: ({ event }) => <b>{formatKey(event.kv.key)}</b>, width: '2fr' },
-  { title: 'revision', cell: ({ event }) => event.kv.modRevision, width: '8rem' },
+  { title: 'revision', cell: ({ event }) => event.kv.modRevision, width: '10rem' },
   {
     title: 'seen',
     cell: ({ atMs }) => (atMs === undefined ? '' : formatTime(atMs)),

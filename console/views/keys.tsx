@@ -27,8 +27,8 @@ const VERSIONS_MAX = 10;
 const COLUMNS: readonly Column<KeyValue>[] = [
   { title: 'key', cell: ({ key }) => <b>{formatKey(key)}</b>, width: '3fr' },
   { title: 'version', cell: ({ version }) => version, width: '4rem' },
-  { title: 'created', cell: ({ createRevision }) => createRevision, width: '8rem', isWide: true },
-  { title: 'changed', cell: ({ modRevision }) => modRevision, width: '5rem' },
+  { title: 'created', cell: ({ createRevision }) => createRevision, width: '10rem', isWide: true },
+  { title: 'changed', cell: ({ modRevision }) => modRevision, width: '10rem' },
   {
     title: 'lease',
     cell: ({ lease }) => (lease ? <code>{leaseHex(lease)}</code> : ''),

@@ -27,9 +27,16 @@ const COLUMNS: readonly Column<Row>[] = [
   },
   { title: 'lease', cell: ({ id }) => <code>{leaseHex(id)}</code>, width: '11rem', isWide: true },
   { title: 'left', cell: ({ id }) => <TtlBar lease={id} />, width: '7rem' },
-  { title: 'holds', cell: ({ holders }) => holders.join(', ') },
-  { title: 'waits for', cell: ({ waiters }) => waiters.join(', ') },
+  { title: 'holds', cell: ({ holders }) => listLocks(holders) },
+  { title: 'waits for', cell: ({ waiters }) => listLocks(waiters) },
 ];
+
+/** The page of the lease has all names. */
+function listLocks(names: readonly string[]): JSX.Element {
+  return (
+    <span title={names.join(', ')}>{names.length > 1 ? `${names.length} locks` : names[0]}</span>
+  );
+}
 
 export function Leases(): JSX.Element {
   const { subject } = route.value;

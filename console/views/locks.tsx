@@ -10,7 +10,7 @@ import {
 import type { Claim, Queue } from '../../src/engine/contract.ts';
 import { linkTo } from '../navigation.ts';
 import { ClaimTtl, type Column, HeldFor, Search, Table } from '../parts.tsx';
-import { survey } from '../survey.ts';
+import { survey, surveyedMs } from '../survey.ts';
 
 export function Locks(): JSX.Element {
   const sought = useSignal('');
@@ -82,7 +82,7 @@ const COLUMNS: readonly Column<Queue>[] = [
   },
   {
     title: 'held for',
-    cell: ({ holders: [first] }) => first && <HeldFor claim={first} />,
+    cell: ({ holders: [first] }) => first && <HeldFor claim={first} atMs={surveyedMs.value} />,
     width: '5rem',
   },
   {

@@ -7,26 +7,15 @@ import { formatDuration } from '../clock.ts';
 import { linkTo } from '../navigation.ts';
 import { Ago, Command, holdfast } from '../parts.tsx';
 import type { Page } from '../route.ts';
-import { failure, isLive, survey } from '../survey.ts';
+import { failure, isLive, survey, surveyedMs } from '../survey.ts';
 import { TroubleCard } from './troubles.tsx';
 
 const UNKNOWN = 'The state is not fully known';
 
 export function Overview(): JSX.Element {
   if (!survey.value) return <h1>{failure.value ? UNKNOWN : 'Reading …'}</h1>;
-  const {
-    troubles,
-    gaps,
-    held,
-    waiting,
-    schedules,
-    refusals,
-    waits,
-    holds,
-    contention,
-    receivedMs,
-    ageMs,
-  } = survey.value;
+  const { troubles, gaps, held, waiting, schedules, refusals, waits, holds, contention } =
+    survey.value;
   const withoutTroubles =
     isLive.value && gaps.length === 0 ? (
       <h1 class="done">Nothing needs attention</h1>
@@ -42,7 +31,7 @@ export function Overview(): JSX.Element {
         ))}
       </div>
       <p class="faint">
-        {describeScope()} Read <Ago ms={receivedMs - ageMs} /> ago.
+        {describeScope()} Read <Ago ms={surveyedMs.value} /> ago.
       </p>
       <section class="stats">
         <Stat name="held" value={held} page="locks" />

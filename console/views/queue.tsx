@@ -107,6 +107,7 @@ function ClaimCard(props: {
   readonly place: string;
 }): JSX.Element {
   const { name, claim, place } = props;
+  const readMs = useMemo(Date.now, [claim]);
   const holds = place === 'holds';
   const ttl = <ClaimTtl name={name} claim={claim} />;
   return (
@@ -116,7 +117,9 @@ function ClaimCard(props: {
       <span>
         token <TokenText claim={claim} />
       </span>
-      <span>for {holds ? <HeldFor claim={claim} /> : <Ago ms={claim.sinceMs} />}</span>
+      <span>
+        for {holds ? <HeldFor claim={claim} atMs={readMs} /> : <Ago ms={claim.sinceMs} />}
+      </span>
       {isServer.value ? (
         <a href={linkTo('leases', parseSessionId(claim.session).lease.toString(16))}>{ttl}</a>
       ) : (

@@ -17,6 +17,8 @@ const ROWS_MAX = 20;
 const TICKS = 5;
 /** With the margins of the page, in pixels. */
 const NAMES_WIDTH = 200;
+/** With less room for each, the bars of a hot lock would blur into rows that seem to overlap. */
+const BAR_WIDTH = 10;
 /** The room that a digit of a token needs, in hundredths of a pixel. */
 const DIGIT_WIDTH = 750;
 
@@ -33,10 +35,15 @@ interface Row {
 export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): JSX.Element {
   const span = useSignal('1 min');
   const toMs = now.value;
-  const all = bars(tenures, toMs).map((bar): Row => ({ bar, refusals: refusalsOf(bar.tenure) }));
+  const room = Math.max(1, Math.floor((innerWidth - NAMES_WIDTH) / BAR_WIDTH));
+  const isCut = span.value !== 'all' && tenures.length > room;
+  const all = bars(tenures, toMs)
+    .filter(({ tenure }, i) => !isCut || !tenure.ended || i >= tenures.length - room)
+    .map((bar): Row => ({ bar, refusals: refusalsOf(bar.tenure) }));
   const first = all.find(({ bar }) => Number.isFinite(bar.fromMs));
-  const sinceFirstMs = toMs - (first?.bar.fromMs ?? toMs) + 1_000;
-  const fromMs = toMs - Math.max(Math.min(SPANS[span.value]!, sinceFirstMs), 10_000);
+  const sinceFirstMs = toMs - (first?.bar.fromMs ?? toMs);
+  const fromMs =
+    toMs - Math.max(Math.min(SPANS[span.value]!, 1.05 * sinceFirstMs), isCut ? 100 : 10_000);
   const at = (ms: number): number => (100 * (Math.max(ms, fromMs) - fromMs)) / (toMs - fromMs);
   const seen = all.filter((row) => lastSeenMs(row) >= fromMs);
   const extents = layOut(
@@ -64,6 +71,7 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
         ))}
         <span class="faint">
           Each bar shows its token. <span class="refused">✕</span> marks a refused write.
+          {isCut && ` At most the last ${room} holds are shown.`}
           {holders.length > ROWS_MAX &&
             ` ${holders.length - ROWS_MAX} earlier holders are left out.`}
         </span>
