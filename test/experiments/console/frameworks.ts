@@ -41,7 +41,7 @@ export const FRAMEWORKS: Readonly<
     );
     for (const [path, handler] of await makeHandlers(context, url))
       app.all(path, (request, reply) => toNodeHandler(handler)(request.raw, reply.hijack().raw));
-    return await app.listen({ host: '127.0.0.1' });
+    return await app.listen({ host: '127.0.0.1', port: 0 });
   },
   next: startNext,
   // The last one, because its adapter replaces the global `Request` and `Response`.
