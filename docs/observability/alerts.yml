@@ -27,6 +27,15 @@ groups:
           summary: "guards of kind {{ $labels.guard }} refused {{ $value | humanize }} operations in ten minutes"
           description: The data is safe, but processes go on working after they have lost their locks. Look for long pauses and for TTLs that are too short.
 
+      - alert: HoldfastDeadlock
+        expr: max by (job) (holdfast_findings{kind="deadlock"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: processes wait for each other's locks"
+          description: The console and holdfast doctor name the locks and their holders.
+
       - alert: HoldfastGrantsLost
         expr: sum by (instance) (increase(holdfast_lost_total[10m])) > 5
         labels:

@@ -106,16 +106,14 @@ async function createKeyIfEmpty(
   await applyPlan(hf, { expect: [unchanged(SIGNER_KEY, undefined)], changes }, history);
 }
 
-export function readRecords({ context }: Client, query: Query): Promise<Page<StoredRecord>> {
+export function readRecords(hf: Client, query: Query): Promise<Page<StoredRecord>> {
+  const { context } = hf;
   return withLimits(context, LIMIT, (signal) => context.reader.records(query, signal));
 }
 
 /** Returns false after a conflict. */
-export async function applyPlan(
-  { context }: Client,
-  plan: Plan,
-  history: string,
-): Promise<boolean> {
+export async function applyPlan(hf: Client, plan: Plan, history: string): Promise<boolean> {
+  const { context } = hf;
   const { type } = await withLimits(context, LIMIT, (signal) =>
     write(context, { ...plan, history }, signal),
   );

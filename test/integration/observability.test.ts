@@ -9,7 +9,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { utf8 } from '../../src/base/bytes.ts';
 import { type Client, connect } from '../../src/client/client.ts';
 import { etcdEngine } from '../../src/engine/etcd/engine.ts';
-import { holdfastMetrics } from '../../src/integrations/metrics.ts';
+import { findingMetrics, holdfastMetrics } from '../../src/integrations/metrics.ts';
 import { openMemoryKv } from '../../src/kv/memory/kv.ts';
 import { type RunningServer, serve } from '../../src/server/serve.ts';
 import {
@@ -35,6 +35,7 @@ const CLIENT_METRICS = new Set([
   'holdfast_acquire_wait_seconds_bucket',
   'holdfast_hold_seconds_bucket',
   'holdfast_waiters',
+  'holdfast_findings',
   'holdfast_lost_total',
   'holdfast_scheduler_up',
   'holdfast_schedule_state',
@@ -121,6 +122,7 @@ beforeAll(async () => {
   const registry = new Registry();
   const metrics = holdfastMetrics(registry);
   hf = await connect(etcdEngine(engine), { observer: metrics.observer });
+  findingMetrics(registry, hf);
   await hf.schedule('billing', '0 2 1 1 *', () => {}).run();
   const hasRun = async () =>
     (await registry.metrics()).includes('\nholdfast_schedule_last_success');
@@ -175,7 +177,7 @@ test('control: a missing metric and a missing label are reported', () => {
 
 test.skipIf(!installed('promtool'))('promtool accepts the rules (needs promtool)', () => {
   const { status, stdout, stderr } = spawnSync('promtool', ['check', 'rules', ALERTS]);
-  expect(`${stdout}${stderr}`).toMatch(/SUCCESS: 15 rules found/);
+  expect(`${stdout}${stderr}`).toMatch(/SUCCESS: 16 rules found/);
   expect(status).toBe(0);
 });
 

@@ -110,7 +110,8 @@ test('keys are private, and no command replaces one', async () => {
 test('a witness certifies with the share that was dealt to it, and with no other', async () => {
   await using group = await startWitnesses({ count: 1, isThreshold: true });
   const lease = await certify(group.open('alice'), 'orders');
-  expect(Buffer.from(lease.certificate.split('.')[2]!, 'base64url')).toHaveLength(48);
+  // The signature of the group, and the endorsement of the holder.
+  expect(Buffer.from(lease.certificate.split('.')[2]!, 'base64url')).toHaveLength(48 + 64);
   await lease.release();
   const { directory, shareFile, kill } = group.members[0]!;
   await kill();

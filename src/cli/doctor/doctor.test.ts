@@ -1,8 +1,10 @@
 /** Runs the checks of `holdfast doctor` on healthy and on broken installations. */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import pg from 'pg';
+import { Registry } from 'prom-client';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { runCommand, serveMemory } from '../../../test/support/commands.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
@@ -11,8 +13,10 @@ import {
   startPgBouncer,
   startPostgres,
 } from '../../../test/support/servers/postgres.ts';
+import { eventually } from '../../../test/support/waiting.ts';
 import { connect } from '../../client/client.ts';
 import { guardFiles } from '../../guard/file/index.ts';
+import { findingMetrics } from '../../integrations/metrics.ts';
 import { EXIT } from '../exit-codes.ts';
 import { checkClock } from './clock.ts';
 import { checkDisk, checkFileSystem } from './directory.ts';
@@ -57,6 +61,22 @@ test('a guard that refuses new locks is found, and why', async () => {
     state: 'warning',
     advice: expect.stringContaining('holdfast adopt STORE'),
   });
+});
+
+test('the doctor and the metrics name a failing schedule in a namespace', async () => {
+  const url = join(home, 'locks');
+  await using hf = await connect(url, { namespace: 'shop/', log: () => {} });
+  const registry = new Registry();
+  findingMetrics(registry, hf);
+  const counts = async (n: number) =>
+    (await registry.metrics()).includes(`holdfast_findings{kind="failing-schedule"} ${n}`);
+  expect(await counts(0)).toBe(true);
+  await hf.schedule('billing', '0 2 1 1 *', () => Promise.reject(new Error('no paper'))).run();
+  await eventually(() => counts(1), 'the finding');
+  const { findings } = await doctor('--url', url, '--namespace', 'shop/');
+  expect(find(findings, 'failing-schedule')?.text).toContain('billing');
+  await hf.close();
+  expect(await registry.metrics()).toContain('holdfast_findings{kind="unread"} 1');
 });
 
 test('after a restore without a new era, the advice is to raise it', () => {

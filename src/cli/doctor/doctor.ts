@@ -42,10 +42,14 @@ finds deadlocks, hot locks, long waits, refused writes, and failing and overdue 
     'a directory that a guard protects, or with its marks; can be repeated',
     repeated,
   )
+  .option(
+    '--namespace <prefix>',
+    'that of the clients, to see their schedules, hot locks and refused writes',
+  )
   .option('--json', 'print an array: [{"check":"disk","state":"ok","text":"…"}]')
   .option(...URL_OPTION)
   .handle(async (values) => {
-    const findings = await examine(urlOf(values), values.guard ?? []);
+    const findings = await examine(urlOf(values), values.namespace, values.guard ?? []);
     const rows = findings.map(({ state, check, text }) => [state, check, text]);
     if (values.json) console.log(JSON.stringify(findings));
     else console.log(table(rows));
@@ -54,12 +58,16 @@ finds deadlocks, hot locks, long waits, refused writes, and failing and overdue 
     return findings.some(({ state }) => state === 'fault') ? EXIT.unavailable : 0;
   });
 
-async function examine(url: string, guards: readonly string[]): Promise<Finding[]> {
+async function examine(
+  url: string,
+  namespace: string | undefined,
+  guards: readonly string[],
+): Promise<Finding[]> {
   const findings = [ok('version', `holdfast ${VERSION}, Node.js ${process.versions.node}`)];
   // Checks the disk and the file system first, because they may explain why the store cannot be opened.
   if (isDirectory(url) && existsSync(pathOf(url))) findings.push(...checkDirectory(pathOf(url)));
   try {
-    await using hf = await openToRead({ url, wait: WAIT });
+    await using hf = await openToRead({ url, wait: WAIT }, { namespace });
     if (/^etcd\S*:/i.test(url))
       findings.push(...(await (await import('./server.ts')).checkServer(url)));
     // Before the first lock, because a full Redis grants none.

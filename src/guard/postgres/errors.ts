@@ -72,9 +72,10 @@ export function databaseError(cause: unknown): HoldfastError {
   const isLogin = state === '08P01' && /authentication failed|no such user/i.test(message);
   const code = isLogin ? 'unauthenticated' : (CODES[state] ?? CODES[state.slice(0, 2)]);
   if (!code) return new HoldfastError('unavailable', `PostgreSQL: ${message}`, { cause });
-  const { token, mark } = JSON.parse((code === 'stale' && detail) || '{}');
+  const { token, mark, holder } = JSON.parse((code === 'stale' && detail) || '{}');
   const outcome = state === 'HF006' ? 'unknown' : 'rejected';
-  return new HoldfastError(code, message, { cause, outcome, ...(token && { token, mark }) });
+  const details = { ...(token && { token, mark }), ...(holder && { holder }) };
+  return new HoldfastError(code, message, { cause, outcome, ...details });
 }
 
 /** Converts the error of a commit. The database may have committed before it shut down or the connection failed. */

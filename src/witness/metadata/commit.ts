@@ -14,7 +14,7 @@ import { type Bytes, EMPTY, utf8 } from '../../base/bytes.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { lockOfPath } from '../../guard/grants/declared-lock.ts';
 import { matchesLock } from '../../guard/grants/guard-options.ts';
-import type { Certification, LeaseClaims, Witnesses } from '../../model/certification.ts';
+import type { Certification, LeaseClaims, VerifiedCertificate } from '../../model/certification.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { MetadataLog, State } from './log.ts';
 import { hashJson, listLeaves, lookUp, type Trie, type Update } from './trie.ts';
@@ -79,7 +79,7 @@ function signedBytes(commit: Omit<Commit, 'signature'>): Bytes {
  */
 export async function readCommit(
   given: unknown,
-  certificates: Pick<Witnesses, 'verify'>,
+  certificates: { verify(certificate: string): Promise<VerifiedCertificate> },
 ): Promise<{ commit: Commit; writer: Writer }> {
   const { origin, previous, nonce, changes, certificate, signature } = (given ?? {}) as Commit;
   const areTexts = [origin, previous, nonce, certificate, signature].every(
