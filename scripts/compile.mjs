@@ -2,8 +2,8 @@
  * Compiles the benchmarks and their imports into `.cache/bench`, with the folder structure of the
  * repository.
  */
-import { copyFileSync, cpSync, readdirSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
+import { copyFileSync, cpSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
+import { join, resolve } from 'node:path';
 import { tool } from './tool.mjs';
 
 const DIRECTORY = join('.cache', 'bench');
@@ -22,5 +22,7 @@ export async function compile() {
   for (const folder of [PROTO, join('scripts', 'no-services')]) {
     cpSync(folder, join(DIRECTORY, folder), { recursive: true });
   }
+  // The console finds its built files from its own folder.
+  symlinkSync(resolve('dist'), join(DIRECTORY, 'dist'), 'junction');
   return join(DIRECTORY, 'scripts', 'runner.js');
 }
