@@ -43,7 +43,9 @@ test('control: without checks of tokens no lease is safe against pauses', () => 
 /** Also checks that the faults do not rule out the first algorithm. */
 function ask(changes: Partial<Situation>) {
   const { plan, options, notes } = advise({ ...USUAL, ...changes });
-  expect(options[0]).toMatchObject({ untolerated: [], stuck: 0, halted: 0 });
+  // Without a guard, no lease survives every pause, and the advice must say so.
+  const untolerated = changes.checksTokens === false ? ['pause'] : [];
+  expect(options[0]).toMatchObject({ untolerated, stuck: 0, halted: 0 });
   if (changes.checksTokens !== false) expect(options[0]!.unsafe).toBe(0);
   const reasons = Object.fromEntries(options.map(({ name, reason }) => [name, reason]));
   return { ...plan, steps: Object.fromEntries(plan.steps), reasons, notes: notes.join('\n') };
@@ -98,7 +100,10 @@ describe('advice that an engineer can follow', () => {
 
   test('5 rovers get an algorithm with a TTL of many round trips', () => {
     const { use, steps } = ask({ delayMs: 600_000 });
-    expect([use, steps.TTL]).toEqual(['algorithm', '12,000 s, as in the runs.']);
+    expect([use, steps.TTL]).toEqual([
+      'algorithm',
+      expect.stringMatching(/^12,000 s, as in the runs/),
+    ]);
   });
 
   test('rows of one database need no lock', () => {

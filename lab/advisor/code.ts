@@ -58,9 +58,15 @@ export function writeCode(
     lines.push("const witnesses = await openWitnesses('witnesses.policy', { key: 'holder.key' });");
   }
   if (lockDelayS > 0) {
-    lines.push(
-      `await hf.lock('orders/42', { lockDelay: '${lockDelayS}s' }).run(({ signal }) => work(signal));`,
-    );
+    imports.push(['setTimeout', 'node:timers/promises']);
+    lines.push(`await hf.lock('orders/42', { lockDelay: '${lockDelayS}s' }).run(async ({ signal }) => {
+  try {
+    await work(signal);
+  } catch (error) {
+    await setTimeout(${lockDelayS}_000); // a write that has timed out may still arrive
+    throw error;
+  }
+});`);
   } else {
     const { open, module, target, handle } =
       GUARDS[liars > 0 || resource === 'rows' ? 'service' : resource];

@@ -62,7 +62,7 @@ function rankAlgorithms(situation: Situation): Option[] {
   const score = costOf(sound.length > 0 ? sound : candidates, situation);
   candidates.sort(
     (a, b) =>
-      Math.sign(a.untolerated.length) - Math.sign(b.untolerated.length) ||
+      a.untolerated.length - b.untolerated.length ||
       Math.sign(a.unsafe) - Math.sign(b.unsafe) ||
       a.stuck - b.stuck ||
       a.halted - b.halted ||
@@ -97,14 +97,16 @@ function examine(entry: KnownAlgorithm, situation: Situation): Candidate {
     name: entry.name,
     theory: { ...traffic, ...(medium === 'links' && waitMs !== undefined && { delayMs: waitMs }) },
     measured: measureEntry(entry, situation),
-    untolerated: situation.troubles.filter(
-      (trouble) =>
-        !entry.tolerates.includes(
-          trouble === 'loss' ? 'lost' : trouble === 'leave' ? 'crash' : trouble,
-        ),
-    ),
+    untolerated: situation.troubles.filter((trouble) => !tolerates(entry, trouble, situation)),
     ...runWithFaults(entry, situation),
   };
+}
+
+function tolerates(entry: KnownAlgorithm, trouble: Trouble, { checksTokens }: Situation): boolean {
+  if (trouble === 'pause' && entry.hasDeadline && !checksTokens) return false;
+  return entry.tolerates.includes(
+    trouble === 'loss' ? 'lost' : trouble === 'leave' ? 'crash' : trouble,
+  );
 }
 
 /** Adds how many times as long an entry takes, and how many times as much it sends, as with the best of each. */

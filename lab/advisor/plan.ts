@@ -123,7 +123,7 @@ function describeProtection({ liars, checksTokens, resource }: Situation): strin
   }
   if (checksTokens)
     return `The guard refuses them, after a pause of any length. Set it up as in docs/guards/${resource === 'service' ? 'http' : resource}.md.`;
-  return `The lockDelay covers a write that is up to ${LOCK_DELAY_S} s late. A longer pause still does damage, so raise it above your longest one. Only a guard is safe: docs/guards.`;
+  return `After a lost holder, the lockDelay covers a write that is up to ${LOCK_DELAY_S} s late. After a failed write, the code waits as long before it releases. A longer pause still does damage, so raise it above your longest one. Only a guard is safe: docs/guards.`;
 }
 
 function planAlgorithm(situation: Situation, { name, hasDeadline, waitMs }: Winner): Plan {
@@ -139,7 +139,7 @@ function planAlgorithm(situation: Situation, { name, hasDeadline, waitMs }: Winn
       [
         'TTL',
         hasDeadline
-          ? `${format(5 * patienceMs(situation))}, as in the runs.`
+          ? `${format(5 * patienceMs(situation))}, as in the runs, which allow for many lost messages. It needs at least your longest work plus two round trips.`
           : 'None. The others wait until the holder releases.',
       ],
       [

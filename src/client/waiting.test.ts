@@ -1,7 +1,9 @@
 /** What the caller and the log learn about a wait. */
+
 import { expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../test/suites/recipes/world.ts';
 import { EXCLUSIVE, LOCKS, setUp } from '../../test/support/clients.ts';
+import { SUMMARY_EVERY_MS } from './report/summaries.ts';
 
 it.each(LOCKS)('`onWait` of %s hears of the holder, and when the queue moves', async (_, take) => {
   const { hf, other, pass } = await setUp();
@@ -44,6 +46,6 @@ it('a wait goes on when `onWait` rejects, and leaves no timer behind', async () 
   const timers = clock.pending;
   const onWait = () => held.release().then(() => Promise.reject(new Error('the listener failed')));
   expect((await hf.lock('a').acquire({ onWait, wait: '1m' })).held).toBe(true);
-  await pass();
+  await pass(SUMMARY_EVERY_MS);
   expect(clock.pending).toBe(timers);
 });

@@ -71,7 +71,8 @@ test('the doctor and the metrics name a failing schedule in a namespace', async 
   const counts = async (n: number) =>
     (await registry.metrics()).includes(`holdfast_findings{kind="failing-schedule"} ${n}`);
   expect(await counts(0)).toBe(true);
-  await hf.schedule('billing', '0 2 1 1 *', () => Promise.reject(new Error('no paper'))).run();
+  const billing = hf.schedule('billing', '0 2 1 1 *', () => Promise.reject(new Error('no paper')));
+  await expect(billing.run()).rejects.toThrow('no paper');
   await eventually(() => counts(1), 'the finding');
   const { findings } = await doctor('--url', url, '--namespace', 'shop/');
   expect(find(findings, 'failing-schedule')?.text).toContain('billing');

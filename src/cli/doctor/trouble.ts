@@ -25,5 +25,9 @@ export async function checkTrouble({ context }: Client): Promise<Finding[]> {
       warning('activity', gap, 'name the namespace of your application with --namespace'),
     ),
   );
-  return warnings.length > 0 ? warnings : [ok('activity', 'no lock or schedule needs attention')];
+  if (warnings.length > 0) return warnings;
+  const scope = context.namespace
+    ? ` in ${context.namespace}`
+    : '; if your clients have a namespace, add --namespace';
+  return [ok('activity', `no lock or schedule needs attention${scope}`)];
 }

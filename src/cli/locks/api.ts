@@ -23,15 +23,16 @@ If HOLDFAST_API_SECRET is set, callers must send it as a bearer token. Without i
 and every user of this machine can take locks. It has no TLS: use a private network or a proxy.`)
   .argument('[url]', URL_OPTION[1])
   .option('--listen <host:port>', 'port 0 for any free one', '127.0.0.1:8440')
+  .option('--namespace <prefix>', 'that of the Node clients which share these locks')
   .option('--max-waits <n>', 'acquires that may wait at once (default: 1000)', wholeNumber())
-  .handle(async ({ url, listen, maxWaits: waitsMax }) => {
+  .handle(async ({ url, listen, namespace, maxWaits: waitsMax }) => {
     const secret = process.env.HOLDFAST_API_SECRET;
     const { host = '127.0.0.1' } = hostAndPort('listen', listen);
     if (secret === undefined && !LOOPBACK.includes(host))
       throw invalidArgument(
         `other machines could take every lock at ${listen}: set HOLDFAST_API_SECRET`,
       );
-    await using hf = await openClient({ url });
+    await using hf = await openClient({ url }, { namespace });
     const server =
       secret === undefined
         ? loopbackServer(lockApiHandler(hf, { waitsMax }))

@@ -1,9 +1,11 @@
 /** What needs attention. The console, `holdfast doctor` and the metrics all show these findings. Pure, also for browsers. */
+
 import type { Queue } from '../../engine/contract.ts';
 import type { Token } from '../../model/token.ts';
 import { claimantName } from '../report/describe-queue.ts';
 import type { RefusalRecord } from '../report/refusal-record.ts';
 import { type StoredSchedule, statusOf } from '../schedule/records.ts';
+import { LATE_MS_MAX } from '../schedule/state.ts';
 import { type CycleStep, findCycles, findStuck } from './deadlocks.ts';
 
 /** What to do about each kind, the most urgent first. */
@@ -12,7 +14,8 @@ export const ADVICE = {
   'refused-write':
     'The data is safe. Look for long pauses of that process, and for a TTL that is too short.',
   'failing-schedule': 'The history of the schedule shows the errors.',
-  'overdue-schedule': 'No process with this schedule runs, or none reaches the engine.',
+  'overdue-schedule':
+    'Check that a process with this schedule runs and reaches the engine. A timeLimit ends a job that hangs.',
   'long-wait': 'Find out why the holder takes so long.',
   'hot-lock': 'Hold it for less time, or split it into a lock for each item.',
 } as const;
@@ -62,18 +65,8 @@ export function listFindings(seen: Observations): Finding[] {
     ...cycles.map(describeCycle),
     ...refusals.filter(({ lastMs }) => atMs - lastMs < RECENT_REFUSAL_MS).map(describeRefusal),
     ...schedules.flatMap(checkFailures),
-    ...schedules
-      .filter((one) => statusOf(one, atMs).state === 'late')
-      .map(
-        ({ name }): Finding => ({
-          kind: 'overdue-schedule',
-          name,
-          text: `"${name}" is due, and no process has started it`,
-        }),
-      ),
-    ...listLongest(seen, 'waiters')
-      .filter(({ name, ms }) => ms >= LONG_WAIT_MS && !inCycles.has(name))
-      .map(describeWait),
+    ...schedules.flatMap((one) => checkOverdue(one, atMs)),
+    ...findLongWaits(seen).filter(({ name }) => !inCycles.has(name)),
     ...contention.flatMap(checkContention),
   ];
 }
@@ -120,12 +113,35 @@ function describeRefusal({
   };
 }
 
-function describeWait({ name, holder, ms }: Lasting): Finding {
-  return {
-    kind: 'long-wait',
+/** Callers that give up early never wait long, so a long hold with any waiter counts, too. */
+function findLongWaits({ queues, atMs }: Observations): Finding[] {
+  const awaited = { queues: queues.filter(({ waiters }) => waiters.length > 0), atMs };
+  const texts = new Map<string, string>();
+  for (const side of ['waiters', 'holders'] as const) {
+    for (const { name, holder, ms } of listLongest(awaited, side)) {
+      if (ms < LONG_WAIT_MS || texts.has(name)) continue;
+      const span = `"${name}" for ${Math.round(ms / 1_000)} s`;
+      texts.set(
+        name,
+        side === 'waiters'
+          ? `${holder} has waited for ${span}`
+          : `${holder} has held ${span}, and callers wait`,
+      );
+    }
+  }
+  return [...texts].map(([name, text]) => ({ kind: 'long-wait', name, text }));
+}
+
+function checkOverdue(schedule: StoredSchedule, atMs: number): Finding[] {
+  const {
     name,
-    text: `${holder} has waited for "${name}" for ${Math.round(ms / 1_000)} s`,
-  };
+    state: { nextMs = atMs, delayMs = 0, paused },
+  } = schedule;
+  const { state } = statusOf(schedule, atMs);
+  const isBlocked = state === 'running' && !paused && nextMs + delayMs < atMs - LATE_MS_MAX;
+  if (state !== 'late' && !isBlocked) return [];
+  const why = isBlocked ? 'its previous tick still runs' : 'no process has started it';
+  return [{ kind: 'overdue-schedule', name, text: `"${name}" is due, and ${why}` }];
 }
 
 /** One success must not hide a job that fails every other time. */

@@ -16,7 +16,10 @@ test('a cycle is a possible deadlock after 5 s, and a chain only a long wait', a
   expect(await texts(hf)).toEqual([]);
   leave(other.lock('a').acquire());
   await pass(4_000);
-  expect(await texts(hf)).toEqual([expect.stringMatching(/^hf .*waited for "b" for 33 s/)]);
+  expect(await texts(hf)).toEqual([
+    expect.stringMatching(/^hf .*waited for "b" for 33 s/),
+    expect.stringMatching(/^hf .*held "a" for 33 s/),
+  ]);
   await pass(1_000);
   expect(await texts(hf)).toEqual([
     expect.stringMatching(
@@ -84,6 +87,25 @@ test('a schedule that fails every other time is failing, and one without a proce
   await finish(other.close());
   await pass(62_000);
   expect(await texts(hf)).toEqual(['"bill" is due, and no process has started it']);
+});
+
+test('a holder that hangs is found although each caller gives up early', async () => {
+  const { hf, other, pass } = await setUp();
+  await other.lock('a').acquire();
+  await pass(31_000);
+  expect(await texts(hf)).toEqual([]);
+  leave(hf.lock('a').acquire({ wait: '2s' }));
+  await pass(1_000);
+  expect(await texts(hf)).toEqual([expect.stringMatching(/^other .*has held "a" for 32 s/)]);
+});
+
+test('a job that hangs makes its schedule overdue', async () => {
+  const { hf, other, pass, clock } = await setUp();
+  other.schedule('bill', '* * * * * *', () => sleep(clock, 100_000));
+  await pass(50_000);
+  expect(await texts(hf)).toEqual([]);
+  await pass(15_000);
+  expect(await texts(hf)).toEqual(['"bill" is due, and its previous tick still runs']);
 });
 
 test('a holder that is refused by its own deadline is shown with its successor, for 15 minutes', async () => {

@@ -49,6 +49,8 @@ export function lockApiHandler(
   hf: Client,
   options: LockApiOptions = {},
 ): (request: Request) => Promise<Response> {
+  if (!hf?.context)
+    throw invalidArgument('lockApiHandler: expected the client of `await connect(…)`');
   checkOptions(options, { secret: 'string', waitsMax: 'number' });
   // `{ secret: process.env.MISSING }` must not let every caller in.
   if ('secret' in options && !/^[!-~]{16,}$/.test(options.secret ?? ''))
