@@ -6,7 +6,7 @@ import type { Claim, Queue } from '../../engine/contract.ts';
 import { claimantName } from '../report/describe-queue.ts';
 
 const STUCK_MS = 5_000;
-/** The search takes time in the square of this number. */
+/** Limits the depth of the search. */
 export const STUCK_QUEUES_MAX = 500;
 
 /** `holder` has the lock `name`, and waits for the lock of the next step. */
@@ -28,50 +28,65 @@ export function findStuck(queues: readonly Queue[], nowMs: number): Queue[] {
     .filter(({ waiters }) => waiters.length > 0);
 }
 
-/** Each lock is in at most one of the cycles. */
+/** Each lock is in at most one of the cycles. Each wait is followed once, so no user of a server can make the search slow. */
 export function findCycles(stuck: readonly Queue[]): CycleStep[][] {
-  const blockers = findBlockers(stuck.slice(0, STUCK_QUEUES_MAX));
+  const unvisited = new Map(stuck.slice(0, STUCK_QUEUES_MAX).map((queue) => [queue.name, queue]));
+  const waits = listWaits([...unvisited.values()]);
+  for (const [name, { holders }] of unvisited) {
+    const willFreePermit = (claim: Claim) =>
+      typeof claim.mode === 'object' && awaitedBy(claim, name, waits).next().done;
+    if (holders.some(willFreePermit)) unvisited.delete(name);
+  }
   const cycles: CycleStep[][] = [];
-  const visited = new Set<string>();
-  const path: CycleStep[] = [];
-  const reported = new Set<string>();
-  const visit = (name: string): void => {
-    visited.add(name);
-    for (const [awaited, holder] of blockers.get(name)!) {
-      if (reported.has(name)) return;
-      path.push({ name, holder });
-      const start = path.findIndex((step) => step.name === awaited);
-      const cycle = start < 0 ? [] : path.slice(start);
-      if (cycle.length > 0) cycles.push(cycle);
-      for (const step of cycle) reported.add(step.name);
-      if (!visited.has(awaited)) visit(awaited);
-      path.pop();
+  /** From each lock to the holder that is being followed. */
+  const path = new Map<string, string>();
+  const visit = ({ name, holders }: Queue): void => {
+    unvisited.delete(name);
+    for (const claim of holders) {
+      const holder = claimantName(claim);
+      path.set(name, holder);
+      for (const awaited of awaitedBy(claim, name, waits)) {
+        if (path.has(awaited)) cycles.push(cutCycle(path, awaited));
+        else if (unvisited.has(awaited)) visit(unvisited.get(awaited)!);
+        if (!path.has(name)) return;
+        waits.get(holder)!.delete(awaited);
+      }
     }
+    path.delete(name);
   };
-  for (const name of blockers.keys()) if (!visited.has(name)) visit(name);
+  for (const queue of unvisited.values()) visit(queue);
   return cycles;
 }
 
-/** For each lock, the other locks that its holders wait for, each with the name of such a holder. */
-function findBlockers(stuck: readonly Queue[]): Map<string, Map<string, string>> {
-  const lastAskedMs = new Map<string, Map<string, number>>();
-  for (const { name, waiters } of stuck) {
-    // Callers over HTTP have no process id, and cannot be told apart.
-    for (const claim of waiters.filter(({ pid }) => pid)) {
-      const process = claimantName(claim);
-      lastAskedMs.set(process, (lastAskedMs.get(process) ?? new Map()).set(name, claim.sinceMs));
-    }
+/** For each process, the locks that it waits for and when it last asked for them, the newest first. */
+type Waits = Map<string, Map<string, number>>;
+
+function listWaits(stuck: readonly Queue[]): Waits {
+  const waits: Waits = new Map();
+  // Callers over HTTP have no process id, and cannot be told apart.
+  const all = stuck.flatMap(({ name, waiters }) =>
+    waiters.filter(({ pid }) => pid).map((claim) => ({ name, claim })),
+  );
+  for (const { name, claim } of all.sort((a, b) => b.claim.sinceMs! - a.claim.sinceMs!)) {
+    const process = claimantName(claim);
+    const asked = waits.get(process) ?? new Map();
+    if (!asked.has(name)) waits.set(process, asked.set(name, claim.sinceMs));
   }
-  const blockersOf = ({ name, holders }: Queue): Map<string, string> => {
-    const waits = holders.map((claim) =>
-      [...(lastAskedMs.get(claimantName(claim)) ?? [])]
-        // Work under a lock cannot have asked for another one earlier.
-        .filter(([awaited, askedMs]) => awaited !== name && askedMs >= claim.sinceMs!)
-        .map(([awaited]) => [awaited, claimantName(claim)] as const),
-    );
-    const willFreePermit =
-      typeof holders[0]?.mode === 'object' && waits.some(({ length }) => length === 0);
-    return new Map(willFreePermit ? [] : waits.flat());
-  };
-  return new Map(stuck.map((queue) => [queue.name, blockersOf(queue)]));
+  return waits;
+}
+
+function* awaitedBy(holder: Claim, held: string, waits: Waits): Generator<string> {
+  for (const [name, askedMs] of waits.get(claimantName(holder)) ?? []) {
+    // Work under a lock cannot have asked for another one earlier.
+    if (askedMs < holder.sinceMs!) return;
+    if (name !== held) yield name;
+  }
+}
+
+/** Removes the steps from `start` on, and returns them. */
+function cutCycle(path: Map<string, string>, start: string): CycleStep[] {
+  const steps = Array.from(path, ([name, holder]) => ({ name, holder }));
+  const cycle = steps.slice(steps.findIndex(({ name }) => name === start));
+  for (const { name } of cycle) path.delete(name);
+  return cycle;
 }

@@ -2,6 +2,7 @@ import { expect, test } from 'vitest';
 import { setUp } from '../../../test/support/clients.ts';
 import { sleep } from '../../base/clock.ts';
 import type { Client } from '../client.ts';
+import { findCycles } from './deadlocks.ts';
 import { survey } from './survey.ts';
 
 const texts = async ({ context }: Client) =>
@@ -87,6 +88,33 @@ test('a schedule that fails every other time is failing, and one without a proce
   await finish(other.close());
   await pass(62_000);
   expect(await texts(hf)).toEqual(['"bill" is due, and no process has started it']);
+});
+
+test('the search for cycles looks at each claim only a few times', () => {
+  let looks = 0;
+  const claim = {
+    token: 1,
+    generation: 0,
+    session: 's',
+    mode: 'shared',
+    holder: 'p',
+    pid: 1,
+    get sinceMs() {
+      looks++;
+      return 1;
+    },
+  } as const;
+  const awaited = Array.from({ length: 499 }, (_, at) => ({
+    name: `a${at}`,
+    holders: [],
+    waiters: [claim],
+  }));
+  expect(
+    findCycles([{ name: 'a', holders: Array(1_000).fill(claim), waiters: [] }, ...awaited]),
+  ).toEqual([]);
+  expect(looks).toBeLessThan(10_000);
+  const inOneProcess = ['a', 'b'].map((name) => ({ name, holders: [claim], waiters: [claim] }));
+  expect(findCycles(inOneProcess)).toMatchObject([[{ name: 'a' }, { name: 'b' }]]);
 });
 
 test('a holder that hangs is found although each caller gives up early', async () => {

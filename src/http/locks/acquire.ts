@@ -13,7 +13,14 @@ import { Session } from '../../client/session/session.ts';
 import { notAcquiredError } from '../../client/waiting.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { DRIFT } from './grants.ts';
-import { type AcquireId, type AcquireRecord, hash, readRecord, recordKey } from './records.ts';
+import {
+  type AcquireId,
+  type AcquireRecord,
+  hash,
+  putRecord,
+  readRecord,
+  recordKey,
+} from './records.ts';
 
 export interface AcquireRequest extends AcquireId {
   readonly holder: string;
@@ -154,7 +161,7 @@ async function commit(
   const { holder, ttlMs } = request;
   const record = { token, sessionId: session.id, authorityName: session.authority, holder, ttlMs };
   const key = recordKey(context, request);
-  const changes = [{ key, value: JSON.stringify(record), isEphemeral: true }];
+  const changes = [putRecord(context, request, record)];
   const { type } = await withLimits(context, { wait: ANSWER_MS_MAX }, (signal) =>
     session.send({ type: 'write', expect: [{ key, version: 0 }], holds, changes }, signal),
   );

@@ -2,7 +2,7 @@
 import type { ClientContext } from '../../client/context.ts';
 import { TRY_TIMEOUT_MS, withLimits } from '../../client/limits.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { type AcquireRecord, type Handle, readRecord, recordKey } from './records.ts';
+import { type AcquireRecord, type Handle, putRecord, readRecord, recordKey } from './records.ts';
 
 /** The largest difference in speed between the clocks of a caller and the engine. */
 export const DRIFT = 0.05;
@@ -44,8 +44,7 @@ export async function release(
   const { version, ...record } = found;
   const writeTombstone = async (limit: AbortSignal): Promise<void> => {
     const key = recordKey(context, handle);
-    const value = JSON.stringify({ ...record, isReleased: true });
-    const changes = [{ key, value, isEphemeral: true }];
+    const changes = [putRecord(context, handle, { ...record, isReleased: true })];
     const session = await sessions.openUnrenewed(TOMBSTONE_MS, limit);
     await session.send({ type: 'write', expect: [{ key, version }], holds: [], changes }, limit);
   };

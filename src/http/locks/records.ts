@@ -2,12 +2,13 @@
  * The record of an acquire, through which any replica finds its grant. It ends with the session of the grant.
  *
  * The handle contains a hash of the idempotency key, and the key of the record contains a hash of that hash. So a
- * reader of the engine learns neither.
+ * reader of the engine learns neither. The record is signed with the first hash, because on a server other users may write its key.
  */
-import { createHash } from 'node:crypto';
-import { parseObject } from '../../base/text.ts';
+
+import { createHash, createHmac } from 'node:crypto';
 import type { ClientContext } from '../../client/context.ts';
 import { checkName, reservedKey } from '../../client/names.ts';
+import type { Change } from '../../engine/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 
@@ -59,8 +60,20 @@ export async function readRecord(
   signal: AbortSignal,
 ): Promise<(AcquireRecord & { readonly version: Token }) | undefined> {
   const stored = await context.reader.record(recordKey(context, id), signal);
-  const record = stored && (parseObject(stored.value) as AcquireRecord | undefined);
-  // On a server, users can write anything under this key.
-  if (!stored || typeof record?.sessionId !== 'string') return undefined;
-  return { ...record, version: stored.version };
+  const text = stored?.value.slice(stored.value.indexOf(' ') + 1) ?? '';
+  // Compares hashes, so that the time reveals nothing of the signature.
+  if (!stored || hash(stored.value) !== hash(sign(id, text))) return undefined;
+  return { ...(JSON.parse(text) as AcquireRecord), version: stored.version };
+}
+
+export function putRecord(context: ClientContext, id: AcquireId, record: AcquireRecord): Change {
+  return {
+    key: recordKey(context, id),
+    value: sign(id, JSON.stringify(record)),
+    isEphemeral: true,
+  };
+}
+
+function sign({ secret }: AcquireId, text: string): string {
+  return `${createHmac('sha256', secret).update(text).digest('base64url')} ${text}`;
 }

@@ -2,8 +2,10 @@
  * The store as the sender of one HTTP request may use it. Each call goes through the handler of its etcd method, so users,
  * tenants and limits apply as they do for any client.
  */
+
 import { SerialQueue } from '../../base/collections/serial-queue.ts';
 import type { Capabilities, Kv } from '../../kv/contract.ts';
+import type { TxnRequest } from '../../kv/model/transaction.ts';
 import type { Watch, WatchBatch, WatchRequest } from '../../kv/model/watch/watch.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { decode, encode } from '../../wire/messages/codec.ts';
@@ -38,7 +40,8 @@ export function callerKv(caller: Caller, capabilities: Capabilities): Kv {
   return {
     capabilities,
     range: async (request) => rangeResultToModel(await call(KVService.Range, rangeToWire(request))),
-    txn: async (request) => txnResultToModel(await call(KVService.Txn, txnToWire(request))),
+    txn: async (request) =>
+      txnResultToModel(await call(KVService.Txn, txnToWire(request), isListing(request))),
     async grantLease({ ttlMs }) {
       const { header, ID, TTL } = await call(LeaseService.LeaseGrant, { TTL: ttlToWire(ttlMs) });
       return { header: headerToModel(header), id: ID, ttlMs: ttlToModel(TTL) };
@@ -72,18 +75,29 @@ export function callerKv(caller: Caller, capabilities: Capabilities): Kv {
   };
 }
 
+/** The engine searches a long range in pages of keys, and drops each before it reads the next. */
+function isListing({ success = [] }: TxnRequest): boolean {
+  return success.length === 1 && success[0]!.type === 'range' && success[0]!.keysOnly === true;
+}
+
 /** The limits of HTTP/1.1 connections rely on one call at a time. */
 function unaryCalls(caller: Caller) {
   const calls = new SerialQueue();
-  let readBytes = 0;
-  return <M extends Method>(method: M, request: RequestOf<M>): Promise<ResponseOf<M>> =>
+  let [readBytes, listedBytes] = [0, 0];
+  return <M extends Method>(
+    method: M,
+    request: RequestOf<M>,
+    isPage = false,
+  ): Promise<ResponseOf<M>> =>
     calls.next(async () => {
       const answer = encode(
         method.response,
         (await caller.invoke(method, withDefaults(method.request, request))) as never,
       );
-      readBytes += answer.length;
-      if (readBytes > READ_BYTES_MAX || !caller.countBytes(answer.length)) {
+      const addedBytes = answer.length - (isPage ? listedBytes : 0);
+      if (isPage) listedBytes = answer.length;
+      readBytes += addedBytes;
+      if (readBytes > READ_BYTES_MAX || !caller.countBytes(addedBytes)) {
         throw new HoldfastError(
           'request-too-large',
           'there are too many keys to search: enter a longer prefix',

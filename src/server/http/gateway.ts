@@ -114,8 +114,11 @@ export class Gateway {
     }
   }
 
-  /** For pages that use the store. Like a stream, the caller is identified once. `signal` ends its calls. */
-  callerOf(exchange: Exchange, signal: AbortSignal = exchange.signal): Caller {
+  /**
+   * For pages that use the store. Like a stream, the caller is identified once. `signal` ends its calls.
+   * Callers with the same `member` share one turn within their group.
+   */
+  callerOf(exchange: Exchange, signal: AbortSignal = exchange.signal, member?: object): Caller {
     const { handlers, callers, scheduler } = this.#options;
     let identified: Promise<Call> | undefined;
     const begin = async (): Promise<Call> => {
@@ -123,7 +126,8 @@ export class Gateway {
       const call = await identified;
       await scheduler.turn(inputKeyOf(exchange.socket), endOf({ signal }));
       if (signal.aborted) throw abortError(signal, 'rejected');
-      return { ...call, signal, answerBytes: 0 };
+      const queueKey = member ? { ...call.queueKey, member } : call.queueKey;
+      return { ...call, signal, queueKey, answerBytes: 0 };
     };
     const countBytes = (bytes: number): boolean =>
       exchange.signal.aborted || exchange.countRequestBytes(bytes);

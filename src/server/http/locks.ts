@@ -11,6 +11,8 @@ import type { Gateway } from './gateway.ts';
 
 /** Estimated memory of a request with its client and its session. So the memory budget limits the waits. */
 const REQUEST_BYTES = 262_144;
+/** All acquires of a user share one turn, so that hundreds of waiters do not delay the renewal of their holder. */
+const ACQUIRES = {};
 const HEADERS = ['content-type', 'idempotency-key', 'origin'];
 
 export function isLockPath(path: string): boolean {
@@ -31,7 +33,8 @@ async function answer(exchange: Exchange, gateway: Gateway, backend: Backend): P
   const { clock, log } = backend.options;
   // Calls go on after a disconnect, because the claim of the caller must leave its queue.
   const calls = new AbortController();
-  const caller = gateway.callerOf(exchange, calls.signal);
+  const member = exchange.target.startsWith('/v1/locks/acquire') ? ACQUIRES : undefined;
+  const caller = gateway.callerOf(exchange, calls.signal, member);
   await caller.requireUser();
   if (!exchange.countRequestBytes(REQUEST_BYTES)) throw rpcError('tooManyRequests');
   const wait = backend.availability.link(exchange.signal);

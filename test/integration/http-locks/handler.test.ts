@@ -1,4 +1,5 @@
 /** Access to the lock API, its limits, and faults between its steps. */
+
 import { randomUUID } from 'node:crypto';
 import { createServer } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -9,11 +10,12 @@ import { utf8 } from '../../../src/base/bytes.ts';
 import { deferred } from '../../../src/base/deferred.ts';
 import { command } from '../../../src/cli/locks/api.ts';
 import { type Client, connect } from '../../../src/client/client.ts';
+import { write } from '../../../src/client/write.ts';
 import type { Result } from '../../../src/engine/contract.ts';
 import { copy } from '../../../src/engine/copy.ts';
 import { type LockApiOptions, lockApiHandler, toNodeHandler } from '../../../src/http/index.ts';
 import { prefixEnd } from '../../../src/kv/model/range.ts';
-import { AuthService } from '../../../src/wire/messages/methods.ts';
+import { AuthService, KVService } from '../../../src/wire/messages/methods.ts';
 import { listening } from '../../support/listening.ts';
 import { eventually } from '../../support/waiting.ts';
 import { ServerFixture } from '../security/server-fixture.ts';
@@ -183,6 +185,37 @@ test('a server obeys users and tenants', async () => {
   expect(await bob.release(held)).toEqual({ status: 200 });
   expect(await waiting).toMatchObject({ status: 200 });
   expect(await bob.acquire({ name }, key)).toMatchObject({ status: 410 });
+});
+
+test('a forged record does not make its caller end another lock', async () => {
+  const { hf, api } = await start();
+  const held = await api.acquire({ name });
+  const [record] = (await hf.engine.records({ prefix: 'shop/.holdfast/http/', limit: 1 })).items;
+  const payroll = await api.acquire({ name: 'payroll' });
+  const value = record!.value.replace(
+    /"sessionId":"[^"]*"/,
+    `"sessionId":"${payroll.grant.sessionId}"`,
+  );
+  expect(value).not.toBe(record!.value);
+  await write(
+    hf.context,
+    { expect: [], changes: [{ key: record!.key, value }] },
+    hf.context.closed,
+  );
+  await api.release(held);
+  expect(await api.renew(payroll)).toMatchObject({ status: 200 });
+});
+
+test('a server grants a lock with megabytes of other keys below its name', async () => {
+  await using fixture = await ServerFixture.open();
+  const client = fixture.client();
+  for (let at = 0; at < 50; at++) {
+    const success = Array.from({ length: 100 }, (_, i) => ({
+      requestPut: { key: utf8(`${name}/${at}/${i}`.padEnd(1_000, 'x')) },
+    }));
+    await client.unary(KVService.Txn, { success });
+  }
+  expect(await new Caller(fixture.server.url).acquire({ name })).toMatchObject({ status: 200 });
 });
 
 test('the wait of a deleted user ends', async () => {
