@@ -17,3 +17,13 @@ export function parseObject(json: string): Readonly<Record<string, unknown>> | u
     return undefined;
   }
 }
+
+/** A few fields and nothing nested. Other JSON from a stranger can take far more memory and time than its length suggests. */
+export function isFlatObject(value: unknown): value is object {
+  const fields = typeof value === 'object' && value !== null && Object.values(value);
+  return (
+    fields &&
+    fields.length <= 32 &&
+    fields.every((field) => field === null || typeof field !== 'object')
+  );
+}

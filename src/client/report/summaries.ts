@@ -12,7 +12,7 @@ export const SUMMARY_EVERY_MS = 3_000;
 /** A summary outlives its successor's delay, and then ends by itself. */
 const LIFE_MS = 2 * SUMMARY_EVERY_MS;
 const COUNTED_MAX = 1_000;
-const REPORTED_MAX = 10;
+export const REPORTED_MAX = 10;
 const WAITED_MS_MIN = 100;
 
 /** The grants of one lock that had to wait, within `SUMMARY_EVERY_MS`. A record is `{ waits }`. */

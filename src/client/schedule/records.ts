@@ -6,15 +6,18 @@
  *   tick/billing/001767229200000      the report on a tick
  *   tick/billing/001767229200000-…    the report on the ticks of a period, which were all skipped; keyed by its end
  */
-import { parseObject } from '../../base/text.ts';
+import { isFlatObject, parseObject } from '../../base/text.ts';
 import { decodeComponent } from '../../base/url.ts';
 import type { StoredRecord } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { reservedKey } from '../names.ts';
-import { LATE_MS_MAX, type ScheduleState, type TickReport } from './state.ts';
+import { LATE_MS_MAX, type OpenTick, type ScheduleState, type TickReport } from './state.ts';
 
 /** The group of the processes that have schedules. The prefix keeps it apart from the groups of an application. */
 export const SCHEDULERS = 'holdfast.schedulers';
+
+/** Several times the length with `OPEN_MAX` ticks. */
+const STATE_LENGTH_MAX = 65_536;
 
 /** All states, and the keys of running ticks. */
 export function schedulesPrefix(namespace: string): string {
@@ -41,14 +44,21 @@ export function parseScheduleKey(rest: string): { readonly name: string; readonl
 }
 
 export function parseState({ value, version }: StoredRecord): ScheduleState {
-  const state = parseObject(value) as ScheduleState | undefined;
-  if (
-    Array.isArray(state?.open) &&
-    typeof state.cron === 'string' &&
-    typeof (state.recent ?? '') === 'string'
-  )
-    return { ...state, version };
+  const state =
+    value.length <= STATE_LENGTH_MAX && (parseObject(value) as ScheduleState | undefined);
+  if (state && isWellFormed(state)) return { ...state, version };
   throw new HoldfastError('corrupt', `this is not the state of a schedule: ${value.slice(0, 80)}`);
+}
+
+/** The console of a server reads what any of its users has written. */
+function isWellFormed({ open, ...rest }: ScheduleState): boolean {
+  return (
+    isFlatObject(rest) &&
+    [rest.cron, rest.timeZone, rest.recent ?? ''].every((one) => typeof one === 'string') &&
+    Number.isFinite(rest.seenMs) &&
+    Array.isArray(open) &&
+    open.every((tick: OpenTick) => isFlatObject(tick) && Number.isFinite(tick.atMs))
+  );
 }
 
 export interface StoredSchedule {

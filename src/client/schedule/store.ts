@@ -1,7 +1,7 @@
 /** Reads and changes the records of schedules on the engine. */
-import { parseObject } from '../../base/text.ts';
+import { isFlatObject, parseObject } from '../../base/text.ts';
 import { LIMITS, type StoredRecord } from '../../engine/contract.ts';
-import { invalidArgument } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { ClientContext } from '../context.ts';
 import type { Grant } from '../grant.ts';
 import type { WaitOptions } from '../limits.ts';
@@ -279,7 +279,9 @@ export async function readReports(
 }
 
 export function parseReport({ value }: Pick<StoredRecord, 'value'>): TickReport {
-  return parseObject(value) as unknown as TickReport;
+  const report = parseObject(value);
+  if (isFlatObject(report)) return report as unknown as TickReport;
+  throw new HoldfastError('corrupt', `this is not the report on a tick: ${value.slice(0, 80)}`);
 }
 
 export async function readSchedules(

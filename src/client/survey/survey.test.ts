@@ -2,6 +2,7 @@ import { expect, test } from 'vitest';
 import { setUp } from '../../../test/support/clients.ts';
 import { sleep } from '../../base/clock.ts';
 import type { Client } from '../client.ts';
+import { write } from '../write.ts';
 import { findCycles } from './deadlocks.ts';
 import { survey } from './survey.ts';
 
@@ -158,3 +159,18 @@ test('damaged records are left out or named as a gap', async () => {
     gaps: [expect.stringContaining('schedules cannot be read')],
   });
 });
+
+test.each([{ seenMs: [0, 0] }, { open: [0] }, { more: [[]] }, { cron: '1,'.repeat(40_000) }])(
+  'a schedule that would be costly to examine is refused (%#)',
+  async (change) => {
+    const { hf } = await setUp();
+    const state = { cron: '* * * * *', timeZone: 'UTC', open: [], seenMs: 0 };
+    const gapsWith = async (value: object) => {
+      const changes = [{ key: '.holdfast/schedule/a', value: JSON.stringify(value) }];
+      await write(hf.context, { expect: [], changes }, hf.context.closed);
+      return (await survey(hf.context)).gaps;
+    };
+    expect(await gapsWith(state)).toEqual([]);
+    expect(await gapsWith({ ...state, ...change })).toHaveLength(1);
+  },
+);

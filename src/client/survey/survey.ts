@@ -1,12 +1,12 @@
 /** Reads what is going on in the namespace of a client. It opens no session and writes nothing. */
-import { parseObject } from '../../base/text.ts';
+import { isFlatObject, parseObject } from '../../base/text.ts';
 import type { Page, PrefixQuery, Queue, StoredRecord } from '../../engine/contract.ts';
 import { readPages } from '../../engine/pages.ts';
 import { errorMessage } from '../../model/errors.ts';
 import type { ClientContext } from '../context.ts';
 import { type WaitOptions, withLimits } from '../limits.ts';
 import { reservedKey } from '../names.ts';
-import { SUMMARY_EVERY_MS, type Waits } from '../report/summaries.ts';
+import { REPORTED_MAX, SUMMARY_EVERY_MS, type Waits } from '../report/summaries.ts';
 import { parseSchedules, schedulesPrefix } from '../schedule/records.ts';
 import { findStuck, STUCK_QUEUES_MAX } from './deadlocks.ts';
 import { type Contention, type Finding, listFindings, type Observations } from './findings.ts';
@@ -75,7 +75,9 @@ export function survey(
 /** Any client may have written the records, so damaged ones are left out. */
 function addUpSummaries(records: readonly StoredRecord[]): Contention[] {
   const sums = new Map<string, Waits>();
-  for (const waits of records.flatMap(({ value }) => parseObject(value)?.waits)) {
+  for (const waits of records.flatMap(({ value }) =>
+    [parseObject(value)?.waits].flat().slice(0, REPORTED_MAX),
+  )) {
     const { name, count, totalMs } = Object(waits) as Waits;
     if (
       typeof name !== 'string' ||
@@ -103,6 +105,7 @@ function parseRefusals(records: readonly StoredRecord[]): Observations['refusals
           token: Number(key.split('/').at(-2)),
         }) as Observations['refusals'][number],
     )
+    .filter(isFlatObject)
     .filter(
       ({ resource, guard, holder = '', newerHolder = '', token, mark = 0, times, lastMs }) =>
         [resource, guard, holder, newerHolder].every((one) => typeof one === 'string') &&

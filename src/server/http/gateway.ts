@@ -120,14 +120,14 @@ export class Gateway {
    */
   callerOf(exchange: Exchange, signal: AbortSignal = exchange.signal, member?: object): Caller {
     const { handlers, callers, scheduler } = this.#options;
+    const share = (key: Call['queueKey']) => (member ? { ...key, member } : key);
     let identified: Promise<Call> | undefined;
     const begin = async (): Promise<Call> => {
       identified ??= this.#call(KVService.Range, exchange, exchange);
       const call = await identified;
-      await scheduler.turn(inputKeyOf(exchange.socket), endOf({ signal }));
+      await scheduler.turn(share(inputKeyOf(exchange.socket)), endOf({ signal }));
       if (signal.aborted) throw abortError(signal, 'rejected');
-      const queueKey = member ? { ...call.queueKey, member } : call.queueKey;
-      return { ...call, signal, queueKey, answerBytes: 0 };
+      return { ...call, signal, queueKey: share(call.queueKey), answerBytes: 0 };
     };
     const countBytes = (bytes: number): boolean =>
       exchange.signal.aborted || exchange.countRequestBytes(bytes);
