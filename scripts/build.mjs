@@ -3,8 +3,8 @@
  * point. `--interface` then writes the report of the public interface.
  */
 
-import { build } from './checks.mjs';
 import { reportInterface } from './interface.mjs';
+import { build } from './packed.mjs';
 import { ensureInstalled } from './setup.mjs';
 
 ensureInstalled();

@@ -42,8 +42,6 @@ export async function bundle() {
       platform: 'node',
       packages: 'external',
       plugins: [embedConsole],
-      sourcemap: true,
-      sourcesContent: false,
     });
     return undefined;
   } catch (error) {

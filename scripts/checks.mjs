@@ -3,19 +3,10 @@
  * package made from it.
  */
 
-import { rmSync } from 'node:fs';
-import { bundle } from './bundle.mjs';
-import { buildConsole } from './console.mjs';
 import { checkConsumer } from './consumer.mjs';
 import { reportInterface } from './interface.mjs';
+import { pack } from './packed.mjs';
 import { tool } from './tool.mjs';
-
-export async function build() {
-  rmSync('dist', { recursive: true, force: true });
-  return (
-    (await tool('tsc', '-p', 'tsconfig.build.json')) ?? (await buildConsole()) ?? (await bundle())
-  );
-}
 
 /** By name: the check, which resolves with undefined or with its error output. */
 const SOURCE_CHECKS = {
@@ -26,10 +17,10 @@ const SOURCE_CHECKS = {
     (await tool('tsc', '-p', 'console/tsconfig.json')),
 };
 const PACKAGE_CHECKS = {
-  build,
+  build: () => pack().then(() => undefined),
   'public interface': reportInterface,
-  publint: () => tool('publint', '--strict'),
-  attw: () => tool('attw', '--ignore-rules', 'cjs-resolves-to-esm', '--pack', '.'),
+  publint: async () => tool('publint', '--strict', await pack()),
+  attw: async () => tool('attw', await pack(), '--ignore-rules', 'cjs-resolves-to-esm'),
   'installed package': checkConsumer,
 };
 
@@ -46,7 +37,7 @@ export async function runChecks() {
 async function inTurn(checks) {
   const results = [];
   for (const [name, check] of Object.entries(checks)) {
-    const error = await check();
+    const error = await check().catch(({ message }) => message);
     console.log(`${error === undefined ? 'ok    ' : 'FAILED'} ${name}`);
     if (error !== undefined) console.log(error.trimEnd());
     results.push(error === undefined);

@@ -3,20 +3,23 @@
  * and required; the first program of the README and a schedule with a command run; its server shows the console; and its types resolve under both common
  * module resolutions.
  */
+
 import { spawnSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { dirname, join, resolve } from 'node:path';
+import { join, resolve } from 'node:path';
+import { installPacked } from './packed.mjs';
 
 const STEP_MS_MAX = 300_000;
 const COMMAND = 'node_modules/holdfast/dist/cli/main.js';
 const RESOLUTIONS = ['nodenext', 'bundler'];
 
-/** Returns undefined, or the error output. Needs a current `dist/`. */
-export function checkConsumer() {
+/** Resolves with undefined, or with the error output. */
+export async function checkConsumer() {
   const folder = mkdtempSync(join(tmpdir(), 'holdfast-consumer-'));
   try {
-    unpack(folder);
+    const { peerDependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
+    await installPacked(folder, Object.keys(peerDependencies));
     const entries = entryPoints();
     writeProject(folder, entries);
     const steps = [
@@ -35,33 +38,8 @@ export function checkConsumer() {
       if (error !== undefined) return error;
     }
     return undefined;
-  } catch (error) {
-    return error instanceof Error ? error.message : String(error);
   } finally {
     rmSync(folder, { recursive: true, force: true });
-  }
-}
-
-/** Packs the repository and unpacks it into the project, next to its declared dependencies. */
-function unpack(folder) {
-  const archive = spawnSync('npm', ['pack', '--silent', '--pack-destination', folder], {
-    encoding: 'utf8',
-    timeout: STEP_MS_MAX,
-    shell: process.platform === 'win32',
-  });
-  if (archive.status !== 0) throw new Error(`npm pack failed: ${archive.stderr}`);
-  const target = join(folder, 'node_modules', 'holdfast');
-  mkdirSync(target, { recursive: true });
-  const file = archive.stdout.trim().split('\n').at(-1);
-  const tar = ['-xzf', join(folder, file), '-C', target, '--strip-components=1'];
-  if (spawnSync('tar', tar).status !== 0) throw new Error('tar failed');
-  // Links only declared dependencies and the types of Node.js, so that an undeclared import fails.
-  const { dependencies, peerDependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
-  const declared = Object.keys({ ...dependencies, ...peerDependencies });
-  for (const name of [...declared, '@types/node', 'undici-types']) {
-    const link = join(folder, 'node_modules', name);
-    mkdirSync(dirname(link), { recursive: true });
-    symlinkSync(resolve('node_modules', name), link);
   }
 }
 

@@ -3,6 +3,7 @@
  * passed, N failed`. `--checks` first runs format, lint, types, build and package checks, and
  * counts them, too.
  */
+
 import { spawn } from 'node:child_process';
 import { existsSync, mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -10,6 +11,7 @@ import { join } from 'node:path';
 import { runChecks } from './checks.mjs';
 import { reportHang } from './hang-report.mjs';
 import { install } from './packages.mjs';
+import { pack } from './packed.mjs';
 import { ensureInstalled } from './setup.mjs';
 import { closingLine, failureLines, tally } from './tally.mjs';
 
@@ -31,6 +33,8 @@ if (missing.length > 0) {
   console.log('tests that need these packages are skipped');
 }
 const failedChecks = args.includes('--checks') ? await runChecks() : { passed: 0, failed: 0 };
+// A build during the tests would remove `dist/` from under them. Tests that need the package report a failure.
+if (filters.length === 0) await pack().catch(() => {});
 const { report, ended } = await runTests(filters);
 for (const line of failureLines(report)) console.log(line);
 const result = tally(report, ended, failedChecks);

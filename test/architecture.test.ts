@@ -374,7 +374,9 @@ describe('the architecture', () => {
 
   test('a version stated in the sources is that of the package', () => {
     const stated = shipped(tree).flatMap((file) =>
-      [...file.code.matchAll(/\bVERSION\b[^=\n]*= '(\d+\.\d+\.\d+)'/g)].map((found) => found[1]),
+      [...file.code.matchAll(/\bVERSION\b[^=\n]*= '(\d+\.\d+\.\d+[^']*)'/g)].map(
+        (found) => found[1],
+      ),
     );
     expect([...new Set(stated)].filter((version) => version !== manifest.version)).toEqual([]);
   });

@@ -5,6 +5,7 @@
  *
  * The program registers the SDK, the propagator and the exporter with that API.
  */
+
 import {
   type Span as ApiSpan,
   type AttributeValue,
@@ -18,10 +19,9 @@ import {
   trace,
 } from '@opentelemetry/api';
 import type { Attributes, ReadField, Span, SpanOptions, Tracer } from '../base/tracer.ts';
+import { VERSION } from '../model/version.ts';
 
 export type { Attributes, ReadField, Span, SpanOptions, Tracer } from '../base/tracer.ts';
-
-const VERSION = '0.1.0';
 
 /** The name of the instrumentation scope. */
 const SCOPE = 'holdfast';

@@ -4,6 +4,7 @@
  *   const server = await serve({ engine, listen: { port: 2379 } });
  *   server.port; await server.drain(5_000);
  */
+
 import type { Server as HttpServer } from 'node:http';
 import { isIP, type Socket } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
@@ -13,6 +14,7 @@ import { systemClock } from '../base/node/system.ts';
 import type { Tracer } from '../base/tracer.ts';
 import type { DemoButtons } from '../http/console-api.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { VERSION } from '../model/version.ts';
 import type { GrpcServer } from '../wire/net/server/grpc-server.ts';
 import { DEFAULT_CONNECTIONS, type Http2Server, listen } from '../wire/net/server/server.ts';
 import { StoredAuthTokens } from './access/stored-tokens.ts';
@@ -251,7 +253,11 @@ class Running implements RunningServer {
         'access control is off, so --certificate-users has no effect: every client with a certificate may do everything',
       );
     }
-    this.#log('info', 'serving', { url: this.url, engine: options.engine.capabilities.name });
+    this.#log('info', 'serving', {
+      version: VERSION,
+      url: this.url,
+      engine: options.engine.capabilities.name,
+    });
   }
 
   async #listen(grpc: GrpcServer): Promise<Http2Server> {

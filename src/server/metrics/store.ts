@@ -8,6 +8,7 @@ import { abortAfter } from '../../base/clock.ts';
 import { collectors, type Reading } from '../../base/node/collectors.ts';
 import type { KvMetricsSnapshot, Status } from '../../kv/contract.ts';
 import { ALARM_NAMES } from '../../kv/model/status.ts';
+import { VERSION } from '../../model/version.ts';
 import type { Backend } from '../backend.ts';
 import { EMULATED_VERSION } from '../services/maintenance.ts';
 import { Durations, registerDurations } from './durations.ts';
@@ -90,6 +91,10 @@ export class StoreMetrics {
     };
     const version = (): Reading => [[{ server_version: EMULATED_VERSION }, 1]];
     return {
+      'holdfast_build_info{version}': [
+        'The version of Holdfast.',
+        () => [[{ version: VERSION }, 1]],
+      ],
       holdfast_revision: ['Newest revision answered.', revision],
       holdfast_leases: ['Live leases.', snapshot('leases')],
       holdfast_watchers: [
