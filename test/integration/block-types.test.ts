@@ -1,0 +1,41 @@
+/** Checks the types of every TypeScript block in the documents. `test/support/block-types.ts` has the rules. */
+import { readFileSync } from 'node:fs';
+import { beforeAll, expect, test } from 'vitest';
+import { listPages } from '../../scripts/markdown.ts';
+import { checkBlockTypes } from '../support/block-types.ts';
+
+const PLANTED = `~~~ts
+// program.ts
+import { connect } from 'holdfast';
+const hf = await connect('./locks', { tll: '5s' });
+~~~
+<!-- declare const id: number; -->
+~~~ts
+import { connect, openMemory } from 'holdfast';
+const lock = hf.lock(id);
+~~~
+~~~ts
+await lock.acquire();
+~~~`.replaceAll('~', '`');
+
+let errors: string[];
+const isPlanted = (error: string): boolean => error.startsWith('planted.md');
+
+beforeAll(async () => {
+  const pages = listPages().map((page) => [page, readFileSync(page, 'utf8')]);
+  errors = await checkBlockTypes({ ...Object.fromEntries(pages), 'planted.md': PLANTED });
+});
+
+test('every TypeScript block compiles against the packed package', () => {
+  const found = errors.filter((error) => !isPlanted(error));
+  expect(found.length, found.join('\n')).toBe(0);
+});
+
+test('control: a wrong import, option, argument and name are reported with their lines', () => {
+  expect(errors.filter(isPlanted)).toEqual([
+    expect.stringMatching(/:8: .*openMemory/),
+    expect.stringMatching(/:4: .*tll/s),
+    expect.stringMatching(/:9: .*number/),
+    expect.stringMatching(/:12: .*'lock'/),
+  ]);
+});
