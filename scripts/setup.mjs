@@ -3,41 +3,72 @@
  * clone.
  */
 import { spawnSync } from 'node:child_process';
-import { existsSync, readFileSync } from 'node:fs';
+import { cpSync, existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 
 const INSTALLED = 'node_modules/.package-lock.json';
 const NODE_MIN = [20, 19];
-const INSTALL_MS_MAX = 300_000;
+const INSTALL_MS_MAX = 600_000;
+/** Beside the dependencies: the compiler, what the console is made of, and the drivers for URLs. */
+const FOR_RUNNING = ['esbuild', 'preact', '@preact/signals', 'pg', 'ioredis'];
+
+const readJson = (file) => JSON.parse(readFileSync(file, 'utf8'));
 
 export function ensureInstalled() {
+  checkNode();
+  const { packages } = readJson('package-lock.json');
+  // Optional packages may be missing, because they may be for other platforms.
+  const paths = Object.keys(packages).filter((path) => path !== '' && !packages[path].optional);
+  if (areCurrent(paths)) return;
+  console.error(`installing the tools for building and testing (${paths.length} packages) …`);
+  npm('ci', '.');
+}
+
+/** Installs only what `npm start` needs, in the versions of the lock file. */
+export function ensureRunnable() {
+  // A developer keeps the other tools.
+  if (existsSync('node_modules/vitest')) return ensureInstalled();
+  checkNode();
+  const { dependencies, devDependencies } = readJson('package.json');
+  for (const name of FOR_RUNNING) dependencies[name] = devDependencies[name];
+  const names = Object.keys(dependencies);
+  if (areCurrent(names.map((name) => `node_modules/${name}`))) return;
+  console.error(`installing ${names.join(', ')} …`);
+  // npm cannot install a part of a project, so this part becomes a project of its own.
+  const project = join('.cache', 'start');
+  cpSync('package-lock.json', join(project, 'package-lock.json'));
+  writeFileSync(join(project, 'package.json'), JSON.stringify({ dependencies }));
+  npm('install', project);
+  rmSync('node_modules', { recursive: true, force: true });
+  renameSync(join(project, 'node_modules'), 'node_modules');
+}
+
+function checkNode() {
   const [major = 0, minor = 0] = process.versions.node.split('.').map(Number);
   if (major < NODE_MIN[0] || (major === NODE_MIN[0] && minor < NODE_MIN[1])) {
     stop(`Node ${NODE_MIN.join('.')} or newer is required; this is ${process.versions.node}`);
   }
-  if (isCurrent()) return;
-  console.error('installing npm packages …');
+}
+
+function npm(verb, cwd) {
   // No install script of a dependency is needed; see docs/adr/0004-toolchain.md.
-  const options = ['--ignore-scripts', '--no-audit', '--no-fund', '--loglevel=error'];
-  const run = spawnSync('npm', ['ci', ...options], {
-    stdio: ['ignore', 'ignore', 'inherit'],
+  const options = ['--ignore-scripts', '--no-audit', '--no-fund', '--loglevel=error', '--progress'];
+  // Standard output belongs to the command that follows.
+  const { status } = spawnSync('npm', [verb, ...options], {
+    cwd,
+    stdio: ['ignore', 2, 2],
     timeout: INSTALL_MS_MAX,
     shell: process.platform === 'win32',
   });
-  if (run.status !== 0) stop('npm ci failed, see above; check that the npm registry is reachable');
+  if (status !== 0) stop(`npm ${verb} failed, see above; check that the npm registry is reachable`);
 }
 
-/**
- * Returns whether every package of the lock file is installed in its version. Optional packages may
- * be missing, because they may be for other platforms.
- */
-function isCurrent() {
+function areCurrent(paths) {
   if (!existsSync(INSTALLED)) return false;
-  const packages = (file) => JSON.parse(readFileSync(file, 'utf8')).packages;
-  const installed = packages(INSTALLED);
-  return Object.entries(packages('package-lock.json')).every(
-    ([path, wanted]) =>
-      path === '' || wanted.optional || installed[path]?.version === wanted.version,
+  const [installed, wanted] = [INSTALLED, 'package-lock.json'].map(
+    (file) => readJson(file).packages,
   );
+  return paths.every((path) => installed[path]?.version === wanted[path].version);
 }
 
 function stop(message) {

@@ -105,7 +105,7 @@ test.each(['--version', '-v'])('%s prints the version of the package', async (fl
 test('without arguments it shows the commands, and starts no server', async () => {
   const { code, out } = await start().done;
   expect(code).toBe(0);
-  expect(out).toMatch(/^ {2}serve /m);
+  expect(out).toMatch(/Everyday commands:\n {2}run .*More commands:.*Servers +serve, /s);
 });
 
 describe('holdfast backup, restore and verify', () => {
@@ -399,5 +399,7 @@ test('a missing store is neither copied nor created', async () => {
 
 test('an unknown command is refused, help lists the commands', async () => {
   expect((await start('bogus').done).code).toBe(64);
-  expect((await start('--help').done).out).toMatch(/^ {2}serve /m);
+  expect((await start('--help').done).out).toMatch(
+    /Everyday commands:\n {2}run .*More commands:.*Servers +serve, /s,
+  );
 });

@@ -1,49 +1,52 @@
 /** The command `holdfast`. Each of its commands has a file of its own, which is loaded only when it is needed. */
+import type { Command as Commander, Help } from 'commander';
 import { VERSION } from '../model/version.ts';
 import { Command } from './command.ts';
 
 type Load = () => Promise<{ readonly command: Command }>;
 
-/** By the headings in the help. */
-const GROUPS: Readonly<Record<string, Readonly<Record<string, Load>>>> = {
-  'Run commands:': {
-    run: () => import('./locks/run.ts'),
-    lead: () => import('./locks/lead.ts'),
-    migrate: () => import('./migrate/migrate.ts'),
-    cooldown: () => import('./locks/cooldown.ts'),
-    cron: () => import('./schedules/cron.ts'),
-  },
-  'Locks by hand:': {
-    ls: () => import('./locks/ls.ts'),
+const EVERYDAY: Readonly<Record<string, Load>> = {
+  run: () => import('./locks/run.ts'),
+  lead: () => import('./locks/lead.ts'),
+  cron: () => import('./schedules/cron.ts'),
+  ls: () => import('./locks/ls.ts'),
+  console: () => import('./console.ts'),
+  doctor: () => import('./doctor/doctor.ts'),
+};
+
+/** The help has one line for each of these nouns. */
+const GROUPS: Readonly<Record<string, typeof EVERYDAY>> = {
+  Locks: {
     who: () => import('./locks/who.ts'),
-    console: () => import('./console.ts'),
     take: () => import('./locks/take.ts'),
     renew: () => import('./locks/renew.ts'),
     release: () => import('./locks/release.ts'),
     break: () => import('./locks/break.ts'),
     token: () => import('./locks/token.ts'),
+    cooldown: () => import('./locks/cooldown.ts'),
   },
-  'Values:': {
+  Values: {
     get: () => import('./keys/get.ts'),
     put: () => import('./keys/put.ts'),
     del: () => import('./keys/del.ts'),
     watch: () => import('./keys/watch.ts'),
   },
-  'Refuse stale writers:': {
+  Guards: {
     guard: () => import('./guards/guard.ts'),
     sql: () => import('./guards/sql.ts'),
+    migrate: () => import('./migrate/migrate.ts'),
     'seal-keys': () => import('./guards/seal-keys.ts'),
     witness: () => import('./witness/witness.ts'),
     keeper: () => import('./witness/keeper.ts'),
   },
-  'Server:': {
+  Servers: {
     serve: () => import('./serve/serve.ts'),
     api: () => import('./locks/api.ts'),
     user: () => import('./accounts/user.ts'),
     role: () => import('./accounts/role.ts'),
     tenant: () => import('./accounts/tenant.ts'),
   },
-  'Stores:': {
+  Stores: {
     backup: () => import('./store/backup.ts'),
     restore: () => import('./store/restore.ts'),
     verify: () => import('./store/verify.ts'),
@@ -51,10 +54,9 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, Load>>>> = {
     adopt: () => import('./store/adopt.ts'),
     advance: () => import('./store/advance.ts'),
   },
-  'Help:': {
+  Tools: {
     demo: () => import('./demo.ts'),
     lab: () => import('./lab.ts'),
-    doctor: () => import('./doctor/doctor.ts'),
     completion: () => import('./completion.ts'),
   },
 };
@@ -70,13 +72,32 @@ export async function loadProgram(named = ''): Promise<Command> {
   const program = new Command('holdfast')
     .description(DESCRIPTION)
     .version(VERSION, '-v, --version');
-  const isKnown = Object.values(GROUPS).some((group) => Object.hasOwn(group, named));
-  const needsAll = named === 'completion' || !(isKnown || ['-v', '--version'].includes(named));
-  for (const [heading, group] of Object.entries(GROUPS)) {
-    program.commandsGroup(heading);
-    for (const [name, load] of Object.entries(group)) {
-      if (needsAll || name === named) program.addCommand((await load()).command);
-    }
+  const all: typeof EVERYDAY = Object.assign({}, EVERYDAY, ...Object.values(GROUPS));
+  const needsAll =
+    named === 'completion' || !(Object.hasOwn(all, named) || ['-v', '--version'].includes(named));
+  for (const [name, load] of Object.entries(all)) {
+    if (needsAll || name === named) program.addCommand((await load()).command);
   }
-  return program.helpCommand('help [command]', 'show this list, or the options of a command');
+  return program
+    .configureHelp({ ...program.configureHelp(), formatHelp })
+    .helpCommand('help [command]', 'show this list, or the options of a command');
+}
+
+function formatHelp({ commands }: Commander, help: Help): string {
+  const line = (term: string, text: string): string => help.formatItem(term, 8, text, help);
+  const everyday = commands.filter((one) => Object.hasOwn(EVERYDAY, one.name()));
+  return `Usage: holdfast COMMAND [options]
+
+${DESCRIPTION}
+
+Everyday commands:
+${everyday.map((one) => line(one.name(), help.subcommandDescription(one))).join('\n')}
+
+More commands:
+${Object.entries(GROUPS)
+  .map(([noun, group]) => line(noun, Object.keys(group).join(', ')))
+  .join('\n')}
+
+--url or HOLDFAST_URL says where the locks are. --version prints the version.
+`;
 }

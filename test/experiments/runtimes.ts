@@ -6,6 +6,7 @@
  *
  * The runtimes and Next.js are kept in `.cache/runtimes`. `--only bun` selects runtimes by a part of their names.
  */
+
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { cpSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -13,6 +14,7 @@ import { dirname, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { build } from 'esbuild';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
+import { pack } from '../../scripts/packed.mjs';
 import { errorMessage } from '../../src/model/errors.ts';
 import { freePort } from '../support/servers/daemon.ts';
 import { startPostgres } from '../support/servers/postgres.ts';
@@ -57,7 +59,7 @@ async function run({ scratch, options, cleanup, log }: Context): Promise<Report>
     name.includes(`${options.only ?? ''}`),
   );
   if (chosen.length === 0) throw new Error(`--only takes ${Object.keys(RUNTIMES).join('; ')}`);
-  await installPackage(scratch);
+  await installPackage();
   const server = await startPostgres();
   cleanup(() => server.stop());
   const outcomes: Outcome[] = [];
@@ -84,10 +86,8 @@ async function run({ scratch, options, cleanup, log }: Context): Promise<Report>
   };
 }
 
-async function installPackage(scratch: string): Promise<void> {
-  await execute('npm', ['run', 'build'], { cwd: '.' });
-  const pack = ['pack', '--silent', '--pack-destination', scratch];
-  const holdfast = `file:${join(scratch, await execute('npm', pack, { cwd: '.' }))}`;
+async function installPackage(): Promise<void> {
+  const holdfast = `file:${await pack()}`;
   const manifest = JSON.stringify({ type: 'module', dependencies: { ...PACKAGES, holdfast } });
   for (const [name, text] of Object.entries({ ...FILES, 'package.json': manifest })) {
     mkdirSync(dirname(join(PROJECT, name)), { recursive: true });

@@ -1,4 +1,5 @@
 /** Applications that mount the console behind a login: read-only at `/admin/locks`, and with actions at `/admin/control`. */
+
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { cpSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -9,8 +10,8 @@ import { getRequestListener } from '@hono/node-server';
 import express from 'express';
 import fastify from 'fastify';
 import { Hono } from 'hono';
-import { bundle } from '../../../scripts/bundle.mjs';
 import type { Context } from '../../../scripts/experiment.ts';
+import { pack } from '../../../scripts/packed.mjs';
 import { listenAt } from '../../../src/cli/metrics-server.ts';
 import { consoleHandler, toNodeHandler } from '../../../src/http/index.ts';
 import { freePort } from '../../support/servers/daemon.ts';
@@ -80,9 +81,7 @@ const nextRoute = (options: string): string => `import { connect } from 'holdfas
   export { handle as GET, handle as POST };`;
 
 async function buildNext(scratch: string): Promise<void> {
-  const error = await bundle();
-  if (error !== undefined) throw new Error(error);
-  const holdfast = `file:${join(scratch, await npm('.', 'pack', '--silent', '--pack-destination', scratch))}`;
+  const holdfast = `file:${await pack()}`;
   const files = {
     'package.json': JSON.stringify({
       type: 'module',

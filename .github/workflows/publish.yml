@@ -1,0 +1,32 @@
+# Publishes a tag such as v1.0.0. npm must know this workflow as a trusted publisher of the package.
+name: publish
+on:
+  push:
+    tags: ["v*"]
+permissions:
+  contents: read
+
+jobs:
+  test:
+    uses: ./.github/workflows/test.yml
+
+  publish:
+    needs: test
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    environment: npm
+    permissions:
+      contents: read
+      id-token: write
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+      - name: Compare the tag with the version
+        run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
+      - name: Name the repository, as provenance requires
+        run: |
+          url="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
+          npm pkg set repository.type=git "repository.url=git+$url.git" "homepage=$url" "bugs=$url/issues"
+      - run: npm publish --provenance --tag ${{ contains(github.ref_name, '-') && 'next' || 'latest' }}

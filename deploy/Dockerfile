@@ -1,0 +1,26 @@
+# In the root of the repository: docker build -f deploy/Dockerfile -t holdfast:1.0.0-rc.1 .
+FROM node:22-bookworm-slim AS build
+WORKDIR /build
+COPY package.json package-lock.json ./
+RUN npm ci --ignore-scripts --no-audit --no-fund
+COPY . ./
+RUN npm pack --silent
+RUN npm install --global --prefix /opt/holdfast --ignore-scripts ./holdfast-*.tgz
+
+FROM node:22-bookworm-slim
+COPY --from=build /opt/holdfast /opt/holdfast
+RUN install -d -o 1000 -g 1000 /var/lib/holdfast
+ENV PATH=/opt/holdfast/bin:$PATH
+ENV HOLDFAST_ENGINE=/var/lib/holdfast/store
+ENV HOLDFAST_LISTEN=0.0.0.0:2379
+ENV HOLDFAST_METRICS_LISTEN=0.0.0.0:9090
+ENV HOLDFAST_CERT=/etc/holdfast/server/tls.crt
+ENV HOLDFAST_KEY=/etc/holdfast/server/tls.key
+ENV HOLDFAST_CLIENT_CA=/etc/holdfast/server/ca.crt
+# A number, because Kubernetes cannot tell whether a name is root.
+USER 1000:1000
+VOLUME /var/lib/holdfast
+EXPOSE 2379 9090
+HEALTHCHECK CMD node -e "fetch('http://127.0.0.1:9090/readyz').then(({ ok }) => process.exit(ok ? 0 : 1))"
+ENTRYPOINT ["holdfast"]
+CMD ["serve"]

@@ -1,0 +1,73 @@
+# One Holdfast server on a volume. It needs the Secret holdfast-tls, with tls.crt, tls.key and ca.crt.
+apiVersion: v1
+kind: Service
+metadata:
+  name: holdfast
+spec:
+  # Only the first pod: a second one would have a store of its own, and grant the same locks.
+  selector:
+    statefulset.kubernetes.io/pod-name: holdfast-0
+  ports:
+    - { name: client, port: 2379, targetPort: client }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: holdfast
+spec:
+  replicas: 1
+  serviceName: holdfast
+  selector:
+    matchLabels: { app.kubernetes.io/name: holdfast }
+  template:
+    metadata:
+      labels: { app.kubernetes.io/name: holdfast }
+    spec:
+      automountServiceAccountToken: false
+      # The server reads its options from the variables HOLDFAST_….
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      containers:
+        - name: holdfast
+          image: holdfast:1.0.0-rc.1 # build deploy/Dockerfile, and name your registry here
+          ports:
+            - { name: client, containerPort: 2379 }
+            - { name: metrics, containerPort: 9090 }
+          startupProbe:
+            httpGet: { path: /livez, port: metrics }
+            periodSeconds: 1
+            failureThreshold: 120
+          livenessProbe:
+            httpGet: { path: /livez, port: metrics }
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet: { path: /readyz, port: metrics }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          # No limit for the processor, because a throttled server renews leases late.
+          resources:
+            requests: { cpu: 250m, memory: 512Mi }
+            limits: { memory: 2Gi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/holdfast }
+            - { name: tls, mountPath: /etc/holdfast/server, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
+      volumes:
+        - { name: tls, secret: { secretName: holdfast-tls } }
+        - { name: tmp, emptyDir: {} }
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        # A block volume: the store refuses network file systems.
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 10Gi }
