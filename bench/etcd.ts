@@ -6,6 +6,7 @@
  * release. Our client keeps one lease and needs two transactions, which it batches with those of
  * other locks. The third contender sends two bare transactions without batching.
  */
+
 import { Etcd3 } from 'etcd3';
 import type { Context, Experiment } from '../scripts/experiment.ts';
 import { connect } from '../src/client/client.ts';
@@ -18,6 +19,8 @@ import {
   type Rate,
   transactionCycle,
 } from './support/cycles.ts';
+import { WAITERS } from './support/lock-clients.ts';
+import { readVersion } from './support/versions.ts';
 
 const AT_ONCE = [1, 64] as const;
 const ROUNDS = 3;
@@ -67,11 +70,15 @@ export const experiment: Experiment = {
         ).toFixed(2),
       );
     }
-    const [shortMs, longMs] = [await measureHandOver(url, 8), await measureHandOver(url, 1_000)];
-    results['hand-over, 8 waiters: median ms'] = Number(shortMs.toFixed(2));
-    results['hand-over, 1,000 waiters: median ms'] = Number(longMs.toFixed(2));
-    const ok = results['64 at once: times etcd3']! >= TIMES_MIN && longMs <= SLOWDOWN_MAX * shortMs;
-    return { ok, results, control: {} };
+    const timesMs: number[] = [];
+    for (const length of WAITERS) {
+      timesMs.push(await measureHandOver(url, length));
+      results[`handover with ${length} waiters, median ms`] = Number(timesMs.at(-1)!.toFixed(2));
+    }
+    const ok =
+      results['64 at once: times etcd3']! >= TIMES_MIN &&
+      timesMs.at(-1)! <= SLOWDOWN_MAX * timesMs[0]!;
+    return { ok, results: { etcd3: readVersion('etcd3'), ...results }, control: {} };
   },
 };
 

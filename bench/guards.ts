@@ -3,8 +3,8 @@
  * a time and 16 at once on separate resources. The guard's mark is durable even where the plain
  * write is not.
  */
+
 import { once } from 'node:events';
-import { writeFileSync } from 'node:fs';
 import { open as openFile, rename } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import { type AddressInfo, createConnection, createServer as createDevice } from 'node:net';
@@ -18,11 +18,13 @@ import { guardObjects } from '../src/guard/object/index.ts';
 import { guardPostgres } from '../src/guard/postgres/index.ts';
 import { guardRedis } from '../src/guard/redis/index.ts';
 import { guardStream } from '../src/guard/stream/index.ts';
+import { quantile } from '../test/experiments/support/child.ts';
 import { listen } from '../test/support/listening.ts';
 import { ObjectServer } from '../test/support/servers/object-server.ts';
 import { startPostgres } from '../test/support/servers/postgres.ts';
 import { startRedis } from '../test/support/servers/redis.ts';
-import { type Cycle, measureRate, type Rate } from './support/cycles.ts';
+import { type Cycle, measureRate } from './support/cycles.ts';
+import { noteIn } from './support/lock-clients.ts';
 
 interface Pair {
   readonly name: string;
@@ -40,59 +42,37 @@ export const experiment: Experiment = {
   about: 'a guarded against a plain write, for each guard',
   needs: { initdb: 'postgresql-15', 'redis-server': 'redis-server' },
   async run(context) {
-    const ms = context.options.quick ? 400 : 2_000;
-    const rows: string[] = [];
-    const results: Record<string, number> = {};
+    const ms = context.options.quick ? 150 : 700;
+    const results: Record<string, number | string> = {};
+    const note = noteIn(results, context);
     for (const make of [redis, file, http, proxy, object, stream, postgres]) {
       if ((context.options.guard ?? make.name) !== make.name) continue;
       for (const pair of await make(context)) {
+        results[`${pair.name}: the plain write`] = pair.against;
         for (const atOnce of AT_ONCE) {
-          const rate = async (write: Cycle): Promise<Rate> => {
-            await measureRate(write, atOnce, ms / 5);
-            return await measureRate(write, atOnce, ms);
-          };
-          const [plain, guarded] = [await rate(pair.plain), await rate(pair.guarded)];
-          const ratio = Number((guarded.perSecond / plain.perSecond).toFixed(2));
-          const name = `${pair.name}, ${atOnce} at once`;
-          results[`${name}: × plain`] = ratio;
-          results[`${name}: guarded/s`] = Math.round(guarded.perSecond);
-          const cells = [
-            pair.name,
-            pair.against,
-            atOnce,
-            `${Math.round(plain.perSecond)}/s, ${plain.medianMs.toFixed(2)} ms`,
-            `${Math.round(guarded.perSecond)}/s, ${guarded.medianMs.toFixed(2)} ms`,
-            ratio.toFixed(2),
-          ];
-          rows.push(`| ${cells.join(' | ')} |`);
-          context.log(rows.at(-1)!);
+          const [plain, guarded] = await measureInTurns([pair.plain, pair.guarded], atOnce, ms);
+          note(`${pair.name}, ${atOnce} at once: guarded/s`, guarded!);
+          note(`${pair.name}, ${atOnce} at once: × plain`, guarded! / plain!);
         }
       }
     }
-    if (!context.options.quick && !context.options.guard)
-      writeFileSync('bench/results/guards.md', report(rows));
     return { ok: true, results, control: {} };
   },
 };
 
-function report(rows: readonly string[]): string {
-  return [
-    '## The cost of guards',
-    '',
-    '`npm run bench -- guards`. Each row compares a plain write with the same write through the guard: writes per second, and',
-    'the median time of one. Clients and servers share the cores. What the guards add:',
-    '',
-    '- PostgreSQL: an update of the row of the mark, and no round trip.',
-    '- Redis: a script that fences, and one that compares the marks and records the run so that a second copy of it does nothing.',
-    '- File: a lock between the processes. A new token is synced twice: for its fence, and for its first write.',
-    '- HTTP: a file for each running request, by which other processes find it. By default the proxy also opens a connection for each.',
-    '- Object: five requests instead of one.',
-    '',
-    '| guard | plain write | at once | plain | guarded | ratio |',
-    '|---|---|---|---|---|---|',
-    ...rows,
-    '',
-  ].join('\n');
+/** The median rate of three rounds, after a warm-up. */
+async function measureInTurns(
+  writes: readonly Cycle[],
+  atOnce: number,
+  ms: number,
+): Promise<number[]> {
+  const rates = writes.map((): number[] => []);
+  for (const write of writes) await measureRate(write, atOnce, ms / 2);
+  for (let round = 0; round < 3; round++) {
+    for (const [at, write] of writes.entries())
+      rates[at]!.push((await measureRate(write, atOnce, ms)).perSecond);
+  }
+  return rates.map((all) => quantile(all, 0.5));
 }
 
 async function postgres(context: Context): Promise<Pair[]> {

@@ -3,6 +3,7 @@
  * and server with redlock on one Redis that syncs every write. Also measures the handover time in
  * long queues, and a program that takes one lock and exits.
  */
+
 import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -14,10 +15,10 @@ import type { Engine } from '../src/engine/contract.ts';
 import { DirectoryEngine } from '../src/engine/directory/engine.ts';
 import { freePort } from '../test/support/servers/daemon.ts';
 import { startHoldfast } from './support/holdfast-server.ts';
+import { WAITERS } from './support/lock-clients.ts';
 import { measureOneLock, type OneLock } from './support/one-lock.ts';
 
 const OUTSTANDING = [1, 64, 512];
-const WAITERS = [8, 100, 1_000];
 const HANDOVERS = 80;
 const HANDOVER_TURNS = 4;
 const TTL_MS = 60_000;

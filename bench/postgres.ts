@@ -2,7 +2,7 @@ import type { Experiment } from '../scripts/experiment.ts';
 import { startPgBouncer, startPostgres } from '../test/support/servers/postgres.ts';
 import { type Design, LEASE_TABLE, PROGRAM } from './postgres/designs.ts';
 import type { Work } from './support/lock-client.ts';
-import { Clients, noteIn, type Side } from './support/lock-clients.ts';
+import { Clients, noteIn } from './support/lock-clients.ts';
 
 interface Row extends Work {
   readonly clients: number;
@@ -63,11 +63,7 @@ export const experiment: Experiment = {
         );
     }
 
-    const queue: Side = { clients: 8, isContended: true, design: 'holdfast', url: server.url };
-    const [short, long] = await clients.compare([queue, { ...queue, atOnce: 125 }]);
-    const ratio =
-      note('hand-over with 1,000 waiters, ms', long!.handOverMs) /
-      note('hand-over with 8, ms', short!.handOverMs);
+    const ratio = await clients.compareQueues(server.url, note);
     met.push(note(`hand-over, 1,000 ÷ 8 (≤ ${LONG_QUEUE_MAX})`, ratio) <= LONG_QUEUE_MAX);
     return { ok: true, meetsTargets: met.every(Boolean), results, control: {} };
   },

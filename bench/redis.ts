@@ -2,12 +2,13 @@
  * Compares locks on Redis with redlock and redis-semaphore. Each client is a process. `1×64` is one client with 64
  * locks at a time. Redis has no persistence.
  */
-import { readFileSync } from 'node:fs';
+
 import type { Experiment } from '../scripts/experiment.ts';
 import { startRedis, startReplica } from '../test/support/servers/redis.ts';
 import { type Design, PROGRAM } from './redis/designs.ts';
 import type { Work } from './support/lock-client.ts';
 import { Clients, noteIn } from './support/lock-clients.ts';
+import { readVersion } from './support/versions.ts';
 
 interface Row extends Work {
   readonly clients: number;
@@ -21,6 +22,7 @@ const ROWS: Readonly<Record<string, Row>> = {
   '1×1': { clients: 1, rateMin: 0.5 },
   'one lock': { clients: 16, isContended: true, holdMs: 1, pauseMs: 5, rateMin: 2, waitMax: 0.15 },
 };
+const DESIGNS: readonly Design[] = ['holdfast', 'redlock', 'redis-semaphore', 'holdfast/redlock'];
 const ROUND_MS = 1_300;
 
 export const experiment: Experiment = {
@@ -45,7 +47,7 @@ export const experiment: Experiment = {
     const met: boolean[] = [];
 
     for (const [name, row] of Object.entries(ROWS)) {
-      const designs: Design[] = ['holdfast', 'redlock', 'redis-semaphore', 'holdfast/redlock'];
+      const designs = [...DESIGNS];
       // Without contention, redlock never retries.
       if (row.isContended) designs.push('redlock, 5 ms');
       const figures = await clients.compare([
@@ -68,10 +70,14 @@ export const experiment: Experiment = {
             waitMax,
         );
     }
+    await clients.compareQueues(server.url, note);
+    for (const count of [8, 32]) {
+      const figures = await clients.compare(
+        DESIGNS.map((design) => ({ clients: count, design, url: server.url })),
+      );
+      for (const [at, design] of DESIGNS.entries())
+        note(`${count}×1: ${design}, cycles/s`, figures[at]!.perSecond);
+    }
     return { ok: true, meetsTargets: met.every(Boolean), results, control: {} };
   },
 };
-
-function readVersion(name: string): string {
-  return JSON.parse(readFileSync(`node_modules/${name}/package.json`, 'utf8')).version;
-}

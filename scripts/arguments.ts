@@ -8,7 +8,7 @@ export interface Arguments {
 }
 
 /** Options that never take a value, so the following word is not theirs. */
-const FLAGS = new Set(['long', 'quick', 'json', 'list', 'all']);
+const FLAGS = new Set(['long', 'quick', 'json', 'list', 'all', 'save']);
 
 export function parseArguments(args: readonly string[]): Arguments {
   const words: string[] = [];

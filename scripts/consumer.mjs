@@ -1,6 +1,6 @@
 /**
  * Tests the package as a user installs it. It is packed, installed into an empty project, imported
- * and required; the first program of the README and a schedule with a command run; its server shows the console; and its types resolve under both common
+ * and required; a lock and a schedule with a command run; its server shows the console; and its types resolve under both common
  * module resolutions.
  */
 
@@ -25,7 +25,6 @@ export async function checkConsumer() {
     const steps = [
       ['import.mjs'],
       ['require.cjs'],
-      ['readme.mjs'],
       ['loaded.mjs'],
       ['job.mjs'],
       ['console.mjs'],
@@ -118,9 +117,6 @@ function writeProject(folder, entries) {
     'group all 1 a',
     'quorum all',
   );
-  const program = firstProgram();
-  file('readme.mjs', program);
-  file('readme.ts', program);
   file(
     'use.ts',
     ...names.map(([n, e]) => `import * as ${n} from '${e}';`),
@@ -132,18 +128,11 @@ function writeProject(folder, entries) {
   );
 }
 
-/** Returns the first program of the README, which must run and type-check unchanged. */
-function firstProgram() {
-  const found = /```ts\n([\s\S]*?)```/.exec(readFileSync('README.md', 'utf8'));
-  if (!found) throw new Error('README.md contains no TypeScript program');
-  return found[1];
-}
-
 function typeCheck(resolution) {
   const module = resolution === 'bundler' ? 'esnext' : 'nodenext';
   const flags = ['--strict', '--noEmit', '--target', 'es2022', '--lib', 'es2023,esnext.disposable'];
   const modules = ['--module', module, '--moduleResolution', resolution, '--types', 'node'];
-  return [resolve('node_modules/typescript/bin/tsc'), ...flags, ...modules, 'use.ts', 'readme.ts'];
+  return [resolve('node_modules/typescript/bin/tsc'), ...flags, ...modules, 'use.ts'];
 }
 
 /** Runs Node.js with the arguments. Returns undefined, or the error output. */

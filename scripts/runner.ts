@@ -1,12 +1,14 @@
 /**
  * Runs one experiment of `test/experiments/` or `bench/`, or one example of `examples/`. See experiment.ts.
  */
+
 import { existsSync } from 'node:fs';
 import { mkdtemp, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { extname, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { type Arguments, parseArguments } from './arguments.ts';
+import { saveReport } from './benchmarks/saved.ts';
 import { bundled } from './bundled.ts';
 import type { Context, Experiment, Report, Story } from './experiment.ts';
 import { install } from './packages.mjs';
@@ -125,6 +127,7 @@ async function run(kind: Kind, name: string, given: Arguments): Promise<number> 
     print('control: ', report.control);
   }
   if (given.options.json) console.log(JSON.stringify({ name, ...report }));
+  if (kind === 'bench' && given.options.save) saveReport(name, experiment.about, report);
   if (!report.ok) return 1;
   return report.meetsTargets === false ? BELOW_TARGET : 0;
 }

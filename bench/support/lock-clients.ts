@@ -4,7 +4,9 @@ import type { Context } from '../../scripts/experiment.ts';
 import { ask, quantile, startChild } from '../../test/experiments/support/child.ts';
 import { type Load, machineMs, type Sample } from './lock-client.ts';
 
-export type Side = Omit<Load, 'untilMs'> & { readonly clients: number };
+export const WAITERS: readonly number[] = [8, 96, 1_000];
+
+type Side = Omit<Load, 'untilMs'> & { readonly clients: number };
 type Figures = Record<'perSecond' | 'waitMs' | 'handOverMs', number>;
 
 /** Returns a function that prints a figure, adds it to the results, and returns it. */
@@ -49,6 +51,24 @@ export class Clients {
         handOverMs: median('handOverMs'),
       };
     });
+  }
+
+  /** Returns how many times as long a hand-over takes in the longest queue as in the shortest. */
+  async compareQueues(url: string, note: ReturnType<typeof noteIn>): Promise<number> {
+    const clients = 8;
+    const figures = await this.compare(
+      WAITERS.map((length) => ({
+        clients,
+        atOnce: length / clients,
+        isContended: true,
+        design: 'holdfast',
+        url,
+      })),
+    );
+    const timesMs = figures.map(({ handOverMs }, at) =>
+      note(`handover with ${WAITERS[at]} waiters, median ms`, handOverMs),
+    );
+    return timesMs.at(-1)! / timesMs[0]!;
   }
 
   async #measure({ clients, ...load }: Side): Promise<Figures> {

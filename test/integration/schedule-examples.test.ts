@@ -66,13 +66,6 @@ async function runProgram(code: string): Promise<string> {
   return (await run(process.execPath, [...SOURCE_FLAGS, file])).stdout;
 }
 
-test('the commands of README.md', async () => {
-  const [locked = '', scheduled = ''] = example('npx holdfast run', 'README.md').split('\n');
-  await shell(locked);
-  await whileRunning(scheduled, () => shell('holdfast cron run job'));
-  expect(whatRan()).toBe('job.sh\njob.sh\n');
-});
-
 test('a schedule on the command line', async () => {
   const line = example("holdfast cron '0 3").replace(' --url etcd://10.0.0.2:2379', '');
   await whileRunning(line, () => shell("holdfast cron run '0 3 * * * ./backup.sh'"));

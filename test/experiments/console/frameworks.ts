@@ -80,7 +80,7 @@ const nextRoute = (options: string): string => `import { connect } from 'holdfas
   }
   export { handle as GET, handle as POST };`;
 
-async function buildNext(scratch: string): Promise<void> {
+async function buildNext(): Promise<void> {
   const holdfast = `file:${await pack()}`;
   const files = {
     'package.json': JSON.stringify({
@@ -102,7 +102,7 @@ async function buildNext(scratch: string): Promise<void> {
 }
 
 async function startNext({ scratch, cleanup }: Context, url: string): Promise<string> {
-  await buildNext(scratch);
+  await buildNext();
   // As in a container, the server has only the files that the build has found.
   const folder = join(scratch, 'next');
   cpSync(join(PROJECT, '.next/standalone'), folder, { recursive: true, verbatimSymlinks: true });

@@ -1,0 +1,134 @@
+/** The pages and charts that show the saved figures. */
+import { drawBars, type Groups } from './chart.ts';
+import { listSaved, readFigure, readSaved } from './saved.ts';
+import { targetsTable } from './targets.ts';
+
+type Names = Readonly<Record<string, string>>;
+
+const GENERATED = '<!-- Made by `npm run docs`; edit its source instead. -->';
+const METHOD = `Clients and servers share two virtual cores. The sides take turns within one run, so compare their ratios; these can
+differ by a quarter between runs. A *cycle* is an acquire and its release. \`8×1\` is eight processes with one lock each,
+and \`1×64\` is one process with 64. A *lease row* is an upsert and a delete: durable, but without a token or a queue.`;
+
+const LOADS = {
+  '1 process': '1×1',
+  '8 processes': '8×1',
+  '32 processes': '32×1',
+  '1 process, 64 locks at once': '1×64',
+};
+const ON_REDIS = {
+  Holdfast: 'holdfast',
+  'holdfast/redlock': 'holdfast/redlock',
+  redlock: 'redlock',
+  'redis-semaphore': 'redis-semaphore',
+};
+const CONTENDERS = { ...ON_REDIS, 'redlock, retry 5 ms': 'redlock, 5 ms' };
+
+export const BENCHMARK_DOCUMENTS: Readonly<Record<string, () => string>> = {
+  'bench/RESULTS.md': allFigures,
+  'docs/benchmarks.md': overview,
+  'docs/charts/postgres.svg': () =>
+    drawBars(
+      'Cycles a second on PostgreSQL (more is better)',
+      readGroups(
+        { ...LOADS, '8 processes want one lock': 'one lock' },
+        { Holdfast: '', 'lease row': 'lease row, ', 'advisory lock': 'advisory lock, ' },
+        (load, side) => `postgres/${load}: ${side}cycles/s`,
+      ),
+    ),
+  'docs/charts/redis.svg': () =>
+    drawBars(
+      'Cycles a second on Redis (more is better)',
+      readGroups(LOADS, ON_REDIS, (load, side) => `redis/${load}: ${side}, cycles/s`),
+    ),
+  'docs/charts/contention.svg': () =>
+    drawBars(
+      '16 processes want one lock on Redis',
+      readGroups(
+        {
+          'Cycles a second (more is better)': 'cycles/s',
+          '99th percentile of the wait, in ms (less is better)': 'p99 wait, ms',
+        },
+        CONTENDERS,
+        (figure, side) => `redis/one lock: ${side}, ${figure}`,
+      ),
+    ),
+  'docs/charts/waiters.svg': () =>
+    drawBars(
+      'From a release to the next grant, in ms (less is better)',
+      readGroups(
+        {
+          'Holdfast on a directory': 'locks',
+          'Holdfast on Redis': 'redis',
+          'Holdfast on PostgreSQL': 'postgres',
+          'Holdfast on etcd': 'etcd',
+        },
+        { '8 waiters': '8', '96 waiters': '96', '1,000 waiters': '1000' },
+        (benchmark, waiters) => `${benchmark}/handover with ${waiters} waiters, median ms`,
+      ),
+    ),
+};
+
+function readGroups(
+  groups: Names,
+  bars: Names,
+  pathOf: (group: string, bar: string) => string,
+): Groups {
+  const map = <T>(names: Names, read: (name: string) => T): Record<string, T> =>
+    Object.fromEntries(Object.entries(names).map(([label, name]) => [label, read(name)]));
+  return map(groups, (group) => map(bars, (bar) => Number(readFigure(pathOf(group, bar)))));
+}
+
+function overview(): string {
+  const versions = (...paths: string[]): string =>
+    paths.map((path) => `${path.split('/')[1]} ${readFigure(path)}`).join(', ');
+  return `${GENERATED}
+
+# Benchmarks
+
+Tokens and a fair queue have a price: a free lock is slower than with redlock or an advisory lock. In return, the longest
+waits for a contended lock are much shorter than with locks that retry.
+
+${METHOD}
+
+## PostgreSQL
+
+![Cycles a second of Holdfast, a lease row and advisory locks, by the number of clients](charts/postgres.svg)
+
+${versions('postgres/PostgreSQL')}. Advisory locks write nothing to disk, and have no token. The locks of one Holdfast client share their commits.
+
+## Redis
+
+![Cycles a second of Holdfast, redlock and redis-semaphore, by the number of clients](charts/redis.svg)
+
+![Rate and waiting time with one contended lock](charts/contention.svg)
+
+${versions('redis/Redis', 'redis/ioredis', 'redis/redlock', 'redis/redis-semaphore')}; no persistence. The contended lock is held for 1 ms, with 5 ms
+between the attempts of a process. The adapter \`holdfast/redlock\` needs a session for each lock, so use \`hf.lock\` where speed matters.
+
+## Long queues
+
+![The time of a hand-over, by engine and number of waiters](charts/waiters.svg)
+
+On Redis and PostgreSQL the waiters are in eight processes, and otherwise in one.
+
+## Our targets
+
+${targetsTable()}
+
+The further peers are ${versions('server/etcd', 'etcd/etcd3')}, proper-lockfile 4.1.2, and redlock 4.2.0 for \`appendfsync always\`.
+[All figures](../bench/RESULTS.md) name the commands that measure them.
+`;
+}
+
+function allFigures(): string {
+  const sections = listSaved().map((name) => {
+    const { about, setting, figures } = readSaved(name);
+    const rows = Object.entries(figures).map(
+      ([key, value]) =>
+        `| ${key} | ${typeof value === 'number' ? value.toLocaleString('en-US') : value} |`,
+    );
+    return `## ${name}\n\n\`npm run bench -- ${name}\`: ${about}. ${setting}.\n\n| figure | measured |\n|---|--:|\n${rows.join('\n')}`;
+  });
+  return `${GENERATED}\n\n# All figures\n\n${METHOD}\n\n${targetsTable()}\n\n${sections.join('\n\n')}\n`;
+}

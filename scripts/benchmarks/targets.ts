@@ -1,0 +1,82 @@
+/** The targets of the product, each with the figure that decides it. */
+import { readFigure } from './saved.ts';
+
+type Target = readonly [work: string, figure: string, bound: `${'≥' | '≤'} ${number}`];
+
+/** By what the figure is divided. */
+const TARGETS: Readonly<Record<string, readonly Target[]>> = {
+  'lease row': [
+    ['PostgreSQL, cycles 1×1', 'postgres/1×1: ÷ lease row', '≥ 0.5'],
+    ['PostgreSQL, cycles 8×1', 'postgres/8×1: ÷ lease row', '≥ 0.45'],
+    ['PostgreSQL, cycles 32×1', 'postgres/32×1: ÷ lease row', '≥ 0.4'],
+    ['PostgreSQL, cycles 1×64', 'postgres/1×64: ÷ lease row', '≥ 2'],
+    ['PostgreSQL, one lock, 8 clients: rate', 'postgres/one lock: ÷ lease row', '≥ 0.7'],
+    ['… p99 wait', 'postgres/one lock: p99 wait ÷ lease row', '≤ 0.3'],
+    ['PgBouncer, cycles 8×1', 'postgres/PgBouncer, 8×1: ÷ lease row', '≥ 0.35'],
+    ['PgBouncer, one lock', 'postgres/PgBouncer, one lock: ÷ lease row', '≥ 0.4'],
+    [
+      'PgBouncer, connect, cycle, close',
+      'postgres/PgBouncer, connect, cycle, close: ÷ lease row',
+      '≥ 0.3',
+    ],
+  ],
+  'plain transaction': [
+    ['guarded transactions, 1 at once', 'guards/postgres, 1 at once: × plain', '≥ 0.5'],
+    ['guarded transactions, 16 at once', 'guards/postgres, 16 at once: × plain', '≥ 0.4'],
+  ],
+  redlock: [
+    ['Redis, cycles 1×64', 'redis/1×64: ÷ redlock', '≥ 1.5'],
+    ['Redis, cycles 1×1', 'redis/1×1: ÷ redlock', '≥ 0.5'],
+    ['Redis, one lock, 16 clients: rate', 'redis/one lock: ÷ redlock', '≥ 2'],
+    ['… p99 wait', 'redis/one lock: p99 wait ÷ redlock', '≤ 0.15'],
+  ],
+  'redlock, `appendfsync always`': [
+    ['directory, cycles 1×64', 'locks/throughput against redlock, 64 at once', '≥ 2'],
+    [
+      'server, cycles 1×64',
+      'locks/throughput through our server against redlock, 64 at once',
+      '≥ 1',
+    ],
+  ],
+  'proper-lockfile': [
+    [
+      'one lock and exit: CPU above bare Node.js',
+      'locks/one lock and exit, CPU against proper-lockfile 4.1.2',
+      '≤ 3',
+    ],
+  ],
+  'npm `etcd3`': [['etcd, cycles 1×64', 'etcd/64 at once: times etcd3', '≥ 15']],
+  etcd: [
+    ['server with TLS and a login: Txn 1×64', 'server/TLS and login: Txn/s 1x64: ratio', '≥ 3'],
+    ['… Range 1×64', 'server/TLS and login: Range/s 1x64: ratio', '≥ 4'],
+    ['… CPU for a list of 500 objects', 'server/TLS and login: CPU ms for a list: ratio', '≤ 2'],
+  ],
+  '': [
+    ['queries a second of a client that holds nothing', 'costs/idle queries/s', '≤ 0'],
+    [
+      'one lock and exit: bytes left on disk',
+      'locks/one lock and exit, bytes left on disk',
+      '≤ 2000000',
+    ],
+    ['ms from a due tick to its job, directory', 'costs/tick delay on a directory, ms', '≤ 20'],
+    ['… PostgreSQL', 'costs/tick delay on PostgreSQL, ms', '≤ 20'],
+    ['the package, unpacked: MB', 'costs/package, MB', '≤ 5'],
+    ['… files', 'costs/package, files', '≤ 700'],
+    ['shipped lines in `src/`', 'costs/lines of TypeScript, SQL and Lua', '≤ 76000'],
+  ],
+};
+
+export function targetsTable(): string {
+  const rows = Object.entries(TARGETS).flatMap(([peer, targets]) =>
+    targets.map(([work, figure, bound]) => {
+      const [value, limit] = [Number(readFigure(figure)), Number(bound.slice(2))];
+      const isMet = bound[0] === '≥' ? value >= limit : value <= limit;
+      return `| ${work} | ${peer} | ${value.toLocaleString('en-US')} | ${bound[0]} ${limit.toLocaleString('en-US')} | ${isMet ? 'met' : '**missed**'} |`;
+    }),
+  );
+  return [
+    '| work | as a multiple of | measured | target | |',
+    '|---|---|--:|--:|---|',
+    ...rows,
+  ].join('\n');
+}
