@@ -58,12 +58,12 @@ export function writeCode(
     lines.push("const witnesses = await openWitnesses('witnesses.policy', { key: 'holder.key' });");
   }
   if (lockDelayS > 0) {
-    imports.push(['setTimeout', 'node:timers/promises']);
+    imports.push(['setTimeout as sleep', 'node:timers/promises']);
     lines.push(`await hf.lock('orders/42', { lockDelay: '${lockDelayS}s' }).run(async ({ signal }) => {
   try {
     await work(signal);
   } catch (error) {
-    await setTimeout(${lockDelayS}_000); // a write that has timed out may still arrive
+    await sleep(${lockDelayS}_000); // a write that has timed out may still arrive
     throw error;
   }
 });`);
