@@ -117,13 +117,20 @@ function chooseEngine(situation: Situation): [Engine, why: string] {
   return ['etcd', `${place} Members that reach two of them go on, and the others wait.${tuning}`];
 }
 
+const GUIDES: Readonly<Record<Situation['resource'], string>> = {
+  rows: 'docs/guides/database.md',
+  postgres: 'docs/guides/database.md',
+  redis: 'docs/guides/redis.md',
+  service: 'docs/guides/http-services.md',
+};
+
 function describeProtection({ liars, checksTokens, resource }: Situation): string {
   if (liars > 0) {
-    return `Run ${3 * liars + 1} witnesses on separate machines, and let all writes pass an HTTP guard that requires ${2 * liars + 1} signatures. Holders must be honest: no lock stops a holder from writing wrong data. See docs/witnesses.md.`;
+    return `Run ${3 * liars + 1} witnesses on separate machines, and let all writes pass an HTTP guard that requires ${2 * liars + 1} signatures. Holders must be honest: no lock stops a holder from writing wrong data. See docs/guides/witnesses.md.`;
   }
   if (checksTokens)
-    return `The guard refuses them, after a pause of any length. Set it up as in docs/guards/${resource === 'service' ? 'http' : resource}.md.`;
-  return `After a lost holder, the lockDelay covers a write that is up to ${LOCK_DELAY_S} s late. After a failed write, the code waits as long before it releases. A longer pause still does damage, so raise it above your longest one. Only a guard is safe: docs/guards.`;
+    return `The guard refuses them, after a pause of any length. Set it up as in ${GUIDES[resource]}.`;
+  return `After a lost holder, the lockDelay covers a write that is up to ${LOCK_DELAY_S} s late. After a failed write, the code waits as long before it releases. A longer pause still does damage, so raise it above your longest one. Only a guard is safe: docs/guides/why-fencing.md.`;
 }
 
 function planAlgorithm(situation: Situation, { name, hasDeadline, waitMs }: Winner): Plan {

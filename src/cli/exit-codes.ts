@@ -1,4 +1,4 @@
-/** The exit codes of all commands. `docs/command-line.md` says what they mean. */
+/** The exit codes of all commands. `docs/reference/run.md` says what they mean. */
 import type { HoldfastError } from '../model/errors.ts';
 
 export const EXIT = {

@@ -64,7 +64,7 @@ export function reportStale(
 /** Errors: `era-regressed` if the mark may be invented. */
 function checkMark(mark: Token, expected: Token, { trusted }: StaleOptions): void {
   if (!trusted) {
-    const text = `the mark ${mark} is above all tokens of the authority, which was restored from older data, unless a client has invented the number. If the guard requires sealed tokens, or an operator has checked the mark, report it with { trusted: true }. If it was invented, remove it (docs/guards, "Invented numbers")`;
+    const text = `the mark ${mark} is above all tokens of the authority, which was restored from older data, unless a client has invented the number. If the guard requires sealed tokens, or an operator has checked the mark, report it with { trusted: true }. If it was invented, remove it (docs/reference/guards.md, "Removing a mark")`;
     throw new HoldfastError('era-regressed', text, { mark });
   }
   if (mark - expected > DAYS_AHEAD_MAX * REVISIONS_PER_DAY) {

@@ -1,4 +1,4 @@
-/** Runs the example of docs/schedules.md in two applications of NestJS. */
+/** Runs the example of docs/guides/frameworks.md in two applications of NestJS. */
 import { readFileSync } from 'node:fs';
 import * as common from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
@@ -11,7 +11,9 @@ import { openMemoryEngine } from '../engine/memory.ts';
 import * as nestjs from './nestjs.ts';
 
 const [, EXAMPLE = ''] =
-  /```ts\n([^`]*'holdfast\/nestjs'.*?)```/s.exec(readFileSync('docs/schedules.md', 'utf8')) ?? [];
+  /```ts\n([^`]*'holdfast\/nestjs'.*?)```/s.exec(
+    readFileSync('docs/guides/frameworks.md', 'utf8'),
+  ) ?? [];
 
 let engine: Awaited<ReturnType<typeof openMemoryEngine>>;
 let apps: common.INestApplicationContext[];

@@ -1,4 +1,4 @@
-/** `holdfast/testing`: an engine in memory, faults to inject into it, and clocks that a test controls. See docs/testing.md. */
+/** `holdfast/testing`: an engine in memory, faults to inject into it, and clocks that a test controls. See docs/guides/testing.md. */
 
 export { type Clock, ManualClock } from '../base/clock.ts';
 export { type Random, seededRandom } from '../base/random.ts';

@@ -6,7 +6,7 @@
  * our server answers there instead. The members keep running, so a test that calls a member
  * directly still reaches etcd.
  *
- * A test that fails must be listed in the table of docs/etcd-tests.md, with the reason. The long
+ * A test that fails must be listed in the table of docs/reference/etcd.md, with the reason. The long
  * form runs all tests, which takes minutes. The short form runs every eighth of those that must pass, chosen by the seed.
  *
  * Control: some of the tests against a server that refuses every write. They must fail for that
@@ -229,7 +229,7 @@ function lastLines(output: string): string {
 
 /** Returns the tests in the first column of the table of differences. */
 function explanations(): Set<string> {
-  const path = new URL('../../docs/etcd-tests.md', import.meta.url);
+  const path = new URL('../../docs/reference/etcd.md', import.meta.url);
   const rows = readFileSync(path, 'utf8').matchAll(/^\| `(Test\w+)` \|/gm);
   return new Set([...rows].map(([, test]) => test!));
 }

@@ -1,7 +1,7 @@
 /**
  * Runs every `etcdctl` command that applies to a single node against a real etcd and against our
  * server, in the same order. The outputs must be equal once ids, sizes, times and versions are
- * removed. Remaining differences must be listed, with the reason, in the table of docs/server.md.
+ * removed. Remaining differences must be listed, with the reason, in the table of docs/reference/etcd.md.
  *
  * Control: a server that omits previous values must cause differences.
  */
@@ -74,7 +74,7 @@ async function compare(
 
 /** Returns the commands in the first column of the table of differences. */
 function explanations(): Set<string> {
-  const path = new URL('../../docs/server.md', import.meta.url);
+  const path = new URL('../../docs/reference/etcd.md', import.meta.url);
   const rows = readFileSync(path, 'utf8').matchAll(/^\| `etcdctl ([^`]+)` \|/gm);
   return new Set([...rows].map(([, command]) => command!));
 }

@@ -11,9 +11,9 @@ import { MAIN } from '../support/servers/holdfast.ts';
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 300_000 });
 
-const page = readFileSync('docs/command-line.md', 'utf8');
-const others = ['docs/guards/git.md', 'docs/laboratory.md'];
-const pages = [page, ...others.map((path) => readFileSync(path, 'utf8'))];
+const pages = ['docs/guides/command-line.md', 'docs/laboratory.md'].map((path) =>
+  readFileSync(path, 'utf8'),
+);
 const examples = pages.flatMap((text) =>
   [...text.matchAll(/^```console\n(.*?)^```/gms)].map(([, example = '']) => example),
 );
@@ -60,8 +60,10 @@ test.concurrent.each(examples)('example %#', async (text) => {
   expect(comparable(stdout)).toBe(comparable(expected.join('\n')));
 });
 
-test('the page has examples, and the exit codes of the program', () => {
+test('the pages have examples, and the exit codes of the program', () => {
   expect(examples.length).toBeGreaterThan(5);
-  const codes = page.match(/(?<=^\| )\d+(?= \|)/gm)?.map(Number);
+  const codes = readFileSync('docs/reference/run.md', 'utf8')
+    .match(/(?<=^\| )\d+(?= \|)/gm)
+    ?.map(Number);
   expect(codes).toEqual(Object.values(EXIT));
 });

@@ -1,4 +1,4 @@
-/** Operates a log of file metadata as docs/witnesses.md says. The keepers are real processes. */
+/** Operates a log of file metadata as docs/guides/witnesses.md says. The keepers are real processes. */
 import { execFile } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
@@ -73,7 +73,7 @@ test('a log survives a keeper that is killed in a commit, and the replacement of
   );
   const first = await startKeeper();
   const [, code = ''] = /## File metadata.*?```ts\n(.*?)```/s.exec(
-    readFileSync('docs/witnesses.md', 'utf8'),
+    readFileSync('docs/guides/witnesses.md', 'utf8'),
   )!;
   const program = `process.chdir(${JSON.stringify(directory)});\n${code.replace('8430', `${port}`)}`;
   await promisify(execFile)(process.execPath, [

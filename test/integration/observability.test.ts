@@ -25,7 +25,7 @@ import { eventually } from '../support/waiting.ts';
 const run = promisify(execFile);
 const DASHBOARD = 'docs/observability/dashboard.json';
 const ALERTS = 'docs/observability/alerts.yml';
-const PAGE = 'docs/observability.md';
+const PAGE = 'docs/reference/metrics.md';
 
 /** Labels that Prometheus adds to every series. */
 const TARGET_LABELS = new Set(['job', 'instance']);

@@ -1,12 +1,9 @@
-/**
- * Tests the statements of docs/production.md that no other test covers, and checks that every
- * reference of that page exists.
- */
+/** Tests the statements of docs/production and docs/reference/limits.md that no other test covers. */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir, totalmem } from 'node:os';
-import { join, posix } from 'node:path';
+import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import pg from 'pg';
@@ -30,9 +27,6 @@ import {
 import { installed } from '../support/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
 import { startProxy } from '../support/servers/proxy.ts';
-
-const PAGE = 'docs/production.md';
-const page = readFileSync(PAGE, 'utf8');
 
 let directory: string;
 beforeEach(() => {
@@ -220,9 +214,11 @@ test.each(['refusing', 'silent'] as const)(
 
 describe('a process that gets a signal', () => {
   it.each(['SIGINT', 'SIGTERM'] as const)(
-    'frees what it held at once when it closes its client, as the page shows (%s)',
+    'frees what it held when it closes its client, as the page shows (%s)',
     async (signal) => {
-      const [, handler] = /```ts\n(for \(const \[signal.*?)```/s.exec(page)!;
+      const page = readFileSync('docs/production/shutdown.md', 'utf8');
+      // The holder never releases, so it uses the whole time of the drain.
+      const handler = /(for \(const \[signal.*?)```/s.exec(page)![1]!.replace('20s', '100ms');
       const { url } = await startServer();
       // npm forwards the signal that the terminal has sent already.
       const again = `process.once('${signal}', () => process.kill(process.pid, '${signal}'));`;
@@ -386,47 +382,4 @@ test('a full store grants no lock, and takes none from its holder', async () => 
   grant.ensureHeld();
   await grant.release();
   expect((await hf.lock('a').inspect()).holders).toEqual([]);
-});
-
-/** `[name]: path "text to find there"`, at the end of the page. */
-const DEFINITION = /^\[([\w-]+)\]: (\S+) "(.+)"$/gm;
-
-function faultsOf(text: string): string[] {
-  const known = new Set<string>();
-  const faults: string[] = [];
-  const body = text.replace(DEFINITION, (_, name: string, target: string, title: string) => {
-    known.add(name);
-    if (!hasText(posix.join('docs', target), title)) faults.push(`${name}: ${target} "${title}"`);
-    return '';
-  });
-  const used = new Set([...body.matchAll(/\[([a-z-]+)\](?!\()/g)].map(([, name]) => name!));
-  for (const name of used) if (!known.has(name)) faults.push(`${name} is not defined`);
-  for (const name of known) if (!used.has(name)) faults.push(`${name} is not used`);
-  return faults;
-}
-
-function hasText(path: string, title: string): boolean {
-  if (!existsSync(path)) return false;
-  if (path.startsWith('test/experiments/'))
-    return title === `npm run prove -- ${posix.basename(path, '.ts')}`;
-  return readFileSync(path, 'utf8').includes(title);
-}
-
-test('every test and experiment that the page names exists', () => {
-  expect(faultsOf(page)).toEqual([]);
-});
-
-test('control: missing and renamed tests, and undefined and unused names, are reported', () => {
-  const text = `It holds [a] [b] [c].
-
-[a]: ../test/gone.test.ts "x"
-[b]: ../test/integration/watchdog.test.ts "a title of nothing"
-[d]: ../test/experiments/outage.ts "npm run prove -- outage"
-`;
-  expect(faultsOf(text)).toEqual([
-    'a: ../test/gone.test.ts "x"',
-    'b: ../test/integration/watchdog.test.ts "a title of nothing"',
-    'c is not defined',
-    'd is not used',
-  ]);
 });

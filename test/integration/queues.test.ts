@@ -1,4 +1,4 @@
-/** Runs the code of docs/guards/queues.md with the real queues, and starts each job a second time while it still runs. */
+/** Runs the code of docs/guides/queues.md with the real queues, and starts each job a second time while it still runs. */
 import { readFileSync } from 'node:fs';
 import { Queue, Worker } from 'bullmq';
 import { transformSync } from 'esbuild';
@@ -13,8 +13,10 @@ import { type Postgres, postgresCommands, startPostgres } from '../support/serve
 import { type Redis, startRedis } from '../support/servers/redis.ts';
 import { within } from '../support/waiting.ts';
 
-const PAGE = readFileSync('docs/guards/queues.md', 'utf8');
-const [COMMON, BULLMQ, PG_BOSS] = [...PAGE.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code!);
+const PAGE = readFileSync('docs/guides/queues.md', 'utf8');
+const [PROGRAM, BULLMQ, PG_BOSS] = [...PAGE.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code!);
+/** The tests bring their own slow work, and their own jobs. */
+const COMMON = PROGRAM!.replace(/^(const sumUp|await Promise\.all).*$/gm, '');
 
 const ONCE = /function once.*?\n}\n/s;
 /** BullMQ reports the results of workers that have lost their job. */
@@ -88,7 +90,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
     };
     const finished = (): void => (++ended === 1 ? second : both).resolve();
     const places = {
-      'postgres://localhost/shop': postgres.url,
+      'process.env.DATABASE_URL': `'${postgres.url}'`,
       'port: 6379': `port: ${redis.port}`,
     };
     let changed = code;
@@ -108,7 +110,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
    * second one. Returns what became of it.
    */
   async function pauseWithinStep(common: string): Promise<unknown> {
-    const code = common.replace('postgres://localhost/shop', postgres.url);
+    const code = common.replace('process.env.DATABASE_URL', `'${postgres.url}'`);
     const [paused, resumed] = [deferred<void>(), deferred<void>()];
     const pause = async (step: string): Promise<void> => {
       const other = await connect(postgres.url);
@@ -138,21 +140,22 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
     ['BullMQ', BULLMQ!],
     ['pg-boss', PG_BOSS!],
   ])('%s: its steps take effect once', async (_, code) => {
-    await runQueue(COMMON! + code);
+    await runQueue(COMMON + code);
     expect(await countEffects()).toEqual([1, 1]);
   });
 
   test('control: without `once` they take effect twice', async () => {
     const unguarded = 'const once = (step, work) => work(pool);\n';
-    const common = COMMON!.replace(ONCE, unguarded);
+    const common = COMMON.replace(ONCE, unguarded);
     await runQueue(common + BULLMQ!);
     expect(await countEffects()).toEqual([2, 2]);
   });
 
   test('a worker that was paused within a step has no second effect', async () => {
-    const paused = COMMON!
-      .replace('{ hf }', "{ hf, idleTimeout: '1s' }")
-      .replace('(step, work,', '(step, (tx) => pause(step).then(() => work(tx)),');
+    const paused = COMMON.replace('{ hf }', "{ hf, idleTimeout: '1s' }").replace(
+      '(step, work,',
+      '(step, (tx) => pause(step).then(() => work(tx)),',
+    );
     await pauseWithinStep(paused);
     expect(await countEffects()).toEqual([1, 1]);
   });
@@ -163,7 +166,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
         await pause(step);
         await work(pool);
       });\n`;
-    await pauseWithinStep(COMMON!.replace(ONCE, locked));
+    await pauseWithinStep(COMMON.replace(ONCE, locked));
     expect((await countEffects())[0]).toBe(2);
   });
 });

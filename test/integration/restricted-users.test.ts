@@ -1,4 +1,4 @@
-/** A user with exactly the permissions that docs/server.md lists for a recipe can use that recipe, and no other. */
+/** A user with exactly the permissions that docs/reference/server.md lists for a recipe can use that recipe, and no other. */
 
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
@@ -37,7 +37,9 @@ const RECIPES: Readonly<Record<string, (client: Client) => Promise<unknown>>> = 
 /** The prefixes of each recipe, from the table in the documentation. */
 const documented = new Map(
   [
-    ...readFileSync('docs/server.md', 'utf8').matchAll(/^\| ([\w, -]+) \| (`[^|]*42.*`) \|$/gm),
+    ...readFileSync('docs/reference/server.md', 'utf8').matchAll(
+      /^\| ([\w, -]+) \| (`[^|]*42.*`) \|$/gm,
+    ),
   ].flatMap(([, recipes, prefixes]) =>
     recipes!
       .split(', ')

@@ -1,4 +1,4 @@
-/** Runs the examples of docs/schedules.md and README.md that `schedules.test.ts` and `nestjs.test.ts` do not. */
+/** Runs the examples of docs/guides/schedules.md and README.md that `schedules.test.ts` and `nestjs.test.ts` do not. */
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -34,7 +34,7 @@ beforeEach(() => {
 afterEach(() => rmSync(home, { recursive: true, force: true }));
 
 /** The block of code that contains `part`. */
-function example(part: string, page = 'docs/schedules.md'): string {
+function example(part: string, page = 'docs/guides/schedules.md'): string {
   const blocks = [...readFileSync(page, 'utf8').matchAll(/^```\w+\n(.*?)^```/gms)];
   return blocks.map(([, code = '']) => code).find((code) => code.includes(part))!;
 }
@@ -80,9 +80,10 @@ test('a file of schedules, and the commands that control them', async () => {
 });
 
 test('the coordinator for node-cron', async () => {
-  const report = 'function sendReport({ held }) { console.log(held); process.exit(); }';
-  const code = example('holdfast/node-cron').replace('0 3 * * *', '* * * * * *');
-  expect(await runProgram(code + report)).toBe('true\n');
+  const code = example('holdfast/node-cron', 'docs/from/node-cron.md')
+    .replace('*/2', '*')
+    .replace('.token);', '.held); process.exit();');
+  expect(await runProgram(code)).toBe('report with token true\n');
 });
 
 test.skipIf(!installed(...postgresCommands))('a command, a request and a transaction', async () => {

@@ -1,4 +1,4 @@
-/** Simulates schedules under faults, and runs the example of docs/schedules.md. `npm run prove -- cron` simulates more. */
+/** Simulates schedules under faults, and runs the example of docs/guides/schedules.md. `npm run prove -- cron` simulates more. */
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -52,9 +52,10 @@ async function cronUntil(pattern: RegExp, ...args: string[]): Promise<void> {
   while (!pattern.test(await cron(...args).catch(() => ''))) await pause(100);
 }
 
-test('the example of docs/schedules.md runs a tick, and `holdfast cron` shows and controls it', async () => {
+test('the example of docs/guides/schedules.md runs a tick, and `holdfast cron` shows and controls it', async () => {
   directory = mkdtempSync(join(tmpdir(), 'holdfast-schedules-'));
-  const [, example = ''] = /```ts\n(.*?)```/s.exec(readFileSync('docs/schedules.md', 'utf8')) ?? [];
+  const [, example = ''] =
+    /```ts\n(.*?)```/s.exec(readFileSync('docs/guides/schedules.md', 'utf8')) ?? [];
   const text = example.replace("'./locks'", JSON.stringify(join(directory, 'locks')));
   const flags = [...SOURCE_FLAGS, '--input-type=module', '--eval', text];
   const program = spawn(process.execPath, flags, { stdio: ['ignore', 'pipe', 'inherit'] });

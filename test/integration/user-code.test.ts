@@ -1,4 +1,4 @@
-/** The examples of docs/testing.md: tests of user code on an engine with faults. */
+/** The examples of docs/guides/testing.md: tests of user code on an engine with faults. */
 import { expect, it } from 'vitest';
 import { type Client, connect } from '../../src/index.ts';
 import {

@@ -1,4 +1,4 @@
-/** Operates witnesses as docs/witnesses.md says, with real processes. */
+/** Operates witnesses as docs/guides/witnesses.md says, with real processes. */
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
@@ -66,7 +66,7 @@ async function findFourPorts(): Promise<number> {
 }
 
 test('the trial and the first program of the guide work', async () => {
-  const page = readFileSync('docs/witnesses.md', 'utf8');
+  const page = readFileSync('docs/guides/witnesses.md', 'utf8');
   const [setup, cd, start] = /```sh\n(.*?)```/s
     .exec(page)![1]!
     .split('\n')
@@ -85,7 +85,6 @@ test('the trial and the first program of the guide work', async () => {
   const program = `process.chdir(${JSON.stringify(directory)});\n${/```ts\n(.*?)```/s.exec(page)![1]}`;
   const flags = [...SOURCE_FLAGS, '--input-type=module', '--eval', program];
   const used = await run(process.execPath, flags, {
-    env: { ...process.env, DATABASE_URL: 'memory:' },
     timeout: 60_000,
   });
   // The tokens of `memory:` count from 1.

@@ -29,7 +29,7 @@ async function holdfast(place: string, line: string, input = ''): Promise<Ran> {
   return { code: await exit, out, said };
 }
 
-/** The additional rights that users need on a real etcd. See docs/engines/etcd.md. */
+/** The additional rights that users need on a real etcd. See docs/reference/etcd.md. */
 const ETCD_RIGHTS = [
   'read .holdfast/era',
   'read .holdfast/authority',

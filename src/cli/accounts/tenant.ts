@@ -49,4 +49,4 @@ export const command = accountCommand('tenant', VERBS).description(`manage the t
   holdfast tenant ls
   holdfast tenant show acme                  its users with their roles
 
-Further users have names such as "acme/ann": see \`holdfast user\`. docs/server.md shows how to copy and delete a tenant.`);
+Further users have names such as "acme/ann": see \`holdfast user\`. docs/reference/server.md shows how to copy and delete a tenant.`);

@@ -35,7 +35,11 @@ export async function checkGuard(directory: string, grant: FreshGrant): Promise<
   try {
     return compareWithGuard(directory, [await readHighest(table)], grant);
   } catch (error) {
-    return fault(CHECK, HoldfastError.from(error).message, 'see docs/guards');
+    return fault(
+      CHECK,
+      HoldfastError.from(error).message,
+      'see docs/production/troubleshooting.md',
+    );
   } finally {
     await table.close();
   }

@@ -17,7 +17,7 @@ export const command = lockCommand('run')
 The command finds the lock in HOLDFAST_LOCK, its token in HOLDFAST_TOKEN, the text for guards in HOLDFAST_GRANT, and in
 HOLDFAST_DEADLINE the time, in seconds since 1970, until which it may work if the lock is not renewed. If the lock is lost,
 the command gets SIGTERM, and SIGKILL before another process can get the lock. Processes that it leaves in the background are
-killed when it ends. The exit code is that of the command; docs/command-line.md lists the others.
+killed when it ends. The exit code is that of the command; docs/reference/run.md lists the others.
 
 With --url kubernetes://NAMESPACE, the lock is a Lease.`)
   .takesProgram('<lock> -- <command...>')

@@ -219,7 +219,7 @@ export class FileMarks implements MarkStore {
   #ensureKnown(table: TableAccess, grant: VerifiedGrant): void {
     const { resource, isSealed, ensureHeld } = grant;
     if (isSealed || ensureHeld || table.get(MARK + resource) !== undefined) return;
-    const text = `the marks in ${this.directory} are too large for new names such as ${JSON.stringify(resource)}, which a client may have invented: use sealed tokens (docs/guards/seals.md), or new marks with forgetAfter`;
+    const text = `the marks in ${this.directory} are too large for new names such as ${JSON.stringify(resource)}, which a client may have invented: use sealed tokens (docs/guides/sealed-tokens.md), or new marks with forgetAfter`;
     refuse(grant, new HoldfastError('resource-exhausted', text));
   }
 

@@ -119,7 +119,7 @@ function warnOfSharedLoss({ hf }: GuardOptions): void {
   if (hasWarned || hf?.engine?.properties.name !== 'redis') return;
   hasWarned = true;
   process.emitWarning(
-    'guardRedis: if the locks are in this same Redis, a flush, restart or failover can lose the marks with them, and a stale holder can then write; see docs/guards/redis.md',
+    'guardRedis: if the locks are in this same Redis, a flush, restart or failover can lose the marks with them, and a stale holder can then write; see docs/guides/redis.md',
     { type: 'HoldfastWarning', code: 'HOLDFAST_REDIS_MARKS' },
   );
 }

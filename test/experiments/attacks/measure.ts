@@ -13,7 +13,7 @@ export const CLIENT_MEMORY_BYTES: number = 128 * MIB;
 const KEYS = 20_000;
 const KEYS_PER_WRITE = 100;
 const VALUE = new Uint8Array(300).fill(0x76);
-/** What docs/server.md allows beside the data: three budgets, 512 connections, and three answers with all keys. */
+/** What docs/reference/server.md allows beside the data: three budgets, 512 connections, and three answers with all keys. */
 const CLIENT_BYTES_MAX = 3 * CLIENT_MEMORY_BYTES + 512 * 200_000 + 3 * KEYS * (VALUE.length + 400);
 
 export interface Scenario {

@@ -1,4 +1,4 @@
-/** Runs the programs of docs/http-api.md against `holdfast api` on PostgreSQL. Only their address and TTL are changed. */
+/** Runs the programs of docs/guides/other-languages.md against `holdfast api` on PostgreSQL. Only their address and TTL are changed. */
 import { type ChildProcess, execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readFileSync } from 'node:fs';
@@ -15,7 +15,7 @@ import { holdfast, waitForOutput } from '../../support/servers/holdfast.ts';
 import { type Postgres, postgresCommands, startPostgres } from '../../support/servers/postgres.ts';
 import { eventually } from '../../support/waiting.ts';
 
-const PAGE = readFileSync('docs/http-api.md', 'utf8');
+const PAGE = readFileSync('docs/guides/other-languages.md', 'utf8');
 const isInstalled =
   installed(...postgresCommands, 'curl', 'jq', 'openssl') &&
   existsSync('/usr/lib/python3/dist-packages/psycopg/__init__.py');

@@ -1,4 +1,4 @@
-/** Checks that every advisory in `docs/security-advisories.md` names existing tests. */
+/** Checks that every advisory in `docs/reference/security-advisories.md` names existing tests. */
 import { existsSync, readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
 
@@ -48,7 +48,7 @@ function missing(page: string): string[] {
     .map(({ advisory, title, file }) => `${advisory}: no "${title}" in ${file}`);
 }
 
-const PAGE = readFileSync('docs/security-advisories.md', 'utf8');
+const PAGE = readFileSync('docs/reference/security-advisories.md', 'utf8');
 
 test('every test that an advisory names exists', () => {
   expect(missing(PAGE)).toEqual([]);

@@ -1,4 +1,4 @@
-/** Conformance cases that a real etcd cannot pass, with the reason. `docs/engines/etcd.md` lists them. */
+/** Conformance cases that a real etcd cannot pass, with the reason. */
 
 /** The shape that the conformance suite reads; engines do not import it. */
 export type EtcdSkip = { readonly reason: string } & (

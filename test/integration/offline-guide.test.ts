@@ -1,5 +1,6 @@
-/** Runs the programs of docs/do-you-need-a-lock.md, and those about stocks in docs/recipes.md. */
+/** Runs the programs of docs/guides/offline.md. */
 import { readFileSync } from 'node:fs';
+import { transformSync } from 'esbuild';
 import pg from 'pg';
 import { expect, it, onTestFinished } from 'vitest';
 import * as offline from '../../src/client/offline/index.ts';
@@ -11,11 +12,13 @@ import { postgresCommands, startPostgres } from '../support/servers/postgres.ts'
 const MODULES: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   holdfast,
   'holdfast/offline': offline,
+  'holdfast/guard/postgres': { protectTable },
 };
 
-function programs(text: string): string[] {
-  return [...text.matchAll(/```ts\n(.*?)```/gs)].map(([, program]) => program!);
-}
+const PAGE = readFileSync('docs/guides/offline.md', 'utf8');
+const [sets, sale, restart, protection, reclaim] = [...PAGE.matchAll(/```ts\n(.*?)```/gs)].map(
+  ([, code]) => code!,
+);
 
 /** Runs statements with these variables. Imports are taken from the sources. */
 async function run(program: string, variables: Readonly<Record<string, unknown>>): Promise<void> {
@@ -28,10 +31,11 @@ async function run(program: string, variables: Readonly<Record<string, unknown>>
     return '';
   });
   const AsyncFunction = (async () => {}).constructor as FunctionConstructor;
-  await AsyncFunction(...Object.keys(imported), body)(...Object.values(imported));
+  const { code } = transformSync(body, { loader: 'ts' });
+  await AsyncFunction(...Object.keys(imported), code)(...Object.values(imported));
 }
 
-it('the programs of docs/do-you-need-a-lock.md print what the page says', async () => {
+it('the programs print what the page says', async () => {
   const printed: string[] = [];
   const console = { log: (...values: unknown[]) => printed.push(values.join(' ')) };
   const connect = async () => {
@@ -39,55 +43,43 @@ it('the programs of docs/do-you-need-a-lock.md print what the page says', async 
     onTestFinished(() => hf.close());
     return hf;
   };
-  const all = programs(readFileSync('docs/do-you-need-a-lock.md', 'utf8'));
-  await run(all.join('\n'), { console, connect });
-  expect(printed).toEqual([
-    'br_netfilter,overlay',
-    'ssh-ed25519 AAAA… ben',
-    'true true false',
-    expect.stringContaining('this machine leads'),
-  ]);
+  await run(`${sets}${sale}`, { console, connect });
+  expect(printed).toEqual(['ben', 'true true false']);
 });
 
 const lacking = !installed(...postgresCommands);
 
-it.skipIf(lacking)(
-  'the database refuses a share that was taken back, as docs/recipes.md shows',
-  async () => {
-    const database = await startPostgres();
-    const pool = new pg.Pool({ connectionString: database.url, max: 2 });
-    const hf = await holdfast.connect('memory:');
-    onTestFinished(async () => {
-      await hf.close();
-      await pool.end();
-      await database.stop();
-    });
-    await pool.query('create table sales (share text)');
-    const db = await guardPostgres(pool);
-    const [, section = ''] = /^## Stock\n(.*?)^## /ms.exec(
-      readFileSync('docs/recipes.md', 'utf8'),
-    )!;
-    const [sale, restart, protection, reclaim] = programs(section);
-    const steps = `
-    ${sale}
+it.skipIf(lacking)('the database refuses a share that was taken back', async () => {
+  const database = await startPostgres();
+  const pool = new pg.Pool({ connectionString: database.url, max: 2 });
+  const hf = await holdfast.connect('memory:');
+  onTestFinished(async () => {
+    await hf.close();
+    await pool.end();
+    await database.stop();
+  });
+  await pool.query('create table sales (share text)');
+  const db = await guardPostgres(pool);
+  const steps = `
+${sale}
     const saved = String(await seats.share(5)), journal = [1, 2];
     {
 ${restart}
       if (share.left !== 3) throw new Error('it has ' + share.left); }
-    ${protection}
+${protection}
     const lost = await seats.share(5);
     await seats.reclaim(JSON.parse(saved).lock.split('/')[1], () => 2);
     lost.take(3);
     await record(lost);
     await record(lost);
+    const lostId = lost.id;
     ${reclaim}
     result.free = (await seats.inspect()).free;
     result.late = await record(lost).catch((error) => error.code);`;
-    const result: Record<string, unknown> = {};
-    await run(steps, { hf, pool, db, protectTable, result, sell: () => {} });
-    // One seat was sold by the first program, two by the journal, and two were recorded in the database.
-    expect(result).toEqual({ free: 495, late: 'stale' });
-    const other = pool.query("insert into sales (share) values ('other')");
-    await expect(other).rejects.toThrow('seats/other');
-  },
-);
+  const result: Record<string, unknown> = {};
+  await run(steps, { connect: () => hf, console: { log: () => {} }, pool, db, result });
+  // Two seats were sold by the first program, two by the journal, and two were recorded in the database.
+  expect(result).toEqual({ free: 494, late: 'stale' });
+  const other = pool.query("insert into sales (share) values ('other')");
+  await expect(other).rejects.toThrow('seats/other');
+});
