@@ -87,7 +87,7 @@ export class Cluster {
     return startDaemon({
       command: 'kube-controller-manager',
       args: [
-        `--kubeconfig=${this.#writeConfig('admin', this.#adminToken)}`,
+        `--kubeconfig=${this.writeAdminConfig()}`,
         '--secure-port=0',
         '--controllers=serviceaccount-controller',
         '--leader-elect-resource-namespace=shop',
@@ -113,6 +113,11 @@ export class Cluster {
     const path = `/api/v1/namespaces/shop/serviceaccounts/${name}/token`;
     const { status } = await this.call<{ status: { token: string } }>('POST', path, { spec: {} });
     return this.#writeConfig(name, status.token);
+  }
+
+  /** Returns the path of the administrator's kubeconfig. */
+  writeAdminConfig(): string {
+    return this.#writeConfig('admin', this.#adminToken);
   }
 
   loadConfig(path: string = this.configPath): KubeConfig {
