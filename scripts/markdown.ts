@@ -40,3 +40,11 @@ export function findBlocks(text: string): Block[] {
     return { language, code, line, before, file: /^\/\/ (\S+\.[cm]?[jt]s)\b/.exec(code)?.[1] };
   });
 }
+
+/** The anchor of a heading, as git hosts make it. */
+export function toSlug(heading: string): string {
+  return heading
+    .toLowerCase()
+    .replace(/[^\p{L}\p{N} _-]/gu, '')
+    .replaceAll(' ', '-');
+}

@@ -3,6 +3,6 @@ import { writeFileSync } from 'node:fs';
 import { DOCUMENTS } from './documents.ts';
 
 for (const [path, make] of Object.entries(DOCUMENTS)) {
-  writeFileSync(path, make());
+  writeFileSync(path, await make());
   console.log(path);
 }

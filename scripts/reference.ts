@@ -1,0 +1,162 @@
+/** Generates the pages of the reference that are checked in: entry points, commands and error codes. */
+import { readFileSync } from 'node:fs';
+import { type Command, Help } from 'commander';
+import { loadProgram } from '../src/cli/program.ts';
+import { ERROR_CODES, KEY_VALUE_ERROR_CODES } from '../src/model/errors.ts';
+
+const ENTRY_POINTS: Readonly<Record<string, string>> = {
+  '.': '`connect`, and the client with its locks, elections, semaphores and schedules',
+  './guard': 'The options and types that all guards share, and sealed tokens',
+  './guard/postgres': 'Guards transactions of Prisma, Drizzle, Kysely, Knex, `pg` and postgres.js',
+  './guard/redis': 'Guards commands to Redis',
+  './guard/file': 'Guards the files of a folder',
+  './guard/http': 'Guards HTTP handlers and services',
+  './guard/object': 'Guards objects in a store like S3',
+  './guard/stream': 'Guards a device or socket',
+  './guard/cache': 'Guards purges of Varnish and nginx',
+  './guard/job': 'Guards the results of jobs',
+  './http': 'HTTP handlers to mount in your own server',
+  './witness': 'Grants that several witnesses sign',
+  './offline': 'Coordination for machines that are often offline',
+  './testing': 'An engine in memory, faults and clocks for your tests',
+  './etcd': 'The engine for etcd, and its options',
+  './copy': 'Copies the data of one engine to another',
+  './node-cron': 'Runs tasks of node-cron once across processes',
+  './redlock': 'The interface of redlock 5, with tokens',
+  './nestjs': 'A module and a `Cron` decorator for NestJS',
+  './jobs': 'Scheduled jobs that run a command or send a request',
+  './kubernetes': 'Elections and locks on Kubernetes Leases',
+  './metrics': 'Metrics for Prometheus',
+  './opentelemetry': 'Traces for OpenTelemetry',
+};
+
+export function listEntryPoints(): { name: string; source: string; about: string }[] {
+  const { exports } = JSON.parse(readFileSync('package.json', 'utf8'));
+  return Object.keys(exports)
+    .filter((path) => exports[path].types)
+    .map((path) => {
+      const about = ENTRY_POINTS[path];
+      if (!about) throw new Error(`describe the entry point ${path} in scripts/reference.ts`);
+      const source = exports[path]['holdfast/source'].slice('./'.length);
+      return { name: path.replace('.', 'holdfast'), source, about };
+    });
+}
+
+export function describeEntryPoints(): string {
+  const rows = listEntryPoints().map(({ name, source, about }) => [
+    `[\`${name}\`](../../../${source})`,
+    about,
+  ]);
+  return `# Entry points
+
+On the site (\`npm run site\`), each entry point has a page that is generated from its types.
+
+${toTable(['import from', 'purpose'], rows)}
+`;
+}
+
+export async function describeCommands(): Promise<string> {
+  const commands = listVisible(await loadProgram());
+  const rows = commands.map((command) => [
+    `[\`${command.name()}\`](#holdfast-${command.name()})`,
+    escapeProse(command.description().split('\n')[0]!),
+  ]);
+  return `# Commands
+
+\`holdfast help COMMAND\` prints the same texts. [The guide](../guides/command-line.md) shows the commands at work.
+
+${toTable(['command', 'purpose'], rows)}
+
+${commands.flatMap((command) => describeCommand(command, ['holdfast'])).join('\n\n')}
+`;
+}
+
+function listVisible(parent: Command): Command[] {
+  return new Help().visibleCommands(parent).filter((command) => command.name() !== 'help');
+}
+
+function describeCommand(command: Command, parents: readonly string[]): string[] {
+  const path = [...parents, command.name()];
+  const help = new Help();
+  const options = help.visibleOptions(command).filter(({ long }) => long !== '--help');
+  const rows = [
+    ...help.visibleArguments(command).map((one) => [one.name(), help.argumentDescription(one)]),
+    ...options.map((one) => [one.flags, help.optionDescription(one)]),
+  ].map(([term, about]) => [`\`${term}\``, escapeProse(about!)]);
+  const [summary = '', ...paragraphs] = command.description().split('\n\n');
+  return [
+    `${'#'.repeat(path.length)} ${path.join(' ')}`,
+    escapeProse(
+      summary.replace(/^(.)(.*?)\.?$/m, (_, first, rest) => `${first.toUpperCase()}${rest}.`),
+    ),
+    toBlock(`${path.join(' ')} ${command.usage()}`),
+    // As in the help, indented paragraphs are examples.
+    ...paragraphs.map((text) =>
+      text.startsWith(' ') ? toBlock(text.replace(/^ {2}/gm, '')) : escapeProse(text),
+    ),
+    ...(rows.length > 0 ? [toTable(['option', 'meaning'], rows)] : []),
+    ...listVisible(command).flatMap((verb) => describeCommand(verb, path)),
+  ];
+}
+
+export function describeErrors(): string {
+  const tabulate = (codes: object): string =>
+    toTable(
+      ['code', 'meaning'],
+      Object.entries(codes).map(([code, text]) => [`\`${code}\``, text]),
+    );
+  return `# Errors
+
+Every failure of Holdfast is a \`HoldfastError\`. Its \`code\` stays the same across versions; its \`message\` is for people and
+may change.
+
+\`\`\`ts
+// report.ts
+import { connect, HoldfastError } from 'holdfast';
+
+const hf = await connect('./locks');
+try {
+  await hf.lock('report').run(() => console.log('working'), { wait: '5s' });
+} catch (error) {
+  if (!HoldfastError.is(error, 'not-acquired')) throw error;
+  console.log('another process is still at work');
+} finally {
+  await hf.close();
+}
+\`\`\`
+
+Unlike \`instanceof\`, \`HoldfastError.is\` also works when two copies of the package are loaded.
+
+## Did it happen?
+
+| \`error.outcome\` | meaning |
+|---|---|
+| \`rejected\` | Nothing has changed. |
+| \`unknown\` | The operation may have taken effect. Check that before you repeat it. |
+
+## Codes
+
+${tabulate(ERROR_CODES)}
+
+## Keys and leases
+
+These come from \`hf.engine\`, from a server, and from a key, transaction or TTL beyond the limits of the engine.
+
+${tabulate(KEY_VALUE_ERROR_CODES)}
+`;
+}
+
+function toTable(head: readonly string[], rows: readonly (readonly string[])[]): string {
+  const toCell = (text: string): string => text.replaceAll('|', '\\|').replaceAll('\n', ' ');
+  return [head, head.map(() => '---'), ...rows]
+    .map((row) => `| ${row.map(toCell).join(' | ')} |`)
+    .join('\n');
+}
+
+function toBlock(text: string): string {
+  return `\`\`\`text\n${text}\n\`\`\``;
+}
+
+function escapeProse(text: string): string {
+  return text.replace(/`[^`]*`|[<*]/g, (found) => (found.length > 1 ? found : `\\${found}`));
+}

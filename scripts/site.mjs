@@ -1,0 +1,6 @@
+/** `npm run site [-- --port N | --build]`: builds the documentation site, and serves it on this machine. */
+import { ensureInstalled } from './setup.mjs';
+import { runSource } from './source.mjs';
+
+ensureInstalled();
+process.exitCode = await runSource('scripts/site/main.ts', process.argv.slice(2));

@@ -1,0 +1,59 @@
+/** Shortens the pages that TypeDoc has written, and names each after its import path. */
+import { readFileSync } from 'node:fs';
+import { listEntryPoints } from '../reference.ts';
+
+export interface ApiPage {
+  /** A link to this file of the repository leads to the page. */
+  readonly source: string;
+  readonly route: string;
+  readonly text: string;
+}
+
+/** These sections only repeat the signature above them. */
+const REPEATED =
+  /(?:^#{4,6} (?:Type Parameters|Parameters|Returns)\n\n(?:(?:[|`[(\\]|readonly | \\\|).*\n(?:.+\n)*\n?)?)+/gm;
+const ORIGINS = /^#{4,6} (?:Inherited from|Overrides|Implementation of)\n\n(?:.+\n)+/gm;
+
+export function readApiPages(): ApiPage[] {
+  const modules = listEntryPoints().map((entry) => ({
+    ...entry,
+    from: `${entry.source.replace(/^src\/|(\/index)?\.ts$/g, '').replaceAll('/', '.')}.md`,
+    route: `reference/api/${entry.name.replace('holdfast/', '').replaceAll('/', '-')}.md`,
+  }));
+  const toLink = (file: string): string => `/${modules.find(({ from }) => from === file)?.route}`;
+  return modules.map(({ name, about, source, from, route }) => {
+    const text = shorten(readFileSync(`site/.cache/api/${from}`, 'utf8'))
+      .replace(/^# .*/, `# ${name}\n\n${about}.`)
+      .replace(/(?<=\]\()[\w.-]+\.md/g, toLink);
+    return { source, route, text: markUnexported(text, readFileSync(source, 'utf8')) };
+  });
+}
+
+/** A page also describes the types that only occur in its signatures. */
+function markUnexported(page: string, source: string): string {
+  return page.replace(/^### ([\w\\]+).*/gm, (heading, name: string) => {
+    const exported = new RegExp(`^export (\\w+ )*(\\{[^}]*\\b)?${name}\\b`, 'm');
+    return exported.test(source) ? heading : `${heading}\n\n*This name cannot be imported.*`;
+  });
+}
+
+function shorten(page: string): string {
+  return page
+    .replace(/\[(`\w+`)\]\([\w.-]*#type-parameter-.*?\)/g, '$1')
+    .replace(REPEATED, (sections) => {
+      const links = new Set(sections.match(/\[`\w+`\]\(.*?\)/g));
+      return links.size > 0 ? `See ${[...links].join(', ')}.\n\n` : '';
+    })
+    .replace(ORIGINS, '')
+    .replace(
+      /^#{4,6} (Extends|Extended by|Implements)\n\n((?:- .*\n)+)/gm,
+      (_, word, list) => `${word} ${list.slice(2, -1).replaceAll('\n- ', ', ')}.\n`,
+    )
+    .replace(
+      /^(#{4,6} ((Call|Get) Signature|Properties|Methods|Accessors|Constructors)|\*\*\*)\n\n/gm,
+      '',
+    )
+    .replace(/^##### /gm, '#### ')
+    .replace(/ \{(#.+)\}$/gm, ' {:$1:}')
+    .replace(/\| - \|$/gm, '| |');
+}

@@ -1,0 +1,86 @@
+/** The table of contents: the sidebar for people, and `llms.txt` for language models. */
+import { readFileSync } from 'node:fs';
+
+type Pages = ReadonlyMap<string, string>;
+
+interface Section {
+  readonly text: string;
+  readonly collapsed: boolean;
+  readonly items: readonly { readonly text: string; readonly link: string }[];
+}
+
+/** `folder/` stands for the pages of a folder that are not named, so a new page appears by itself. */
+const SECTIONS: Readonly<Record<string, readonly string[]>> = {
+  'Get started': inFolder('start', 'one-machine postgres redis kubernetes'),
+  Understand: [
+    'guides/why-fencing',
+    'guides/do-you-need-this',
+    'guarantees',
+    'benchmarks',
+    'laboratory',
+  ],
+  Coordinate: inFolder('guides', 'locks schedules leader limits unique-names migrations'),
+  'Protect a resource': inFolder(
+    'guides',
+    'database files redis object-stores http-services queues caches devices',
+  ),
+  'More guides': [
+    ...inFolder('guides', 'frameworks testing console command-line other-languages'),
+    'guides/',
+  ],
+  'Coming from': ['from/redlock', 'from/'],
+  Production: [
+    ...inFolder('production', 'engines permissions poolers shutdown monitoring deploy'),
+    'production/',
+  ],
+  Examples: ['examples/index', 'examples/'],
+  API: ['reference/api/index', 'reference/api/'],
+  Reference: ['reference/commands', 'reference/errors', 'reference/'],
+  Project: [...inFolder('project', 'changelog security architecture contributing'), 'adr/index'],
+};
+const OPEN_SECTIONS = 3;
+
+function inFolder(folder: string, names: string): string[] {
+  return names.split(' ').map((name) => `${folder}/${name}`);
+}
+
+export function listSections(pages: Pages): Section[] {
+  const unlisted = new Set(pages.keys());
+  const expand = (name: string): string[] =>
+    name.endsWith('/') ? [...unlisted].filter((route) => route.startsWith(name)) : [`${name}.md`];
+  return Object.entries(SECTIONS).map(([text, names], index) => ({
+    text,
+    collapsed: index >= OPEN_SECTIONS,
+    items: names
+      .flatMap(expand)
+      .filter((route) => unlisted.delete(route))
+      .map((route) => ({ text: findTitle(pages.get(route)!), link: `/${route}` })),
+  }));
+}
+
+/** Returns the index, the guides in one file, and the Markdown of each page. */
+export function makeLlmsFiles(pages: Pages, sections: readonly Section[]): Pages {
+  const { description } = JSON.parse(readFileSync('package.json', 'utf8'));
+  const index = [
+    '# Holdfast',
+    `> ${description}.`,
+    'For Node.js. A lock alone cannot stop a paused holder: use `withLock` of a guard, and write only through its handle.',
+    '[llms-full.txt](/llms-full.txt) has all tutorials and guides in one file.',
+    ...sections.flatMap(({ text, items }) => [
+      `## ${text}`,
+      items.map((item) => `- [${item.text}](${item.link})`).join('\n'),
+    ]),
+  ];
+  const guides = sections
+    .flatMap(({ items }) => items.map(({ link }) => link.slice(1)))
+    .filter((route) => /^(start|guides|from|production|guarantees)\b/.test(route));
+  return new Map([
+    ...pages,
+    ['llms.txt', `${index.join('\n\n')}\n`],
+    ['llms-full.txt', guides.map((route) => pages.get(route)).join('\n')],
+  ]);
+}
+
+function findTitle(page: string): string {
+  return (/^# (.*)/m.exec(page)?.[1] ?? '').replaceAll('`', '');
+}

@@ -1,0 +1,90 @@
+/**
+ * Collects the pages of the site. Links in the documents are relative paths in the repository, so that they work on a git
+ * host. Each file that they reach gets a place on the site, and the link is changed to lead there.
+ */
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { posix } from 'node:path';
+import { listFiles, listPages, toSlug } from '../markdown.ts';
+import type { ApiPage } from './api.ts';
+
+export interface Site {
+  /** Route → Markdown. */
+  readonly pages: Map<string, string>;
+  /** Route → the file that is served unchanged. */
+  readonly assets: Map<string, string>;
+}
+
+const CODE_OR_LINK = /```[\s\S]*?```|`[^`]*`|(?<=\]\(|^\[[^\]]+\]: )(?![a-z]+:)([^)\s#]+)/gm;
+const IMAGE = /\.(png|svg|gif)$/;
+const LANGUAGES: Readonly<Record<string, string>> = {
+  ...Object.fromEntries(['ts', 'js', 'json', 'yaml', 'sql', 'sh', 'html'].map((end) => [end, end])),
+  mjs: 'js',
+  yml: 'yaml',
+  service: 'ini',
+  timer: 'ini',
+  Dockerfile: 'dockerfile',
+};
+
+export function collectPages(api: readonly ApiPage[]): Site {
+  const pages = new Map(api.map(({ route, text }) => [route, text]));
+  const assets = new Map<string, string>();
+  const reached = new Set(listPages());
+  const place = (path: string): string => {
+    const generated = api.find(({ source }) => source === path);
+    if (generated) return generated.route;
+    if (existsSync(`${path}/README.md`)) return place(posix.join(path, 'README.md'));
+    // The check of the built site reports it.
+    if (!existsSync(path)) return path;
+    const route = toRoute(path);
+    if (route.endsWith('.md')) reached.add(path);
+    else assets.set(route, path);
+    return route;
+  };
+  for (const path of reached) {
+    const text = toMarkdown(path).replace(CODE_OR_LINK, (code, link?: string) =>
+      link ? `/${place(posix.join(posix.dirname(path), link, '.'))}` : code,
+    );
+    pages.set(toRoute(path), text);
+  }
+  return { pages, assets };
+}
+
+function toRoute(path: string): string {
+  const page = path.replace(/README\.md$/, 'index.md').toLowerCase();
+  if (path.endsWith('.md'))
+    return /^(docs|examples)\//.test(path) ? page.replace(/^docs\//, '') : `project/${page}`;
+  const file = `files/${path}`.replaceAll('/.', '/_');
+  if (IMAGE.test(path)) return file;
+  const isShown = statSync(path).isDirectory() || /^(deploy|docs)\//.test(path);
+  return isShown ? `${file.replaceAll('.', '-')}.md` : `${file}.txt`;
+}
+
+function toMarkdown(path: string): string {
+  if (statSync(path).isDirectory()) {
+    const items = readdirSync(path).map((name) => `- [${name}](${posix.basename(path)}/${name})`);
+    return `# ${path}\n\n${items.join('\n')}\n`;
+  }
+  if (!path.endsWith('.md')) return `# ${path}\n\n${toBlock(path)}`;
+  const text = readFileSync(path, 'utf8');
+  return /^examples\/.+\/README/.test(path) ? appendCode(text, posix.dirname(path)) : text;
+}
+
+/** The page of an example shows all its files. */
+function appendCode(readme: string, folder: string): string {
+  const files = listFiles(folder).filter(
+    (path) => findLanguage(path) && !path.endsWith('-lock.json'),
+  );
+  return files.reduce((text, path) => {
+    const name = posix.relative(folder, path);
+    const linked = text.replaceAll(`](${name})`, `](#${toSlug(name)})`);
+    return `${linked}\n## ${name}\n\n${toBlock(path)}`;
+  }, readme);
+}
+
+function toBlock(path: string): string {
+  return `\`\`\`${findLanguage(path) ?? 'text'}\n${readFileSync(path, 'utf8').trimEnd()}\n\`\`\`\n`;
+}
+
+function findLanguage(path: string): string | undefined {
+  return LANGUAGES[path.split(/[./]/).at(-1)!];
+}

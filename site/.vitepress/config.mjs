@@ -1,0 +1,63 @@
+/** The settings of VitePress. `scripts/site/build.ts` first collects the pages in `.cache/pages`. */
+import { defineConfig } from 'vitepress';
+import manifest from '../../package.json';
+import { toSlug } from '../../scripts/markdown.ts';
+import sidebar from '../.cache/pages/sidebar.json';
+
+const NOT_SEARCHED = /^(adr|files|project)\//;
+
+export default defineConfig({
+  title: 'Holdfast',
+  description: manifest.description,
+  srcDir: '.cache/pages',
+  srcExclude: ['public/**'],
+  outDir: '.cache/dist',
+  cacheDir: '.cache/vite',
+  metaChunk: true,
+  // `scripts/site/dead-links.ts` checks them, with their anchors.
+  ignoreDeadLinks: true,
+  head: [['link', { rel: 'icon', href: '/icon.svg' }]],
+  vite: { build: { chunkSizeWarningLimit: 2_000, reportCompressedSize: false } },
+  markdown: {
+    anchor: { slugify: toSlug },
+    // Braces in the text, as in "orders/{name}", are no attributes.
+    attrs: { leftDelimiter: '{:', rightDelimiter: ':}' },
+    linkify: false,
+    theme: { light: 'github-light-default', dark: 'github-dark-default' },
+    config({ renderer, utils }) {
+      // Vue would evaluate double braces.
+      renderer.rules.code_inline = (tokens, index) =>
+        `<code v-pre>${utils.escapeHtml(tokens[index].content)}</code>`;
+    },
+  },
+  transformPageData({ relativePath, frontmatter }) {
+    if (relativePath.startsWith('reference/api/'))
+      Object.assign(frontmatter, { outline: [2, 3], pageClass: 'api' });
+  },
+  themeConfig: {
+    logo: { src: '/icon.svg', alt: '' },
+    nav: [
+      { text: 'Guides', link: '/guides/locks', activeMatch: '^/(start|guides|from|production)/' },
+      { text: 'Examples', link: '/examples/', activeMatch: '^/examples/' },
+      { text: 'Reference', link: '/reference/api/', activeMatch: '^/reference/' },
+      { text: 'Laboratory', link: '/lab/', target: '_self' },
+    ],
+    sidebar,
+    footer: {
+      message: `Holdfast ${manifest.version} · ${manifest.license} · <a href="/llms.txt">llms.txt</a>`,
+    },
+    search: {
+      provider: 'local',
+      options: {
+        _render: (text, env, markdown) =>
+          NOT_SEARCHED.test(env.relativePath) ? '' : markdown.render(text, env),
+        miniSearch: {
+          searchOptions: {
+            // A guide answers more questions than a signature does.
+            boostDocument: (id) => (/^\/(reference\/api|examples)\//.test(id) ? 0.3 : 1),
+          },
+        },
+      },
+    },
+  },
+});
