@@ -57,7 +57,9 @@ test.concurrent.each(examples)('example %#', async (text) => {
   };
   const script = commands.map((line) => line.slice(2)).join('\n');
   const { stdout } = await promisify(execFile)('sh', ['-ec', script], { cwd: home, env });
-  expect(comparable(stdout)).toBe(comparable(expected.join('\n')));
+  const shown = comparable(expected.join('\n').replace(/^…/, ''));
+  // A first line of "…" stands for output that the page leaves out.
+  expect(comparable(stdout).slice(expected[0] === '…' ? -shown.length : 0)).toBe(shown);
 });
 
 test('the pages have examples, and the exit codes of the program', () => {
