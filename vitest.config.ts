@@ -4,14 +4,11 @@ import { SOURCE_FLAGS } from './scripts/source.mjs';
 import { readTree } from './test/support/source-tree.ts';
 import { integrationTests } from './test/support/unit-tests.ts';
 
-/**
- * These take longest, mostly because they wait. A new clone would start some of them last, alone. `hosts` is far behind
- * `console`, for whose end it would wait (`test/support/network-lock.ts`).
- */
+/** These take longest, mostly because they wait. A new clone would start some of them last, alone. */
 const FIRST = [
   /(console|locks.run)\.test\.ts$/,
   /(durability|recipes|conformance|conformance-file|postgres.engine|examples|demo|fuzz)\.test\.ts$/,
-  /(hosts|etcd.channel)\.test\.ts$/,
+  /etcd.channel\.test\.ts$/,
   /./,
 ];
 

@@ -41,7 +41,7 @@ export interface Experiment {
 }
 
 /**
- * An example in `examples/`: a file that exports `story` and runs with `npm run example -- NAME`.
+ * What `npm run example -- NAME` does with `examples/NAME/`: a file in `test/experiments/examples/` that exports `story`.
  * It reports events through `context.log`. What it measures with the guard (`results`) and without it
  * (`control`) are printed side by side, under the same names.
  */

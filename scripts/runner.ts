@@ -9,7 +9,6 @@ import { extname, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { type Arguments, parseArguments } from './arguments.ts';
 import { saveReport } from './benchmarks/saved.ts';
-import { bundled } from './bundled.ts';
 import type { Context, Experiment, Report, Story } from './experiment.ts';
 import { install } from './packages.mjs';
 import { BELOW_TARGET, runAll } from './run-all.ts';
@@ -18,7 +17,7 @@ import { BELOW_TARGET, runAll } from './run-all.ts';
 export const KINDS = {
   prove: { folder: 'test/experiments', exported: 'experiment' },
   bench: { folder: 'bench', exported: 'experiment' },
-  example: { folder: 'examples', exported: 'story' },
+  example: { folder: 'test/experiments/examples', exported: 'story' },
 } as const;
 export type Kind = keyof typeof KINDS;
 
@@ -38,11 +37,8 @@ export async function names(kind: Kind): Promise<string[]> {
 
 export async function load(kind: Kind, name: string): Promise<Story> {
   const { folder, exported } = KINDS[kind];
-  // An example starts itself again for each worker. Compiled experiments are next to the compiled runner.
-  const url =
-    kind === 'example'
-      ? pathToFileURL(bundled(`${folder}/${name}.ts`))
-      : new URL(`../${folder}/${name}${extname(import.meta.url)}`, import.meta.url);
+  // Compiled experiments are next to the compiled runner.
+  const url = new URL(`../${folder}/${name}${extname(import.meta.url)}`, import.meta.url);
   const module = (await import(url.href)) as Record<string, Story | undefined>;
   const found = module[exported];
   if (!found) throw new Error(`${folder}/${name}.ts exports no \`${exported}\``);
@@ -51,7 +47,7 @@ export async function load(kind: Kind, name: string): Promise<Story> {
 
 async function list(kind: Kind): Promise<void> {
   for (const name of await names(kind)) {
-    console.log(`${name.padEnd(20)} ${(await load(kind, name)).about}`);
+    console.log(`${name.padEnd(30)} ${(await load(kind, name)).about}`);
   }
 }
 

@@ -1,5 +1,5 @@
 /**
- * Keeps coding agents that share files from editing the same one. docs/agents.md shows how to set it up.
+ * Keeps coding agents that share files from editing the same one. README.md shows how to set it up.
  *
  * Agents run the hook before each edit. It locks the file, or renews that lock. The lock is detached, so that it outlives
  * this process. The hook keeps no other state.

@@ -1,12 +1,15 @@
 /** Runs the hook of examples/agent-hook with the events that agents send. */
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 import { readLocks } from '../../src/cli/locks/list-locks.ts';
 import { connect } from '../../src/client/client.ts';
+
+/** Runs as text, because its own folder has no Holdfast installed. */
+const HOOK = readFileSync('examples/agent-hook/agent-hook.mjs', 'utf8');
 
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 300_000 });
@@ -48,7 +51,7 @@ function hook(
   const options = { input, env, encoding: 'utf8' } as const;
   const { status, stderr } = spawnSync(
     process.execPath,
-    [...SOURCE_FLAGS, 'examples/agent-hook/agent-hook.mjs'],
+    [...SOURCE_FLAGS, '--input-type=module', '--eval', HOOK],
     options,
   );
   return { code: status, said: stderr };

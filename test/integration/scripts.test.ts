@@ -2,7 +2,6 @@
 import { existsSync } from 'node:fs';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { parseArguments } from '../../scripts/arguments.ts';
-import type { Story } from '../../scripts/experiment.ts';
 import { install, locate, missing } from '../../scripts/packages.mjs';
 import { BELOW_TARGET, runAll } from '../../scripts/run-all.ts';
 import { KINDS, type Kind, load, names } from '../../scripts/runner.ts';
@@ -117,9 +116,6 @@ describe('the closing line', () => {
   });
 });
 
-const source = async (name: string): Promise<Story> =>
-  ((await import(`../../examples/${name}.ts`)) as { readonly story: Story }).story;
-
 const programs = await Promise.all(
   (Object.keys(KINDS) as Kind[]).map(async (kind) =>
     (await names(kind)).map((name) => [kind, name] as const),
@@ -128,8 +124,7 @@ const programs = await Promise.all(
 
 describe.skipIf(programs.length === 0)('programs', () => {
   test.each(programs)('%s %s loads, says what it is about and can be run', async (kind, name) => {
-    // An example is loaded from its source, because a bundle for each would take long.
-    const program = kind === 'example' ? await source(name) : await load(kind, name);
+    const program = await load(kind, name);
     expect(program.about).toMatch(/^.{10,100}$/);
     expect(program.run).toBeTypeOf('function');
     for (const [command, name] of Object.entries(program.needs ?? {})) {

@@ -42,21 +42,7 @@ export function keepalivedGateway(context: Context, hosts: HostCluster): Gateway
       const directory = join(context.scratch, `keepalived-${router}`);
       mkdirSync(directory, { recursive: true });
       const file = (name: string): string => join(directory, name);
-      const [own, peer] = [router, 1 - router].map((host) => network.locations[host]!.address);
-      // A master announces itself every second, and the other one takes over after 3.6 s without an announcement.
-      const instance = `state BACKUP
-        interface eth0
-        virtual_router_id 51
-        priority ${100 - router}
-        advert_int 1
-        unicast_src_ip ${own}
-        unicast_peer {
-          ${peer}
-        }
-        virtual_ipaddress {
-          ${address}/24 dev eth0
-        }`;
-      writeFileSync(file('conf'), `vrrp_instance gateway {\n${instance}\n}\n`);
+      writeFileSync(file('conf'), keepalivedConfig(network, router, address));
       const files = ['--use-file', file('conf'), '--pid', file('pid'), '--vrrp_pid', file('vrrp')];
       const command = [locate('keepalived')!, '--vrrp', '--dont-fork', '--log-console', ...files];
       const process = runOn(context, hosts, router, command);
@@ -65,6 +51,28 @@ export function keepalivedGateway(context: Context, hosts: HostCluster): Gateway
     },
     pids: (router) => pidsOf(processes[router]!),
   };
+}
+
+export function keepalivedConfig(
+  network: HostCluster['network'],
+  router: number,
+  address: string,
+): string {
+  const [own, peer] = [router, 1 - router].map((host) => network.locations[host]!.address);
+  // A master announces itself every second, and the other one takes over after 3.6 s without an announcement.
+  const instance = `state BACKUP
+    interface eth0
+    virtual_router_id 51
+    priority ${100 - router}
+    advert_int 1
+    unicast_src_ip ${own}
+    unicast_peer {
+      ${peer}
+    }
+    virtual_ipaddress {
+      ${address}/24 dev eth0
+    }`;
+  return `vrrp_instance gateway {\n${instance}\n}\n`;
 }
 
 /** The process and its children; none if it has ended. */

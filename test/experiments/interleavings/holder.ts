@@ -1,7 +1,8 @@
 /** A process that adds a word to the text under the lock, and stops at a given step. It never notices a lost lock. */
-import { runWorker } from '../../../examples/support/worker.ts';
+
 import { type Client, connect, HoldfastError } from '../../../src/index.ts';
 import { FORMS, LOCK, type Text } from './forms.ts';
+import { runWorker } from './worker.ts';
 
 /** Keeps the text short. A check looks only for the words of the last two updates. */
 const WORDS_KEPT = 5;

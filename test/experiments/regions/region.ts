@@ -1,6 +1,5 @@
 /** One region of a content network: its authority, two candidates for the purge leader, nginx and Varnish. */
 import { join } from 'node:path';
-import { type CuttableProxy, startCuttableProxy } from '../../../examples/support/partition.ts';
 import type { Context } from '../../../scripts/experiment.ts';
 import { type Deferred, deferred } from '../../../src/base/deferred.ts';
 import {
@@ -14,6 +13,7 @@ import { startNginx, startVarnish } from '../../support/servers/cache.ts';
 import { freePort } from '../../support/servers/daemon.ts';
 import { HostWorker } from '../support/host-worker.ts';
 import { endProcess, THIS_MACHINE } from '../support/hosts.ts';
+import { type CuttableProxy, startCuttableProxy } from '../support/partition.ts';
 import type { CandidateOptions, Message, Order } from './candidate.ts';
 
 const TTL_MS = 2_000;

@@ -1,5 +1,3 @@
-/** Starts a real etcd: one member, or a cluster whose members can be killed and stopped. */
-import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { locate } from '../../../scripts/packages.mjs';
 import { accepts, type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
@@ -7,11 +5,8 @@ import { accepts, type Daemon, freePort, freshDirectory, startDaemon } from './d
 export interface Etcd extends Daemon {
   /** `http://127.0.0.1:PORT` */
   readonly url: string;
-  /**
-   * Starts the member again after `kill()`, on the same port and files. With `forget` it has lost its files, as if it kept its
-   * log and its votes in memory only.
-   */
-  restart(options?: { readonly forget?: boolean }): Promise<Etcd>;
+  /** Starts the member again after `kill()`, on the same port and files. */
+  restart(): Promise<Etcd>;
 }
 
 export interface EtcdCluster extends AsyncDisposable {
@@ -99,12 +94,5 @@ async function serve(
     ready: async () =>
       scheme === 'https' ? await accepts(config.clientPort) : (await fetch(`${url}/health`)).ok,
   });
-  const restart: Etcd['restart'] = ({ forget } = {}) => {
-    if (!forget) return serve(config, all, options);
-    rmSync(join(config.directory, 'data'), { recursive: true });
-    // A new cluster would refuse a member that it knows.
-    const args = [...(options.args ?? []), '--initial-cluster-state', 'existing'];
-    return serve(config, all, { ...options, args });
-  };
-  return { ...daemon, url, restart };
+  return { ...daemon, url, restart: () => serve(config, all, options) };
 }

@@ -11,8 +11,6 @@ export const NO_NETWORK = 'needs root and the permission to create network names
 
 export class Network {
   readonly locations: readonly NetworkLocation[];
-  /** A second address of each host, for devices with a line of their own: `partition` does not cut it. */
-  readonly deviceAddresses: readonly string[];
   /** The address of this machine, from which clients reach all hosts. */
   readonly hub: string;
   readonly #bridge: string;
@@ -49,7 +47,6 @@ export class Network {
       address: this.address(i + 1),
       within: ['ip', 'netns', 'exec', this.#names[i]!],
     }));
-    this.deviceAddresses = each((i) => this.address(i + 101));
     this.hub = this.address(254);
   }
 
@@ -78,11 +75,6 @@ export class Network {
     );
     const set = `bridge ${this.#bridge} cuts`;
     must('nft', `flush set ${set}; add element ${set} { ${pairs.join(', ')} }`);
-  }
-
-  /** For a power cut, after the processes were killed. Otherwise the kernel would still send what they have written. */
-  dropConnections(host: number): void {
-    must('ip', 'netns', 'exec', this.#names[host]!, 'ss', '--kill', '--tcp');
   }
 
   /** Undoes all cuts. */
@@ -125,7 +117,6 @@ export class Network {
       must('ip', 'link', 'add', wire, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', name);
       must('ip', 'link', 'set', wire, 'master', this.#bridge, 'up');
       must('ip', '-n', name, 'addr', 'add', `${this.locations[i]!.address}/24`, 'dev', 'eth0');
-      must('ip', '-n', name, 'addr', 'add', `${this.deviceAddresses[i]}/24`, 'dev', 'eth0');
       must('ip', '-n', name, 'link', 'set', 'lo', 'up');
       must('ip', '-n', name, 'link', 'set', 'eth0', 'up');
     }

@@ -1,0 +1,75 @@
+// One replica: the booking page, the nightly report and the console. Replicas share only the database.
+import { serve } from '@hono/node-server';
+import { desc, eq } from 'drizzle-orm';
+import { drizzle } from 'drizzle-orm/node-postgres';
+import { connect, HoldfastError } from 'holdfast';
+import { guardPostgres } from 'holdfast/guard/postgres';
+import { consoleHandler } from 'holdfast/http';
+import { Hono } from 'hono';
+import { basicAuth } from 'hono/basic-auth';
+import { csrf } from 'hono/csrf';
+import pg from 'pg';
+import { page } from './page.ts';
+import { bookings, reports, SEATS } from './schema.ts';
+
+const { DATABASE_URL, ADMIN_PASSWORD, PORT = 3001, REPLICA = 'replica-1' } = process.env;
+if (!ADMIN_PASSWORD) throw new Error('set ADMIN_PASSWORD, or use npm start');
+
+const pool = new pg.Pool({ connectionString: DATABASE_URL });
+pool.on('error', console.error);
+const orm = drizzle(pool);
+const hf = await connect(DATABASE_URL, { ttl: '5s', holder: REPLICA });
+const db = await guardPostgres(orm, { hf });
+
+const book = (seat: string, customer: string) =>
+  db.withLock(`seats/${seat}`, async (tx) => {
+    if (await tx.$count(bookings, eq(bookings.seat, seat))) return 'taken';
+    await tx.insert(bookings).values({ seat, customer });
+    return 'booked';
+  });
+
+// All replicas have this schedule, and each night one report is written.
+const nightly = db.schedule('nightly-report', '0 2 * * *', async (tx, tick) => {
+  const booked = await tx.$count(bookings);
+  await tx.insert(reports).values({ at: tick.scheduledAt, booked, replica: REPLICA });
+});
+
+const app = new Hono().use(csrf());
+
+app.get('/', async (c) => {
+  const booked = await orm.select().from(bookings);
+  const latest = await orm.select().from(reports).orderBy(desc(reports.at)).limit(5);
+  return c.html(page({ replica: REPLICA, booked, latest, query: c.req.query() }));
+});
+
+app.post('/seats/:seat', async (c) => {
+  const seat = c.req.param('seat');
+  const { customer } = await c.req.parseBody();
+  if (!SEATS.includes(seat)) return c.notFound();
+  if (typeof customer !== 'string' || !customer) return c.text('Please give a name.', 400);
+  const result = await book(seat, customer).catch((error) => {
+    if (!HoldfastError.is(error)) throw error;
+    console.log(`${REPLICA} could not book ${seat}: ${error.message}`);
+    return 'failed';
+  });
+  return c.redirect(`/?${new URLSearchParams({ seat, customer, result })}`, 303);
+});
+
+const showConsole = consoleHandler(hf, { label: 'booking', allowActions: true });
+app.use('/admin/*', basicAuth({ username: 'admin', password: ADMIN_PASSWORD }));
+app.all('/admin/locks', (c) => showConsole(c.req.raw));
+app.post('/admin/report', async (c) => {
+  await nightly.run();
+  return c.redirect('/', 303);
+});
+
+const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(PORT) }, () =>
+  console.log(`${REPLICA} listens on http://127.0.0.1:${PORT}/ (process ${process.pid})`),
+);
+
+process.once('SIGTERM', async () => {
+  server.close();
+  await hf.close({ drain: '10s' });
+  await pool.end();
+  process.exit();
+});

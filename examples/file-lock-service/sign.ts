@@ -1,0 +1,16 @@
+// Adds a name to a report. The URL lists several lock servers, and the client fails over between them.
+import { connect } from 'holdfast';
+import { guardFiles } from 'holdfast/guard/file';
+
+const { HOLDFAST_URL = 'etcd://127.0.0.1:2391,127.0.0.1:2392' } = process.env;
+const name = process.argv[2] ?? 'anna';
+
+await using hf = await connect(HOLDFAST_URL, { ttl: '5s', holder: name });
+await using shared = await guardFiles('./shared', { hf, lock: 'files/{name}' });
+
+await shared.withLock('files/report', async (files, { token }) => {
+  console.log(`has token ${token}`);
+  const report = (await files.read('report.txt')) ?? '';
+  await files.write('report.txt', `${report}${name}\n`);
+});
+console.log('has signed the report');

@@ -1,0 +1,18 @@
+// Saves an order on the file server, which is mounted at ./orders, and has the witnesses certify its hash.
+import { mkdir, writeFile } from 'node:fs/promises';
+import { connect } from 'holdfast';
+import { guardMetadata, openWitnesses } from 'holdfast/witness';
+
+const { HOLDFAST_URL = './locks', KEEPER_URL = 'http://127.0.0.1:8430' } = process.env;
+const [id = '42', state = 'paid'] = process.argv.slice(2);
+
+await using hf = await connect(HOLDFAST_URL);
+const witnesses = await openWitnesses('trial/witnesses.policy', { key: 'trial/alice.key' });
+await using metadata = await guardMetadata(KEEPER_URL, { hf, witnesses });
+
+await mkdir('orders', { recursive: true });
+await metadata.withLock(`orders/${id}`, async (files) => {
+  await writeFile(`orders/${id}.txt`, state);
+  await files.record(`${id}.txt`, state);
+});
+console.log(`saves order ${id} as ${state}`);

@@ -1,0 +1,37 @@
+// Takes the lock of the disk, and offers the disk to QEMU on a local port. The arguments go to qemu-io.
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
+import { pipeline } from 'node:stream';
+import { connect } from 'holdfast';
+
+const { HOLDFAST_URL = './locks', PORT = 10810 } = process.env;
+
+await using hf = await connect(HOLDFAST_URL, { ttl: '3s' });
+await using grant = await hf.lock('disk').acquire();
+const disk = await attach();
+console.log(`has the disk with token ${grant.token}`);
+
+// QEMU itself reports a broken connection, as an I/O error.
+const local = createServer((qemu) => pipeline(qemu, disk, qemu, () => {}));
+await once(local.listen(0, '127.0.0.1'), 'listening');
+const url = `nbd://127.0.0.1:${(local.address() as AddressInfo).port}`;
+
+const qemu = spawn('qemu-io', ['-f', 'raw', ...process.argv.slice(2), url], { stdio: 'inherit' });
+[process.exitCode] = await once(qemu, 'exit');
+local.close();
+disk.destroy();
+
+/** Shows the grant to the guard. Everything after the first line of its answer is NBD. */
+async function attach(): Promise<Socket> {
+  const socket = createConnection(Number(PORT), '127.0.0.1');
+  socket.write(`holdfast ${grant}\n`);
+  let answer = '';
+  while (!answer.endsWith('\n')) {
+    const byte = socket.read(1);
+    if (byte) answer += byte;
+    else await once(socket, 'readable', { signal: AbortSignal.timeout(30_000) });
+  }
+  if (!answer.startsWith('ok')) throw new Error(answer);
+  return socket;
+}

@@ -1,0 +1,24 @@
+// Changes the page, and purges it in all regions.
+import { connect } from 'holdfast';
+import { openPurgeOutbox } from 'holdfast/guard/cache';
+import { guardFiles } from 'holdfast/guard/file';
+
+const { PURGE_PORT = 6090, CACHE_URL = 'http://127.0.0.1:6081' } = process.env;
+const regions = [{ name: 'east', url: `http://127.0.0.1:${PURGE_PORT}`, caches: [CACHE_URL] }];
+const text = process.argv[2] ?? 'first edition';
+
+await using hf = await connect(process.env.HOLDFAST_URL ?? './locks');
+await using pages = await guardFiles('./pages', { hf, lock: 'pages/{name}' });
+await using outbox = await openPurgeOutbox('./outbox', regions);
+// A region that was cut off gets the purges that it has missed.
+await outbox.repeat();
+
+const change = await pages.withLock('pages/news', async (files, grant) => {
+  await files.write('news.json', JSON.stringify({ token: grant.token, text }));
+  console.log(`writes "${text}" with token ${grant.token}`);
+  return String(grant);
+});
+
+const unconfirmed = await outbox.purge(change, '/news');
+for (const { region, error } of unconfirmed) console.log(`${region}: ${error.message}`);
+if (unconfirmed.length === 0) console.log('has purged all caches');

@@ -1,0 +1,19 @@
+// The charging pad obeys only the robot with the newest token. It needs no connection to the cluster.
+import { Duplex } from 'node:stream';
+import { guardStream } from 'holdfast/guard/stream';
+
+const { PAD_HOST = '127.0.0.1', PAD_PORT = 4000 } = process.env;
+
+// Stands for the serial line to the coil.
+const coil = new Duplex({
+  read() {},
+  write: (command, _encoding, done) => process.stdout.write(command, done),
+});
+
+const { server } = await guardStream(coil, {
+  marks: './marks',
+  resource: 'pad',
+  delimiter: 10,
+  onNewer: 'abort',
+});
+server.listen(Number(PAD_PORT), PAD_HOST, () => console.log(`listens on ${PAD_PORT}`));

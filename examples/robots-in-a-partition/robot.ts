@@ -1,0 +1,20 @@
+// Waits for the pad, and charges until the program is ended or the pad hangs up.
+import { createConnection } from 'node:net';
+import { text } from 'node:stream/consumers';
+import { connect } from 'holdfast';
+
+const { HOLDFAST_URL = './locks', PAD_HOST = '127.0.0.1', PAD_PORT = 4000 } = process.env;
+const name = process.argv[2] ?? 'robot-1';
+
+await using hf = await connect(HOLDFAST_URL, { ttl: '5s', holder: name });
+const onWait = () => console.log('waits for the pad');
+await using grant = await hf.lock('pad').acquire({ wait: '1h', onWait });
+console.log(`has the pad with token ${grant.token}`);
+
+const pad = createConnection(Number(PAD_PORT), PAD_HOST);
+pad.write(`holdfast ${grant}\n`);
+
+// Stands for the firmware of the charger, which knows nothing of locks.
+const charger = setInterval(() => pad.write(`power for ${name}\n`), 500);
+const answers = await text(pad).finally(() => clearInterval(charger));
+console.log(`stops: ${answers.trim().split('\n').at(-1)}`);

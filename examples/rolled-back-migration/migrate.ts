@@ -1,0 +1,36 @@
+// Changes the databases of two services to cents, or back to euros. Both must use the same unit.
+import { connect } from 'holdfast';
+import { guardPostgres } from 'holdfast/guard/postgres';
+import pg from 'pg';
+
+const STEPS = {
+  cents: 'alter table price rename euros to cents; update price set cents = cents * 100',
+  euros: 'alter table price rename cents to euros; update price set euros = euros / 100',
+};
+const unit = process.argv[2] === 'euros' ? 'euros' : 'cents';
+const { ORDERS_URL, BILLING_URL } = process.env;
+if (!ORDERS_URL || !BILLING_URL) throw new Error('set ORDERS_URL and BILLING_URL to two databases');
+
+await using hf = await connect(ORDERS_URL, { ttl: '3s' });
+const services = { orders: await open(ORDERS_URL), billing: await open(BILLING_URL) };
+
+await hf.election('migration').run(
+  async (leadership) => {
+    for (const [service, db] of Object.entries(services)) {
+      await db.enter(leadership, async (tx) => {
+        const { fields } = await tx.query('select * from price limit 0');
+        if (fields[0]?.name !== unit) await tx.query(STEPS[unit]);
+      });
+      console.log(`${service} counts in ${unit}`);
+    }
+  },
+  // Shuts earlier leaders out of all databases before the first step.
+  { guards: Object.values(services) },
+);
+
+async function open(connectionString: string) {
+  const pool = new pg.Pool({ connectionString, allowExitOnIdle: true });
+  pool.on('error', console.error);
+  await pool.query('create table if not exists price as select 20 as euros');
+  return await guardPostgres(pool, { lock: 'migration' });
+}

@@ -1,0 +1,20 @@
+// Stores a shopping list. It knows no lock service: it only remembers the highest token that it has seen.
+import { appendFile, readFile, writeFile } from 'node:fs/promises';
+import { serve } from '@hono/node-server';
+import { guardHttp } from 'holdfast/guard/http';
+import { Hono } from 'hono';
+
+const port = Number(process.env.PORT ?? 8080);
+const guard = await guardHttp('./marks');
+await appendFile('list.txt', '');
+
+const app = new Hono().on(['GET', 'PUT'], '/list', async (c) => {
+  const body = await c.req.text();
+  const work = async () => {
+    if (c.req.method === 'PUT') await writeFile('list.txt', body);
+    return await readFile('list.txt', 'utf8');
+  };
+  return c.text(await guard.enter(c.req.raw, work, { resource: 'list', response: c }));
+});
+
+serve({ fetch: app.fetch, hostname: '127.0.0.1', port }, () => console.log(`listens on ${port}`));

@@ -1,0 +1,21 @@
+// Records which tickets are used. It refuses a gate once a later gate has asked about the same ticket.
+import { existsSync } from 'node:fs';
+import { mkdir, writeFile } from 'node:fs/promises';
+import { serve } from '@hono/node-server';
+import { guardHttp } from 'holdfast/guard/http';
+import { Hono } from 'hono';
+
+const port = Number(process.env.PORT ?? 8080);
+const guard = await guardHttp('./marks');
+await mkdir('tickets', { recursive: true });
+
+const app = new Hono().on(['GET', 'PUT'], '/tickets/:id{[0-9]+}', async (c) => {
+  const ticket = `tickets/${Number(c.req.param('id'))}`;
+  const work = async () => {
+    if (c.req.method === 'PUT') await writeFile(ticket, 'used', { flush: true });
+    return existsSync(ticket) ? 'used' : 'valid';
+  };
+  return c.text(await guard.enter(c.req.raw, work, { resource: ticket, response: c }));
+});
+
+serve({ fetch: app.fetch, hostname: '127.0.0.1', port }, () => console.log(`listens on ${port}`));

@@ -1,0 +1,24 @@
+// A player strikes the dragon of a zone. The first one to do so gets the only sword.
+import { connect } from 'holdfast';
+import { guardRedis } from 'holdfast/guard/redis';
+import { Redis } from 'ioredis';
+
+const { REDIS_URL = 'redis://127.0.0.1:6379' } = process.env;
+const player = process.argv[2] ?? 'alice';
+
+await using hf = await connect(REDIS_URL, { ttl: '3s' });
+const client = new Redis(REDIS_URL);
+try {
+  const world = await guardRedis(client, { hf });
+  await world.withLock('cave', async (redis) => {
+    const [dragon] = await redis.run([['get', '{cave}:dragon']]);
+    if (dragon === 'dead') return console.log('finds the dragon dead');
+    await redis.run([
+      ['set', '{cave}:dragon', 'dead'],
+      ['rpush', `{cave}:bag:${player}`, 'the sword'],
+    ]);
+    console.log(`gives the sword to ${player}`);
+  });
+} finally {
+  client.disconnect();
+}

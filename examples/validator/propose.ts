@@ -1,0 +1,18 @@
+// Has the next block signed. Its grant counts only if three of the four witnesses have certified it.
+import { connect } from 'holdfast';
+import { guardedService } from 'holdfast/guard/http';
+import { openWitnesses } from 'holdfast/witness';
+
+const { HOLDFAST_URL = './locks', SIGNER_URL = 'http://127.0.0.1:8080' } = process.env;
+const hash = process.argv[2] ?? 'c0ffee';
+
+await using hf = await connect(HOLDFAST_URL, { ttl: '5s' });
+const witnesses = await openWitnesses('trial/witnesses.policy', { key: 'trial/alice.key' });
+const signer = await guardedService(SIGNER_URL, { hf, witnesses });
+
+await signer.withLock('validator', async (fetch, { token }) => {
+  const height = Number(await (await fetch('/last')).json()) + 1;
+  const answer = await fetch(`/blocks/${height}/${hash}`, { method: 'PUT' });
+  if (!answer.ok) throw new Error(`the signer answered ${answer.status}`);
+  console.log(`has block ${hash} signed at height ${height}, with token ${token}`);
+});

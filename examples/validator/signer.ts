@@ -1,0 +1,33 @@
+// Signs blocks and keeps a journal of them. Like a general key service, it does not check heights.
+import { generateKeyPairSync, sign } from 'node:crypto';
+import { appendFile, readFile } from 'node:fs/promises';
+import { serve } from '@hono/node-server';
+import { guardHttp } from 'holdfast/guard/http';
+import { openWitnesses } from 'holdfast/witness';
+import { Hono } from 'hono';
+
+const port = Number(process.env.PORT ?? 8080);
+const origin = `http://127.0.0.1:${port}`;
+const witnesses = await openWitnesses('trial/witnesses.policy');
+const guard = await guardHttp('./marks', { witnesses, origin });
+// Stands for the key of the validator.
+const { privateKey } = generateKeyPairSync('ed25519');
+await appendFile('journal', '');
+
+const app = new Hono();
+app.get('/last', async (c) => {
+  const work = () => readFile('journal', 'utf8');
+  const journal = await guard.enter(c.req.raw, work, { resource: 'validator', response: c });
+  return c.json(Number(journal.trim().split('\n').at(-1)?.split(' ')[0]));
+});
+app.put('/blocks/:height/:hash', async (c) => {
+  const block = `${c.req.param('height')} ${c.req.param('hash')}`;
+  const work = async () => {
+    const signature = sign(null, Buffer.from(block), privateKey).toString('hex');
+    await appendFile('journal', `${block} ${signature}\n`, { flush: true });
+    return signature;
+  };
+  return c.text(await guard.enter(c.req.raw, work, { resource: 'validator', response: c }));
+});
+
+serve({ fetch: app.fetch, hostname: '127.0.0.1', port }, () => console.log(`listens on ${port}`));

@@ -1,0 +1,44 @@
+/** Two machines change their settings and sell seats while the engine is gone. Then they merge. */
+import { rmSync } from 'node:fs';
+import { defineStory } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'offline-machines',
+  about: 'two offline machines change sets and sell ten seats: nothing is lost or sold twice',
+  columns: ['as it is', 'changed'],
+  expected: { modules: 'kvm,zfs', 'SSH keys': 'ben', 'seats sold, of 10': 10 },
+  controls: [
+    {
+      change: 'the newer settings replace the older ones',
+      edits: [['settings.ts', 'merge(load(value))', 'Object.assign(own, load(value))']],
+      harm: { modules: 'zfs', 'SSH keys': 'anna,ben' },
+    },
+    {
+      change: 'each machine sells while it knows of a free seat',
+      edits: [['sell.ts', 'share.take()', 'countSales() < 10']],
+      harm: { 'seats sold, of 10': 12 },
+    },
+  ],
+  async drive(app) {
+    const change = (machine: string, command: string) => {
+      app.say(`> ${command}`, machine);
+      return app.run(machine, `settings.ts ${machine} ${command}`);
+    };
+    await change('berlin', 'add-key anna');
+    await change('rome', 'merge berlin');
+    await app.run('theatre', 'reserve.ts');
+    rmSync(app.path('locks'), { recursive: true });
+    app.say('The machines are offline. Anna leaves the company, and Ben joins it.');
+    await change('berlin', 'remove-key anna');
+    await change('berlin', 'add-module kvm');
+    await change('rome', 'add-key ben');
+    await change('rome', 'add-module zfs');
+    await app.run('berlin', 'sell.ts berlin ada bea cai dan eva fay');
+    await app.run('rome', 'sell.ts rome gus hal ida jon kim leo');
+    const [, modules = '', keys = ''] = /\[(.*)\].*\[(.*)\]/.exec(
+      await change('berlin', 'merge rome'),
+    )!;
+    const sales = ['berlin', 'rome'].flatMap((machine) => app.read(`${machine}.sales`).split('\n'));
+    return { modules, 'SSH keys': keys, 'seats sold, of 10': sales.length };
+  },
+});

@@ -1,0 +1,32 @@
+/** A migration is paused at its second database, and resumes after the deployment was rolled back. */
+import pg from 'pg';
+import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
+import { defineStory, withoutGuard } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'rolled-back-migration',
+  about: 'a migration of two services is rolled back: both count in euros, or one in cents',
+  needs: POSTGRES_NEEDS,
+  expected: { orders: '20 euros', billing: '20 euros' },
+  controls: [withoutGuard('migrate.ts', 'postgres', { orders: '20 euros', billing: '2000 cents' })],
+  async drive(app, context) {
+    const database = await startDatabase(app, context);
+    await database.psql('create database billing');
+    app.env.ORDERS_URL = database.url;
+    app.env.BILLING_URL = database.url.replace(/\w+$/, 'billing');
+    await app.overtake(
+      { bytes: 'alter table price', skip: 1 },
+      ['deploy', 'migrate.ts cents'],
+      ['rollback', 'migrate.ts euros'],
+    );
+    const readPrice = async (connectionString: string): Promise<string> => {
+      const pool = new pg.Pool({ connectionString }).on('error', () => {});
+      const { rows } = await pool.query('select * from price').finally(() => pool.end());
+      return `${Object.values(rows[0])} ${Object.keys(rows[0])}`;
+    };
+    return {
+      orders: await readPrice(app.env.ORDERS_URL),
+      billing: await readPrice(app.env.BILLING_URL),
+    };
+  },
+});

@@ -1,0 +1,67 @@
+/**
+ * Loaded before a program with `--import`. It stops the process once (`SIGSTOP`), so the program needs no hook.
+ * `request` and `bytes` stop it after the last check that any code in the process could make.
+ */
+import { readFileSync, writeSync } from 'node:fs';
+import { Session } from 'node:inspector';
+import { Socket } from 'node:net';
+import { pathToFileURL } from 'node:url';
+
+export interface PausePoint {
+  /** Before the line of the main file with this text, as in a debugger. */
+  readonly line?: string;
+  /** Before a `fetch` with this text in `METHOD /path body`. */
+  readonly request?: string;
+  /** Before a write of this text to a socket. */
+  readonly bytes?: string;
+  /** So many matches pass first. */
+  readonly skip?: number;
+}
+
+const { line, request, bytes, skip = 0 }: PausePoint = JSON.parse(process.env.PAUSE_AT!);
+let matches = 0;
+
+function pause(): void {
+  if (matches++ !== skip) return;
+  writeSync(
+    1,
+    `is PAUSED right before ${line ?? `it sends ${JSON.stringify(request ?? bytes)}`}\n`,
+  );
+  writeSync(2, `paused process ${process.pid}\n`);
+  process.kill(process.pid, 'SIGSTOP');
+}
+
+if (line) {
+  const file = process.argv[1]!;
+  const [before = '', ...rest] = readFileSync(file, 'utf8').split(line);
+  if (rest.length !== 1) throw new Error(`${file} must have ${line} once`);
+  const session = new Session();
+  Object.assign(globalThis, { breakpoint: { session, pause } });
+  session.connect();
+  session.post('Debugger.enable');
+  session.post('Debugger.setBreakpointByUrl', {
+    url: pathToFileURL(file).href,
+    lineNumber: before.split('\n').length - 1,
+    condition: 'globalThis.breakpoint.pause()',
+  });
+}
+
+if (request) {
+  const send = fetch;
+  globalThis.fetch = async (input, init) => {
+    const outgoing = new Request(input, init);
+    // The server could close an idle connection during the pause.
+    outgoing.headers.set('connection', 'close');
+    const body = await outgoing.clone().text();
+    if (`${outgoing.method} ${new URL(outgoing.url).pathname} ${body}`.includes(request)) pause();
+    return await send(outgoing);
+  };
+}
+
+if (bytes) {
+  const { write } = Socket.prototype;
+  Socket.prototype.write = function (this: Socket, ...args: unknown[]): boolean {
+    if (String(args[0]).includes(bytes)) pause();
+    return Reflect.apply(write, this, args);
+  };
+}

@@ -1,0 +1,130 @@
+/**
+ * For the controls: what a careful program does with a lock but without fencing. These functions stand in for the guards.
+ * They take the same locks, and use transactions and records in the same places, but compare no tokens.
+ */
+import { existsSync } from 'node:fs';
+import { mkdir, readFile, writeFile } from 'node:fs/promises';
+import { createServer, type IncomingMessage, request, type ServerResponse } from 'node:http';
+import { createServer as createSocketServer } from 'node:net';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import type { Duplex } from 'node:stream';
+import type { Client, Grant, ScheduleOptions, Tick } from 'holdfast';
+import type { CacheGuardOptions } from 'holdfast/guard/cache';
+import type { Context } from 'hono';
+import type { Redis } from 'ioredis';
+import type { Pool } from 'pg';
+
+export { varnishCache } from 'holdfast/guard/cache';
+
+type Work = (handle: unknown, grant?: Grant | Tick) => Promise<unknown>;
+type Enter = (work: Work) => Promise<unknown>;
+type Options = { readonly hf: Client };
+
+function lockOnly({ hf }: Options, enter: Enter): object {
+  const nothing = async (): Promise<void> => {};
+  return {
+    enter: (_grant: Grant, work: Work) => enter(work),
+    async withLock(name: string, work: Work) {
+      await using grant = await hf.lock(name).acquire();
+      return await enter((handle) => work(handle, grant));
+    },
+    schedule: (name: string, when: string, job: Work, options: ScheduleOptions) =>
+      hf.schedule(name, when, (tick) => enter((handle) => job(handle, tick)), options),
+    fence: nothing,
+    close: nothing,
+    [Symbol.asyncDispose]: nothing,
+  };
+}
+
+export async function guardFiles(folder: string, options: Options): Promise<object> {
+  await mkdir(folder, { recursive: true });
+  const read = (name: string) => readFile(join(folder, name)).catch(() => undefined);
+  const write = (name: string, data: string) => writeFile(join(folder, name), data);
+  return lockOnly(options, (work) => work({ read, write }));
+}
+
+export async function guardJobs(folder: string, options: Options): Promise<object> {
+  await mkdir(folder, { recursive: true });
+  const start = (id: string) => ({ state: existsSync(join(folder, id)) ? 'done' : 'run' });
+  const finish = (id: string) => writeFile(join(folder, id), '');
+  return lockOnly(options, (work) => work({ start, finish }));
+}
+
+export function guardPostgres(client: Pool | { transaction: Enter }, options: Options): object {
+  return lockOnly(options, async (work) => {
+    if ('transaction' in client) return await client.transaction(work);
+    const tx = await client.connect();
+    try {
+      await tx.query('begin');
+      const result = await work(tx);
+      await tx.query('commit');
+      return result;
+    } finally {
+      tx.release(true);
+    }
+  });
+}
+
+export function guardRedis(client: Redis, options: Options): object {
+  const run = async (commands: string[][]) =>
+    (await client.multi(commands).exec())!.map(([, answer]) => answer);
+  return lockOnly(options, (work) => work({ run }));
+}
+
+export function guardObjects({ url }: { url: string }, options: Options): object {
+  const read = (name: string) =>
+    fetch(`${url}/${name}`).then((answer) => (answer.ok ? answer.text() : undefined));
+  const write = (name: string, body: string) => fetch(`${url}/${name}`, { method: 'PUT', body });
+  return lockOnly(options, (work) => work({ read, write }));
+}
+
+/** Services acknowledge every token, so that their clients stay unchanged. */
+const tokenOf = (grant: unknown): string => String(JSON.parse(String(grant)).token);
+
+export function guardHttp(): object {
+  return {
+    enter({ headers }: Request, work: Work, { response }: { response: Context }) {
+      response.header('holdfast-fenced', tokenOf(headers.get('holdfast-token')));
+      return work({});
+    },
+  };
+}
+
+export function guardProxy(upstream: string): object {
+  const server = createServer((incoming, response) => {
+    response.setHeader('holdfast-fenced', tokenOf(incoming.headers['holdfast-token']));
+    forward(upstream, incoming, response);
+  });
+  return { server };
+}
+
+export function guardCache(origin: string, { caches }: CacheGuardOptions): object {
+  return {
+    serve: forward.bind(undefined, origin),
+    async control({ url }: IncomingMessage, response: ServerResponse) {
+      for (const cache of caches) await cache.purge(url!);
+      response.writeHead(204, { 'holdfast-purged': '1' }).end();
+    },
+  };
+}
+
+function forward(to: string, incoming: IncomingMessage, response: ServerResponse): void {
+  const outgoing = request(to + incoming.url, { method: incoming.method, agent: false }, (answer) =>
+    answer.pipe(response.writeHead(answer.statusCode!, answer.headers)),
+  );
+  incoming.pipe(outgoing);
+}
+
+export function guardStream(device: Duplex, { preamble }: { preamble?: Buffer }): object {
+  const server = createSocketServer({ allowHalfOpen: true }, (socket) => {
+    if (preamble) device.write(preamble);
+    createInterface({ input: socket })
+      .on('line', (line) =>
+        line.startsWith('holdfast ') ? socket.write('ok\n') : device.write(`${line}\n`),
+      )
+      .on('error', () => {})
+      .on('close', () => socket.on('error', () => {}).end('done\n'));
+  });
+  return { server };
+}

@@ -1,0 +1,36 @@
+import { startWitnesses } from './support/services.ts';
+import { defineStory } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'validator',
+  about: 'a lying engine grants one lock to both machines of a validator: one block, or two',
+  columns: ['with witnesses', 'without'],
+  fault: [
+    'propose.ts',
+    'connect(HOLDFAST_URL',
+    "connect(await import('holdfast/testing').then((t) => t.openMemoryEngine({ random: t.seededRandom(1) }))",
+  ],
+  expected: { 'signed heights': '1 2' },
+  controls: [
+    {
+      change: 'holder and guard trust the engine, without the option `witnesses`',
+      edits: [
+        ['propose.ts', '{ hf, witnesses }', '{ hf }'],
+        ['signer.ts', '{ witnesses, origin }', '{}'],
+      ],
+      harm: { 'signed heights': '1 1 2' },
+    },
+  ],
+  async drive(app) {
+    await startWitnesses(app, 'holdfast witness trial trial');
+    app.env.SIGNER_URL = await app.assignPort('PORT');
+    await app.serve('signer', 'signer.ts');
+    await app.overtake(
+      { request: 'PUT /blocks/1' },
+      ['machine-1', 'propose.ts aaaa'],
+      ['machine-2', 'propose.ts bbbb'],
+    );
+    await app.run('machine-1', 'propose.ts cccc');
+    return { 'signed heights': app.read('journal').match(/^\d+/gm)!.join(' ') };
+  },
+});

@@ -1,0 +1,63 @@
+/** A TCP proxy that simulates a network partition: while it is cut, no data passes and no connection closes. */
+import { once } from 'node:events';
+import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
+import type { Context } from '../../../scripts/experiment.ts';
+
+export interface CuttableProxy {
+  readonly port: number;
+  cut(): void;
+  /** Delivers requests, and holds their answers back. */
+  cutAnswers(): void;
+  heal(): void;
+  /** Closes all connections, and loses the data that was held back. */
+  reset(): void;
+}
+
+export async function startCuttableProxy(
+  context: Context,
+  targetPort: number,
+): Promise<CuttableProxy> {
+  const sockets = new Set<Socket>();
+  const answering = new Set<Socket>();
+  let connected = true;
+  const forward = (socket: Socket, other: Socket): void => {
+    sockets.add(socket);
+    socket.on('error', () => {});
+    socket.on('data', (chunk) => other.write(chunk));
+    socket.once('close', () => {
+      sockets.delete(socket);
+      other.destroy();
+    });
+    if (!connected) socket.pause();
+  };
+  const server = createServer((near) => {
+    const far = createConnection(targetPort, '127.0.0.1');
+    forward(near, far);
+    forward(far, near);
+    answering.add(far);
+    far.once('close', () => answering.delete(far));
+  });
+  server.listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  context.cleanup(() => {
+    server.close();
+    for (const socket of sockets) socket.destroy();
+  });
+  return {
+    port: (server.address() as AddressInfo).port,
+    cut: () => {
+      connected = false;
+      for (const socket of sockets) socket.pause();
+    },
+    cutAnswers: () => {
+      for (const socket of answering) socket.pause();
+    },
+    heal: () => {
+      connected = true;
+      for (const socket of sockets) socket.resume();
+    },
+    reset: () => {
+      for (const socket of sockets) socket.destroy();
+    },
+  };
+}
