@@ -1,10 +1,11 @@
-/** Checks that docs/guarantees.md names real experiments, and counts its exceptions truly. */
+/** Checks that the code names real pages, and that the guarantees name real experiments and count their exceptions. */
 import { existsSync, readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
+import { listFiles } from '../../scripts/markdown.ts';
 
 const PAGE = readFileSync('docs/guarantees.md', 'utf8');
 
-test('every experiment that the page names exists', () => {
+test('every experiment that the guarantees name exists', () => {
   const tables = PAGE.match(/\| experiments \|\n(\|.*\n)+/g)!.join('');
   const lastCells = tables.match(/[^|]+\|$/gm)!.join('');
   const names = [...lastCells.matchAll(/`(.+?)`/g)].map(([, name]) => name);
@@ -12,8 +13,18 @@ test('every experiment that the page names exists', () => {
   expect(names.filter((name) => !existsSync(`test/experiments/${name}.ts`))).toEqual([]);
 });
 
-test('the page has as many exceptions as it says', () => {
+test('the guarantees have as many exceptions as they say', () => {
   const length = Number(/(\d+) known exceptions/.exec(PAGE)![1]);
   const numbers = PAGE.match(/^\d+(?=\. )/gm)!.map(Number);
   expect(numbers).toEqual(Array.from({ length }, (_, index) => index + 1));
+});
+
+test('every page that a message or comment names exists', () => {
+  const named = ['src', 'lab', 'console']
+    .flatMap(listFiles)
+    .flatMap(
+      (path) => readFileSync(path, 'utf8').match(/(?<![\w/])docs\/[\w/-]+(\.(md|json))?/g) ?? [],
+    );
+  expect(named.length).toBeGreaterThan(10);
+  expect(named.filter((path) => !existsSync(path))).toEqual([]);
 });
