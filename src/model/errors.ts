@@ -5,7 +5,7 @@
  * check before repeating it (the recipes do). A broken invariant throws a plain `Error` instead.
  */
 
-/** The meaning of each code. The table in `docs/errors.md` is generated from this. */
+/** The meaning of each code. The table in `docs/reference/errors.md` is generated from this. */
 export const ERROR_CODES = {
   'invalid-argument': 'The request itself is wrong; it will fail again unless you change it.',
   'request-too-large': 'The request is larger than the limit.',
