@@ -12,6 +12,9 @@ export interface ApiPage {
 /** These sections only repeat the signature above them. */
 const REPEATED =
   /(?:^#{4,6} (?:Type Parameters|Parameters|Returns)\n\n(?:(?:[|`[(\\]|readonly | \\\|).*\n(?:.+\n)*\n?)?)+/gm;
+/** TypeDoc invents an empty constructor where the real one is internal, and lists accessors that only a type refers to. */
+const NOT_CALLABLE =
+  /^#### Constructors\n\n.*\n\n```ts\nnew .*\(\):[\s\S]*?(?=^#{2,4} )|^## Accessors\n[\s\S]*?(?=^## )/gm;
 const ORIGINS = /^#{4,6} (?:Inherited from|Overrides|Implementation of)\n\n(?:.+\n)+/gm;
 
 export function readApiPages(): ApiPage[] {
@@ -23,7 +26,7 @@ export function readApiPages(): ApiPage[] {
   const toLink = (file: string): string => `/${modules.find(({ from }) => from === file)?.route}`;
   return modules.map(({ name, about, source, from, route }) => {
     const text = shorten(readFileSync(`site/.cache/api/${from}`, 'utf8'))
-      .replace(/^# .*/, `# ${name}\n\n${about}.`)
+      .replace(/^# .*/, `# ${name} {:#entry-point:}\n\n${about}.`)
       .replace(/(?<=\]\()[\w.-]+\.md/g, toLink);
     return { source, route, text: markUnexported(text, readFileSync(source, 'utf8')) };
   });
@@ -39,8 +42,10 @@ function markUnexported(page: string, source: string): string {
 
 function shorten(page: string): string {
   return page
+    .replace(NOT_CALLABLE, '')
     .replace(/\[(`\w+`)\]\([\w.-]*#type-parameter-.*?\)/g, '$1')
     .replace(REPEATED, (sections) => {
+      if (sections.includes('| Description |')) return sections.replace(/^#+ (.*)/gm, '**$1**');
       const links = new Set(sections.match(/\[`\w+`\]\(.*?\)/g));
       return links.size > 0 ? `See ${[...links].join(', ')}.\n\n` : '';
     })
@@ -50,10 +55,11 @@ function shorten(page: string): string {
       (_, word, list) => `${word} ${list.slice(2, -1).replaceAll('\n- ', ', ')}.\n`,
     )
     .replace(
-      /^(#{4,6} ((Call|Get) Signature|Properties|Methods|Accessors|Constructors)|\*\*\*)\n\n/gm,
+      /^(#{4,6} ((Call|Get) Signature|Properties|Methods|Accessors|Constructors|Type Literal)|\*\*\*)\n\n/gm,
       '',
     )
     .replace(/^##### /gm, '#### ')
     .replace(/ \{(#.+)\}$/gm, ' {:$1:}')
-    .replace(/\| - \|$/gm, '| |');
+    .replace(/\| - \|$/gm, '| |')
+    .replaceAll(' | \\| ', ' | ');
 }

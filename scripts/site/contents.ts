@@ -82,5 +82,5 @@ export function makeLlmsFiles(pages: Pages, sections: readonly Section[]): Pages
 }
 
 function findTitle(page: string): string {
-  return (/^# (.*)/m.exec(page)?.[1] ?? '').replaceAll('`', '');
+  return (/^# (.*)/m.exec(page)?.[1] ?? '').replace(/`| \{:.*/g, '');
 }
