@@ -34,11 +34,11 @@ const SECTIONS: Readonly<Record<string, readonly string[]>> = {
     'production/',
   ],
   Examples: ['examples/index', 'examples/'],
-  API: ['reference/api/index', 'reference/api/'],
-  Reference: ['reference/commands', 'reference/errors', 'reference/'],
+  Reference: ['reference/api/index', 'reference/commands', 'reference/errors', 'reference/'],
+  API: ['reference/api/'],
   Project: [...inFolder('project', 'changelog security architecture contributing'), 'adr/index'],
 };
-const OPEN_SECTIONS = 3;
+const OPEN_SECTIONS = 2;
 
 function inFolder(folder: string, names: string): string[] {
   return names.split(' ').map((name) => `${folder}/${name}`);
@@ -47,7 +47,12 @@ function inFolder(folder: string, names: string): string[] {
 export function listSections(pages: Pages): Section[] {
   const unlisted = new Set(pages.keys());
   const expand = (name: string): string[] =>
-    name.endsWith('/') ? [...unlisted].filter((route) => route.startsWith(name)) : [`${name}.md`];
+    name.endsWith('/')
+      ? [...unlisted].filter(
+          (route) =>
+            route.startsWith(name) && /^[^/]+(\/index\.md)?$/.test(route.slice(name.length)),
+        )
+      : [`${name}.md`];
   return Object.entries(SECTIONS).map(([text, names], index) => ({
     text,
     collapsed: index >= OPEN_SECTIONS,

@@ -2,9 +2,15 @@
 import { defineConfig } from 'vitepress';
 import manifest from '../../package.json';
 import { toSlug } from '../../scripts/markdown.ts';
-import sidebar from '../.cache/pages/sidebar.json';
+import sections from '../.cache/pages/sidebar.json';
 
 const NOT_SEARCHED = /^(adr|files|project)\//;
+
+const isBelow = ({ items }, folder) => items[0].link.startsWith(folder);
+const openSections = (folder) =>
+  sections
+    .filter((section) => isBelow(section, folder))
+    .map((section) => ({ ...section, collapsed: false }));
 
 export default defineConfig({
   title: 'Holdfast',
@@ -42,7 +48,13 @@ export default defineConfig({
       { text: 'Reference', link: '/reference/api/', activeMatch: '^/reference/' },
       { text: 'Laboratory', link: '/lab/', target: '_self' },
     ],
-    sidebar,
+    sidebar: {
+      '/': sections.filter(
+        (section) => !isBelow(section, '/reference/') && !isBelow(section, '/examples/'),
+      ),
+      '/examples/': openSections('/examples/'),
+      '/reference/': openSections('/reference/'),
+    },
     footer: {
       message: `Holdfast ${manifest.version} · ${manifest.license} · <a href="/llms.txt">llms.txt</a>`,
     },

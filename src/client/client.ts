@@ -279,6 +279,7 @@ export class Client implements AsyncDisposable {
     return new Lock(name, this.#context, options);
   }
 
+  /** Elects one leader among the processes that campaign under this name. */
   election(name: string, options: ExclusiveOptions = {}): Election {
     return new Election(name, this.#context, options);
   }
@@ -307,6 +308,7 @@ export class Client implements AsyncDisposable {
     return new Barrier(name, this.#context);
   }
 
+  /** A shared counter. Each change is applied once, even if its answer is lost. */
   counter(name: string): Counter {
     ensureDurable(this.engine, 'counter');
     return new Counter(name, this.#context);

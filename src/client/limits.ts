@@ -16,6 +16,7 @@ export interface WaitOptions {
    * the engine, for at most 2 s.
    */
   readonly wait?: Duration | undefined;
+  /** Cancels the call when it aborts. */
   readonly signal?: AbortSignal | undefined;
 }
 

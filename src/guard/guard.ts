@@ -37,6 +37,7 @@ export interface EnterOptions {
   readonly lock?: string | undefined;
   /** How long to wait for an earlier holder that is still inside the resource. */
   readonly wait?: Duration | undefined;
+  /** Cancels the call when it aborts. */
   readonly signal?: AbortSignal | undefined;
 }
 

@@ -70,7 +70,7 @@ function acquire(bank: Bank, name: Name): string {
 
 function freeze(bank: Bank, name: Name): string {
   bank.processes[name].isFrozen = true;
-  return `A long garbage collection stops ${name} just before its write. It cannot renew its lock …`;
+  return `Just before its write, ${name} stalls in a long garbage collection. It cannot renew its lock …`;
 }
 
 function expire(bank: Bank, name: Name): string {

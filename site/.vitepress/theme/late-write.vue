@@ -4,7 +4,7 @@ import { computed, onUnmounted, ref, watch } from 'vue';
 import { act, openBank, suggest } from './bank.ts';
 
 const TTL_MS = 2_000;
-const TITLES = { plain: 'A lock alone', guarded: 'With Holdfast' };
+const TITLES = { plain: 'Only a lock', guarded: 'With Holdfast' };
 
 const bank = ref(openBank());
 const isExpiring = computed(() => bank.value.processes[bank.value.holder]?.isFrozen);

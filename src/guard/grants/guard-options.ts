@@ -65,16 +65,18 @@ export interface GuardOptions {
    * lock protects everything. @default '{name}'
    */
   readonly lock?: string | undefined;
-  /** @default 'lock', which includes elections */
+  /** The kind of grants that the guard admits. `lock` includes elections. @default 'lock' */
   readonly kind?: LockKind | undefined;
   /** For metrics. Errors that a hook throws are ignored, because the guard has already decided. */
   readonly onAdmit?: ((event: AdmissionEvent) => void) | undefined;
+  /** Called for each refusal, for example to log a stale holder. */
   readonly onRefuse?: ((event: RefusalEvent) => void) | undefined;
   /**
    * Forgets the marks that were not used for this time. A token that is not newer than all of them is then refused
    * with `too-old` where it finds no mark. Choose much more than the longest life of a grant. Default: keep all marks.
    */
   readonly forgetAfter?: Duration | undefined;
+  /** Checks the signatures of sealed tokens, against clients that invent a token. */
   readonly seal?: SealRule | undefined;
   readonly clock?: Clock | undefined;
   /** Records a span for each check, from the presented grant to the decision. */

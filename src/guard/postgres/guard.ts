@@ -38,6 +38,7 @@ export interface PostgresGuardOptions extends GuardOptions {
 }
 
 export interface PostgresEnterOptions extends EnterOptions {
+  /** With `single-use`, a token commits only one transaction. @default 'reusable' */
   readonly rule?: TokenRule | undefined;
 }
 

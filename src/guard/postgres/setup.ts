@@ -38,6 +38,7 @@ export async function protectTable(
   await changeProtection(client, call('protect', String(table), lock, on, bypassRoles, mode));
 }
 
+/** Ends the protection of `protectTable`. */
 export async function unprotectTable(client: PostgresClient, table: string): Promise<void> {
   await changeProtection(client, call('unprotect', String(table)));
 }
