@@ -19,7 +19,7 @@ export const command = new Command('console')
 It has no login, and so listens only on 127.0.0.1. Every user of this machine can open it. From another machine, use a
 tunnel such as ssh -L.`)
   .argument('[url]', URL_OPTION[1])
-  .option('--port <n>', '0 for any free port', wholeNumber(0, 65_535), 8430 as number)
+  .option('--port <n>', '0 for any free port', wholeNumber(0, 65_535), 8420 as number)
   .option(
     '--namespace <prefix>',
     'that of the clients, to see their schedules, hot locks and refused writes',
