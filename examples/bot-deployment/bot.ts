@@ -5,11 +5,12 @@ import { connect } from 'holdfast';
 import { guardJobs } from 'holdfast/guard/job';
 
 await using hf = await connect('./locks', { ttl: '3s' });
-await using records = await guardJobs('./answered', { lock: 'bot' });
+// A record must last as long as its message, and this inbox is never emptied.
+await using records = await guardJobs('./answered', { lock: 'bot', rememberFor: '36500d' });
 
 await hf.election('bot').lead((leadership) =>
   records.enter(leadership, async (jobs) => {
-    while (leadership.held) {
+    while (!leadership.signal.aborted) {
       const messages = (await readFile('inbox.txt', 'utf8')).trim().split('\n');
       for (const [line, message] of messages.entries()) {
         const { state } = await jobs.start(`message-${line}`);

@@ -1,5 +1,6 @@
 // Saves an order on the file server, which is mounted at ./orders, and has the witnesses certify its hash.
-import { mkdir, writeFile } from 'node:fs/promises';
+import { createHash } from 'node:crypto';
+import { mkdir, rename, writeFile } from 'node:fs/promises';
 import { connect } from 'holdfast';
 import { guardMetadata, openWitnesses } from 'holdfast/witness';
 
@@ -11,8 +12,12 @@ const witnesses = await openWitnesses('trial/witnesses.policy', { key: 'trial/al
 await using metadata = await guardMetadata(KEEPER_URL, { hf, witnesses });
 
 await mkdir('orders', { recursive: true });
-await metadata.withLock(`orders/${id}`, async (files) => {
-  await writeFile(`orders/${id}.txt`, state);
+await metadata.withLock(`orders/${id}`, async (files, { token }) => {
+  // A file is named after its content, so a late or interrupted upload cannot replace a certified order.
+  const file = `orders/${createHash('sha256').update(state).digest('hex')}`;
+  const upload = `${file}.${id}.${token}`;
+  await writeFile(upload, state, { flush: true });
+  await rename(upload, file);
   await files.record(`${id}.txt`, state);
 });
 console.log(`saves order ${id} as ${state}`);

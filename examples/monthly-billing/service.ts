@@ -8,8 +8,10 @@ const CUSTOMERS = ['ada', 'ben', 'eva'];
 const hf = await connect(process.env.DATABASE_URL, { ttl: '3s' });
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
 pool.on('error', console.error);
-await pool.query('create table if not exists bills (month text, customer text)');
 const db = await guardPostgres(pool, { hf });
+await db.withLock('schema', (tx) =>
+  tx.query('create table if not exists bills (month text, customer text)'),
+);
 
 db.schedule(
   'billing',

@@ -18,6 +18,8 @@ const disk = new Duplex({
     else done();
   },
 });
+// The guard cannot use a failed device again, so let a supervisor restart it.
+disk.on('error', console.error).once('close', () => process.exit(1));
 
 async function reconnect(): Promise<void> {
   // A server with one thread closes only when it has finished the requests of the former holder.

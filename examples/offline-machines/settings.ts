@@ -1,5 +1,5 @@
 // Kernel modules and SSH keys that each machine changes offline. They merge in any order, without a lock.
-import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { GrowOnlySet, ObservedRemoveSet } from 'holdfast/offline';
 
 const [machine = 'berlin', command, value = ''] = process.argv.slice(2);
@@ -11,7 +11,9 @@ else if (command === 'remove-key') own.keys.remove(value);
 else if (command === 'merge') merge(load(value));
 else if (command) throw new Error('expected add-module, add-key, remove-key or merge');
 
-writeFileSync(`${machine}.json`, JSON.stringify([String(own.modules), String(own.keys)]));
+const text = JSON.stringify([String(own.modules), String(own.keys)]);
+writeFileSync(`${machine}.next`, text, { flush: true });
+renameSync(`${machine}.next`, `${machine}.json`);
 console.log(`has the modules [${[...own.modules]}] and the keys [${[...own.keys]}]`);
 
 function merge(other: typeof own): void {

@@ -9,8 +9,10 @@ const customer = process.argv[3] ?? 'ada';
 await using hf = await connect(process.env.DATABASE_URL, { ttl: '3s' });
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL, allowExitOnIdle: true });
 pool.on('error', console.error);
-await pool.query('create table if not exists sales (seat int, customer text)');
 const db = await guardPostgres(pool, { hf });
+await db.withLock('schema', (tx) =>
+  tx.query('create table if not exists sales (seat int, customer text)'),
+);
 
 const isSold = await db.withLock(`seats/${seat}`, async (tx) => {
   const { rowCount } = await tx.query('select from sales where seat = $1', [seat]);

@@ -7,6 +7,8 @@ const { PRINTER_HOST = '127.0.0.1', PRINTER_PORT = 9100, PORT = 9101 } = process
 
 const printer = createConnection(Number(PRINTER_PORT), PRINTER_HOST);
 await once(printer, 'connect');
+// The guard cannot reconnect, so let a supervisor start it again.
+printer.once('close', () => process.exit(1));
 
 // With the delimiter, a line feed, half a line of an interrupted job is never printed.
 const { server } = await guardStream(printer, {

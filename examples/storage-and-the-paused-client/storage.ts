@@ -1,5 +1,5 @@
 // Stores a shopping list. It knows no lock service: it only remembers the highest token that it has seen.
-import { appendFile, readFile, writeFile } from 'node:fs/promises';
+import { appendFile, readFile, rename, writeFile } from 'node:fs/promises';
 import { serve } from '@hono/node-server';
 import { guardHttp } from 'holdfast/guard/http';
 import { Hono } from 'hono';
@@ -11,7 +11,12 @@ await appendFile('list.txt', '');
 const app = new Hono().on(['GET', 'PUT'], '/list', async (c) => {
   const body = await c.req.text();
   const work = async () => {
-    if (c.req.method === 'PUT') await writeFile('list.txt', body);
+    if (c.req.method === 'PUT') {
+      // A crash in the middle must not empty the list.
+      const next = `list.${crypto.randomUUID()}`;
+      await writeFile(next, body, { flush: true });
+      await rename(next, 'list.txt');
+    }
     return await readFile('list.txt', 'utf8');
   };
   return c.text(await guard.enter(c.req.raw, work, { resource: 'list', response: c }));

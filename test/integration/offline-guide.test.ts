@@ -22,7 +22,7 @@ const [sets, sale, restart, protection, reclaim] = [...PAGE.matchAll(/```ts\n(.*
 
 /** Runs statements with these variables. Imports are taken from the sources. */
 async function run(program: string, variables: Readonly<Record<string, unknown>>): Promise<void> {
-  const imported: Record<string, unknown> = { ...variables };
+  const imported: Record<string, unknown> = { process: { argv: ['--fill'] }, ...variables };
   const body = program.replace(/^import \{ (.*) \} from '(.*)';$/gm, (_line, names, module) => {
     for (const name of names.split(', ')) {
       if (!(name in MODULES[module]!)) throw new Error(`${module} has no ${name}`);

@@ -68,7 +68,7 @@ async function runProgram(code: string): Promise<string> {
 
 test('a schedule on the command line', async () => {
   const line = example("holdfast cron '0 3").replace(' --url etcd://10.0.0.2:2379', '');
-  await whileRunning(line, () => shell("holdfast cron run '0 3 * * * ./backup.sh'"));
+  await whileRunning(line, () => shell('holdfast cron run backup'));
   expect(whatRan()).toContain('backup.sh\n');
 });
 
@@ -96,11 +96,11 @@ test.skipIf(!installed(...postgresCommands))('a command, a request and a transac
     const reports = createServer((request, response) => response.end(console.log(request.url)));
     await new Promise((resolve) => reports.listen(0, '127.0.0.1', resolve));
     const pool = new pg.Pool({ connectionString: '${server.url}' });
-    await pool.query("create table customers as select 'ann' as customer; create table bills (customer text, at text)");
+    await pool.query("create table customers as select 'ann' as customer; create table bills (customer text, month text)");
     const hf = await connect('./locks');`;
   const after = `
-    for (const name of ['backup', 'report', 'billing']) await hf.schedules.run(name);
-    console.log((await pool.query('select customer from bills')).rows[0].customer);
+    for (const name of ['backup', 'report', 'billing', 'billing']) await hf.schedules.run(name);
+    console.log((await pool.query('select customer from bills')).rows.map((row) => row.customer).join());
     process.exit();`;
   const origin = "'http://127.0.0.1:' + reports.address().port + '";
   const code = example('holdfast/jobs').replace("'https://reports.example.com", origin);

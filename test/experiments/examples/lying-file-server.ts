@@ -1,6 +1,7 @@
 /** The server changes an order, hides it, and shows the order of yesterday with the true proofs of yesterday. */
 
-import { rmSync, writeFileSync } from 'node:fs';
+import { createHash } from 'node:crypto';
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { listen } from '../../support/listening.ts';
@@ -13,6 +14,7 @@ export const story = defineStory({
   about: 'a file server lies about a directory: caught, or believed',
   columns: ['with witnesses', 'without'],
   expected: {
+    'after a late upload': 'believes 42.txt: paid',
     'the truth': 'believed',
     'a wrong content': 'caught',
     'a hidden file': 'caught',
@@ -20,8 +22,14 @@ export const story = defineStory({
   },
   controls: [
     {
-      change: 'the auditor does not verify what it reads',
-      edits: [['audit.ts', 'await verify(orders);', '']],
+      change: 'the auditor reads what the server shows',
+      edits: [
+        [
+          'audit.ts',
+          'await readCertified()',
+          "fs.readdirSync('orders').map((name) => fs.readFileSync('orders/' + name))",
+        ],
+      ],
       harm: {
         'a wrong content': 'believed',
         'a hidden file': 'believed',
@@ -55,22 +63,30 @@ export const story = defineStory({
     const yesterday = { KEEPER_URL: await listen(context, replaying) };
     await app.run('shop', 'shop.ts 42 unpaid');
     await app.run('auditor', 'audit.ts', { env: yesterday });
-    await app.run('shop', 'shop.ts 42 paid');
+    await app.overtake(
+      { line: 'await writeFile' },
+      ['late', 'shop.ts 42 cancelled'],
+      ['shop', 'shop.ts 42 paid'],
+    );
+    const afterLateUpload = await app.run('auditor', 'audit.ts');
 
-    const show = async (content: string | undefined, env = {}): Promise<string> => {
+    const show = async (content?: string, named = 'paid', env = {}): Promise<string> => {
       app.say(`shows order 42 as ${content ?? 'missing'}`, 'server');
-      if (content) writeFileSync(app.path('orders/42.txt'), content);
-      else rmSync(app.path('orders/42.txt'));
+      rmSync(app.path('orders'), { recursive: true });
+      mkdirSync(app.path('orders'));
+      const file = `orders/${createHash('sha256').update(named).digest('hex')}`;
+      if (content) writeFileSync(app.path(file), content);
       const auditor = app.start('auditor', 'audit.ts', { env });
       await auditor.ended();
       const [word] = await auditor.printed(/^believes|code: 'proof-invalid'/m);
       return word === 'believes' ? 'believed' : 'caught';
     };
     return {
+      'after a late upload': afterLateUpload.trim(),
       'the truth': await show('paid'),
       'a wrong content': await show('refunded'),
       'a hidden file': await show(undefined),
-      'an old state': await show('unpaid', yesterday),
+      'an old state': await show('unpaid', 'unpaid', yesterday),
     };
   },
 });

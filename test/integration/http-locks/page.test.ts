@@ -28,17 +28,17 @@ describe
     let pool: pg.Pool;
     let hf: Client;
     let url: string;
-    let sellInNode: (seat: string) => Promise<unknown>;
+    let appendInNode: (line: string) => Promise<unknown>;
     const children: ChildProcess[] = [];
 
     beforeAll(async () => {
       postgres = await startPostgres();
       pool = new pg.Pool({ connectionString: postgres.url }).on('error', () => {});
-      await pool.query('create table sales (seat text, customer text, id serial)');
+      await pool.query('create table journal (line text, writer text, id serial)');
       hf = await connect(postgres.url);
       const db = await guardPostgres(pool, { hf });
-      sellInNode = (seat) =>
-        db.withLock(seat, (tx) => tx.query(`insert into sales values ($1, 'node')`, [seat]));
+      appendInNode = (line) =>
+        db.withLock(line, (tx) => tx.query(`insert into journal values ($1, 'node')`, [line]));
       const api = holdfast(['api', postgres.url, '--listen', '127.0.0.1:0']);
       children.push(api.child);
       [url] = await waitForOutput(api, /http:.*locks/);
@@ -56,13 +56,13 @@ describe
         .replace('http://127.0.0.1:8440/v1/locks', url)
         .replace('ttlMs=10_000', 'ttlMs=2_000');
 
-    /** Sells a seat `times` times, under the lock of the same name. `errors` is empty after a success. */
-    function sellInPython(
-      seat: string,
+    /** Appends a line `times` times, under the lock of the same name. `errors` is empty after a success. */
+    function appendInPython(
+      line: string,
       { program = programIn('python'), port = postgres.port, times = 1 } = {},
     ) {
       const env = { DATABASE_URL: `postgres://postgres@127.0.0.1:${port}/postgres` };
-      const running = run('/usr/bin/python3', ['-c', program, seat, ...Array(times).fill(seat)], {
+      const running = run('/usr/bin/python3', ['-c', program, line, ...Array(times).fill(line)], {
         env,
       });
       children.push(running.child);
@@ -72,18 +72,18 @@ describe
       };
     }
 
-    async function customersOf(seat: string): Promise<string[]> {
-      const { rows } = await pool.query('select customer from sales where seat = $1 order by id', [
-        seat,
+    async function writersOf(line: string): Promise<string[]> {
+      const { rows } = await pool.query('select writer from journal where line = $1 order by id', [
+        line,
       ]);
-      return rows.map(({ customer }) => customer);
+      return rows.map(({ writer }) => writer);
     }
 
     /** Stops the program when it connects to the database, which is after its look at the clock. */
-    async function pauseBeforeWrite(seat: string, program: string): Promise<string> {
+    async function pauseBeforeWrite(line: string, program: string): Promise<string> {
       const relay = createServer().listen(0, '127.0.0.1').unref();
       await once(relay, 'listening');
-      const { child, errors } = sellInPython(seat, {
+      const { child, errors } = appendInPython(line, {
         program,
         port: (relay.address() as AddressInfo).port,
       });
@@ -91,7 +91,7 @@ describe
       child.kill('SIGSTOP');
       relay.close();
       pipeline(socket, createConnection(postgres.port, '127.0.0.1'), socket, () => {});
-      await sellInNode(seat);
+      await appendInNode(line);
       child.kill('SIGCONT');
       return await errors;
     }
@@ -99,36 +99,36 @@ describe
     test('Python waits for Node, and Node waits while Python renews beyond its TTL', async () => {
       const lock = hf.lock('turns');
       const grant = await lock.acquire();
-      const { errors } = sellInPython('turns', { times: 5 });
+      const { errors } = appendInPython('turns', { times: 5 });
       await eventually(
         async () => (await lock.inspect()).waiters.length === 1,
         'the wait of Python',
       );
-      expect(await customersOf('turns')).toEqual([]);
+      expect(await writersOf('turns')).toEqual([]);
       await grant.release();
-      await sellInNode('turns');
+      await appendInNode('turns');
       expect(await errors).toBe('');
-      expect(await customersOf('turns')).toEqual([...Array(5).fill('ada'), 'node']);
+      expect(await writersOf('turns')).toEqual([...Array(5).fill('python'), 'node']);
     });
 
     test('paused in its work, Python stops at its deadline', async () => {
-      const { child, errors } = sellInPython('deadline');
+      const { child, errors } = appendInPython('deadline');
       await once(child.stdout!, 'data');
       child.kill('SIGSTOP');
       await hf.lock('deadline').run(() => child.kill('SIGCONT'));
       expect(await errors).toBe('the deadline has passed\n');
-      expect(await customersOf('deadline')).toEqual([]);
+      expect(await writersOf('deadline')).toEqual([]);
     });
 
     test('paused before its write, Python is refused by the guard', async () => {
       expect(await pauseBeforeWrite('guarded', programIn('python'))).toMatch(/psycopg.*stale/);
-      expect(await customersOf('guarded')).toEqual(['node']);
+      expect(await writersOf('guarded')).toEqual(['node']);
     });
 
     test('control: without the guard, the late write lands', async () => {
       const program = programIn('python').replace(/tx\.execute\(""".*?"grant"\]\)/s, '');
       expect(await pauseBeforeWrite('unguarded', program)).toBe('');
-      expect(await customersOf('unguarded')).toEqual(['node', 'ada']);
+      expect(await writersOf('unguarded')).toEqual(['node', 'python']);
     });
 
     test('the lines with curl take, show, renew and release a lock', async () => {

@@ -1,0 +1,14 @@
+#!/bin/sh
+# Gives each customer a tenant, and turns logins on. The passwords stay in this folder.
+set -eu
+umask 077
+
+for name in root bakery florist; do
+  [ -f "$name.password" ] || node -p 'crypto.randomUUID()' > "$name.password"
+done
+
+holdfast user add root < root.password
+holdfast user grant root root
+holdfast tenant add bakery < bakery.password
+holdfast tenant add florist < florist.password
+holdfast user auth-enable

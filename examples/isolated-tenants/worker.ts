@@ -1,0 +1,18 @@
+// The worker of one customer. All customers use the same name for their lock.
+import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
+import { connect } from 'holdfast';
+
+const tenant = process.argv[2] ?? 'bakery';
+const url = new URL(process.env.HOLDFAST_URL ?? 'etcd://127.0.0.1:2379');
+url.username = `${tenant}/admin`;
+url.password = readFileSync(`${tenant}.password`, 'utf8').trim();
+
+await using hf = await connect(url.href);
+await using grant = await hf.lock('import').tryAcquire();
+if (grant) {
+  console.log(`holds "import" for ${tenant}; Ctrl-D releases it`);
+  await once(process.stdin.resume(), 'end');
+} else {
+  console.log('finds "import" taken');
+}
