@@ -1,4 +1,5 @@
 // Reads all orders. It trusts neither the file server nor the keeper of the metadata, and needs no key.
+import { createHash } from 'node:crypto';
 import fs from 'node:fs';
 import { guardMetadata, openWitnesses } from 'holdfast/witness';
 
@@ -14,7 +15,9 @@ async function readCertified(): Promise<string[]> {
   for (const { path, sha256 } of await metadata.list()) {
     const file = `orders/${sha256}`;
     const state = fs.existsSync(file) ? fs.readFileSync(file, 'utf8') : undefined;
-    await metadata.verify(path, state);
+    if (state === undefined || createHash('sha256').update(state).digest('hex') !== sha256) {
+      throw new Error(`the file server lies about ${path}`);
+    }
     orders.push(`${path}: ${state}`);
   }
   return orders;

@@ -1,6 +1,6 @@
 // Saves an order on the file server, which is mounted at ./orders, and has the witnesses certify its hash.
 import { createHash } from 'node:crypto';
-import { mkdir, rename, writeFile } from 'node:fs/promises';
+import { mkdir, open, rename, writeFile } from 'node:fs/promises';
 import { connect } from 'holdfast';
 import { guardMetadata, openWitnesses } from 'holdfast/witness';
 
@@ -18,6 +18,10 @@ await metadata.withLock(`orders/${id}`, async (files, { token }) => {
   const upload = `${file}.${id}.${token}`;
   await writeFile(upload, state, { flush: true });
   await rename(upload, file);
+  for (const path of ['orders', '.']) {
+    await using folder = await open(path);
+    await folder.sync();
+  }
   await files.record(`${id}.txt`, state);
 });
 console.log(`saves order ${id} as ${state}`);

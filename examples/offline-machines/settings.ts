@@ -1,29 +1,38 @@
-// Kernel modules and SSH keys that each machine changes offline. They merge in any order, without a lock.
-import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
+// Kernel modules and SSH keys that each machine changes offline. They merge in any order.
+import { readFileSync } from 'node:fs';
+import { connect } from 'holdfast';
+import { guardFiles } from 'holdfast/guard/file';
 import { GrowOnlySet, ObservedRemoveSet } from 'holdfast/offline';
 
 const [machine = 'berlin', command, value = ''] = process.argv.slice(2);
-const own = load(machine);
 
-if (command === 'add-module') own.modules.add(value);
-else if (command === 'add-key') own.keys.add(value);
-else if (command === 'remove-key') own.keys.remove(value);
-else if (command === 'merge') merge(load(value));
-else if (command) throw new Error('expected add-module, add-key, remove-key or merge');
+// This lock needs no network: it only orders the commands of one machine.
+await using hf = await connect(`./${machine}-locks`);
+await using disk = await guardFiles(`./${machine}`, { hf, lock: 'settings' });
 
-const text = JSON.stringify([String(own.modules), String(own.keys)]);
-writeFileSync(`${machine}.next`, text, { flush: true });
-renameSync(`${machine}.next`, `${machine}.json`);
-console.log(`has the modules [${[...own.modules]}] and the keys [${[...own.keys]}]`);
+await disk.withLock('settings', async (files) => {
+  const own = parse((await files.read('settings.json'))?.toString());
+  const merge = (other: typeof own) => {
+    own.modules.merge(other.modules);
+    own.keys.merge(other.keys);
+  };
 
-function merge(other: typeof own): void {
-  own.modules.merge(other.modules);
-  own.keys.merge(other.keys);
+  if (command === 'add-module') own.modules.add(value);
+  else if (command === 'add-key') own.keys.add(value);
+  else if (command === 'remove-key') own.keys.remove(value);
+  else if (command === 'merge') merge(load(value));
+  else if (command) throw new Error('expected add-module, add-key, remove-key or merge');
+
+  await files.write('settings.json', JSON.stringify([String(own.modules), String(own.keys)]));
+  console.log(`has the modules [${[...own.modules]}] and the keys [${[...own.keys]}]`);
+});
+
+function load(other: string) {
+  return parse(readFileSync(`${other}/settings.json`, 'utf8'));
 }
 
-function load(name: string) {
-  const file = `${name}.json`;
-  if (!existsSync(file)) return { modules: new GrowOnlySet(), keys: new ObservedRemoveSet() };
-  const [modules, keys] = JSON.parse(readFileSync(file, 'utf8'));
+function parse(text: string | undefined) {
+  if (!text) return { modules: new GrowOnlySet(), keys: new ObservedRemoveSet() };
+  const [modules, keys] = JSON.parse(text);
   return { modules: GrowOnlySet.parse(modules), keys: ObservedRemoveSet.parse(keys) };
 }

@@ -1,5 +1,5 @@
 // Stores a shopping list. It knows no lock service: it only remembers the highest token that it has seen.
-import { appendFile, readFile, rename, writeFile } from 'node:fs/promises';
+import { appendFile, open, readFile, rename, writeFile } from 'node:fs/promises';
 import { serve } from '@hono/node-server';
 import { guardHttp } from 'holdfast/guard/http';
 import { Hono } from 'hono';
@@ -16,6 +16,8 @@ const app = new Hono().on(['GET', 'PUT'], '/list', async (c) => {
       const next = `list.${crypto.randomUUID()}`;
       await writeFile(next, body, { flush: true });
       await rename(next, 'list.txt');
+      await using folder = await open('.');
+      await folder.sync();
     }
     return await readFile('list.txt', 'utf8');
   };

@@ -1,6 +1,5 @@
 /** Logs of file metadata for tests, and the proposals of a keeper that follows no rules. */
 
-import { saveKey } from '../../src/cli/witness/setup.ts';
 import { type Commit, listUpdates, type Writer } from '../../src/witness/metadata/commit.ts';
 import {
   type DraftHead,
@@ -16,14 +15,8 @@ import {
   writeProof,
 } from '../../src/witness/metadata/trie.ts';
 import type { Proposal } from '../../src/witness/metadata/witnessing.ts';
-import {
-  parseVerifierKey,
-  type SignerKey,
-  signNote,
-  type VerifierKey,
-} from '../../src/witness/note.ts';
+import { type SignerKey, signNote, type VerifierKey } from '../../src/witness/note.ts';
 import { parsePolicy } from '../../src/witness/policy.ts';
-import { startWitnesses, type WitnessProcesses } from './servers/witnesses.ts';
 
 /** For the option `lines` of a group. The lock of a file is `orders/{name}`. */
 export function filesLine(
@@ -41,12 +34,6 @@ export function filesLine(
     { key, lock: 'orders/{name}', generation: 1, root: hashTrie(trie) },
     parsePolicy(lines.join('\n')),
   );
-}
-
-/** Saves the key of a new log, and starts four witnesses that know it. */
-export async function startWitnessesWithLog(keyFile: string): Promise<WitnessProcesses> {
-  const key = parseVerifierKey(await saveKey(keyFile, 'example.com/orders'));
-  return await startWitnesses({ lines: (own) => [filesLine(key, own)] });
 }
 
 export interface Attempt {
