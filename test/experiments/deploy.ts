@@ -5,7 +5,7 @@ import { validateFiles } from './deploy/validators.ts';
 
 export const experiment: Experiment = {
   about:
-    'the commands of the image and the units work; their own tools accept the files of deploy/ and the workflows',
+    'the commands of the image and the units work, and their tools accept deploy/ and the workflows',
   needs: {
     openssl: 'openssl',
     'systemd-analyze': 'systemd',
