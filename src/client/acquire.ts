@@ -38,6 +38,8 @@ export interface ClaimRequest extends SessionTerms, Pick<AcquireOptions, 'within
   readonly mode: Mode;
   readonly value?: string | undefined;
   readonly wait: boolean;
+  /** When the call times out. */
+  readonly untilMs?: number | undefined;
 }
 
 /** Returns a claim that holds all its names, or `undefined` if one is taken and the request may not wait. */
@@ -139,7 +141,9 @@ async function giveUp(
     ? session.isReachable
     : position?.holder && position.holder.session !== session.id;
   const reason =
-    isTimeout && wasTaken ? notAcquiredError(name, position?.holder) : (signal.reason ?? error);
+    isTimeout && wasTaken
+      ? notAcquiredError(name, position ? position.holder : claim.lastSeenHolder)
+      : (signal.reason ?? error);
   return withOutcome(reason, isGone ? 'rejected' : 'unknown');
 }
 

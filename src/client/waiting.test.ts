@@ -3,6 +3,7 @@
 import { expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../test/suites/recipes/world.ts';
 import { EXCLUSIVE, LOCKS, setUp } from '../../test/support/clients.ts';
+import { sleep } from '../base/clock.ts';
 import { SUMMARY_EVERY_MS } from './report/summaries.ts';
 
 it.each(LOCKS)('`onWait` of %s hears of the holder, and when the queue moves', async (_, take) => {
@@ -48,4 +49,20 @@ it('a wait goes on when `onWait` rejects, and leaves no timer behind', async () 
   expect((await hf.lock('a').acquire({ onWait, wait: '1m' })).held).toBe(true);
   await pass(SUMMARY_EVERY_MS);
   expect(clock.pending).toBe(timers);
+});
+
+it('a wait that times out names the holder, also if the engine is far away', async () => {
+  const { hf, other, link, clock, pass } = await setUp();
+  await other.lock('a').acquire();
+  const read = link.queues.bind(link);
+  vi.spyOn(link, 'queues').mockImplementation(async (...args) => {
+    await sleep(clock, 300);
+    return await read(...args);
+  });
+  const call = trackSettlement(hf.lock('a').acquire({ wait: '2s' }));
+  await pass(2_100);
+  expect(call.error).toMatchObject({
+    code: 'not-acquired',
+    message: expect.stringContaining('held by other'),
+  });
 });

@@ -21,9 +21,12 @@ interface Wait {
   /** Only a candidate waits with a value, and it is normal that it waits for long. */
   readonly value?: string | undefined;
   readonly onWait?: OnWait | undefined;
+  readonly untilMs?: number | undefined;
 }
 
 const REPORT_EVERY_MS = 1_000;
+/** After its limit, a call has no time to ask a distant engine for the holder. So it asks this long before. */
+const LAST_LOOK_MS = 500;
 /** Two tasks of one process may wait for each other for ever, or one task for itself. */
 const SAME_PROCESS_HINT =
   ', a task of this same process: does it wait for this one? If it has lost its session, this wait ends by itself';
@@ -53,10 +56,16 @@ export function reportWait(context: ClientContext, wait: Wait, claim: OwnClaim):
     const position = await findPosition(context, claim);
     if (!isOver) logWait(context, wait, position, Math.round(clock.now() - sinceMs));
   });
+  const lookAtMs = (wait.untilMs ?? sinceMs) - LAST_LOOK_MS;
+  const look = async (): Promise<void> => {
+    claim.lastSeenHolder = (await findPosition(context, claim))?.holder;
+  };
+  const cancelLook = lookAtMs > sinceMs ? clock.wakeAt(lookAtMs, look) : undefined;
   if (wait.onWait) void report();
   return () => {
     isOver = true;
     cancelLog();
+    cancelLook?.();
     cancelReport();
   };
 }

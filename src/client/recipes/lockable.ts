@@ -3,7 +3,7 @@
 import { waitAtMost } from '../../base/clock.ts';
 import type { Mode } from '../../engine/contract.ts';
 import type { Witnesses } from '../../model/certification.ts';
-import type { Duration } from '../../model/duration.ts';
+import { type Duration, parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { OptionNames } from '../../model/options.ts';
 import { type AcquireOptions, acquire, type TryOptions } from '../acquire.ts';
@@ -124,7 +124,7 @@ export async function takeLock<G extends Grant>(
   const names = terms.names.map((one) => context.namespace + one);
   const within = checkWithin(options?.within);
   const take = async (signal: AbortSignal): Promise<G | undefined> => {
-    const { ttl = terms.ttl, onWait } = options;
+    const { ttl = terms.ttl, onWait, wait } = options;
     const request = {
       name,
       names,
@@ -135,6 +135,7 @@ export async function takeLock<G extends Grant>(
       within,
       onWait,
       wait: mayWait(options),
+      untilMs: wait ? context.clock.now() + parseDuration(wait, 'wait') : undefined,
     };
     const { claim, certification } = witnesses
       ? await acquireCertified(context, { ...request, witnesses }, signal)

@@ -1,5 +1,5 @@
 /** A claim of this process, from its request to its release. */
-import type { ClaimId, Hold, Notice } from '../../engine/contract.ts';
+import type { Claim, ClaimId, Hold, Notice } from '../../engine/contract.ts';
 import type { LossReason } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import type { Session } from './session.ts';
@@ -19,6 +19,8 @@ export class OwnClaim {
   generation = 0;
   slot: number | undefined;
   loss: Loss | undefined;
+  /** Who held the lock shortly before the wait timed out. */
+  lastSeenHolder: Claim | undefined;
   /** Called when it holds all its names, and when it is lost. First the waiting call listens, then the grant. */
   onChange: (() => void) | undefined;
   #awaited: readonly string[];
