@@ -1,8 +1,7 @@
 /** Generates documents from the sources, so that they stay current: path → generator. */
 import { BENCHMARK_DOCUMENTS } from './benchmarks/pages.ts';
+import { GENERATED } from './markdown.ts';
 import { describeCommands, describeEntryPoints, describeErrors } from './reference.ts';
-
-const GENERATED = '<!-- Made by `npm run docs`; edit its source instead. -->';
 
 export const DOCUMENTS: Readonly<Record<string, () => string | Promise<string>>> = {
   'docs/reference/api/index.md': () => `${GENERATED}\n\n${describeEntryPoints()}`,

@@ -48,3 +48,5 @@ export function toSlug(heading: string): string {
     .replace(/[^\p{L}\p{N} _-]/gu, '')
     .replaceAll(' ', '-');
 }
+
+export const GENERATED = '<!-- Made by `npm run docs`; edit its source instead. -->';

@@ -1,11 +1,11 @@
 /** The pages and charts that show the saved figures. */
+import { GENERATED } from '../markdown.ts';
 import { drawBars, type Groups } from './chart.ts';
 import { listSaved, readFigure, readSaved } from './saved.ts';
 import { targetsTable } from './targets.ts';
 
 type Names = Readonly<Record<string, string>>;
 
-const GENERATED = '<!-- Made by `npm run docs`; edit its source instead. -->';
 const METHOD = `Clients and servers share two virtual cores. The sides take turns within one run, so compare their ratios; these can
 differ by a third between runs. A *cycle* is an acquire and its release. \`8×1\` is eight processes with one lock each,
 and \`1×64\` is one process with 64. A *lease row* is an upsert and a delete: durable, but without a token or a queue.`;
