@@ -182,13 +182,21 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
     expect(await customers()).toEqual([]);
   });
 
-  it('refuses a commit of the work, and reports one that is hidden in a longer text', async () => {
-    const open = db.enter(grant, (tx) => sell(tx).then(() => orm.raw(tx, 'commit')));
-    await expect(open).rejects.toThrow();
-    expect(await customers()).toEqual([]);
+  it('refuses a commit of the work, also within a longer text', async () => {
+    for (const text of ['commit', '/* trace */ commit', 'select 1; commit; begin']) {
+      const open = db.enter(grant, (tx) => sell(tx).then(() => orm.raw(tx, text)));
+      await expect(open, text).rejects.toThrow();
+      expect(await customers(), text).toEqual([]);
+    }
+  });
+
+  it('reports a commit that is hidden by the old syntax of strings', async () => {
     const message = expect.stringContaining('has ended the transaction');
     for (const end of ['commit', 'rollback', 'commit; begin', 'commit and chain']) {
-      const hidden = db.enter(grant, (tx) => orm.raw(tx, `select 1; ${end}`));
+      const hidden = db.enter(grant, async (tx) => {
+        await orm.raw(tx, 'set local standard_conforming_strings = off');
+        await orm.raw(tx, String.raw`select '\''; ${end} -- '`);
+      });
       await expect(hidden, end).rejects.toMatchObject({ message, outcome: 'unknown' });
     }
   });
@@ -379,6 +387,15 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     await next.fence(held('r', 6), { wait: '10s' });
     expect(await paused).toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
     await sqlClient.end({ timeout: 0 });
+  });
+
+  it('refuses a commit in a fragment of postgres.js, but not in a value', async () => {
+    const client = postgres(url, { max: 1 });
+    onTestFinished(() => client.end());
+    await enterOn(client, held('r', 5), async (tx) => {
+      await expect(tx`select 1; ${tx`${[tx`commit`]}`}`.simple()).rejects.toThrow('not allowed');
+      expect(await tx`select ${'; commit'} as text`).toEqual([{ text: '; commit' }]);
+    });
   });
 
   it('keeps the extensions of Prisma', async () => {

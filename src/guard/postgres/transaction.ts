@@ -15,6 +15,7 @@ import {
   lostCommitError,
   lostConnectionError,
 } from './errors.ts';
+import { findTransactionControl } from './transaction-control.ts';
 
 // biome-ignore lint/suspicious/noExplicitAny: clients, transactions and results belong to libraries that are not imported.
 export type Foreign = any;
@@ -42,10 +43,6 @@ export interface Plan<T> {
  * generous: a commit checks deferred constraints and may wait for a replica.
  */
 const ANSWER_MS_MAX = 60_000;
-
-/** Statements that begin or end a transaction, but not `rollback to SAVEPOINT`. */
-const CONTROL =
-  /^\s*(begin|start\s+transaction|commit|end|abort|prepare\s+transaction|rollback(?!(\s+(work|transaction))?\s+to\b))\b/i;
 
 export class Transaction<T = unknown> {
   readonly plan: Plan<T>;
@@ -125,12 +122,15 @@ export class Transaction<T = unknown> {
   checkStatement(text: unknown): HoldfastError | undefined {
     if (this.#phase !== 'working' || this.#isInterrupted) return endedError();
     this.#sentAt = [this.#sentAt[1], this.plan.clock.now()];
-    return CONTROL.test(String(text)) ? controlError(String(text)) : undefined;
+    const control = findTransactionControl(String(text));
+    return control ? controlError(control) : undefined;
   }
 
   /** Whether a query builder begins or ends its transaction object. Drivers skip that, and send their own statements. */
   isLibraryControl(text: unknown): boolean {
-    if (this.#phase === 'working' || !CONTROL.test(String(text))) return false;
+    if (this.#phase === 'working') return false;
+    const control = findTransactionControl(String(text));
+    if (!control || !String(text).trimStart().startsWith(control)) return false;
     this.#hasLibraryBegun = true;
     return true;
   }

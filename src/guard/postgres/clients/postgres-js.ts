@@ -116,8 +116,8 @@ class Connection {
     // Fragments of queries, such as names and lists of values, have no handler.
     if (typeof query?.handler !== 'function') return query;
     const apply = (send: Foreign, _: unknown, [sent]: Foreign[]): void => {
-      const { reject, strings } = sent;
-      const refusal = this.#isClosed ? endedError() : check(strings[0]);
+      const { reject } = sent;
+      const refusal = this.#isClosed ? endedError() : check(textOf(sent));
       sent.reject = (error: unknown): void => {
         this.#noticeLoss(error);
         reject(error);
@@ -128,6 +128,14 @@ class Connection {
     query.handler = new Proxy(query.handler, { apply });
     return query;
   }
+}
+
+/** The SQL of a query and of the fragments in it, without values. */
+function textOf(query: Foreign): string {
+  const fragment = (value: Foreign): string =>
+    value instanceof query.constructor ? textOf(value) : ' ';
+  const inserted = (value: Foreign): string => [value].flat().map(fragment).join(' ');
+  return String.raw({ raw: query.strings }, ...query.args.map(inserted));
 }
 
 /** Work may return an array of queries, as with `sql.begin`. They are sent only when they are awaited. */

@@ -11,7 +11,7 @@ export function prismaDriver(prisma: Foreign): Driver {
     const ownTexts = new Set<unknown>();
     const running = new Set<Promise<unknown>>();
     const $allOperations = async ({ args, query }: Foreign): Promise<unknown> => {
-      const text = (args?.strings ?? args)?.[0];
+      const text = args?.strings?.join(' ') ?? args?.[0];
       const refusal = !ownTexts.has(text) && transaction.checkStatement(text);
       if (refusal) throw refusal;
       const operation = Promise.resolve(query(args));
