@@ -25,6 +25,9 @@ import { Authority } from '../../support/servers/certificate-authority.ts';
 import { type Serving, serving } from '../../support/servers/holdfast.ts';
 import { refusedCall, ServerFixture } from './server-fixture.ts';
 
+const HTTP1_GREETING = 'GET /health HTTP/1.1\r\nhost: localhost\r\n\r\n';
+/** The preface, and empty settings. */
+const HTTP2_GREETING = 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0';
 const READ = { key: utf8('a') };
 
 describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () => {
@@ -284,14 +287,37 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     stop();
   });
 
-  test('a revoked certificate keeps its open connection, but not the rights of a deleted user', async () => {
-    const lost = authority.issue('/CN=ann');
+  test.each(['0x05', '0x85', '0xf1e2d3c4b5a69788796a5b4c3d2e1f00', '-7'])(
+    'a revocation closes the open connections of serial number %s, and no others',
+    async (serial) => {
+      const lost = authority.issue('/CN=stolen', undefined, serial);
+      await using fixture = await ServerFixture.open({ tls: mutual() });
+      const { port } = fixture.server;
+      const open = (client: typeof own) =>
+        Promise.all(
+          [HTTP1_GREETING, HTTP2_GREETING].map(async (greeting) => {
+            const socket = connectTls({ port, ...trusting(client) }).on('error', () => {});
+            socket.write(greeting);
+            await once(socket, 'data');
+            return socket;
+          }),
+        );
+      const crl = authority.revoke(lost.cert);
+      const silent = connectTls({ port, ...trusting(lost) }).on('error', () => {});
+      await once(silent.resume(), 'secureConnect');
+      const [kept, revoked] = [await open(ann), [silent, ...(await open(lost))]];
+      fixture.server.reload(mutual(crl) as never);
+      await expect
+        .poll(() => revoked.map((one) => one.closed), { timeout: 3_000 })
+        .toEqual([true, true, true]);
+      expect(kept.map((one) => one.closed)).toEqual([false, false]);
+    },
+  );
+
+  test('an open connection loses the rights of a deleted user', async () => {
     await using fixture = await ServerFixture.open({ tls: mutual(), certificateUsers: true });
     await fixture.withAccessControl({ tls: trusting(ann) });
-    const open = fixture.client({ tls: trusting(lost) });
-    await open.unary(KVService.Range, READ);
-    fixture.server.reload(mutual(authority.revoke(lost.cert)) as never);
-    expect(await reads(fixture.client({ tls: trusting(lost) }))).toBe(false);
+    const open = fixture.client({ tls: trusting(ann) });
     await open.unary(KVService.Range, READ);
     const { access } = fixture.server.backend;
     await access.change((state) => deleteUser(state, 'ann'));

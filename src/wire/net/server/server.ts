@@ -32,6 +32,7 @@ import { OpenConnections } from '../limits/open-connections.ts';
 import { Scheduler } from '../limits/scheduler.ts';
 import { detectProtocol, type Protocol } from './detect-protocol.ts';
 import { scheduleHttp1Input } from './http1-input.ts';
+import { decodeRevocationLists, mayBeRevoked } from './revocation.ts';
 import {
   DEFAULT_TIMES,
   ServerSession,
@@ -165,10 +166,21 @@ export class Http2Server {
     this.#open.loggedIn(socket, user);
   }
 
-  /** Replaces certificates, keys and revocation lists for new handshakes. */
+  /** Replaces certificates, keys and revocation lists. Closes the connections of revoked clients. */
   setSecureContext(options: TlsOptions): void {
     if (!this.#tls) throw new HoldfastError('unsupported', 'this listener has no TLS');
     this.#tls.setSecureContext(withOneHandshake(options));
+    if (options.crl) this.#closeRevoked(decodeRevocationLists(options.crl));
+  }
+
+  #closeRevoked(lists: Buffer): void {
+    // A handshake that has begun still uses the former lists.
+    for (const socket of this.#undetected.keys()) socket.destroy();
+    for (const socket of [...this.#http1, ...Array.from(this.sessions, (one) => one.socket)]) {
+      this.#inTurn(socket, () => {
+        if (mayBeRevoked(socket as TLSSocket, lists)) socket.destroy();
+      });
+    }
   }
 
   /**
