@@ -120,10 +120,10 @@ test('an answer that is not read keeps the slot of its call for one second', asy
 });
 
 test('clients that read long ranges together keep their connections', async () => {
-  await using fixture = await ServerFixture.open({ clientMemoryBytesMax: 32 * MIB });
+  await using fixture = await ServerFixture.open({ clientMemoryBytesMax: 8 * MIB });
   const writer = fixture.client();
   for (let i = 0; i < 80; i++) {
-    await writer.unary(KVService.Put, { key: utf8(`k${i}`), value: new Uint8Array(100_000) });
+    await writer.unary(KVService.Put, { key: utf8(`k${i}`), value: new Uint8Array(25_000) });
   }
   const list = async (): Promise<number> =>
     (await fixture.client().unary(KVService.Range, { key: utf8('k'), rangeEnd: utf8('l') })).kvs
