@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs';
 import { generatePrisma } from '../../support/orms/prisma.ts';
 
 const PROGRAM = `
-import { guardPostgres } from '../../../src/guard/postgres/index.ts';
+import { guardPostgres } from '../../src/guard/postgres/index.ts';
 import type { Prisma, PrismaClient } from './client.ts';
 
 declare const prisma: PrismaClient;
@@ -26,7 +26,7 @@ await extended.withLock('a', (tx) => tx.$disconnect());
 /** Returns `ok`, or the compiler's messages. */
 export function checkPrismaTypes(): string {
   const folder = generatePrisma();
-  const project = { extends: '../../../tsconfig.json', include: [], files: ['program.ts'] };
+  const project = { extends: '../../tsconfig.json', include: [], files: ['program.ts'] };
   writeFileSync(`${folder}/program.ts`, PROGRAM);
   writeFileSync(`${folder}/types.json`, JSON.stringify(project));
   const { status, stdout } = spawnSync('node_modules/.bin/tsc', ['-p', `${folder}/types.json`]);
