@@ -18,6 +18,13 @@ test('groups are served in turn, and so are the members of a group', () => {
   expect(queue.isEmpty).toBe(true);
 });
 
+test('a member has a separate queue in each group', () => {
+  const queue = new RoundRobin<string>();
+  for (const item of ['a1', 'a2']) queue.add({ group: 'crowd', member: a }, item);
+  queue.add({ group: 'other', member: a }, 'b1');
+  expect(rest(queue)).toEqual(['a1', 'b1', 'a2']);
+});
+
 test('the items of a member stay in order, however many there are', () => {
   const queue = new RoundRobin<number>();
   const items = Array.from({ length: 10_000 }, (_, i) => i);

@@ -42,7 +42,6 @@ interface MemberQueue<Item> extends Branch {
 }
 
 export class RoundRobin<Item> {
-  readonly #members = new Map<unknown, MemberQueue<Item>>();
   readonly #root: Parent = { branches: new Map() };
 
   get isEmpty(): boolean {
@@ -50,7 +49,7 @@ export class RoundRobin<Item> {
   }
 
   add(key: QueueKey, item: Item): Entry<Item> {
-    const queue = this.#members.get(key.member) ?? this.#enter(key);
+    const queue = this.#queueOf(key);
     const entry: Entry<Item> = { item, queue, previous: queue.last, next: undefined };
     if (queue.last) queue.last.next = entry;
     else queue.first = entry;
@@ -81,21 +80,17 @@ export class RoundRobin<Item> {
     const { queue } = entry;
     if (!queue) return;
     unlink(entry, queue);
-    if (!queue.first) this.#leave(queue);
+    if (!queue.first) detach(queue);
   }
 
-  #enter(key: QueueKey): MemberQueue<Item> {
+  #queueOf(key: QueueKey): MemberQueue<Item> {
     const { member } = key;
     const parent = createPath(this.#root, pathOf(key));
+    const known = parent.branches.get(member);
+    if (known) return known as MemberQueue<Item>;
     const queue = { name: member, parent, first: undefined, last: undefined };
     parent.branches.set(member, queue);
-    this.#members.set(member, queue);
     return queue;
-  }
-
-  #leave(queue: MemberQueue<Item>): void {
-    this.#members.delete(queue.name);
-    detach(queue);
   }
 
   #find(names: readonly string[]): Parent | undefined {

@@ -5,7 +5,7 @@ import { createServer } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Validator } from '@seriousme/openapi-schema-validator';
 import express from 'express';
-import { afterEach, expect, test, vi } from 'vitest';
+import { afterEach, expect, onTestFinished, test, vi } from 'vitest';
 import { utf8 } from '../../../src/base/bytes.ts';
 import { deferred } from '../../../src/base/deferred.ts';
 import { command } from '../../../src/cli/locks/api.ts';
@@ -16,6 +16,7 @@ import { copy } from '../../../src/engine/copy.ts';
 import { type LockApiOptions, lockApiHandler, toNodeHandler } from '../../../src/http/index.ts';
 import { prefixEnd } from '../../../src/kv/model/range.ts';
 import { AuthService, KVService } from '../../../src/wire/messages/methods.ts';
+import { Scheduler } from '../../../src/wire/net/limits/scheduler.ts';
 import { listening } from '../../support/listening.ts';
 import { eventually } from '../../support/waiting.ts';
 import { ServerFixture } from '../security/server-fixture.ts';
@@ -147,6 +148,51 @@ async function addUser(fixture: ServerFixture, user: string): Promise<Caller> {
   const { token } = (await response.json()) as { token: string };
   return new Caller(new URL(response.url).origin, { authorization: `Bearer ${token}` });
 }
+
+/** Holds back the calls of users until `open`, as a busy server would, and counts those that get a turn. */
+function holdTurns() {
+  const { turn } = Scheduler.prototype;
+  const gate = deferred<void>();
+  const turns = { requested: 0, served: 0, open: () => gate.resolve() };
+  const spy = vi.spyOn(Scheduler.prototype, 'turn');
+  spy.mockImplementation(async function (this: Scheduler, key, call) {
+    if (!key.group.startsWith('user ')) return await turn.call(this, key, call);
+    turns.requested++;
+    await gate.promise;
+    await turn.call(this, key, call);
+    turns.served++;
+  });
+  onTestFinished(() => spy.mockRestore());
+  return turns;
+}
+
+test('many acquires delay neither a renewal of their user nor an acquire of another', async () => {
+  const [count, ttlMs] = [100, 60_000];
+  await using fixture = await ServerFixture.openWithAccessControl();
+  const [bob, kim] = [await addUser(fixture, 'acme/bob'), await addUser(fixture, 'acme/kim')];
+  const grantLease = vi.spyOn(fixture.engine, 'grantLease');
+  const held = await bob.acquire({ name, ttlMs });
+  const lease = await grantLease.mock.results[0]!.value;
+  const turns = holdTurns();
+  const many = Array.from({ length: count }, (_, i) =>
+    bob.acquire({ name: `orders/many/${i}`, ttlMs }),
+  );
+  await eventually(() => turns.requested === count, 'the acquires');
+  const keepAlive = fixture.engine.keepAlive.bind(fixture.engine);
+  const renewedAtTurn = deferred<number>();
+  vi.spyOn(fixture.engine, 'keepAlive').mockImplementation((...args) => {
+    if (args[0] === lease.id) renewedAtTurn.resolve(turns.served);
+    return keepAlive(...args);
+  });
+  const late = Promise.all([bob.renew(held), kim.acquire({ name: 'orders/one', ttlMs })]);
+  await eventually(() => turns.requested === count + 2, 'the late requests');
+  turns.open();
+  const [renewal, { grant }] = await late;
+  const earlier = (await Promise.all(many)).filter((one) => one.grant.token < grant.token);
+  expect(renewal.status).toBe(200);
+  expect(await renewedAtTurn.promise).toBeLessThan(count);
+  expect(earlier.length).toBeLessThan(count / 2);
+});
 
 test('a server obeys users and tenants', async () => {
   await using fixture = await ServerFixture.openWithAccessControl();
