@@ -131,7 +131,8 @@ async function query({ server }: World, sql: string): Promise<string> {
 }
 
 async function readKeys(world: World): Promise<Set<string>> {
-  return new Set((await query(world, 'select key from holdfast.record')).split('\n'));
+  const keys = await query(world, "select key from holdfast.record where key like 'acked/%'");
+  return new Set(keys.split('\n'));
 }
 
 async function pauseHolder({ workers }: World): Promise<void> {
