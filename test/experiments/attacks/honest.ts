@@ -71,6 +71,13 @@ async function measure(ms: number): Promise<Measurement> {
   return { p99Ms, requests, failures, hasLeaseEnded };
 }
 
+/** A full store refuses the lease with which a measurement begins. */
+function withoutLease({ message }: Error): Measurement {
+  return { p99Ms: {}, requests: 1, failures: [`lease: ${message}`], hasLeaseEnded: false };
+}
+
 process.on('disconnect', () => process.exit());
-process.on('message', async (ms: string) => process.send?.(await measure(Number(ms))));
+process.on('message', async (ms: string) =>
+  process.send?.(await measure(Number(ms)).catch(withoutLease)),
+);
 process.send?.('ready');
