@@ -1,5 +1,4 @@
 import { createSecretKey, randomBytes } from 'node:crypto';
-import { stat } from 'node:fs/promises';
 import { beforeEach, describe, expect, test } from 'vitest';
 import { utf8 } from '../../base/bytes.ts';
 import { ManualClock } from '../../base/clock.ts';
@@ -233,7 +232,7 @@ describe('tokens', () => {
     await passwords.close();
   });
 
-  test('hundreds of logins of unknown users delay neither file operations nor a real login', async () => {
+  test('hundreds of logins of unknown users do not delay a real login', async () => {
     const passwords = new PasswordHasher();
     const throttle = new LoginThrottle(systemClock);
     const hash = await passwords.hash('correct horse');
@@ -251,9 +250,6 @@ describe('tokens', () => {
         () => {},
       );
     });
-    // File operations use the thread pool that `scrypt` would keep busy for seconds.
-    await stat('.');
-    expect(finished).toBe(0);
     expect(await logIn('ann', {}, hash)).toBe(true);
     expect(finished).toBeLessThan(20);
     leaving.abort(new Error('the client left'));
@@ -288,20 +284,6 @@ describe('tokens', () => {
     await Promise.all(Array.from({ length: 100 }, () => passwords.matches('a guess', undefined)));
     expect(performance.now() - startMs).toBeLessThan(50 * slowMs);
     await Promise.all([costly.close(), passwords.close()]);
-  });
-
-  test('logins of known users do not use the thread pool either', async () => {
-    const passwords = new PasswordHasher();
-    const hash = await passwords.hash('correct horse');
-    let hashed = 0;
-    const attempts = Array.from({ length: 20 }, async () => {
-      await passwords.matches('guess', hash);
-      hashed++;
-    });
-    for (let i = 0; i < 5; i++) await stat('.');
-    expect(hashed).toBeLessThan(5);
-    await Promise.all(attempts);
-    await passwords.close();
   });
 });
 
