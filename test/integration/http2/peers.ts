@@ -11,6 +11,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import grpc from '@grpc/grpc-js';
+import { locate } from '../../../scripts/packages.mjs';
 import { concatBytes, equalBytes, fromBinaryString, toHex } from '../../../src/base/bytes.ts';
 import { type Random, seededRandom } from '../../../src/base/random.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
@@ -132,7 +133,11 @@ const NGHTTP2: readonly PeerCheck[] = [
           const port = await freePort();
           const key = [bench.certificate.keyFile, bench.certificate.certFile];
           const args = ['-d', bench.scratch, '--echo-upload', '-b', '50', '-w', '13', `${port}`];
-          spawnUntil(bench.undo, 'nghttpd', tls ? [...args, ...key] : ['--no-tls', ...args]);
+          spawnUntil(
+            bench.undo,
+            locate('nghttpd')!,
+            tls ? [...args, ...key] : ['--no-tls', ...args],
+          );
           await waitForPort(port);
           const session = await client(bench.undo, {
             port,
