@@ -130,6 +130,7 @@ export class Transaction<T = unknown> {
   isLibraryControl(text: unknown): boolean {
     if (this.#phase === 'working') return false;
     const control = findTransactionControl(String(text));
+    // A late text of the work that only contains a `commit` must be refused, not skipped.
     if (!control || !String(text).trimStart().startsWith(control)) return false;
     this.#hasLibraryBegun = true;
     return true;

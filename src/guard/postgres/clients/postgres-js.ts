@@ -132,6 +132,8 @@ class Connection {
 
 /** The SQL of a query and of the fragments in it, without values. */
 function textOf(query: Foreign): string {
+  // A query of `unsafe` has no fragments, but may have thousands of values.
+  if (query.strings.length === 1) return query.strings[0];
   const fragment = (value: Foreign): string =>
     value instanceof query.constructor ? textOf(value) : ' ';
   const inserted = (value: Foreign): string => [value].flat().map(fragment).join(' ');
