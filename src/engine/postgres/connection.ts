@@ -119,12 +119,22 @@ export class Connection {
 
   async #connect(): Promise<PgClient> {
     const client = this.#connector.create();
+    if (!client.connection)
+      throw new HoldfastError(
+        'unsupported',
+        'pg-native hides the warning that a commit has not reached the standby: pass the URL, and unset NODE_PG_FORCE_NATIVE',
+      );
     this.#client = client;
     const onEnd = (error: unknown = new Error('the connection was closed')): void => {
       if (this.#client === client) this.#disconnect(error);
     };
     client.on('error', onEnd);
     client.on('end', onEnd);
+    client.on('notice', ({ routine }) => {
+      // A commit whose wait is cancelled or times out succeeds with this warning. It has no SQLSTATE of its own.
+      if (routine === 'SyncRepWaitForLSN')
+        onEnd(new Error('the synchronous standby has not confirmed the commit'));
+    });
     client.on('notification', ({ payload = '' }) => this.#listener?.onNotification(payload));
     this.#limit(ANSWER_MS_MAX);
     const connecting = client.connect();

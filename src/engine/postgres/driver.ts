@@ -18,12 +18,14 @@ interface PgPoolClient {
 /** A `Client` of `pg`. */
 export interface PgClient {
   readonly processID?: number;
+  /** A client of `pg-native` has none. */
   readonly connection?: { readonly stream: { destroy(): void } };
   connect(): Promise<unknown>;
   query(sql: string, values?: readonly string[]): Promise<unknown>;
   end(): Promise<void>;
   unref?(): void;
   on(event: 'error' | 'end', listener: () => void): unknown;
+  on(event: 'notice', listener: (notice: { readonly routine?: string }) => void): unknown;
   on(event: 'notification', listener: (message: { readonly payload?: string }) => void): unknown;
 }
 

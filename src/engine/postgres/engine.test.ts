@@ -5,10 +5,15 @@ import {
   hasPostgres,
   openSession,
   put,
+  ROUTES,
   startClient,
   usePostgres,
 } from '../../../test/support/postgres-engine.ts';
-import { startPostgres } from '../../../test/support/servers/postgres.ts';
+import {
+  type Postgres,
+  startPgBouncer,
+  startPostgres,
+} from '../../../test/support/servers/postgres.ts';
 import { startProxy } from '../../../test/support/servers/proxy.ts';
 import { eventually, within } from '../../../test/support/waiting.ts';
 import type { Engine } from '../contract.ts';
@@ -33,6 +38,32 @@ function follow(engine: Engine, prefix: string) {
     .followRecords(prefix, new AbortController().signal)
     [Symbol.asyncIterator]();
   return async () => (await updates.next()).value;
+}
+
+/** Waits for `work`, and cancels every commit that waits for the synchronous standby meanwhile. */
+async function whileCancellingWaits<T>(server: Postgres, work: Promise<T>): Promise<T> {
+  let isDone = false;
+  const cancelling = eventually(async () => {
+    await server.psql(
+      "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'",
+    );
+    return isDone;
+  }, 'the end of the work');
+  try {
+    return await work;
+  } finally {
+    isDone = true;
+    await cancelling;
+  }
+}
+
+async function loseStandby(server: Postgres): Promise<void> {
+  await server.psql("alter system set synchronous_standby_names = 'lost'");
+  await server.psql('select pg_reload_conf()');
+  // `show` has the setting at once, but commits wait only after the checkpointer has read it too.
+  const write = `set synchronous_commit = on; set client_min_messages = warning; comment on schema public is 'probe'`;
+  const hasWaited = async () => (await server.psql(write)).stderr.includes('canceling wait');
+  await whileCancellingWaits(server, eventually(hasWaited, 'a commit that waits'));
 }
 
 describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
@@ -164,12 +195,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
     onTestFinished(() => server.stop());
     const client = await startClient(server.url, { ttl: '1s' });
     await client.engine.status();
-    await server.psql("alter system set synchronous_standby_names = 'lost'");
-    await server.psql('select pg_reload_conf()');
-    await eventually(
-      async () => (await server.psql('show synchronous_standby_names')).stdout === 'lost',
-      'the setting',
-    );
+    await loseStandby(server);
     await expect(client.lock('a').acquire({ wait: '3s' })).rejects.toMatchObject({
       code: 'unavailable',
     });
@@ -181,17 +207,16 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
 
   test('no copy of a batch is acknowledged without the synchronous standby, whatever the settings are', async () => {
     const server = await startPostgres({
-      settings: { synchronous_commit: 'off', statement_timeout: '2s' },
+      settings: {
+        synchronous_commit: 'off',
+        statement_timeout: '2s',
+        client_min_messages: 'error',
+      },
     });
     onTestFinished(() => server.stop());
     await using engine = await open(server.url);
     const session = await openSession(engine);
-    await server.psql("alter system set synchronous_standby_names = 'lost'");
-    await server.psql('select pg_reload_conf()');
-    await eventually(
-      async () => (await server.psql('show synchronous_standby_names')).stdout === 'lost',
-      'the setting',
-    );
+    await loseStandby(server);
     for (let copy = 0; copy < 2; copy++) {
       await expect(session.apply(put('k', ''))).rejects.toMatchObject({
         code: 'unavailable',
@@ -199,6 +224,31 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
       });
     }
   });
+
+  test.each(ROUTES)(
+    'a batch whose wait for the standby is cancelled is acknowledged only by a later copy (%s)',
+    async (route) => {
+      const server = await startPostgres();
+      onTestFinished(() => server.stop());
+      const pooler = await startPgBouncer(server);
+      onTestFinished(() => pooler.stop());
+      await using engine = await open((route === 'direct' ? server : pooler).url);
+      const session = await openSession(engine);
+      await loseStandby(server);
+      for (let copy = 0; copy < 2; copy++) {
+        await expect(
+          whileCancellingWaits(server, session.apply(put('k', ''))),
+        ).rejects.toMatchObject({
+          code: 'unavailable',
+          outcome: 'unknown',
+          message: expect.stringContaining('synchronous standby'),
+        });
+      }
+      await server.psql('alter system reset synchronous_standby_names');
+      await server.psql('select pg_reload_conf()');
+      expect(await session.apply(put('k', ''))).toMatchObject([{ type: 'written' }]);
+    },
+  );
 
   test('views show holders, waiters and schedules', async () => {
     const client = await startClient(servers.direct.url, {

@@ -71,6 +71,11 @@ describe.skipIf(!hasPostgres)('opening PostgreSQL', () => {
     await pool.end();
   });
 
+  test('a pool whose clients do not speak the protocol themselves, as with pg-native, is refused', async () => {
+    const pool = Object.assign(new pg.Pool(), { Client: class {} });
+    await expect(open(pool)).rejects.toMatchObject({ code: 'unsupported' });
+  });
+
   test('a client loads nothing from kv/, wire/ or server/', async () => {
     const loaded = await listLoadedModules(servers.direct.url);
     expect(loaded).toContain('engine/postgres/database.ts');

@@ -64,6 +64,10 @@ begin
   if current_setting('synchronous_commit') not in ('on', 'remote_apply') then
     setting := set_config('synchronous_commit', 'on', true);
   end if;
+  -- Only a warning tells the client that the commit's wait for the synchronous standby was cancelled.
+  if current_setting('client_min_messages') = 'error' then
+    setting := set_config('client_min_messages', 'warning', true);
+  end if;
   select checked_start = pg_postmaster_start_time() and checked_table = tableoid and incarnation <> '', m.floor,
     (select expires from holdfast.deadline order by expires limit 1)
   into is_checked, floor, due from holdfast.meta m;
@@ -92,10 +96,6 @@ declare
   message jsonb;
   is_followed boolean;
 begin
-  -- A timeout during a commit only ends the wait for the synchronous standby, and reports no error.
-  if current_setting('statement_timeout')::interval between interval '1 us' and clock_timestamp() - statement_timestamp() then
-    raise query_canceled using message = 'statement_timeout has passed during the commit';
-  end if;
   foreach message in array coalesce(done.messages, '{}') loop
     continue when message ->> 'channel' is null;
     if octet_length(message::text) >= 8000 then message := message - 'notice'; end if;
