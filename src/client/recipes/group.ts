@@ -30,7 +30,7 @@ export interface Member {
 }
 
 export interface GroupEvent {
-  /** `failed`: the session of the member was lost. */
+  /** `failed`: the session of the member was lost, or the engine did not record its leaving within a second. */
   readonly type: 'joined' | 'changed' | 'left' | 'failed';
   readonly member: Member;
 }
