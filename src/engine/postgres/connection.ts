@@ -1,6 +1,7 @@
 /** One connection, which runs one query at a time. It opens on demand, and closes when it is idle or seems dead. */
 import { onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
+import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../base/standby-warning.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { abortError, engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
 import type { Connector, PgClient } from './driver.ts';
@@ -130,10 +131,8 @@ export class Connection {
     };
     client.on('error', onEnd);
     client.on('end', onEnd);
-    client.on('notice', ({ routine }) => {
-      // A commit whose wait is cancelled or times out succeeds with this warning. It has no SQLSTATE of its own.
-      if (routine === 'SyncRepWaitForLSN')
-        onEnd(new Error('the synchronous standby has not confirmed the commit'));
+    client.on('notice', (notice) => {
+      if (isStandbyWarning(notice)) onEnd(new Error(UNCONFIRMED_COMMIT));
     });
     client.on('notification', ({ payload = '' }) => this.#listener?.onNotification(payload));
     this.#limit(ANSWER_MS_MAX);

@@ -10,9 +10,10 @@ import {
   usePostgres,
 } from '../../../test/support/postgres-engine.ts';
 import {
-  type Postgres,
+  loseStandby,
   startPgBouncer,
   startPostgres,
+  whileCancellingWaits,
 } from '../../../test/support/servers/postgres.ts';
 import { startProxy } from '../../../test/support/servers/proxy.ts';
 import { eventually, within } from '../../../test/support/waiting.ts';
@@ -38,32 +39,6 @@ function follow(engine: Engine, prefix: string) {
     .followRecords(prefix, new AbortController().signal)
     [Symbol.asyncIterator]();
   return async () => (await updates.next()).value;
-}
-
-/** Waits for `work`, and cancels every commit that waits for the synchronous standby meanwhile. */
-async function whileCancellingWaits<T>(server: Postgres, work: Promise<T>): Promise<T> {
-  let isDone = false;
-  const cancelling = eventually(async () => {
-    await server.psql(
-      "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'",
-    );
-    return isDone;
-  }, 'the end of the work');
-  try {
-    return await work;
-  } finally {
-    isDone = true;
-    await cancelling;
-  }
-}
-
-async function loseStandby(server: Postgres): Promise<void> {
-  await server.psql("alter system set synchronous_standby_names = 'lost'");
-  await server.psql('select pg_reload_conf()');
-  // `show` has the setting at once, but commits wait only after the checkpointer has read it too.
-  const write = `set synchronous_commit = on; set client_min_messages = warning; comment on schema public is 'probe'`;
-  const hasWaited = async () => (await server.psql(write)).stderr.includes('canceling wait');
-  await whileCancellingWaits(server, eventually(hasWaited, 'a commit that waits'));
 }
 
 describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
@@ -249,6 +224,18 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
       expect(await session.apply(put('k', ''))).toMatchObject([{ type: 'written' }]);
     },
   );
+
+  test('no copy of the request for a new history is acknowledged without the standby', async () => {
+    await using server = await startPostgres();
+    await using engine = await open(server.url);
+    const request = { after: (await engine.status()).history, above: 1_000 };
+    await loseStandby(server);
+    for (let copy = 0; copy < 2; copy++) {
+      await expect(whileCancellingWaits(server, engine.beginHistory(request))).rejects.toThrow(
+        'synchronous standby',
+      );
+    }
+  });
 
   test('views show holders, waiters and schedules', async () => {
     const client = await startClient(servers.direct.url, {

@@ -104,6 +104,33 @@ export async function stopReplication(standby: Postgres): Promise<void> {
   await eventually(async () => (await count()) === '0', 'the end of the replication');
 }
 
+/** Waits for `work`, and cancels every commit that waits for the synchronous standby meanwhile. */
+export async function whileCancellingWaits<T>(server: Postgres, work: Promise<T>): Promise<T> {
+  let isDone = false;
+  const cancelling = eventually(async () => {
+    await server.psql(
+      "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'",
+    );
+    return isDone;
+  }, 'the end of the work');
+  try {
+    return await work;
+  } finally {
+    isDone = true;
+    await cancelling;
+  }
+}
+
+/** Makes commits wait for a synchronous standby that does not exist. */
+export async function loseStandby(server: Postgres): Promise<void> {
+  await server.psql("alter system set synchronous_standby_names = 'lost'");
+  await server.psql('select pg_reload_conf()');
+  // `show` has the setting at once, but commits wait only after the checkpointer has read it too.
+  const write = `set synchronous_commit = on; set client_min_messages = warning; comment on schema public is 'probe'`;
+  const hasWaited = async () => (await server.psql(write)).stderr.includes('canceling wait');
+  await whileCancellingWaits(server, eventually(hasWaited, 'a commit that waits'));
+}
+
 async function serve(
   directory: string,
   data: string,

@@ -52,7 +52,11 @@ begin
   update holdfast.meta set history = holdfast.random_name(), floor = greatest(holdfast.last_token(), above),
     authority = coalesce(new_authority, authority)
   where history = after;
-  if not found then return null; end if;
+  if not found then
+    -- The standby may lack the commit of an earlier copy of this request. Only a commit that has written waits for it.
+    update holdfast.meta set floor = floor;
+    return null;
+  end if;
   update holdfast.session set is_live = false where is_live;
   delete from holdfast.claim where state = 'waiting';
   return array(select jsonb_build_object('channel', channel) from holdfast.session
