@@ -26,6 +26,8 @@ const STATEMENTS = [
   'select 1 as a$b$, 2 as ä$$',
   `select $a$ $A$ $$ '; commit $a$`,
   'select case when true then 1 end',
+  'select begin atomic from (select 1 as begin) t',
+  `select e'continued' -- it's\n'\\'; commit'`,
   'do $$ begin perform 1; end $$',
   'create or replace procedure p() begin atomic end',
   'create or replace procedure p() begin atomic select case when true then 1 end; select 2; end',

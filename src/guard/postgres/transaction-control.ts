@@ -10,7 +10,7 @@ const QUOTE_OR_COMMENT = new RegExp(
   [
     `'[^']*'`,
     `"[^"]*"`,
-    String.raw`${OUTSIDE_NAME}[eE]'[^'\\]*(?:(?:\\.|'\s*')[^'\\]*)*'`,
+    String.raw`${OUTSIDE_NAME}[eE]'[^'\\]*(?:(?:\\.|'(?:\s|--[^\r\n]*[\r\n])*')[^'\\]*)*'`,
     String.raw`${OUTSIDE_NAME}(\$(?!\d)[\w\x80-\uffff]*\$).*?\1`,
     String.raw`--[^\r\n]*`,
     String.raw`/\*`,
@@ -18,7 +18,8 @@ const QUOTE_OR_COMMENT = new RegExp(
   's',
 );
 /** The body of a function can be written without quotes. Its `end` is no commit. */
-const FUNCTION_BODY = /\bbegin\s+atomic\b(.*?;)??\s*end\b/gis;
+const FUNCTION_BODY =
+  /\b(create|replace)\s+(function|procedure)\b[^;]*?\bbegin\s+atomic\b(.*?;)??\s*end\b/gis;
 
 /** Returns the first such statement, without its comments and quoted parts. */
 export function findTransactionControl(text: string): string | undefined {
