@@ -16,11 +16,13 @@ import { ORMS, type Orm } from '../../../test/support/orms/clients.ts';
 import { asRole, customersOf, openPool, prepareShop } from '../../../test/support/orms/database.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import {
+  loseStandby,
   type PgBouncer,
   type Postgres,
   postgresCommands,
   startPgBouncer,
   startPostgres,
+  whileCancellingWaits,
 } from '../../../test/support/servers/postgres.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
@@ -798,3 +800,20 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     await own.end();
   });
 });
+
+it.skipIf(lacking).each(['pg', 'Kysely'])(
+  '%s: a commit whose wait for the standby is cancelled has an unknown outcome',
+  async (name) => {
+    const server = await startPostgres();
+    const pool = new pg.Pool({ connectionString: server.url }).on('error', () => {});
+    onTestFinished(() => pool.end().finally(() => server.stop()));
+    const client = name === 'pg' ? pool : new Kysely({ dialect: new PostgresDialect({ pool }) });
+    const guard = await guardPostgres(client);
+    await loseStandby(server);
+    const entered = guard.enter(held('a', 1), () => {});
+    await expect(whileCancellingWaits(server, entered)).rejects.toMatchObject({
+      outcome: 'unknown',
+      message: expect.stringContaining('synchronous standby'),
+    });
+  },
+);

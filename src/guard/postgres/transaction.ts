@@ -4,6 +4,7 @@
  */
 import type { Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
+import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../base/standby-warning.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import {
   commitError,
@@ -145,6 +146,11 @@ export class Transaction<T = unknown> {
   readonly loseConnection = (error: unknown): void => {
     this.#isLost ||= !this.#isInterrupted;
     this.interrupt(error);
+  };
+
+  readonly onNotice = (notice: Foreign): void => {
+    if (!isStandbyWarning(notice)) return;
+    this.interrupt(new HoldfastError('unavailable', UNCONFIRMED_COMMIT, { outcome: 'unknown' }));
   };
 
   unlessInterrupted<R>(step: Promise<R>): Promise<R> {

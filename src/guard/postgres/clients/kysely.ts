@@ -24,14 +24,14 @@ export function kyselyDriver(db: Foreign): Driver {
       const send = (sql: unknown) => connection.executeQuery(compile(sql));
       const wire = wires.get(connection) ?? (await findWire(send));
       wires.set(connection, wire);
-      const stopCatching = catchErrors(wire, transaction.loseConnection);
+      const stopListening = listen(wire, transaction);
       // The pool closes a client that has had an error.
       const discard = (cause: unknown): void => {
         transaction.interrupt(cause);
         wire.emit('error', new Error('the rollback has failed', { cause }));
       };
       const checked = checkedConnection(connection, transaction);
-      await runOnConnection(transaction, { send, checked, discard }, wrap).finally(stopCatching);
+      await runOnConnection(transaction, { send, checked, discard }, wrap).finally(stopListening);
     });
 }
 
@@ -61,14 +61,16 @@ async function findWire(send: (sql: unknown) => Promise<unknown>): Promise<Event
 }
 
 /** A client without a listener throws its error into the event of the protocol connection that has caused it. */
-function catchErrors(wire: EventEmitter, onError: (error: unknown) => void): () => void {
+function listen(wire: EventEmitter, { loseConnection, onNotice }: Transaction): () => void {
   const { emit } = wire;
   wire.emit = (event, ...args) => {
     try {
       emit.call(wire, event, ...args);
-      if (event === 'error' || event === 'end') onError(args[0] ?? new Error('it was closed'));
+      if (event === 'notice') onNotice(args[0]);
+      if (event === 'error' || event === 'end')
+        loseConnection(args[0] ?? new Error('it was closed'));
     } catch (error) {
-      onError(error);
+      loseConnection(error);
     }
     return true;
   };

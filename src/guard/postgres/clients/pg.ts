@@ -51,11 +51,13 @@ async function runOnClient(
   const send = (text: string) => client.query(text);
   // If the connection fails between two queries, the client emits an event, which would otherwise end the process.
   client.on('error', transaction.loseConnection);
+  client.on('notice', transaction.onNotice);
   try {
     const checked = checkedClient(client, transaction);
     await runOnConnection(transaction, { send, checked, discard }, wrap);
   } finally {
     if (!isBroken) client.off('error', transaction.loseConnection);
+    client.off('notice', transaction.onNotice);
     release(isBroken);
   }
 }
