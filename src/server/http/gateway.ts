@@ -29,7 +29,12 @@ import { KVService } from '../../wire/messages/methods.ts';
 import { isLong, memoryOfLists } from '../../wire/messages/parts.ts';
 import { rpcError } from '../../wire/messages/status.ts';
 import { DeadlineTimer } from '../../wire/net/deadline-timer.ts';
-import { inputKeyOf, queueKeyOf, setRenewing } from '../../wire/net/limits/client-group.ts';
+import {
+  inputKeyOf,
+  keyForUser,
+  queueKeyOf,
+  setRenewing,
+} from '../../wire/net/limits/client-group.ts';
 import type { ClientMemoryBudget } from '../../wire/net/limits/client-memory-budget.ts';
 import type { Scheduler } from '../../wire/net/limits/scheduler.ts';
 import { REQUEST_MS, SHORT_REQUEST_BYTES } from '../../wire/net/server/grpc-server-call.ts';
@@ -116,15 +121,16 @@ export class Gateway {
 
   /**
    * For pages that use the store. Like a stream, the caller is identified once. `signal` ends its calls.
-   * Callers with the same `member` share one turn within their group.
+   * Callers with the same `member` and user share one turn.
    */
   callerOf(exchange: Exchange, signal: AbortSignal = exchange.signal, member?: object): Caller {
     const { handlers, callers, scheduler } = this.#options;
-    const share = (key: Call['queueKey']) => (member ? { ...key, member } : key);
     let identified: Promise<Call> | undefined;
     const begin = async (): Promise<Call> => {
       identified ??= this.#call(KVService.Range, exchange, exchange);
       const call = await identified;
+      const share = (key: Call['queueKey']) =>
+        member ? { ...keyForUser(key, call.identity.user), member } : key;
       await scheduler.turn(share(inputKeyOf(exchange.socket)), endOf({ signal }));
       if (signal.aborted) throw abortError(signal, 'rejected');
       return { ...call, signal, queueKey: share(call.queueKey), answerBytes: 0 };

@@ -156,7 +156,9 @@ function holdTurns() {
   const turns = { requested: 0, served: 0, open: () => gate.resolve() };
   const spy = vi.spyOn(Scheduler.prototype, 'turn');
   spy.mockImplementation(async function (this: Scheduler, key, call) {
-    if (!key.group.startsWith('user ')) return await turn.call(this, key, call);
+    // A request also takes one turn on its arrival, before its user is known.
+    const isArrival = call && 'socket' in call;
+    if (isArrival || !key.group.startsWith('user ')) return await turn.call(this, key, call);
     turns.requested++;
     await gate.promise;
     await turn.call(this, key, call);
@@ -166,33 +168,39 @@ function holdTurns() {
   return turns;
 }
 
-test('many acquires delay neither a renewal of their user nor an acquire of another', async () => {
-  const [count, ttlMs] = [100, 60_000];
-  await using fixture = await ServerFixture.openWithAccessControl();
-  const [bob, kim] = [await addUser(fixture, 'acme/bob'), await addUser(fixture, 'acme/kim')];
-  const grantLease = vi.spyOn(fixture.engine, 'grantLease');
-  const held = await bob.acquire({ name, ttlMs });
-  const lease = await grantLease.mock.results[0]!.value;
-  const turns = holdTurns();
-  const many = Array.from({ length: count }, (_, i) =>
-    bob.acquire({ name: `orders/many/${i}`, ttlMs }),
-  );
-  await eventually(() => turns.requested === count, 'the acquires');
-  const keepAlive = fixture.engine.keepAlive.bind(fixture.engine);
-  const renewedAtTurn = deferred<number>();
-  vi.spyOn(fixture.engine, 'keepAlive').mockImplementation((...args) => {
-    if (args[0] === lease.id) renewedAtTurn.resolve(turns.served);
-    return keepAlive(...args);
-  });
-  const late = Promise.all([bob.renew(held), kim.acquire({ name: 'orders/one', ttlMs })]);
-  await eventually(() => turns.requested === count + 2, 'the late requests');
-  turns.open();
-  const [renewal, { grant }] = await late;
-  const earlier = (await Promise.all(many)).filter((one) => one.grant.token < grant.token);
-  expect(renewal.status).toBe(200);
-  expect(await renewedAtTurn.promise).toBeLessThan(count);
-  expect(earlier.length).toBeLessThan(count / 2);
-});
+test.each(['own', 'shared'])(
+  'many acquires delay neither a renewal of their user nor an acquire of another (%s connections)',
+  async (connections) => {
+    const [count, ttlMs] = [100, 60_000];
+    await using fixture = await ServerFixture.openWithAccessControl();
+    const [bob, kim] = [await addUser(fixture, 'acme/bob'), await addUser(fixture, 'acme/kim')];
+    // Like a proxy, `fetch` reuses these connections for any user.
+    if (connections === 'shared')
+      await Promise.all(Array.from({ length: count + 10 }, () => bob.inspect(name)));
+    const grantLease = vi.spyOn(fixture.engine, 'grantLease');
+    const held = await bob.acquire({ name, ttlMs });
+    const lease = await grantLease.mock.results[0]!.value;
+    const turns = holdTurns();
+    const many = Array.from({ length: count }, (_, i) =>
+      bob.acquire({ name: `orders/many/${i}`, ttlMs }),
+    );
+    await eventually(() => turns.requested === count, 'the acquires');
+    const keepAlive = fixture.engine.keepAlive.bind(fixture.engine);
+    const renewedAtTurn = deferred<number>();
+    vi.spyOn(fixture.engine, 'keepAlive').mockImplementation((...args) => {
+      if (args[0] === lease.id) renewedAtTurn.resolve(turns.served);
+      return keepAlive(...args);
+    });
+    const late = Promise.all([bob.renew(held), kim.acquire({ name: 'orders/one', ttlMs })]);
+    await eventually(() => turns.requested === count + 2, 'the late requests');
+    turns.open();
+    const [renewal, { grant }] = await late;
+    const earlier = (await Promise.all(many)).filter((one) => one.grant.token < grant.token);
+    expect(renewal.status).toBe(200);
+    expect(await renewedAtTurn.promise).toBeLessThan(count);
+    expect(earlier.length).toBeLessThan(count / 2);
+  },
+);
 
 test('a server obeys users and tenants', async () => {
   await using fixture = await ServerFixture.openWithAccessControl();

@@ -58,7 +58,16 @@ export function inputKeyOf(socket: Socket): QueueKey {
 /** Only the first user of a connection is recorded, although a proxy may send the requests of several users on it. */
 export function setUser(socket: Socket, user: string): void {
   if (!groupOf(socket).isAnonymous) return;
-  join(rawSocket(socket), { name: `user ${user}`, isAnonymous: false }, USERS);
+  join(rawSocket(socket), { name: groupNameOf(user), isAnonymous: false }, USERS);
+}
+
+/** The same place in the group of `user`, who need not be the first user of the connection. */
+export function keyForUser(key: QueueKey, user: string | undefined): QueueKey {
+  return user === undefined ? key : { ...key, group: groupNameOf(user) };
+}
+
+function groupNameOf(user: string): string {
+  return `user ${user}`;
 }
 
 /** Lets the input of a connection that has renewed a lease pass the connections that renew none. */
