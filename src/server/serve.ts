@@ -82,7 +82,7 @@ export interface RunningServer extends AsyncDisposable {
   readonly metrics: ServerMetrics;
   /** Serves a connection that was accepted elsewhere. */
   accept(socket: Socket): void;
-  /** Uses these certificates for new connections, and closes those of revoked clients. */
+  /** Uses these certificates for new connections. New CAs or revocation lists also end the open ones. */
   reload(tls: TlsOptions): void;
   /**
    * Shuts down gracefully. For `delayMs` the server reports that it is not ready and continues to

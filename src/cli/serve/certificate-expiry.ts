@@ -1,7 +1,6 @@
 /** Warns before the certificate of the server or the revocation list expires, because clients cannot connect then. */
 import { X509Certificate } from 'node:crypto';
 import type { TlsOptions } from 'node:tls';
-import { decodeRevocationLists } from '../../wire/net/server/revocation.ts';
 
 /** The validity period of a file, and the command-line option that names the file. */
 export interface ValidityPeriod {
@@ -21,7 +20,8 @@ export function validityPeriods({ cert, crl }: TlsOptions): readonly ValidityPer
  * only adjacent timestamps in the list. The `..` matches the tag and the length of the second.
  */
 function crlPeriod(pem: string): readonly ValidityPeriod[] {
-  const der = decodeRevocationLists(pem).toString('latin1');
+  const [, base64 = ''] = /-----BEGIN X509 CRL-----([^-]*)/.exec(pem) ?? [];
+  const der = Buffer.from(base64, 'base64').toString('latin1');
   const [, from, until] = /(\d{12}|\d{14})Z..(\d{12}|\d{14})Z/s.exec(der) ?? [];
   if (from === undefined || until === undefined) return [];
   return [{ option: '--client-crl', fromMs: parseTime(from), untilMs: parseTime(until) }];

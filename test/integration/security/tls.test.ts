@@ -10,12 +10,13 @@ import { join } from 'node:path';
 import { type ConnectionOptions, connect as connectTls } from 'node:tls';
 import { promisify } from 'node:util';
 import { Client, credentials } from '@grpc/grpc-js';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { locate } from '../../../scripts/packages.mjs';
 import { utf8 } from '../../../src/base/bytes.ts';
 import { ManualClock } from '../../../src/base/clock.ts';
 import { deferred } from '../../../src/base/deferred.ts';
 import { followCertificates, tlsFrom } from '../../../src/cli/serve/certificates.ts';
+import { connect as connectClient } from '../../../src/client/client.ts';
 import { openMemoryKv } from '../../../src/kv/memory/kv.ts';
 import { openKv } from '../../../src/kv/open.ts';
 import { deleteUser } from '../../../src/server/access/users.ts';
@@ -287,30 +288,40 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     stop();
   });
 
-  test.each(['0x05', '0x85', '0xf1e2d3c4b5a69788796a5b4c3d2e1f00', '-7'])(
-    'a revocation closes the open connections of serial number %s, and no others',
-    async (serial) => {
-      const lost = authority.issue('/CN=stolen', undefined, serial);
-      await using fixture = await ServerFixture.open({ tls: mutual() });
+  test.each(['crl', 'ca'])(
+    'a new %s ends all open connections, and honest holders keep their locks',
+    async (changed) => {
+      const other = new Authority('other authority');
+      onTestFinished(() => rmSync(other.directory, { recursive: true }));
+      const lost = other.issue('/CN=stolen');
+      const crl = [authority.revoke(undefined), other.revoke(undefined)];
+      const before = { ...mutual(), ca: [authority.ca, other.ca], crl };
+      const change =
+        changed === 'ca' ? { ca: authority.ca } : { crl: [crl[0]!, other.revoke(lost.cert)] };
+      await using fixture = await ServerFixture.open({ tls: before });
       const { port } = fixture.server;
-      const open = (client: typeof own) =>
-        Promise.all(
-          [HTTP1_GREETING, HTTP2_GREETING].map(async (greeting) => {
-            const socket = connectTls({ port, ...trusting(client) }).on('error', () => {});
-            socket.write(greeting);
-            await once(socket, 'data');
-            return socket;
-          }),
-        );
-      const crl = authority.revoke(lost.cert);
-      const silent = connectTls({ port, ...trusting(lost) }).on('error', () => {});
-      await once(silent.resume(), 'secureConnect');
-      const [kept, revoked] = [await open(ann), [silent, ...(await open(lost))]];
-      fixture.server.reload(mutual(crl) as never);
-      await expect
-        .poll(() => revoked.map((one) => one.closed), { timeout: 3_000 })
-        .toEqual([true, true, true]);
-      expect(kept.map((one) => one.closed)).toEqual([false, false]);
+      const tls = { ca: authority.ca, ...ann };
+      await using hf = await connectClient(`etcds://127.0.0.1:${port}`, { engine: { tls } });
+      const grant = await hf.lock('a').acquire();
+      const sockets = await Promise.all(
+        ['', HTTP1_GREETING, HTTP2_GREETING].map(async (greeting) => {
+          const socket = connectTls({ port, ...trusting(lost) }).on('error', () => {});
+          socket.resume().write(greeting);
+          await once(socket, greeting ? 'data' : 'secureConnect');
+          return socket;
+        }),
+      );
+      const closed = () => sockets.map((one) => one.closed);
+
+      fixture.server.reload({ ...before, ...authority.issue('/CN=localhost') });
+      expect(await health(port, trusting(lost))).toBe(true);
+      expect(closed()).toEqual([false, false, false]);
+
+      fixture.server.reload({ ...before, ...change });
+      await expect.poll(closed, { timeout: 5_000 }).toEqual([true, true, true]);
+      expect(await health(port, trusting(lost))).toBe(false);
+      expect(await hf.lock('a').tryAcquire()).toBeFalsy();
+      grant.ensureHeld();
     },
   );
 

@@ -24,11 +24,7 @@ export class Authority {
     return this.read('ca.pem');
   }
 
-  issue(
-    subject: string,
-    names = 'DNS:localhost,IP:127.0.0.1',
-    serial?: string,
-  ): { cert: string; key: string } {
+  issue(subject: string, names = 'DNS:localhost,IP:127.0.0.1'): { cert: string; key: string } {
     const name = `c${++this.#issued}`;
     this.#openssl([
       'req',
@@ -43,7 +39,7 @@ export class Authority {
     writeFileSync(join(this.directory, `${name}.ext`), `subjectAltName=${names}\n`);
     this.#openssl([
       ...['x509', '-req', '-in', `${name}.csr`, '-CA', 'ca.pem', '-CAkey', 'ca.key', '-days', '2'],
-      ...['-set_serial', serial ?? String(1_000 + this.#issued), '-extfile', `${name}.ext`],
+      ...['-set_serial', String(1_000 + this.#issued), '-extfile', `${name}.ext`],
       ...['-out', `${name}.pem`],
     ]);
     return { cert: this.read(`${name}.pem`), key: this.read(`${name}.key`) };

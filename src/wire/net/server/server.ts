@@ -19,6 +19,7 @@ import {
   type TlsOptions,
   type Server as TlsServer,
 } from 'node:tls';
+import { isDeepStrictEqual } from 'node:util';
 import type { Clock } from '../../../base/clock.ts';
 import { removeDeadSocket } from '../../../base/node/local-socket.ts';
 import { systemClock } from '../../../base/node/system.ts';
@@ -32,7 +33,6 @@ import { OpenConnections } from '../limits/open-connections.ts';
 import { Scheduler } from '../limits/scheduler.ts';
 import { detectProtocol, type Protocol } from './detect-protocol.ts';
 import { scheduleHttp1Input } from './http1-input.ts';
-import { decodeRevocationLists, mayBeRevoked } from './revocation.ts';
 import {
   DEFAULT_TIMES,
   ServerSession,
@@ -74,6 +74,8 @@ const SOCKET_OPTIONS = { noDelay: true, keepAlive: true, keepAliveInitialDelay: 
 export const DEFAULT_CONNECTIONS = 10_000;
 /** High, because a proxy presents all of its clients with one address. */
 const DEFAULT_CONNECTIONS_PER_ADDRESS = 5_000;
+/** Running calls can finish, but a revoked client keeps its access this long, too. */
+const RECONNECT_GRACE_MS = 1_000;
 
 /** Resolves when the server accepts connections. */
 export async function listen(options: ServerOptions): Promise<Http2Server> {
@@ -100,6 +102,7 @@ export class Http2Server {
   /** Sockets whose protocol is not known yet, with the time of their accept. */
   readonly #undetected = new Map<Socket, number>();
   readonly #http1 = new Set<Socket>();
+  #tlsOptions: TlsOptions | undefined;
   #isDraining = false;
   #cancelSweep: () => void = () => {};
   readonly #drainWaiters: (() => void)[] = [];
@@ -116,6 +119,7 @@ export class Http2Server {
       (network, isNetworkFull) => this.#makeRoom(network, isNetworkFull),
     );
     this.#listener = createServer(SOCKET_OPTIONS, (socket) => this.handle(socket));
+    this.#tlsOptions = options.tls;
     this.#tls = options.tls && this.#tlsServer(options.tls);
   }
 
@@ -166,21 +170,18 @@ export class Http2Server {
     this.#open.loggedIn(socket, user);
   }
 
-  /** Replaces certificates, keys and revocation lists. Closes the connections of revoked clients. */
+  /**
+   * Replaces certificates, keys and revocation lists. Only a handshake checks a client's certificate, so all clients must
+   * connect again if the CAs or the lists have changed.
+   */
   setSecureContext(options: TlsOptions): void {
     if (!this.#tls) throw new HoldfastError('unsupported', 'this listener has no TLS');
     this.#tls.setSecureContext(withOneHandshake(options));
-    if (options.crl) this.#closeRevoked(decodeRevocationLists(options.crl));
-  }
-
-  #closeRevoked(lists: Buffer): void {
-    // A handshake that has begun still uses the former lists.
-    for (const socket of this.#undetected.keys()) socket.destroy();
-    for (const socket of [...this.#http1, ...Array.from(this.sessions, (one) => one.socket)]) {
-      this.#inTurn(socket, () => {
-        if (mayBeRevoked(socket as TLSSocket, lists)) socket.destroy();
-      });
-    }
+    const before = this.#tlsOptions;
+    this.#tlsOptions = options;
+    if (isDeepStrictEqual([before?.ca, before?.crl], [options.ca, options.crl])) return;
+    for (const session of this.sessions) session.drain(RECONNECT_GRACE_MS);
+    for (const socket of [...this.#undetected.keys(), ...this.#http1]) socket.destroy();
   }
 
   /**
