@@ -1,5 +1,5 @@
 /** `holdfast sql`: prints the SQL objects that Holdfast needs in PostgreSQL. */
-import { SEARCH_PATH } from '../../base/search-path.ts';
+import { SEARCH_PATH } from '../../base/postgres.ts';
 import { creationSql, FORMAT, grantsSql } from '../../engine/postgres/schema.ts';
 import { literal } from '../../guard/postgres/literal.ts';
 import { installSql, type Roles } from '../../guard/postgres/sql/schema.ts';

@@ -1,7 +1,7 @@
 /** One connection, which runs one query at a time. It opens on demand, and closes when it is idle or seems dead. */
 import { onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
-import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../base/standby-warning.ts';
+import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../base/postgres.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { abortError, engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
 import type { Connector, PgClient } from './driver.ts';

@@ -1,5 +1,5 @@
 /** Creates the schema, and checks that a database can serve as engine. */
-import { SEARCH_PATH } from '../../base/search-path.ts';
+import { SEARCH_PATH } from '../../base/postgres.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { Connection } from './connection.ts';
 import { sqlState } from './faults.ts';

@@ -4,7 +4,7 @@
  */
 import type { Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../base/standby-warning.ts';
+import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../base/postgres.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import {
   commitError,

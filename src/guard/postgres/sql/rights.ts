@@ -2,7 +2,7 @@
  * The rights on the objects of the guard. They can change by accident: default privileges of the database apply to
  * every new object, also in a restore, and a dump may lack the rights. So each installation sets them, and the guard
  * opens only if they are right. Otherwise the application's role could lower a mark. The check runs with the search path
- * of its caller, so the operands of each operator must have exactly the operator's types; see `base/search-path.ts`.
+ * of its caller, so the operands of each operator must have exactly the operator's types; see `base/postgres.ts`.
  */
 
 const APP_FUNCTIONS = ['admit', 'enter', 'claim', 'expire', 'forget'];

@@ -2,7 +2,7 @@
  * Installs the SQL objects of the guard. All of it is one statement without a question mark, so that any migration tool
  * can run it. Existing objects are not changed, except for their rights (rights.ts).
  */
-import { SEARCH_PATH } from '../../../base/search-path.ts';
+import { SEARCH_PATH } from '../../../base/postgres.ts';
 import { literal } from '../literal.ts';
 import { ADMISSION } from './admission.ts';
 import { PROTECTION } from './protection.ts';

@@ -1,3 +1,11 @@
+/** What the engine and the guard both need to know about PostgreSQL. */
+
+/**
+ * The search path of all statements for PostgreSQL. It has no other schemas, because PostgreSQL prefers the operator whose
+ * types match best: a `||(text, bigint)` in `public` would decide what `'a' || 1::bigint` is.
+ */
+export const SEARCH_PATH = 'pg_catalog, pg_temp';
+
 /**
  * If PostgreSQL's wait for a synchronous standby is cancelled or times out, the commit succeeds with a warning. That has
  * no SQLSTATE of its own, and its text is translated.
