@@ -5,7 +5,8 @@
 
 import { abortable } from '../base/abort.ts';
 import { text } from '../base/bytes.ts';
-import { abortAfter, type Clock } from '../base/clock.ts';
+import { abortAfter, type Clock, inBackground, sleep } from '../base/clock.ts';
+import { deferred } from '../base/deferred.ts';
 import { systemClock } from '../base/node/system.ts';
 import { readBody } from '../base/read-body.ts';
 import { type Duration, parseDuration } from '../model/duration.ts';
@@ -23,6 +24,11 @@ const REASON_LENGTH_MAX = 200;
 export interface AskOptions {
   /** How long to wait for the witnesses. @default 5,000 */
   readonly timeout?: Duration | undefined;
+  /**
+   * While the result is open, a witness that has said `stale` is asked again after this pause. Witnesses see a lease end at
+   * different moments, and a request in between would otherwise wait for the silent ones.
+   */
+  readonly retryMs?: number | undefined;
   readonly fetch?: typeof globalThis.fetch | undefined;
   readonly clock?: Clock | undefined;
   readonly signal?: AbortSignal | undefined;
@@ -56,30 +62,37 @@ export async function askWitnesses<T>(
       const post: Post = (path, body) =>
         postText(`${witness.url}/${path}`, body, { fetch, signal, bytesMax: ANSWER_LENGTH_MAX });
       answers.set(witness.key, await abortable(ask(witness, post), signal));
+      failures.delete(witness);
     } catch (error) {
       failures.set(witness, reasonOf(error));
     }
   };
-  const all = witnesses.map(askOne);
-  try {
-    return await new Promise((resolve, reject) => {
-      const decide = (): void => {
-        if (isQuorum(quorum, new Set(answers.keys()))) {
-          resolve([...answers.values()]);
-          return;
-        }
-        const code = agreedRefusal({ witnesses, quorum }, failures);
-        if (!code && answers.size + failures.size < witnesses.length) return;
-        const reasons = [...failures]
-          .map(([{ name }, { message }]) => `${name}: ${message}`)
-          .sort();
-        const text = `too few witnesses have signed (${reasons.join('; ')})`;
-        reject(options.signal?.reason ?? new HoldfastError(code ?? 'unavailable', text));
-      };
-      for (const one of all) void one.then(decide);
+  const result = deferred<readonly T[]>();
+  const decide = (): void => {
+    if (isQuorum(quorum, new Set(answers.keys()))) {
+      result.resolve([...answers.values()]);
+      return;
+    }
+    const code = agreedRefusal({ witnesses, quorum }, failures);
+    if (!code && answers.size + failures.size < witnesses.length) return;
+    const reasons = [...failures].map(([{ name }, { message }]) => `${name}: ${message}`).sort();
+    const text = `too few witnesses have signed (${reasons.join('; ')})`;
+    result.reject(options.signal?.reason ?? new HoldfastError(code ?? 'unavailable', text));
+  };
+  let isOpen = true;
+  const all = witnesses.map(async (witness) => {
+    while (isOpen) {
+      await askOne(witness);
       decide();
-    });
+      if (!options.retryMs || failures.get(witness)?.code !== 'stale') return;
+      await sleep(inBackground(clock), options.retryMs);
+    }
+  });
+  decide();
+  try {
+    return await result.promise;
   } finally {
+    isOpen = false;
     unlink();
     void Promise.all(all).then(
       clock.wakeAt(clock.now() + LINGER_MS, () => controller.abort(late), true),

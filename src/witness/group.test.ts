@@ -109,6 +109,30 @@ test('holders that split the votes get the lock in turn', async () => {
   expect(new Set(tokens).size).toBe(2);
 });
 
+test('a silent witness delays no request that arrives just as the last lease ends', async () => {
+  const [alice, bob] = [await join('alice'), await join('bob')];
+  const grant = await alice.lock.acquire({ ttl: '6s' });
+  // Only b keeps its vote, for the lease and one second.
+  silence('b');
+  await pass(6_900, grant.release());
+  silence('a');
+  const sinceMs = clock.now();
+  const waiting = bob.lock.acquire().then(() => clock.now() - sinceMs);
+  expect(await pass(5_000, waiting)).toBeLessThan(500);
+});
+
+test('a witness that refuses is asked no more once slower ones have signed', async () => {
+  const { lock } = await join('alice');
+  let refusals = 0;
+  group.network = async (sent) => {
+    if (sent.to !== 'a') return await sleep(clock, 1_000).then(() => group.deliver(sent));
+    refusals++;
+    return new Response('no', { status: 409 });
+  };
+  const granted = lock.acquire().then(() => refusals);
+  expect(await pass(2_000, granted)).toBe(refusals);
+});
+
 test.each([200, 403, 409])('one liar that answers %d stops no holder', async (status) => {
   group.network = async (sent) =>
     sent.to === 'a' ? new Response('AAAA', { status }) : group.deliver(sent);

@@ -98,7 +98,7 @@ export class WitnessedLease implements Certification {
     this.certificate = await getCertificate(
       policy,
       { claims, request, holder },
-      { clock, fetch, signal, timeout },
+      { clock, fetch, signal, timeout, retryMs: RETRY_MS },
     );
     // A late answer does not revive the lease.
     if (!this.isLive) return;
