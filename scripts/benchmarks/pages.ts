@@ -7,7 +7,8 @@ import { targetsTable } from './targets.ts';
 type Names = Readonly<Record<string, string>>;
 
 const METHOD = `Clients and servers share two virtual cores. The sides take turns within one run, so compare their ratios; these can
-differ by a third between runs. A *cycle* is an acquire and its release. \`8×1\` is eight processes with one lock each,
+differ widely between runs. PostgreSQL with one client gave 0.30 and 0.51, only because the lease row was slower once.
+A *cycle* is an acquire and its release. \`8×1\` is eight processes with one lock each,
 and \`1×64\` is one process with 64. A *lease row* is an upsert and a delete: durable, but without a token or a queue.`;
 
 const LOADS = {
