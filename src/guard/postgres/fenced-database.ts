@@ -10,7 +10,6 @@ import { ensureComparable } from '../marks/mark.ts';
 import { awaitWork } from './clients/postgres-js.ts';
 import { findServerError } from './errors.ts';
 import { call, literal } from './literal.ts';
-import { WAIT_MS } from './sql/admission.ts';
 import {
   type Driver,
   type Foreign,
@@ -36,6 +35,8 @@ export interface Admission {
 
 /** How long a transaction may wait for a connection, beyond its wait for an earlier holder. */
 const CONNECT_MS = 5_000;
+/** How long a grant waits for the transaction of an earlier holder, without `wait` and `lock_timeout`. */
+export const WAIT_MS = 60_000;
 const EXPIRE_EVERY_MS = 60_000;
 
 const CLOSING = [`select ${call('ensure_entered')}`];

@@ -17,10 +17,9 @@ import type { PresentedGrant } from '../grants/presented-grant.ts';
 import { type EnterOptions, type Guard, withLockOf } from '../guard.ts';
 import { Forgetting } from '../marks/forgetting.ts';
 import { chooseDriver, type PostgresClient, type TransactionOf } from './clients/index.ts';
-import { FencedDatabase, type Settings } from './fenced-database.ts';
+import { FencedDatabase, type Settings, WAIT_MS } from './fenced-database.ts';
 import { runOnce } from './once.ts';
 import { prepareDatabase } from './setup.ts';
-import { WAIT_MS } from './sql/admission.ts';
 import type { Foreign } from './transaction.ts';
 
 const ISOLATIONS = ['read committed', 'repeatable read', 'serializable'] as const;

@@ -4,9 +4,8 @@ import { abortAfter, sleep } from '../../base/clock.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
 import { awaitWork } from './clients/postgres-js.ts';
 import { databaseError, findServerError } from './errors.ts';
-import type { Admission, FencedDatabase } from './fenced-database.ts';
+import { type Admission, type FencedDatabase, WAIT_MS } from './fenced-database.ts';
 import { call } from './literal.ts';
-import { WAIT_MS } from './sql/admission.ts';
 import type { Foreign, Query } from './transaction.ts';
 
 interface Once {

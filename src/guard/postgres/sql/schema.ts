@@ -4,59 +4,11 @@
  */
 import { SEARCH_PATH } from '../../../base/postgres.ts';
 import { literal } from '../literal.ts';
-import { ADMISSION } from './admission.ts';
-import { PROTECTION } from './protection.ts';
+import { SOURCES } from './gen/sources.ts';
 import { setRightsSql } from './rights.ts';
 
 /** Earlier versions were never released. */
 export const SCHEMA_VERSION = 23;
-
-const TABLES = `
-create table holdfast_guard.mark (
-  -- The name of a lock, for other kinds than locks with the kind and the slot before it.
-  resource text primary key,
-  -- The newest holder that has written or fenced, and when it last did.
-  mark bigint not null default 0,
-  generation bigint not null default 0,
-  session text,
-  holder text,
-  at timestamptz default clock_timestamp(),
-  -- The token and generation of the newest writer.
-  writer bigint[] not null default '{0,0}',
-  -- The transaction that may write to protected tables. A setting would not do, because every role can change it.
-  -- The start time is needed because transaction ids repeat after a dump is loaded into another cluster.
-  passed_in xid8,
-  passed_at timestamptz
-);
-
--- The newest readers since the last writer. Readers never change the row of the mark, because they would wait for each other.
-create table holdfast_guard.reader (
-  resource text not null references holdfast_guard.mark on delete cascade,
-  token bigint not null,
-  generation bigint not null,
-  session text,
-  at timestamptz not null
-);
-create index on holdfast_guard.reader (resource);
-
--- The earliest row counts. With a single row, all locks would wait for the first transaction.
-create table holdfast_guard.authority (name text not null, at timestamptz not null);
-
--- The highest token of all forgotten marks.
-create table holdfast_guard.floor (token bigint primary key);
-insert into holdfast_guard.floor values (0);
-
--- The work that was committed with the option "once". The key is a hash of its locks and its id.
-create table holdfast_guard.done (key bytea primary key, id text not null, expires_at timestamptz not null);
-create index on holdfast_guard.done (expires_at);
-
--- Always empty. It only carries the trigger refuse_alone.
-create unlogged table holdfast_guard.alone (at timestamptz not null);
-
--- A publication of all tables would otherwise forbid deletions.
-alter table holdfast_guard.reader replica identity full;
-alter table holdfast_guard.authority replica identity full;
-`;
 
 export interface Roles {
   /** The role that owns the objects. Default: the role that runs the statement. */
@@ -98,7 +50,7 @@ begin
       message = format('the schema holdfast_guard has version %s, and this Holdfast needs ${SCHEMA_VERSION}', present);
   end if;
   if present is null then
-    execute $holdfast$${TABLES}${ADMISSION}${PROTECTION}$holdfast$;
+    execute $holdfast$${Object.values(SOURCES).join('\n')}$holdfast$;
     insert into holdfast_guard.version values (${SCHEMA_VERSION});
   end if;
   ${setRightsSql('apps')}

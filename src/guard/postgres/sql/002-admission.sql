@@ -1,10 +1,5 @@
-/** The SQL version of the guards' rule (`marks/mark.ts`). */
-import { TOKEN_MAX } from '../../../model/token.ts';
+-- The rule of all guards (`marks/mark.ts`), in SQL.
 
-/** How long a grant waits for the transaction of an earlier holder, without `wait` and `lock_timeout`. */
-export const WAIT_MS = 60_000;
-
-export const ADMISSION: string = String.raw`
 -- Raises the mark of a lock to the token, or raises an error. The row of the mark is locked until the transaction
 -- ends, so a newer token waits for the writes of this one, and an older one then finds the mark raised.
 -- Assignments are used in place of "perform", which is slower.
@@ -29,7 +24,7 @@ begin
     setting := set_config('idle_in_transaction_session_timeout', idle_ms::text, true)
       || set_config('tcp_user_timeout', idle_ms::text, true);
   end if;
-  setting := set_config('lock_timeout', coalesce(wait_ms::text, nullif(usual_wait, '0'), '${WAIT_MS}'), true);
+  setting := set_config('lock_timeout', coalesce(wait_ms::text, nullif(usual_wait, '0'), '60000'), true);
   if rule = 'read' then
     present := holdfast_guard.share_mark(lock, token);
   else
@@ -189,7 +184,7 @@ language plpgsql security definer set search_path = pg_catalog, pg_temp as $body
 declare
   stack text;
 begin
-  if token is null or token not between 1 and ${TOKEN_MAX} then
+  if token is null or token not between 1 and 9007199254740991 then
     raise exception using errcode = 'HF003', message = format('%s is not a token', token);
   elsif rule is null or rule not in ('reusable', 'single-use', 'read', 'fence') then
     raise exception using errcode = 'HF004', message = format('%s is not a rule', rule);
@@ -264,7 +259,7 @@ $body$;
 
 -- Records that this transaction does the work with this id. Returns false if another one has committed it.
 create function holdfast_guard.claim(locks text[], id text, keep_ms float8) returns boolean
-language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = ${WAIT_MS} as $body$
+language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = 60000 as $body$
 begin
   insert into holdfast_guard.done
   values (sha256(convert_to((locks || id)::text, 'UTF8')), id, clock_timestamp() + keep_ms * interval '1 ms')
@@ -290,8 +285,8 @@ language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   name text := 'holdfast probe ' || pg_current_xact_id()::text;
 begin
-  perform holdfast_guard.admit(name, ${TOKEN_MAX});
-  perform holdfast_guard.admit(name, ${TOKEN_MAX - 1});
+  perform holdfast_guard.admit(name, 9007199254740991);
+  perform holdfast_guard.admit(name, 9007199254740990);
   raise exception using errcode = 'HF007', message = 'this database cannot be guarded: it admitted an older token';
 exception when sqlstate 'HF001' then
   return (select format('a trigger of the protected table %s is disabled: call protectTable again', t.tgrelid::regclass)
@@ -299,4 +294,3 @@ exception when sqlstate 'HF001' then
     where t.tgname in ('holdfast_guard', 'holdfast_guard_statement') and t.tgenabled in ('D', 'R') limit 1);
 end
 $body$;
-`;

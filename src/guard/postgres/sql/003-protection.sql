@@ -1,12 +1,5 @@
-/** The SQL functions that protect a table. */
+-- The functions that protect a table.
 
-/** How long a change of a table's protection waits for running transactions, if the session has no `lock_timeout`. */
-const TABLE_WAIT_MAX = '5s';
-
-const HINT_RENAMED =
-  'If it was renamed, call holdfast_guard.unprotect, then holdfast_guard.protect with the new name.';
-
-export const PROTECTION: string = `
 -- Refuses a write unless the transaction has shown a grant of the lock. The lock '' stands for those of all rows.
 create function holdfast_guard.require_pass(lock text, relation regclass, mode text, bypass_roles text) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
@@ -67,7 +60,7 @@ begin
       raise exception using errcode = '42703',
         message = format('table %s has no column %I, which names the lock of each row',
           tg_relid::regclass, tg_argv[3]),
-        hint = '${HINT_RENAMED}';
+        hint = 'If it was renamed, call holdfast_guard.unprotect, then holdfast_guard.protect with the new name.';
     end if;
     key := content ->> tg_argv[3];
     -- Infinity and years BC remain as PostgreSQL writes them.
@@ -89,7 +82,7 @@ language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   is_unlimited boolean := current_setting('lock_timeout') = '0';
 begin
-  perform set_config('lock_timeout', '${TABLE_WAIT_MAX}', true) where is_unlimited;
+  perform set_config('lock_timeout', '5s', true) where is_unlimited;
   execute format('lock table %s', relation);
   perform set_config('lock_timeout', '0', true) where is_unlimited;
 exception when lock_not_available then
@@ -119,7 +112,7 @@ create function holdfast_guard.protect(
 ) returns void
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
-  parts text[] := regexp_match(lock, '^([^{}]*)\\{([^{}]+)\\}([^{}]*)$');
+  parts text[] := regexp_match(lock, '^([^{}]*)\{([^{}]+)\}([^{}]*)$');
   tables regclass[];
   key_type regtype;
   check_row text;
@@ -159,7 +152,7 @@ begin
     if parts is not null and key_type is null then
       raise exception using errcode = '42703',
         message = format('table %s has no column %I', relation, parts[2]),
-        hint = '${HINT_RENAMED}';
+        hint = 'If it was renamed, call holdfast_guard.unprotect, then holdfast_guard.protect with the new name.';
     end if;
     if exists (select from pg_attribute a where a.attrelid = relation and a.attname = parts[2] and a.attgenerated = 'v') then
       raise exception using errcode = 'HF004',
@@ -213,5 +206,3 @@ begin
   end loop;
 end
 $body$;
-
-`;
