@@ -15,3 +15,7 @@ export function isStandbyWarning(notice: { readonly routine?: string }): boolean
 }
 
 export const UNCONFIRMED_COMMIT = 'the synchronous standby has not confirmed the commit';
+
+/** An SQL expression that is equal for two connections only if they reach the same database of the same running server. */
+export const SERVER_ID = `pg_catalog.concat(extract(epoch from pg_catalog.pg_postmaster_start_time()), '/',
+  (select oid from pg_catalog.pg_database where datname = pg_catalog.current_database()))`;

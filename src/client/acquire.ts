@@ -6,6 +6,7 @@ import { waitAtMost } from '../base/clock.ts';
 import type { Mode } from '../engine/contract.ts';
 import type { Duration } from '../model/duration.ts';
 import { HoldfastError, withOutcome } from '../model/errors.ts';
+import { refuseDeadlock } from '../model/nesting.ts';
 import type { ClientContext } from './context.ts';
 import type { Grant } from './grant.ts';
 import { CONFIRMATION_MS, hasTimedOut, type WaitOptions } from './limits.ts';
@@ -112,7 +113,18 @@ async function waitForTurn(
   });
   const { clock, summaries } = context;
   const [{ awaited }, sinceMs] = [claim, clock.now()];
-  await abortable(turn, signal).finally(reportWait(context, request, claim));
+  const { name, mode } = request;
+  const permits = typeof mode === 'object' ? mode.permits : 1;
+  const endReports = reportWait(context, request, claim);
+  try {
+    await refuseDeadlock(clock, abortable(turn, signal), {
+      name,
+      permits,
+      keys: () => claim.awaitedKeys,
+    });
+  } finally {
+    endReports();
+  }
   // Candidates wait by design.
   if (claim.loss || request.value !== undefined) return;
   for (const name of awaited) summaries.countWait(name, clock.now() - sinceMs);
@@ -147,7 +159,7 @@ async function giveUp(
   return withOutcome(reason, isGone ? 'rejected' : 'unknown');
 }
 
-/** A call may wait for a permit while it holds others, but not while it holds all. Errors: `deadlock`. */
+/** For the grants that the caller has passed as `within`. A call may wait for a permit while it holds others, but not while it holds all. Errors: `deadlock`. */
 function refuseSelfDeadlock(
   { engine }: ClientContext,
   { name, names, mode, within }: ClaimRequest,

@@ -69,8 +69,18 @@ export interface Engine extends AsyncDisposable {
   /** Signs the token of an exclusive holder. Only on Holdfast servers. Errors: `grant-lost`, `unsupported`. */
   seal?(session: SessionId, hold: Hold, signal?: AbortSignal): Promise<SealedToken>;
 
+  /** Where an engine on PostgreSQL is. A guard of the same database can then take names with its transactions. */
+  locate?(): Promise<EngineLocation | undefined>;
+
   /** Calls and streams then fail with `closed`. Ends no session. Idempotent. */
   close(): Promise<void>;
+}
+
+export interface EngineLocation {
+  readonly authority: string;
+  readonly schema: string;
+  /** Identifies the database and the present run of its server. */
+  readonly server: string;
 }
 
 export interface Properties {

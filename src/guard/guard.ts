@@ -1,10 +1,9 @@
 /** The one way to use a guard: it raises the mark first, and then gives the work a handle to read and write with. */
 
-import type { AcquireOptions } from '../client/acquire.ts';
 import type { Grant } from '../client/grant.ts';
+import type { Lockable, RunOptions } from '../client/recipes/lockable.ts';
 import type { Duration } from '../model/duration.ts';
-import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
-import { TOO_OLD_RETRIES } from '../model/grant.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { GuardOptions, WitnessOption } from './grants/guard-options.ts';
 import type { PresentedGrant } from './grants/presented-grant.ts';
 
@@ -12,12 +11,13 @@ export interface Guard<Handle> extends AsyncDisposable {
   /**
    * Takes the lock, raises its mark, runs the work, and releases the lock. Only what the work does through its handle
    * is protected. The resource decides the outcome: what it has accepted counts, even if the lock is lost afterwards.
-   * `stale` and `grant-lost` have an unknown outcome once the work has begun. Needs the option `hf`.
+   * The call settles after the work, and keeps the lock until then, unless it has a `timeLimit`. `stale` and
+   * `grant-lost` have an unknown outcome once the work has begun. Needs the option `hf`.
    */
   withLock<T>(
     name: string | readonly string[],
     work: (handle: Handle, grant: Grant) => T | PromiseLike<T>,
-    options?: AcquireOptions,
+    options?: RunOptions,
   ): Promise<T>;
   /**
    * Raises the mark with a grant that this or another process holds, and runs the work. The handle fails once the work
@@ -41,61 +41,48 @@ export interface EnterOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
+type LockSource = Pick<GuardOptions, 'hf' | 'kind'> & WitnessOption;
+
 /** Makes the `withLock` of a guard from its `enter`. */
 export function withLockOf<Handle>(
-  { hf, kind = 'lock', witnesses }: Pick<GuardOptions, 'hf' | 'kind'> & WitnessOption,
+  source: LockSource,
   enter: Guard<Handle>['enter'],
 ): Guard<Handle>['withLock'] {
   return async (name, work, options = {}) => {
-    if (kind !== 'lock') {
-      throw invalidArgument(
-        `withLock takes a plain lock: acquire the ${kind} yourself, and call enter(grant, work)`,
-      );
-    }
-    if (!hf) throw invalidArgument('withLock takes the lock itself: open the guard with { hf }');
-    if (typeof work !== 'function') {
-      throw invalidArgument('expected withLock(name, work, options), with a function as the work');
-    }
-    if (witnesses && typeof name !== 'string')
-      throw new HoldfastError('unsupported', 'with witnesses, withLock takes one name');
-    const lock = typeof name === 'string' ? hf.lock(name, { witnesses }) : hf.locks?.(name);
-    if (!lock)
-      throw new HoldfastError('unsupported', 'on Kubernetes Leases, withLock takes one name');
+    const lock = chooseLock(source, name);
+    checkWork(work);
     const { wait, signal } = options;
-    let hasBegun = false;
-    const enterWith = (grant: Grant) => {
-      const begin = (handle: Handle) => {
-        hasBegun = true;
+    const use = (grant: Grant, begin: () => void) => {
+      const start = (handle: Handle) => {
+        begin();
         return work(handle, grant);
       };
-      return enter(grant, begin, { wait, signal });
+      return enter(grant, start, { wait, signal });
     };
-    for (let retries = TOO_OLD_RETRIES; ; retries--) {
-      try {
-        return await resultOf(enterWith, (held) => lock.run(held, options));
-      } catch (error) {
-        // The work may have had effects that this guard does not know of.
-        const isLoss = HoldfastError.is(error, 'grant-lost') || HoldfastError.is(error, 'stale');
-        if (hasBegun && isLoss) throw withOutcome(error, 'unknown');
-        if (hasBegun || retries === 0 || !HoldfastError.is(error, 'too-old')) throw error;
-      }
-    }
+    return await lock.use(use, options);
   };
 }
 
-/** `run` doubts work whose lock was lost. But what a guard has accepted counts, and a refused fence has no effect. */
-async function resultOf<T>(
-  work: (grant: Grant) => Promise<T>,
-  run: (work: (grant: Grant) => Promise<T>) => Promise<T>,
-): Promise<T> {
-  let result: Promise<T> | undefined;
-  try {
-    return await run((grant) => {
-      result = work(grant);
-      return result;
-    });
-  } catch (error) {
-    if (result) return await result;
-    throw error;
+/** The lock that `withLock` takes. Errors: `invalid-argument`, `unsupported`. */
+export function chooseLock(
+  { hf, kind = 'lock', witnesses }: LockSource,
+  name: string | readonly string[],
+): Lockable<Grant> {
+  if (kind !== 'lock') {
+    throw invalidArgument(
+      `withLock takes a plain lock: acquire the ${kind} yourself, and call enter(grant, work)`,
+    );
   }
+  if (!hf) throw invalidArgument('withLock takes the lock itself: open the guard with { hf }');
+  if (witnesses && typeof name !== 'string')
+    throw new HoldfastError('unsupported', 'with witnesses, withLock takes one name');
+  const lock = typeof name === 'string' ? hf.lock(name, { witnesses }) : hf.locks?.(name);
+  if (lock) return lock as Lockable<Grant>;
+  throw new HoldfastError('unsupported', 'on Kubernetes Leases, withLock takes one name');
+}
+
+/** Errors: `invalid-argument`. */
+export function checkWork(work: unknown): void {
+  if (typeof work === 'function') return;
+  throw invalidArgument('expected withLock(name, work, options), with a function as the work');
 }

@@ -21,6 +21,8 @@ export interface GrantRecord {
   readonly mode?: 'read' | 'write' | undefined;
   readonly slot?: number;
   readonly name: string;
+  /** Absent if the client has none. */
+  readonly namespace?: string | undefined;
   readonly token: Token;
   readonly authorityName: string | undefined;
   readonly holder: string;
@@ -48,6 +50,10 @@ export interface GrantData {
   readonly slot?: number | undefined;
   /** The name of the authority. Guards do not mix tokens of different authorities. */
   readonly authorityName?: string | undefined;
+  /** The beginning of `lock`. In a PostgreSQL, each namespace may have its own authority. */
+  readonly namespace?: string | undefined;
+  /** The token is that of a share or of `unique`, and of no lease. So no engine lists it as a holder. */
+  readonly isPermanent?: boolean | undefined;
   /** The name of the holder, for messages. */
   readonly holder?: string | undefined;
   /** Rises each time the grant passes to another process, so that guards refuse its earlier holders. @default 0 */
@@ -68,9 +74,6 @@ export interface Fenceable {
   /** Raises the mark of the grant's lock durably. A single-use token stays unused. Errors: `stale`, `too-old`. */
   fence(grant: HeldGrant, options?: { readonly signal?: AbortSignal | undefined }): Promise<void>;
 }
-
-/** How often a lock is acquired again after `too-old`. If new tokens stay too old, the engine has lost its history. */
-export const TOO_OLD_RETRIES = 2;
 
 export type GrantLike = HeldGrant | SealedToken;
 
@@ -114,7 +117,8 @@ export function validateGrant(
 ): ValidatedGrant {
   if (typeof grant !== 'object' || grant === null) throw invalid(grant);
   const { seal, resource, lock = resource, kind, slot } = grant as HeldGrant & Partial<SealedToken>;
-  const { token, authorityName, mode, generation, sessionId } = grant as HeldGrant;
+  const { token, authorityName, mode, generation, sessionId, namespace, isPermanent } =
+    grant as HeldGrant;
   // A live grant has its own `ensureHeld`. A grant parsed from text only records whether it was held.
   const { ensureHeld = (grant as HeldGrant).held === false ? refuseEnded : undefined } =
     grant as HeldGrant;
@@ -128,7 +132,8 @@ export function validateGrant(
     locks.length > 0 &&
     // Different names with lone surrogates can be the same name to the authority.
     locks.every((name) => typeof name === 'string' && name.isWellFormed()) &&
-    [holder, authorityName, kind, seal, sessionId].every(isText) &&
+    [holder, authorityName, kind, seal, sessionId, namespace].every(isText) &&
+    locks.every((name) => name.startsWith(namespace ?? '')) &&
     (authorityName?.length ?? 0) <= AUTHORITY_NAME_LENGTH_MAX &&
     (sessionId?.length ?? 0) <= SESSION_ID_LENGTH_MAX &&
     (mode === undefined || mode === 'read' || mode === 'write') &&
@@ -148,6 +153,8 @@ export function validateGrant(
     holder,
     // Clients in other languages send '' for a missing name. It must not replace the name of the real authority.
     authorityName: authorityName || undefined,
+    namespace,
+    isPermanent: isPermanent === true || undefined,
     mode,
     ensureHeld,
   };

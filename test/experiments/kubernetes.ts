@@ -211,7 +211,7 @@ async function rebuild(context: Context, cluster: Cluster, pool: pg.Pool): Promi
   const enter = async (tokenOffset: number): Promise<number> => {
     await using hf = await connectKubernetes({ kubeConfig: cluster.loadConfig(), tokenOffset });
     await using db = await guardPostgres(pool, { hf });
-    return await db.withLock('rebuilt', (_tx, { token }) => token);
+    return await hf.lock('rebuilt').run((grant) => db.enter(grant, () => grant.token));
   };
   const before = await enter(0);
   const etcd = await startEtcd();

@@ -25,6 +25,8 @@ export class Share {
   readonly token: Token;
   readonly authorityName: string | undefined;
   readonly holder: string | undefined;
+  /** Tells guards that no lease stands behind the token. */
+  readonly isPermanent = true;
   #size: number;
   /** Less than 0 if more was returned than taken. */
   #used: number;
@@ -115,8 +117,8 @@ export class Share {
   }
 
   toJSON(): object {
-    const { lock, token, authorityName, holder, size, held } = this;
-    return { lock, token, authorityName, holder, size, held };
+    const { lock, token, authorityName, holder, size, held, isPermanent } = this;
+    return { lock, token, authorityName, holder, size, held, isPermanent };
   }
 
   /** The text for guards in other processes, and for `Share.resume`. */

@@ -6,6 +6,7 @@ import type { Claim } from '../../engine/contract.ts';
 import { checkWitnesses } from '../../model/certification.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
+import type { TimeLimitOption } from '../../model/time-limit.ts';
 import type { Token } from '../../model/token.ts';
 import type { AcquireOptions } from '../acquire.ts';
 import type { ClientContext } from '../context.ts';
@@ -19,7 +20,7 @@ import {
   withLimits,
 } from '../limits.ts';
 import { checkName, checkText } from '../names.ts';
-import { checkWork, type FenceOptions, runWithGrant } from '../run-with-grant.ts';
+import { checkWork, type FenceOptions, runWithGrant, unguarded } from '../run-with-grant.ts';
 import { type ExclusiveOptions, takeLock } from './lockable.ts';
 
 export interface CampaignOptions extends WaitOptions, Pick<AcquireOptions, 'within'> {
@@ -34,6 +35,8 @@ const CAMPAIGN_OPTIONS: OptionNames<CampaignOptions> = {
   value: 'string',
   within: true,
 };
+
+const LEAD_OPTIONS: OptionNames<LeadOptions> = { ...CAMPAIGN_OPTIONS, guards: true };
 
 export interface Leader {
   readonly value: string;
@@ -82,10 +85,11 @@ export class Election {
   /** Leads while `work` runs; see `Lock.run`. */
   async run<T>(
     work: (leadership: Leadership) => T | Promise<T>,
-    options: LeadOptions = {},
+    options: LeadOptions & TimeLimitOption = {},
   ): Promise<T> {
+    checkOptions(options, { ...LEAD_OPTIONS, timeLimit: true });
     return await this.#untilDrain(options, (linked) =>
-      runWithGrant(this.#context, (rest) => this.campaign(rest), work, linked),
+      runWithGrant(this.#context, (rest) => this.campaign(rest), unguarded(work), linked),
     );
   }
 
@@ -97,6 +101,7 @@ export class Election {
    */
   async lead(work: (leadership: Leadership) => unknown, options: LeadOptions = {}): Promise<void> {
     checkWork(work);
+    checkOptions(options, LEAD_OPTIONS);
     await this.#untilDrain(options, (linked) => this.#lead(work, linked));
   }
 
@@ -105,7 +110,6 @@ export class Election {
     options: LeadOptions,
     call: (options: LeadOptions) => Promise<T>,
   ): Promise<T> {
-    checkOptions(options, { ...CAMPAIGN_OPTIONS, guards: true });
     checkSignal(options.signal);
     const { drain } = this.#context;
     const { signal, unlink } = linkAbort(options.signal, drain.signal);
@@ -136,7 +140,7 @@ export class Election {
         await runWithGrant(
           this.#context,
           campaign,
-          async (leadership) => {
+          unguarded(async (leadership: Leadership) => {
             isFencing = false;
             const cancelWarning = this.#warnIfWorkGoesOn(leadership);
             try {
@@ -150,7 +154,7 @@ export class Election {
             } finally {
               cancelWarning();
             }
-          },
+          }),
           options,
         );
         return;

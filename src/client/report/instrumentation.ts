@@ -4,6 +4,7 @@
  */
 import type { Clock } from '../../base/clock.ts';
 import type { Span, Tracer } from '../../base/tracer.ts';
+import { isTransient } from '../../engine/contract.ts';
 import { type ErrorCode, HoldfastError, type LossReason } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import type { Grant } from '../grant.ts';
@@ -26,7 +27,8 @@ export interface AcquireResult extends RecipeEvent {
 }
 
 export interface HoldEnd extends RecipeEvent {
-  readonly token: Token;
+  /** A transaction lock on PostgreSQL has none. */
+  readonly token: Token | undefined;
   /** `released`, or why the grant was lost. */
   readonly reason: LossReason;
   readonly heldMs: number;
@@ -124,6 +126,31 @@ export class Instrumentation {
       const result = HoldfastError.from(error).code;
       this.#reportAcquire(span, { ...event, waitMs: clock.now() - sinceMs, result }, error);
       throw error;
+    }
+  }
+
+  /** Reports a lock that a transaction has got, and runs its work. The transaction was stopped if it has a `stopReason`. */
+  async holdInTransaction<T>(
+    { name, waitMs }: Pick<AcquireResult, 'name' | 'waitMs'>,
+    transaction: { readonly stopReason: unknown },
+    work: () => Promise<T>,
+  ): Promise<T> {
+    const { clock, tracer, observer } = this.#options;
+    const event = { recipe: 'lock', name } as const;
+    const sinceMs = clock.now();
+    callHook(() => observer?.onAcquireStart?.(event));
+    this.#reportAcquire(undefined, { ...event, result: 'acquired', waitMs });
+    const attributes = { ...recipeAttributes(event), 'holdfast.wait_ms': waitMs };
+    const span = tracer?.start('holdfast.hold', { attributes });
+    try {
+      return await (span && tracer ? tracer.within(span, work) : work());
+    } finally {
+      const isLost = isTransient(transaction.stopReason);
+      const reason = isLost ? 'unreachable' : 'released';
+      span?.set({ 'holdfast.reason': reason });
+      span?.end();
+      const heldMs = clock.now() - sinceMs;
+      callHook(() => observer?.onHoldEnd?.({ ...event, token: undefined, reason, heldMs }));
     }
   }
 

@@ -16,7 +16,7 @@ import type { WaitOptions } from '../limits.ts';
 import { withLimits } from '../limits.ts';
 import { Lock } from '../recipes/lock.ts';
 import type { Transaction } from '../recipes/transact.ts';
-import { runWithGrant } from '../run-with-grant.ts';
+import { runWithGrant, unguarded } from '../run-with-grant.ts';
 import { type Definition, storeExpression, wasClockSet } from './definition.ts';
 import type { Expression } from './expression.ts';
 import { AttemptRecorder, RETRY_MS } from './recorder.ts';
@@ -468,7 +468,7 @@ export class ScheduleRunner implements Schedule {
       resolve();
       this.setTimer();
     };
-    const running = runWithGrant(this.#context, () => Promise.resolve(grant), work, {});
+    const running = runWithGrant(this.#context, () => Promise.resolve(grant), unguarded(work), {});
     running.catch(onFailure).then(end, end);
   }
 

@@ -1,6 +1,6 @@
 /** A server that runs the rules itself, and notifies the processes that a change concerns: PostgreSQL or Redis. */
 import type { Clock } from '../../base/clock.ts';
-import type { Properties } from '../contract.ts';
+import type { EngineLocation, Properties } from '../contract.ts';
 import type { Calls, Reply } from './protocol.ts';
 import type { Subscriptions } from './subscriptions.ts';
 
@@ -22,6 +22,7 @@ export interface Database {
   ): Promise<Reply<Calls[T][1]>>;
   /** Resolves when notifications arrive. It returns the same promise until the connection is lost; none without a channel. */
   listen(): Promise<unknown> | undefined;
+  locate?(): Promise<Omit<EngineLocation, 'authority'>>;
   close(): void;
 }
 

@@ -7,6 +7,7 @@ import type {
   Claim,
   ClaimId,
   Engine,
+  EngineLocation,
   HistoryRequest,
   Notice,
   OpenedSession,
@@ -103,6 +104,13 @@ export class DatabaseEngine implements Engine {
     const { answer } = await this.#call('history', request, signal);
     this.#database.subscriptions.markAllStale();
     return answer;
+  }
+
+  async locate(): Promise<EngineLocation | undefined> {
+    if (!this.#database.locate) return undefined;
+    const { authority } = await this.status();
+    refProcess();
+    return { ...(await this.#database.locate().finally(unrefProcess)), authority: authority! };
   }
 
   async close(): Promise<void> {

@@ -3,6 +3,7 @@
  * and lock no names, so a renewal never waits behind a batch.
  */
 import type { Clock } from '../../base/clock.ts';
+import { SERVER_ID } from '../../base/postgres.ts';
 import { engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
 import {
   type Batch,
@@ -92,6 +93,11 @@ export class PostgresDatabase implements Database {
       throw error;
     });
     return this.#listening;
+  }
+
+  async locate(): Promise<{ schema: string; server: string }> {
+    const { main, schema } = this.#options;
+    return { schema, server: (await main.query(`select ${SERVER_ID} as reply`))! };
   }
 
   close(): void {

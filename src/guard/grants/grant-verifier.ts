@@ -134,6 +134,16 @@ export class GrantVerifier {
     callHook(this.#options.onAdmit, { guard: this.#guard, resource, token, holder });
   }
 
+  /** Reports the admission of a transaction lock, which has no token. */
+  reportHeld(resource: string): void {
+    callHook(this.#options.onAdmit, {
+      guard: this.#guard,
+      resource,
+      token: undefined,
+      holder: undefined,
+    });
+  }
+
   /** Reports that the mark has refused the grant. Returns the error, `stale` or `too-old`, for the caller to throw. */
   reportRefused(grant: VerifiedGrant, mark: Mark): HoldfastError {
     const error = refusalBy(mark, grant);
@@ -229,10 +239,14 @@ export class GrantVerifier {
         holder,
         isSealed,
         authority,
+        // A seal does not cover the namespace.
+        namespace: isSealed && !live ? undefined : parsed.namespace,
+        isPermanent: parsed.isPermanent,
         certifiedBy,
         useNumber,
         isReader,
         ensureHeld,
+        onEnd: live?.onEnd?.bind(live),
       };
       return { locks, kind, slot, grant };
     } catch (error) {

@@ -17,7 +17,8 @@ export interface AdmissionEvent {
   /** The kind of guard, such as `file`. */
   readonly guard: string;
   readonly resource: string;
-  readonly token: Token;
+  /** A transaction lock on PostgreSQL has none. */
+  readonly token: Token | undefined;
   readonly holder: string | undefined;
 }
 

@@ -35,6 +35,7 @@ interface LiveGrant {
   readonly certification?: Certification | undefined;
   toJSON?(): GrantData;
   ensureHeld(): void;
+  onEnd?(listener: () => void): () => void;
   sealedToken?(): Promise<SealedToken>;
 }
 

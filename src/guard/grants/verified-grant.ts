@@ -12,6 +12,8 @@ export interface VerifiedGrant {
   readonly generation?: number | undefined;
   readonly session?: string | undefined;
   readonly authority?: string | undefined;
+  readonly namespace?: string | undefined;
+  readonly isPermanent?: boolean | undefined;
   /** The witnesses whose certificate the guard has verified. Such a grant has no `authority`. */
   readonly certifiedBy?: string | undefined;
   /** The number of a signed request. `lockMark` admits it once. */
@@ -29,6 +31,8 @@ export interface VerifiedGrant {
   readonly isReader?: boolean;
   /** Throws when the grant was released or lost. Absent if another process holds it without a certificate. */
   readonly ensureHeld?: (() => void) | undefined;
+  /** Calls `listener` when a grant of this process ends. Returns a function that removes it. */
+  readonly onEnd?: ((listener: () => void) => () => void) | undefined;
   /** Passes a refusal to the guard's hooks. */
   readonly onRefuse?: (error: HoldfastError) => void;
 }

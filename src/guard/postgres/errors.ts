@@ -17,6 +17,8 @@ interface Wrapper {
   readonly severity_local?: string;
   /** Drizzle keeps the error of its driver here. */
   readonly cause?: Wrapper;
+  /** Sequelize keeps it here. */
+  readonly original?: Wrapper;
   /** The others are those of Prisma. */
   readonly meta?: { readonly driverAdapterError?: Wrapper };
   readonly originalCode?: string;
@@ -30,7 +32,7 @@ export function findServerError(error: unknown): ServerError | undefined {
     if (typeof state === 'string') {
       return { state, message: at.originalMessage ?? String(at.message), detail: at.detail };
     }
-    at = at.meta?.driverAdapterError ?? at.cause;
+    at = at.meta?.driverAdapterError ?? at.original ?? at.cause;
   }
   return undefined;
 }
@@ -42,7 +44,6 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
   HF003: 'token-invalid',
   HF004: 'invalid-argument',
   HF005: 'wrong-lock',
-  HF006: 'invalid-argument',
   HF007: 'unsupported',
   HF008: 'too-old',
   // A value cannot be stored, such as a text with a zero byte.
@@ -73,9 +74,8 @@ export function databaseError(cause: unknown): HoldfastError {
   const code = isLogin ? 'unauthenticated' : (CODES[state] ?? CODES[state.slice(0, 2)]);
   if (!code) return new HoldfastError('unavailable', `PostgreSQL: ${message}`, { cause });
   const { token, mark, holder } = JSON.parse((code === 'stale' && detail) || '{}');
-  const outcome = state === 'HF006' ? 'unknown' : 'rejected';
   const details = { ...(token && { token, mark }), ...(holder && { holder }) };
-  return new HoldfastError(code, message, { cause, outcome, ...details });
+  return new HoldfastError(code, message, { cause, ...details });
 }
 
 /** Converts the error of a commit. The database may have committed before it shut down or the connection failed. */
@@ -83,9 +83,22 @@ export function commitError(cause: unknown): unknown {
   const state = findServerError(cause)?.state;
   if (!state || /^(08|5[378]|XX)/.test(state)) return lostCommitError(cause);
   if (/^(HF|40)/.test(state)) return databaseError(cause);
+  // The guard's savepoint is gone, or there is no transaction.
+  if (state === '3B001' || state === '25P01') return hiddenCommitError(cause);
   if (state !== '25P02') return cause;
   const text = 'the database rolled the transaction back, because one of its statements had failed';
   return new HoldfastError('invalid-argument', text, { cause });
+}
+
+function hiddenCommitError(cause: unknown): HoldfastError {
+  const text =
+    'the work has ended the transaction of the guard. What it wrote afterwards was not protected, and may be stored. Use savepoints, and let the guard commit';
+  return new HoldfastError('invalid-argument', text, { outcome: 'unknown', cause });
+}
+
+export function unsuitableClient(problem: string, cause?: unknown): HoldfastError {
+  const text = `the guard cannot work with this client, because ${problem}. Pass a pool of pg, and fence your own transactions with fence(grant, { within })`;
+  return new HoldfastError('unsupported', text, { cause });
 }
 
 export function lostCommitError(cause: unknown): HoldfastError {
@@ -100,7 +113,7 @@ export function lostConnectionError(cause: unknown): HoldfastError {
 
 export function idleError(cause: unknown): HoldfastError {
   const text =
-    'the transaction began no statement within `idleTimeout`, and the database rolled it back';
+    'the process was paused, or its event loop was blocked, for longer than `idleTimeout`, and the database rolled the transaction back';
   return new HoldfastError('deadline-exceeded', text, { cause });
 }
 

@@ -1,27 +1,23 @@
-/** Runs transactions that begin with the admission of a grant. */
-import { onAbort } from '../../base/abort.ts';
+/** Runs the transactions of the user's work, and admits grants in them. */
 import type { Clock } from '../../base/clock.ts';
-import { abortError, HoldfastError } from '../../model/errors.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import type { TokenRule } from '../fence.ts';
 import type { GrantVerifier } from '../grants/grant-verifier.ts';
 import type { LockGrant } from '../grants/verified-grant.ts';
 import type { Forgetting } from '../marks/forgetting.ts';
 import { ensureComparable } from '../marks/mark.ts';
-import { awaitWork } from './clients/postgres-js.ts';
-import { findServerError } from './errors.ts';
-import { call, literal } from './literal.ts';
-import {
-  type Driver,
-  type Foreign,
-  type Query,
-  runStatements,
-  Transaction,
-} from './transaction.ts';
+import { databaseError, findServerError } from './errors.ts';
+import { GuardedTransaction } from './guarded-transaction.ts';
+import { call } from './literal.ts';
+import { PoolShare } from './pool-share.ts';
+import { type Driver, type Query, runStatements } from './transaction.ts';
+import { Turns } from './turns.ts';
 
 export interface Settings {
   readonly idleMs: number;
   readonly isolation: string | undefined;
   readonly forgetting: Forgetting | undefined;
+  readonly poolSize: number;
 }
 
 export interface Admission {
@@ -29,25 +25,37 @@ export interface Admission {
   readonly grants: readonly LockGrant[];
   readonly rule: TokenRule | 'fence';
   readonly waitMs: number | undefined;
-  /** Ends the wait for the admission, and later prevents the commit. */
+  /** Ends the wait for the admission, and later stops the work. */
   readonly signal: AbortSignal | undefined;
+}
+
+export interface Opening {
+  /** The names, with their namespace, that `statements` take exclusively. */
+  readonly names: readonly string[];
+  readonly statements: readonly string[];
+  readonly waitMs: number | undefined;
 }
 
 /** How long a transaction may wait for a connection, beyond its wait for an earlier holder. */
 const CONNECT_MS = 5_000;
 /** How long a grant waits for the transaction of an earlier holder, without `wait` and `lock_timeout`. */
 export const WAIT_MS = 60_000;
+/** An earlier holder gets this long to commit, before a newer one ends its backend. */
+const GRACE_MS = 1_000;
 const EXPIRE_EVERY_MS = 60_000;
 
-const CLOSING = [`select ${call('ensure_entered')}`];
 const COMMIT_DURABLY = `select pg_catalog.set_config('synchronous_commit', 'on', true)
   where pg_catalog.current_setting('synchronous_commit') = 'off'`;
 
 export class FencedDatabase {
   readonly clock: Clock;
+  readonly settings: Settings;
   readonly #driver: Driver;
   readonly #verifier: GrantVerifier;
-  readonly #settings: Settings;
+  readonly #pool: PoolShare;
+  /** The transactions of one grant would wait for each other in the database, each with a connection. */
+  readonly #turns: Turns;
+  readonly #open = new WeakMap<object, GuardedTransaction>();
   #sweep: Promise<void> | undefined;
   #expiry: Promise<void> | undefined;
   #expireAtMs = -Infinity;
@@ -55,59 +63,93 @@ export class FencedDatabase {
 
   constructor(driver: Driver, verifier: GrantVerifier, settings: Settings) {
     this.clock = verifier.clock;
+    this.settings = settings;
     this.#driver = driver;
     this.#verifier = verifier;
-    this.#settings = settings;
+    this.#pool = PoolShare.of(driver.pool, settings.poolSize);
+    this.#turns = new Turns(this.clock);
   }
 
-  async transact<T>(
+  /** The transaction whose work has got `tx`. */
+  find(tx: unknown): GuardedTransaction | undefined {
+    return this.#open.get(tx as object);
+  }
+
+  /** Runs `work` in a transaction that begins with the admission of a grant. */
+  async enter<T>(admission: Admission, work: (open: GuardedTransaction) => Promise<T>): Promise<T> {
+    const { grants, waitMs, signal } = admission;
+    const { resource, token, lockName: name, isReader } = grants[0]!;
+    if (isReader) return await this.#enter(admission, work);
+    const timeoutError = () =>
+      new HoldfastError(
+        'deadline-exceeded',
+        `"${name}": another transaction of this grant has not ended in time`,
+      );
+    const request = { key: `${token} ${resource}`, name, waitMs, signal, timeoutError };
+    return await this.#turns.run(request, (endTurn) => this.#enter(admission, work, endTurn));
+  }
+
+  /** Admits a grant in an open transaction of the guard, which then ends with that grant. */
+  async enterWithin(open: GuardedTransaction, admission: Admission): Promise<void> {
+    open.endWithGrant(admission.grants[0]!);
+    await this.admit(admission, (text) => open.query(text), 'enter');
+  }
+
+  /** Admits a grant with `query`. The SQL function `admit` also makes sure that there is a transaction. */
+  async admit(
     admission: Admission,
-    work: (tx: Foreign, query: Query) => T | PromiseLike<T>,
+    query: (text: string) => unknown,
+    sqlFunction: 'enter' | 'admit',
+  ): Promise<void> {
+    const { grants } = admission;
+    try {
+      grants[0]!.ensureHeld?.();
+      for (const grant of grants) await query(this.#admissionSql(grant, admission, sqlFunction));
+    } catch (error) {
+      throw this.#explainRefusal(databaseError(error), grants);
+    }
+    for (const grant of grants) this.#verifier.reportAdmitted(grant);
+  }
+
+  /** `watch` connects the transaction with what stops it, before it waits for a connection. */
+  async transact<T>(
+    { names, statements, waitMs = WAIT_MS }: Opening,
+    watch: (open: GuardedTransaction) => void,
+    work: (open: GuardedTransaction) => Promise<T>,
   ): Promise<T> {
     if (this.#isClosed) throw new HoldfastError('closed', 'the guard has been closed');
-    const { grants, waitMs = WAIT_MS } = admission;
-    ensureWanted(admission);
-    let isAdmitted = false;
-    const transaction = new Transaction({
-      opening: this.#opening(admission),
-      closing: CLOSING,
-      clock: this.clock,
-      idleMs: this.#settings.idleMs,
-      openingMsMax: waitMs + CONNECT_MS,
-      work: async (tx, query) => {
-        isAdmitted = true;
-        stopWatching();
-        ensureWanted(admission);
-        for (const grant of grants) this.#verifier.reportAdmitted(grant);
-        const result = await awaitWork(() => work(tx, query));
-        // The grant may have been released meanwhile, for example because of a forgotten `await`.
-        ensureWanted(admission);
-        return result;
-      },
+    const { clock } = this;
+    const { idleMs, isolation } = this.settings;
+    const opening = isolation
+      ? [`set transaction isolation level ${isolation}`, ...statements]
+      : statements;
+    const openingMsMax = waitMs + CONNECT_MS;
+    const transaction = new GuardedTransaction(this.#driver, names, {
+      opening,
+      clock,
+      idleMs,
+      openingMsMax,
     });
-    const stopWatching = this.#watchOpening(transaction, admission);
-    try {
-      const result = await transaction.run(this.#driver);
-      this.#forgetUnused();
-      return result;
-    } catch (error) {
-      stopWatching();
-      if (!isAdmitted) throw this.#explainRefusal(error, grants);
-      // A protected table has refused a write.
-      if (findServerError(error)?.state === 'HF002') grants[0]!.onRefuse?.(error as HoldfastError);
-      throw error;
-    }
+    watch(transaction);
+    return await this.#pool.run(clock, { transaction, name: names.join('", "'), waitMs }, () => {
+      this.#open.set(transaction.tx, transaction);
+      return work(transaction);
+    });
+  }
+
+  /** Runs statements of the guard in a transaction of their own. */
+  query(text: string): ReturnType<Query> {
+    return runStatements(this.#driver, this.clock, (query) => query(text));
   }
 
   /** Removes expired ids of `once` in the background. After a failure, they stay until the next time. */
   expireIds(): void {
     if (this.#expiry || this.#isClosed || this.clock.now() < this.#expireAtMs) return;
-    const expire = (query: Query) => query(`select ${call('expire')}::text as answer`);
     const finish = (isComplete: unknown): void => {
       if (isComplete !== 'false') this.#expireAtMs = this.clock.now() + EXPIRE_EVERY_MS;
       this.#expiry = undefined;
     };
-    this.#expiry = runStatements(this.#driver, this.clock, expire).then(finish, finish);
+    this.#expiry = this.query(`select ${call('expire')}::text as answer`).then(finish, finish);
   }
 
   async close(): Promise<void> {
@@ -115,46 +157,68 @@ export class FencedDatabase {
     await Promise.all([this.#sweep, this.#expiry]);
   }
 
-  #opening({ grants, rule, waitMs }: Admission): string[] {
-    const { idleMs, isolation } = this.#settings;
-    const { token, holder, generation = 0, session, authority, isReader } = grants[0]!;
-    const shown = [token, isReader ? 'read' : rule, holder, generation, session, authority];
-    return [
-      ...(isolation ? [`set transaction isolation level ${isolation}`] : []),
-      ...grants.map(
-        ({ resource }) => `select ${call('enter', resource, ...shown, waitMs, idleMs)}`,
-      ),
-      ...(isReader ? ['set transaction read only'] : []),
+  async #enter<T>(
+    admission: Admission,
+    work: (open: GuardedTransaction) => Promise<T>,
+    onEnd?: () => void,
+  ): Promise<T> {
+    const { grants, rule, waitMs, signal } = admission;
+    const { isReader, ensureHeld, onRefuse } = grants[0]!;
+    const statements = [
       ...(rule === 'fence' ? [COMMIT_DURABLY] : []),
+      ...grants.map((grant) => this.#admissionSql(grant, admission, 'enter')),
+      ...(isReader ? ['set transaction read only'] : []),
     ];
+    // Readers and the holders of permits share their name with others.
+    const names = grants
+      .filter(({ resource, lockName }) => resource === lockName)
+      .map(({ lockName }) => lockName);
+    const watch = (open: GuardedTransaction): void => {
+      if (onEnd) open.onEnd(onEnd);
+      open.endWithGrant(grants[0]!);
+      open.stopWith(signal);
+    };
+    ensureHeld?.();
+    let isAdmitted = false;
+    try {
+      const result = await this.transact({ names, statements, waitMs }, watch, (open) => {
+        isAdmitted = true;
+        for (const grant of grants) this.#verifier.reportAdmitted(grant);
+        return work(open);
+      });
+      this.#forgetUnused();
+      return result;
+    } catch (error) {
+      if (!isAdmitted) throw this.#explainRefusal(error, grants);
+      // A protected table has refused a write.
+      if (findServerError(error)?.state === 'HF002') onRefuse?.(error as HoldfastError);
+      throw error;
+    }
   }
 
-  /** Returns a function that ends the watch. */
-  #watchOpening(transaction: Transaction, { grants, signal }: Admission): () => void {
-    const { clock } = this;
-    const { idleMs } = this.#settings;
-    const { ensureHeld } = grants[0]!;
-    const unlink =
-      signal && onAbort(signal, () => transaction.interrupt(abortError(signal, 'rejected')));
-    let cancel: (() => void) | undefined;
-    const evictLater = (): void => {
-      cancel = clock.wakeAt(clock.now() + idleMs, () => {
-        evict().catch((error) => transaction.interrupt(error));
-      });
-    };
-    const evict = async (): Promise<void> => {
-      ensureHeld?.();
-      const text = evictionSql(transaction.plan.opening, idleMs);
-      // If this fails, as for a connection of another role, `wait` ends the wait.
-      await runStatements(this.#driver, clock, (query) => query(text)).catch(() => {});
-      if (transaction.isOpening) evictLater();
-    };
-    // A received grant may be older than the holder that it waits for.
-    if (ensureHeld && idleMs > 0) evictLater();
-    return () => {
-      unlink?.();
-      cancel?.();
-    };
+  #admissionSql(
+    grant: LockGrant,
+    { rule, waitMs }: Admission,
+    sqlFunction: 'enter' | 'admit',
+  ): string {
+    const { resource, token, holder, generation = 0, session, authority, isReader = false } = grant;
+    const hasGrace = (waitMs ?? WAIT_MS) > GRACE_MS;
+    const makeWay = hasGrace
+      ? `${call('make_way', resource, token, generation, isReader, GRACE_MS)}, `
+      : '';
+    const { namespace = '', isPermanent = false } = grant;
+    const shown = [
+      resource,
+      token,
+      isReader ? 'read' : rule,
+      holder,
+      generation,
+      session,
+      authority,
+    ];
+    const limits = [waitMs && hasGrace ? waitMs - GRACE_MS : waitMs];
+    if (sqlFunction === 'enter') limits.push(this.settings.idleMs);
+    return `select ${makeWay}${call(sqlFunction, ...shown, namespace, isPermanent, ...limits)}::text as answer`;
   }
 
   /** Gives a refusal the words of the other guards, and reports it. */
@@ -164,16 +228,21 @@ export class FencedDatabase {
     const { resource, authority, mark, ...rest } = JSON.parse(detail);
     const grant = grants.find((one) => one.resource === resource) ?? grants[0]!;
     ensureComparable({ authority }, grant);
-    return this.#verifier.reportRefused(grant, {
-      ...rest,
-      token: mark,
-      isFloor: state === 'HF008',
-    });
+    if (mark !== undefined) {
+      return this.#verifier.reportRefused(grant, {
+        ...rest,
+        token: mark,
+        isFloor: state === 'HF008',
+      });
+    }
+    // The engine in this database does not list the grant as a holder.
+    grant.onRefuse?.(error as HoldfastError);
+    return error;
   }
 
   /** Runs in the background. After a failure, the marks stay until the next sweep. */
   #forgetUnused(): void {
-    const { forgetting } = this.#settings;
+    const { forgetting } = this.settings;
     if (!forgetting || this.#sweep || this.#isClosed) return;
     const nowMs = this.clock.wall();
     const due = forgetting.dueSweep(nowMs);
@@ -183,31 +252,6 @@ export class FencedDatabase {
       if (isComplete !== 'false') forgetting.finishSweep(nowMs);
       this.#sweep = undefined;
     };
-    this.#sweep = runStatements(this.#driver, this.clock, (query) => query(text)).then(
-      finish,
-      finish,
-    );
+    this.#sweep = this.query(text).then(finish, finish);
   }
-}
-
-function ensureWanted({ grants, signal }: Admission): void {
-  grants[0]!.ensureHeld?.();
-  if (signal?.aborted) throw abortError(signal, 'rejected');
-}
-
-/**
- * Ends the connection that blocks these statements, if its process is paused within a statement. PostgreSQL does not
- * count that as idle. It is common with postgres.js, which sends a statement and its parameters in two steps.
- */
-function evictionSql(statements: readonly string[], idleMs: number): string {
-  // The view shows only the beginning of a long text.
-  const starts = statements
-    .filter((one) => one.includes('.enter('))
-    .map((one) => one.slice(0, 800));
-  return `select pg_catalog.pg_terminate_backend(holder.pid)
-    from pg_catalog.pg_stat_activity waiter, pg_catalog.pg_stat_activity holder, pg_catalog.unnest(${literal(starts)}) start
-    where waiter.wait_event_type = 'Lock' and pg_catalog.strpos(waiter.query, start) > 0
-      and holder.pid = any (pg_catalog.pg_blocking_pids(waiter.pid))
-      and holder.state = 'active' and holder.wait_event_type = 'Client'
-      and holder.state_change <= pg_catalog.now() - interval '${idleMs} ms'`;
 }

@@ -842,7 +842,8 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
       await bare.query(
         `create or replace function holdfast_guard.admit(lock text, token bigint,
            rule text default 'reusable', holder text default null, generation bigint default 0,
-           session text default null, authority text default null) returns bigint
+           session text default null, authority text default null, namespace text default null,
+           is_permanent boolean default false, wait_ms integer default null) returns bigint
          language sql as 'select token'`,
       );
       await expect(guardPostgres(bare)).rejects.toThrow('cannot be guarded: it admitted');

@@ -1,7 +1,6 @@
-/** The guard for PostgreSQL. It raises the mark of a lock first in the transaction that does the work. */
+/** The guard for PostgreSQL. It runs work in a transaction that no other holder of its lock can overtake. */
 
-import type { AcquireOptions } from '../../client/acquire.ts';
-import type { Grant } from '../../client/grant.ts';
+import type { Client, CloseOptions } from '../../client/client.ts';
 import type { Recurrence } from '../../client/schedule/expression.ts';
 import type { Schedule } from '../../client/schedule/schedule.ts';
 import type { ScheduleOptions } from '../../client/schedule/scheduler.ts';
@@ -14,31 +13,54 @@ import { checkRule, type TokenRule } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions } from '../grants/guard-options.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';
-import { type EnterOptions, type Guard, withLockOf } from '../guard.ts';
+import type { EnterOptions } from '../guard.ts';
 import { Forgetting } from '../marks/forgetting.ts';
-import { chooseDriver, type PostgresClient, type TransactionOf } from './clients/index.ts';
+import {
+  chooseDriver,
+  chooseSender,
+  type PostgresClient,
+  type TransactionOf,
+} from './clients/index.ts';
+import { awaitWork } from './clients/postgres-js.ts';
+import { probeClient } from './clients/probe.ts';
 import { FencedDatabase, type Settings, WAIT_MS } from './fenced-database.ts';
+import type { GuardedTransaction } from './guarded-transaction.ts';
 import { runOnce } from './once.ts';
 import { prepareDatabase } from './setup.ts';
-import type { Foreign } from './transaction.ts';
+import type { Driver, Foreign } from './transaction.ts';
+import { TransactionLocks } from './transaction-locks.ts';
+import { Locker, type PostgresLockOptions, type WorkContext } from './with-lock.ts';
 
 const ISOLATIONS = ['read committed', 'repeatable read', 'serializable'] as const;
 
 export interface PostgresGuardOptions extends GuardOptions {
   /**
-   * How long a transaction may be idle between two statements. Then the database rolls it back, so that a paused holder
-   * does not block the next one. 0 sets no limit. @default '10s'
+   * How long a process may be paused within a transaction. Then the database rolls that back, so that the next holder
+   * can work. Work that only awaits something slow is not paused. 0 sets no limit. @default '10s'
    */
   readonly idleTimeout?: Duration | undefined;
   /** Default: that of the database. */
   readonly isolation?: (typeof ISOLATIONS)[number] | undefined;
   /** How long the ids of `once` and of ticks are kept. After that, their work can run again. @default '30d' */
   readonly rememberFor?: Duration | undefined;
+  /**
+   * The number of connections of the client's pool. The guard leaves one of them free. Only Kysely needs this, because
+   * it hides its pool. Default: what the client reveals, or 10.
+   */
+  readonly poolSize?: number | undefined;
 }
 
 export interface PostgresEnterOptions extends EnterOptions {
   /** With `single-use`, a token commits only one transaction. @default 'reusable' */
   readonly rule?: TokenRule | undefined;
+}
+
+export interface PostgresFenceOptions<Tx> extends EnterOptions {
+  /**
+   * A transaction that you have begun yourself, or a function that runs a statement in it. Call `fence` before you
+   * read. No newer holder can then work until that transaction has ended.
+   */
+  readonly within?: Tx | ((sql: string) => unknown) | { query(sql: string): unknown } | undefined;
 }
 
 export interface OnceOptions {
@@ -50,93 +72,130 @@ export interface OnceOptions {
 }
 
 /** The work gets a transaction, which is committed when the work returns, and rolled back when it throws. */
-export interface PostgresGuard<Tx> extends Guard<Tx>, Fenceable {
+export interface PostgresGuard<Tx> extends Fenceable, AsyncDisposable {
   withLock<T>(
     name: string | readonly string[],
-    work: (tx: Tx, grant: Grant) => T | PromiseLike<T>,
-    options: AcquireOptions & OnceOptions,
+    work: (tx: Tx, context: WorkContext) => T | PromiseLike<T>,
+    options: PostgresLockOptions<never> & OnceOptions,
   ): Promise<T | undefined>;
+  /**
+   * Takes the lock, runs the work, and releases the lock. The call settles after the work, and keeps the lock until
+   * then, unless it has a `timeLimit`. If the lock is lost after the work has begun, the outcome is unknown. There may be
+   * no token; if you need one, take the lock with `hf`, and call `enter`.
+   */
   withLock<T>(
     name: string | readonly string[],
-    work: (tx: Tx, grant: Grant) => T | PromiseLike<T>,
-    options?: AcquireOptions,
+    work: (tx: Tx, context: WorkContext) => T | PromiseLike<T>,
+    options?: PostgresLockOptions<Tx>,
   ): Promise<T>;
   enter<T>(
     grant: PresentedGrant,
     work: (tx: Tx) => T | PromiseLike<T>,
     options: PostgresEnterOptions & OnceOptions,
   ): Promise<T | undefined>;
+  /** Runs the work under a grant that this or another process holds. Errors: `stale`, `too-old`, `wrong-lock`, `token-invalid`. */
   enter<T>(
     grant: PresentedGrant,
     work: (tx: Tx) => T | PromiseLike<T>,
     options?: PostgresEnterOptions,
   ): Promise<T>;
-  fence(grant: PresentedGrant, options?: EnterOptions): Promise<void>;
-  /** Like `hf.schedule`. Each tick takes effect once, also if the database restarts during it. Needs the option `hf`. */
+  fence(grant: PresentedGrant, options?: PostgresFenceOptions<Tx>): Promise<void>;
+  /** Like `hf.schedule`. Each tick takes effect once, also if the database restarts during it. */
   schedule(
     name: string,
     when: Recurrence,
     job: (tx: Tx, tick: Tick) => unknown,
     options?: ScheduleOptions,
   ): Schedule;
+  /** Closes neither `hf` nor the client of the database. `drain` applies to the locks of a guard without `hf`. */
+  close(options?: CloseOptions): Promise<void>;
 }
 
+/** The default of `pg`. */
+const POOL_SIZE = 10;
 const ENTER_OPTIONS = { lock: 'string', wait: true, signal: true } as const;
 
 /**
  * Guards the database of a client: Prisma, Drizzle, Kysely, Knex, a pool of `pg`, or postgres.js. Installs the guard's
- * schema if it is missing. Errors: `permission-denied` if the role may not; `unsupported`, `unavailable`.
+ * schema if it is missing. Without `hf`, the locks are kept in the same database. Errors: `permission-denied` if the role may not; `unsupported`, `unavailable`.
  */
 export async function guardPostgres<C extends PostgresClient>(
   client: C,
   options: PostgresGuardOptions = {},
 ): Promise<PostgresGuard<TransactionOf<C>>> {
-  checkGuardOptions(options, { idleTimeout: true, isolation: true, rememberFor: true });
-  const { hf, rememberFor = '30d' } = options;
-  const keepMs = parseDurationStrict(rememberFor, 'rememberFor');
+  checkGuardOptions(options, {
+    idleTimeout: true,
+    isolation: true,
+    rememberFor: true,
+    poolSize: 'number',
+  });
+  const keepMs = parseDurationStrict(options.rememberFor ?? '30d', 'rememberFor');
   const verifier = new GrantVerifier('postgres', options);
   const driver = chooseDriver(client);
-  const database = new FencedDatabase(driver, verifier, parseSettings(options));
+  const database = new FencedDatabase(driver, verifier, parseSettings(options, driver));
   await prepareDatabase(driver, verifier.clock);
+  const usualIsolation = await probeClient(driver, verifier.clock);
+  const own = options.hf ? undefined : await openOwnClient(driver, options);
+  const hf = options.hf ?? own;
+  const context = (hf as Partial<Client> | undefined)?.context;
+  const transactionLocks = context && new TransactionLocks(database, context);
+  // A guard without `hf` may only get the grants of another engine, so it pins its own at the first `withLock`.
+  if (!own) await transactionLocks?.pin();
 
   async function enter(
     presented: PresentedGrant,
-    work: (tx: Foreign) => unknown,
-    entry: PostgresEnterOptions & Partial<OnceOptions> = {},
+    work: (open: GuardedTransaction) => Promise<unknown>,
+    entry: PostgresEnterOptions & Partial<OnceOptions>,
     retryMs?: number,
   ): Promise<Foreign> {
-    checkOptions(entry, { ...ENTER_OPTIONS, rule: true, once: 'string' });
-    if (typeof work !== 'function') throw invalidArgument('expected enter(grant, work, options)');
     const { once: id, signal } = entry;
     const [rule, waitMs] = [checkRule(entry.rule), parseWait(entry)];
     const grants = await verifier.verifyEntry(presented, entry.lock);
     const admission = { grants, rule, waitMs, signal };
-    if (id === undefined) return await database.transact(admission, (tx) => work(tx));
-    const once = { id, work, keepMs, retryMs: retryMs ?? waitMs ?? WAIT_MS };
-    return await runOnce(database, admission, once);
+    if (id === undefined) return await database.enter(admission, work);
+    return await runOnce(database, admission, {
+      id,
+      work,
+      keepMs,
+      retryMs: retryMs ?? waitMs ?? WAIT_MS,
+    });
   }
 
-  const close = () => database.close();
+  const locker = new Locker({
+    options: { ...options, hf },
+    database,
+    verifier,
+    transactionLocks,
+    isReadCommitted: (options.isolation ?? usualIsolation) === 'read committed',
+    enter: (grant, work, { wait, signal, once }) => enter(grant, work, { wait, signal, once }),
+  });
+  const close = async (closeOptions?: CloseOptions): Promise<void> => {
+    await own?.close(closeOptions);
+    await database.close();
+  };
   return {
-    enter,
-    async withLock(
-      name: Foreign,
+    async enter(
+      presented: PresentedGrant,
       work: Foreign,
-      { once, ...rest }: Foreign = {},
-    ): Promise<Foreign> {
-      const withLock = withLockOf(options, (grant, run, entry) =>
-        enter(grant, run, { ...entry, once }),
-      );
-      return await withLock(name, work, rest);
+      entry: PostgresEnterOptions & Partial<OnceOptions> = {},
+    ) {
+      checkOptions(entry, { ...ENTER_OPTIONS, rule: true, once: 'string' });
+      if (typeof work !== 'function') throw invalidArgument('expected enter(grant, work, options)');
+      return await enter(presented, ({ tx }) => awaitWork(() => work(tx)), entry);
     },
-    async fence(presented, entry = {}) {
-      checkOptions(entry, ENTER_OPTIONS);
-      const grants = await verifier.verifyAny(presented, entry.lock);
-      const { signal } = entry;
-      await database.transact(
-        { grants, rule: 'fence', waitMs: parseWait(entry), signal },
-        () => {},
-      );
+    withLock: (name: Foreign, work: Foreign, lockOptions: Foreign): Foreign =>
+      locker.withLock(name, work, lockOptions),
+    async fence(presented, entry: PostgresFenceOptions<unknown> = {}) {
+      checkOptions(entry, { ...ENTER_OPTIONS, within: true });
+      const { lock, signal, within } = entry;
+      const limits = { waitMs: parseWait(entry), signal };
+      if (within === undefined) {
+        const grants = await verifier.verifyAny(presented, lock);
+        return await database.enter({ grants, rule: 'fence', ...limits }, async () => {});
+      }
+      const send = chooseSender(within);
+      const grants = await verifier.verifyEntry(presented, lock);
+      await database.admit({ grants, rule: 'reusable', ...limits }, send, 'admit');
     },
     schedule(name, when, job, scheduleOptions) {
       if (!hf) throw invalidArgument('schedule takes locks: open the guard with { hf }');
@@ -150,22 +209,43 @@ export async function guardPostgres<C extends PostgresClient>(
       }
       // A tick waits for the database until its signal aborts.
       const run = (tick: Tick) =>
-        enter(tick, (tx) => job(tx, tick), { once: tick.id, signal: tick.signal }, Infinity);
+        enter(
+          tick,
+          ({ tx }) => awaitWork(() => job(tx, tick)),
+          { once: tick.id, signal: tick.signal },
+          Infinity,
+        );
       atomicJobs.add(run);
       return hf.schedule(name, when, run, scheduleOptions);
     },
     close,
-    [Symbol.asyncDispose]: close,
+    [Symbol.asyncDispose]: () => close(),
   };
 }
 
-function parseSettings(options: PostgresGuardOptions): Settings {
-  const { idleTimeout = '10s', isolation, forgetAfter } = options;
+/** A client whose engine is in the guarded database. It connects when it is first used. */
+async function openOwnClient(
+  { reveal }: Driver,
+  { clock, tracer }: GuardOptions,
+): Promise<Client | undefined> {
+  if (!reveal) return undefined;
+  const { connectOnDemand } = await import('./own-client.ts');
+  return connectOnDemand(reveal, { clock, tracer });
+}
+
+function parseSettings(options: PostgresGuardOptions, driver: Driver): Settings {
+  const {
+    idleTimeout = '10s',
+    isolation,
+    forgetAfter,
+    poolSize = driver.poolSize ?? POOL_SIZE,
+  } = options;
+  if (poolSize < 1) throw invalidArgument('poolSize: expected 1 or more');
   if (isolation !== undefined && !ISOLATIONS.includes(isolation)) {
     throw invalidArgument(`isolation: expected ${ISOLATIONS.join(', ')}, got ${isolation}`);
   }
   const idleMs = toSetting(parseDurationStrict(idleTimeout, 'idleTimeout'));
-  return { idleMs, isolation, forgetting: Forgetting.after(forgetAfter) };
+  return { idleMs, isolation, poolSize, forgetting: Forgetting.after(forgetAfter) };
 }
 
 /** To PostgreSQL, 0 means no limit. Its own short locks, as on a table that grows, count as waiting, too. */

@@ -3,7 +3,9 @@ export {
   guardPostgres,
   type OnceOptions,
   type PostgresEnterOptions,
+  type PostgresFenceOptions,
   type PostgresGuard,
   type PostgresGuardOptions,
 } from './guard.ts';
 export { type ProtectOptions, protectTable, unprotectTable } from './setup.ts';
+export type { PostgresLockOptions, WorkContext } from './with-lock.ts';

@@ -1,12 +1,12 @@
 /** Writes values into SQL text. Parameters would cost a round trip, because they allow only one statement in a message. */
 
-type Value = string | number | undefined;
+type Value = string | number | boolean | undefined;
 
 /** Only plain ASCII reaches the text, so the client's encoding and `standard_conforming_strings` do not matter. */
 export function literal(value: Value | readonly string[]): string {
   if (Array.isArray(value)) return `array[${value.map(literal)}]::text[]`;
-  if (value === undefined || typeof value === 'number') return String(value ?? null);
-  return `E'${String(value).replace(/[^\w ./:@-]/gu, escapeCharacter)}'`;
+  if (typeof value !== 'string') return String(value ?? null);
+  return `E'${value.replace(/[^\w ./:@-]/gu, escapeCharacter)}'`;
 }
 
 function escapeCharacter(character: string): string {

@@ -1,16 +1,14 @@
 /** Work that takes effect once. Its id is stored in its transaction, so it is safe to repeat after any failure. */
-import { abortable } from '../../base/abort.ts';
-import { abortAfter, sleep } from '../../base/clock.ts';
+import { sleep } from '../../base/clock.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
-import { awaitWork } from './clients/postgres-js.ts';
 import { databaseError, findServerError } from './errors.ts';
-import { type Admission, type FencedDatabase, WAIT_MS } from './fenced-database.ts';
+import type { Admission, FencedDatabase } from './fenced-database.ts';
+import type { GuardedTransaction } from './guarded-transaction.ts';
 import { call } from './literal.ts';
-import type { Foreign, Query } from './transaction.ts';
 
 interface Once {
   readonly id: string;
-  readonly work: (tx: Foreign) => unknown;
+  readonly work: (open: GuardedTransaction) => Promise<unknown>;
   readonly keepMs: number;
   /** How long to try again after the first failure. */
   readonly retryMs: number;
@@ -19,7 +17,6 @@ interface Once {
 interface Run {
   /** When the database was started. */
   serverStart?: string;
-  work?: Promise<unknown>;
   result?: unknown;
   /** What the work itself has thrown. */
   error?: unknown;
@@ -46,24 +43,25 @@ export async function runOnce(
   let doubtful: { readonly result: unknown } | undefined;
   for (let pauseMs = 25; ; pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX)) {
     const run: Run = {};
-    const claimAndWork = async (tx: Foreign, query: Query): Promise<unknown> => {
-      const serverStart = await query(claim);
+    const claimAndWork = async (open: GuardedTransaction): Promise<unknown> => {
+      const serverStart = await open.query(claim);
       if (!serverStart) return doubtful?.result;
-      // A restart during a long statement can look like the idle limit. Without one, the work is too slow to repeat.
+      // A restart during a long statement can look like the idle limit. Without one, the work would block again.
       if (last?.timeout && last.serverStart === serverStart) throw last.timeout;
       doubtful = undefined;
       last = run;
       runs++;
       run.serverStart = serverStart;
-      run.work = awaitWork(() => work(tx));
-      run.result = await run.work.catch((error) => {
-        run.error = error;
+      try {
+        run.result = await work(open);
+      } catch (error) {
+        if (error !== open.stopReason) run.error = error;
         throw error;
-      });
+      }
       return run.result;
     };
     try {
-      const result = await database.transact(admission, claimAndWork);
+      const result = await database.enter(admission, claimAndWork);
       database.expireIds();
       return result;
     } catch (thrown) {
@@ -72,24 +70,15 @@ export async function runOnce(
       if (error.outcome === 'unknown') doubtful ??= { result: run.result };
       untilMs ??= clock.now() + retryMs;
       // A `wait` that has ended does not count.
-      const isTimeout = error.code === 'deadline-exceeded' && (run.work || retryMs === Infinity);
+      const isTimeout =
+        error.code === 'deadline-exceeded' && (run.serverStart || retryMs === Infinity);
       if (isTimeout) run.timeout = error;
       const isTemporary = isTimeout || error.code === 'unavailable' || error.code === 'conflict';
       const leftMs = untilMs - clock.now();
       const canRetry = isTemporary && runs < RUNS_MAX && leftMs > 0 && !admission.signal?.aborted;
-      if (!canRetry || !(await endsWithin(run, Math.min(leftMs, WAIT_MS)))) {
-        throw doubtful ? withOutcome(error, 'unknown') : error;
-      }
+      if (!canRetry) throw doubtful ? withOutcome(error, 'unknown') : error;
     }
     // The next transaction reports an abort.
     await sleep(clock, pauseMs, admission.signal).catch(() => {});
-  }
-
-  /** The work goes on when its connection is lost, and must not overlap its repeat. */
-  async function endsWithin(run: Run, ms: number): Promise<boolean> {
-    const { signal, unlink } = abortAfter(clock, ms, undefined, admission.signal);
-    await abortable(Promise.resolve(run.work), signal).catch(() => {});
-    unlink();
-    return !signal.aborted;
   }
 }

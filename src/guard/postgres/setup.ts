@@ -54,9 +54,9 @@ function changeProtection(client: PostgresClient, change: string): Promise<void>
 export function prepareDatabase(driver: Driver, clock: Clock): Promise<void> {
   return runStatements(driver, clock, async (query) => {
     await ensureInstalled(query);
-    const problem = await query('select holdfast_guard.probe() as answer').catch(
-      adviseMigration('this role may not show grants'),
-    );
+    const problem = await query(
+      'select holdfast_guard.create_floor(), holdfast_guard.probe() as answer',
+    ).catch(adviseMigration('this role may not show grants'));
     if (problem) throw new HoldfastError('unsupported', problem);
   });
 }

@@ -42,6 +42,9 @@ import type { Foreign } from './transaction.ts';
 /** A grant whose holder never notices its loss. */
 const held = (lock: string, token: number) => ({ lock, token, ensureHeld: () => {} });
 
+/** Blocks the event loop, as a pause of the process does. */
+const block = (ms: number) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+
 /** Members of a client of `pg` that are missing in its type. */
 interface Wired {
   readonly connection: {
@@ -302,12 +305,12 @@ describe.skipIf(lacking)('work that takes effect once', () => {
   it('is not repeated after `idleTimeout`', async () => {
     const hasty = await guardPostgres(pool, { idleTimeout: '250ms' });
     let runs = 0;
-    const slow = hasty.enter(held('r', 5), () => pause(600, ++runs), { once: 'a' });
+    const slow = hasty.enter(held('r', 5), () => ++runs && block(600), { once: 'a' });
     await expect(slow).rejects.toMatchObject({ code: 'deadline-exceeded' });
     expect(runs).toBe(1);
   });
 
-  it('is repeated only when its last run has ended, and fails if that takes longer than `wait`', async () => {
+  it('is repeated only when its last run has ended', async () => {
     const steps: string[] = [];
     const cut = (tx: pg.PoolClient) => (tx as unknown as Wired).connection.stream.destroy();
     const work = async (tx: pg.PoolClient) => {
@@ -315,10 +318,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
       steps.push('end');
     };
     await guard.enter(held('r', 5), work, { once: 'a' });
-    const hang = (tx: pg.PoolClient) => new Promise(() => steps.push('hang') && cut(tx));
-    const hung = guard.enter(held('r', 5), hang, { once: 'b', wait: '200ms' });
-    await expect(hung).rejects.toMatchObject({ code: 'unavailable' });
-    expect(steps).toEqual(['begin', 'end', 'begin', 'end', 'hang']);
+    expect(steps).toEqual(['begin', 'end', 'begin', 'end']);
   });
 
   it('does not conflict with serializable work under other locks', async () => {
@@ -374,7 +374,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
 });
 
 describe.skipIf(lacking)('the particular cases of each client', () => {
-  it('ends a holder that is paused within a statement, but only for a grant of this process', async () => {
+  it('ends a holder that is paused within a statement, but only for a newer grant', async () => {
     const sqlClient = postgres(url, { max: 1 });
     const next = await guardPostgres(pool, { idleTimeout: '300ms' });
     const reading = deferred<void>();
@@ -384,10 +384,12 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
       (one) => one,
     );
     await reading.promise;
-    const received = next.fence({ lock: 'r', token: 6 }, { wait: '700ms' });
-    await expect(received).rejects.toMatchObject({ code: 'deadline-exceeded' });
+    for (const token of [4, 5]) {
+      const late = next.fence(held('r', token), { wait: '1500ms' });
+      await expect(late).rejects.toMatchObject({ code: 'deadline-exceeded' });
+    }
     await next.fence(held('r', 6), { wait: '10s' });
-    expect(await paused).toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
+    expect(await paused).toMatchObject({ code: 'unavailable', outcome: 'rejected' });
     await sqlClient.end({ timeout: 0 });
   });
 
@@ -486,7 +488,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
       late = async () => await tx`insert into seat values ('late')`;
       const [row] = await tx`select pg_backend_pid() as pid`;
       await pool.query('select pg_terminate_backend($1)', [row!.pid]);
-      await new Promise(() => {});
+      await pause(100);
     });
     await expect(lost).rejects.toThrow();
     await sqlClient`select 1`;
@@ -498,22 +500,25 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     'leaves the next transaction of postgres.js alone when work whose connection was lost %s',
     async (end) => {
       const sqlClient = postgres(url, { max: 1, onnotice: () => {} });
-      const goOn = deferred<void>();
+      const [isLost, goOn] = [deferred<void>(), deferred<void>()];
       const loseConnection = async (tx: postgres.TransactionSql): Promise<void> => {
         const [row] = await tx`select pg_backend_pid() as pid`;
         await pool.query('select pg_terminate_backend($1)', [row!.pid]);
+        isLost.resolve(await pause(100));
         await goOn.promise;
         if (end !== 'returns') throw new Error('no');
       };
       const lost = enterOn(sqlClient, held('r', 5), (tx) =>
         end.endsWith('savepoint') ? tx.savepoint(loseConnection) : loseConnection(tx),
       );
-      await expect(lost).rejects.toThrow();
+      const failure = expect(lost).rejects.toThrow();
+      await isLost.promise;
       await enterOn(sqlClient, held('r', 6), async (tx) => {
         await tx`insert into seat values ('next')`;
         goOn.resolve();
         await tx`select pg_sleep(0.1)`;
       });
+      await failure;
       expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'next' }]);
       await sqlClient.end();
     },
@@ -587,15 +592,9 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     await single.end();
   });
 
-  it('ends a transaction that waits for a nested one under the same lock', async () => {
-    let inner: Promise<unknown> | undefined;
-    const nest = async (): Promise<void> => {
-      inner = guard.enter(held('r', 5), async () => {});
-      await inner;
-    };
-    const outer = enterOn(pool, held('r', 5), nest, { idleTimeout: '300ms' });
-    await expect(outer).rejects.toMatchObject({ code: 'deadline-exceeded' });
-    await inner;
+  it('refuses a nested transaction of the same grant, which would wait for itself', async () => {
+    const outer = guard.enter(held('r', 5), () => guard.enter(held('r', 5), () => {}));
+    await expect(outer).rejects.toMatchObject({ code: 'deadlock' });
   });
 
   it('refuses a statement after the end, for example by a forgotten await', async () => {
@@ -687,18 +686,15 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
   const admitNext = (wait: number) => guard.fence({ lock: 'r', token: 6 }, { wait });
 
   it('does not wait for a holder that is paused within its transaction', async () => {
-    let next: Promise<void> | undefined;
-    const wait = async (): Promise<void> => {
-      next = admitNext(3_000);
-      await next;
-    };
+    // psql waits for the lock of the mark, and the event loop waits for psql.
+    const wait = async () =>
+      execFileSync(locate('psql')!, [url, '-c', `select holdfast_guard.admit('r', 6, 'fence')`]);
     const paused = enterOn(pool, held('r', 5), wait, { idleTimeout: '400ms' });
     await expect(paused).rejects.toMatchObject({
       code: 'deadline-exceeded',
       message: expect.stringContaining('idleTimeout'),
       outcome: 'rejected',
     });
-    await next;
     expect(await markOf('r')).toBe(6);
     const setting = await guard.enter(held('r', 7), (tx) =>
       tx.query(`select current_setting('idle_in_transaction_session_timeout') as text`),
@@ -715,14 +711,13 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     const single = new pg.Pool({ connectionString: url, max: 1 });
     let late: Promise<unknown> | undefined;
     const wait = async (tx: pg.PoolClient): Promise<void> => {
-      const inner = enterOn(single, held('s', 5), async () => {});
-      late = inner.then(() => tx.query(`insert into seat values ('late')`));
+      block(300);
+      late = single.query('select 1').then(() => tx.query(`insert into seat values ('late')`));
       await late;
     };
     const outer = enterOn(single, held('r', 5), wait, { idleTimeout: '50ms' });
     await expect(outer).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
     await expect(late).rejects.toMatchObject({ code: 'closed' });
-    expect(await markOf('s')).toBe(5);
     await single.end();
   });
 
@@ -734,7 +729,9 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
         const { stream } = (tx as unknown as Wired).connection;
         stream.pause();
         const reading = tx.query(`select repeat('x', 1000) from generate_series(1, 100000)`);
-        await admitNext(20_000).finally(() => stream.resume());
+        await pool
+          .query(`select holdfast_guard.admit('r', 6, 'fence')`)
+          .finally(() => stream.resume());
         await reading;
       },
       { idleTimeout: '200ms' },
@@ -793,6 +790,9 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
       throw new Error('the lock was lost');
     };
     expect(await runLost(5, fail, 10_000)).toMatchObject({ message: 'the lock was lost' });
+    // The guard tries to cancel a statement that may still run.
+    clock.advance(100);
+    await expect.poll(() => clock.pending).toBe(0);
     const unknown = { code: 'unavailable', outcome: 'unknown' };
     expect(await runLost(6, () => {}, 60_000)).toMatchObject(unknown);
     await timed.enter(held('r', 7), async () => {});

@@ -1,6 +1,14 @@
 /**
  * One transaction of the guard, with any client: its phases, its time limits, and the meaning of a failure in each phase.
  * The drivers in `clients/` send the statements.
+ *
+ *     run(work)                    driver
+ *       │ ── transact ───────────▶ begin, plan.opening
+ *       │ ◀──────────── lend ───── waits
+ *      work(tx)                      │
+ *       │ ── the work's outcome ─▶ plan.closing, commit; or rollback
+ *
+ * The work runs in `run`, not inside the client's callback. So `run` outlasts it, even if the client gives up earlier.
  */
 import type { Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
@@ -15,28 +23,52 @@ import {
   idleError,
   lostCommitError,
   lostConnectionError,
+  unsuitableClient,
 } from './errors.ts';
 import { findTransactionControl } from './transaction-control.ts';
 
 // biome-ignore lint/suspicious/noExplicitAny: clients, transactions and results belong to libraries that are not imported.
 export type Foreign = any;
 
+export type Answer = string | null | undefined;
+
 /** Runs a statement of the guard, and returns the text in its column `answer`. */
-export type Query = (text: string) => Promise<string | null | undefined>;
+export type Query = (text: string) => Promise<Answer>;
 
-/** Begins, sends `plan.opening`, calls `runWork`, sends `plan.closing`, and commits. Rolls back after an error. */
-export type Driver = (transaction: Transaction) => Promise<unknown>;
+export interface Driver {
+  /** Begins, sends `plan.opening`, awaits `lend`, sends `plan.closing`, and commits. Rolls back after an error. */
+  transact(transaction: Transaction): Promise<unknown>;
+  /** The same object for all clients that share their connections, as far as they reveal it. */
+  readonly pool: object;
+  readonly poolSize?: number | undefined;
+  /** A pool of `pg`, or settings for one, that connects like the client. Absent if the client hides that. */
+  readonly reveal?: (() => object | Promise<object>) | undefined;
+}
 
-export interface Plan<T> {
-  /** Statements whose results do not matter, so that they can travel with `begin` and `commit`. */
+/** What a driver lends to the work. */
+export interface OpenConnection {
+  /** The client's own transaction object. */
+  readonly tx: Foreign;
+  readonly query: Query;
+  /** That of the last statement of the opening that has one. */
+  readonly answer: Answer;
+  /** Whether a statement runs, beside which the client cannot send another. */
+  readonly isBusy?: (() => boolean) | undefined;
+  /** Runs after successful work, and counts as a part of it. */
+  finish?(): unknown;
+}
+
+export interface Plan {
+  /** These statements travel with `begin` and `commit`, if the client allows it. */
   readonly opening: readonly string[];
   readonly closing: readonly string[];
-  work(tx: Foreign, query: Query): Promise<T>;
   readonly clock: Clock;
   /** The idle limit that `opening` sets in the database. 0 means none. */
   readonly idleMs: number;
   /** How long it may take to get a connection and to run `opening`. */
   readonly openingMsMax: number;
+  /** Called before each statement of the work, and before the commit. It may interrupt the transaction. */
+  readonly check?: () => void;
 }
 
 /**
@@ -44,21 +76,30 @@ export interface Plan<T> {
  * generous: a commit checks deferred constraints and may wait for a replica.
  */
 const ANSWER_MS_MAX = 60_000;
+/** An empty statement restarts the idle limit, and cannot fail, not even after a failed statement of the work. */
+const KEEP_ALIVE = '-- holdfast keeps this transaction alive';
+const KEEP_ALIVES_PER_IDLE_LIMIT = 4;
 
-export class Transaction<T = unknown> {
-  readonly plan: Plan<T>;
+export class Transaction {
+  readonly plan: Plan;
   #phase: 'opening' | 'working' | 'rolling back' | 'committing' = 'opening';
+  readonly #opened = deferred<OpenConnection>();
+  readonly #worked = deferred<void>();
   readonly #interruption = deferred<never>();
   #isInterrupted = false;
   #isLost = false;
   #hasLibraryBegun = false;
-  #result: T | undefined;
-  #failure: unknown;
-  #cancelLimit = (): void => {};
-  /** When the last two statements began. The last one may have been sent to a connection that had already ended. */
-  #sentAt: readonly [number, number] = [0, 0];
+  /** Why the transaction cannot commit any more. */
+  #failure: { readonly error: unknown } | undefined;
+  #cancelTimer = (): void => {};
+  #isKeepAliveSent = false;
+  /** When this process last sent a statement, or had the chance to. */
+  #activeAtMs = 0;
+  #wasPaused = false;
+  /** Called if the work is stopped while it runs, and when the transaction is interrupted. */
+  onStop: ((error: unknown, isInterrupted: boolean) => void) | undefined;
 
-  constructor(plan: Plan<T>) {
+  constructor(plan: Plan) {
     this.plan = plan;
   }
 
@@ -66,9 +107,8 @@ export class Transaction<T = unknown> {
     return this.#phase === 'opening' && !this.#isInterrupted;
   }
 
-  /** The connection has failed. */
-  get isLost(): boolean {
-    return this.#isLost;
+  get isCommitting(): boolean {
+    return this.#phase === 'committing';
   }
 
   /** A query builder has sent its `begin` to `isLibraryControl`, so its statements will pass this transaction, too. */
@@ -76,41 +116,54 @@ export class Transaction<T = unknown> {
     return this.#hasLibraryBegun;
   }
 
-  async run(driver: Driver): Promise<T> {
-    const now = this.plan.clock.now();
-    this.#sentAt = [now, now];
+  /** Settles after the work has, and after the commit or the rollback. */
+  async run<T>(driver: Driver, work: (connection: OpenConnection) => Promise<T>): Promise<T> {
     this.#limit(this.plan.openingMsMax, () => {
       const text = 'the transaction did not begin in time: is a connection of the pool free?';
       return new HoldfastError('deadline-exceeded', text);
     });
     try {
-      await this.unlessInterrupted(driver(this));
-      return this.#result as T;
+      const ended = this.unlessInterrupted(driver.transact(this));
+      const connection = await Promise.race([this.#opened.promise, ended]);
+      if (this.#phase === 'opening') throw unsuitableClient('it has not run the transaction');
+      let result: T | undefined;
+      try {
+        if (!this.#failure) result = await work(connection as OpenConnection);
+      } catch (error) {
+        this.#onWorkFailure(error);
+      }
+      this.#worked.resolve();
+      await ended;
+      if (!this.isCommitting) throw unsuitableClient('it has hidden a rollback');
+      return result as T;
     } catch (error) {
       throw this.#explain(error);
     } finally {
       this.#isInterrupted = true;
-      this.#cancelLimit();
+      this.#cancelTimer();
     }
   }
 
-  /** `finish` runs after successful work, and counts as a part of it. */
-  async runWork(tx: Foreign, query: Query, finish?: () => unknown): Promise<void> {
+  /** Drivers call this after the opening. It resolves if they may commit. */
+  async lend(connection: OpenConnection): Promise<void> {
     if (this.#isInterrupted) throw endedError();
-    this.#cancelLimit();
     this.#phase = 'working';
+    this.#activeAtMs = this.plan.clock.now();
+    this.#keepAlive(connection);
+    this.#opened.resolve(connection);
     try {
-      // After an interruption the work may never end, for example if it waits for this connection of the pool.
-      this.#result = await this.unlessInterrupted(this.plan.work(tx, query));
-      await finish?.();
+      // After an interruption the work may never end, and must not keep its connection.
+      await this.unlessInterrupted(this.#worked.promise);
+      if (!this.#failure) await connection.finish?.();
+      this.#ensureWanted();
       this.#limit(ANSWER_MS_MAX, () => lostCommitError('no answer came in time'));
       // A commit that finds the connection closed would have an unknown outcome.
-      if (this.#hasIdledSince(this.#sentAt[1])) await query('select 1');
-      if (this.#isInterrupted) throw endedError();
+      if (this.#wasPaused) await connection.query('select 1');
+      this.#ensureWanted();
       this.#phase = 'committing';
     } catch (error) {
       this.#phase = 'rolling back';
-      this.#failure = error;
+      this.#failure ??= { error };
       this.#limit(this.plan.idleMs || ANSWER_MS_MAX, () => error);
       throw error;
     }
@@ -120,9 +173,12 @@ export class Transaction<T = unknown> {
    * Drivers call this for each statement of the work, and do not send one that is refused. After the work, it would run
    * in the next transaction of the connection. After a `commit` of the work, nothing would be protected.
    */
-  checkStatement(text: unknown): HoldfastError | undefined {
-    if (this.#phase !== 'working' || this.#isInterrupted) return endedError();
-    this.#sentAt = [this.#sentAt[1], this.plan.clock.now()];
+  checkStatement(text: unknown): Error | undefined {
+    if (this.#phase === 'working') this.#noteActivity();
+    if (this.#phase !== 'working' || this.#isInterrupted || this.#failure) {
+      const reason = this.#failure?.error;
+      return HoldfastError.is(reason) ? reason : endedError();
+    }
     const control = findTransactionControl(String(text));
     return control ? controlError(control) : undefined;
   }
@@ -137,10 +193,23 @@ export class Transaction<T = unknown> {
     return true;
   }
 
-  /** Makes `run` fail at once. A commit that has not been sent is not sent any more. */
+  /** Refuses further statements and the commit. The transaction keeps its locks until the work settles. */
+  stop(error: unknown): void {
+    if (this.#phase === 'opening') this.interrupt(error);
+    if (this.#phase !== 'working' || this.#failure) return;
+    this.#failure = { error };
+    this.onStop?.(error, false);
+  }
+
+  /** Gives up the connection at once. A commit that has not been sent is not sent any more. */
   interrupt(error: unknown): void {
+    if (this.#isInterrupted) return;
     this.#isInterrupted = true;
+    if (this.#phase === 'working') this.#failure ??= { error };
+    this.#cancelTimer();
+    this.#interruption.promise.catch(() => {});
     this.#interruption.reject(error);
+    this.onStop?.(this.#explain(error), true);
   }
 
   readonly loseConnection = (error: unknown): void => {
@@ -157,20 +226,55 @@ export class Transaction<T = unknown> {
     return Promise.race([step, this.#interruption.promise]);
   }
 
-  #limit(ms: number, makeError: () => unknown): void {
-    const { clock } = this.plan;
-    this.#cancelLimit();
-    if (this.#isInterrupted) return;
-    this.#cancelLimit = clock.wakeAt(clock.now() + ms, () => this.interrupt(makeError()));
+  /** Work that was stopped fails with a refused or cancelled statement. The caller needs the reason for the stop. */
+  #onWorkFailure(error: unknown): void {
+    const isConsequence =
+      this.#isInterrupted ||
+      (error as Error | undefined)?.cause === this.#failure?.error ||
+      ['57014', '25P02'].includes(findServerError(error)?.state ?? '');
+    if (!this.#failure || !isConsequence) this.#failure = { error };
   }
 
-  #hasIdledSince(at: number): boolean {
-    const { idleMs, clock } = this.plan;
-    return idleMs > 0 && clock.now() - at >= idleMs;
+  #ensureWanted(): void {
+    if (!this.#failure) this.#noteActivity();
+    if (this.#failure) throw this.#failure.error;
+  }
+
+  /** A process that runs keeps its transaction while the work awaits other things. A paused one sends nothing. */
+  #keepAlive(connection: OpenConnection): void {
+    const { clock, idleMs } = this.plan;
+    this.#cancelTimer();
+    if (idleMs === 0 || this.#isInterrupted) return;
+    const onAnswer = (): void => {
+      this.#isKeepAliveSent = false;
+    };
+    const send = (): void => {
+      this.#noteActivity();
+      this.#keepAlive(connection);
+      if (this.#isInterrupted || this.#isKeepAliveSent || connection.isBusy?.()) return;
+      this.#isKeepAliveSent = true;
+      connection.query(KEEP_ALIVE).then(onAnswer, onAnswer);
+    };
+    this.#cancelTimer = clock.wakeAt(clock.now() + idleMs / KEEP_ALIVES_PER_IDLE_LIMIT, send);
+  }
+
+  #noteActivity(): void {
+    const { clock, idleMs, check } = this.plan;
+    const nowMs = clock.now();
+    this.#wasPaused ||= idleMs > 0 && nowMs - this.#activeAtMs >= idleMs;
+    this.#activeAtMs = nowMs;
+    if (!this.#isInterrupted) check?.();
+  }
+
+  #limit(ms: number, makeError: () => unknown): void {
+    const { clock } = this.plan;
+    this.#cancelTimer();
+    if (this.#isInterrupted) return;
+    this.#cancelTimer = clock.wakeAt(clock.now() + ms, () => this.interrupt(makeError()));
   }
 
   #explain(last: unknown): unknown {
-    const error = this.#phase === 'rolling back' ? this.#failure : last;
+    const error = this.#failure ? this.#failure.error : last;
     if (HoldfastError.is(error)) return error;
     const state = findServerError(error)?.state ?? '';
     if (this.#phase === 'opening' || state.startsWith('HF')) return databaseError(error);
@@ -178,8 +282,10 @@ export class Transaction<T = unknown> {
     if (this.#phase === 'committing') return commitError(error);
     if (!this.#isLost) return error;
     // PgBouncer and some clients drop the reason for which the database has closed the connection.
-    const isIdle = !state.startsWith('57P') && this.#hasIdledSince(this.#sentAt[0]);
-    return isIdle ? idleError(error) : lostConnectionError(error);
+    this.#noteActivity();
+    return this.#wasPaused && !state.startsWith('57P')
+      ? idleError(error)
+      : lostConnectionError(error);
   }
 }
 
@@ -194,10 +300,9 @@ export async function runStatements<T>(
     'set transaction isolation level read committed',
     `set local idle_in_transaction_session_timeout = '10s'`,
   ];
-  const work = (_: unknown, query: Query) => statements(query);
-  const plan = { opening, closing: [], work, clock, idleMs: 0, openingMsMax: ANSWER_MS_MAX };
+  const plan = { opening, closing: [], clock, idleMs: 0, openingMsMax: ANSWER_MS_MAX };
   try {
-    return await new Transaction(plan).run(driver);
+    return await new Transaction(plan).run(driver, ({ query }) => statements(query));
   } catch (error) {
     throw databaseError(error);
   }

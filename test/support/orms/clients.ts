@@ -7,6 +7,7 @@ import { drizzle as drizzleOnPostgresJs } from 'drizzle-orm/postgres-js';
 import knex from 'knex';
 import { Kysely, PostgresDialect, sql } from 'kysely';
 import postgres from 'postgres';
+import postgres4 from 'postgres4';
 import type { PostgresClient, TransactionOf } from '../../../src/guard/postgres/index.ts';
 import type { Foreign } from '../../../src/guard/postgres/transaction.ts';
 import { openPool } from './database.ts';
@@ -24,6 +25,8 @@ interface Operations<Tx> {
   raw(tx: Tx, text: string): PromiseLike<unknown>;
   /** A savepoint, if the client has nested transactions. */
   nest?(tx: Tx, work: (inner: Tx) => Promise<void>): Promise<unknown>;
+  /** A transaction that the application begins itself. */
+  transact(work: (tx: Tx) => Promise<void>): Promise<unknown>;
   close(): Promise<unknown>;
 }
 
@@ -43,6 +46,7 @@ function drizzleOrm(db: PgDatabase<PgQueryResultHKT> & { $client: { end(): Promi
     sell: (tx, sale) => tx.insert(sales).values(sale),
     raw: (tx, statement) => tx.execute(statement),
     nest: (tx, work) => tx.transaction(work),
+    transact: (work) => db.transaction(work),
     close: () => db.$client.end(),
   });
 }
@@ -63,6 +67,13 @@ export const ORMS: Readonly<Record<string, (url: string, max: number) => Orm | P
       sell: (tx, { seat, customer }) =>
         tx.query('insert into sales (seat, customer) values ($1, $2)', [seat, customer]),
       raw: (tx, statement) => tx.query(statement),
+      async transact(work) {
+        const tx = await pool.connect();
+        await tx.query('begin');
+        await work(tx)
+          .then(() => tx.query('commit'))
+          .finally(() => tx.release(true));
+      },
       close: () => pool.end(),
     });
   },
@@ -73,6 +84,18 @@ export const ORMS: Readonly<Record<string, (url: string, max: number) => Orm | P
       sell: (tx, sale) => tx`insert into sales ${tx(sale)}`,
       raw: (tx, statement) => tx.unsafe(statement),
       nest: (tx, work) => tx.savepoint(work),
+      transact: (work) => client.begin(work),
+      close: () => client.end({ timeout: 0 }),
+    });
+  },
+  'postgres.js 4'(url, max) {
+    const client = postgres4(url, { max, prepare: false, fetch_types: false, onnotice: () => {} });
+    return orm(client, {
+      find: (tx, seat) => tx`select id from sales where seat = ${seat}`,
+      sell: (tx, sale) => tx`insert into sales ${tx(sale)}`,
+      raw: (tx, statement) => tx.unsafe(statement),
+      nest: (tx, work) => tx.begin(work),
+      transact: (work) => client.begin(work),
       close: () => client.end({ timeout: 0 }),
     });
   },
@@ -88,6 +111,7 @@ export const ORMS: Readonly<Record<string, (url: string, max: number) => Orm | P
       find: (tx, seat) => tx.selectFrom('sales').selectAll().where('seat', '=', seat).execute(),
       sell: (tx, sale) => tx.insertInto('sales').values(sale).execute(),
       raw: (tx, statement) => sql.raw(statement).execute(tx.withoutPlugins()),
+      transact: (work) => db.transaction().execute(work),
       close: () => db.destroy(),
     });
   },
@@ -98,6 +122,7 @@ export const ORMS: Readonly<Record<string, (url: string, max: number) => Orm | P
       sell: (tx, sale) => tx('sales').insert(sale),
       raw: (tx, statement) => tx.raw(statement),
       nest: (tx, work) => tx.transaction(work),
+      transact: (work) => db.transaction(work),
       close: () => db.destroy(),
     });
   },
@@ -111,6 +136,7 @@ export const ORMS: Readonly<Record<string, (url: string, max: number) => Orm | P
       sell: (tx: Foreign, data) => tx.sale.create({ data }),
       raw: (tx: Foreign, statement) => tx.$executeRawUnsafe(statement),
       nest: (tx: Foreign, work) => tx.$transaction(work),
+      transact: (work) => client.$transaction(work),
       close: () => client.$disconnect(),
     };
   },

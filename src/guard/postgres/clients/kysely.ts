@@ -3,8 +3,9 @@
  * the database closes would end the process. The guard catches them one level below, at the protocol connection.
  */
 import type { EventEmitter } from 'node:events';
-import type { Driver, Foreign, Transaction } from '../transaction.ts';
-import { runOnConnection, unsuitableClient, type Wrap } from './pg.ts';
+import { unsuitableClient } from '../errors.ts';
+import type { Answer, Driver, Foreign, Transaction } from '../transaction.ts';
+import { runOnConnection, type Wrap } from './pg.ts';
 
 /** Adding a plugin makes Kysely create a separate executor, which the guard may change. */
 const NO_CHANGE = {
@@ -19,11 +20,12 @@ export function kyselyDriver(db: Foreign): Driver {
     own.getExecutor().provideConnection = (use: Foreign) => use(connection);
     return own.transaction().execute(work);
   };
-  return (transaction) =>
+  const transact = (transaction: Transaction) =>
     db.getExecutor().provideConnection(async (connection: Foreign) => {
-      const send = (sql: unknown) => connection.executeQuery(compile(sql));
-      const wire = wires.get(connection) ?? (await findWire(send));
+      const execute = (sql: unknown) => connection.executeQuery(compile(sql));
+      const wire = wires.get(connection) ?? (await findWire(execute));
       wires.set(connection, wire);
+      const send = (text: string) => readAnswer(wire, execute(text));
       const stopListening = listen(wire, transaction);
       // The pool closes a client that has had an error.
       const discard = (cause: unknown): void => {
@@ -33,9 +35,21 @@ export function kyselyDriver(db: Foreign): Driver {
       const checked = checkedConnection(connection, transaction);
       await runOnConnection(transaction, { send, checked, discard }, wrap).finally(stopListening);
     });
+  return { transact, pool: db.getExecutor().adapter };
 }
 
-function compile(sql: unknown): object {
+/** Kysely drops the rows of a text with several statements. The answer is the last value that arrives. */
+async function readAnswer(wire: EventEmitter, running: Promise<unknown>): Promise<Answer> {
+  let answer: Answer;
+  const onRow = ({ fields }: Foreign): void => {
+    answer = fields.at(-1);
+  };
+  wire.on('dataRow', onRow);
+  await running.finally(() => wire.off('dataRow', onRow));
+  return answer;
+}
+
+export function compile(sql: unknown): object {
   const query = { kind: 'RawNode', sqlFragments: [sql], parameters: [] };
   return { query, sql, parameters: [], queryId: { queryId: 'holdfast' } };
 }
@@ -56,7 +70,7 @@ async function findWire(send: (sql: unknown) => Promise<unknown>): Promise<Event
   await send(query);
   // The client may have been busy with the end of an earlier query.
   if (!wire) await send('select 1');
-  if (!wire) throw unsuitableClient();
+  if (!wire) throw unsuitableClient('its connections are not those of pg');
   return wire;
 }
 

@@ -2,15 +2,17 @@
  * Runs a transaction on a connection of `pg`, with as many round trips as a plain one. Drizzle, Knex and Kysely put
  * their own transaction object on top of that connection.
  */
-import { HoldfastError, invalidArgument } from '../../../model/errors.ts';
-import { controlError } from '../errors.ts';
-import type { Driver, Foreign, Transaction } from '../transaction.ts';
+import { invalidArgument } from '../../../model/errors.ts';
+import { controlError, unsuitableClient } from '../errors.ts';
+import type { Driver, Foreign, Query, Transaction } from '../transaction.ts';
 
 /** Calls `work` with a library's transaction object, which sends its statements to `connection`. */
 export type Wrap = (connection: Foreign, work: (tx: Foreign) => Promise<void>) => Promise<unknown>;
 
 export interface Connection {
-  send(text: string): Promise<Foreign>;
+  /** The text may have several statements. */
+  readonly send: Query;
+  readonly isBusy?: () => boolean;
   /** The connection as the work may use it. */
   readonly checked: Foreign;
   /** Keeps the pool from using the connection again. */
@@ -18,15 +20,16 @@ export interface Connection {
 }
 
 export function poolDriver(pool: Foreign, wrap?: Wrap): Driver {
-  return async (transaction) => {
+  const transact = async (transaction: Transaction): Promise<void> => {
     const client = await pool.connect();
     await runOnClient(transaction, client, { wrap, release: (broken) => client.release(broken) });
   };
+  return { transact, pool, poolSize: pool.options?.max, reveal: () => pool };
 }
 
 export function knexDriver(knex: Foreign): Driver {
   const wrap: Wrap = (connection, work) => knex.transaction(work, { connection });
-  return async (transaction) => {
+  const transact = async (transaction: Transaction): Promise<void> => {
     const client = await knex.client.acquireConnection();
     const release = (isBroken: boolean): void => {
       if (isBroken) {
@@ -37,6 +40,13 @@ export function knexDriver(knex: Foreign): Driver {
     };
     await runOnClient(transaction, client, { wrap, release });
   };
+  const reveal = async (): Promise<object> => {
+    const { connectionConfigProvider: provide, connectionSettings } = knex.client;
+    if (!provide) return connectionSettings;
+    // A provider usually has passwords that expire.
+    return { ...(await provide()), password: async () => (await provide()).password };
+  };
+  return { transact, pool: knex.client, poolSize: knex.client.pool?.max, reveal };
 }
 
 async function runOnClient(
@@ -48,13 +58,15 @@ async function runOnClient(
   const discard = (): void => {
     isBroken = true;
   };
-  const send = (text: string) => client.query(text);
+  const send = async (text: string) =>
+    [await client.query(text)].flat().findLast(({ rows }) => rows.length > 0)?.rows[0].answer;
+  const isBusy = (): boolean => client.readyForQuery === false;
   // If the connection fails between two queries, the client emits an event, which would otherwise end the process.
   client.on('error', transaction.loseConnection);
   client.on('notice', transaction.onNotice);
   try {
     const checked = checkedClient(client, transaction);
-    await runOnConnection(transaction, { send, checked, discard }, wrap);
+    await runOnConnection(transaction, { send, isBusy, checked, discard }, wrap);
   } finally {
     if (!isBroken) client.off('error', transaction.loseConnection);
     client.off('notice', transaction.onNotice);
@@ -71,7 +83,8 @@ export async function runOnConnection(
   if (!wrap) return await transact(transaction, connection, connection.checked);
   let outcome: Promise<void> | undefined;
   const work = async (tx: Foreign): Promise<void> => {
-    if (!transaction.hasLibraryBegun) throw unsuitableClient();
+    if (!transaction.hasLibraryBegun)
+      throw unsuitableClient('it sends its statements past the guard');
     outcome = transact(transaction, connection, tx);
     await outcome;
   };
@@ -83,14 +96,19 @@ async function transact(transaction: Transaction, connection: Connection, tx: Fo
   const { opening, closing } = transaction.plan;
   const send = (...texts: string[]) =>
     transaction.unlessInterrupted(connection.send(texts.join('; ')));
-  const query = async (text: string) => (await send(text)).rows[0]?.answer;
   // Knex hides from the work that its `rollback` was refused.
   const ensureUsable = (): void => {
     if (tx.isCompleted?.()) throw controlError('commit or rollback');
   };
   try {
-    await send('begin', ...opening);
-    await transaction.runWork(tx, query, ensureUsable);
+    const answer = await send('begin', ...opening);
+    await transaction.lend({
+      tx,
+      query: send,
+      answer,
+      isBusy: connection.isBusy,
+      finish: ensureUsable,
+    });
     await send(...closing, 'commit');
   } catch (error) {
     await send('rollback').catch(connection.discard);
@@ -110,7 +128,7 @@ function checkedClient(client: Foreign, transaction: Transaction): Foreign {
 }
 
 /** Answers a query that is not sent as `pg` would: to the callback, to the query object, or with a promise. */
-function answer(args: readonly Foreign[], error: HoldfastError | undefined): unknown {
+function answer(args: readonly Foreign[], error: Error | undefined): unknown {
   const [query] = args;
   const isObject = typeof query?.submit === 'function';
   const report =
@@ -126,10 +144,4 @@ function refuseRelease(): never {
   const text =
     '`release` and `end` are not allowed here: the guard returns the connection to the pool when the work has ended';
   throw invalidArgument(text);
-}
-
-export function unsuitableClient(): HoldfastError {
-  const text =
-    'the guard cannot control the connections of this client: pass a pool of pg, or call holdfast_guard.admit in your own transaction';
-  return new HoldfastError('unsupported', text);
 }

@@ -3,12 +3,14 @@
  * on the next connection, or ends the process. So nothing may reach it from then on, not even its own rollback.
  */
 import { readFile } from 'node:fs/promises';
+import { dirname } from 'node:path';
+import { finished } from 'node:stream/promises';
 import { endedError, findServerError } from '../errors.ts';
 import type { Driver, Foreign, Transaction } from '../transaction.ts';
 import type { Wrap } from './pg.ts';
 
 export function postgresJsDriver(sql: Foreign, wrap: Wrap = (tx, work) => work(tx)): Driver {
-  return async (transaction) => {
+  const transact = async (transaction: Transaction): Promise<void> => {
     let hasBegun = false;
     const begin = async (): Promise<void> => {
       const connection = new Connection(transaction);
@@ -30,11 +32,47 @@ export function postgresJsDriver(sql: Foreign, wrap: Wrap = (tx, work) => work(t
       await begin();
     }
   };
+  const settings = toPgSettings(sql.options);
+  return {
+    transact,
+    pool: sql,
+    poolSize: Number(sql.options.max),
+    reveal: settings && (() => settings),
+  };
+}
+
+/** Undefined if `pg` cannot connect in the same way. */
+function toPgSettings({
+  host,
+  port,
+  path,
+  user,
+  pass,
+  database,
+  ssl,
+  socket,
+}: Foreign): object | undefined {
+  if (host.length > 1 || socket || typeof user !== 'string' || ssl === 'prefer' || ssl === 'allow')
+    return undefined;
+  const isVerified = ssl && ssl !== 'require';
+  return {
+    host: path ? dirname(path) : host[0],
+    port: Number(port[0]),
+    user,
+    password: pass,
+    database,
+    ssl:
+      typeof ssl === 'object'
+        ? ssl
+        : ssl && ssl !== 'disable' && { rejectUnauthorized: isVerified },
+  };
 }
 
 class Connection {
   readonly #transaction: Transaction;
   readonly #savepoints: Promise<unknown>[] = [];
+  /** A statement beside a running `copy` would fail the transaction. */
+  #copies = 0;
   #isClosed = false;
   #failure: unknown;
 
@@ -47,13 +85,16 @@ class Connection {
     const query = async (text: string) => {
       // Without `values`, the client may transform the names of columns.
       const rows = await this.#intercept(tx.unsafe(text).values(), () => undefined);
-      return rows[0]?.[0];
+      // Several statements have a list of results. The answer is the last value of all.
+      return rows.flat(2).at(-1);
     };
     try {
-      await query(opening.join('; '));
+      const answer = await query(opening.join('; '));
+      const isBusy = () => this.#copies > 0;
       // The client ends a failed savepoint with a statement, which must be sent before the transaction ends.
       const endSavepoints = () => Promise.allSettled(this.#savepoints);
-      const work = (own: Foreign) => this.#transaction.runWork(own, query, endSavepoints);
+      const work = (own: Foreign) =>
+        this.#transaction.lend({ tx: own, query, answer, isBusy, finish: endSavepoints });
       await wrap(this.#checked(tx), work).finally(endSavepoints);
       for (const text of closing) await query(text);
     } catch (error) {
@@ -89,14 +130,22 @@ class Connection {
       unsafe: (...args: Foreign[]) => check(tx.unsafe(...args)),
       file: (...args: Foreign[]) => readFirst(tx.file(...args), args[0], own.unsafe('').handler),
       savepoint: (...args: Foreign[]) => this.#savepoint(tx, args),
-      prepare: () => {
-        throw this.#transaction.checkStatement('prepare transaction');
-      },
+      prepare: () => this.#refuse('prepare transaction'),
+      // Version 4 has these, too.
+      ...(tx.batch && {
+        batch: (queries: Foreign[]) => check(tx.batch(queries)),
+        begin: (...args: Foreign[]) => this.#savepoint(tx, args),
+        rollback: () => this.#refuse('rollback'),
+      }),
     };
     return new Proxy(tx, {
       apply: (_, self, args) => check(Reflect.apply(tx, self, args)),
       get: (_, name) => (Object.hasOwn(own, name) ? own : tx)[name],
     });
+  }
+
+  #refuse(statement: string): never {
+    throw this.#transaction.checkStatement(statement);
   }
 
   /** The work of a savepoint gets a separate `sql`. */
@@ -116,7 +165,7 @@ class Connection {
     // Fragments of queries, such as names and lists of values, have no handler.
     if (typeof query?.handler !== 'function') return query;
     const apply = (send: Foreign, _: unknown, [sent]: Foreign[]): void => {
-      const { reject } = sent;
+      const reject = sent.reject.bind(sent);
       const refusal = this.#isClosed ? endedError() : check(textOf(sent));
       sent.reject = (error: unknown): void => {
         this.#noticeLoss(error);
@@ -124,14 +173,22 @@ class Connection {
       };
       if (refusal) reject(refusal);
       else send(sent);
+      if (sent.streaming) void this.#watchCopy(sent);
     };
     query.handler = new Proxy(query.handler, { apply });
     return query;
+  }
+
+  async #watchCopy(stream: Promise<NodeJS.ReadableStream>): Promise<void> {
+    this.#copies++;
+    await stream.then(finished).catch(() => {});
+    this.#copies--;
   }
 }
 
 /** The SQL of a query and of the fragments in it, without values. */
 function textOf(query: Foreign): string {
+  if (query.parts) return query.parts.map(textOf).join('; ');
   // A query of `unsafe` has no fragments, but may have thousands of values.
   if (query.strings.length === 1) return query.strings[0];
   const fragment = (value: Foreign): string =>
@@ -148,9 +205,11 @@ export async function awaitWork<T>(work: () => T | PromiseLike<T>): Promise<T> {
 
 /** Reads the file before the check. The client would read it between the check and the sending. */
 function readFirst(query: Foreign, path: string, send: (query: Foreign) => void): unknown {
-  query.handler = (sent: Foreign): void => {
+  const handler = (sent: Foreign): void => {
     const read = (text: string): void => send(Object.assign(sent, { strings: [text] }));
-    readFile(path, 'utf8').then(read, sent.reject);
+    readFile(path, 'utf8').then(read, (error) => sent.reject(error));
   };
+  // In version 4, a handler also carries the options of the client.
+  query.handler = Object.assign(handler, query.handler);
   return query;
 }

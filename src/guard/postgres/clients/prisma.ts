@@ -1,12 +1,12 @@
 /** Runs an interactive transaction of Prisma. */
 import { findServerError } from '../errors.ts';
-import type { Driver, Foreign } from '../transaction.ts';
+import type { Answer, Driver, Foreign, Transaction } from '../transaction.ts';
 
 /** The guard has limits of its own. Those of Prisma, 2 s and 5 s, would end the wait for a paused holder too early. */
 const NO_LIMITS = { maxWait: 2 ** 31 - 1, timeout: 2 ** 31 - 1 };
 
 export function prismaDriver(prisma: Foreign): Driver {
-  return async (transaction) => {
+  const transact = async (transaction: Transaction): Promise<void> => {
     const { opening, closing } = transaction.plan;
     const ownTexts = new Set<unknown>();
     const running = new Set<Promise<unknown>>();
@@ -24,9 +24,12 @@ export function prismaDriver(prisma: Foreign): Driver {
         return (await tx.$queryRawUnsafe(text))[0]?.answer;
       };
       try {
-        for (const text of opening) await query(text);
+        let answer: Answer;
+        for (const text of opening) answer = (await query(text)) ?? answer;
         // A nested write has several statements, and Prisma would send the rest of them after the rollback.
-        await transaction.runWork(tx, query).finally(() => Promise.allSettled(running));
+        await transaction
+          .lend({ tx, query, answer, isBusy: () => running.size > 0 })
+          .finally(() => Promise.allSettled(running));
         for (const text of closing) await query(text);
       } catch (error) {
         // Prisma does not tell whether its connection has failed.
@@ -37,6 +40,10 @@ export function prismaDriver(prisma: Foreign): Driver {
     };
     await prisma.$extends({ query: { $allOperations } }).$transaction(run, NO_LIMITS);
   };
+  // The adapter has the pool of `pg` that it was given, or the settings for its own.
+  const { externalPool, config } = prisma._engineConfig?.adapter ?? {};
+  const reveal = config && (() => externalPool ?? config);
+  return { transact, pool: externalPool ?? config ?? prisma, poolSize: config?.max, reveal };
 }
 
 function isAborted(error: unknown): boolean {

@@ -14,7 +14,9 @@ create table holdfast_guard.mark (
   -- The transaction that may write to protected tables. A setting would not do, because every role can change it.
   -- The start time is needed because transaction ids repeat after a dump is loaded into another cluster.
   passed_in xid8,
-  passed_at timestamptz
+  passed_at timestamptz,
+  -- The newest holder has no lease, so only this mark can refuse it.
+  is_permanent boolean not null default false
 );
 
 -- The newest readers since the last writer. Readers never change the row of the mark, because they would wait for each other.
@@ -27,8 +29,19 @@ create table holdfast_guard.reader (
 );
 create index on holdfast_guard.reader (resource);
 
--- The earliest row counts. With a single row, all locks would wait for the first transaction.
-create table holdfast_guard.authority (name text not null, at timestamptz not null);
+-- The pins: whose tokens count for the locks of a namespace. The longest namespace with which the name of a lock begins
+-- decides, and of its rows the earliest. With a single row, all locks would wait for the first transaction.
+create table holdfast_guard.authority (namespace text collate "C" not null, name text not null, at timestamptz not null);
+create index on holdfast_guard.authority (namespace desc, at);
+
+-- The authorities whose engine is in this database. Transaction locks raise no mark, so their claims are checked, too.
+-- When the locks have moved elsewhere, an operator replaces the schema by the last token that it has granted.
+create table holdfast_guard.engine (
+  authority text primary key,
+  schema text,
+  last_token bigint,
+  check (schema is not null or last_token is not null)
+);
 
 -- The highest token of all forgotten marks.
 create table holdfast_guard.floor (token bigint primary key);

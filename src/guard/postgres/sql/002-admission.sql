@@ -1,13 +1,79 @@
 -- The rule of all guards (`marks/mark.ts`), in SQL.
 
+-- Transactions of the guard take these advisory locks, whose keys are hashes with different seeds:
+--   1214, of the name:  shared under a lease, and exclusive for a transaction lock
+--   1216, of the mark:  shared for a reader, and otherwise exclusive
+--   1217, of the mark:  shared, with the token mixed in. It only tells others which holder this is.
+
+-- Identifies the present transaction for cancel_statement.
+create function holdfast_guard.backend_id() returns text language sql stable as $body$
+  select pg_catalog.concat(pg_catalog.pg_backend_pid(), '/', extract(epoch from pg_catalog.now()))
+$body$;
+
+create function holdfast_guard.cancel_statement(backend_id text) returns boolean
+language sql set search_path = pg_catalog, pg_temp as $body$
+  select pg_cancel_backend(pid) from pg_stat_activity
+  where concat(pid, '/', extract(epoch from xact_start)) = backend_id and state = 'active'
+$body$;
+
+-- Ends a transaction whose process is paused or gone. The second limit applies to a process that is paused while it
+-- reads a large result, and the third to one that dies during a long statement. Windows lacks that one.
+create function holdfast_guard.limit_idle(idle_ms integer) returns text language sql as $body$
+  select pg_catalog.concat(pg_catalog.set_config('idle_in_transaction_session_timeout', idle_ms::text, true),
+    pg_catalog.set_config('tcp_user_timeout', idle_ms::text, true),
+    case when pg_catalog.textne(pg_catalog.current_setting('dynamic_shared_memory_type'), 'windows')
+      then pg_catalog.set_config('client_connection_check_interval', '1000', true) end)
+$body$;
+
+-- Orders holders by token and generation.
+create function holdfast_guard.rank_of(token bigint, generation bigint) returns bigint language sql immutable as $body$
+  select pg_catalog.int8or(pg_catalog.int8shl(token, 8), least(generation, 255))
+$body$;
+
+-- Waits a moment for the transactions of earlier holders, and then ends their backends, whatever they are doing: they
+-- have lost the lock. It spares newer holders, because this call may be late itself. It runs with the rights of its
+-- caller, who may end the backends of the same role.
+create function holdfast_guard.make_way(lock text, token bigint, generation bigint, is_reader boolean, grace_ms integer)
+returns boolean language plpgsql set search_path = pg_catalog, pg_temp as $body$
+declare
+  mark_key bigint := hashtextextended(lock, 1216);
+  usual_wait text;
+begin
+  if (case when is_reader then pg_try_advisory_xact_lock_shared(mark_key) else pg_try_advisory_xact_lock(mark_key) end) then
+    return true;
+  end if;
+  perform pg_try_advisory_xact_lock_shared(hashtextextended(lock, 1217) # holdfast_guard.rank_of(token, generation));
+  begin
+    usual_wait := current_setting('lock_timeout');
+    perform set_config('lock_timeout', grace_ms::text, true);
+    perform case when is_reader then pg_advisory_xact_lock_shared(mark_key) else pg_advisory_xact_lock(mark_key) end;
+    perform set_config('lock_timeout', usual_wait, true);
+    return true;
+  exception when lock_not_available then null;
+  end;
+  perform pg_terminate_backend(pid) from (
+    select pid from pg_locks, lateral (select classid::bigint << 32 | objid::bigint) l (key)
+    where locktype = 'advisory' and objsubid = 1 and pid <> pg_backend_pid()
+      and database = (select oid from pg_database where datname = current_database())
+    group by pid
+    having bool_or(key = mark_key and (mode = 'ExclusiveLock' or not is_reader))
+      and bool_or(key # hashtextextended(lock, 1217) between 0 and holdfast_guard.rank_of(token, generation) - 1)
+  ) earlier;
+  return true;
+exception when insufficient_privilege then
+  return false;
+end
+$body$;
+
 -- Raises the mark of a lock to the token, or raises an error. The row of the mark is locked until the transaction
 -- ends, so a newer token waits for the writes of this one, and an older one then finds the mark raised.
--- Assignments are used in place of "perform", which is slower.
+-- Assignments are used in place of "perform", which is slower. A scan of a small table would conflict with the
+-- serializable transactions of all other locks.
 create function holdfast_guard.enter(
   lock text, token bigint, rule text, holder text, generation bigint, session text, authority text,
-  wait_ms integer, idle_ms integer
+  namespace text, is_permanent boolean, wait_ms integer, idle_ms integer
 ) returns text
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
 declare
   usual_wait text := current_setting('lock_timeout');
   is_write boolean := rule in ('reusable', 'single-use');
@@ -15,25 +81,28 @@ declare
   place tid;
   is_new boolean;
   writer bigint[] := case when is_write then array[token, generation] else '{0,0}' end;
+  -- The marks of other kinds than locks have the kind and the slot before the name.
+  name text := case when starts_with(lock, '.holdfast/') then regexp_replace(lock, '^([^/]*/){3}', '') else lock end;
   pinned text;
   has_readers boolean;
   setting text;
 begin
-  if idle_ms > 0 then
-    -- The second limit applies to a process that is paused while it reads a large result.
-    setting := set_config('idle_in_transaction_session_timeout', idle_ms::text, true)
-      || set_config('tcp_user_timeout', idle_ms::text, true);
-  end if;
+  if idle_ms > 0 then setting := holdfast_guard.limit_idle(idle_ms); end if;
   setting := set_config('lock_timeout', coalesce(wait_ms::text, nullif(usual_wait, '0'), '60000'), true);
+  setting := pg_try_advisory_xact_lock_shared(hashtextextended(lock, 1217) # holdfast_guard.rank_of(token, generation));
+  setting := case rule when 'read' then pg_advisory_xact_lock_shared(hashtextextended(lock, 1216))
+    else pg_advisory_xact_lock(hashtextextended(lock, 1216)) end;
+  setting := pg_advisory_xact_lock_shared(hashtextextended(name, 1214));
   if rule = 'read' then
     present := holdfast_guard.share_mark(lock, token);
   else
     -- Unlike a search for the row, this does not conflict with serializable writers of other locks.
-    insert into holdfast_guard.mark as m (resource, mark, generation, session, holder, at, writer, passed_in, passed_at)
-    values (lock, token, generation, session, holder, clock_timestamp(), writer, case when is_write then pg_current_xact_id() end, now())
+    insert into holdfast_guard.mark as m (resource, mark, generation, session, holder, at, writer, passed_in, passed_at, is_permanent)
+    values (lock, token, generation, session, holder, clock_timestamp(), writer, case when is_write then pg_current_xact_id() end, now(),
+      enter.is_permanent)
     on conflict on constraint mark_pkey do update
       set mark = token, generation = enter.generation, at = excluded.at, writer = greatest(m.writer, excluded.writer),
-        holder = enter.holder, passed_in = excluded.passed_in, passed_at = excluded.passed_at,
+        holder = enter.holder, passed_in = excluded.passed_in, passed_at = excluded.passed_at, is_permanent = enter.is_permanent,
         session = coalesce(enter.session, case when (m.mark, m.generation) = (token, enter.generation) then m.session end)
       where (m.mark, m.generation) < (token, enter.generation)
         or (m.mark, m.generation) = (token, enter.generation) and (m.session = enter.session) is not false
@@ -44,14 +113,8 @@ begin
     end if;
   end if;
   -- The mark is locked, so a new statement finds all that the earlier holders of this lock have stored.
-  select (select a.name from holdfast_guard.authority a order by a.at limit 1),
-    exists (select from holdfast_guard.reader r where r.resource = lock) into pinned, has_readers;
-  if pinned <> authority then
-    raise exception using errcode = 'HF005', detail = json_build_object('authority', pinned)::text,
-      message = format('the grant is of the authority %s, and %s was here before: their tokens cannot be compared', authority, pinned);
-  elsif pinned is null and authority is not null then
-    insert into holdfast_guard.authority values (authority, clock_timestamp());
-  end if;
+  pinned := holdfast_guard.pin(name, namespace, authority);
+  has_readers := exists (select from holdfast_guard.reader r where r.resource = lock);
   if rule = 'read' then
     perform holdfast_guard.add_reader(present, token, generation, session);
   elsif place is null then
@@ -60,7 +123,33 @@ begin
   elsif has_readers or current_setting('transaction_isolation') <> 'read committed' then
     perform holdfast_guard.pass_readers(lock, token, generation, session, place);
   end if;
-  return set_config('lock_timeout', usual_wait, true) || set_config('holdfast.entered', 'on', true);
+  if not is_permanent then setting := holdfast_guard.require_claim(lock, name, token, generation, pinned); end if;
+  setting := set_config('lock_timeout', usual_wait, true);
+  return holdfast_guard.backend_id();
+end
+$body$;
+
+-- Returns the authority whose tokens count for a name. The first authority that uses a namespace is pinned for it.
+create function holdfast_guard.pin(name text, namespace text, authority text) returns text
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
+declare
+  known holdfast_guard.authority;
+begin
+  select * into known from holdfast_guard.authority a
+  where a.namespace <= pin.name collate "C" and starts_with(pin.name, a.namespace) order by a.namespace desc, a.at limit 1;
+  if authority is null or known.name = authority and known.namespace = namespace then return known.name; end if;
+  -- Another application may begin in a namespace of its own, unless the first one has marks there. The row of the
+  -- caller's own mark is that of this transaction.
+  if known.name <> authority and (length(known.namespace) >= length(namespace) or exists (
+    select from holdfast_guard.mark m where starts_with(m.resource, namespace) and (m.resource <> pin.name or m.xmax <> 0)))
+  then
+    raise exception using errcode = 'HF005', detail = json_build_object('authority', known.name)::text,
+      message = format('the grant is of the authority %s, and %s was here before: their tokens cannot be compared', authority, known.name);
+  end if;
+  if (length(known.namespace) >= length(namespace)) is not true then
+    insert into holdfast_guard.authority values (namespace, authority, clock_timestamp());
+  end if;
+  return authority;
 end
 $body$;
 
@@ -81,20 +170,24 @@ begin
 end
 $body$;
 
+-- Fails with a serialization error if the row of the floor has changed since the snapshot.
+create function holdfast_guard.require_fresh_floor() returns void
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
+begin
+  if current_setting('transaction_isolation') = 'read committed' then return; end if;
+  perform from holdfast_guard.floor for share;
+  raise exception using errcode = 'HF009', message = 'undo';
+exception when sqlstate 'HF009' then null;
+end
+$body$;
+
 -- A new mark begins at the floor, because the guard may have forgotten an earlier one. Returns the place of its row.
 create function holdfast_guard.pass_floor(lock text, token bigint, inout place tid)
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   forgotten bigint;
 begin
-  if current_setting('transaction_isolation') <> 'read committed' then
-    -- Fails with a serialization error if the floor has risen since the snapshot.
-    begin
-      perform from holdfast_guard.floor for share;
-      raise exception using errcode = 'HF009', message = 'undo';
-    exception when sqlstate 'HF009' then null;
-    end;
-  end if;
+  perform holdfast_guard.require_fresh_floor();
   -- The insert has waited for a transaction that was forgetting this mark.
   select f.token into forgotten from holdfast_guard.floor f;
   if token <= forgotten then
@@ -165,20 +258,11 @@ begin
 end
 $body$;
 
--- Runs before the commit. It also fails after a failed statement, when the database would answer the commit with a
--- rollback, which clients ignore.
-create function holdfast_guard.ensure_entered() returns boolean language plpgsql as $body$
-begin
-  if pg_catalog.texteq(pg_catalog.current_setting('holdfast.entered', true), 'on') then return true; end if;
-  raise exception using errcode = 'HF006', message = 'the work has ended the transaction of the guard. What it '
-    'wrote afterwards was not protected, and may be stored. Use savepoints, and let the guard commit';
-end
-$body$;
-
 -- Admits a token in a transaction of the caller. The rule is 'reusable', 'single-use', 'read' or 'fence'.
 create function holdfast_guard.admit(
   lock text, token bigint, rule text default 'reusable', holder text default null,
-  generation bigint default 0, session text default null, authority text default null
+  generation bigint default 0, session text default null, authority text default null,
+  namespace text default null, is_permanent boolean default false, wait_ms integer default null
 ) returns bigint
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
@@ -192,7 +276,7 @@ begin
     raise exception using errcode = 'HF004', message = format('%L is not the name of a lock', lock);
   end if;
   perform holdfast_guard.enter(lock, token, rule, holder, coalesce(generation, 0), nullif(session, ''),
-    nullif(authority, ''), null, 0);
+    nullif(authority, ''), coalesce(namespace, ''), is_permanent is true, wait_ms, 0);
   -- A calling function may write in the same statement, and the statements of one text are one transaction even without
   -- "begin". The pattern removes strings and comments, which may contain semicolons.
   get diagnostics stack = pg_context;
@@ -236,6 +320,13 @@ language sql stable security definer set search_path = pg_catalog, pg_temp as $b
   select coalesce((select m.mark from holdfast_guard.mark m where m.resource = lock), 0)
 $body$;
 
+-- Snapshots notice a change of the floor, but not its first row. So a guard creates that when it opens.
+create function holdfast_guard.create_floor() returns boolean
+language sql security definer set search_path = pg_catalog, pg_temp as $body$
+  insert into holdfast_guard.floor (token) select 0 where not exists (select from holdfast_guard.floor)
+  on conflict do nothing returning true
+$body$;
+
 -- Folds unused marks into the floor. Returns whether none is left. Needs the isolation level "read committed".
 create function holdfast_guard.forget(unused_ms float8, token_max bigint) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $body$
@@ -246,6 +337,7 @@ declare
     and not exists (select from holdfast_guard.reader r where r.resource = m.resource and (r.at >= since or r.token > token_max))
     limit batch for update skip locked);
 begin
+  perform holdfast_guard.create_floor();
   -- A reader may have ended just before its mark was locked.
   with removed as (
     delete from holdfast_guard.mark m where m.resource = any (locks)
@@ -285,8 +377,8 @@ language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   name text := 'holdfast probe ' || pg_current_xact_id()::text;
 begin
-  perform holdfast_guard.admit(name, 9007199254740991);
-  perform holdfast_guard.admit(name, 9007199254740990);
+  perform holdfast_guard.admit(name, 9007199254740991, is_permanent => true);
+  perform holdfast_guard.admit(name, 9007199254740990, is_permanent => true);
   raise exception using errcode = 'HF007', message = 'this database cannot be guarded: it admitted an older token';
 exception when sqlstate 'HF001' then
   return (select format('a trigger of the protected table %s is disabled: call protectTable again', t.tgrelid::regclass)

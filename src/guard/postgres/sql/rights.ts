@@ -5,10 +5,14 @@
  * of its caller, so the operands of each operator must have exactly the operator's types; see `base/postgres.ts`.
  */
 
-const APP_FUNCTIONS = ['admit', 'enter', 'claim', 'expire', 'forget'];
+const APP_FUNCTIONS = [
+  ...['admit', 'enter', 'claim', 'expire', 'forget', 'create_floor'],
+  ...['hold', 'pin_engine', 'refuse_copy'],
+];
 const PUBLIC_FUNCTIONS = [
-  ...['mark_of', 'probe', 'ensure_entered', 'require_pass', 'protect_statement', 'protect_row'],
+  ...['mark_of', 'probe', 'require_pass', 'protect_statement', 'protect_row'],
   ...['protect', 'unprotect', 'lock_table', 'tables_of'],
+  ...['holds', 'make_way', 'rank_of', 'cancel_statement'],
 ];
 
 const SCHEMA = `(select oid from pg_catalog.pg_namespace where nspname = 'holdfast_guard')`;

@@ -1,0 +1,69 @@
+/**
+ * Proves that a client does what the guard relies on. The drivers use parts of their libraries that a new version may
+ * change, and a client that only looks like a known one could run nothing at all.
+ */
+import type { Clock } from '../../../base/clock.ts';
+import { HoldfastError } from '../../../model/errors.ts';
+import { databaseError, findServerError, unsuitableClient } from '../errors.ts';
+import { literal } from '../literal.ts';
+import { type Answer, type Driver, type Query, Transaction } from '../transaction.ts';
+
+const OPENING_MS_MAX = 60_000;
+const TRANSACTION_ID = 'select pg_catalog.pg_current_xact_id()::text as answer';
+const ISOLATION = `select pg_catalog.current_setting('transaction_isolation') as answer`;
+const REFUSAL = `do $$ begin raise exception using errcode = 'HF001', detail = '{}',
+  message = 'holdfast checks that its client reports errors; nothing is wrong'; end $$`;
+
+/** Returns the isolation level of the client's transactions. Errors: `unsupported`, and those of the database. */
+export async function probeClient(driver: Driver, clock: Clock): Promise<Answer> {
+  const plan = {
+    opening: [TRANSACTION_ID],
+    closing: [],
+    clock,
+    idleMs: 0,
+    openingMsMax: OPENING_MS_MAX,
+  };
+  const ids: Answer[] = [];
+  const transact = <T>(work: (query: Query) => Promise<T>) =>
+    new Transaction(plan).run(driver, async ({ query, answer }) => {
+      ids.push(answer);
+      if (!answer || answer !== (await query(TRANSACTION_ID))) {
+        throw unsuitableClient('its statements do not share a transaction');
+      }
+      return await work(query);
+    });
+  const fail = async (work: (query: Query) => Promise<unknown>): Promise<unknown> => {
+    const error = await transact(work).then(
+      () => undefined,
+      (thrown: unknown) => thrown,
+    );
+    if (HoldfastError.is(error, 'unsupported')) throw error;
+    return error;
+  };
+  try {
+    const isolation = await transact((query) => query(ISOLATION));
+    const own = new Error('the probe rolls back');
+    const rollback = await fail(() => Promise.reject(own));
+    const refusal = await fail((query) => query(REFUSAL));
+    // A database that has failed meanwhile fails here, too, so it does not pass for a faulty client.
+    const states = await transact((query) =>
+      query(`select pg_catalog.concat_ws(' ', ${ids.slice(0, 3).map(toStateSql)}) as answer`),
+    );
+    if (rollback !== own || states !== 'committed aborted aborted') {
+      throw unsuitableClient(
+        `it does not commit and roll back as it is told (${states})`,
+        rollback,
+      );
+    }
+    if (!HoldfastError.is(refusal, 'stale') || findServerError(refusal)?.detail !== '{}') {
+      throw unsuitableClient('it does not report the errors of the database', refusal);
+    }
+    return isolation;
+  } catch (error) {
+    throw databaseError(error);
+  }
+}
+
+function toStateSql(id: Answer): string {
+  return `pg_catalog.pg_xact_status(${literal(id!)}::pg_catalog.xid8)`;
+}

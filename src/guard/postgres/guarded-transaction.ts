@@ -1,0 +1,188 @@
+/** A transaction in which the user's work runs under locks: what stops it, and what ends with it. */
+import { onAbort } from '../../base/abort.ts';
+import { abortError } from '../../model/errors.ts';
+import { type Key, RunningWork } from '../../model/nesting.ts';
+import type { VerifiedGrant } from '../grants/verified-grant.ts';
+import { literal } from './literal.ts';
+import {
+  type Answer,
+  type Driver,
+  type Foreign,
+  type OpenConnection,
+  type Plan,
+  runStatements,
+  Transaction,
+} from './transaction.ts';
+
+/**
+ * An error of the work undoes only what follows this savepoint, so the transaction keeps its locks. Releasing it fails
+ * after such an error, where the database would answer `commit` with a rollback that clients ignore.
+ */
+const SAVEPOINT = 'savepoint holdfast_work';
+const CLOSING = [`release ${SAVEPOINT}`];
+/** Work that was stopped gets this long to end by itself, before its running statement is cancelled. */
+const CANCEL_AFTER_MS = 100;
+
+export class GuardedTransaction {
+  /** The names, with their namespace, that it holds exclusively from its beginning. */
+  readonly names: readonly string[];
+  readonly #driver: Driver;
+  readonly #transaction: Transaction;
+  readonly #work = new RunningWork();
+  readonly #grantChecks: (() => void)[] = [];
+  #endListeners: (() => unknown)[] | undefined = [];
+  #connection: OpenConnection | undefined;
+  #controller: AbortController | undefined;
+  #stopped: { readonly error: unknown } | undefined;
+  #keepStatement: (() => void) | undefined;
+
+  /** The answer of the opening must be that of the SQL function `backend_id`, or null. */
+  constructor(driver: Driver, names: readonly string[], plan: Omit<Plan, 'closing' | 'check'>) {
+    this.names = names;
+    this.#driver = driver;
+    this.#transaction = new Transaction({
+      ...plan,
+      opening: [...plan.opening, SAVEPOINT],
+      closing: CLOSING,
+      check: () => {
+        for (const check of this.#grantChecks) check();
+      },
+    });
+    this.#transaction.onStop = (error, isInterrupted) => this.#onStop(error, isInterrupted);
+  }
+
+  /** The client's own transaction object. */
+  get tx(): Foreign {
+    return this.#connection!.tx;
+  }
+
+  /** The answer of the opening. */
+  get answer(): Answer {
+    return this.#connection!.answer;
+  }
+
+  /** Why the transaction was stopped or interrupted, if it was. */
+  get stopReason(): unknown {
+    return this.#stopped?.error;
+  }
+
+  /** Aborts when the transaction can no longer commit. */
+  get signal(): AbortSignal {
+    if (!this.#controller) {
+      this.#controller = new AbortController();
+      if (this.#stopped) this.#controller.abort(this.#stopped.error);
+    }
+    return this.#controller.signal;
+  }
+
+  /** While it runs, the work holds `key`, its connection. */
+  async run<T>(key: Key, work: () => Promise<T>): Promise<T> {
+    try {
+      if (this.#stopped) throw this.#stopped.error;
+      return await this.#transaction.run(this.#driver, (connection) => {
+        this.#connection = connection;
+        this.ensureUsable();
+        return this.#work.run([key], work);
+      });
+    } finally {
+      if (this.#endListeners) this.#keepStatement?.();
+      const ending = this.#end();
+      if (ending.length > 0) await Promise.all(ending);
+    }
+  }
+
+  /** Runs a statement of the guard during the work. */
+  async query(text: string): Promise<Answer> {
+    this.ensureUsable();
+    return await this.#connection!.query(text);
+  }
+
+  ensureUsable(): void {
+    const refusal = this.#transaction.checkStatement('');
+    if (refusal) throw refusal;
+  }
+
+  /** Notes that the work holds a lock, so that a call which it awaits does not wait for that lock. */
+  hold(key: Key): void {
+    if (this.#endListeners) this.#work.add(key);
+  }
+
+  isHolding(key: Key): boolean {
+    return this.#work.has(key);
+  }
+
+  /** See `Transaction.stop`. */
+  stop(error: unknown): void {
+    this.#transaction.stop(error);
+  }
+
+  /** The signal ends the wait for the opening, and stops the work. Returns a function that undoes this call. */
+  stopWith(signal: AbortSignal | undefined): (() => void) | undefined {
+    return this.#follow(signal, () => this.stop(abortError(signal!, 'rejected')));
+  }
+
+  /** The signal ends the transaction, although its work may go on. */
+  endWith(signal: AbortSignal | undefined): void {
+    this.#follow(signal, () => this.#abandon(signal!.reason));
+  }
+
+  /** Ends the transaction when a grant of this process is released or lost. */
+  endWithGrant({ ensureHeld, onEnd }: VerifiedGrant): void {
+    if (!ensureHeld) return;
+    let isChecking = false;
+    // `ensureHeld` reads the clock, and may itself end the grant. Each of its errors is reported as a refusal.
+    const check = (): void => {
+      if (isChecking || this.#transaction.isCommitting) return;
+      isChecking = true;
+      try {
+        ensureHeld();
+        isChecking = false;
+      } catch (error) {
+        this.#abandon(error);
+      }
+    };
+    this.#grantChecks.push(check);
+    if (onEnd) this.onEnd(onEnd(check));
+  }
+
+  /** Calls `listener` once, when the transaction has given up its connection. `run` awaits its result. */
+  onEnd(listener: () => unknown): void {
+    if (this.#endListeners) this.#endListeners.push(listener);
+    else listener();
+  }
+
+  /** The database decides about a commit that is on its way. */
+  #abandon(error: unknown): void {
+    if (!this.#transaction.isCommitting) this.#transaction.interrupt(error);
+  }
+
+  #follow(signal: AbortSignal | undefined, act: () => void): (() => void) | undefined {
+    if (signal?.aborted) act();
+    if (!signal || signal.aborted) return undefined;
+    const unlink = onAbort(signal, act);
+    this.onEnd(unlink);
+    return unlink;
+  }
+
+  #onStop(error: unknown, isInterrupted: boolean): void {
+    this.#stopped ??= { error };
+    if (this.#connection?.answer && !this.#transaction.isCommitting) this.#cancelStatementSoon();
+    this.#controller?.abort(error);
+    if (isInterrupted) this.#end();
+  }
+
+  /** A rollback would wait behind the statement. Not every client can close a connection, or cancel. */
+  #cancelStatementSoon(): void {
+    const { clock } = this.#transaction.plan;
+    const text = `select holdfast_guard.cancel_statement(${literal(this.answer!)})::text as answer`;
+    const cancel = () => runStatements(this.#driver, clock, (query) => query(text)).catch(() => {});
+    this.#keepStatement ??= clock.wakeAt(clock.now() + CANCEL_AFTER_MS, cancel, true);
+  }
+
+  #end(): unknown[] {
+    const listeners = this.#endListeners ?? [];
+    this.#endListeners = undefined;
+    this.#work.end();
+    return listeners.map((listener) => listener()).filter((result) => result instanceof Promise);
+  }
+}

@@ -1,0 +1,115 @@
+-- Transaction locks. Where the engine is in this database, a transaction can hold a name without a lease: it has the
+-- name's advisory lock in exclusive mode, and has found no claim (`hold_name` of the engine). It raises no mark, so a
+-- mark cannot refuse the lease holder before it. That holder is refused because its claim is gone.
+
+-- Notes that the engine of an authority is in this database. Returns whether transaction locks may be used.
+create function holdfast_guard.pin_engine(namespace text, engine text, authority text) returns boolean
+language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '10s' as $body$
+declare
+  known text := (select e.schema from holdfast_guard.engine e where e.authority = pin_engine.authority);
+  is_same boolean;
+begin
+  -- This role will read the claims. Those of another owner could be a view that runs code with its rights.
+  if (select count(*) from pg_class c join pg_namespace n on n.oid = c.relnamespace where n.nspname = engine
+    and c.relname in ('claim', 'meta') and c.relkind = 'r' and pg_get_userbyid(c.relowner) = current_user) < 2
+  then
+    return false;
+  end if;
+  execute format('select authority = $1 from %I.meta', engine) into is_same using authority;
+  if is_same is not true then return false; end if;
+  if known <> engine then perform holdfast_guard.refuse_copy(authority); end if;
+  perform holdfast_guard.pin(namespace, namespace, authority);
+  if known is null then
+    -- Older snapshots lack the new row, and must fail in require_claim.
+    update holdfast_guard.floor set token = token;
+    insert into holdfast_guard.engine values (authority, engine) on conflict on constraint engine_pkey do update set schema = excluded.schema;
+  end if;
+  return true;
+exception when sqlstate 'HF005' then
+  -- The admission of the first grant explains this.
+  return false;
+end
+$body$;
+
+-- The caller's engine is elsewhere. Its grants would be refused if another engine here has the same authority.
+create function holdfast_guard.refuse_copy(authority text) returns boolean
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
+declare
+  known text := (select e.schema from holdfast_guard.engine e where e.authority = refuse_copy.authority);
+begin
+  if known is null then return true; end if;
+  raise exception using errcode = 'HF007', message = format('the schema %s of this database has the same authority as your '
+    'engine, so one is a copy of the other. Connect to this one. %s', known, holdfast_guard.advice_to_move(known));
+end
+$body$;
+
+create function holdfast_guard.advice_to_move(engine text) returns text language sql immutable as $body$
+  select pg_catalog.format('If the locks have moved elsewhere, stop all processes that take them here, and run: '
+    'update holdfast_guard.engine set schema = null, last_token = %I.last_token() where schema = %L', engine, engine)
+$body$;
+
+-- Completes a transaction lock. `authority` is the result of the engine's hold_name: null if the name was not taken.
+create function holdfast_guard.hold(name text, engine text, authority text, idle_ms integer) returns text
+language plpgsql strict security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
+declare
+  setting text;
+begin
+  if not exists (select from holdfast_guard.engine e where e.authority = hold.authority and e.schema = engine
+    and e.authority = (select a.name from holdfast_guard.authority a
+      where a.namespace <= hold.name collate "C" and starts_with(hold.name, a.namespace) order by a.namespace desc, a.at limit 1)
+    and not exists (select from holdfast_guard.mark m where m.resource = hold.name and m.is_permanent))
+  then
+    raise exception using errcode = 'HF005', message = format('the lock %L belongs to another engine, or to a permanent token', name);
+  end if;
+  if idle_ms > 0 then setting := holdfast_guard.limit_idle(idle_ms); end if;
+  setting := set_config('holdfast.held', concat(current_setting('holdfast.held', true), '<', hashtextextended(name, 1214), '>'), true);
+  return holdfast_guard.backend_id();
+end
+$body$;
+
+-- Whether this transaction holds a name. Every role can change the setting, so the advisory lock is confirmed.
+create function holdfast_guard.holds(name text) returns boolean
+language sql set search_path = pg_catalog, pg_temp as $body$
+  select case when strpos(current_setting('holdfast.held', true), concat('<', hashtextextended(name, 1214), '>')) > 0
+    then pg_try_advisory_xact_lock(hashtextextended(name, 1214)) else false end
+$body$;
+
+-- Refuses a grant of an engine in this database that no longer holds its name. The caller has the name's advisory lock,
+-- so no transaction lock can begin afterwards.
+create function holdfast_guard.require_claim(lock text, name text, token bigint, generation bigint, authority text)
+returns boolean language plpgsql set search_path = pg_catalog, pg_temp as $body$
+declare
+  known holdfast_guard.engine;
+  search text;
+  is_held boolean;
+begin
+  select * into known from holdfast_guard.engine e where e.authority = require_claim.authority;
+  if known.schema is null then
+    perform holdfast_guard.require_fresh_floor();
+    if (token <= known.last_token) is not true then return true; end if;
+    raise exception using errcode = 'HF001', detail = json_build_object('resource', lock, 'token', token)::text,
+      message = format('stale: token %s was granted before the locks moved to another engine', token);
+  elsif to_regclass(format('%I.claim', known.schema)) is null then
+    raise exception using errcode = 'HF007', message = format('the engine in the schema %s is gone, so its holders are unknown. '
+      'Restore it, or let a new one take its place: holdfast adopt STORE %s. If that is elsewhere, also run: update '
+      'holdfast_guard.engine set schema = null, last_token = TOKEN, where no token of the lost engine was higher', known.schema, authority);
+  end if;
+  search := format('select true from %I.claim where name = $1 and state = ''held'' and token = $2 and generation = $3', known.schema);
+  if current_setting('transaction_isolation') = 'read committed' then
+    execute search into is_held using name, token, generation;
+  else
+    -- The snapshot may show a claim that is gone. Locking it then fails. The lock is undone, or it would block the release.
+    begin
+      execute search || ' for key share' into is_held using name, token, generation;
+      raise exception using errcode = 'HF009', message = 'undo';
+    exception
+      when sqlstate 'HF009' then null;
+      when serialization_failure then is_held := false;
+    end;
+  end if;
+  if is_held then return true; end if;
+  raise exception using errcode = 'HF001', detail = json_build_object('resource', lock, 'token', token)::text,
+    message = format('stale: token %s does not hold %L: the lock was released or lost, or this transaction is older than the grant', token, name),
+    hint = holdfast_guard.advice_to_move(known.schema);
+end
+$body$;

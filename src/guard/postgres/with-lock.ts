@@ -1,0 +1,188 @@
+/** `withLock` on PostgreSQL. It holds a name with the transaction itself or with a lease, or joins an open transaction. */
+import type { Client } from '../../client/client.ts';
+import type { Grant } from '../../client/grant.ts';
+import type { RunOptions } from '../../client/recipes/lockable.ts';
+import { parseDuration } from '../../model/duration.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
+import { checkOptions } from '../../model/options.ts';
+import { TimeLimit } from '../../model/time-limit.ts';
+import type { GrantVerifier } from '../grants/grant-verifier.ts';
+import { type GuardOptions, matchesLock } from '../grants/guard-options.ts';
+import { checkWork, chooseLock, withLockOf } from '../guard.ts';
+import { awaitWork } from './clients/postgres-js.ts';
+import type { FencedDatabase } from './fenced-database.ts';
+import type { GuardedTransaction } from './guarded-transaction.ts';
+import { JoinedLocks } from './joined-locks.ts';
+import type { Foreign } from './transaction.ts';
+import type { TransactionLocks } from './transaction-locks.ts';
+
+export interface WorkContext {
+  /** Aborts when the transaction can no longer commit: the lock or the connection was lost, or a limit has ended. */
+  readonly signal: AbortSignal;
+}
+
+export interface PostgresLockOptions<Tx> extends Omit<RunOptions, 'within'> {
+  /**
+   * The `tx` of an enclosing `withLock` or `enter`. The work then runs in that transaction, which keeps this lock until
+   * it ends, and cannot commit if the work fails. `wait` is then 10 s by default. For a grant, see `Lock.acquire`.
+   */
+  readonly within?: Tx | Grant | undefined;
+}
+
+type Names = string | readonly string[];
+type Options = PostgresLockOptions<unknown> & { readonly once?: string | undefined };
+type Work = (tx: Foreign, context: WorkContext) => unknown;
+type Step = (open: GuardedTransaction) => Promise<unknown>;
+
+export interface LockerParts {
+  readonly options: GuardOptions;
+  readonly database: FencedDatabase;
+  readonly verifier: GrantVerifier;
+  /** Absent if the client is no engine's, as on Kubernetes. */
+  readonly transactionLocks: TransactionLocks | undefined;
+  readonly isReadCommitted: boolean;
+  enter(
+    grant: Grant,
+    step: Step,
+    options: Pick<Options, 'wait' | 'signal' | 'once'>,
+  ): Promise<unknown>;
+}
+
+const LIMITS = { wait: true, signal: true, timeLimit: true, ttl: true } as const;
+const OPTIONS = {
+  ...LIMITS,
+  within: true,
+  once: 'string',
+  guards: true,
+  onWait: 'function',
+} as const;
+const LOSSES: readonly string[] = ['deadline-exceeded', 'unavailable', 'cancelled', 'closed'];
+
+export class Locker {
+  readonly #parts: LockerParts;
+  readonly #joined = new WeakMap<GuardedTransaction, JoinedLocks>();
+
+  constructor(parts: LockerParts) {
+    this.#parts = parts;
+  }
+
+  async withLock(names: Names, work: Work, options: Options = {}): Promise<unknown> {
+    // This checks the arguments, also for the calls that need no lease.
+    chooseLock(this.#parts.options, names);
+    checkWork(work);
+    checkOptions(options, OPTIONS);
+    const outer = this.#findOuter(options.within);
+    let hasBegun = false;
+    let workError: unknown;
+    const step = async (open: GuardedTransaction): Promise<unknown> => {
+      hasBegun = true;
+      try {
+        const result = await awaitWork(() => work(open.tx, contextOf(open)));
+        if (!outer) this.#joined.get(open)?.ensureSettled();
+        return result;
+      } catch (error) {
+        if (error !== open.stopReason) workError = error;
+        throw error;
+      }
+    };
+    try {
+      return await (outer
+        ? this.#join(outer, options).run(names, step, options)
+        : this.#run(names, step, options));
+    } catch (error) {
+      // The transaction was rolled back, but the work may have had other effects, such as those of a nested call.
+      const isLoss =
+        hasBegun && error !== workError && HoldfastError.is(error) && LOSSES.includes(error.code);
+      throw isLoss ? withOutcome(error, 'unknown') : error;
+    }
+  }
+
+  #run(names: Names, step: Step, options: Options): Promise<unknown> {
+    const { transactionLocks, database } = this.#parts;
+    const { wait, signal, timeLimit, within, once, guards, onWait } = options;
+    const needsLease = (within ?? once ?? guards ?? onWait) !== undefined;
+    if (needsLease || !this.#canHoldInTransaction(names))
+      return this.#underLease(names, step, options);
+    return transactionLocks!.run({
+      name: names,
+      waitMs: wait === undefined ? undefined : parseDuration(wait, 'wait'),
+      signal,
+      limit: TimeLimit.of(database.clock, timeLimit),
+      work: (open) => {
+        this.#parts.verifier.reportHeld(open.names[0]!);
+        return step(open);
+      },
+      underLease: (waitMs, onLoss) => {
+        const endTurnWith = (open: GuardedTransaction) => {
+          open.onEnd(() => open.stopReason !== undefined && onLoss());
+          return step(open);
+        };
+        return this.#underLease(names, endTurnWith, { ...options, wait: waitMs });
+      },
+    });
+  }
+
+  #underLease(names: Names, step: Step, { once, ...options }: Options): Promise<unknown> {
+    const enter: Foreign = (grant: Grant, begin: Step, { wait }: Options) =>
+      this.#parts.enter(grant, begin, { wait, signal: grant.signal, once });
+    return withLockOf<GuardedTransaction>(this.#parts.options, enter)(
+      names,
+      step,
+      options as RunOptions,
+    );
+  }
+
+  #canHoldInTransaction(names: Names): names is string {
+    const { transactionLocks, isReadCommitted, options } = this.#parts;
+    const { lock: pattern, seal, hf } = options;
+    if (!transactionLocks || !isReadCommitted || typeof names !== 'string' || seal?.required)
+      return false;
+    // The admission of a lease has the errors for a closed client and for the wrong lock.
+    const { namespace, closing } = (hf as Client).context;
+    return !closing() && (pattern === undefined || matchesLock(pattern, namespace + names));
+  }
+
+  #findOuter(within: unknown): GuardedTransaction | undefined {
+    if (within === undefined || typeof (within as Grant)?.ensureHeld === 'function')
+      return undefined;
+    const outer = this.#parts.database.find(within);
+    if (!outer) {
+      throw invalidArgument(
+        'within: expected a grant, or the tx that this guard has passed to enclosing work. In a transaction of your own, take the lock first, and call fence(grant, { within: tx })',
+      );
+    }
+    if (this.#parts.isReadCommitted) return outer;
+    throw invalidArgument(
+      'within: above "read committed", the transaction would not see what the last holder of a second lock has written. Take all locks at once: withLock([a, b], work)',
+    );
+  }
+
+  #join(outer: GuardedTransaction, options: Options): JoinedLocks {
+    checkOptions<Pick<Options, keyof typeof LIMITS | 'within'>>(options, {
+      ...LIMITS,
+      within: true,
+    });
+    const { database, verifier, transactionLocks } = this.#parts;
+    const joined =
+      this.#joined.get(outer) ??
+      new JoinedLocks(outer, {
+        database,
+        verifier,
+        namespace: (this.#parts.options.hf as Partial<Client>).context?.namespace ?? '',
+        lock: (name) => chooseLock(this.#parts.options, name),
+        holdInTransaction: async (name, waitMs) =>
+          this.#canHoldInTransaction(name) && (await transactionLocks!.join(outer, name, waitMs)),
+      });
+    this.#joined.set(outer, joined);
+    return joined;
+  }
+}
+
+/** The signal is made on demand, because most work does not read it. */
+function contextOf(open: GuardedTransaction): WorkContext {
+  return {
+    get signal() {
+      return open.signal;
+    },
+  };
+}
