@@ -78,7 +78,8 @@ async function follow({ scratch, long }: Context, page: string): Promise<string 
   const env = {
     ...process.env,
     PATH: `${process.env.PATH}${delimiter}${dirname(locate('kubectl')!)}`,
-    DATABASE_URL: postgres?.url,
+    // Most URLs have a password, which the command refuses in an argument. This server ignores it.
+    DATABASE_URL: postgres?.url.replace('@', ':secret@'),
     REDIS_URL: redis?.url,
     KUBECONFIG: cluster?.writeAdminConfig(),
     KUBECACHEDIR: join(scratch, 'kubectl'),

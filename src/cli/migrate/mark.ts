@@ -7,33 +7,27 @@
 import type { Client } from 'pg';
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
+import { sqlState } from '../../engine/postgres/faults.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { GrantRecord } from '../../model/grant.ts';
+import { type Schema, stepsSql, versionSql } from '../../postgres/steps.ts';
+import { compareVersion, retryWhileBusy } from '../../postgres/upgrade.ts';
 import { type Backend, type Connection, execute } from './database.ts';
+import { SOURCES } from './sql/gen/sources.ts';
 
 export type Migrator = Pick<GrantRecord, 'token' | 'sessionId' | 'authorityName'>;
 
 const END_MS_MAX = 60_000;
 const END_POLL_MS = 50;
 
-// `create … if not exists` would need the right to create even if the object exists.
-const CREATE_MARK = `do $$ begin
-  if to_regnamespace('holdfast_migration') is null then create schema holdfast_migration; end if;
-  if to_regclass('holdfast_migration.mark') is null then
-    create table holdfast_migration.mark (
-      is_only boolean primary key default true check (is_only),
-      authority text not null,
-      token bigint not null,
-      session text not null,
-      backends jsonb not null default '[]');
-  end if;
-end $$`;
+const SCHEMA: Schema = { name: 'holdfast_migration', steps: Object.values(SOURCES) };
 
 /**
  * When this resolves, no earlier migrator can run another statement. Returns whether the last one was interrupted or
- * has failed. Errors: `stale`, `wrong-lock`; `conflict` if that one has left something to repair.
+ * has failed. Errors: `stale`, `wrong-lock`, `unsupported`; `conflict` if that one has left something to repair.
  */
 export async function takeOver(client: Client, migrator: Migrator): Promise<boolean> {
+  await retryWhileBusy(SCHEMA, () => install(client), { findState: sqlState });
   const backends = await raiseMark(client, migrator);
   if (backends.length === 0) return false;
   await endBackends(client, backends);
@@ -54,6 +48,12 @@ export async function admitBackend(
 /** Call this when no listed backend works any more. Errors: `stale`. */
 export async function forgetBackends(client: Client, migrator: Migrator): Promise<void> {
   await setBackends(client, migrator, `'[]'`);
+}
+
+async function install(client: Client): Promise<void> {
+  const read = `select ${versionSql(SCHEMA.name)} as version`;
+  const [row] = await execute<{ version: string | null }>(client, read);
+  if (compareVersion(SCHEMA, row!.version) === 'older') await execute(client, stepsSql(SCHEMA));
 }
 
 async function setBackends(
@@ -80,8 +80,7 @@ async function raiseMark(
   type Row = { authority: string; token: string; session: string; backends: Backend[] };
   const [row] = await execute<Row>(
     client,
-    `${CREATE_MARK};
-     insert into holdfast_migration.mark as mark (authority, token, session)
+    `insert into holdfast_migration.mark as mark (authority, token, session)
      values (${client.escapeLiteral(authorityName)}, ${token}, ${client.escapeLiteral(sessionId)})
      on conflict (is_only) do update set token = excluded.token, session = excluded.session
        where mark.authority = excluded.authority and mark.token < excluded.token;

@@ -1,9 +1,9 @@
 /** One connection, which runs one query at a time. It opens on demand, and closes when it is idle or seems dead. */
 import { onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
-import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../base/postgres.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { abortError, engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
+import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../postgres/facts.ts';
 import type { Connector, PgClient } from './driver.ts';
 import { isConnectionUsable, toHoldfastError } from './faults.ts';
 

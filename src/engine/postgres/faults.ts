@@ -6,6 +6,8 @@ const PERMANENT: readonly (readonly [RegExp, ErrorCode])[] = [
   [/^28/, 'unauthenticated'],
   [/^42501/, 'permission-denied'],
   [/^(3D|3F|42P01|42883|42704)/, 'not-found'],
+  // A breaking step has retired the routine.
+  [/^HF007/, 'unsupported'],
   [/^54/, 'request-too-large'],
   [/^(0A|2[0-3]|2D|42|P0)/, 'internal'],
 ];
@@ -17,7 +19,7 @@ export function toHoldfastError(cause: unknown, isSent: boolean): HoldfastError 
   // The error for a host with several addresses has only a code.
   const reason = errorMessage(cause) || (cause as { code?: string }).code;
   const text = `the database ${code ? 'refused a request' : 'cannot answer now'}: ${reason}`;
-  const isRolledBack = /^(40P01|25006)$/.test(state);
+  const isRolledBack = /^(40P01|25006|HF007)$/.test(state);
   return new HoldfastError(code ?? 'unavailable', text, {
     cause,
     outcome: isSent && !isRolledBack ? 'unknown' : 'rejected',

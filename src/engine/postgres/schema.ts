@@ -1,12 +1,13 @@
-/** Creates the schema, and checks that a database can serve as engine. */
-import { SEARCH_PATH } from '../../base/postgres.ts';
+/** Creates or upgrades the schema, and checks that a database can serve as engine. */
+
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { SEARCH_PATH } from '../../postgres/facts.ts';
+import { type Schema, stepsSql, versionSql } from '../../postgres/steps.ts';
+import { compareVersion, retryWhileBusy } from '../../postgres/upgrade.ts';
 import type { Connection } from './connection.ts';
 import { sqlState } from './faults.ts';
 import { SOURCES } from './sql/gen/sources.ts';
 
-/** The version of tables and functions. Earlier versions were never released. */
-export const FORMAT = 5;
 const CREATION_MS_MAX = 60_000;
 const TABLES = '{meta,session,deadline,stripe,claim,record,tombstone,follower}';
 
@@ -19,7 +20,8 @@ interface Facts {
   readonly role: string;
   readonly database: string;
   readonly hasSchema: boolean;
-  readonly hasTables: boolean;
+  /** The result of `versionSql`. */
+  readonly schemaVersion: string | null;
   readonly canCreate: boolean;
   readonly canUse: boolean;
 }
@@ -38,22 +40,28 @@ export function checkSchema(name: string): string {
   );
 }
 
-/** The statement that creates the schema. It does nothing if another process has done so. It expects `SEARCH_PATH`. */
-export function creationSql(schema: string): string {
-  const sources = Object.values(SOURCES).join('\n').replaceAll('holdfast.', `"${schema}".`);
-  return `do $create$
-begin
-  perform pg_advisory_xact_lock(hashtext('holdfast ${schema} format'));
-  -- Read from the catalogue itself: this session's cache of it may be older than the lock.
-  if not exists (select from pg_tables where schemaname = '${schema}' and tablename = 'meta') then
-    -- "if not exists" needs the right to create schemas, even if an administrator has prepared this one.
-    if to_regnamespace('"${schema}"') is null then create schema if not exists "${schema}"; end if;
-    execute $sources$${sources}$sources$;
-    insert into "${schema}".meta (format, authority, history, incarnation, checked_start, checked_table)
-    values (${FORMAT}, "${schema}".random_name(), "${schema}".random_name(), "${schema}".incarnation(),
-      pg_postmaster_start_time(), '"${schema}".meta'::regclass);
-  end if;
-end $create$`;
+export function engineSchema(name: string): Schema {
+  const steps = Object.values(SOURCES).map((text) => text.replaceAll('holdfast.', `"${name}".`));
+  return { name, steps };
+}
+
+/**
+ * One attempt to create or upgrade the schema, with the errors of `stepsSql`. The roles are SQL expressions. Roles that
+ * could use the schema before can also use its new objects.
+ */
+export function tryInstallSql(schema: string, { owner = 'null', apps = `'{}'` } = {}): string {
+  const rightsSql = `declare
+      app text;
+    begin
+      for app in select quote_ident(name) from unnest(${apps}::text[]) name
+        union select case grantee when 0 then 'public' else grantee::regrole::text end from pg_class, aclexplode(relacl)
+        where oid = '"${schema}".meta'::regclass and grantee <> relowner and has_schema_privilege(grantee, relnamespace, 'usage')
+        group by grantee having array_agg(privilege_type) @> '{SELECT,INSERT,UPDATE,DELETE}'
+      loop
+        execute format('${grantsSql(schema, '%1$s')}', app);
+      end loop;
+    end;`;
+  return stepsSql(engineSchema(schema), { ownerSql: owner, rightsSql });
 }
 
 /** The statements that let a role use a schema that it does not own. */
@@ -65,11 +73,22 @@ export function grantsSql(schema: string, role: string): string {
   ].join(' ');
 }
 
-/** Errors: `unsupported`, `permission-denied`, and those of the connection. */
-export async function prepare(
+interface Prepared {
+  readonly isDirect: boolean;
+  readonly role: string;
+}
+
+/** Errors: `unsupported`, `permission-denied`, `deadline-exceeded`, and those of the connection. */
+export function prepare(connection: Connection, preparation: Preparation): Promise<Prepared> {
+  const { schema, signal } = preparation;
+  const attempt = () => tryPrepare(connection, preparation);
+  return retryWhileBusy(engineSchema(schema), attempt, { findState: sqlState, signal });
+}
+
+async function tryPrepare(
   connection: Connection,
   { schema, allowUnsafe, signal }: Preparation,
-): Promise<{ readonly isDirect: boolean; readonly role: string }> {
+): Promise<Prepared> {
   const settings = `set transaction isolation level read committed; set local search_path = ${SEARCH_PATH}`;
   const run = (sql: string, limitMs?: number) =>
     connection.query(`${settings}; ${sql}`, { signal, limitMs });
@@ -77,15 +96,13 @@ export async function prepare(
   // A pooler makes up the process id that it reports at the login.
   const isDirect = facts.pid === connection.reportedPid;
   checkServer(facts, allowUnsafe);
+  const age = compareVersion(engineSchema(schema), facts.schemaVersion);
   checkRights(facts, schema);
-  if (!facts.hasTables) {
-    await run(creationSql(schema), CREATION_MS_MAX).catch((error: HoldfastError) => {
-      if (!/^42(P07|710|723)$/.test(sqlState(error.cause) ?? '')) throw error;
-      throw foreignSchemaError(schema, errorMessage(error.cause));
+  if (age === 'older') {
+    await run(tryInstallSql(schema), CREATION_MS_MAX).catch((error: HoldfastError) => {
+      throw explainFailedSteps(error, facts, schema);
     });
   }
-  const formatSql = `select to_jsonb(m) ->> 'format' as reply from "${schema}".meta m limit 1`;
-  checkFormat(Number(await run(formatSql)), schema);
   return { isDirect, role: facts.role };
 }
 
@@ -94,7 +111,7 @@ function factsSql(schema: string): string {
   return `select json_build_object('pid', pg_backend_pid(), 'version', current_setting('server_version_num')::int,
     'fsync', current_setting('fsync'), 'encoding', current_setting('server_encoding'),
     'role', quote_ident(current_user), 'database', quote_ident(current_database()), 'hasSchema', space is not null,
-    'hasTables', exists (select from pg_class where relnamespace = space and relname = 'meta'),
+    'schemaVersion', ${versionSql(schema)},
     'canCreate', coalesce(has_schema_privilege(space, 'create') and has_schema_privilege(space, 'usage'),
       has_database_privilege(current_database(), 'create')),
     'canUse', has_schema_privilege(space, 'usage')
@@ -118,7 +135,8 @@ function checkServer({ version, fsync, encoding }: Facts, allowUnsafe: boolean):
 }
 
 function checkRights(facts: Facts, schema: string): void {
-  const { role, database, hasSchema, hasTables } = facts;
+  const { role, database, hasSchema } = facts;
+  const hasTables = facts.schemaVersion !== null;
   if (hasTables ? facts.canUse : facts.canCreate) return;
   const toCreate = hasSchema
     ? `USAGE, CREATE ON SCHEMA "${schema}"`
@@ -128,22 +146,18 @@ function checkRights(facts: Facts, schema: string): void {
   throw new HoldfastError('permission-denied', text);
 }
 
-function checkFormat(format: number, schema: string): void {
-  if (format === FORMAT) return;
-  if (!format) throw foreignSchemaError(schema, 'its table "meta" names no format');
-  const advice =
-    format > FORMAT
-      ? 'upgrade holdfast'
-      : 'no release had it; drop the schema or choose another one, then run holdfast adopt';
-  throw unsupported(
-    `the schema ${schema} has format ${format}, and this version needs ${FORMAT}: ${advice}`,
-  );
-}
-
-function foreignSchemaError(schema: string, reason: string): HoldfastError {
-  return unsupported(
-    `the schema ${schema} has other contents (${reason}): choose another one with the option "schema", or wait if it is being restored`,
-  );
+function explainFailedSteps(error: HoldfastError, facts: Facts, schema: string): HoldfastError {
+  const { cause } = error;
+  if (!facts.schemaVersion) {
+    if (!/^42(P07|710|723)$/.test(sqlState(cause) ?? '')) return error;
+    return unsupported(
+      `the schema ${schema} has other contents (${errorMessage(cause)}): choose another one with the option "schema", or wait if it is being restored`,
+    );
+  }
+  if (error.code !== 'permission-denied') return error;
+  const option = schema === 'holdfast' ? '' : ` --schema ${schema}`;
+  const text = `the schema ${schema} is older than this version, and the role ${facts.role} may not upgrade it: run the output of \`holdfast sql${option}\` as a migration`;
+  return new HoldfastError('permission-denied', text, { cause });
 }
 
 function unsupported(message: string): HoldfastError {

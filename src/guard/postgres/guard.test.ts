@@ -65,7 +65,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
   beforeEach(async () => {
     await pool.query('drop table if exists seat, account');
     await pool.query(
-      'delete from holdfast_guard.mark; delete from holdfast_guard.authority; update holdfast_guard.floor set token = 0',
+      'delete from holdfast_guard.mark; delete from holdfast_guard.authority; delete from holdfast_guard.floor; insert into holdfast_guard.floor (token) values (0)',
     );
     await pool.query('create table seat (id text primary key, owner text)');
     await pool.query('create table account (id text primary key, balance int)');
@@ -823,7 +823,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
         select pg_advisory_lock(hashtextextended('holdfast_guard install', 0));
         select pg_advisory_lock(hashtextextended('holdfast_guard protect', 0))`);
       await Promise.all(Array.from({ length: 6 }, () => guardPostgres(fresh)));
-      await stranger.query('begin; select * from holdfast_guard.version');
+      await stranger.query(`begin; select holdfast_guard.mark_of('a')`);
       await fresh.query('create table seat (id text)');
       const protect = (): Promise<void> => protectTable(fresh, 'seat', { lock: 'seats' });
       await Promise.all([guardPostgres(fresh), protect(), protect()]);
@@ -846,8 +846,6 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
          language sql as 'select token'`,
       );
       await expect(guardPostgres(bare)).rejects.toThrow('cannot be guarded: it admitted');
-      await bare.query('update holdfast_guard.version set version = 7');
-      await expect(guardPostgres(bare)).rejects.toThrow('has version 7');
     } finally {
       await bare.end();
     }

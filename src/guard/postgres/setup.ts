@@ -3,11 +3,13 @@ import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
+import { versionSql } from '../../postgres/steps.ts';
+import { compareVersion, retryWhileBusy } from '../../postgres/upgrade.ts';
 import { chooseDriver, type PostgresClient } from './clients/index.ts';
 import { findServerError } from './errors.ts';
 import { call } from './literal.ts';
 import { HAS_WRONG_RIGHTS } from './sql/rights.ts';
-import { installSql, SCHEMA_VERSION } from './sql/schema.ts';
+import { GUARD_SCHEMA, tryInstallSql } from './sql/schema.ts';
 import { type Driver, type Query, runStatements } from './transaction.ts';
 
 export interface ProtectOptions {
@@ -43,17 +45,16 @@ export async function unprotectTable(client: PostgresClient, table: string): Pro
   await changeProtection(client, call('unprotect', String(table)));
 }
 
-function changeProtection(client: PostgresClient, change: string): Promise<void> {
-  return runStatements(chooseDriver(client), systemClock, async (query) => {
-    await ensureInstalled(query);
-    await query(`select ${change}::text`);
-  });
+async function changeProtection(client: PostgresClient, change: string): Promise<void> {
+  const driver = chooseDriver(client);
+  await ensureInstalled(driver, systemClock);
+  await runStatements(driver, systemClock, (query) => query(`select ${change}::text`));
 }
 
-/** Errors: `permission-denied`, `unsupported`. */
-export function prepareDatabase(driver: Driver, clock: Clock): Promise<void> {
-  return runStatements(driver, clock, async (query) => {
-    await ensureInstalled(query);
+/** Errors: `permission-denied`, `unsupported`; `deadline-exceeded` if an upgrade finds its tables in use for long. */
+export async function prepareDatabase(driver: Driver, clock: Clock): Promise<void> {
+  await ensureInstalled(driver, clock);
+  await runStatements(driver, clock, async (query) => {
     const problem = await query('select holdfast_guard.probe() as answer').catch(
       adviseMigration('this role may not show grants'),
     );
@@ -61,16 +62,25 @@ export function prepareDatabase(driver: Driver, clock: Clock): Promise<void> {
   });
 }
 
-async function ensureInstalled(query: Query): Promise<void> {
-  // A missing schema has wrong rights, too.
-  const isReady = async () =>
-    (await query(`select ${HAS_WRONG_RIGHTS}::text as answer`)) === 'false' &&
-    (await query('select version::text as answer from holdfast_guard.version')) ===
-      String(SCHEMA_VERSION);
+/** Has transactions of its own, because a step keeps its tables locked until the commit. */
+function ensureInstalled(driver: Driver, clock: Clock): Promise<void> {
+  return retryWhileBusy(GUARD_SCHEMA, () => runStatements(driver, clock, install), {
+    findState: (cause) => findServerError(cause)?.state,
+  });
+}
+
+async function install(query: Query): Promise<void> {
+  const isReady = async (): Promise<boolean> => {
+    const version = await query(`select ${versionSql(GUARD_SCHEMA.name)} as answer`);
+    const age = compareVersion(GUARD_SCHEMA, version);
+    // Only a newer version knows which rights its schema needs.
+    if (age !== 'same') return age === 'newer';
+    return (await query(`select ${HAS_WRONG_RIGHTS}::text as answer`)) === 'false';
+  };
   if (await isReady()) return;
   const problem =
-    'the schema holdfast_guard is missing, or its version or rights differ, and this role may not install it';
-  await query(installSql()).catch(adviseMigration(problem));
+    'the schema holdfast_guard is missing or older than this version, or its rights differ, and this role may not install it';
+  await query(tryInstallSql()).catch(adviseMigration(problem));
   // A role that does not own the schema gets only warnings from `grant` and `revoke`.
   if (!(await isReady())) throw needsMigration(problem);
 }

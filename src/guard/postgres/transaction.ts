@@ -4,8 +4,8 @@
  */
 import type { Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../base/postgres.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../postgres/facts.ts';
 import {
   commitError,
   controlError,

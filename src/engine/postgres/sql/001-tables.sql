@@ -3,9 +3,9 @@
 --
 -- Transactions lock in one order: sessions, deadlines, stripes. Claims and records change only under their stripe.
 
--- One row, which batches read but never lock.
+-- One row, which the first request creates. Batches read it but never lock it.
 create table holdfast.meta (
-  format int primary key,
+  is_only boolean primary key default true check (is_only),
   authority text not null,
   history text not null,
   -- All tokens of this history are higher.
@@ -96,8 +96,8 @@ create type holdfast.outcome as (answer jsonb, messages jsonb[], names text[], k
 -- A dump restores the indexes after all data.
 create function holdfast.is_complete() returns boolean language sql stable as $$
   select bool_and(to_regclass('holdfast.' || name) is not null)
-  from unnest(array['session_pkey', 'deadline_pkey', 'stripe_pkey', 'claim_pkey', 'record_pkey', 'tombstone_pkey',
-    'follower_pkey']) name
+  from unnest(array['meta_pkey', 'session_pkey', 'deadline_pkey', 'stripe_pkey', 'claim_pkey', 'record_pkey',
+    'tombstone_pkey', 'follower_pkey']) name
 $$;
 
 create function holdfast.texts(list jsonb) returns text[] language plpgsql immutable as $$

@@ -74,6 +74,20 @@ exception when insufficient_privilege or feature_not_supported or undefined_func
   return concat_ws('/', 'holdfast.meta'::regclass::oid, date_part('epoch', pg_postmaster_start_time())::numeric);
 end $$;
 
+-- Gives a new engine its name. A schema that lacks its keys or already has rows is being restored, and gets the old name.
+create function holdfast.create_meta() returns void language plpgsql as $$
+begin
+  if not holdfast.is_complete() then return; end if;
+  -- Fails while a restore has uncommitted rows. Waiting could deadlock with it.
+  lock table holdfast.meta, holdfast.deadline, holdfast.stripe, holdfast.claim, holdfast.record, holdfast.tombstone
+  in share mode nowait;
+  insert into holdfast.meta (authority, history, incarnation)
+  select holdfast.random_name(), holdfast.random_name(), holdfast.incarnation()
+  where not exists (select from holdfast.meta union all select from holdfast.session union all select from holdfast.deadline
+    union all select from holdfast.stripe union all select from holdfast.claim union all select from holdfast.record
+    union all select from holdfast.tombstone);
+end $$;
+
 -- Begins a new history if data may have been lost.
 create function holdfast.check_incarnation() returns jsonb[] language plpgsql as $$
 declare
@@ -82,6 +96,7 @@ declare
   messages jsonb[];
 begin
   lock table holdfast.session in exclusive mode;
+  if not exists (select from holdfast.meta) then perform holdfast.create_meta(); end if;
   select * into known from holdfast.meta for update;
   if not found or not holdfast.is_complete() then raise undefined_table using message = 'the schema is incomplete'; end if;
   if known.incarnation <> holdfast.incarnation() then

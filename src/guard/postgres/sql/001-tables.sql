@@ -31,8 +31,7 @@ create index on holdfast_guard.reader (resource);
 create table holdfast_guard.authority (name text not null, at timestamptz not null);
 
 -- The highest token of all forgotten marks.
-create table holdfast_guard.floor (token bigint primary key);
-insert into holdfast_guard.floor values (0);
+create table holdfast_guard.floor (is_only boolean primary key default true check (is_only), token bigint not null);
 
 -- The work that was committed with the option "once". The key is a hash of its locks and its id.
 create table holdfast_guard.done (key bytea primary key, id text not null, expires_at timestamptz not null);

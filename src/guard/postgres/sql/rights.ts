@@ -2,8 +2,9 @@
  * The rights on the objects of the guard. They can change by accident: default privileges of the database apply to
  * every new object, also in a restore, and a dump may lack the rights. So each installation sets them, and the guard
  * opens only if they are right. Otherwise the application's role could lower a mark. The check runs with the search path
- * of its caller, so the operands of each operator must have exactly the operator's types; see `base/postgres.ts`.
+ * of its caller, so the operands of each operator must have exactly the operator's types; see `postgres/facts.ts`.
  */
+import { ownerSql } from '../../../postgres/steps.ts';
 
 const APP_FUNCTIONS = ['admit', 'enter', 'claim', 'expire', 'forget'];
 const PUBLIC_FUNCTIONS = [
@@ -12,7 +13,7 @@ const PUBLIC_FUNCTIONS = [
 ];
 
 const SCHEMA = `(select oid from pg_catalog.pg_namespace where nspname = 'holdfast_guard')`;
-const OWNER = `(select relowner from pg_catalog.pg_class where relnamespace = ${SCHEMA} and relname = 'version')`;
+const OWNER = ownerSql('holdfast_guard');
 
 /** The rights of other roles than the owners, as rows of kind, name, grantee and privilege. Public is the grantee 0. */
 const GRANTED = `(select o.kind, o.name::text, a.grantee, a.privilege_type as privilege from (
@@ -39,7 +40,7 @@ export const HAS_WRONG_RIGHTS: string = `(select count(*) filter (where grantee 
       grantee in ${ALLOWED} and kind = 'function' and name = any ('{${APP_FUNCTIONS}}')))
   from ${GRANTED} g)`;
 
-/** A block of PL/pgSQL that sets the rights. The variable `apps` names further roles that may show grants. */
+/** A block of PL/pgSQL that sets the rights. The SQL expression `apps` names further roles that may show grants. */
 export function setRightsSql(apps: string): string {
   return `declare
     allowed oid[] := array${ALLOWED} || array(select quote_ident(app)::regrole::oid from unnest(${apps}) app);
@@ -52,7 +53,6 @@ export function setRightsSql(apps: string): string {
       execute format('revoke all on all functions in schema holdfast_guard from %s cascade', role);
       execute format('revoke create on schema holdfast_guard from %s cascade', role);
     end loop;
-    grant select on holdfast_guard.version to public;
     grant usage on schema holdfast_guard to public;
     grant execute on function ${qualified(PUBLIC_FUNCTIONS)} to public;
     for role in select unnest(allowed)::regrole::text loop
