@@ -69,15 +69,12 @@ begin
   for i in 1 .. cardinality(names) loop free[i] := holdfast.is_free(names[i], wanted); end loop;
   if operation -> 'wait' = 'false' and false = any (free) then return '{"type": "busy"}'; end if;
   for i in 1 .. cardinality(names) loop
-    c := row(names[i], 'waiting'::text, drawn, 0::bigint, me, (operation -> 'id')::bigint, wanted, null,
-      operation ->> 'value', null, now(), null)::holdfast.claim;
-    if free[i] then
-      c.state := 'held';
-      c.held_since := now();
-      c.slot := holdfast.free_slot(c.name, wanted);
-      notices := notices || holdfast.notice(c);
-    end if;
-    insert into holdfast.claim values (c.*);
+    -- The columns are named, so that a later step can add one.
+    insert into holdfast.claim (name, state, token, session, id, mode, slot, value, held_since)
+    values (names[i], case when free[i] then 'held' else 'waiting' end, drawn, me, (operation -> 'id')::bigint, wanted,
+      case when free[i] then holdfast.free_slot(names[i], wanted) end, operation ->> 'value', case when free[i] then now() end)
+    returning * into c;
+    if free[i] then notices := notices || holdfast.notice(c); end if;
   end loop;
   return jsonb_build_object('type', 'claimed', 'token', drawn, 'notices', notices);
 end $$;
