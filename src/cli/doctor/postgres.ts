@@ -10,8 +10,8 @@ const ABOUT = `select pg_backend_pid() as pid, current_setting('server_version')
   (extract(epoch from clock_timestamp()) * 1000)::text as ms,
   exists (select from pg_tables where schemaname = 'holdfast_guard' and tablename = 'mark') as guarded`;
 const MARKS = `select (select name from holdfast_guard.authority order by at limit 1) as authority,
-  greatest(token, (select max(mark) from holdfast_guard.mark), (select max(token) from holdfast_guard.reader))::text as token
-  from holdfast_guard.floor`;
+  greatest(0, (select token from holdfast_guard.floor), (select max(mark) from holdfast_guard.mark),
+    (select max(token) from holdfast_guard.reader))::text as token`;
 
 interface About {
   readonly pid: number;
