@@ -33,6 +33,18 @@ test('README links each tutorial', () => {
   expect(linked).toEqual(expect.arrayContaining(listFiles('docs/start')));
 });
 
+test('no page passes the URL of a variable as an argument, where a password is refused', () => {
+  const passesUrl = (page: string) => /holdfast .*--url "?\$/.test(readFileSync(page, 'utf8'));
+  expect(pages.filter(passesUrl)).toEqual([]);
+});
+
+test('the tutorial keeps Drizzle Kit away from the schemas of Holdfast', () => {
+  const page = readFileSync('docs/start/postgres.md', 'utf8');
+  expect(page).toMatch(/\/\/ drizzle\.config\.ts[^`]*schemaFilter: \['public'\]/);
+  // With options, Drizzle Kit ignores its configuration file.
+  expect(page.match(/drizzle-kit push.*/g)).toEqual(['drizzle-kit push']);
+});
+
 test('control: a broken link is reported', () => {
   const text = 'See [one](gone.md), [two](https://example.com) and [three](LICENSE#top).';
   expect(brokenLinks('README.md', text)).toEqual([
