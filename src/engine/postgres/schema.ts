@@ -32,6 +32,12 @@ interface Preparation {
   readonly signal: AbortSignal | undefined;
 }
 
+/** SQL expressions for the name of a new schema's owner, and for the names of further roles that may use it. */
+interface RolesSql {
+  readonly owner?: string;
+  readonly apps?: string;
+}
+
 /** Errors: `invalid-argument`. */
 export function checkSchema(name: string): string {
   if (/^[a-z_][a-z0-9_]{0,62}$/.test(name) && !name.startsWith('pg_')) return name;
@@ -46,10 +52,11 @@ export function engineSchema(name: string): Schema {
 }
 
 /**
- * One attempt to create or upgrade the schema, with the errors of `stepsSql`. The roles are SQL expressions. Roles that
+ * One attempt to create or upgrade the schema, with the errors of `stepsSql`. Roles that
  * could use the schema before can also use its new objects.
  */
-export function tryInstallSql(schema: string, { owner = 'null', apps = `'{}'` } = {}): string {
+export function tryInstallSql(schema: string, roles: RolesSql = {}): string {
+  const { owner = 'null', apps = `'{}'` } = roles;
   const rightsSql = `declare
       app text;
     begin
