@@ -3,7 +3,7 @@
  * and lock no names, so a renewal never waits behind a batch.
  */
 import type { Clock } from '../../base/clock.ts';
-import { SERVER_ID } from '../../base/postgres.ts';
+import { SERVER_ID } from '../../postgres/facts.ts';
 import { engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
 import {
   type Batch,

@@ -3,7 +3,7 @@
  * no lease or token. It yields to the name's queue, so it still excludes leases (`sql/004-transaction-locks.sql`).
  */
 import { abortable } from '../../base/abort.ts';
-import { SERVER_ID } from '../../base/postgres.ts';
+import { SERVER_ID } from '../../postgres/facts.ts';
 import type { ClientContext } from '../../client/context.ts';
 import type { EngineLocation } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
