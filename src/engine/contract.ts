@@ -82,6 +82,8 @@ export interface Properties {
   readonly hasSessionPerClaim?: boolean;
   /** How many of these operations to send at once, at least one. For an engine that may be too slow for a full batch. */
   readonly batchLength?: (operations: readonly Operation[]) => number;
+  /** A risk of this setup, with its remedy. `connect` logs it. */
+  readonly warning?: string;
 }
 
 /** Every engine accepts this much, so a program that works on one works on all. The client checks it. */
@@ -241,7 +243,13 @@ export type Notice = {
 );
 
 /** Exactly these distinct names or keys, in this order. Or a page of those with a prefix, which continues beyond `after`. */
-export type Query = { readonly exactly: readonly string[] } | PrefixQuery;
+export type Query = ExactQuery | PrefixQuery;
+
+interface ExactQuery {
+  readonly exactly: readonly string[];
+  /** If false, an engine may leave out the waiters of the queues, which can be thousands. */
+  readonly needsWaiters?: boolean;
+}
 
 export interface PrefixQuery {
   readonly prefix: string;
@@ -280,6 +288,7 @@ export interface Queue {
 
 /** A claim as others see it. Claims of etcd's own clients have no identity and no times. */
 export interface Claim extends Partial<Identity> {
+  /** 0 for a transaction that holds the name on PostgreSQL. Only `queues` shows it, and `break` ends it. */
   readonly token: Token;
   readonly generation: number;
   readonly session: SessionId;

@@ -2,7 +2,7 @@
 import pg from 'pg';
 import { afterAll, beforeAll, onTestFinished } from 'vitest';
 import { type Client, type ClientOptions, connect } from '../../src/client/client.ts';
-import type { Engine, Operation } from '../../src/engine/contract.ts';
+import type { ClaimOperation, Engine, Operation } from '../../src/engine/contract.ts';
 import type { EngineTarget } from '../../src/engine/open.ts';
 import { installed } from './servers/daemon.ts';
 import {
@@ -47,9 +47,11 @@ export function countingPool(connectionString: string) {
   const queries: string[] = [];
   const pool = new pg.Pool({ connectionString }).on('connect', (client) => {
     const query = client.query.bind(client);
-    const count = (text: string, values: string[]) => {
-      queries.push(values?.[0] ? JSON.parse(values[0]).type : text);
-      return query(text, values);
+    const count = (sql: string | { text: string }, values: string[]) => {
+      const text = typeof sql === 'string' ? sql : sql.text;
+      const routine = /"\.(\w+)\(\$1/.exec(text)?.[1];
+      queries.push(routine === 'serve' ? JSON.parse(values[0]!).type : (routine ?? text));
+      return query(sql, values);
     };
     Object.assign(client, { query: count });
   });
@@ -65,7 +67,22 @@ export async function openSession(engine: Engine, ttlMs = 60_000) {
     answered++;
     return results;
   };
-  return { id, apply };
+  /** Sends a copy of the last batch, as after a lost answer. */
+  const repeat = (...operations: Operation[]) =>
+    engine.apply({ session: id, number: answered, operations });
+  return { id, apply, repeat };
+}
+
+export function claim(id: number, name: string, more?: Partial<ClaimOperation>): Operation {
+  return { type: 'claim', id, names: [name], mode: 'exclusive', wait: true, ...more };
+}
+
+/** A connection that ends with the test. */
+export async function connectPg(url: string): Promise<pg.Client> {
+  const client = new pg.Client(url).on('error', () => {});
+  await client.connect();
+  onTestFinished(() => client.end());
+  return client;
 }
 
 export function put(key: string, value: string | null): Operation {

@@ -7,7 +7,7 @@ import type { Subscriptions } from './subscriptions.ts';
 export interface Database {
   readonly properties: Properties;
   readonly clock: Clock;
-  /** Where this process gets notifications. It is random, so that strangers cannot send any. Absent behind a pooler. */
+  /** Where this process gets notifications. It is random, so that no other process has it. Absent behind a pooler. */
   readonly channel: string | undefined;
   /** Without a channel: the longest pause between two polls. */
   readonly pollMsMax?: number;

@@ -38,7 +38,10 @@ export interface Calls {
 
 export interface Reply<T> {
   readonly answer: T;
-  /** The time until any session can expire. Nothing ends it unless a client then sends a request. */
+  /**
+   * The time until any session can expire, or until a waiter should look whether a transaction has ended. Nothing happens
+   * unless a client then sends a request.
+   */
   readonly dueMs: number | null;
 }
 

@@ -14,7 +14,9 @@ const IDLE_MS = 10_000;
 const URGENT = { group: 'urgent', member: {} };
 
 export interface QueryOptions {
-  readonly values?: readonly string[];
+  readonly values?: readonly unknown[];
+  /** Prepares the statement under this name. */
+  readonly name?: string | undefined;
   readonly signal?: AbortSignal | undefined;
   /** The connection counts as dead if the query runs longer. */
   readonly limitMs?: number | undefined;
@@ -22,7 +24,8 @@ export interface QueryOptions {
   readonly isUrgent?: boolean;
 }
 
-export interface Listener {
+interface Owner {
+  /** Keeps the connection open although it is idle. */
   isNeeded(): boolean;
   onNotification(payload: string): void;
   /** Notifications may have been missed, and no more will come. */
@@ -37,19 +40,19 @@ interface Running {
 type Rows = { readonly rows: readonly { readonly reply?: string }[] };
 
 export class Connection {
+  owner: Owner | undefined;
   readonly #connector: Connector;
   readonly #clock: Clock;
-  readonly #listener: Listener | undefined;
   readonly #turns = new ConcurrencyLimit(1);
   #client: PgClient | undefined;
   #running: Running | undefined;
+  #isOpen = false;
   #isClosed = false;
   #cancelTimer = (): void => {};
 
-  constructor(connector: Connector, clock: Clock, listener?: Listener) {
+  constructor(connector: Connector, clock: Clock) {
     this.#connector = connector;
     this.#clock = clock;
-    this.#listener = listener;
   }
 
   /** The process id that the server or pooler has reported at the login. */
@@ -57,7 +60,17 @@ export class Connection {
     return this.#client?.processID;
   }
 
-  /** Returns the column `reply` of the last statement. */
+  /** Whether it has logged in, and was not lost since. */
+  get isOpen(): boolean {
+    return this.#isOpen;
+  }
+
+  /** Logs in, unless the connection is open. */
+  async open(signal?: AbortSignal): Promise<void> {
+    if (!this.#isOpen) await this.query('', { signal, isUrgent: true });
+  }
+
+  /** Returns the column `reply` of the last statement. An empty text is not sent. */
   query(sql: string, options: QueryOptions = {}): Promise<string | undefined> {
     const { signal, isUrgent } = options;
     if (signal?.aborted) return Promise.reject(abortError(signal, 'rejected'));
@@ -108,14 +121,16 @@ export class Connection {
   async #send(
     running: Running,
     sql: string,
-    { values, signal, limitMs = ANSWER_MS_MAX }: QueryOptions,
+    { values, name, signal, limitMs = ANSWER_MS_MAX }: QueryOptions,
   ): Promise<Rows | Rows[]> {
     const client = this.#client ?? (await this.#connect());
-    if (signal?.aborted) throw abortError(signal, 'rejected');
     if (client !== this.#client) throw new Error('the connection was lost');
+    this.#isOpen = true;
+    if (signal?.aborted) throw abortError(signal, 'rejected');
+    if (!sql) return [];
     running.isSent = true;
     this.#limit(limitMs);
-    return (await client.query(sql, values)) as Rows | Rows[];
+    return (await client.query(name ? { name, text: sql } : sql, values)) as Rows | Rows[];
   }
 
   async #connect(): Promise<PgClient> {
@@ -134,7 +149,7 @@ export class Connection {
     client.on('notice', (notice) => {
       if (isStandbyWarning(notice)) onEnd(new Error(UNCONFIRMED_COMMIT));
     });
-    client.on('notification', ({ payload = '' }) => this.#listener?.onNotification(payload));
+    client.on('notification', ({ payload = '' }) => this.owner?.onNotification(payload));
     this.#limit(ANSWER_MS_MAX);
     const connecting = client.connect();
     client.unref?.();
@@ -147,11 +162,12 @@ export class Connection {
     const client = this.#client;
     if (!client) return;
     this.#client = undefined;
+    this.#isOpen = false;
     this.#running?.reject(reason);
     // `end` says goodbye, but would then wait for a server that may be gone.
     client.end().catch(() => {});
     client.connection?.stream.destroy();
-    this.#listener?.onDisconnect();
+    this.owner?.onDisconnect();
   }
 
   #limit(ms: number): void {
@@ -160,7 +176,7 @@ export class Connection {
 
   #closeWhenIdle(): void {
     this.#setTimer(IDLE_MS, () =>
-      this.#listener?.isNeeded() ? this.#closeWhenIdle() : this.#disconnect(),
+      this.owner?.isNeeded() ? this.#closeWhenIdle() : this.#disconnect(),
     );
   }
 

@@ -23,7 +23,7 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
       );
       queries.length = 0;
       for (let cycle = 0; cycle < 20; cycle++) await lock.run(() => sleep(systemClock, 15));
-      expect(queries).toEqual(Array(40).fill('apply'));
+      expect(queries).toEqual(Array(40).fill('serve_plain'));
     });
 
     test('a client that holds nothing is silent after one TTL', async () => {

@@ -102,6 +102,13 @@ describe.skipIf(!hasPostgres)('PostgreSQL after a loss of data', () => {
     await eventually(() => view.size === 1, 'the view');
   });
 
+  test('a client goes on after a restore has replaced the procedure that it had prepared', async () => {
+    const lock = (await startClient(servers.direct.url)).lock('prepared');
+    await lock.run(() => {});
+    restore(dump());
+    for (let cycle = 0; cycle < 2; cycle++) await lock.run(() => {}, { wait: '2s' });
+  });
+
   test('it is only unavailable while a dump is restored piece by piece', async () => {
     await grantOnce();
     await sql(

@@ -1,11 +1,14 @@
 /**
  * Sends requests over two connections. The second is only for renewals and for listening. Its requests expire no sessions
- * and lock no names, so a renewal never waits behind a batch.
+ * and wait for no names, so a renewal never waits behind a batch. A session needs both, and keeps them open. If one is
+ * lost and cannot be had again, the other one carries everything.
  */
 import type { Clock } from '../../base/clock.ts';
 import { engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
 import {
   type Batch,
+  type ClaimId,
+  type Notice,
   type Properties,
   type SessionId,
   type SessionRequest,
@@ -14,24 +17,27 @@ import {
 import type { CallOptions, Database } from '../database/database.ts';
 import type { Calls, Reply } from '../database/protocol.ts';
 import { Subscriptions } from '../database/subscriptions.ts';
-import { Connection } from './connection.ts';
+import { Confirmations } from './confirmations.ts';
+import { Connection, type QueryOptions } from './connection.ts';
 import type { Connector } from './driver.ts';
-import { mayConcernOneOperation } from './faults.ts';
-import { findFootprint } from './footprint.ts';
+import { explainShortage, mayConcernOneOperation } from './faults.ts';
+import { findFootprint, limitClaimedNames } from './footprint.ts';
+import {
+  LOCK_MS_MAX,
+  OwnSession,
+  type PlainAnswer,
+  TOPIC_LENGTH,
+  toResults,
+} from './own-session.ts';
 import { grantsSql } from './schema.ts';
 
-const LOCK_MS_MAX = 1_000;
 const TIDY_EVERY_MS = 5_000;
 /** Sessions may expire unseen, so only those that were used last are remembered. */
 const OWN_SESSIONS_MAX = 1_000;
+const POOLER_WARNING =
+  'PostgreSQL is behind a pooler. If long transactions use all of its server connections, renewals wait behind them and locks are lost: give `connect` the direct URL, or a pool of its own in the pooler';
 
-/** What the opener of a session knows. */
-interface OwnSession {
-  /** The longest wait for a lock in the database. */
-  readonly lockMs: number;
-  /** The number of the last batch that was answered. */
-  answered: number;
-}
+type Applied = Reply<Calls['apply'][1]>;
 
 export interface DatabaseOptions {
   readonly connector: Connector;
@@ -44,31 +50,49 @@ export interface DatabaseOptions {
 }
 
 export class PostgresDatabase implements Database {
-  readonly properties: Properties = { name: 'postgres', isDurable: true };
-  readonly topicLength = 256;
+  readonly properties: Properties;
+  readonly topicLength: number = TOPIC_LENGTH;
   readonly pollMsMax: number;
   readonly subscriptions: Subscriptions = new Subscriptions();
   readonly clock: Clock;
   readonly channel: string | undefined;
   readonly #options: DatabaseOptions;
+  readonly #main: Connection;
   readonly #reserved: Connection;
   readonly #own = new Map<SessionId, OwnSession>();
   #listening: Promise<unknown> | undefined;
+  #listener: Connection | undefined;
   #tidyAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: DatabaseOptions) {
+    this.properties = {
+      name: 'postgres',
+      isDurable: true,
+      batchLength: limitClaimedNames,
+      ...(!options.channel && { warning: POOLER_WARNING }),
+    };
     this.clock = options.clock;
     this.channel = options.channel;
     this.pollMsMax = options.pollMsMax;
     this.#options = options;
-    this.#reserved = new Connection(options.connector, options.clock, {
-      isNeeded: () => this.#listening !== undefined && !this.subscriptions.isEmpty,
-      onNotification: (payload) => this.subscriptions.onNotification(payload),
-      onDisconnect: () => {
-        if (this.#listening) this.subscriptions.markAllStale();
-        this.#listening = undefined;
-      },
-    });
+    this.#main = options.main;
+    this.#reserved = new Connection(options.connector, options.clock);
+    const confirmations = new Confirmations(this.subscriptions, (session, ids) =>
+      this.#confirm(session, ids),
+    );
+    for (const connection of [this.#main, this.#reserved]) {
+      connection.owner = {
+        isNeeded: () =>
+          this.#hasLiveSession() || (connection === this.#listener && !this.subscriptions.isEmpty),
+        onNotification: (payload) => confirmations.onNotification(payload),
+        onDisconnect: () => {
+          if (connection !== this.#listener) return;
+          this.subscriptions.markAllStale();
+          this.#listening = undefined;
+          this.#listener = undefined;
+        },
+      };
+    }
   }
 
   call<T extends keyof Calls>(
@@ -82,47 +106,86 @@ export class PostgresDatabase implements Database {
     const { session } = request as Calls['end'][0];
     const own = this.#use(session);
     if (type === 'end') this.#own.delete(session);
-    return this.#send(type, { session, ...own }, options);
+    else if (own) own.neededUntilMs = this.clock.now() + own.ttlMs;
+    return this.#send(type, { session, ...own?.fields }, options);
   }
 
   listen(): Promise<unknown> | undefined {
     if (!this.channel) return undefined;
-    this.#listening ??= this.#reserved.query(`listen ${this.channel}`).catch((error) => {
-      this.#listening = undefined;
-      throw error;
-    });
+    this.#listening ??= this.#choose(this.#reserved)
+      .then((connection) => {
+        this.#listener = connection;
+        return connection.query(`listen ${this.channel}`);
+      })
+      .catch((error) => {
+        this.#listening = undefined;
+        throw error;
+      });
     return this.#listening;
   }
 
   close(): void {
     this.subscriptions.fail(engineClosed());
-    this.#options.main.close();
+    this.#main.close();
     this.#reserved.close();
   }
 
   async #open(request: SessionRequest, options?: CallOptions): Promise<Reply<Calls['open'][1]>> {
-    // The client repeats a request after a quarter of the TTL. The first copy must have stopped waiting by then.
-    const own = { answered: 0, lockMs: Math.ceil(Math.min(LOCK_MS_MAX, request.ttlMs / 5)) };
-    const reply = await this.#send('open', { ...request, ...own }, options);
+    const own = new OwnSession(request);
+    const both = [this.#main, this.#reserved].map((connection) => connection.open(options?.signal));
+    await Promise.all(both).catch((error) => Promise.reject(explainShortage(error)));
+    const reply = await this.#send('open', { ...request, ...own.fields }, options);
+    // A session that outlives its process, such as that of a cooldown, needs no connections unless it is renewed.
+    if (request.life === 'process') own.neededUntilMs = this.clock.now() + own.ttlMs;
     this.#own.set(reply.answer.id, own);
     if (this.#own.size > OWN_SESSIONS_MAX) this.#own.delete(this.#own.keys().next().value!);
     return reply;
   }
 
-  async #apply(
-    { session, number, operations }: Batch,
-    options?: CallOptions,
-  ): Promise<Reply<Calls['apply'][1]>> {
+  async #apply(batch: Batch, options?: CallOptions): Promise<Applied> {
+    const { session, number, operations } = batch;
     const own = this.#use(session);
-    const request = { session, number, operations, ...own, ...findFootprint(operations) };
-    const reply = await this.#send('apply', request, options).catch((error: HoldfastError) => {
-      if (!mayConcernOneOperation(error)) throw error;
-      return this.#send('apply', { ...request, mayRefuse: true }, options).catch((second) =>
-        Promise.reject(withOutcome(second, 'unknown')),
-      );
-    });
-    if (own) own.answered = number;
+    const send = (mayRefuse: boolean): Promise<Applied> => {
+      const request = { session, number, operations, mayRefuse, ...own?.fields };
+      return this.#send('apply', { ...request, ...findFootprint(operations) }, options);
+    };
+    let reply: Applied;
+    try {
+      const plain = own && (await this.#applyPlain(own, batch, options));
+      if (plain) return plain;
+      reply = await send(false);
+    } catch (error) {
+      if (!mayConcernOneOperation(error as HoldfastError)) throw error;
+      reply = await send(true).catch((second) => Promise.reject(withOutcome(second, 'unknown')));
+    }
+    own?.noteAnswer(batch, reply.answer.results, true);
     return reply;
+  }
+
+  /** Returns nothing if the batch needs the general path, which also does the housekeeping. */
+  async #applyPlain(
+    own: OwnSession,
+    batch: Batch,
+    options?: CallOptions,
+  ): Promise<Applied | undefined> {
+    const values = this.clock.now() < this.#tidyAtMs && own.toPlain(batch);
+    if (!values) return undefined;
+    const sql = `call "${this.#options.schema}".serve_plain($1, $2, $3, $4, $5, $6, null)`;
+    // A pooler would leave a prepared statement on one of its server connections.
+    const name = this.channel && 'holdfast_plain';
+    const text = await this.#query(this.#main, sql, { values, name, isUrgent: true, ...options });
+    if (!text) return undefined;
+    const answer: PlainAnswer = JSON.parse(text);
+    const results = toResults(batch.operations, answer);
+    own.noteAnswer(batch, results, answer.isFlushed);
+    return { answer: { results, notices: answer.notices }, dueMs: answer.dueMs };
+  }
+
+  async #confirm(session: SessionId, ids: readonly ClaimId[]): Promise<Notice[]> {
+    const sql = `select "${this.#options.schema}".confirm_notices($1, $2)::pg_catalog.text as reply`;
+    const connection = this.#listener ?? this.#reserved;
+    const options = { values: [session, ids], name: 'holdfast_confirm' };
+    return JSON.parse((await this.#query(connection, sql, options))!);
   }
 
   #use(session: SessionId): OwnSession | undefined {
@@ -131,25 +194,52 @@ export class PostgresDatabase implements Database {
     return own;
   }
 
+  #hasLiveSession(): boolean {
+    const nowMs = this.clock.now();
+    return [...this.#own.values()].some(({ neededUntilMs }) => nowMs < neededUntilMs);
+  }
+
   async #send<T extends keyof Calls>(
     type: T,
     request: object,
     options?: CallOptions,
   ): Promise<Reply<Calls[T][1]>> {
-    const { main, schema } = this.#options;
-    const isMain = type !== 'renew' && type !== 'follow';
+    const isMain = type !== 'renew';
     const tidy = isMain && this.clock.now() >= this.#tidyAtMs;
     if (tidy) this.#tidyAtMs = this.clock.now() + TIDY_EVERY_MS;
     const values = [
       JSON.stringify({ type, tidy, expire: isMain, lockMs: LOCK_MS_MAX, ...request }),
     ];
     const isUrgent = type === 'open' || type === 'apply' || type === 'renew';
-    const text = await (isMain ? main : this.#reserved)
-      .query(`call "${schema}".serve($1, null)`, { values, isUrgent, ...options })
-      .catch((error: HoldfastError) => Promise.reject(this.#allowForRestore(error)));
+    const text = await this.#query(
+      isMain ? this.#main : this.#reserved,
+      `call "${this.#options.schema}".serve($1, null)`,
+      { values, isUrgent, ...options },
+    );
     const reply = JSON.parse(text!);
     if (reply.answer === null) throw sessionEnded((request as { session: SessionId }).session);
     return reply;
+  }
+
+  async #query(usual: Connection, sql: string, options: QueryOptions): Promise<string | undefined> {
+    const connection = usual.isOpen ? usual : await this.#choose(usual, options.signal);
+    try {
+      return await connection.query(sql, options);
+    } catch (error) {
+      throw this.#allowForRestore(error as HoldfastError);
+    }
+  }
+
+  /** Opens the usual connection of a request. If that fails and the other one is open, returns the other one. */
+  async #choose(usual: Connection, signal?: AbortSignal): Promise<Connection> {
+    const other = usual === this.#main ? this.#reserved : this.#main;
+    try {
+      await usual.open(signal);
+      return usual;
+    } catch (error) {
+      if (other.isOpen) return other;
+      throw this.#allowForRestore(error as HoldfastError);
+    }
   }
 
   /** While a dump is restored, the parts of the schema disappear and come back one by one, and the rights last. */

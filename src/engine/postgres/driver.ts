@@ -21,7 +21,10 @@ export interface PgClient {
   /** A client of `pg-native` has none. */
   readonly connection?: { readonly stream: { destroy(): void } };
   connect(): Promise<unknown>;
-  query(sql: string, values?: readonly string[]): Promise<unknown>;
+  query(
+    sql: string | { name: string; text: string },
+    values?: readonly unknown[],
+  ): Promise<unknown>;
   end(): Promise<void>;
   unref?(): void;
   on(event: 'error' | 'end', listener: () => void): unknown;

@@ -24,15 +24,29 @@ export function toHoldfastError(cause: unknown, isSent: boolean): HoldfastError 
   });
 }
 
+/** Adds the remedy if the server or the role has no connection left. */
+export function explainShortage(error: HoldfastError): HoldfastError {
+  const { code, message, cause } = error;
+  if (sqlState(cause) !== '53300') return error;
+  const advice =
+    'A client needs two connections before it takes a lock, so that it can renew it: raise max_connections or the CONNECTION LIMIT, or make the pools of the application smaller';
+  return new HoldfastError(code, `${message}. ${advice}`, { cause, outcome: 'rejected' });
+}
+
 /** The errors that `apply_or_refuse` catches. */
 export function mayConcernOneOperation({ cause }: HoldfastError): boolean {
   return /^(22|23|54|P0|53100|42501)/.test(sqlState(cause) ?? '');
 }
 
-/** A server that accepts no writes is left too, because a new connection may reach the new primary. */
+/**
+ * A server that accepts no writes is left too, because a new connection may reach the new primary. So is a connection whose
+ * prepared statement is gone, or refers to a procedure that a restore has replaced, which gives an internal error.
+ */
 export function isConnectionUsable(error: unknown): boolean {
   const { severity } = error as { readonly severity?: string };
-  return !/^(FATAL|PANI)/.test(severity ?? '') && !/^(08|57P|25)/.test(sqlState(error) ?? '08');
+  return (
+    !/^(FATAL|PANI)/.test(severity ?? '') && !/^(08|57P|25|26|XX)/.test(sqlState(error) ?? '08')
+  );
 }
 
 /** The SQLSTATE of an error that the server reported. */

@@ -1,6 +1,9 @@
 /** What a batch must lock. The database knows the names of existing claims. */
 import type { ClaimId, Operation } from '../contract.ts';
 
+/** The default of PostgreSQL's `max_locks_per_transaction`. */
+const CLAIMED_NAMES_MAX = 64;
+
 interface Footprint {
   readonly names: readonly string[];
   readonly keys: readonly string[];
@@ -30,4 +33,14 @@ export function findFootprint(operations: readonly Operation[]): Footprint {
     }
   }
   return { names, keys, ids };
+}
+
+/** How many of the operations fit into a batch. Each claimed name takes a place in the server's shared lock table. */
+export function limitClaimedNames(operations: readonly Operation[]): number {
+  let names = 0;
+  for (const [at, operation] of operations.entries()) {
+    if (operation.type === 'claim') names += operation.names.length;
+    if (names > CLAIMED_NAMES_MAX) return at;
+  }
+  return operations.length;
 }

@@ -8,7 +8,7 @@ import { SOURCES } from './sql/gen/sources.ts';
 /** The version of tables and functions. Earlier versions were never released. */
 export const FORMAT = 5;
 const CREATION_MS_MAX = 60_000;
-const TABLES = '{meta,session,deadline,stripe,claim,record,tombstone,follower}';
+const TABLES = '{meta,session,deadline,stripe,claim,record,tombstone,follower,stall}';
 
 interface Facts {
   readonly pid: number;

@@ -203,6 +203,7 @@ begin
 end $$`;
 
 export interface PgBouncer extends Daemon {
+  /** With `/locks` in place of its last part, it leads to the same database through a second pool. */
   readonly url: string;
 }
 
@@ -233,6 +234,7 @@ export async function startPgBouncer(
     [
       '[databases]',
       `* = host=127.0.0.1 port=${postgres.port} user=${role}`,
+      `locks = host=127.0.0.1 port=${postgres.port} user=${role} dbname=postgres`,
       '[pgbouncer]',
       'listen_addr = 127.0.0.1',
       `listen_port = ${port}`,

@@ -25,9 +25,9 @@ create table holdfast.session (
   channel text,
   -- False once a new history has begun.
   is_live boolean not null default true,
-  -- The number and the results of the last batch.
+  -- The number and the results of the last batch. The results of a plain batch are null, and follow from its claims.
   batch bigint not null default 0,
-  results jsonb not null default '[]'
+  results jsonb
 ) with (fillfactor = 50, vacuum_truncate = off);
 
 -- Apart from the session, so that a renewal never waits for a batch.
@@ -97,7 +97,7 @@ create type holdfast.outcome as (answer jsonb, messages jsonb[], names text[], k
 create function holdfast.is_complete() returns boolean language sql stable as $$
   select bool_and(to_regclass('holdfast.' || name) is not null)
   from unnest(array['session_pkey', 'deadline_pkey', 'stripe_pkey', 'claim_pkey', 'record_pkey', 'tombstone_pkey',
-    'follower_pkey']) name
+    'follower_pkey', 'stall_pkey']) name
 $$;
 
 create function holdfast.texts(list jsonb) returns text[] language plpgsql immutable as $$

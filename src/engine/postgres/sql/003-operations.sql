@@ -5,7 +5,7 @@ create function holdfast.notice(c holdfast.claim) returns jsonb language sql sta
     'slot', case when c.state = 'held' then c.slot end))
 $$;
 
--- A message without a notice makes the session read all its claims.
+-- A message without a notice makes the session read all its claims. `publish` sends only the id of a notice.
 create function holdfast.message(receiver text, notice jsonb) returns jsonb language plpgsql as $$
 begin
   return (select jsonb_build_object('channel', channel, 'kind', 'session', 'topic', id, 'notice', notice)
@@ -25,12 +25,14 @@ begin
   return wanted = '"shared"' and held = '"shared"';
 end $$;
 
+-- A transaction may hold a name whose queue is empty.
 create function holdfast.is_free(queue text, wanted jsonb) returns boolean language plpgsql as $$
 declare
   newest text;
 begin
   select state into newest from holdfast.claim where name = queue and state >= 'held' order by state desc limit 1;
-  return not found or (newest = 'held' and holdfast.fits(queue, wanted));
+  if not found then return holdfast.exclude_transactions(queue); end if;
+  return newest = 'held' and holdfast.fits(queue, wanted);
 end $$;
 
 -- The lowest free slot for a permit. Null for other modes.
@@ -42,11 +44,17 @@ begin
 end $$;
 
 -- Grants the name to the oldest waiters, as far as they fit. Returns messages for them.
-create function holdfast.promote(queue text) returns jsonb[] language plpgsql as $$
+-- `is_clear`: no transaction can hold the name, for example because a claim has held it until now. Otherwise a queue
+-- without a holder stays as it is, until `follow_transactions` finds that the transaction has ended.
+create function holdfast.promote(queue text, is_clear boolean) returns jsonb[] language plpgsql as $$
 declare
   c holdfast.claim;
   messages jsonb[];
 begin
+  if not is_clear then
+    perform from holdfast.claim where name = queue and state = 'held' limit 1;
+    if not found then return null; end if;
+  end if;
   loop
     select * into c from holdfast.claim where name = queue and state = 'waiting' order by token limit 1;
     exit when not found or not holdfast.fits(queue, c.mode);
@@ -82,33 +90,17 @@ begin
   return jsonb_build_object('type', 'claimed', 'token', drawn, 'notices', notices);
 end $$;
 
--- The usual claim in one statement: a plain lock with an empty queue. Returns null for all others.
-create function holdfast.claim_if_empty(me text, operation jsonb, drawn bigint) returns jsonb language plpgsql as $$
-declare
-  queue text := operation -> 'names' ->> 0;
-  claim_id bigint := (operation -> 'id')::bigint;
-begin
-  if operation -> 'mode' <> '"exclusive"' or coalesce(operation -> 'names' -> 1, operation -> 'value') is not null then
-    return null;
-  end if;
-  insert into holdfast.claim (name, state, token, session, id, mode, held_since)
-  select queue, 'held', drawn, me, claim_id, '"exclusive"', now()
-  where not exists (select from holdfast.claim where name = queue and state >= 'held');
-  if not found then return null; end if;
-  return format('{"type": "claimed", "token": %s, "notices": [{"id": %s, "name": %s, "state": "held"}]}',
-    drawn, claim_id, operation -> 'names' -> 0);
-end $$;
-
 create function holdfast.apply_release(me text, claim_id bigint) returns jsonb[] language plpgsql as $$
 declare
   queue text;
+  was_held boolean;
   has_waiters boolean;
   messages jsonb[];
 begin
-  for queue, has_waiters in delete from holdfast.claim c where session = me and id = claim_id
-    returning name, (select true from holdfast.claim where name = c.name and state = 'waiting' limit 1)
+  for queue, was_held, has_waiters in delete from holdfast.claim c where session = me and id = claim_id
+    returning name, state = 'held', (select true from holdfast.claim where name = c.name and state = 'waiting' limit 1)
   loop
-    if has_waiters then messages := messages || holdfast.promote(queue); end if;
+    if has_waiters then messages := messages || holdfast.promote(queue, was_held); end if;
   end loop;
   return messages;
 end $$;
@@ -158,8 +150,9 @@ create function holdfast.apply_break(operation jsonb) returns jsonb[] language p
 declare
   c holdfast.claim := holdfast.end_hold(operation -> 'hold', operation ->> 'note');
 begin
+  if operation -> 'hold' -> 'token' = '0' and holdfast.break_transaction(operation -> 'hold') then return '{}'; end if;
   if c.name is null then return null; end if;
-  return holdfast.message(c.session, holdfast.notice(c)) || holdfast.promote(c.name);
+  return holdfast.message(c.session, holdfast.notice(c)) || holdfast.promote(c.name, true);
 end $$;
 
 create function holdfast.apply_write(me text, operation jsonb, drawn bigint) returns jsonb language plpgsql as $$
@@ -192,8 +185,7 @@ declare
   done holdfast.outcome;
 begin
   case operation ->> 'type'
-    when 'claim' then
-      done.answer := coalesce(holdfast.claim_if_empty(me, operation, drawn), holdfast.apply_claim(me, operation, drawn));
+    when 'claim' then done.answer := holdfast.apply_claim(me, operation, drawn);
     when 'release' then done.messages := coalesce(holdfast.apply_release(me, (operation -> 'id')::bigint), '{}');
     when 'proclaim' then done.answer := holdfast.apply_proclaim(me, operation);
     when 'move' then done.messages := holdfast.apply_move(me, operation);

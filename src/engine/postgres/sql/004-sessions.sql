@@ -45,6 +45,7 @@ create function holdfast.end_sessions(ids text[], due timestamptz) returns holdf
 declare
   done holdfast.outcome;
   queue text;
+  was_held boolean;
 begin
   perform from holdfast.session where id = any (ids) order by id for update;
   with ended as (delete from holdfast.deadline where session = any (ids) and (expires < due) is true returning session)
@@ -56,16 +57,26 @@ begin
   if done.names || done.keys = '{}' then return done; end if;
 
   perform holdfast.lock_stripes(done.names || done.keys, 0, 0);
-  delete from holdfast.claim where session = any (ids);
   with deleted as (delete from holdfast.record where session = any (ids) and session is not null returning key)
   insert into holdfast.tombstone (key) select key from deleted;
-  foreach queue in array done.names loop done.messages := done.messages || holdfast.promote(queue); end loop;
+  for queue, was_held in with deleted as (delete from holdfast.claim where session = any (ids) returning name, state)
+    select name, bool_or(state = 'held') from deleted group by name
+  loop
+    done.messages := done.messages || holdfast.promote(queue, was_held);
+  end loop;
   return done;
 end $$;
 
 create function holdfast.claims_of(me text) returns jsonb language plpgsql stable as $$
 begin
   return to_jsonb(array(select holdfast.notice(c) from holdfast.claim c where session = me));
+end $$;
+
+-- Not `id = any (...)`: if that is planned for an empty table, it reads all claims of the session.
+create function holdfast.names_of(me text, ids jsonb) returns text[] language plpgsql stable as $$
+begin
+  return array(select name from (select jsonb_array_elements(ids)::bigint) listed (wanted),
+    lateral (select name from holdfast.claim where session = me and id = wanted offset 0) c);
 end $$;
 
 -- The request lists the `names`, `keys` and claim `ids` that the operations touch, so that all are locked at once.
@@ -92,15 +103,12 @@ begin
   if number = known.batch then
     -- The first commit may have been cut short while it waited for a synchronous standby. This one waits again.
     update holdfast.session set batch = number where id = me;
-    done.answer := jsonb_build_object('results', known.results, 'notices', holdfast.claims_of(me));
+    done.answer := jsonb_build_object('results', coalesce(known.results, holdfast.rebuild_results(me, operations)),
+      'notices', holdfast.claims_of(me));
     return done;
   end if;
 
-  -- Not `id = any (...)`: if that is planned for an empty table, it reads all claims of the session.
-  if request -> 'ids' <> '[]' then
-    done.names := done.names || array(select name from (select jsonb_array_elements(request -> 'ids')::bigint) listed (wanted),
-      lateral (select name from holdfast.claim where session = me and id = wanted offset 0) c);
-  end if;
+  if request -> 'ids' <> '[]' then done.names := done.names || holdfast.names_of(me, request -> 'ids'); end if;
   base := holdfast.lock_stripes(done.names || done.keys, jsonb_array_length(operations), floor);
 
   for i in 1 .. jsonb_array_length(operations) loop

@@ -22,6 +22,16 @@ begin
       from jsonb_array_elements_text(names) queue));
 end $$;
 
+-- Any role can send a notification, so a client believes only what it reads here. Clients call this without `serve`.
+create function holdfast.confirm_notices(me text, ids bigint[]) returns jsonb language plpgsql stable
+set search_path = pg_catalog, pg_temp set plan_cache_mode = force_generic_plan
+set enable_seqscan = off set enable_bitmapscan = off as $$
+begin
+  return to_jsonb(array(select holdfast.notice(c) from unnest(ids) wanted,
+    lateral (select * from holdfast.claim where session = me and id = wanted offset 0) c
+    where state <> 'waiting' and exists (select from holdfast.session where id = me and is_live)));
+end $$;
+
 create function holdfast.read_claims(queue text, wanted text, has_ttl boolean) returns jsonb language plpgsql stable as $$
 begin
   return to_jsonb(array(
@@ -42,6 +52,16 @@ begin
     'hasMore', cardinality(items) > size);
 end $$;
 
+create function holdfast.read_queue(queue text, has_waiters boolean) returns jsonb language plpgsql stable as $$
+declare
+  holders jsonb := holdfast.read_claims(queue, 'held', true);
+begin
+  if holders = '[]' then holders := holdfast.read_transaction(queue); end if;
+  return jsonb_build_object('name', queue, 'holders', holders,
+    'waiters', case when has_waiters then holdfast.read_claims(queue, 'waiting', false) else '[]' end);
+end $$;
+
+-- PostgreSQL has only a hash of a name that a transaction holds. So a page has such a name only if a claim waits for it.
 create function holdfast.read_queues(query jsonb) returns jsonb language plpgsql stable as $$
 declare
   prefix text collate "C" := query ->> 'prefix';
@@ -49,14 +69,19 @@ declare
 begin
   if prefix is null then
     names := array(select queue from jsonb_array_elements_text(query -> 'exactly') queue
-      where exists (select from holdfast.claim where name = queue and state = 'held' offset 0));
+      where exists (select from holdfast.claim where name = queue and state >= 'held' offset 0)
+        or holdfast.read_transaction(queue) <> '[]');
   else
     names := array(select distinct name from holdfast.claim
-      where name >= greatest(prefix, query ->> 'after' || chr(1)) and name < holdfast.prefix_end(prefix) and state = 'held'
+      where name >= greatest(prefix, query ->> 'after' || chr(1)) and name < holdfast.prefix_end(prefix) and state >= 'held'
       order by name limit (query ->> 'limit')::bigint + 1);
   end if;
-  return holdfast.page(array(select jsonb_build_object('name', name, 'holders', holdfast.read_claims(name, 'held', true),
-    'waiters', holdfast.read_claims(name, 'waiting', false)) from unnest(names) name), query);
+  -- A transaction may have ended since its name was chosen.
+  return holdfast.page(array(select item
+    from (select name, holdfast.read_queue(name, query -> 'needsWaiters' is distinct from 'false') item
+      from unnest(names) name offset 0) listed
+    where item -> 'holders' <> '[]' or exists (select from holdfast.claim c where c.name = listed.name and state = 'waiting' offset 0)
+  ), query);
 end $$;
 
 create function holdfast.read_records(query jsonb) returns jsonb language plpgsql stable as $$

@@ -10,6 +10,9 @@ begin
     where renewed > (select clock_timestamp() + interval '1 s') for update skip locked));
   delete from holdfast.follower
   where ctid = any (array(select ctid from holdfast.follower where expires < now() for update skip locked));
+  delete from holdfast.stall
+  where ctid = any (array(select ctid from holdfast.stall s where not exists (select from pg_stat_get_activity(s.pid) offset 0)
+    for update skip locked));
   if (select at from holdfast.tombstone order by xid limit 1) < now() - interval '2 min' then
     perform from holdfast.meta for update skip locked;
     if not found then return; end if;
@@ -36,6 +39,8 @@ begin
       done := holdfast.end_sessions(array[request ->> 'session'], 'infinity');
       done.answer := 'true';
     when 'follow' then
+      -- A plain batch looks for followers before its commit, under this stripe.
+      if request ->> 'kind' = 'holders' then perform holdfast.lock_stripes(array[request ->> 'topic'], 0, 0); end if;
       insert into holdfast.follower values (request ->> 'kind', request ->> 'topic', request ->> 'channel', now() + interval '1 min')
       on conflict (kind, topic, channel) do update set expires = excluded.expires;
       done.answer := 'true';
@@ -44,6 +49,21 @@ begin
       done.answer := holdfast.status();
   end case;
   return done;
+end $$;
+
+-- Makes the commit of this transaction wait for the disk and the synchronous standby, whatever the settings are.
+create function holdfast.require_flush() returns boolean language plpgsql as $$
+declare
+  setting text;
+begin
+  if current_setting('synchronous_commit') not in ('on', 'remote_apply') then
+    setting := set_config('synchronous_commit', 'on', true);
+  end if;
+  -- Only a warning tells the client that the commit's wait for the synchronous standby was cancelled.
+  if current_setting('client_min_messages') = 'error' then
+    setting := set_config('client_min_messages', 'warning', true);
+  end if;
+  return true;
 end $$;
 
 -- One transaction: the request, or work that must be committed before it, which has no answer.
@@ -57,17 +77,12 @@ declare
   is_checked boolean;
   floor bigint;
   due timestamptz;
+  unheld text[];
 begin
   if current_setting('transaction_read_only') = 'on' then
     raise read_only_sql_transaction using message = 'it is a standby, or read-only';
   end if;
-  if current_setting('synchronous_commit') not in ('on', 'remote_apply') then
-    setting := set_config('synchronous_commit', 'on', true);
-  end if;
-  -- Only a warning tells the client that the commit's wait for the synchronous standby was cancelled.
-  if current_setting('client_min_messages') = 'error' then
-    setting := set_config('client_min_messages', 'warning', true);
-  end if;
+  setting := holdfast.require_flush();
   select checked_start = pg_postmaster_start_time() and checked_table = tableoid and incarnation <> '', m.floor,
     (select expires from holdfast.deadline order by expires limit 1)
   into is_checked, floor, due from holdfast.meta m;
@@ -79,9 +94,18 @@ begin
   elsif due < now() and request -> 'expire' = 'true' then
     done := holdfast.end_sessions(
       array(select session from holdfast.deadline where expires < now() order by expires limit 64), now());
+  elsif request -> 'unflushed' is not null and holdfast.has_lost_releases(request) then
+    done := holdfast.repeat_releases(request);
   else
+    if request ->> 'type' = 'notices' then unheld := holdfast.find_unheld(request); end if;
+    if unheld <> '{}' then
+      done := holdfast.follow_transactions(unheld);
+      if done.names <> '{}' then return done; end if;
+    end if;
     done := holdfast.dispatch(request, floor);
-    -- Waiters and followers come back when a session can expire.
+    if request ->> 'type' = 'apply' then unheld := holdfast.find_unheld(request); end if;
+    -- Waiters and followers come back when a session can expire, or a transaction may have ended.
+    if unheld <> '{}' then due := least(due, holdfast.next_poll(unheld)); end if;
     done.answer := jsonb_build_object('answer', done.answer, 'dueMs', date_part('epoch', due - clock_timestamp()) * 1000);
   end if;
   return done;
@@ -98,8 +122,8 @@ declare
 begin
   foreach message in array coalesce(done.messages, '{}') loop
     continue when message ->> 'channel' is null;
-    if octet_length(message::text) >= 8000 then message := message - 'notice'; end if;
-    perform pg_notify(message ->> 'channel', message::text);
+    perform pg_notify(message ->> 'channel', json_build_object('kind', message -> 'kind', 'topic', message -> 'topic',
+      'id', message -> 'notice' -> 'id')::text);
   end loop;
   -- Most names have no followers, and this is cheaper than the join.
   if done.names <> '{}' then select true into is_followed from holdfast.follower where kind = 'holders'; end if;

@@ -1,0 +1,51 @@
+/**
+ * Turns notifications into notices. A role that can read the tables knows the channels, and any role may notify. So a
+ * notification only names a claim, and the state of that claim is read. The database could keep no secret from such a role.
+ */
+import { parseObject } from '../../base/text.ts';
+import type { ClaimId, Notice, SessionId } from '../contract.ts';
+import type { Address } from '../database/protocol.ts';
+import type { Subscriptions } from '../database/subscriptions.ts';
+
+/** If more claims wait for their read, the session reads all of its claims. */
+const PENDING_MAX = 1_000;
+
+type Read = (session: SessionId, ids: readonly ClaimId[]) => Promise<Notice[]>;
+
+export class Confirmations {
+  readonly #subscriptions: Subscriptions;
+  readonly #read: Read;
+  /** For each session with a read on its way, the claims for its next read. */
+  readonly #pending = new Map<SessionId, ClaimId[]>();
+
+  constructor(subscriptions: Subscriptions, read: Read) {
+    this.#subscriptions = subscriptions;
+    this.#read = read;
+  }
+
+  /** A notification without an address announces a new history. */
+  onNotification(payload: string): void {
+    const { kind, topic, id } = (parseObject(payload) ?? {}) as Partial<Address & { id: ClaimId }>;
+    if (typeof kind !== 'string' || typeof topic !== 'string') this.#subscriptions.markAllStale();
+    else if (kind === 'session' && Number.isSafeInteger(id)) this.#add(topic, id!);
+    else this.#subscriptions.tell({ kind, topic }, 'stale');
+  }
+
+  #add(session: SessionId, id: ClaimId): void {
+    const address = { kind: 'session', topic: session } as const;
+    if (!this.#subscriptions.has(address)) return;
+    const pending = this.#pending.get(session);
+    if (!pending) void this.#confirm(address, [id]);
+    else if (pending.length < PENDING_MAX) pending.push(id);
+    else this.#subscriptions.tell(address, 'stale');
+  }
+
+  async #confirm(address: Address, pending: ClaimId[]): Promise<void> {
+    this.#pending.set(address.topic, pending);
+    while (pending.length > 0) {
+      const notices = await this.#read(address.topic, pending.splice(0)).catch(() => undefined);
+      this.#subscriptions.tell(address, notices ? { notices } : 'stale');
+    }
+    this.#pending.delete(address.topic);
+  }
+}

@@ -1,0 +1,103 @@
+/** What the opener of a session knows of it, and the client's side of the short path in `sql/010-plain-batches.sql`. */
+import type {
+  Batch,
+  ClaimId,
+  ClaimOperation,
+  Notice,
+  Operation,
+  Result,
+  SessionRequest,
+} from '../contract.ts';
+
+export const LOCK_MS_MAX = 1_000;
+/** Notifications carry only so many characters of a name. The short path takes no name that they would cut. */
+export const TOPIC_LENGTH = 256;
+
+/** The answer of `serve_plain`. */
+export interface PlainAnswer {
+  readonly tokens: readonly number[];
+  readonly notices: Notice[];
+  readonly isFlushed: boolean;
+  readonly dueMs: number;
+}
+
+export class OwnSession {
+  readonly ttlMs: number;
+  /** The session needs its connections until this time, unless it is renewed. */
+  neededUntilMs = Number.NEGATIVE_INFINITY;
+  /** The longest wait for a lock in the database. */
+  readonly #lockMs: number;
+  /** The names of the claims that the short path can release. */
+  readonly #names = new Map<ClaimId, string>();
+  /** The number of the last batch that was answered and flushed. */
+  #answered = 0;
+  /** The last batch that was answered since, and all claims that were released since. */
+  #unflushed: { number: number; readonly ids: ClaimId[] } | undefined;
+
+  constructor({ ttlMs }: SessionRequest) {
+    this.ttlMs = ttlMs;
+    // The client repeats a request after a quarter of the TTL. The first copy must have stopped waiting by then.
+    this.#lockMs = Math.ceil(Math.min(LOCK_MS_MAX, ttlMs / 5));
+  }
+
+  /** For each request of the general path. The database learns from them whether it has lost batches. */
+  get fields(): object {
+    return { lockMs: this.#lockMs, answered: this.#answered, unflushed: this.#unflushed };
+  }
+
+  /** The arguments of `serve_plain`, if the batch is plain. */
+  toPlain({ session, number, operations }: Batch): unknown[] | undefined {
+    let kinds = '';
+    const ids: ClaimId[] = [];
+    const names: string[] = [];
+    for (const operation of operations) {
+      if (operation.type === 'release' && this.#names.has(operation.id)) {
+        kinds += 'r';
+        names.push(this.#names.get(operation.id)!);
+      } else if (operation.type === 'claim' && isPlain(operation)) {
+        kinds += operation.wait ? 'w' : 't';
+        names.push(operation.names[0]!);
+      } else return undefined;
+      ids.push(operation.id);
+    }
+    return kinds ? [session, number, this.#lockMs, kinds, ids, names] : undefined;
+  }
+
+  /** Does nothing for the answer to a second copy. */
+  noteAnswer({ number, operations }: Batch, results: readonly Result[], isFlushed: boolean): void {
+    if (number <= (this.#unflushed?.number ?? this.#answered)) return;
+    if (isFlushed) this.#answered = number;
+    this.#unflushed = isFlushed ? undefined : { number, ids: this.#unflushed?.ids ?? [] };
+    for (const [at, operation] of operations.entries()) {
+      if (operation.type === 'release') {
+        this.#names.delete(operation.id);
+        this.#unflushed?.ids.push(operation.id);
+      } else if (
+        operation.type === 'claim' &&
+        isPlain(operation) &&
+        results[at]?.type === 'claimed'
+      )
+        this.#names.set(operation.id, operation.names[0]!);
+    }
+  }
+}
+
+export function toResults(operations: readonly Operation[], { tokens }: PlainAnswer): Result[] {
+  return operations.map((operation, at): Result => {
+    const token = tokens[at]!;
+    if (operation.type !== 'claim') return { type: 'done' };
+    if (token === 0) return { type: 'busy' };
+    if (token < 0) return { type: 'claimed', token: -token, notices: [] };
+    const notice = { id: operation.id, name: operation.names[0]!, state: 'held' } as const;
+    return { type: 'claimed', token, notices: [notice] };
+  });
+}
+
+function isPlain({ mode, names, value }: ClaimOperation): boolean {
+  return (
+    mode === 'exclusive' &&
+    value === undefined &&
+    names.length === 1 &&
+    names[0]!.length < TOPIC_LENGTH
+  );
+}

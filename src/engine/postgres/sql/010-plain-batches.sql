@@ -1,0 +1,135 @@
+-- The short path. A plain batch has only exclusive claims of one name without a value, and releases of such claims.
+-- It costs three statements, and one more for each operation. `own-session.ts` is the client's side.
+
+-- Like `outcome`. The reply is JSON, which is quicker to write as text.
+create type holdfast.plain_outcome as (reply text, messages jsonb[], names text[]);
+
+-- `kinds` has a letter for each operation: r releases, w claims and waits, t tries. A null reply sends the client to the
+-- general path, and nothing has changed then. That path handles repeats, expiry, new histories and lost releases.
+-- `tokens` has the token of each claim that holds its name, the negative token of one that waits, and otherwise 0.
+create function holdfast.apply_plain(me text, number bigint, lock_ms text, kinds text, ids bigint[], names text[])
+returns holdfast.plain_outcome language plpgsql
+set search_path = pg_catalog, pg_temp set plan_cache_mode = force_generic_plan
+set enable_seqscan = off set enable_bitmapscan = off set jit = off as $$
+declare
+  setting text := set_config('lock_timeout', lock_ms, true);
+  done holdfast.plain_outcome;
+  floor bigint;
+  due timestamptz;
+  drawn bigint;
+  queue text;
+  was_held boolean;
+  has_holder boolean;
+  has_waiters boolean;
+  is_followed boolean;
+  message jsonb;
+  tokens bigint[];
+  notices jsonb[];
+  is_flushed boolean;
+begin
+  select m.floor, (select expires from holdfast.deadline order by expires limit 1) into floor, due from holdfast.meta m
+  where checked_start = pg_postmaster_start_time() and checked_table = tableoid and incarnation <> '';
+  if (due >= now()) is not true then return done; end if;
+  update holdfast.session set batch = number, results = null where id = me and batch = number - 1 and is_live;
+  if not found then return done; end if;
+  drawn := holdfast.lock_stripes(names, cardinality(names), floor);
+
+  for i in 1 .. cardinality(names) loop
+    queue := names[i];
+    if substr(kinds, i, 1) = 'r' then
+      delete from holdfast.claim where session = me and id = ids[i]
+      returning state = 'held', exists (select from holdfast.claim where name = queue and state = 'waiting'),
+        exists (select from holdfast.follower where kind = 'holders' and topic = queue)
+      into was_held, has_waiters, is_followed;
+      tokens[i] := 0;
+      if has_waiters then
+        foreach message in array coalesce(holdfast.promote(queue, was_held), '{}') loop
+          is_flushed := true;
+          if message ->> 'topic' = me then
+            notices := notices || (message -> 'notice');
+          elsif message ->> 'channel' is not null then
+            done.messages := done.messages || message;
+          end if;
+        end loop;
+      end if;
+    else
+      -- A late copy of a try that was busy must do nothing either, so each claim is flushed.
+      is_flushed := true;
+      insert into holdfast.claim (name, state, token, session, id, mode, held_since)
+      select queue, 'held', drawn + i, me, ids[i], '"exclusive"', now()
+      where not exists (select from holdfast.claim where name = queue and state >= 'held')
+        and pg_try_advisory_xact_lock_shared(holdfast.advisory_key(queue))
+      returning exists (select from holdfast.follower where kind = 'holders' and topic = queue) into is_followed;
+      if found then
+        tokens[i] := drawn + i;
+      elsif substr(kinds, i, 1) = 'w' then
+        insert into holdfast.claim (name, state, token, session, id, mode)
+        values (queue, 'waiting', drawn + i, me, ids[i], '"exclusive"')
+        returning exists (select from holdfast.claim where name = queue and state = 'held') into has_holder;
+        tokens[i] := -(drawn + i);
+        if not has_holder then due := least(due, holdfast.next_poll(array[queue])); end if;
+      else
+        perform holdfast.end_if_stalled(queue) where not exists (select from holdfast.claim where name = queue and state >= 'held');
+        tokens[i] := 0;
+      end if;
+    end if;
+    if is_followed then done.names := done.names || queue; end if;
+  end loop;
+
+  if is_flushed then setting := holdfast.require_flush(); else setting := set_config('synchronous_commit', 'off', true); end if;
+  done.reply := format('{"tokens": [%s], "notices": [%s], "isFlushed": %s, "dueMs": %s}', array_to_string(tokens, ','),
+    array_to_string(notices, ','), (is_flushed is true)::text, (date_part('epoch', due - clock_timestamp()) * 1000)::bigint);
+  return done;
+end $$;
+
+-- Like `serve`, it qualifies all names.
+create procedure holdfast.serve_plain(me text, number bigint, lock_ms text, kinds text, ids bigint[], names text[],
+  inout reply text) language plpgsql as $$
+declare
+  done holdfast.plain_outcome;
+begin
+  if pg_catalog.current_setting('transaction_isolation') operator(pg_catalog.<>) 'read committed' then
+    commit;
+    set transaction isolation level read committed;
+  end if;
+  done := holdfast.apply_plain(me, number, lock_ms, kinds, ids, names);
+  reply := done.reply;
+  if done.messages is not null or done.names is not null then
+    commit;
+    perform holdfast.publish(row(null, done.messages, done.names, null));
+  end if;
+end $$;
+
+-- The results of a plain batch, for its repeat. Only a later batch of the session removes one of its claims.
+create function holdfast.rebuild_results(me text, operations jsonb) returns jsonb language plpgsql stable as $$
+begin
+  return to_jsonb(array(select case when operation ->> 'type' = 'release' then '{"type": "done"}' else coalesce(
+    (select jsonb_build_object('type', 'claimed', 'token', token,
+        'notices', case when state = 'waiting' then '[]' else jsonb_build_array(holdfast.notice(c)) end)
+      from holdfast.claim c where session = me and id = (operation -> 'id')::bigint), '{"type": "busy"}') end
+    from jsonb_array_elements(operations) operation));
+end $$;
+
+-- A crash may have undone the batches after `answered`, which only released the claims with the `unflushed` ids.
+create function holdfast.has_lost_releases(request jsonb) returns boolean language plpgsql stable as $$
+begin
+  return exists (select from holdfast.session where id = request ->> 'session' and is_live
+    and batch >= (request -> 'answered')::bigint and batch < (request -> 'unflushed' -> 'number')::bigint);
+end $$;
+
+create function holdfast.repeat_releases(request jsonb) returns holdfast.outcome language plpgsql as $$
+declare
+  me text := request ->> 'session';
+  number bigint := (request -> 'unflushed' -> 'number')::bigint;
+  done holdfast.outcome;
+  claim_id bigint;
+begin
+  update holdfast.session set batch = number, results = null where id = me and is_live and batch < number;
+  if not found then return done; end if;
+  done.names := holdfast.names_of(me, request -> 'unflushed' -> 'ids');
+  perform holdfast.lock_stripes(done.names, 0, 0);
+  for claim_id in select jsonb_array_elements(request -> 'unflushed' -> 'ids')::bigint loop
+    done.messages := done.messages || holdfast.apply_release(me, claim_id);
+  end loop;
+  return done;
+end $$;
