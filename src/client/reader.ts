@@ -43,14 +43,17 @@ export class Reader {
   async glanceAt(
     names: readonly string[],
     closed: AbortSignal,
+    needsWaiters = true,
   ): Promise<readonly Queue[] | undefined> {
     const read = () =>
       this.#requests.once(
-        (attempt) => this.#engine.queues({ exactly: names }, attempt),
+        (attempt) => this.#engine.queues({ exactly: names, needsWaiters }, attempt),
         ANSWER_MS_MAX,
         closed,
       );
-    return (await this.#glances.get(names.join('\0'), read).catch(() => undefined))?.items;
+    return (
+      await this.#glances.get([needsWaiters, ...names].join('\0'), read).catch(() => undefined)
+    )?.items;
   }
 
   async records(query: Query, signal: AbortSignal): Promise<Page<StoredRecord>> {

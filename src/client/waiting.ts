@@ -53,12 +53,13 @@ export function reportWait(context: ClientContext, wait: Wait, claim: OwnClaim):
     tell(wait.onWait, position);
   };
   const cancelLog = clock.wakeAt(sinceMs + LONG_WAIT_MS, async () => {
-    const position = await findPosition(context, claim);
+    // In a long queue every waiter gets here, and reading the whole queue for each would slow all hand-overs.
+    const position = await findPosition(context, claim, false);
     if (!isOver) logWait(context, wait, position, Math.round(clock.now() - sinceMs));
   });
   const lookAtMs = (wait.untilMs ?? sinceMs) - LAST_LOOK_MS;
   const look = async (): Promise<void> => {
-    claim.lastSeenHolder = (await findPosition(context, claim))?.holder;
+    claim.lastSeenHolder = (await findPosition(context, claim, false))?.holder;
   };
   const cancelLook = lookAtMs > sinceMs ? clock.wakeAt(lookAtMs, look) : undefined;
   if (wait.onWait) void report();
@@ -70,14 +71,18 @@ export function reportWait(context: ClientContext, wait: Wait, claim: OwnClaim):
   };
 }
 
-/** The position in the first queue that has older claims. Without a token, all are older. Undefined if the read fails. */
+/**
+ * The position in the first queue that has older claims. Without a token, all are older. Undefined if the read fails.
+ * Without `needsWaiters`, only its holder is right.
+ */
 export async function findPosition(
   { reader, closed }: ClientContext,
   { names, token }: Pick<OwnClaim, 'names' | 'token'>,
+  needsWaiters = true,
 ): Promise<WaitReport | undefined> {
   const isOlder = (claim: Claim): boolean => token === 0 || claim.token < token;
   // After a loss of data, an engine may grant nothing for a time. A queue then has only waiters.
-  const queue = (await reader.glanceAt(names, closed))?.find(
+  const queue = (await reader.glanceAt(names, closed, needsWaiters))?.find(
     ({ holders }) => holders.length === 0 || holders.some(isOlder),
   );
   return (
