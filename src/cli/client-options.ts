@@ -47,8 +47,9 @@ export function openClient(
     ttl: values.ttl ?? TTL,
     wait: values.try ? undefined : wait,
     drift: DRIFT,
-    log: (level, message) => {
-      if (level !== 'debug') printInBackground(`holdfast: ${message}`);
+    log: (level, message, { isAboutSetup }) => {
+      // A command may run every minute, so `holdfast doctor` reports the setup instead.
+      if (level !== 'debug' && !isAboutSetup) printInBackground(`holdfast: ${message}`);
     },
     ...options,
   });

@@ -62,9 +62,10 @@ async function checkConnection(connection: Connection, grant: FreshGrant): Promi
 
 function checkPooler(isDirect: boolean): Finding {
   if (isDirect) return ok('pooler', 'the connection is direct');
-  const text = 'there is a pooler such as PgBouncer. Locks work, but waiting programs poll';
+  const text =
+    'there is a pooler such as PgBouncer. Waiting programs poll, and locks are lost if long transactions use all of its server connections';
   const advice =
-    'for a quicker hand-over, give Holdfast the URL of the server itself: a client needs two connections';
+    'give Holdfast the URL of the server itself, or a pool of its own in the pooler: a client needs two connections';
   return warning('pooler', text, advice);
 }
 
