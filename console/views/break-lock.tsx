@@ -1,7 +1,7 @@
 /** The form that takes a lock from a holder. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
-import { claimantName } from '../../src/client/report/describe-queue.ts';
+import { claimantName, displayToken } from '../../src/client/report/describe-queue.ts';
 import type { Claim, Queue } from '../../src/engine/contract.ts';
 import { useAction } from '../actions.tsx';
 import { act } from '../api.ts';
@@ -45,7 +45,7 @@ export function BreakLock({ name, holders }: Omit<Queue, 'waiters'>): JSX.Elemen
       <select name="holder" aria-label="Holder">
         {offered.value.map((claim, at) => (
           <option key={claim.token} value={at}>
-            {claimantName(claim)}, token {claim.token}
+            {claimantName(claim)}, token {displayToken(claim)}
           </option>
         ))}
       </select>

@@ -123,7 +123,7 @@ function ClaimCard(props: {
       {isServer.value ? (
         <a href={linkTo('leases', parseSessionId(claim.session).lease.toString(16))}>{ttl}</a>
       ) : (
-        holds && ttl
+        holds && claim.token > 0 && ttl
       )}
       {claim.value && <code>{claim.value}</code>}
       {holds && <Awaited name={name} claim={claim} />}

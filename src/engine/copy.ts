@@ -144,8 +144,10 @@ async function copyHolders(from: Engine, to: Engine): Promise<number> {
     // Only this kind of query tells how long the sessions last.
     const { items } = await from.queues({ exactly: page.map(({ name }) => name) });
     for (const { name, holders } of items) {
-      for (const holder of holders) await copyHolder(to, name, holder);
-      count += holders.length;
+      // A transaction that holds a name has no token, and no session to copy.
+      const claims = holders.filter(({ token }) => token > 0);
+      for (const holder of claims) await copyHolder(to, name, holder);
+      count += claims.length;
     }
   }
   return count;

@@ -79,7 +79,8 @@ const ACTIONS: Readonly<Record<Action, Route>> = {
       throw invalidArgument('give a reason, and the generation of the hold');
     const hold = {
       name: checkLockName(call),
-      token: parseToken(query.get('token')),
+      // A transaction that holds a name has no token.
+      token: query.get('token') === '0' ? 0 : parseToken(query.get('token')),
       generation: Number(generation),
     };
     return breakHold(hf.context, { ...hold, reason, by: 'the console' }, signal);

@@ -1,4 +1,9 @@
-import { claimantName, displayName, kindOf } from '../../client/report/describe-queue.ts';
+import {
+  claimantName,
+  displayName,
+  displayToken,
+  kindOf,
+} from '../../client/report/describe-queue.ts';
 import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';
@@ -20,7 +25,7 @@ export const command = new Command('ls')
       const rows = queues.map((queue) => [
         displayName(queue.name),
         kindOf(queue),
-        queue.holders.map(({ token }) => token).join(' ') || '-',
+        queue.holders.map(displayToken).join(' ') || '-',
         queue.holders.map(claimantName).join(', ') || 'none',
         String(queue.waiters.length),
       ]);

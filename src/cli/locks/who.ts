@@ -1,6 +1,6 @@
 /** `holdfast who`: shows the holder of a lock, and the clients that wait for it. */
 
-import { claimantName } from '../../client/report/describe-queue.ts';
+import { claimantName, displayToken } from '../../client/report/describe-queue.ts';
 import type { Claim } from '../../engine/contract.ts';
 import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
@@ -36,5 +36,5 @@ The exit code is ${EXIT.free} if the lock is free.`)
 function row(state: string, claim: Claim): string[] {
   const atMs = claim.heldSinceMs ?? claim.sinceMs;
   const since = atMs === undefined ? '' : new Date(atMs).toISOString();
-  return [state, String(claim.token), since, claimantName(claim), claim.value ?? ''];
+  return [state, displayToken(claim), since, claimantName(claim), claim.value ?? ''];
 }

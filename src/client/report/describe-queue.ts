@@ -26,3 +26,8 @@ export function claimantName({ holder, host, pid, value, session }: Claim): stri
   if (holder === undefined) return value || `session ${session}`;
   return !host || !pid || holder.includes(String(pid)) ? holder : `${holder} (${host} ${pid})`;
 }
+
+/** A transaction that holds a name has no token. */
+export function displayToken({ token }: Claim): string {
+  return token === 0 ? '-' : String(token);
+}
