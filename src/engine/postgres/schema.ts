@@ -9,7 +9,7 @@ import { sqlState } from './faults.ts';
 import { SOURCES } from './sql/gen/sources.ts';
 
 const CREATION_MS_MAX = 60_000;
-const TABLES = '{meta,session,deadline,stripe,claim,record,tombstone,follower}';
+const TABLES = '{meta,session,deadline,stripe,claim,record,tombstone,follower,stall}';
 
 interface Facts {
   readonly pid: number;

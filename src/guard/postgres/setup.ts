@@ -55,9 +55,9 @@ async function changeProtection(client: PostgresClient, change: string): Promise
 export async function prepareDatabase(driver: Driver, clock: Clock): Promise<void> {
   await ensureInstalled(driver, clock);
   await runStatements(driver, clock, async (query) => {
-    const problem = await query('select holdfast_guard.create_floor(), holdfast_guard.probe() as answer').catch(
-      adviseMigration('this role may not show grants'),
-    );
+    const problem = await query(
+      'select holdfast_guard.create_floor(), holdfast_guard.probe() as answer',
+    ).catch(adviseMigration('this role may not show grants'));
     if (problem) throw new HoldfastError('unsupported', problem);
   });
 }

@@ -3,12 +3,12 @@
  * no lease or token. It yields to the name's queue, so it still excludes leases (`sql/004-transaction-locks.sql`).
  */
 import { abortable } from '../../base/abort.ts';
-import { SERVER_ID } from '../../postgres/facts.ts';
 import type { ClientContext } from '../../client/context.ts';
 import type { EngineLocation } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type Key, lockKey, refuseDeadlock } from '../../model/nesting.ts';
 import type { TimeLimit } from '../../model/time-limit.ts';
+import { SERVER_ID } from '../../postgres/facts.ts';
 import { databaseError, findServerError } from './errors.ts';
 import type { FencedDatabase } from './fenced-database.ts';
 import type { GuardedTransaction } from './guarded-transaction.ts';
