@@ -79,6 +79,8 @@ export interface Engine extends AsyncDisposable {
 export interface EngineLocation {
   readonly authority: string;
   readonly schema: string;
+  /** The role of its connections, quoted for SQL. */
+  readonly role: string;
   /** Identifies the database and the present run of its server. */
   readonly server: string;
 }

@@ -9,6 +9,7 @@ import { SERVER_ID } from '../../postgres/facts.ts';
 import {
   type Batch,
   type ClaimId,
+  type EngineLocation,
   type Notice,
   type Properties,
   type SessionId,
@@ -125,9 +126,10 @@ export class PostgresDatabase implements Database {
     return this.#listening;
   }
 
-  async locate(): Promise<{ schema: string; server: string }> {
-    const { main, schema } = this.#options;
-    return { schema, server: (await main.query(`select ${SERVER_ID} as reply`))! };
+  async locate(): Promise<Omit<EngineLocation, 'authority'>> {
+    const { schema, role } = this.#options;
+    const server = await this.#query(this.#main, `select ${SERVER_ID} as reply`, {});
+    return { schema, role, server: server! };
   }
 
   close(): void {

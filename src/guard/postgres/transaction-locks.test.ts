@@ -8,6 +8,7 @@ import { openPool } from '../../../test/support/orms/database.ts';
 import { hasPostgres, startClient, usePostgres } from '../../../test/support/postgres-engine.ts';
 import type { ClientOptions } from '../../client/client.ts';
 import { copy } from '../../engine/copy.ts';
+import { grantsSql } from '../../engine/postgres/schema.ts';
 import { guardPostgres, type PostgresGuardOptions } from './index.ts';
 
 const STALE = { code: 'stale', outcome: 'rejected' };
@@ -221,6 +222,17 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     const url = await createDatabase();
     await sql(`alter database d${count} set default_transaction_isolation = 'repeatable read'`);
     const { hf, db } = await openWithEngine(url);
+    await db.withLock('a', async () =>
+      expect((await hf.lock('a').inspect()).holder?.token).toBeGreaterThan(0),
+    );
+  });
+
+  it('are not taken if the role of the engine could not end them', async () => {
+    const url = await createDatabase();
+    const { pool } = await openWithEngine(url);
+    await pool.query(`create role locks login; ${grantsSql('holdfast', 'locks')}`);
+    const hf = await startClient(url.replace('postgres@', 'locks@'));
+    const { db } = await open(url, { hf });
     await db.withLock('a', async () =>
       expect((await hf.lock('a').inspect()).holder?.token).toBeGreaterThan(0),
     );

@@ -186,15 +186,16 @@ export class TransactionLocks {
     const { engine, namespace } = this.#context;
     const location = await engine.locate?.();
     if (!location) return await this.#refuseCopy((await engine.status()).authority);
-    const { schema, authority, server } = location;
+    const { schema, authority, role, server } = location;
     // A copy of a database has the same authority, so only the running server can tell the two apart.
     if ((await this.#database.query(`select ${SERVER_ID} as answer`)) !== server) {
       const hasRestarted = (await engine.locate!())!.server !== server;
       return await (hasRestarted ? this.#pin() : this.#refuseCopy(authority));
     }
-    const answer = await this.#database.query(
-      `select ${call('pin_engine', namespace, schema, authority)}::text as answer`,
-    );
+    // The engine ends a transaction lock whose process is paused within a statement. That needs the rights of its role.
+    const mayEnd = `pg_catalog.pg_has_role(${literal(role)}::pg_catalog.regrole::pg_catalog.oid, session_user::pg_catalog.text, 'usage')`;
+    const pin = call('pin_engine', namespace, schema, authority);
+    const answer = await this.#database.query(`select (${pin} and ${mayEnd})::text as answer`);
     if (answer === 'true') this.#engine = location;
     return this.#engine;
   }
