@@ -1,17 +1,18 @@
-/** Three ways to lock a name in PostgreSQL. */
+/** Ways to lock a name in PostgreSQL: two leases, and two transactions that read and write under a lock. */
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import { holdfast, type Locks, serveLoads } from '../support/lock-client.ts';
+import { guardPostgres } from '../../src/guard/postgres/index.ts';
+import { holdfast, type Locks, runWith, serveLoads } from '../support/lock-client.ts';
 
 export const PROGRAM: string = import.meta.url;
 
-export const LEASE_TABLE =
-  'create table lease_row (name text primary key, owner text not null, expires timestamptz not null)';
+export const TABLES = `create table lease_row (name text primary key, owner text not null, expires timestamptz not null);
+  create table counter (name text primary key, n int not null)`;
 const TAKE_LEASE = `insert into lease_row as l values ($1, $2, now() + '10 s') on conflict (name)
   do update set owner = $2, expires = excluded.expires where l.expires < now()`;
 
-const DESIGNS = { holdfast, leaseRow, advisory };
+const DESIGNS = { holdfast, 'lease row': leaseRow, withLock, advisory };
 export type Design = keyof typeof DESIGNS;
 
 /** Durable, but without a token or a queue. */
@@ -19,30 +20,47 @@ async function leaseRow(connectionString: string): Promise<Locks> {
   const pool = new pg.Pool({ connectionString, max: 16 });
   const owner = randomUUID();
   return {
-    async take(name) {
+    run: runWith(async (name) => {
       while (!(await pool.query(TAKE_LEASE, [name, owner])).rowCount)
         await pause(5 + Math.random() * 10);
       return () =>
         pool.query('delete from lease_row where name = $1 and owner = $2', [name, owner]);
+    }),
+    close: () => pool.end(),
+  };
+}
+
+async function withLock(connectionString: string): Promise<Locks> {
+  const pool = new pg.Pool({ connectionString, max: 16 });
+  const db = await guardPostgres(pool);
+  return {
+    run: (name, hold) => db.withLock(name, (tx) => count(tx, name, hold)),
+    close: () => db.close().then(() => pool.end()),
+  };
+}
+
+/** What people write by hand. */
+async function advisory(connectionString: string): Promise<Locks> {
+  const pool = new pg.Pool({ connectionString, max: 16 });
+  return {
+    async run(name, hold) {
+      const tx = await pool.connect();
+      await tx.query('begin');
+      await tx.query('select pg_advisory_xact_lock(hashtext($1))', [name]);
+      await count(tx, name, hold);
+      await tx.query('commit');
+      tx.release();
     },
     close: () => pool.end(),
   };
 }
 
-/** Not durable, without a token, and not for poolers. */
-async function advisory(connectionString: string): Promise<Locks> {
-  const pool = new pg.Pool({ connectionString, max: 16 });
-  return {
-    async take(name) {
-      const client = await pool.connect();
-      await client.query('select pg_advisory_lock(hashtext($1))', [name]);
-      return () =>
-        client
-          .query('select pg_advisory_unlock(hashtext($1))', [name])
-          .finally(() => client.release());
-    },
-    close: () => pool.end(),
-  };
+/** A read and a write that lose an update without a lock. */
+async function count(tx: pg.PoolClient, name: string, hold: () => Promise<void>): Promise<void> {
+  const { rows } = await tx.query('select n from counter where name = $1', [name]);
+  await hold();
+  const save = 'insert into counter values ($1, $2) on conflict (name) do update set n = $2';
+  await tx.query(save, [name, (rows[0]?.n ?? 0) + 1]);
 }
 
 if (process.argv[1] === import.meta.filename) serveLoads(DESIGNS);

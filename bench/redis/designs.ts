@@ -3,7 +3,7 @@ import { Redis } from 'ioredis';
 import { Mutex } from 'redis-semaphore';
 import Adapter, { type Settings } from '../../src/integrations/redlock/index.ts';
 import { realRedlock } from '../../test/support/real-redlock.ts';
-import { holdfast, type Locks, serveLoads } from '../support/lock-client.ts';
+import { holdfast, type Locks, runWith, serveLoads } from '../support/lock-client.ts';
 
 export const PROGRAM: string = import.meta.url;
 const TTL_MS = 10_000;
@@ -21,10 +21,10 @@ function redlock(Redlock: typeof Adapter, settings?: Partial<Settings>) {
   return async (url: string): Promise<Locks> => {
     const locks = new Redlock([new Redis(url)], { retryCount: -1, ...settings });
     return {
-      async take(name) {
+      run: runWith(async (name) => {
         const lock = await locks.acquire([name], TTL_MS);
         return () => lock.release();
-      },
+      }),
       close: () => locks.quit(),
     };
   };
@@ -33,11 +33,11 @@ function redlock(Redlock: typeof Adapter, settings?: Partial<Settings>) {
 async function semaphore(url: string): Promise<Locks> {
   const client = new Redis(url);
   return {
-    async take(name) {
+    run: runWith(async (name) => {
       const mutex = new Mutex(client, name, { lockTimeout: TTL_MS, acquireTimeout: Infinity });
       await mutex.acquire();
       return () => mutex.release();
-    },
+    }),
     close: async () => client.disconnect(),
   };
 }

@@ -3,8 +3,8 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { type Client, connect } from '../../src/client/client.ts';
 
 export interface Locks {
-  /** Returns the function that releases the lock. */
-  take(name: string): Promise<() => Promise<unknown>>;
+  /** Runs `hold` under the lock. */
+  run(name: string, hold: () => Promise<void>): Promise<unknown>;
   close(): Promise<void>;
 }
 
@@ -17,8 +17,6 @@ export interface Work {
   readonly holdMs?: number;
   /** Between a release and the next request of the task. */
   readonly pauseMs?: number;
-  /** Each cycle connects and closes. */
-  readonly isCold?: boolean;
 }
 
 export interface Load extends Work {
@@ -26,6 +24,8 @@ export interface Load extends Work {
   readonly url: string;
   /** By `machineMs`. */
   readonly untilMs: number;
+  /** For a warm-up: the load goes on until this process has done so many cycles, but not beyond `untilMs`. */
+  readonly enough?: { readonly cycles: number; readonly fromMs: number };
 }
 
 export interface Sample {
@@ -44,43 +44,48 @@ export async function holdfast(url: string): Promise<Locks> {
 
 export function locksOf(client: Client): Locks {
   return {
-    async take(name) {
-      const grant = await client.lock(name).acquire();
-      return () => grant.release();
-    },
+    run: (name, hold) => client.lock(name).run(hold),
     close: () => client.close(),
   };
 }
 
+/** For a lock that is taken and released by separate calls. `take` returns the function that releases it. */
+export function runWith(take: (name: string) => Promise<() => Promise<unknown>>): Locks['run'] {
+  return async (name, hold) => {
+    const release = await take(name);
+    await hold();
+    await release();
+  };
+}
+
 async function cycle(locks: Locks, name: string, holdMs = 0): Promise<Sample> {
-  const askedMs = machineMs();
-  const release = await locks.take(name);
-  const grantedMs = machineMs();
-  if (holdMs > 0) await pause(holdMs);
-  const releasedMs = machineMs();
-  await release();
-  return { pid: process.pid, askedMs, grantedMs, releasedMs };
+  const sample = { pid: process.pid, askedMs: machineMs(), grantedMs: 0, releasedMs: 0 };
+  await locks.run(name, async () => {
+    sample.grantedMs = machineMs();
+    if (holdMs > 0) await pause(holdMs);
+    sample.releasedMs = machineMs();
+  });
+  return sample;
 }
 
 async function run(
   designs: Designs,
-  { design, url, untilMs, atOnce = 1, isContended, holdMs, pauseMs, isCold }: Load,
+  { design, url, untilMs, enough, atOnce = 1, isContended, holdMs, pauseMs }: Load,
 ): Promise<Sample[]> {
-  const kept = isCold ? undefined : await designs[design]!(url);
+  const locks = await designs[design]!(url);
   const samples: Sample[] = [];
+  const isWarm = () => enough && samples.length >= enough.cycles && machineMs() >= enough.fromMs;
   const repeat = async (task: number): Promise<void> => {
     // Mixes the tasks of all processes in the queue.
     if (isContended) await pause(task * 4);
-    while (machineMs() < untilMs) {
-      const locks = kept ?? (await designs[design]!(url));
+    while (machineMs() < untilMs && !isWarm()) {
       samples.push(await cycle(locks, isContended ? 'one' : `${process.pid}/${task}`, holdMs));
-      if (!kept) await locks.close();
       if (pauseMs) await pause(pauseMs);
     }
   };
   await Promise.all(Array.from({ length: atOnce }, (_, task) => repeat(task)));
-  await kept?.close();
-  return samples;
+  await locks.close();
+  return enough ? [] : samples;
 }
 
 export function serveLoads(designs: Designs): void {

@@ -6,6 +6,9 @@ import { type Load, machineMs, type Sample } from './lock-client.ts';
 
 export const WAITERS: readonly number[] = [8, 96, 1_000];
 
+/** Each process warms up for 3 seconds or 4,000 cycles, whichever is later, but for at most 10 seconds. */
+const WARM_UP = { msMin: 3_000, cycles: 4_000, msMax: 10_000 };
+
 type Side = Omit<Load, 'untilMs'> & { readonly clients: number };
 type Figures = Record<'perSecond' | 'waitMs' | 'handOverMs', number>;
 
@@ -35,6 +38,7 @@ export class Clients {
   }
 
   async compare(sides: readonly Side[]): Promise<Figures[]> {
+    if (!this.#context.options.quick) for (const side of sides) await this.#warmUp(side);
     const rounds = sides.map((): Figures[] => []);
     for (let round = 0; round < (this.#context.options.quick ? 1 : 3); round++) {
       for (const [at, side] of sides.entries()) rounds[at]!.push(await this.#measure(side));
@@ -71,16 +75,28 @@ export class Clients {
     return timesMs.at(-1)! / timesMs[0]!;
   }
 
-  async #measure({ clients, ...load }: Side): Promise<Figures> {
+  async #warmUp({ clients, ...load }: Side): Promise<void> {
+    const processes = await this.#start(clients);
+    const enough = { cycles: WARM_UP.cycles, fromMs: machineMs() + WARM_UP.msMin };
+    const request = JSON.stringify({ ...load, enough, untilMs: machineMs() + WARM_UP.msMax });
+    await Promise.all(processes.map((child) => ask(child, request)));
+  }
+
+  async #start(clients: number): Promise<ChildProcess[]> {
     while (this.#processes.length < clients)
       this.#processes.push((await startChild(this.#context, this.#program, []))[0]);
+    return this.#processes.slice(0, clients);
+  }
+
+  async #measure({ clients, ...load }: Side): Promise<Figures> {
+    const processes = await this.#start(clients);
     const ms = this.#roundMs;
-    // The time before is for connecting and warming up.
-    const fromMs = machineMs() + ms + clients * 50;
+    // The time before is for connecting, and for filling the queues.
+    const fromMs = machineMs() + ms / 2 + clients * 50;
     const untilMs = fromMs + ms;
-    const answers = this.#processes
-      .slice(0, clients)
-      .map((child) => ask<Sample[]>(child, JSON.stringify({ ...load, untilMs })));
+    const answers = processes.map((child) =>
+      ask<Sample[]>(child, JSON.stringify({ ...load, untilMs })),
+    );
     const samples = (await Promise.all(answers))
       .flat()
       .filter(({ grantedMs }) => grantedMs >= fromMs && grantedMs < untilMs)

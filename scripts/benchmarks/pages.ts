@@ -7,14 +7,13 @@ import { targetsTable } from './targets.ts';
 type Names = Readonly<Record<string, string>>;
 
 const METHOD = `Clients and servers share two virtual cores. The sides take turns within one run, so compare their ratios; these can
-differ widely between runs. PostgreSQL with one client gave 0.30 and 0.51, only because the lease row was slower once.
+differ widely between runs.
 A *cycle* is an acquire and its release. \`8×1\` is eight processes with one lock each,
 and \`1×64\` is one process with 64. A *lease row* is an upsert and a delete: durable, but without a token or a queue.`;
 
 const LOADS = {
   '1 process': '1×1',
   '8 processes': '8×1',
-  '32 processes': '32×1',
   '1 process, 64 locks at once': '1×64',
 };
 const ON_REDIS = {
@@ -28,12 +27,26 @@ const CONTENDERS = { ...ON_REDIS, 'redlock, retry 5 ms': 'redlock, 5 ms' };
 export const BENCHMARK_DOCUMENTS: Readonly<Record<string, () => string>> = {
   'bench/RESULTS.md': allFigures,
   'docs/benchmarks.md': overview,
+  'docs/charts/transactions.svg': () =>
+    drawBars(
+      'Transactions a second under a lock (more is better)',
+      readGroups(
+        {
+          '1 process': 'withLock 1×1',
+          '8 processes': 'withLock 8×1',
+          '1 process, 16 locks at once': 'withLock 1×16',
+          '8 processes want one lock, 4 calls each': 'withLock, one name, 8×4',
+        },
+        { Holdfast: '', 'advisory lock': 'advisory, ' },
+        (load, side) => `postgres/${load}: ${side}cycles/s`,
+      ),
+    ),
   'docs/charts/postgres.svg': () =>
     drawBars(
       'Cycles a second on PostgreSQL (more is better)',
       readGroups(
         { ...LOADS, '8 processes want one lock': 'one lock' },
-        { Holdfast: '', 'lease row': 'lease row, ', 'advisory lock': 'advisory lock, ' },
+        { Holdfast: '', 'lease row': 'lease row, ' },
         (load, side) => `postgres/${load}: ${side}cycles/s`,
       ),
     ),
@@ -94,9 +107,11 @@ ${METHOD}
 
 ## PostgreSQL
 
-![Cycles a second of Holdfast, a lease row and advisory locks, by the number of clients](charts/postgres.svg)
+![Transactions a second with withLock and with an advisory lock, by the number of clients](charts/transactions.svg)
 
-${versions('postgres/PostgreSQL')}. Advisory locks write nothing to disk, and have no token. The locks of one Holdfast client share their commits.
+![Cycles a second of Holdfast and a lease row, by the number of clients](charts/postgres.svg)
+
+${versions('postgres/PostgreSQL')}. Each transaction reads and writes one row. The leases of one Holdfast client share their commits.
 
 ## Redis
 

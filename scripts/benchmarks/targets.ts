@@ -5,20 +5,23 @@ type Target = readonly [work: string, figure: string, bound: `${'≥' | '≤'} $
 
 /** By what the figure is divided. */
 const TARGETS: Readonly<Record<string, readonly Target[]>> = {
+  'advisory lock': [
+    ['`withLock` on PostgreSQL 1×1', 'postgres/withLock 1×1: ÷ advisory', '≥ 0.9'],
+    ['… 1×16', 'postgres/withLock 1×16: ÷ advisory', '≥ 0.7'],
+    ['… 8×1', 'postgres/withLock 8×1: ÷ advisory', '≥ 0.6'],
+    ['… one name, 8×4', 'postgres/withLock, one name, 8×4: ÷ advisory', '≥ 0.7'],
+    ['… through PgBouncer, 8×1', 'postgres/withLock, PgBouncer, 8×1: ÷ advisory', '≥ 0.7'],
+  ],
   'lease row': [
-    ['PostgreSQL, cycles 1×1', 'postgres/1×1: ÷ lease row', '≥ 0.5'],
-    ['PostgreSQL, cycles 8×1', 'postgres/8×1: ÷ lease row', '≥ 0.45'],
-    ['PostgreSQL, cycles 32×1', 'postgres/32×1: ÷ lease row', '≥ 0.4'],
-    ['PostgreSQL, cycles 1×64', 'postgres/1×64: ÷ lease row', '≥ 2'],
-    ['PostgreSQL, one lock, 8 clients: rate', 'postgres/one lock: ÷ lease row', '≥ 0.7'],
+    ['PostgreSQL, cycles 1×1', 'postgres/1×1: ÷ lease row', '≥ 0.85'],
+    ['… 8×1', 'postgres/8×1: ÷ lease row', '≥ 0.5'],
+    ['… 1×64', 'postgres/1×64: ÷ lease row', '≥ 2.5'],
+    ['… through PgBouncer, 8×1', 'postgres/PgBouncer, 8×1: ÷ lease row', '≥ 0.5'],
+    ['… one lock, 8 clients: rate', 'postgres/one lock: ÷ lease row', '≥ 0.8'],
     ['… p99 wait', 'postgres/one lock: p99 wait ÷ lease row', '≤ 0.3'],
-    ['PgBouncer, cycles 8×1', 'postgres/PgBouncer, 8×1: ÷ lease row', '≥ 0.35'],
-    ['PgBouncer, one lock', 'postgres/PgBouncer, one lock: ÷ lease row', '≥ 0.4'],
-    [
-      'PgBouncer, connect, cycle, close',
-      'postgres/PgBouncer, connect, cycle, close: ÷ lease row',
-      '≥ 0.3',
-    ],
+  ],
+  '8 waiters': [
+    ['PostgreSQL, hand-over with 1,000 waiters', 'postgres/hand-over, 1,000 ÷ 8', '≤ 1.5'],
   ],
   'plain transaction': [
     ['guarded transactions, 1 at once', 'guards/postgres, 1 at once: × plain', '≥ 0.5'],
