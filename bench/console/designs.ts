@@ -15,7 +15,7 @@ async function unwatched(url: string): Promise<Locks> {
 /** `urls` are those of the engine and the console. It asks as the first screen does, whose drawing costs another machine. */
 async function watched(urls: string): Promise<Locks> {
   const [engine, address] = urls.split(' ');
-  const { take, close } = await holdfast(engine!);
+  const { run, close } = await holdfast(engine!);
   let isOpen = true;
   const poll = async (): Promise<void> => {
     while (isOpen) {
@@ -26,7 +26,7 @@ async function watched(urls: string): Promise<Locks> {
   };
   void poll();
   return {
-    take,
+    run,
     close() {
       isOpen = false;
       return close();
