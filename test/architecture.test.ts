@@ -55,7 +55,9 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   'engine/pages.ts': ['engine/contract.ts'],
   'client/schedule': CLIENT,
   'index.ts': [...CLIENT, 'engine/open.ts'],
-  guard: [...COMMON, 'client/schedule', 'postgres'],
+  guard: [...COMMON, 'client/schedule', 'postgres', 'guard/postgres/own-client.ts'],
+  // Loaded only by a guard that has got no client.
+  'guard/postgres/own-client.ts': [...CLIENT, 'engine', 'engine/open.ts', 'engine/postgres'],
   witness: [...CLIENT, 'engine/pages.ts', 'engine/open.ts', 'guard'],
   integrations: [...CLIENT, 'guard', 'cli/run'],
   http: CLIENT,
@@ -81,7 +83,7 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
 
 /** Modules of which only types may be imported. A guard takes a client as an option, but must not load it. */
 const TYPES_ONLY: Readonly<Record<string, readonly string[]>> = {
-  guard: ['client'],
+  guard: ['client', 'engine/contract.ts'],
   'engine/open.ts': ['kv'],
 };
 

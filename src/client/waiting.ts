@@ -31,7 +31,7 @@ const LAST_LOOK_MS = 500;
 const SAME_PROCESS_HINT =
   ', a task of this same process: does it wait for this one? If it has lost its session, this wait ends by itself';
 const NO_HOLDER_HINT =
-  ', which has no holder: after a loss of data, former holders get time to stop';
+  ', which has no holder: after a loss of data, former holders get time to stop; or a transaction has just ended';
 
 /** Returns the function to call when the wait has ended. */
 export function reportWait(context: ClientContext, wait: Wait, claim: OwnClaim): () => void {

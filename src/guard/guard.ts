@@ -74,6 +74,9 @@ export function chooseLock(
     );
   }
   if (!hf) throw invalidArgument('withLock takes the lock itself: open the guard with { hf }');
+  if (typeof name !== 'string' && !Array.isArray(name)) {
+    throw invalidArgument(`withLock: expected the name of a lock, or a list of names, got ${name}`);
+  }
   if (witnesses && typeof name !== 'string')
     throw new HoldfastError('unsupported', 'with witnesses, withLock takes one name');
   const lock = typeof name === 'string' ? hf.lock(name, { witnesses }) : hf.locks?.(name);

@@ -141,17 +141,29 @@ export async function checkWhileWaiting(
   }
 }
 
-/** How many of the works that hold `key` cannot end before the running call does. */
-export function countStuck(key: Key): number {
+/** The works that hold `key`, and cannot end before the running call does. */
+export function findStuck(key: Key): RunningWork[] {
   const holders = worksByKey.get(key);
-  if (!holders) return 0;
-  const { stuck } = followWaits(findAwaiters([holders]));
-  return [...stuck].filter((work) => holders.has(work)).length;
+  if (!holders) return [];
+  return [...followWaits(findAwaiters([holders])).stuck].filter((work) => holders.has(work));
+}
+
+/** The works that hold `key`, and await a call that waits for a lock. A work appears only after `findStuck` has seen it. */
+export function findWaiting(key: Key): RunningWork[] {
+  const works = [...nestedWaits.values()].flatMap(({ awaitedBy }) => awaitedBy);
+  return works.filter((work) => work.has(key));
+}
+
+/** Returns a function that finds the works which hold `key` and await the running call. Only that function is slow. */
+export function rememberCallers(key: Key): () => RunningWork[] {
+  const trace = captureTrace();
+  return () =>
+    findAwaiters([worksByKey.get(key) ?? new Set()], trace).filter((work) => work.has(key));
 }
 
 function checkForDeadlock(wait: Wait): false {
   const holders = wait.keys().flatMap((key) => worksByKey.get(key) ?? []);
-  const awaitedBy = holders.length > 0 ? findAwaiters(holders) : [];
+  const awaitedBy = holders.length + worksByFrame.size > 0 ? findAwaiters(holders) : [];
   nestedWaits.delete(wait);
   if (awaitedBy.length === 0) return false;
   const trace = captureTrace();
@@ -185,12 +197,13 @@ function isBlocked({ keys, permits = 1 }: Wait, stuck: ReadonlySet<RunningWork>)
 }
 
 /** The works that await the running call, innermost first: of `holders`, and of those for which other calls wait. */
-function findAwaiters(holders: readonly ReadonlySet<RunningWork>[]): RunningWork[] {
+function findAwaiters(holders: readonly ReadonlySet<RunningWork>[], trace?: Error): RunningWork[] {
   for (const works of holders) for (const work of works) work.nameFrame();
   const { prepareStackTrace } = Error;
   Error.prepareStackTrace = (_, sites) => sites.map((site) => site.getFunctionName());
   try {
-    const names: unknown = captureTrace().stack;
+    // V8 reads the names when the stack is first used.
+    const names: unknown = (trace ?? captureTrace()).stack;
     // Other runtimes than V8 may ignore `prepareStackTrace`.
     return Array.isArray(names) ? names.flatMap((name) => worksByFrame.get(name) ?? []) : [];
   } finally {

@@ -24,7 +24,7 @@ export interface PlainAnswer {
 export class OwnSession {
   readonly ttlMs: number;
   /** The session needs its connections until this time, unless it is renewed. */
-  neededUntilMs = Number.NEGATIVE_INFINITY;
+  neededUntilMs: number = Number.NEGATIVE_INFINITY;
   /** The longest wait for a lock in the database. */
   readonly #lockMs: number;
   /** The names of the claims that the short path can release. */

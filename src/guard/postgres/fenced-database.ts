@@ -1,6 +1,7 @@
 /** Runs the transactions of the user's work, and admits grants in them. */
+import { inspect } from 'node:util';
 import type { Clock } from '../../base/clock.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { TokenRule } from '../fence.ts';
 import type { GrantVerifier } from '../grants/grant-verifier.ts';
 import type { LockGrant } from '../grants/verified-grant.ts';
@@ -33,6 +34,7 @@ export interface Opening {
   /** The names, with their namespace, that `statements` take exclusively. */
   readonly names: readonly string[];
   readonly statements: readonly string[];
+  readonly hasLease: boolean;
   readonly waitMs: number | undefined;
 }
 
@@ -40,7 +42,7 @@ export interface Opening {
 const CONNECT_MS = 5_000;
 /** How long a grant waits for the transaction of an earlier holder, without `wait` and `lock_timeout`. */
 export const WAIT_MS = 60_000;
-/** An earlier holder gets this long to commit, before a newer one ends its backend. */
+/** An earlier holder gets this long to commit, or half of a shorter `wait`, before a newer one ends its backend. */
 const GRACE_MS = 1_000;
 const EXPIRE_EVERY_MS = 60_000;
 
@@ -92,28 +94,25 @@ export class FencedDatabase {
   /** Admits a grant in an open transaction of the guard, which then ends with that grant. */
   async enterWithin(open: GuardedTransaction, admission: Admission): Promise<void> {
     open.endWithGrant(admission.grants[0]!);
-    await this.admit(admission, (text) => open.query(text), 'enter');
+    await this.#admit(admission, (grant) =>
+      open.query(this.#admissionSql(grant, admission, 'enter')),
+    );
   }
 
-  /** Admits a grant with `query`. The SQL function `admit` also makes sure that there is a transaction. */
-  async admit(
-    admission: Admission,
-    query: (text: string) => unknown,
-    sqlFunction: 'enter' | 'admit',
-  ): Promise<void> {
-    const { grants } = admission;
-    try {
-      grants[0]!.ensureHeld?.();
-      for (const grant of grants) await query(this.#admissionSql(grant, admission, sqlFunction));
-    } catch (error) {
-      throw this.#explainRefusal(databaseError(error), grants);
-    }
-    for (const grant of grants) this.#verifier.reportAdmitted(grant);
+  /** Admits a grant in a transaction of the application. The SQL function `admit` also makes sure that there is one. */
+  admitWithin(admission: Admission, send: (text: string) => unknown): Promise<void> {
+    return this.#admit(admission, async (grant) => {
+      // The text of the statement lacks this proof, so a query that was only built does not pass.
+      const proof = `pg_catalog.concat('admitted', ${grant.token}) as proof`;
+      const result = await send(`${this.#admissionSql(grant, admission, 'admit')}, ${proof}`);
+      if (inspect(result, { depth: 4 }).includes(`admitted${grant.token}`)) return;
+      throw invalidArgument('within: the function must run the statement, and return its rows');
+    });
   }
 
   /** `watch` connects the transaction with what stops it, before it waits for a connection. */
   async transact<T>(
-    { names, statements, waitMs = WAIT_MS }: Opening,
+    { names, statements, hasLease, waitMs = WAIT_MS }: Opening,
     watch: (open: GuardedTransaction) => void,
     work: (open: GuardedTransaction) => Promise<T>,
   ): Promise<T> {
@@ -131,7 +130,7 @@ export class FencedDatabase {
       openingMsMax,
     });
     watch(transaction);
-    return await this.#pool.run(clock, { transaction, name: names.join('", "'), waitMs }, () => {
+    return await this.#pool.run({ clock, transaction, waitMs, hasLease }, () => {
       this.#open.set(transaction.tx, transaction);
       return work(transaction);
     });
@@ -155,6 +154,16 @@ export class FencedDatabase {
   async close(): Promise<void> {
     this.#isClosed = true;
     await Promise.all([this.#sweep, this.#expiry]);
+  }
+
+  async #admit({ grants }: Admission, send: (grant: LockGrant) => Promise<unknown>): Promise<void> {
+    try {
+      grants[0]!.ensureHeld?.();
+      for (const grant of grants) await send(grant);
+    } catch (error) {
+      throw this.#explainRefusal(databaseError(error), grants);
+    }
+    for (const grant of grants) this.#verifier.reportAdmitted(grant);
   }
 
   async #enter<T>(
@@ -181,11 +190,15 @@ export class FencedDatabase {
     ensureHeld?.();
     let isAdmitted = false;
     try {
-      const result = await this.transact({ names, statements, waitMs }, watch, (open) => {
-        isAdmitted = true;
-        for (const grant of grants) this.#verifier.reportAdmitted(grant);
-        return work(open);
-      });
+      const result = await this.transact(
+        { names, statements, waitMs, hasLease: true },
+        watch,
+        (open) => {
+          isAdmitted = true;
+          for (const grant of grants) this.#verifier.reportAdmitted(grant);
+          return work(open);
+        },
+      );
       this.#forgetUnused();
       return result;
     } catch (error) {
@@ -202,10 +215,8 @@ export class FencedDatabase {
     sqlFunction: 'enter' | 'admit',
   ): string {
     const { resource, token, holder, generation = 0, session, authority, isReader = false } = grant;
-    const hasGrace = (waitMs ?? WAIT_MS) > GRACE_MS;
-    const makeWay = hasGrace
-      ? `${call('make_way', resource, token, generation, isReader, GRACE_MS)}, `
-      : '';
+    const graceMs = Math.ceil(Math.min(GRACE_MS, (waitMs ?? WAIT_MS) / 2));
+    const makeWay = call('make_way', resource, token, generation, authority, isReader, graceMs);
     const { namespace = '', isPermanent = false } = grant;
     const shown = [
       resource,
@@ -216,9 +227,9 @@ export class FencedDatabase {
       session,
       authority,
     ];
-    const limits = [waitMs && hasGrace ? waitMs - GRACE_MS : waitMs];
+    const limits = [waitMs && waitMs - graceMs];
     if (sqlFunction === 'enter') limits.push(this.settings.idleMs);
-    return `select ${makeWay}${call(sqlFunction, ...shown, namespace, isPermanent, ...limits)}::text as answer`;
+    return `select ${makeWay}, ${call(sqlFunction, ...shown, namespace, isPermanent, ...limits)}::text as answer`;
   }
 
   /** Gives a refusal the words of the other guards, and reports it. */

@@ -57,7 +57,7 @@ export interface PostgresEnterOptions extends EnterOptions {
 
 export interface PostgresFenceOptions<Tx> extends EnterOptions {
   /**
-   * A transaction that you have begun yourself, or a function that runs a statement in it. Call `fence` before you
+   * A transaction that you have begun yourself, or a function that runs a statement in it and returns its rows. Call `fence` before you
    * read. No newer holder can then work until that transaction has ended.
    */
   readonly within?: Tx | ((sql: string) => unknown) | { query(sql: string): unknown } | undefined;
@@ -195,7 +195,7 @@ export async function guardPostgres<C extends PostgresClient>(
       }
       const send = chooseSender(within);
       const grants = await verifier.verifyEntry(presented, lock);
-      await database.admit({ grants, rule: 'reusable', ...limits }, send, 'admit');
+      await database.admitWithin({ grants, rule: 'reusable', ...limits }, send);
     },
     schedule(name, when, job, scheduleOptions) {
       if (!hf) throw invalidArgument('schedule takes locks: open the guard with { hf }');

@@ -1,9 +1,9 @@
 /** A transaction in which the user's work runs under locks: what stops it, and what ends with it. */
 import { onAbort } from '../../base/abort.ts';
-import { abortError } from '../../model/errors.ts';
+import { abortError, HoldfastError } from '../../model/errors.ts';
 import { type Key, RunningWork } from '../../model/nesting.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
-import { literal } from './literal.ts';
+import { call } from './literal.ts';
 import {
   type Answer,
   type Driver,
@@ -26,9 +26,15 @@ const CANCEL_AFTER_MS = 100;
 export class GuardedTransaction {
   /** The names, with their namespace, that it holds exclusively from its beginning. */
   readonly names: readonly string[];
+  readonly work: RunningWork = new RunningWork();
+  /** Finds the transactions whose work awaits this one. Absent if there can be none. */
+  findEnclosing: (() => readonly GuardedTransaction[]) | undefined;
+  /** Runs after successful work, and prevents the commit if it fails. */
+  beforeCommit: (() => Promise<void>) | undefined;
+  /** Called once if the work sends no statement for the idle limit. */
+  onLongSilence: (() => void) | undefined;
   readonly #driver: Driver;
   readonly #transaction: Transaction;
-  readonly #work = new RunningWork();
   readonly #grantChecks: (() => void)[] = [];
   #endListeners: (() => unknown)[] | undefined = [];
   #connection: OpenConnection | undefined;
@@ -37,7 +43,7 @@ export class GuardedTransaction {
   #keepStatement: (() => void) | undefined;
 
   /** The answer of the opening must be that of the SQL function `backend_id`, or null. */
-  constructor(driver: Driver, names: readonly string[], plan: Omit<Plan, 'closing' | 'check'>) {
+  constructor(driver: Driver, names: readonly string[], plan: Omit<Plan, 'closing'>) {
     this.names = names;
     this.#driver = driver;
     this.#transaction = new Transaction({
@@ -47,6 +53,7 @@ export class GuardedTransaction {
       check: () => {
         for (const check of this.#grantChecks) check();
       },
+      onKeepAlive: (silentMs) => this.#onKeepAlive(silentMs),
     });
     this.#transaction.onStop = (error, isInterrupted) => this.#onStop(error, isInterrupted);
   }
@@ -79,10 +86,12 @@ export class GuardedTransaction {
   async run<T>(key: Key, work: () => Promise<T>): Promise<T> {
     try {
       if (this.#stopped) throw this.#stopped.error;
-      return await this.#transaction.run(this.#driver, (connection) => {
+      return await this.#transaction.run(this.#driver, async (connection) => {
         this.#connection = connection;
         this.ensureUsable();
-        return this.#work.run([key], work);
+        const result = await this.work.run([key], work);
+        if (this.beforeCommit) await this.beforeCommit();
+        return result;
       });
     } finally {
       if (this.#endListeners) this.#keepStatement?.();
@@ -104,11 +113,7 @@ export class GuardedTransaction {
 
   /** Notes that the work holds a lock, so that a call which it awaits does not wait for that lock. */
   hold(key: Key): void {
-    if (this.#endListeners) this.#work.add(key);
-  }
-
-  isHolding(key: Key): boolean {
-    return this.#work.has(key);
+    if (this.#endListeners) this.work.add(key);
   }
 
   /** See `Transaction.stop`. */
@@ -151,6 +156,30 @@ export class GuardedTransaction {
     else listener();
   }
 
+  #onKeepAlive(silentMs: number): void {
+    this.#checkNested().catch(() => {});
+    if (silentMs < this.#transaction.plan.idleMs) return;
+    this.onLongSilence?.();
+    this.onLongSilence = undefined;
+  }
+
+  /**
+   * Stops a nested transaction that waits for a row of an enclosing one. PostgreSQL sees no cycle there, and both are kept
+   * alive. A cycle through other transactions shows only as a long wait. The enclosing ones are idle, so they ask.
+   */
+  async #checkNested(): Promise<void> {
+    const { idleMs } = this.#transaction.plan;
+    for (const outer of this.findEnclosing?.() ?? []) {
+      if (outer === this) continue;
+      const isBlocked = call('is_blocked', this.answer!, idleMs);
+      if ((await outer.query(`select ${isBlocked}::text as answer`)) !== 'true') continue;
+      this.stop(blockedError(this.names));
+      // The pool may have no connection left for this.
+      await outer.query(this.#cancelSql());
+      return;
+    }
+  }
+
   /** The database decides about a commit that is on its way. */
   #abandon(error: unknown): void {
     if (!this.#transaction.isCommitting) this.#transaction.interrupt(error);
@@ -174,15 +203,24 @@ export class GuardedTransaction {
   /** A rollback would wait behind the statement. Not every client can close a connection, or cancel. */
   #cancelStatementSoon(): void {
     const { clock } = this.#transaction.plan;
-    const text = `select holdfast_guard.cancel_statement(${literal(this.answer!)})::text as answer`;
+    const text = this.#cancelSql();
     const cancel = () => runStatements(this.#driver, clock, (query) => query(text)).catch(() => {});
     this.#keepStatement ??= clock.wakeAt(clock.now() + CANCEL_AFTER_MS, cancel, true);
+  }
+
+  #cancelSql(): string {
+    return `select ${call('cancel_statement', this.answer!)}::text as answer`;
   }
 
   #end(): unknown[] {
     const listeners = this.#endListeners ?? [];
     this.#endListeners = undefined;
-    this.#work.end();
+    this.work.end();
     return listeners.map((listener) => listener()).filter((result) => result instanceof Promise);
   }
+}
+
+function blockedError(cycle: readonly string[]): HoldfastError {
+  const text = `the nested transaction of "${cycle.join('", "')}" waits for a row that an enclosing transaction has locked, or has waited for longer than idleTimeout. Join that transaction with { within: tx }`;
+  return new HoldfastError('deadlock', text, { cycle });
 }

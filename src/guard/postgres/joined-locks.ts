@@ -6,8 +6,10 @@ import { parseDuration } from '../../model/duration.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { TimeLimit } from '../../model/time-limit.ts';
 import type { GrantVerifier } from '../grants/grant-verifier.ts';
+import { commitError, findServerError } from './errors.ts';
 import type { FencedDatabase } from './fenced-database.ts';
 import type { GuardedTransaction } from './guarded-transaction.ts';
+import { literal } from './literal.ts';
 import { restOfWait } from './transaction-locks.ts';
 import { Turns } from './turns.ts';
 
@@ -30,8 +32,8 @@ const NAMES_MAX = 100;
 export class JoinedLocks {
   readonly #outer: GuardedTransaction;
   readonly #parts: Parts;
-  /** By name. A transaction lock has no grant. */
-  readonly #grants = new Map<string, Grant | undefined>();
+  /** The names that calls have added to those of the transaction. */
+  readonly #names = new Set<string>();
   /** The database cannot keep two calls in one transaction apart. */
   readonly #turns: Turns;
   #running = 0;
@@ -40,6 +42,7 @@ export class JoinedLocks {
     this.#outer = outer;
     this.#parts = parts;
     this.#turns = new Turns(parts.database.clock);
+    outer.beforeCommit = () => this.#ensureComplete();
   }
 
   /** If a lock is not free in time, the transaction can still commit. If the work fails, it cannot. */
@@ -76,56 +79,68 @@ export class JoinedLocks {
     }
   }
 
-  /** The transaction must not commit half of a call. Errors: `invalid-argument`. */
-  ensureSettled(): void {
-    if (this.#running === 0) return;
-    throw invalidArgument(
-      'a call that has joined the transaction still runs: await it before the work returns',
-    );
-  }
-
   async #hold(name: string, waitMs: number, { ttl }: JoinOptions): Promise<void> {
-    const { database, verifier, namespace, holdInTransaction } = this.#parts;
+    const { database, namespace, holdInTransaction } = this.#parts;
     const outer = this.#outer;
     outer.ensureUsable();
-    if (outer.names.includes(namespace + name)) return;
-    this.#register(name);
+    if (outer.names.includes(namespace + name) || this.#names.has(name)) return;
+    if (this.#names.size >= NAMES_MAX) {
+      const text = `a transaction can join at most ${NAMES_MAX} locks: take one lock for all rows, or use several transactions`;
+      throw new HoldfastError('resource-exhausted', text);
+    }
     const untilMs = database.clock.now() + waitMs;
-    const hasLease = this.#grants.get(name) !== undefined;
-    if (hasLease || !(await this.#orStop(holdInTransaction(name, waitMs)))) {
-      const wait = restOfWait(untilMs - database.clock.now());
-      const grant = this.#grants.get(name) ?? (await this.#acquire(name, { wait, ttl }));
-      // The grant is shown again each time, because a rollback to a savepoint may have undone its admission.
-      const grants = await verifier.verifyEntry(grant);
-      await this.#orStop(
-        database.enterWithin(outer, {
-          grants,
-          rule: 'reusable',
-          waitMs: undefined,
-          signal: undefined,
-        }),
-      );
+    this.#names.add(name);
+    try {
+      const isHeld = await this.#orStop(holdInTransaction(name, waitMs));
+      if (!isHeld)
+        await this.#holdLease(name, { wait: restOfWait(untilMs - database.clock.now()), ttl });
+    } catch (error) {
+      this.#names.delete(name);
+      throw error;
     }
     // Without a later savepoint, an error of the work would release the name.
     await outer.query('savepoint holdfast_joined');
   }
 
-  #register(name: string): void {
-    if (this.#grants.has(name)) return;
-    if (this.#grants.size >= NAMES_MAX) {
-      const text = `a transaction can join at most ${NAMES_MAX} locks: take one lock for all rows, or use several transactions`;
-      throw new HoldfastError('resource-exhausted', text);
-    }
-    this.#grants.set(name, undefined);
-  }
-
-  async #acquire(name: string, options: JoinOptions): Promise<Grant> {
+  async #holdLease(name: string, options: JoinOptions): Promise<void> {
+    const { database, verifier, lock } = this.#parts;
     const outer = this.#outer;
-    const grant = await this.#parts.lock(name).acquire({ ...options, signal: outer.signal });
-    this.#grants.set(name, grant);
+    const grant = await lock(name).acquire({ ...options, signal: outer.signal });
     outer.onEnd(grant.release);
     for (const key of grant.claim.keys) outer.hold(key);
-    return grant;
+    const grants = await verifier.verifyEntry(grant);
+    await this.#orStop(
+      database.enterWithin(outer, {
+        grants,
+        rule: 'reusable',
+        waitMs: undefined,
+        signal: undefined,
+      }),
+    );
+  }
+
+  /**
+   * The transaction must not commit half of a call, nor work whose lock a rollback to an earlier savepoint has released.
+   * A name is never taken twice, so one that is held now was held all the time. Errors: `invalid-argument`.
+   */
+  async #ensureComplete(): Promise<void> {
+    if (this.#running > 0) {
+      throw invalidArgument(
+        'a call that has joined the transaction still runs: await it before the work returns',
+      );
+    }
+    const names = [...this.#names].map((name) => this.#parts.namespace + name);
+    const released = await this.#outer
+      .query(
+        `select pg_catalog.min(name) as answer from pg_catalog.unnest(${literal(names)}) name where not holdfast_guard.is_holder(name)`,
+      )
+      .catch((error) =>
+        Promise.reject(findServerError(error)?.state === '25P02' ? commitError(error) : error),
+      );
+    if (!released) return;
+    throw invalidArgument(
+      `a rollback to a savepoint from before its call has released "${released}": join a lock outside of nested transactions that may fail`,
+    );
   }
 
   /** If the step fails, the transaction cannot commit, even if the enclosing work catches the error. */

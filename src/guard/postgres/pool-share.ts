@@ -6,15 +6,26 @@ import { abortable } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { checkWhileWaiting, countStuck, type Key } from '../../model/nesting.ts';
+import {
+  checkWhileWaiting,
+  findStuck,
+  findWaiting,
+  type Key,
+  type RunningWork,
+  rememberCallers,
+} from '../../model/nesting.ts';
 import type { GuardedTransaction } from './guarded-transaction.ts';
 import { takePlace, waitForTurn } from './turns.ts';
 
 interface Request {
-  /** The lock, for messages. */
-  readonly name: string;
+  readonly clock: Clock;
+  readonly transaction: GuardedTransaction;
   readonly waitMs: number;
+  /** Other processes may be waiting for this call. */
+  readonly hasLease: boolean;
 }
+
+type Place = ReturnType<typeof takePlace>;
 
 /** Several guards may use one pool. */
 const shares = new WeakMap<object, PoolShare>();
@@ -24,10 +35,16 @@ export class PoolShare {
   readonly #key: Key = `connection ${++count}`;
   readonly #size: number;
   readonly #places: ConcurrencyLimit;
+  /** For the calls without which the open transactions cannot end. */
+  readonly #last: ConcurrencyLimit;
+  /** The calls that wait for the last connection, with the open transactions that wait for them. */
+  readonly #nested = new Map<Request, readonly RunningWork[]>();
+  readonly #open = new Map<RunningWork, GuardedTransaction>();
 
   private constructor(size: number) {
     this.#size = size;
     this.#places = new ConcurrencyLimit(Math.max(1, size - 1));
+    this.#last = new ConcurrencyLimit(size - this.#places.max);
   }
 
   static of(pool: object, size: number): PoolShare {
@@ -38,35 +55,59 @@ export class PoolShare {
   }
 
   /** Runs a transaction when it may take a connection. Errors: `deadline-exceeded`, `deadlock`. */
-  async run<T>(
-    clock: Clock,
-    { transaction, ...request }: Request & { readonly transaction: GuardedTransaction },
-    work: () => Promise<T>,
-  ): Promise<T> {
-    const { turn, leave } = takePlace(this.#places);
-    turn?.catch(() => {});
-    transaction.onEnd(leave);
-    if (turn) {
-      const patience = { waitMs: request.waitMs, signal: transaction.signal, timeoutError };
+  async run<T>(request: Request, work: () => Promise<T>): Promise<T> {
+    const { clock, transaction, waitMs } = request;
+    const place = takePlace(this.#places);
+    transaction.onEnd(place.leave);
+    if (place.turn) {
       try {
-        await waitForTurn(clock, patience, (limit) =>
-          checkWhileWaiting(clock, abortable(turn, limit), () => this.#mayTakeLast(request), {
-            isUrgent: false,
-          }),
-        );
+        const patience = { waitMs, signal: transaction.signal, timeoutError };
+        await waitForTurn(clock, patience, (limit) => this.#wait(request, place, limit));
       } catch (error) {
         transaction.stop(error);
       }
     }
-    return await transaction.run(this.#key, work);
+    return await transaction.run(this.#key, () => {
+      if (this.#open.size > 0) {
+        const findCallers = rememberCallers(this.#key);
+        transaction.findEnclosing = () => findCallers().flatMap((one) => this.#open.get(one) ?? []);
+      }
+      this.#open.set(transaction.work, transaction);
+      transaction.onEnd(() => this.#open.delete(transaction.work));
+      return work();
+    });
   }
 
-  /** The last connection is for the calls that open transactions wait for. Errors: `deadlock`. */
-  #mayTakeLast({ name }: Request): boolean {
-    const stuck = countStuck(this.#key);
-    if (stuck < this.#size) return stuck > 0;
-    const text = `"${name}" would never get a connection: all ${this.#size} of the pool belong to transactions that wait for this call. Join the enclosing transaction with { within: tx }, or enlarge the pool`;
-    throw new HoldfastError('deadlock', text, { cycle: [name] });
+  async #wait(request: Request, place: Place, limit: AbortSignal | undefined): Promise<void> {
+    const { clock, transaction } = request;
+    const needsLast = () => this.#needsLast(request);
+    await checkWhileWaiting(clock, abortable(place.turn!, limit), needsLast, { isUrgent: false });
+    if (!place.isWaiting()) return;
+    const last = takePlace(this.#last);
+    transaction.onEnd(last.leave);
+    try {
+      const turn = last.turn && abortable(Promise.race([place.turn, last.turn]), limit);
+      if (turn) await checkWhileWaiting(clock, turn, () => this.#checkForDeadlock(request));
+    } finally {
+      this.#nested.delete(request);
+    }
+    (place.isWaiting() ? place : last).leave();
+  }
+
+  /** If all open transactions wait for locks, their holders may in turn be waiting for a lease of this process. */
+  #needsLast({ hasLease }: Request): boolean {
+    if (findStuck(this.#key).length > 0) return true;
+    return hasLease && new Set(findWaiting(this.#key)).size >= this.#places.max;
+  }
+
+  #checkForDeadlock(request: Request): false {
+    const own = findStuck(this.#key);
+    this.#nested.set(request, own);
+    const stuck = new Set([...this.#nested.values()].flat().filter((work) => this.#open.has(work)));
+    if (own.length === 0 || stuck.size < this.#size) return false;
+    const cycle = request.transaction.names;
+    const text = `"${cycle.join('", "')}" would never get a connection: all ${this.#size} of the pool belong to transactions that wait for nested calls. Join the enclosing transaction with { within: tx }, or enlarge the pool`;
+    throw new HoldfastError('deadlock', text, { cycle });
   }
 }
 

@@ -101,13 +101,11 @@ export class TransactionLocks {
     if (!engine) return false;
     const fullName = this.#context.namespace + name;
     const key = lockKey(engine.authority, fullName);
-    // The database is asked each time, because a rollback to a savepoint may have released the name.
     const hold = this.#holdSql(engine, fullName, Math.min(waitMs, JOINED_WAIT_MS));
     const answer = open
-      .query(`select case when ${call('holds', fullName)} then 'held' else ${hold} end as answer`)
+      .query(`select ${hold} as answer`)
       .catch((error) => Promise.reject(joinError(name, error)));
-    if (!open.isHolding(key))
-      await refuseDeadlock(this.#context.clock, answer, { name, keys: () => [key] });
+    await refuseDeadlock(this.#context.clock, answer, { name, keys: () => [key] });
     if (!(await answer)) return false;
     open.hold(key);
     return true;
@@ -130,6 +128,7 @@ export class TransactionLocks {
     const opening = {
       names: [namespace + name],
       statements: [`select ${hold} as answer`],
+      hasLease: false,
       waitMs: waitMs === 0 ? TRY_MS : waitMs,
     };
     const watch = (open: GuardedTransaction): void => {

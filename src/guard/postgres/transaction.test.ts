@@ -254,7 +254,7 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
   });
 
   it('stops waiting for an earlier holder after `wait`, and at its signal', async () => {
-    await guard.enter(held('r', 4), async () => {
+    await guard.enter(grant, async () => {
       const late = { code: 'deadline-exceeded', outcome: 'rejected' };
       await expect(db.enter(grant, sell, { wait: 0 })).rejects.toMatchObject(late);
       const signal = AbortSignal.timeout(30);
@@ -756,7 +756,7 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
   });
 
   it('reports a timeout while it waits for an earlier holder', async () => {
-    const earlier = guard.enter(held('r', 5), () => admitNext(50));
+    const earlier = enterOn(pool, held('r', 6), () => admitNext(50));
     await expect(earlier).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
   });
 

@@ -69,6 +69,8 @@ export interface Plan {
   readonly openingMsMax: number;
   /** Called before each statement of the work, and before the commit. It may interrupt the transaction. */
   readonly check?: () => void;
+  /** Called each time that the transaction is kept alive, with the time since the last statement of the work. */
+  readonly onKeepAlive?: (silentMs: number) => void;
 }
 
 /**
@@ -95,6 +97,7 @@ export class Transaction {
   #isKeepAliveSent = false;
   /** When this process last sent a statement, or had the chance to. */
   #activeAtMs = 0;
+  #statementAtMs = 0;
   #wasPaused = false;
   /** Called if the work is stopped while it runs, and when the transaction is interrupted. */
   onStop: ((error: unknown, isInterrupted: boolean) => void) | undefined;
@@ -149,6 +152,7 @@ export class Transaction {
     if (this.#isInterrupted) throw endedError();
     this.#phase = 'working';
     this.#activeAtMs = this.plan.clock.now();
+    this.#statementAtMs = this.#activeAtMs;
     this.#keepAlive(connection);
     this.#opened.resolve(connection);
     try {
@@ -179,6 +183,7 @@ export class Transaction {
       const reason = this.#failure?.error;
       return HoldfastError.is(reason) ? reason : endedError();
     }
+    this.#statementAtMs = this.#activeAtMs;
     const control = findTransactionControl(String(text));
     return control ? controlError(control) : undefined;
   }
@@ -251,6 +256,7 @@ export class Transaction {
     const send = (): void => {
       this.#noteActivity();
       this.#keepAlive(connection);
+      this.plan.onKeepAlive?.(clock.now() - this.#statementAtMs);
       if (this.#isInterrupted || this.#isKeepAliveSent || connection.isBusy?.()) return;
       this.#isKeepAliveSent = true;
       connection.query(KEEP_ALIVE).then(onAnswer, onAnswer);

@@ -62,6 +62,7 @@ export class Turns {
 /** `turn` is absent if a place was free. `leave` gives up the place or the wait for it, and can be called again. */
 export function takePlace(queue: ConcurrencyLimit): {
   turn: Promise<void> | undefined;
+  isWaiting(): boolean;
   leave(): void;
 } {
   let stopWaiting: ((reason: unknown) => void) | undefined;
@@ -78,7 +79,9 @@ export function takePlace(queue: ConcurrencyLimit): {
     if (stopWaiting) stopWaiting(undefined);
     else queue.leave();
   };
-  return { turn, leave };
+  // A wait that is given up rejects, and may have no listener any more.
+  turn?.catch(() => {});
+  return { turn, isWaiting: () => stopWaiting !== undefined, leave };
 }
 
 /** Gives `wait` a signal that aborts when the caller's patience ends. */

@@ -1,4 +1,5 @@
 /** `withLock` in ordinary code: slow work, nested calls, full pools and lost locks, with each client. */
+import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
@@ -298,6 +299,40 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
     expect(await customers()).toHaveLength(24);
   });
 
+  it('ends calls that nest so deeply that the pool is used up, and lets the others finish', async () => {
+    const { db } = await openProcess({ max: 4 });
+    const nest = (at: number, depth: number): Promise<unknown> =>
+      db.withLock(
+        `${depth}/${at}`,
+        () => pause(50).then(() => depth > 1 && nest(at, depth - 1)),
+        way,
+      );
+    const outcomes = await Promise.all(
+      [1, 2, 3, 4].map((at) =>
+        nest(at, 3).then(
+          () => 'done',
+          ({ code }) => code,
+        ),
+      ),
+    );
+    expect(new Set(outcomes)).toEqual(new Set(['done', 'deadlock']));
+  }, 20_000);
+
+  it('ends a nested transaction that waits for a row of the enclosing one', async () => {
+    const { db } = await openProcess({ idleTimeout: '1s', max: 2 });
+    await insert(admin);
+    const update = (tx: pg.PoolClient) => tx.query(`update sales set customer = 'bob'`);
+    const nested = db.withLock(
+      'a',
+      (tx) => update(tx).then(() => db.withLock('b', update, way)),
+      way,
+    );
+    await expect(nested).rejects.toMatchObject({
+      ...DEADLOCK,
+      message: expect.stringContaining('a row'),
+    });
+  });
+
   it('gives up after `wait`, behind this or another process', async () => {
     const [{ db }, { db: other }] = await Promise.all([openProcess(), openProcess()]);
     const mayEnd = deferred<void>();
@@ -385,18 +420,53 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     expect(await customers()).toHaveLength(2);
   });
 
-  it('takes the name again after a rollback to a savepoint, and keeps it after an error', async () => {
+  it('is kept after an error of its work', async () => {
     const { db } = await openProcess();
     const isFree = async () => (await hf.lock('b').tryRun(() => {})).ran;
+    let wasFree: boolean | undefined;
     const failing = db.withLock('a', async (within) => {
-      await within.query('savepoint s');
-      await db.withLock('b', () => {}, { within });
-      await within.query('rollback to s');
-      expect(await isFree()).toBe(true);
-      await db.withLock('b', () => within.query('select 1 / 0').catch(() => {}), { within });
-      expect(await isFree()).toBe(false);
+      const fail = async (): Promise<void> => {
+        await within.query('select 1 / 0').catch(() => {});
+        wasFree = await isFree();
+      };
+      await db.withLock('b', fail, { within });
     });
     await expect(failing).rejects.toThrow('rolled the transaction back');
+    expect(wasFree).toBe(false);
+  });
+
+  it('prevents the commit if a rollback to an earlier savepoint has released it', async () => {
+    const { db } = await openProcess();
+    const careless = db.withLock('a', async (within) => {
+      await within.query('savepoint s');
+      await db.withLock('b', (tx) => tx.query('rollback to s'), { within });
+      await db.withLock('b', insertAnn, { within });
+    });
+    await expect(careless).rejects.toThrow('has released "b"');
+    expect(await customers()).toEqual([]);
+  });
+
+  it('commits no half of a call that the work of `enter` has not awaited', async () => {
+    const { db, hf: own } = await openProcess();
+    const transfer = (tx: pg.PoolClient) =>
+      insert(tx, 'debit')
+        .then(() => pause(300))
+        .then(() => insert(tx, 'credit'));
+    const forgetful = (within: pg.PoolClient) =>
+      pause(150, void db.withLock('b', transfer, { within }).catch(() => {}));
+    await expect(own.lock('a').run((grant) => db.enter(grant, forgetful))).rejects.toThrow(
+      'await it',
+    );
+    expect(await customers()).toEqual([]);
+  });
+
+  it('takes no further locks in the server when it is joined again', async () => {
+    const { db } = await openProcess();
+    const count = 'select from pg_locks where pid = pg_backend_pid()';
+    await db.withLock('a', async (within) => {
+      for (let at = 0; at < 100; at++) await db.withLock('b', insertAnn, { within });
+      expect((await within.query(count)).rowCount).toBeLessThan(50);
+    });
   });
 
   it('ends one of two processes that wait for each other', async () => {
@@ -435,6 +505,29 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
   });
 });
 
+describe.skipIf(!hasPostgres)('honest mistakes', () => {
+  it('`fence` refuses a function that does not run its statement', async () => {
+    const { db, pool } = await openProcess();
+    const tx = await pool.connect();
+    onTestFinished(() => tx.release(true));
+    await tx.query('begin');
+    await hf.lock('a').run(async (grant) => {
+      await expect(db.fence(grant, { within: (sql) => ({ sql }) })).rejects.toThrow('must run');
+      await db.fence(grant, { within: (sql) => tx.query(sql) });
+    });
+  });
+
+  it('silent work, which may be waiting for itself through the pool, is named in the log', async () => {
+    const pool = openPool(server.url);
+    onTestFinished(() => pool.end());
+    const controller = new AbortController();
+    const own = await startClient(server.url, { log: (_, message) => controller.abort(message) });
+    const db = await openGuard(pool, { hf: own, idleTimeout: '1s' });
+    await db.withLock('a', () => once(controller.signal, 'abort'));
+    expect(controller.signal.reason).toContain('in place of tx');
+  });
+});
+
 describe.skipIf(!hasPostgres)('the next holder', () => {
   it('ends the backend of a holder that has lost its lease, whatever that does', async () => {
     const [{ db }, { db: next }] = await Promise.all([openProcess(), openProcess()]);
@@ -448,6 +541,36 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
     await grant.release();
     await next.withLock('a', insertAnn, { wait: '5s' });
     expect(await stale).toMatchObject({ code: 'unavailable' });
+  });
+
+  it('ends that backend with a short `wait`, too, but not for the grant of another engine', async () => {
+    const [{ db, pool }, { db: next }] = await Promise.all([openProcess(), openProcess()]);
+    const paused = await pool.connect();
+    onTestFinished(() => paused.release(true));
+    await paused.query('begin');
+    await hf.lock('a').run(async (grant) => {
+      await db.fence(grant, { within: paused });
+      const foreign = { lock: 'a', token: grant.token + 1, authorityName: 'other' };
+      await expect(next.fence(foreign, { wait: '300ms' })).rejects.toThrow();
+      await paused.query('select 1');
+    });
+    await next.withLock('a', insertAnn, { wait: '900ms' });
+  });
+
+  it('gets a connection for its lease while all other transactions wait for locks', async () => {
+    const [one, other] = await Promise.all([openProcess({ max: 3 }), openProcess({ max: 3 })]);
+    // In separate processes, neither could see who holds the lock that it waits for.
+    const run = async ({ db, hf: own }: typeof one, mine: string, theirs: string) => {
+      const grant = await own.lock(mine).acquire();
+      await pause(200);
+      const outers = [1, 2].map((at) =>
+        db.withLock(`${mine}/${at}`, () => db.withLock(theirs, insertAnn)),
+      );
+      await pause(300);
+      await db.enter(grant, insertAnn, { wait: '8s' }).finally(grant.release);
+      await Promise.all(outers);
+    };
+    await Promise.all([run(one, 'x', 'y'), run(other, 'y', 'x')]);
   });
 
   it('is the next tick after one that has run past its time limit', async () => {

@@ -48,9 +48,11 @@ export interface LockerParts {
   ): Promise<unknown>;
 }
 
-const LIMITS = { wait: true, signal: true, timeLimit: true, ttl: true } as const;
 const OPTIONS = {
-  ...LIMITS,
+  wait: true,
+  signal: true,
+  timeLimit: true,
+  ttl: true,
   within: true,
   once: 'string',
   guards: true,
@@ -76,10 +78,10 @@ export class Locker {
     let workError: unknown;
     const step = async (open: GuardedTransaction): Promise<unknown> => {
       hasBegun = true;
+      if (!outer && options.timeLimit === undefined)
+        open.onLongSilence = () => this.#warnOfSilence(open);
       try {
-        const result = await awaitWork(() => work(open.tx, contextOf(open)));
-        if (!outer) this.#joined.get(open)?.ensureSettled();
-        return result;
+        return await awaitWork(() => work(open.tx, contextOf(open)));
       } catch (error) {
         if (error !== open.stopReason) workError = error;
         throw error;
@@ -142,13 +144,24 @@ export class Locker {
     return !closing() && (pattern === undefined || matchesLock(pattern, namespace + names));
   }
 
+  /** The guard cannot tell work that awaits a slow service from work that waits for itself through the pool. */
+  #warnOfSilence({ names }: GuardedTransaction): void {
+    const { options, database } = this.#parts;
+    const name = names.join('", "');
+    const text = `the work of "${name}" has sent no statement for a long time, and keeps its lock. Does it query the pool in place of tx? If it may hang, give it a timeLimit`;
+    (options.hf as Partial<Client>).context?.log('warn', text, {
+      name,
+      waitedMs: database.settings.idleMs,
+    });
+  }
+
   #findOuter(within: unknown): GuardedTransaction | undefined {
     if (within === undefined || typeof (within as Grant)?.ensureHeld === 'function')
       return undefined;
     const outer = this.#parts.database.find(within);
     if (!outer) {
       throw invalidArgument(
-        'within: expected a grant, or the tx that this guard has passed to enclosing work. In a transaction of your own, take the lock first, and call fence(grant, { within: tx })',
+        'within: expected a grant, or the tx that this guard has passed to enclosing work (not a nested transaction of it). In a transaction of your own, take the lock first, and call fence(grant, { within: tx })',
       );
     }
     if (this.#parts.isReadCommitted) return outer;
@@ -158,10 +171,11 @@ export class Locker {
   }
 
   #join(outer: GuardedTransaction, options: Options): JoinedLocks {
-    checkOptions<Pick<Options, keyof typeof LIMITS | 'within'>>(options, {
-      ...LIMITS,
-      within: true,
-    });
+    if ((options.once ?? options.guards ?? options.onWait) !== undefined) {
+      throw invalidArgument(
+        'once, guards and onWait do not apply within a transaction: pass them to the outer call',
+      );
+    }
     const { database, verifier, transactionLocks } = this.#parts;
     const joined =
       this.#joined.get(outer) ??

@@ -2,6 +2,7 @@
  * Runs a transaction on a connection of `pg`, with as many round trips as a plain one. Drizzle, Knex and Kysely put
  * their own transaction object on top of that connection.
  */
+import type { EventEmitter } from 'node:events';
 import { invalidArgument } from '../../../model/errors.ts';
 import { controlError, unsuitableClient } from '../errors.ts';
 import type { Driver, Foreign, Query, Transaction } from '../transaction.ts';
@@ -20,12 +21,23 @@ export interface Connection {
 }
 
 export function poolDriver(pool: Foreign, wrap?: Wrap): Driver {
+  if (!pool.listeners('acquire').includes(outliveErrors)) pool.on('acquire', outliveErrors);
   const transact = async (transaction: Transaction): Promise<void> => {
     const client = await pool.connect();
     await runOnClient(transaction, client, { wrap, release: (broken) => client.release(broken) });
   };
   return { transact, pool, poolSize: pool.options?.max, reveal: () => pool };
 }
+
+/**
+ * A newer holder ends the backend of a transaction that the application has fenced itself. `pg` would end the process
+ * then, because nothing listens to a client that is in use. With a listener, its next query fails.
+ */
+function outliveErrors(client: EventEmitter): void {
+  if (!client.listeners('error').includes(ignore)) client.on('error', ignore);
+}
+
+function ignore(): void {}
 
 export function knexDriver(knex: Foreign): Driver {
   const wrap: Wrap = (connection, work) => knex.transaction(work, { connection });

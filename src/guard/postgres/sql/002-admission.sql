@@ -3,7 +3,7 @@
 -- Transactions of the guard take these advisory locks, whose keys are hashes with different seeds:
 --   1214, of the name:  shared under a lease, and exclusive for a transaction lock
 --   1216, of the mark:  shared for a reader, and otherwise exclusive
---   1217, of the mark:  shared, with the token mixed in. It only tells others which holder this is.
+--   1217, of the mark and the authority:  shared, with the token mixed in. It only tells others which holder this is.
 
 -- Identifies the present transaction for cancel_statement.
 create function holdfast_guard.backend_id() returns text language sql stable as $body$
@@ -12,8 +12,16 @@ $body$;
 
 create function holdfast_guard.cancel_statement(backend_id text) returns boolean
 language sql set search_path = pg_catalog, pg_temp as $body$
+  select pg_stat_clear_snapshot();
   select pg_cancel_backend(pid) from pg_stat_activity
   where concat(pid, '/', extract(epoch from xact_start)) = backend_id and state = 'active'
+$body$;
+
+-- Whether a transaction waits for a lock of the present one, or has waited too long for any lock.
+create function holdfast_guard.is_blocked(backend_id text, limit_ms integer) returns boolean
+language sql set search_path = pg_catalog, pg_temp as $body$
+  select exists (select from pg_locks l where not granted and pid = split_part(backend_id, '/', 1)::integer
+    and (pg_backend_pid() = any (pg_blocking_pids(pid)) or waitstart < clock_timestamp() - limit_ms * interval '1 ms'))
 $body$;
 
 -- Ends a transaction whose process is paused or gone. The second limit applies to a process that is paused while it
@@ -31,18 +39,20 @@ create function holdfast_guard.rank_of(token bigint, generation bigint) returns 
 $body$;
 
 -- Waits a moment for the transactions of earlier holders, and then ends their backends, whatever they are doing: they
--- have lost the lock. It spares newer holders, because this call may be late itself. It runs with the rights of its
--- caller, who may end the backends of the same role.
-create function holdfast_guard.make_way(lock text, token bigint, generation bigint, is_reader boolean, grace_ms integer)
-returns boolean language plpgsql set search_path = pg_catalog, pg_temp as $body$
+-- have lost the lock. It spares newer holders, because this call may be late itself, and those of other authorities.
+-- It runs with the rights of its caller, who may end the backends of the same role.
+create function holdfast_guard.make_way(
+  lock text, token bigint, generation bigint, authority text, is_reader boolean, grace_ms integer
+) returns boolean language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   mark_key bigint := hashtextextended(lock, 1216);
+  holder_key bigint := hashtextextended(concat(lock, ' ', authority), 1217);
   usual_wait text;
 begin
   if (case when is_reader then pg_try_advisory_xact_lock_shared(mark_key) else pg_try_advisory_xact_lock(mark_key) end) then
     return true;
   end if;
-  perform pg_try_advisory_xact_lock_shared(hashtextextended(lock, 1217) # holdfast_guard.rank_of(token, generation));
+  perform pg_try_advisory_xact_lock_shared(holder_key # holdfast_guard.rank_of(token, generation));
   begin
     usual_wait := current_setting('lock_timeout');
     perform set_config('lock_timeout', grace_ms::text, true);
@@ -57,7 +67,7 @@ begin
       and database = (select oid from pg_database where datname = current_database())
     group by pid
     having bool_or(key = mark_key and (mode = 'ExclusiveLock' or not is_reader))
-      and bool_or(key # hashtextextended(lock, 1217) between 0 and holdfast_guard.rank_of(token, generation) - 1)
+      and bool_or(key # holder_key between 0 and holdfast_guard.rank_of(token, generation) - 1)
   ) earlier;
   return true;
 exception when insufficient_privilege then
@@ -89,7 +99,6 @@ declare
 begin
   if idle_ms > 0 then setting := holdfast_guard.limit_idle(idle_ms); end if;
   setting := set_config('lock_timeout', coalesce(wait_ms::text, nullif(usual_wait, '0'), '60000'), true);
-  setting := pg_try_advisory_xact_lock_shared(hashtextextended(lock, 1217) # holdfast_guard.rank_of(token, generation));
   setting := case rule when 'read' then pg_advisory_xact_lock_shared(hashtextextended(lock, 1216))
     else pg_advisory_xact_lock(hashtextextended(lock, 1216)) end;
   setting := pg_advisory_xact_lock_shared(hashtextextended(name, 1214));
@@ -114,6 +123,9 @@ begin
   end if;
   -- The mark is locked, so a new statement finds all that the earlier holders of this lock have stored.
   pinned := holdfast_guard.pin(name, namespace, authority);
+  -- A later grant may or may not name its authority.
+  setting := pg_try_advisory_xact_lock_shared(hashtextextended(concat(lock, ' ', pinned), 1217) # holdfast_guard.rank_of(token, generation))
+    and pg_try_advisory_xact_lock_shared(hashtextextended(lock || ' ', 1217) # holdfast_guard.rank_of(token, generation));
   has_readers := exists (select from holdfast_guard.reader r where r.resource = lock);
   if rule = 'read' then
     perform holdfast_guard.add_reader(present, token, generation, session);

@@ -4,16 +4,10 @@
 create function holdfast_guard.require_pass(lock text, relation regclass, mode text, bypass_roles text) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
-  -- Not current_user: a cascading foreign key runs as the owner of the table, whichever role has caused it.
-  writer text := coalesce(nullif(current_setting('role'), 'none'), session_user);
   problem text;
 begin
-  if holdfast_guard.holds(lock) and has_function_privilege(writer, 'holdfast_guard.hold(text, text, text, integer)', 'execute') then
-    return lock;
-  end if;
-  perform from holdfast_guard.mark m
-  where m.resource = lock and m.passed_in = pg_current_xact_id_if_assigned() and m.passed_at = now();
-  if found or writer = any (bypass_roles::text[]) then
+  -- Not current_user: a cascading foreign key runs as the owner of the table, whichever role has caused it.
+  if holdfast_guard.is_holder(lock) or coalesce(nullif(current_setting('role'), 'none'), session_user) = any (bypass_roles::text[]) then
     return lock;
   end if;
   problem := case lock when '' then format('table %s is protected row by row and cannot be truncated', relation)

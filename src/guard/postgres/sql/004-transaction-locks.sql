@@ -67,11 +67,20 @@ begin
 end
 $body$;
 
--- Whether this transaction holds a name. Every role can change the setting, so the advisory lock is confirmed.
-create function holdfast_guard.holds(name text) returns boolean
-language sql set search_path = pg_catalog, pg_temp as $body$
-  select case when strpos(current_setting('holdfast.held', true), concat('<', hashtextextended(name, 1214), '>')) > 0
-    then pg_try_advisory_xact_lock(hashtextextended(name, 1214)) else false end
+-- Whether this transaction has shown a grant of the lock, or holds it as a transaction lock. Every role can change the
+-- setting, so the role's right and the advisory lock are confirmed.
+create function holdfast_guard.is_holder(lock text) returns boolean
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
+declare
+  key bigint := hashtextextended(lock, 1214);
+begin
+  if strpos(current_setting('holdfast.held', true), concat('<', key, '>')) > 0 then
+    return has_function_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user),
+      'holdfast_guard.hold(text, text, text, integer)', 'execute') and pg_try_advisory_xact_lock(key);
+  end if;
+  return exists (select from holdfast_guard.mark m
+    where m.resource = lock and m.passed_in = pg_current_xact_id_if_assigned() and m.passed_at = now());
+end
 $body$;
 
 -- Refuses a grant of an engine in this database that no longer holds its name. The caller has the name's advisory lock,
