@@ -154,13 +154,6 @@ export function findWaiting(key: Key): RunningWork[] {
   return works.filter((work) => work.has(key));
 }
 
-/** Returns a function that finds the works which hold `key` and await the running call. Only that function is slow. */
-export function rememberCallers(key: Key): () => RunningWork[] {
-  const trace = captureTrace();
-  return () =>
-    findAwaiters([worksByKey.get(key) ?? new Set()], trace).filter((work) => work.has(key));
-}
-
 function checkForDeadlock(wait: Wait): false {
   const holders = wait.keys().flatMap((key) => worksByKey.get(key) ?? []);
   const awaitedBy = holders.length + worksByFrame.size > 0 ? findAwaiters(holders) : [];
@@ -197,13 +190,12 @@ function isBlocked({ keys, permits = 1 }: Wait, stuck: ReadonlySet<RunningWork>)
 }
 
 /** The works that await the running call, innermost first: of `holders`, and of those for which other calls wait. */
-function findAwaiters(holders: readonly ReadonlySet<RunningWork>[], trace?: Error): RunningWork[] {
+function findAwaiters(holders: readonly ReadonlySet<RunningWork>[]): RunningWork[] {
   for (const works of holders) for (const work of works) work.nameFrame();
   const { prepareStackTrace } = Error;
   Error.prepareStackTrace = (_, sites) => sites.map((site) => site.getFunctionName());
   try {
-    // V8 reads the names when the stack is first used.
-    const names: unknown = (trace ?? captureTrace()).stack;
+    const names: unknown = captureTrace().stack;
     // Other runtimes than V8 may ignore `prepareStackTrace`.
     return Array.isArray(names) ? names.flatMap((name) => worksByFrame.get(name) ?? []) : [];
   } finally {

@@ -36,7 +36,7 @@ const ISOLATIONS = ['read committed', 'repeatable read', 'serializable'] as cons
 export interface PostgresGuardOptions extends GuardOptions {
   /**
    * How long a process may be paused within a transaction. Then the database rolls that back, so that the next holder
-   * can work. Work that only awaits something slow is not paused. 0 sets no limit. @default '10s'
+   * can work. Work that only awaits something slow is not paused. It is also the default `lock_timeout` of the work. 0 sets no limit. @default '10s'
    */
   readonly idleTimeout?: Duration | undefined;
   /** Default: that of the database. */

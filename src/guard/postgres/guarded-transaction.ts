@@ -1,6 +1,6 @@
 /** A transaction in which the user's work runs under locks: what stops it, and what ends with it. */
 import { onAbort } from '../../base/abort.ts';
-import { abortError, HoldfastError } from '../../model/errors.ts';
+import { abortError } from '../../model/errors.ts';
 import { type Key, RunningWork } from '../../model/nesting.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import { call } from './literal.ts';
@@ -26,15 +26,13 @@ const CANCEL_AFTER_MS = 100;
 export class GuardedTransaction {
   /** The names, with their namespace, that it holds exclusively from its beginning. */
   readonly names: readonly string[];
-  readonly work: RunningWork = new RunningWork();
-  /** Finds the transactions whose work awaits this one. Absent if there can be none. */
-  findEnclosing: (() => readonly GuardedTransaction[]) | undefined;
   /** Runs after successful work, and prevents the commit if it fails. */
   beforeCommit: (() => Promise<void>) | undefined;
   /** Called once if the work sends no statement for the idle limit. */
   onLongSilence: (() => void) | undefined;
   readonly #driver: Driver;
   readonly #transaction: Transaction;
+  readonly #work = new RunningWork();
   readonly #grantChecks: (() => void)[] = [];
   #endListeners: (() => unknown)[] | undefined = [];
   #connection: OpenConnection | undefined;
@@ -89,7 +87,7 @@ export class GuardedTransaction {
       return await this.#transaction.run(this.#driver, async (connection) => {
         this.#connection = connection;
         this.ensureUsable();
-        const result = await this.work.run([key], work);
+        const result = await this.#work.run([key], work);
         if (this.beforeCommit) await this.beforeCommit();
         return result;
       });
@@ -113,7 +111,7 @@ export class GuardedTransaction {
 
   /** Notes that the work holds a lock, so that a call which it awaits does not wait for that lock. */
   hold(key: Key): void {
-    if (this.#endListeners) this.work.add(key);
+    if (this.#endListeners) this.#work.add(key);
   }
 
   /** See `Transaction.stop`. */
@@ -157,27 +155,9 @@ export class GuardedTransaction {
   }
 
   #onKeepAlive(silentMs: number): void {
-    this.#checkNested().catch(() => {});
     if (silentMs < this.#transaction.plan.idleMs) return;
     this.onLongSilence?.();
     this.onLongSilence = undefined;
-  }
-
-  /**
-   * Stops a nested transaction that waits for a row of an enclosing one. PostgreSQL sees no cycle there, and both are kept
-   * alive. A cycle through other transactions shows only as a long wait. The enclosing ones are idle, so they ask.
-   */
-  async #checkNested(): Promise<void> {
-    const { idleMs } = this.#transaction.plan;
-    for (const outer of this.findEnclosing?.() ?? []) {
-      if (outer === this) continue;
-      const isBlocked = call('is_blocked', this.answer!, idleMs);
-      if ((await outer.query(`select ${isBlocked}::text as answer`)) !== 'true') continue;
-      this.stop(blockedError(this.names));
-      // The pool may have no connection left for this.
-      await outer.query(this.#cancelSql());
-      return;
-    }
   }
 
   /** The database decides about a commit that is on its way. */
@@ -203,24 +183,15 @@ export class GuardedTransaction {
   /** A rollback would wait behind the statement. Not every client can close a connection, or cancel. */
   #cancelStatementSoon(): void {
     const { clock } = this.#transaction.plan;
-    const text = this.#cancelSql();
+    const text = `select ${call('cancel_statement', this.answer!)}::text as answer`;
     const cancel = () => runStatements(this.#driver, clock, (query) => query(text)).catch(() => {});
     this.#keepStatement ??= clock.wakeAt(clock.now() + CANCEL_AFTER_MS, cancel, true);
-  }
-
-  #cancelSql(): string {
-    return `select ${call('cancel_statement', this.answer!)}::text as answer`;
   }
 
   #end(): unknown[] {
     const listeners = this.#endListeners ?? [];
     this.#endListeners = undefined;
-    this.work.end();
+    this.#work.end();
     return listeners.map((listener) => listener()).filter((result) => result instanceof Promise);
   }
-}
-
-function blockedError(cycle: readonly string[]): HoldfastError {
-  const text = `the nested transaction of "${cycle.join('", "')}" waits for a row that an enclosing transaction has locked, or has waited for longer than idleTimeout. Join that transaction with { within: tx }`;
-  return new HoldfastError('deadlock', text, { cycle });
 }

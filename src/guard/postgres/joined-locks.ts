@@ -83,7 +83,8 @@ export class JoinedLocks {
     const { database, namespace, holdInTransaction } = this.#parts;
     const outer = this.#outer;
     outer.ensureUsable();
-    if (outer.names.includes(namespace + name) || this.#names.has(name)) return;
+    if (outer.names.includes(namespace + name)) return;
+    if (this.#names.has(name)) return await this.#orStop(this.#ensureHeld([name]));
     if (this.#names.size >= NAMES_MAX) {
       const text = `a transaction can join at most ${NAMES_MAX} locks: take one lock for all rows, or use several transactions`;
       throw new HoldfastError('resource-exhausted', text);
@@ -119,17 +120,19 @@ export class JoinedLocks {
     );
   }
 
-  /**
-   * The transaction must not commit half of a call, nor work whose lock a rollback to an earlier savepoint has released.
-   * A name is never taken twice, so one that is held now was held all the time. Errors: `invalid-argument`.
-   */
+  /** The transaction must not commit half of a call, nor work whose lock was released. Errors: `invalid-argument`. */
   async #ensureComplete(): Promise<void> {
     if (this.#running > 0) {
       throw invalidArgument(
         'a call that has joined the transaction still runs: await it before the work returns',
       );
     }
-    const names = [...this.#names].map((name) => this.#parts.namespace + name);
+    await this.#ensureHeld([...this.#names]);
+  }
+
+  /** A rollback to an earlier savepoint releases a name. It is never taken again, so one that is held now was held all the time. */
+  async #ensureHeld(joined: readonly string[]): Promise<void> {
+    const names = joined.map((name) => this.#parts.namespace + name);
     const released = await this.#outer
       .query(
         `select pg_catalog.min(name) as answer from pg_catalog.unnest(${literal(names)}) name where not holdfast_guard.is_holder(name)`,

@@ -12,7 +12,6 @@ import {
   findWaiting,
   type Key,
   type RunningWork,
-  rememberCallers,
 } from '../../model/nesting.ts';
 import type { GuardedTransaction } from './guarded-transaction.ts';
 import { takePlace, waitForTurn } from './turns.ts';
@@ -39,7 +38,6 @@ export class PoolShare {
   readonly #last: ConcurrencyLimit;
   /** The calls that wait for the last connection, with the open transactions that wait for them. */
   readonly #nested = new Map<Request, readonly RunningWork[]>();
-  readonly #open = new Map<RunningWork, GuardedTransaction>();
 
   private constructor(size: number) {
     this.#size = size;
@@ -67,15 +65,7 @@ export class PoolShare {
         transaction.stop(error);
       }
     }
-    return await transaction.run(this.#key, () => {
-      if (this.#open.size > 0) {
-        const findCallers = rememberCallers(this.#key);
-        transaction.findEnclosing = () => findCallers().flatMap((one) => this.#open.get(one) ?? []);
-      }
-      this.#open.set(transaction.work, transaction);
-      transaction.onEnd(() => this.#open.delete(transaction.work));
-      return work();
-    });
+    return await transaction.run(this.#key, work);
   }
 
   async #wait(request: Request, place: Place, limit: AbortSignal | undefined): Promise<void> {
@@ -103,7 +93,7 @@ export class PoolShare {
   #checkForDeadlock(request: Request): false {
     const own = findStuck(this.#key);
     this.#nested.set(request, own);
-    const stuck = new Set([...this.#nested.values()].flat().filter((work) => this.#open.has(work)));
+    const stuck = new Set([...this.#nested.values()].flat().filter((work) => work.has(this.#key)));
     if (own.length === 0 || stuck.size < this.#size) return false;
     const cycle = request.transaction.names;
     const text = `"${cycle.join('", "')}" would never get a connection: all ${this.#size} of the pool belong to transactions that wait for nested calls. Join the enclosing transaction with { within: tx }, or enlarge the pool`;

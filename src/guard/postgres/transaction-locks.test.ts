@@ -173,7 +173,9 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
       namespace: 'crm/',
       engine: { schema: 'crm_locks' },
     });
-    for (const { hf, db } of [first, second, first]) {
+    const elsewhere = await startClient('memory:', { namespace: 'mail/' });
+    const third = { hf: elsewhere, ...(await open(url, { hf: elsewhere })) };
+    for (const { hf, db } of [first, second, third, first]) {
       await db.withLock('orders/1', nothing);
       await hf.lock('orders/1').run(nothing, { guards: [db] });
     }

@@ -231,13 +231,13 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
   });
 
   it('does not hold up the next holder when its process dies during a long statement', async () => {
-    const [{ db }, { db: next }] = await Promise.all([openProcess(), openProcess()]);
+    const [{ db, pool }, { db: next }] = await Promise.all([openProcess(), openProcess()]);
     const sleep = 'select pg_sleep(51)';
     const die = async (tx: pg.PoolClient): Promise<void> => {
       const running = tx.query(sleep).catch(() => {});
       await expect.poll(() => countStatements(sleep)).toBe(1);
       // A dead process cancels nothing.
-      void db.close();
+      pool.connect = () => Promise.reject(new Error('dead'));
       (tx as unknown as pg.Client).connection.stream.destroy();
       await running;
     };
@@ -327,10 +327,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
       (tx) => update(tx).then(() => db.withLock('b', update, way)),
       way,
     );
-    await expect(nested).rejects.toMatchObject({
-      ...DEADLOCK,
-      message: expect.stringContaining('a row'),
-    });
+    await expect(nested).rejects.toMatchObject({ code: '55P03' });
   });
 
   it('gives up after `wait`, behind this or another process', async () => {
@@ -439,11 +436,25 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     const { db } = await openProcess();
     const careless = db.withLock('a', async (within) => {
       await within.query('savepoint s');
-      await db.withLock('b', (tx) => tx.query('rollback to s'), { within });
-      await db.withLock('b', insertAnn, { within });
+      await db.withLock('b', (tx) => tx.query('rollback to s').then(() => insert(tx)), { within });
     });
     await expect(careless).rejects.toThrow('has released "b"');
+    const again = db.withLock('a', async (within) => {
+      await within.query('savepoint s');
+      await db.withLock('b', insertAnn, { within });
+      await within.query('rollback to s');
+      await db.withLock('b', () => insert(admin, 'without the lock'), { within });
+    });
+    await expect(again).rejects.toThrow('has released "b"');
     expect(await customers()).toEqual([]);
+  });
+
+  it('is still held after the work has changed its role', async () => {
+    const { db } = await openProcess();
+    await db.withLock('a', (within) =>
+      db.withLock('b', insertAnn, { within }).then(() => within.query('set local role pg_monitor')),
+    );
+    expect(await customers()).toEqual(['ann']);
   });
 
   it('commits no half of a call that the work of `enter` has not awaited', async () => {

@@ -148,7 +148,7 @@ export class Locker {
   #warnOfSilence({ names }: GuardedTransaction): void {
     const { options, database } = this.#parts;
     const name = names.join('", "');
-    const text = `the work of "${name}" has sent no statement for a long time, and keeps its lock. Does it query the pool in place of tx? If it may hang, give it a timeLimit`;
+    const text = `the work of "${name}" has sent no statement for a long time, and keeps its lock. Does it query the pool in place of tx, or nest a call without { within: tx }? If it may hang, give it a timeLimit`;
     (options.hf as Partial<Client>).context?.log('warn', text, {
       name,
       waitedMs: database.settings.idleMs,

@@ -12,25 +12,20 @@ $body$;
 
 create function holdfast_guard.cancel_statement(backend_id text) returns boolean
 language sql set search_path = pg_catalog, pg_temp as $body$
-  select pg_stat_clear_snapshot();
   select pg_cancel_backend(pid) from pg_stat_activity
   where concat(pid, '/', extract(epoch from xact_start)) = backend_id and state = 'active'
 $body$;
 
--- Whether a transaction waits for a lock of the present one, or has waited too long for any lock.
-create function holdfast_guard.is_blocked(backend_id text, limit_ms integer) returns boolean
-language sql set search_path = pg_catalog, pg_temp as $body$
-  select exists (select from pg_locks l where not granted and pid = split_part(backend_id, '/', 1)::integer
-    and (pg_backend_pid() = any (pg_blocking_pids(pid)) or waitstart < clock_timestamp() - limit_ms * interval '1 ms'))
-$body$;
-
 -- Ends a transaction whose process is paused or gone. The second limit applies to a process that is paused while it
 -- reads a large result, and the third to one that dies during a long statement. Windows lacks that one.
+-- The last one ends a nested transaction that waits for a row of its caller, where PostgreSQL sees no cycle.
 create function holdfast_guard.limit_idle(idle_ms integer) returns text language sql as $body$
   select pg_catalog.concat(pg_catalog.set_config('idle_in_transaction_session_timeout', idle_ms::text, true),
     pg_catalog.set_config('tcp_user_timeout', idle_ms::text, true),
     case when pg_catalog.textne(pg_catalog.current_setting('dynamic_shared_memory_type'), 'windows')
-      then pg_catalog.set_config('client_connection_check_interval', '1000', true) end)
+      then pg_catalog.set_config('client_connection_check_interval', '1000', true) end,
+    case when pg_catalog.texteq(pg_catalog.current_setting('lock_timeout'), '0')
+      then pg_catalog.set_config('lock_timeout', idle_ms::text, true) end)
 $body$;
 
 -- Orders holders by token and generation.
@@ -97,7 +92,6 @@ declare
   has_readers boolean;
   setting text;
 begin
-  if idle_ms > 0 then setting := holdfast_guard.limit_idle(idle_ms); end if;
   setting := set_config('lock_timeout', coalesce(wait_ms::text, nullif(usual_wait, '0'), '60000'), true);
   setting := case rule when 'read' then pg_advisory_xact_lock_shared(hashtextextended(lock, 1216))
     else pg_advisory_xact_lock(hashtextextended(lock, 1216)) end;
@@ -137,6 +131,7 @@ begin
   end if;
   if not is_permanent then setting := holdfast_guard.require_claim(lock, name, token, generation, pinned); end if;
   setting := set_config('lock_timeout', usual_wait, true);
+  if idle_ms > 0 then setting := holdfast_guard.limit_idle(idle_ms); end if;
   return holdfast_guard.backend_id();
 end
 $body$;

@@ -73,10 +73,12 @@ create function holdfast_guard.is_holder(lock text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
 declare
   key bigint := hashtextextended(lock, 1214);
+  hold constant text := 'holdfast_guard.hold(text, text, text, integer)';
 begin
   if strpos(current_setting('holdfast.held', true), concat('<', key, '>')) > 0 then
-    return has_function_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user),
-      'holdfast_guard.hold(text, text, text, integer)', 'execute') and pg_try_advisory_xact_lock(key);
+    return (has_function_privilege(session_user, hold, 'execute')
+      or has_function_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), hold, 'execute'))
+      and pg_try_advisory_xact_lock(key);
   end if;
   return exists (select from holdfast_guard.mark m
     where m.resource = lock and m.passed_in = pg_current_xact_id_if_assigned() and m.passed_at = now());

@@ -13,7 +13,7 @@ const APP_FUNCTIONS = [
 const PUBLIC_FUNCTIONS = [
   ...['mark_of', 'probe', 'require_pass', 'protect_statement', 'protect_row'],
   ...['protect', 'unprotect', 'lock_table', 'tables_of'],
-  ...['is_holder', 'is_blocked', 'make_way', 'rank_of', 'cancel_statement'],
+  ...['is_holder', 'make_way', 'rank_of', 'cancel_statement'],
 ];
 
 const SCHEMA = `(select oid from pg_catalog.pg_namespace where nspname = 'holdfast_guard')`;
