@@ -8,10 +8,10 @@
  *
  * The control is a second register on the same schedule that accepts every write.
  */
-import { readdirSync, readFileSync } from 'node:fs';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { connect } from '../../src/client/client.ts';
 import {
+  killServer,
   type Postgres,
   startPgBouncer,
   startPostgres,
@@ -182,31 +182,4 @@ async function failOver(world: World): Promise<void> {
   for (const key of lost) world.lostInFailovers.add(key);
   proxy.target = standby.port;
   proxy.cut();
-}
-
-/** Kills the server with all its processes. */
-async function killServer(server: Postgres): Promise<void> {
-  const children = childrenOf(server.pid);
-  await server.kill();
-  for (const pid of children) {
-    try {
-      process.kill(pid, 'SIGKILL');
-    } catch {
-      // The process has ended with its parent.
-    }
-  }
-}
-
-function childrenOf(parent: number): number[] {
-  return readdirSync('/proc')
-    .filter((name) => /^[0-9]+$/.test(name))
-    .filter((name) => {
-      try {
-        const stat = readFileSync(`/proc/${name}/stat`, 'utf8');
-        return Number(stat.slice(stat.lastIndexOf(')') + 2).split(' ')[1]) === parent;
-      } catch {
-        return false;
-      }
-    })
-    .map(Number);
 }

@@ -1,6 +1,15 @@
 /** Starts PostgreSQL on a temporary cluster, and PgBouncer in transaction mode in front of it. */
 import { execFile, spawnSync } from 'node:child_process';
-import { chownSync, existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  chownSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { locate } from '../../../scripts/packages.mjs';
 import { eventually } from '../waiting.ts';
@@ -129,6 +138,33 @@ export async function loseStandby(server: Postgres): Promise<void> {
   const write = `set synchronous_commit = on; set client_min_messages = warning; comment on schema public is 'probe'`;
   const hasWaited = async () => (await server.psql(write)).stderr.includes('canceling wait');
   await whileCancellingWaits(server, eventually(hasWaited, 'a commit that waits'));
+}
+
+/** Kills the server with all its processes. */
+export async function killServer(server: Postgres): Promise<void> {
+  const children = childrenOf(server.pid);
+  await server.kill();
+  for (const pid of children) {
+    try {
+      process.kill(pid, 'SIGKILL');
+    } catch {
+      // The process has ended with its parent.
+    }
+  }
+}
+
+function childrenOf(parent: number): number[] {
+  return readdirSync('/proc')
+    .filter((name) => /^[0-9]+$/.test(name))
+    .filter((name) => {
+      try {
+        const stat = readFileSync(`/proc/${name}/stat`, 'utf8');
+        return Number(stat.slice(stat.lastIndexOf(')') + 2).split(' ')[1]) === parent;
+      } catch {
+        return false;
+      }
+    })
+    .map(Number);
 }
 
 async function serve(

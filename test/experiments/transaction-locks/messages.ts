@@ -1,0 +1,44 @@
+/** What the experiment `transaction-locks` and its processes agree on. */
+
+export const TTL_MS = 2_000;
+export const IDLE_MS = 2_000;
+export const ISOLATIONS = ['read committed', 'repeatable read', 'serializable'] as const;
+
+export interface Job {
+  /**
+   * `withLock` reads and writes in one transaction, and a second name joins that. `lease` reads in one transaction,
+   * and writes in a later one. `reader` reads in two transactions.
+   */
+  readonly kind: 'withLock' | 'lease' | 'reader';
+  readonly names: readonly [string] | readonly [string, string];
+  readonly isolation: (typeof ISOLATIONS)[number];
+  /** The text of a grant does not know of its loss, so only the database can refuse it. */
+  readonly showsText?: boolean;
+  /** What the job waits for after its first read: a time in milliseconds, or the command to go on. */
+  readonly delay: number | 'gate';
+}
+
+/** A time in which a job has held a name. All processes of a machine share the monotonic clock. */
+export interface Hold {
+  readonly name: string;
+  readonly isTransactionLock: boolean;
+  readonly fromMs: number;
+  readonly toMs: number;
+}
+
+export type Result =
+  | {
+      readonly outcome: 'acknowledged';
+      readonly holds: readonly Hold[];
+      /** The two reads of a reader differ. */
+      readonly hasSeenChange?: boolean;
+    }
+  | { readonly outcome: 'rejected' | 'unknown'; readonly code: string; readonly message: string };
+
+export type Command =
+  | { readonly type: 'start'; readonly id: number; readonly job: Job }
+  | { readonly type: 'proceed'; readonly id: number };
+
+export type Event =
+  | { readonly type: 'gate'; readonly id: number; readonly isTransactionLock: boolean }
+  | { readonly type: 'done'; readonly id: number; readonly result: Result };
