@@ -238,6 +238,17 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
     expect(await customers()).toEqual(['bob']);
   });
 
+  it('repeats work with `once` whose backend was ended between two statements', async () => {
+    let runs = 0;
+    const end = `select pg_terminate_backend(pid) from pg_locks where relation = 'sales'::regclass and mode = 'RowExclusiveLock'`;
+    const work = async (tx: unknown): Promise<void> => {
+      await sell(tx);
+      if (++runs === 1) await pool.query(end).then(() => pause(100));
+    };
+    await db.enter(grant, work, { once: 'a' });
+    expect([runs, await customers()]).toEqual([2, ['ann']]);
+  });
+
   it('has an unknown outcome after a lost commit, and one effect with `once`', async () => {
     const cutter = await startCutter();
     const cut = await openAt(cutter.url);

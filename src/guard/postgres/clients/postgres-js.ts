@@ -114,7 +114,9 @@ class Connection {
   }
 
   #noticeLoss(error: Foreign): void {
-    if (!error?.syscall && !String(error?.code).startsWith('CONNECTION_')) return;
+    // Version 4 reports the last message of the server in place of the closed connection.
+    const isFatal = error?.severity === 'FATAL';
+    if (!isFatal && !error?.syscall && !String(error?.code).startsWith('CONNECTION_')) return;
     this.#isClosed = true;
     this.#transaction.loseConnection(error);
   }
