@@ -9,7 +9,7 @@ import type { Context, Experiment } from '../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 import { deferred } from '../../src/base/deferred.ts';
 import { guardPostgres } from '../../src/guard/postgres/index.ts';
-import { type Client, connect } from '../../src/index.ts';
+import { type Client, connect, HoldfastError } from '../../src/index.ts';
 import { asRole, customersOf, prepareShop } from '../support/orms/database.ts';
 import { startPgBouncer, startPostgres } from '../support/servers/postgres.ts';
 import { eventually } from '../support/waiting.ts';
@@ -35,10 +35,17 @@ const PARTS: Readonly<Record<string, { run(world: World): Promise<Seen[]>; expec
     run: bookTogether,
     expected: ['sold,taken,taken: ann', 'sold,sold,sold: ann,ann,ann'],
   },
-  'stale holder': { run: writeLate, expected: ['stale, rejected: new', 'sold: new,old'] },
+  'stale holder, after a lease': {
+    run: (world) => writeLate(world, 'lease'),
+    expected: ['stale, rejected by the mark: new', 'sold: new,old'],
+  },
+  'stale holder, after a transaction lock': {
+    run: (world) => writeLate(world, 'transaction'),
+    expected: ['stale, rejected by the queue: new', 'sold: new,old'],
+  },
   'paused holder': {
     run: pauseHolder,
-    expected: ['deadline-exceeded, rejected; then taken: new', 'sold: new,old'],
+    expected: ['deadline-exceeded, unknown; then taken: new', 'sold: new,old'],
   },
   'scheduled transaction': { run: restartDuringTick, expected: ['done: ann', 'failed: no sale'] },
 };
@@ -99,10 +106,10 @@ function compare({ shops, owner }: World, part: string, action: Action): Promise
   return Promise.all(shops.map((shop) => Promise.all([observe(shop, true), observe(shop, false)])));
 }
 
-/** Three requests want one seat. The control has no lock. */
+/** Three requests want one seat. The first keeps its lock while it awaits for longer than `idleTimeout`. The control has no lock. */
 function bookTogether(world: World): Promise<Seen[]> {
   return compare(world, 'booking', async ({ orm, db }, seat, isGuarded) => {
-    const booking = { seat, customer: 'ann', meanwhile: () => pause(IDLE_MS / 2) };
+    const booking = { seat, customer: 'ann', meanwhile: () => pause(1.25 * IDLE_MS) };
     const work = (tx: unknown) => book(orm, tx, booking);
     const requests = [1, 2, 3].map(() => (isGuarded ? db.withLock(seat, work) : work(orm.client)));
     return (await Promise.all(requests)).sort();
@@ -110,13 +117,22 @@ function bookTogether(world: World): Promise<Seen[]> {
 }
 
 /** The old holder shows its grant as text, so that only the database can refuse it. */
-function writeLate(world: World): Promise<Seen[]> {
-  return compare(world, 'stale', async ({ orm, db }, seat, isGuarded) => {
-    const old = await world.hf.lock(seat).run(String);
-    await db.withLock(seat, (tx) => book(orm, tx, { seat, customer: 'new' }));
+function writeLate(world: World, successor: 'lease' | 'transaction'): Promise<Seen[]> {
+  return compare(world, `stale after a ${successor}`, async ({ orm, db }, seat, isGuarded) => {
+    const lock = world.hf.lock(seat);
+    const old = await lock.run(String);
+    const bookFirst = (tx: unknown) => book(orm, tx, { seat, customer: 'new' });
+    if (successor === 'lease') await lock.run((grant) => db.enter(grant, bookFirst));
+    else await db.withLock(seat, bookFirst);
     const work = (tx: unknown) => orm.sell(tx, { seat, customer: 'old' });
-    await (isGuarded ? db.enter(old, work, { lock: seat }) : work(orm.client));
-    return 'sold';
+    try {
+      await (isGuarded ? db.enter(old, work, { lock: seat }) : work(orm.client));
+      return 'sold';
+    } catch (error) {
+      if (!HoldfastError.is(error)) throw error;
+      // A transaction lock raises no mark.
+      return `${describeFailure(error)} by the ${error.details.mark ? 'mark' : 'queue'}`;
+    }
   });
 }
 

@@ -93,7 +93,9 @@ export const FORMS: Readonly<Record<string, Form>> = {
       pool.on('connect', (client) => {
         client.query = new Proxy(client.query, {
           apply(query, self, args) {
-            step(/\b(begin|commit)\b/.exec(args[0])?.[0] ?? String(args[0]).split(' ')[0]!);
+            // A keep-alive is a comment, and comes at no fixed step.
+            if (!String(args[0]).startsWith('--'))
+              step(/\b(begin|commit)\b/.exec(args[0])?.[0] ?? String(args[0]).split(' ')[0]!);
             return Reflect.apply(query, self, args);
           },
         });

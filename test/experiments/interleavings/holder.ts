@@ -10,20 +10,25 @@ const WORDS_KEPT = 5;
 const hf = await connect(process.env.AUTHORITY!, { ttl: '5m', log: () => {} });
 let text: Text;
 let step = (_name: string): void => {};
+/** That of the guard's `enter`. `withLock` calls a loss `unknown`, because work may have other effects. This has none. */
+let outcome: string | undefined;
 let beforeFence = async (): Promise<void> => {};
 
 /** Its grants always claim to be held, so that only the resource can refuse them. */
 const unaware = {
   reportRefusal() {},
   lock: () => ({
-    run: (work: (grant: object) => Promise<unknown>) =>
-      hf.lock(LOCK).run(async (grant) => {
+    use: (work: (grant: object, begin: () => void) => Promise<unknown>) =>
+      hf.lock(LOCK).use(async (grant, begin) => {
         const held = { ...grant.toJSON(), ensureHeld() {}, signal: new AbortController().signal };
         await beforeFence();
         step('acquired');
-        await work(held);
+        await work(held, begin).catch((error: HoldfastError) => {
+          outcome = error.outcome;
+          throw error;
+        });
         step('finished');
-      }),
+      }, {}),
   }),
 } as unknown as Client;
 
@@ -36,6 +41,7 @@ await runWorker({
   add: async ({ pause }, { word, stopAt, readsFirst }) => {
     const steps: string[] = [];
     let unfenced: string | undefined;
+    outcome = undefined;
     beforeFence = async () => {
       if (readsFirst) unfenced = await text.peek();
       step = (name) => {
@@ -50,7 +56,7 @@ await runWorker({
       return { outcome: 'acknowledged', steps: steps.join(', ') };
     } catch (error) {
       if (!HoldfastError.is(error)) throw error;
-      return { outcome: error.outcome, code: error.code, message: error.message };
+      return { outcome: outcome ?? error.outcome, code: error.code, message: error.message };
     } finally {
       step = () => {};
     }
