@@ -446,6 +446,23 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     await pool.query('select 1');
   });
 
+  it('reports a backend that has ended as a lost connection, also if the socket stays open', async () => {
+    const proxy = createServer((inbound) => {
+      const outbound = createConnection(server.port, '127.0.0.1').on('error', () => {});
+      inbound.on('error', () => {}).on('data', (data) => outbound.write(data));
+      inbound.on('close', () => outbound.destroy());
+      outbound.pipe(inbound, { end: false });
+    }).listen(0, '127.0.0.1');
+    await once(proxy, 'listening');
+    const { port } = proxy.address() as AddressInfo;
+    const far = openPool(url.replace(`:${server.port}`, `:${port}`));
+    onTestFinished(() => far.end().then(() => void proxy.close()));
+    const db = await guardPostgres(far, { idleTimeout: '500ms' });
+    const end = (tx: pg.PoolClient) => tx.query('select pg_terminate_backend(pg_backend_pid())');
+    const ended = db.enter(held('r', 5), end);
+    await expect(ended).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+  });
+
   it('admits first, commits, and rolls back after an error', async () => {
     await protectTable(owner, 'seat', { lock: 'seats' });
     const sit = (

@@ -280,7 +280,9 @@ export class Transaction {
     if (this.#phase === 'opening' || state.startsWith('HF')) return databaseError(error);
     if (state === '25P03') return idleError(error);
     if (this.#phase === 'committing') return commitError(error);
-    if (!this.#isLost) return error;
+    // The last message of a backend can arrive long before the end of its connection. The rollback then has no answer.
+    const hasBackendEnded = this.#isInterrupted && state.startsWith('57P');
+    if (!this.#isLost && !hasBackendEnded) return error;
     // PgBouncer and some clients drop the reason for which the database has closed the connection.
     this.#noteActivity();
     return this.#wasPaused && !state.startsWith('57P')
