@@ -111,7 +111,9 @@ function bookTogether(world: World): Promise<Seen[]> {
   return compare(world, 'booking', async ({ orm, db }, seat, isGuarded) => {
     const booking = { seat, customer: 'ann', meanwhile: () => pause(1.25 * IDLE_MS) };
     const work = (tx: unknown) => book(orm, tx, booking);
-    const requests = [1, 2, 3].map(() => (isGuarded ? db.withLock(seat, work) : work(orm.client)));
+    // Plain statements that postgres.js 4 sends at the same moment through PgBouncer can hang.
+    const unguarded = (i: number) => pause(i * 300).then(() => work(orm.client));
+    const requests = [1, 2, 3].map((i) => (isGuarded ? db.withLock(seat, work) : unguarded(i)));
     return (await Promise.all(requests)).sort();
   });
 }
