@@ -20,7 +20,8 @@ import {
 
 type Tx = pg.PoolClient;
 
-const READ = `select coalesce(max(number), 0) as number, holdfast_guard.holds($1) as "isTransactionLock"
+const READ = `select coalesce(max(number), 0) as number,
+  strpos(current_setting('holdfast.held', true), hashtextextended($1, 1214)::text) > 0 is true as "isTransactionLock"
   from entry where name = $1`;
 const APPEND = 'insert into entry values ($1, $2, $3)';
 
