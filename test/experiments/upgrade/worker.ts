@@ -41,7 +41,9 @@ async function add(tx: Pick<pg.Pool, 'query'>, name: string): Promise<void> {
 
 process.on('disconnect', () => process.exit());
 const pool = new pg.Pool({ connectionString: url });
-const log = (level: string, message: string): void => {
+const log = (level: string, message: string, fields: Record<string, unknown>): void => {
+  // Each process behind the pooler is warned of that when it connects.
+  if (fields.isAboutSetup) return;
   if (level === 'warn' || level === 'error') report({ task: 'log', error: message });
 };
 const hf = await attempt('open', () => connect(url, { log }));
