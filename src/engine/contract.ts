@@ -212,7 +212,7 @@ export interface ClaimOperation {
   readonly value?: string | undefined;
 }
 
-/** All or nothing: `written`, else `not-held`, else `conflict`. A full store allows it if it only deletes. */
+/** All or nothing: `written`, else `not-held`, else `conflict`. A full store allows it if it only deletes, and may if it shortens records. */
 export interface WriteOperation {
   readonly type: 'write';
   /** Read in the history of this session. Version 0 stands for a key without a record. */

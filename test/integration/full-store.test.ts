@@ -3,6 +3,7 @@ import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
+import { deferred } from '../../src/base/deferred.ts';
 import { type Client, connect } from '../../src/client/client.ts';
 import { freshDirectory, installed } from '../support/servers/daemon.ts';
 import { startEtcd } from '../support/servers/etcd.ts';
@@ -85,6 +86,31 @@ describe('a full store is emptied', () => {
     expect(await hf.schedules.history('s')).toEqual([]);
     await hf.locks(['stuck', 'taken']).acquire({ wait: '10s' });
   }, 120_000);
+});
+
+test('on a full store, a schedule can be paused, and stopped during a job and before a requested tick', async () => {
+  const hf = await open(freshDirectory('full'));
+  const [hasBegun, mayEnd] = [deferred<void>(), deferred<void>()];
+  const running = hf.schedule('running', '0 0 1 1 *', () =>
+    Promise.resolve(hasBegun.resolve()).then(() => mayEnd.promise),
+  );
+  const requested = hf.schedule('requested', '0 0 1 1 *', () => {});
+  const blocker = await hf.lock('requested').acquire();
+  for (const schedule of [running, requested]) schedule.run().catch(() => {});
+  await hasBegun.promise;
+  await expect
+    .poll(async () => (await hf.schedules.list()).flatMap(({ open }) => open))
+    .toHaveLength(2);
+  await hf.schedule('idle', '0 0 1 1 *', () => {}).run();
+  const write = () =>
+    hf.transact((at) => at.put('large', 'x'.repeat(400_000))).catch((error) => error);
+  await expect.poll(write, { timeout: 20_000 }).toMatchObject(FULL);
+  await blocker.release();
+  mayEnd.resolve();
+  await hf.schedules.pause('idle');
+  await Promise.all([running, requested].map((schedule) => schedule.stop({ wait: '10s' })));
+  const states = (await hf.schedules.list()).map(({ name, state }) => `${name} ${state}`);
+  expect(states).toEqual(['idle paused', 'requested waiting', 'running waiting']);
 });
 
 test('a late copy of a delete on a full store leaves a newer claim', async () => {

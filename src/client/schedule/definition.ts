@@ -37,8 +37,8 @@ export function wasClockSet(
 
 /**
  * Stores the expression. `earlier` is set if this process has stored it before. Then an existing state is replaced only
- * if it was stored before the clock was set, or was defined by `ended`, a process that has ended. A missing state
- * continues from `lost`, the last one before the engine lost its data.
+ * if it was stored before the clock was set, or was defined by `ended`, a process that has ended. `lost` is the last
+ * state before the engine lost data. It replaces a missing or older one.
  */
 export async function storeExpression(
   context: ClientContext,
@@ -54,7 +54,8 @@ export async function storeExpression(
   const { clock } = context;
   let definition = earlier;
   let droppedMs: number | undefined;
-  const step = (stored: ScheduleState | undefined): Change => {
+  const step = (found: ScheduleState | undefined): Change => {
+    const stored = found && lost && found.version < lost.version ? undefined : found;
     const nowMs = clock.wall();
     const isWrong = wasClockSet(earlier, stored, clock);
     droppedMs = isWrong ? stored?.nextMs : undefined;

@@ -1,6 +1,7 @@
 /** Stores how the attempts of a schedule have ended. Repeats each write after a failure, for as long as that is useful. */
 import { abortable } from '../../base/abort.ts';
 import { sleep } from '../../base/clock.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import type { ClientContext } from '../context.ts';
 import type { Grant } from '../grant.ts';
 import type { Transaction } from '../recipes/transact.ts';
@@ -82,7 +83,14 @@ export class AttemptRecorder {
         if (isRefused) return await noteRefusal(at, name, { atMs, present });
         return present && isOpen ? { state: handOver(present, atMs) } : {};
       });
-    const removing = this.#persist(remove, () => grant.session.alive);
+    // A full store still allows a delete.
+    const onlyDelete = () =>
+      changeState(context, name, (_, at) => deleteRunning(at, name, atMs, grant).then(() => ({})), {
+        wait: 0,
+      });
+    const removing = this.#persist(remove, () => grant.session.alive).catch(async (error) => {
+      if (HoldfastError.is(error, 'no-space')) await onlyDelete();
+    });
     // The end of the session deletes the running key. Then only the refusal is left to record, and `stop` does not wait
     // for that during an outage.
     await abortable(removing, grant.session.signal).catch(() => {});
@@ -90,13 +98,14 @@ export class AttemptRecorder {
 
   /** Repeats a write while `isUseful`, for instance until a full store has space again. */
   async #persist(write: () => Promise<unknown>, isUseful: () => boolean): Promise<void> {
-    const { context, reporter } = this.#options;
+    const { context, reporter, isStopped } = this.#options;
     for (;;) {
       try {
         await write();
         return;
       } catch (error) {
-        if (!isUseful()) throw error;
+        // A full store may stay so, and `stop` must not wait for that.
+        if (!isUseful() || (isStopped() && HoldfastError.is(error, 'no-space'))) throw error;
         reporter.onError(error, 'cannot store a change, trying again');
         await sleep(context.clock, RETRY_MS);
       }

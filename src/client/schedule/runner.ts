@@ -45,7 +45,7 @@ export interface Settings extends Rules, Expression {
 
 interface RunningAttempt {
   readonly grant: Grant;
-  /** That of the state which records its start. */
+  /** The version of the schedule's state when this attempt started. */
   readonly version: number;
   readonly isBackfill: boolean;
   readonly stop: AbortController;
@@ -80,6 +80,8 @@ export class ScheduleRunner implements Schedule {
   readonly #requests = new Requests();
   #isStopping = false;
   #isStarting = false;
+  /** The last start of a tick has failed for lack of space. */
+  #isStoreFull = false;
   /** Set once this process has stored its expression. Another process may have replaced the expression since then. */
   #definition: Definition | undefined;
   /** The last call of `#onDue`. It never rejects. */
@@ -144,13 +146,13 @@ export class ScheduleRunner implements Schedule {
     await Promise.all([...this.#attempts.values()].map(({ ended }) => ended));
   }
 
-  /** Waits until the requested ticks have started. During an outage, they are left to the next process. */
+  /** Waits until the requested ticks have started. During an outage, or if the store is full, they are left to the next process. */
   async #waitForRequestedTicks(): Promise<void> {
     try {
       const { signal } = await withLimits(this.#context, { wait: 0 }, (limit) =>
         this.#context.sessions.forWrite(limit),
       );
-      while (!this.#requests.areStarted(this.#state))
+      while (!this.#requests.areStarted(this.#state) && !this.#isStoreFull)
         await sleep(this.#context.clock, REQUESTS_CHECK_MS, signal);
     } catch (error) {
       this.#reporter.onError(error, 'does not wait for its ticks');
@@ -226,6 +228,7 @@ export class ScheduleRunner implements Schedule {
     };
     const stored = await storeExpression(this.#context, this.name, this.#settings, about);
     this.#definition = stored.definition;
+    if (about.lost && this.#remembered) this.#remembered.isLost = false;
     // The watch reports only changes, so it would not deliver a state that was stored already.
     this.update(stored.state);
   }
@@ -255,6 +258,8 @@ export class ScheduleRunner implements Schedule {
    */
   update(state: ScheduleState | undefined): void {
     if (state && this.#state && state.version < this.#state.version) return;
+    // The engine has gone back to a snapshot. That counts as a loss of the schedule.
+    if (state && this.#remembered?.isLost && state.version < this.#remembered.state.version) return;
     if (state && state.decidedMs !== this.#state?.decidedMs) this.#reporter.onDecided(state);
     this.#state = state;
     if (state) this.#remembered = { state, isLost: false };
@@ -284,15 +289,15 @@ export class ScheduleRunner implements Schedule {
   }
 
   /** Forgets what is known, before the engine reports everything again. */
-  reset(): void {
+  reset(isLoss: boolean): void {
+    if (isLoss && this.#remembered) this.#remembered.isLost = true;
     this.#running.clear();
     this.#state = undefined;
   }
 
-  /** The engine has no state of this schedule. After a loss, `define` brings back its pause and its due ticks. */
-  noteMissing(reason: 'removed' | 'lost'): void {
-    if (reason === 'lost' && this.#remembered) this.#remembered.isLost = true;
-    else if (!this.#remembered?.isLost) this.#remembered = undefined;
+  /** The engine has no state of this schedule. Only after a loss, `define` brings back its pause and its due ticks. */
+  noteMissing(): void {
+    if (!this.#remembered?.isLost) this.#remembered = undefined;
   }
 
   /** Sets the timer for the next thing to do. */
@@ -359,10 +364,12 @@ export class ScheduleRunner implements Schedule {
       return;
     }
     this.#isStarting = true;
+    this.#isStoreFull = false;
     try {
       await this.#starts.run(() => this.#startIfDue(), this.#stopped.signal);
     } catch (error) {
       if (this.#stopped.signal.aborted) return;
+      this.#isStoreFull = HoldfastError.is(error, 'no-space');
       this.#pause();
       this.#reporter.onError(error, 'cannot start a tick, trying again');
     } finally {

@@ -262,13 +262,16 @@ export class Scheduler {
       prefix,
       closed,
     )) {
+      const isLoss = this.#history !== undefined && history !== this.#history;
+      this.#history = history;
       if (isWhole) {
         this.#runningKeys.clear();
-        for (const schedule of [...this.#schedules.values(), ...this.#replaced]) schedule.reset();
+        for (const schedule of [...this.#schedules.values(), ...this.#replaced])
+          schedule.reset(isLoss);
       }
       for (const record of records) this.#apply(record.key.slice(prefix.length), record);
       for (const key of deleted) this.#apply(key.slice(prefix.length), undefined);
-      if (isWhole) this.#findMissing(history);
+      if (isWhole) this.#findMissing(isLoss);
       if (this.#isFollowing) continue;
       this.#isFollowing = true;
       this.#define([]);
@@ -276,11 +279,9 @@ export class Scheduler {
   }
 
   /** Stores lost schedules at once, because their ticks would otherwise wait for the next round. */
-  #findMissing(history: string): void {
-    const isLoss = this.#history !== undefined && history !== this.#history;
-    this.#history = history;
+  #findMissing(isLoss: boolean): void {
     const missing = [...this.#schedules.values()].filter((one) => !one.stored && !one.isStopped);
-    for (const schedule of missing) schedule.noteMissing(isLoss ? 'lost' : 'removed');
+    for (const schedule of missing) schedule.noteMissing();
     if (isLoss) this.#define(missing);
   }
 
@@ -318,7 +319,7 @@ export class Scheduler {
       if (schedule?.name !== name) continue;
       if (atMs !== undefined) schedule.setRunning(atMs, !isDeleted);
       else schedule.update(isDeleted ? undefined : parseState(record));
-      if (atMs === undefined && isDeleted) schedule.noteMissing('removed');
+      if (atMs === undefined && isDeleted) schedule.noteMissing();
     }
   }
 }

@@ -87,7 +87,9 @@ export async function changeState(
       forgottenMs = Math.max(forgottenMs ?? 0, await deleteReports(at, surplus)) || undefined;
     }
     written = { ...change.state, forgottenMs };
-    at.put(stateKey('', name), JSON.stringify({ ...written, version: undefined }));
+    // `true` is shorter than `false`, so a pause shrinks the record, which a full directory allows.
+    const paused = written.paused === true;
+    at.put(stateKey('', name), JSON.stringify({ ...written, paused, version: undefined }));
     return change;
   };
   const { result, version } = await withLimits(context, limits, (signal) =>

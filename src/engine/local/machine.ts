@@ -2,6 +2,7 @@
  * The rules of the contract as a pure machine: no promises, timers or I/O. `memory:` and directories run it, and every
  * other engine is compared with it. Its owner decides when a session has expired.
  */
+import { utf8 } from '../../base/bytes.ts';
 import { compareText } from '../../base/text.ts';
 import type {
   Batch,
@@ -167,8 +168,19 @@ export class Machine {
     return true;
   }
 
+  /** A record may also become shorter. Unlike a change of equal length, that cannot go on until the disk's reserve is used up. */
+  #needsRoom(operation: Operation): boolean {
+    if (operation.type !== 'write')
+      return operation.type !== 'release' && operation.type !== 'break';
+    const sizeOf = (text = '') => utf8(text).length;
+    return operation.changes.some(
+      ({ key, value }) =>
+        value !== null && sizeOf(value) >= sizeOf(this.#tables.getRecord(key)?.value),
+    );
+  }
+
   #applyOne(session: SessionState, operation: Operation, wallMs: number): Result {
-    if (needsRoom(operation) && this.#tables.isFull) return NO_SPACE;
+    if (this.#tables.isFull && this.#needsRoom(operation)) return NO_SPACE;
     switch (operation.type) {
       case 'claim':
         return this.#claim(session, operation, wallMs);
@@ -377,11 +389,6 @@ function freeSlot(queue: QueueState | undefined): number {
   let slot = 0;
   while (taken.has(slot)) slot++;
   return slot;
-}
-
-function needsRoom(operation: Operation): boolean {
-  if (operation.type === 'write') return operation.changes.some(({ value }) => value !== null);
-  return operation.type !== 'release' && operation.type !== 'break';
 }
 
 function noticesOf(places: readonly Place[]): Notice[] {
