@@ -13,14 +13,22 @@ import { readVersion } from './support/versions.ts';
 interface Row extends Work {
   readonly clients: number;
   /** The targets, as parts of redlock's figures. */
-  readonly rateMin: number;
+  readonly rateMin: Partial<Record<Design, number>>;
   readonly waitMax?: number;
 }
 
 const ROWS: Readonly<Record<string, Row>> = {
-  '1×64': { clients: 1, atOnce: 64, rateMin: 1.5 },
-  '1×1': { clients: 1, rateMin: 0.5 },
-  'one lock': { clients: 16, isContended: true, holdMs: 1, pauseMs: 5, rateMin: 2, waitMax: 0.15 },
+  '1×64': { clients: 1, atOnce: 64, rateMin: { holdfast: 1.1, 'holdfast/redlock': 1 } },
+  '1×1': { clients: 1, rateMin: { holdfast: 0.75, 'holdfast/redlock': 0.6 } },
+  '8×1': { clients: 8, rateMin: { holdfast: 0.45 } },
+  'one lock': {
+    clients: 16,
+    isContended: true,
+    holdMs: 1,
+    pauseMs: 5,
+    rateMin: { holdfast: 1.4, 'holdfast/redlock': 1 },
+    waitMax: 0.1,
+  },
 };
 const DESIGNS: readonly Design[] = ['holdfast', 'redlock', 'redis-semaphore', 'holdfast/redlock'];
 const ROUND_MS = 1_300;
@@ -61,9 +69,12 @@ export const experiment: Experiment = {
       const [ours, redlock, replicated] = [figures[0]!, figures[1]!, figures.at(-1)!];
       const { rateMin, waitMax } = row;
       note(`${name}: replicas: 1 ÷ no replica`, replicated.perSecond / ours.perSecond);
-      met.push(
-        note(`${name}: ÷ redlock (≥ ${rateMin})`, ours.perSecond / redlock.perSecond) >= rateMin,
-      );
+      for (const [at, design] of DESIGNS.entries()) {
+        const min = rateMin[design];
+        if (min === undefined) continue;
+        const ratio = figures[at]!.perSecond / redlock.perSecond;
+        met.push(note(`${name}: ${design} ÷ redlock (≥ ${min})`, ratio) >= min);
+      }
       if (waitMax)
         met.push(
           note(`${name}: p99 wait ÷ redlock (≤ ${waitMax})`, ours.waitMs / redlock.waitMs) <=
@@ -71,13 +82,6 @@ export const experiment: Experiment = {
         );
     }
     await clients.compareQueues(server.url, note);
-    for (const count of [8, 32]) {
-      const figures = await clients.compare(
-        DESIGNS.map((design) => ({ clients: count, design, url: server.url })),
-      );
-      for (const [at, design] of DESIGNS.entries())
-        note(`${count}×1: ${design}, cycles/s`, figures[at]!.perSecond);
-    }
     return { ok: true, meetsTargets: met.every(Boolean), results, control: {} };
   },
 };

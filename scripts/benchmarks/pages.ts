@@ -120,7 +120,7 @@ ${versions('postgres/PostgreSQL')}. Each transaction reads and writes one row. T
 ![Rate and waiting time with one contended lock](charts/contention.svg)
 
 ${versions('redis/Redis', 'redis/ioredis', 'redis/redlock', 'redis/redis-semaphore')}; no persistence. The contended lock is held for 1 ms, with 5 ms
-between the attempts of a process. The adapter \`holdfast/redlock\` needs a session for each lock, so use \`hf.lock\` where speed matters.
+between the attempts of a process.
 
 ## Long queues
 

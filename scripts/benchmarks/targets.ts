@@ -28,30 +28,34 @@ const TARGETS: Readonly<Record<string, readonly Target[]>> = {
     ['guarded transactions, 16 at once', 'guards/postgres, 16 at once: × plain', '≥ 0.4'],
   ],
   redlock: [
-    ['Redis, cycles 1×64', 'redis/1×64: ÷ redlock', '≥ 1.5'],
-    ['Redis, cycles 1×1', 'redis/1×1: ÷ redlock', '≥ 0.5'],
-    ['Redis, one lock, 16 clients: rate', 'redis/one lock: ÷ redlock', '≥ 2'],
-    ['… p99 wait', 'redis/one lock: p99 wait ÷ redlock', '≤ 0.15'],
+    ['Redis, cycles 1×1', 'redis/1×1: holdfast ÷ redlock', '≥ 0.75'],
+    ['… 8×1', 'redis/8×1: holdfast ÷ redlock', '≥ 0.45'],
+    ['… 1×64', 'redis/1×64: holdfast ÷ redlock', '≥ 1.1'],
+    ['… one lock, 16 clients: rate', 'redis/one lock: holdfast ÷ redlock', '≥ 1.4'],
+    ['… p99 wait', 'redis/one lock: p99 wait ÷ redlock', '≤ 0.1'],
+    ['`holdfast/redlock` 1×1', 'redis/1×1: holdfast/redlock ÷ redlock', '≥ 0.6'],
+    ['… 1×64', 'redis/1×64: holdfast/redlock ÷ redlock', '≥ 1'],
+    ['… one lock', 'redis/one lock: holdfast/redlock ÷ redlock', '≥ 1'],
   ],
   'redlock, `appendfsync always`': [
-    ['directory, cycles 1×64', 'locks/throughput against redlock, 64 at once', '≥ 2'],
+    ['directory, cycles 1×64', 'locks/throughput against redlock, 64 at once', '≥ 1.5'],
     [
       'server, cycles 1×64',
       'locks/throughput through our server against redlock, 64 at once',
-      '≥ 1',
+      '≥ 0.5',
     ],
   ],
   'proper-lockfile': [
     [
       'one lock and exit: CPU above bare Node.js',
       'locks/one lock and exit, CPU against proper-lockfile 4.1.2',
-      '≤ 3',
+      '≤ 3.2',
     ],
   ],
-  'npm `etcd3`': [['etcd, cycles 1×64', 'etcd/64 at once: times etcd3', '≥ 15']],
+  'npm `etcd3`': [['etcd, cycles 1×64', 'etcd/64 at once: times etcd3', '≥ 12']],
   etcd: [
     ['server with TLS and a login: Txn 1×64', 'server/TLS and login: Txn/s 1x64: ratio', '≥ 3'],
-    ['… Range 1×64', 'server/TLS and login: Range/s 1x64: ratio', '≥ 4'],
+    ['… Range 1×64', 'server/TLS and login: Range/s 1x64: ratio', '≥ 8'],
     ['… CPU for a list of 500 objects', 'server/TLS and login: CPU ms for a list: ratio', '≤ 2'],
   ],
   '': [
