@@ -19,6 +19,42 @@ const embedConsole = {
     }),
 };
 
+/**
+ * esbuild makes one file for each set of entry points that share code, so a lock on a directory would load fifty. If every
+ * file imports what that lock needs, all of it has the same set, and becomes one file.
+ */
+const CORE = 'holdfast-core';
+const keepCoreTogether = {
+  name: 'keep-core-together',
+  setup({ onResolve, onLoad }) {
+    onResolve({ filter: /^holdfast-core$/ }, () => ({
+      path: CORE,
+      namespace: 'build',
+      sideEffects: true,
+    }));
+    onLoad({ filter: /^holdfast-core$/, namespace: 'build' }, () => ({
+      contents: `import './src/index.ts'; import './src/engine/directory/open.ts';`,
+      resolveDir: '.',
+    }));
+  },
+};
+
+/**
+ * `schedule` checks its expression at once, so it cannot wait for an import. The cron parser becomes a function in the
+ * bundle instead, which is compiled and run when an expression is first used.
+ */
+const embedCronParser = {
+  name: 'embed-cron-parser',
+  setup({ onResolve, onLoad }) {
+    onResolve({ filter: /^croner$/ }, () => ({ path: 'croner', namespace: 'build' }));
+    onLoad({ filter: /^croner$/, namespace: 'build' }, () => ({
+      contents: `/*! croner\n${readFileSync('node_modules/croner/LICENSE', 'utf8')}*/
+        export function Cron(...args) { return new (require('./node_modules/croner/dist/croner.cjs').Cron)(...args); }`,
+      resolveDir: '.',
+    }));
+  },
+};
+
 /** Resolves with undefined, or with the errors. */
 export async function bundle() {
   const { exports, bin } = JSON.parse(readFileSync('package.json', 'utf8'));
@@ -41,7 +77,8 @@ export async function bundle() {
       format: 'esm',
       platform: 'node',
       packages: 'external',
-      plugins: [embedConsole],
+      inject: [CORE],
+      plugins: [embedConsole, keepCoreTogether, embedCronParser],
     });
     return undefined;
   } catch (error) {

@@ -67,16 +67,16 @@ function writeProject(folder, entries) {
   );
   // The hook sees imports, and the cache has what was required.
   file(
-    'only-croner.mjs',
+    'no-packages.mjs',
     `export function resolve(name, context, next) {`,
-    `  if (/^(node:|[.]|holdfast$|croner$)/.test(name)) return next(name, context);`,
+    `  if (/^(node:|[.]|holdfast$)/.test(name)) return next(name, context);`,
     `  throw new Error('a lock in a directory loads ' + name);`,
     `}`,
   );
   file(
     'loaded.mjs',
     `import { createRequire, register } from 'node:module';`,
-    `register('./only-croner.mjs', import.meta.url);`,
+    `register('./no-packages.mjs', import.meta.url);`,
     `const { connect } = await import('holdfast');`,
     `const [owner, guest] = [await connect('./few'), await connect('./few')];`,
     `for (const hf of [guest, owner]) await hf.lock('a').run(() => {}).then(() => hf.close());`,

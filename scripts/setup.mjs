@@ -9,8 +9,8 @@ import { join } from 'node:path';
 const INSTALLED = 'node_modules/.package-lock.json';
 const NODE_MIN = [20, 19];
 const INSTALL_MS_MAX = 600_000;
-/** Beside the dependencies: the compiler, what the console is made of, and the drivers for URLs. */
-const FOR_RUNNING = ['esbuild', 'preact', '@preact/signals', 'pg', 'ioredis'];
+/** Beside the dependencies: the compiler, what is bundled, and the drivers for URLs. */
+const FOR_RUNNING = ['esbuild', 'croner', 'preact', '@preact/signals', 'pg', 'ioredis'];
 
 const readJson = (file) => JSON.parse(readFileSync(file, 'utf8'));
 

@@ -350,7 +350,8 @@ describe('the architecture', () => {
 
   test('pure modules import no packages, other modules only declared ones', () => {
     const { dependencies = {}, peerDependencies = {} } = manifest;
-    const declared = [...Object.keys(dependencies), ...Object.keys(peerDependencies)];
+    const bundled = ['croner'];
+    const declared = [...Object.keys(dependencies), ...Object.keys(peerDependencies), ...bundled];
     expect(packageFaults(tree, declared)).toEqual([]);
   });
 
