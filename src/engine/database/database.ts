@@ -9,7 +9,7 @@ export interface Database {
   readonly clock: Clock;
   /** Where this process gets notifications. It is random, so that no other process has it. Absent behind a pooler. */
   readonly channel: string | undefined;
-  /** Without a channel: the longest pause between two polls. */
+  /** Without notifications: the longest pause between two polls. @default 250 */
   readonly pollMsMax?: number;
   /** Notifications carry only so many characters of a name or prefix. */
   readonly topicLength?: number;
@@ -30,17 +30,4 @@ export interface CallOptions {
   readonly signal?: AbortSignal | undefined;
   /** The connection counts as dead if the call takes longer. */
   readonly limitMs?: number | undefined;
-}
-
-/** A notification can be lost, and `dueMs` misses a session that is just opening. So listeners also read this often. */
-const RECHECK_MS = 5_000;
-
-/** The time until a stream that waits reads again. `pollMs` is what it wants if there are no notifications. */
-export function choosePause(
-  { channel, pollMsMax = RECHECK_MS }: Database,
-  dueMs: number | null | undefined,
-  pollMs: number,
-): number {
-  const pauseMs = channel ? RECHECK_MS : Math.min(pollMs, pollMsMax);
-  return Math.max(1, Math.min(pauseMs, (dueMs ?? pauseMs) + 1));
 }

@@ -25,6 +25,7 @@ import type {
 } from '../contract.ts';
 import type { Database } from './database.ts';
 import { followHolders, followRecords } from './follow.ts';
+import { Listener } from './listener.ts';
 import { followNotices } from './notices.ts';
 import type { Calls, ClaimState, Reply } from './protocol.ts';
 import type { Event } from './subscriptions.ts';
@@ -35,10 +36,12 @@ const CALL_MS_MAX = 15_000;
 export class DatabaseEngine implements Engine {
   readonly properties: Properties;
   readonly #database: Database;
+  readonly #listener: Listener;
 
   constructor(database: Database) {
     this.properties = database.properties;
     this.#database = database;
+    this.#listener = new Listener(database);
   }
 
   async open(request: SessionRequest, signal?: AbortSignal): Promise<OpenedSession> {
@@ -50,6 +53,8 @@ export class DatabaseEngine implements Engine {
     try {
       const { answer } = await this.#call('renew', { session }, signal);
       this.#tell(session, answer);
+      // So a waiter learns of its grant within a third of its TTL, and a holder of a forced release.
+      this.#tell(session, this.#listener.isDown ? 'stale' : 'due');
     } catch (error) {
       if (HoldfastError.is(error, 'session-lost')) this.#tell(session, 'stale');
       throw error;
@@ -76,11 +81,16 @@ export class DatabaseEngine implements Engine {
   }
 
   notices(session: SessionId, signal: AbortSignal): AsyncIterable<readonly Notice[]> {
-    return followNotices(this.#database, session, signal);
+    return followNotices(this.#listener, session, signal);
   }
 
   async queues(query: Query, signal?: AbortSignal): Promise<Page<Queue>> {
-    return (await this.#call('queues', query, signal)).answer;
+    const { answer } = await this.#call('queues', query, signal);
+    // A call reads the holders shortly before its `wait` ends. It may be one of them, if a notification was lost.
+    if ('exactly' in query && query.needsWaiters === false)
+      for (const { holders } of answer.items)
+        for (const { session } of holders) this.#tell(session, 'due');
+    return answer;
   }
 
   async records(query: Query, signal?: AbortSignal): Promise<Page<StoredRecord>> {
@@ -88,11 +98,11 @@ export class DatabaseEngine implements Engine {
   }
 
   followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]> {
-    return followHolders(this.#database, name, signal);
+    return followHolders(this.#listener, name, signal);
   }
 
   followRecords(prefix: string, signal: AbortSignal): AsyncIterable<RecordUpdate> {
-    return followRecords(this.#database, prefix, signal);
+    return followRecords(this.#listener, prefix, signal);
   }
 
   async status(signal?: AbortSignal): Promise<Status> {

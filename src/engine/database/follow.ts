@@ -1,13 +1,15 @@
 /** Follows holders and records. A notification only says that something may have changed, and the stream then reads. */
 import { abortable } from '../../base/abort.ts';
 import type { Claim, RecordUpdate } from '../contract.ts';
-import { choosePause, type Database } from './database.ts';
+import { type Listener, type Listening, RECHECK_MS } from './listener.ts';
 import type { Address, Reply } from './protocol.ts';
 import { Subscription } from './subscriptions.ts';
 
 /** The database remembers a follower for a minute. */
 const REGISTER_EVERY_MS = 20_000;
 const POLL_MS_MIN = 20;
+/** The expiry of any session is a reason to read, so these pauses keep a follower idle beside many short sessions. */
+const DUE_PAUSE_MS = { afterChange: 250, idle: 1_000 };
 const WHOLE_READ_MS_MAX = 60_000;
 
 interface Source<T> extends Address {
@@ -16,56 +18,63 @@ interface Source<T> extends Address {
 }
 
 export function followHolders(
-  database: Database,
+  listener: Listener,
   name: string,
   signal: AbortSignal,
 ): AsyncIterable<readonly Claim[]> {
   let last: string | undefined;
   const read = async () => {
-    const { answer, dueMs } = await database.call('holders', { name });
+    const { answer, dueMs } = await listener.database.call('holders', { name });
     const previous = last;
     last = JSON.stringify(answer);
     return { answer: last === previous ? undefined : answer, dueMs };
   };
-  return follow(database, { kind: 'holders', topic: name, read }, signal);
+  return follow(listener, { kind: 'holders', topic: name, read }, signal);
 }
 
 export function followRecords(
-  database: Database,
+  listener: Listener,
   prefix: string,
   signal: AbortSignal,
 ): AsyncIterable<RecordUpdate> {
   let cursor: unknown;
   const read = async () => {
     const limitMs = cursor ? undefined : WHOLE_READ_MS_MAX;
-    const { answer, dueMs } = await database.call('changes', { prefix, cursor }, { limitMs });
+    const { answer, dueMs } = await listener.database.call(
+      'changes',
+      { prefix, cursor },
+      { limitMs },
+    );
     const { cursor: next, ...update } = answer;
     cursor = next;
     const hasChanged = update.isWhole || update.records.length + update.deleted.length > 0;
     return { answer: hasChanged ? update : undefined, dueMs };
   };
-  return follow(database, { kind: 'records', topic: prefix, read }, signal);
+  return follow(listener, { kind: 'records', topic: prefix, read }, signal);
 }
 
 async function* follow<T>(
-  database: Database,
+  listener: Listener,
   { kind, topic, read }: Source<T>,
   signal: AbortSignal,
 ): AsyncIterable<T> {
+  const { database } = listener;
   const { clock } = database;
   const address = { kind, topic: [...topic].slice(0, database.topicLength).join('') };
   const subscription = new Subscription(clock);
   const unsubscribe = database.subscriptions.add(address, subscription);
-  const register = createRegistration(database, address);
+  const register = createRegistration(listener, address);
   let changedAtMs = 0;
   try {
     do {
       subscription.stopTimer();
       subscription.take();
-      const { answer, dueMs } = await abortable(register().then(read), signal);
+      const isNotified = await abortable(register(), signal);
+      const { answer, dueMs } = await abortable(read(), signal);
       if (answer) changedAtMs = clock.now();
+      const pollMs = POLL_MS_MIN + (clock.now() - changedAtMs) / 4;
       subscription.wakeWithin(
-        choosePause(database, dueMs, POLL_MS_MIN + (clock.now() - changedAtMs) / 4),
+        isNotified ? chooseRecheck(dueMs, pollMs) : listener.limitPoll(pollMs),
       );
       if (answer) yield answer;
     } while (await subscription.wait(signal));
@@ -76,15 +85,25 @@ async function* follow<T>(
   }
 }
 
-/** Returns a function that asks for notifications, unless that was done lately on the same connection. */
-function createRegistration(database: Database, address: Address): () => Promise<void> {
+function chooseRecheck(dueMs: number | null, pollMs: number): number {
+  const floorMs = Math.min(Math.max(pollMs, DUE_PAUSE_MS.afterChange), DUE_PAUSE_MS.idle);
+  return Math.min(Math.max((dueMs ?? RECHECK_MS) + 1, floorMs), RECHECK_MS);
+}
+
+/**
+ * Returns a function that asks for notifications, unless that was done lately on the same connection. Its result says
+ * whether they can be expected.
+ */
+function createRegistration(listener: Listener, address: Address): () => Promise<boolean> {
+  const { database } = listener;
   const { clock, channel } = database;
-  let last: { readonly listening: unknown; readonly untilMs: number } | undefined;
+  let last: { readonly listening: Listening; readonly untilMs: number } | undefined;
   return async () => {
-    const listening = database.listen();
-    if (!channel || (last && last.listening === listening && clock.now() < last.untilMs)) return;
-    await listening;
+    const listening = await listener.listen();
+    if (!channel || !listening) return false;
+    if (last?.listening === listening && clock.now() < last.untilMs) return true;
     await database.call('follow', { ...address, channel });
     last = { listening, untilMs: clock.now() + REGISTER_EVERY_MS };
+    return true;
   };
 }
