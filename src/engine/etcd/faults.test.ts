@@ -1,5 +1,7 @@
 /** Recipes on a real etcd over a network that loses, duplicates and delays messages. */
 
+import { once } from 'node:events';
+import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { faultyKv } from '../../../test/suites/kv/faults.ts';
 import {
@@ -11,9 +13,12 @@ import {
 } from '../../../test/suites/kv/verdicts.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../../test/support/servers/etcd.ts';
+import { startProxy } from '../../../test/support/servers/proxy.ts';
+import { within } from '../../../test/support/waiting.ts';
+import { ManualClock } from '../../base/clock.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { seededRandom } from '../../base/random.ts';
-import { Client } from '../../client/client.ts';
+import { Client, connect } from '../../client/client.ts';
 import { open } from '../../kv/etcd/open.ts';
 import { etcdEngine } from './engine.ts';
 
@@ -33,6 +38,25 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   });
 
   afterAll(() => server?.stop());
+
+  it('`lead` resolves if the client closes while its claim is on the way', async () => {
+    for (let round = 0; round < 60; round++) {
+      const client = await connect(urlOf(server), { log: () => {} });
+      const leading = client.election('closing').lead(({ signal }) => once(signal, 'abort'));
+      await pause(round % 10);
+      await Promise.all([leading, client.close()]);
+    }
+  });
+
+  it('a connection that was dropped while the process was frozen is not used again', async () => {
+    await using proxy = await startProxy(server.port);
+    const clock = new ManualClock();
+    await using engine = etcdEngine(await open(`etcd://127.0.0.1:${proxy.port}`, { clock }));
+    await engine.status();
+    proxy.silence();
+    clock.skip(25_000);
+    await within(engine.status(), 'the answer', 2_000);
+  });
 
   it(`locks exclude, tokens rise and nothing counts twice on a bad network (seed ${seed})`, async () => {
     const tokens: number[] = [];

@@ -11,6 +11,8 @@ const ANSWER_MS_MAX = 5_000;
 /** A query whose caller has given up gets this long, because a new connection is expensive. */
 const GRACE_MS = 100;
 const IDLE_MS = 10_000;
+/** If the idle timer is this late, the process was frozen. A load balancer may have dropped the connection meanwhile. */
+const FROZEN_MS = 2_000;
 const URGENT = { group: 'urgent', member: {} };
 
 export interface QueryOptions {
@@ -48,6 +50,7 @@ export class Connection {
   #running: Running | undefined;
   #isOpen = false;
   #isClosed = false;
+  #idleAtMs = Number.POSITIVE_INFINITY;
   #cancelTimer = (): void => {};
 
   constructor(connector: Connector, clock: Clock) {
@@ -62,12 +65,12 @@ export class Connection {
 
   /** Whether it has logged in, and was not lost since. */
   get isOpen(): boolean {
-    return this.#isOpen;
+    return this.#isOpen && !this.#wasFrozen;
   }
 
   /** Logs in, unless the connection is open. */
   async open(signal?: AbortSignal): Promise<void> {
-    if (!this.#isOpen) await this.query('', { signal, isUrgent: true });
+    if (!this.isOpen) await this.query('', { signal, isUrgent: true });
   }
 
   /** Returns the column `reply` of the last statement. An empty text is not sent. */
@@ -100,6 +103,7 @@ export class Connection {
 
   async #run(running: Running, sql: string, options: QueryOptions): Promise<string | undefined> {
     if (this.#isClosed) throw engineClosed();
+    if (this.#wasFrozen) this.#disconnect();
     this.#running = running;
     try {
       const answer = await new Promise<Rows | Rows[]>((resolve, reject) => {
@@ -174,9 +178,14 @@ export class Connection {
     this.#setTimer(ms, () => this.#disconnect(new Error('no answer came in time')));
   }
 
+  get #wasFrozen(): boolean {
+    return !this.#running && this.#clock.now() > this.#idleAtMs + FROZEN_MS;
+  }
+
   #closeWhenIdle(): void {
+    this.#idleAtMs = this.#clock.now() + IDLE_MS;
     this.#setTimer(IDLE_MS, () =>
-      this.owner?.isNeeded() ? this.#closeWhenIdle() : this.#disconnect(),
+      this.owner?.isNeeded() && !this.#wasFrozen ? this.#closeWhenIdle() : this.#disconnect(),
     );
   }
 

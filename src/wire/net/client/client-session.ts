@@ -280,6 +280,17 @@ export class ClientSession {
     await this.#closed.promise;
   }
 
+  /**
+   * Closes a connection that was silent for longer than keepalive allows. It had no calls, or the process was frozen, and
+   * a load balancer may have dropped it meanwhile.
+   */
+  discardIfSilent(): void {
+    const { keepaliveMs, keepaliveTimeoutMs } = this.#options;
+    const silentMs = this.#clock.now() - this.#driver.receivedAtMs;
+    if (silentMs > 2 * keepaliveMs + keepaliveTimeoutMs)
+      this.destroy(new HoldfastError('unavailable', 'the connection was silent for too long'));
+  }
+
   /** Closes the connection immediately. Open calls fail with this error. */
   destroy(error: HoldfastError = new HoldfastError('closed', 'the client was closed')): void {
     this.lostBecause ??= error;

@@ -183,6 +183,7 @@ export class GrpcClient {
         this.#deadlines.add(call, now + deadlineMs, now);
       }
       if (options.signal) call.watch(options.signal);
+      this.#session?.discardIfSilent();
       if (this.#session && !this.#session.isEnding) {
         this.#start(this.#session, call, headers, framed);
       } else this.#startLater(call, headers, framed);
