@@ -66,3 +66,13 @@ it('a wait that times out names the holder, also if the engine is far away', asy
     message: expect.stringContaining('held by other'),
   });
 });
+
+it('the calls that wait for one name are logged once, and read only the holder', async () => {
+  const { hf, other, link, pass, logged } = await setUp();
+  await other.lock('a').acquire();
+  const reads = vi.spyOn(link, 'queues');
+  for (let i = 0; i < 100; i++) trackSettlement(hf.lock('a').acquire({ wait: '5s' }));
+  await pass(6_000);
+  expect(logged).toHaveLength(1);
+  for (const [query] of reads.mock.calls) expect(query).toMatchObject({ needsWaiters: false });
+});

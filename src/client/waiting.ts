@@ -25,7 +25,10 @@ interface Wait {
 }
 
 const REPORT_EVERY_MS = 1_000;
-/** After its limit, a call has no time to ask a distant engine for the holder. So it asks this long before. */
+/**
+ * After its limit, a call has no time to ask a distant engine for the holder. So it asks this long before,
+ * or halfway through a shorter wait. That read also reveals a grant whose notification was lost.
+ */
 const LAST_LOOK_MS = 500;
 /** Two tasks of one process may wait for each other for ever, or one task for itself. */
 const SAME_PROCESS_HINT =
@@ -33,10 +36,22 @@ const SAME_PROCESS_HINT =
 const NO_HOLDER_HINT =
   ', which has no holder: after a loss of data, former holders get time to stop; or a transaction has just ended';
 
+/** The calls of a client that wait for one name. The log gets one line for all of them. */
+interface Waiters {
+  count: number;
+  isLogged: boolean;
+}
+
+const waitersByClient = new WeakMap<ClientContext, Map<string, Waiters>>();
+
 /** Returns the function to call when the wait has ended. */
 export function reportWait(context: ClientContext, wait: Wait, claim: OwnClaim): () => void {
   const { clock } = context;
   const sinceMs = clock.now();
+  const byName = waitersByClient.get(context) ?? new Map<string, Waiters>();
+  const waiters = byName.get(wait.name) ?? { count: 0, isLogged: false };
+  waitersByClient.set(context, byName.set(wait.name, waiters));
+  waiters.count++;
   let isOver = false;
   let last: WaitReport | undefined;
   let cancelReport = (): void => {};
@@ -53,11 +68,14 @@ export function reportWait(context: ClientContext, wait: Wait, claim: OwnClaim):
     tell(wait.onWait, position);
   };
   const cancelLog = clock.wakeAt(sinceMs + LONG_WAIT_MS, async () => {
-    // In a long queue every waiter gets here, and reading the whole queue for each would slow all hand-overs.
+    if (waiters.isLogged) return;
+    waiters.isLogged = true;
     const position = await findPosition(context, claim, false);
-    if (!isOver) logWait(context, wait, position, Math.round(clock.now() - sinceMs));
+    if (isOver) waiters.isLogged = false;
+    else logWait(context, wait, position, Math.round(clock.now() - sinceMs));
   });
-  const lookAtMs = (wait.untilMs ?? sinceMs) - LAST_LOOK_MS;
+  const { untilMs = sinceMs } = wait;
+  const lookAtMs = untilMs - Math.min(LAST_LOOK_MS, (untilMs - sinceMs) / 2);
   const look = async (): Promise<void> => {
     claim.lastSeenHolder = (await findPosition(context, claim, false))?.holder;
   };
@@ -65,6 +83,7 @@ export function reportWait(context: ClientContext, wait: Wait, claim: OwnClaim):
   if (wait.onWait) void report();
   return () => {
     isOver = true;
+    if (--waiters.count === 0) byName.delete(wait.name);
     cancelLog();
     cancelLook?.();
     cancelReport();
@@ -88,9 +107,20 @@ export async function findPosition(
   return (
     queue && {
       holder: queue.holders[0],
-      ahead: queue.holders.length + queue.waiters.findLastIndex(isOlder) + 1,
+      ahead: queue.holders.length + countLeading(queue.waiters, isOlder),
     }
   );
+}
+
+/** A binary search, because each waiter of a long queue asks. Queues are in the order of tokens. */
+function countLeading(claims: readonly Claim[], isOlder: (claim: Claim) => boolean): number {
+  let [low, high] = [0, claims.length];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (isOlder(claims[middle]!)) low = middle + 1;
+    else high = middle;
+  }
+  return low;
 }
 
 /** A listener that fails does not end the wait. */

@@ -21,6 +21,7 @@ export interface Wait {
 }
 
 interface NestedWait {
+  readonly keys: readonly Key[];
   readonly awaitedBy: readonly RunningWork[];
   readonly trace: Error;
 }
@@ -36,6 +37,8 @@ const worksByKey = new Map<Key, Set<RunningWork>>();
 const worksByFrame = new Map<string, RunningWork>();
 /** The waiting calls that running work awaits. */
 const nestedWaits = new Map<Wait, NestedWait>();
+/** The same by what they wait for, so that a check does not visit the waiters of other locks. */
+const nestedWaitsByKey = new Map<Key, Set<Wait>>();
 let frames = 0;
 let waits = 0;
 
@@ -66,6 +69,10 @@ export class RunningWork {
   add(key: Key): void {
     this.#keys.push(key);
     worksByKey.set(key, (worksByKey.get(key) ?? new Set()).add(this));
+  }
+
+  get keys(): readonly Key[] {
+    return this.#keys;
   }
 
   has(key: Key): boolean {
@@ -100,7 +107,7 @@ export async function refuseDeadlock(
   try {
     await checkWhileWaiting(clock, turn, () => checkForDeadlock(wait));
   } finally {
-    nestedWaits.delete(wait);
+    forgetWait(wait);
   }
 }
 
@@ -157,7 +164,7 @@ export function findWaiting(key: Key): RunningWork[] {
 function checkForDeadlock(wait: Wait): false {
   const holders = wait.keys().flatMap((key) => worksByKey.get(key) ?? []);
   const awaitedBy = holders.length + worksByFrame.size > 0 ? findAwaiters(holders) : [];
-  nestedWaits.delete(wait);
+  forgetWait(wait);
   if (awaitedBy.length === 0) return false;
   const trace = captureTrace();
   if (isBlocked(wait, new Set(awaitedBy))) throw selfDeadlockError(wait, trace, awaitedBy);
@@ -166,20 +173,31 @@ function checkForDeadlock(wait: Wait): false {
     const cycle = [...new Set([wait, ...blocked].map(({ name }) => name))];
     throw cycleError(cycle, trace, nestedWaits.get(blocked.at(-1)!)!.trace);
   }
-  nestedWaits.set(wait, { awaitedBy, trace });
+  const keys = wait.keys();
+  nestedWaits.set(wait, { keys, awaitedBy, trace });
+  for (const key of keys)
+    nestedWaitsByKey.set(key, (nestedWaitsByKey.get(key) ?? new Set()).add(wait));
   return false;
+}
+
+function forgetWait(wait: Wait): void {
+  for (const key of nestedWaits.get(wait)?.keys ?? []) {
+    const others = nestedWaitsByKey.get(key);
+    if (others?.delete(wait) && others.size === 0) nestedWaitsByKey.delete(key);
+  }
+  nestedWaits.delete(wait);
 }
 
 /** A call that waits for stuck work is blocked, and the work that awaits that call is stuck, too. */
 function followWaits(works: readonly RunningWork[]): { stuck: Set<RunningWork>; blocked: Wait[] } {
   const stuck = new Set(works);
   const blocked = new Set<Wait>();
-  for (let size = 0; size < stuck.size; ) {
-    size = stuck.size;
-    for (const [wait, { awaitedBy }] of nestedWaits) {
+  // The loop also visits the works that it adds.
+  for (const { keys } of stuck) {
+    for (const wait of keys.flatMap((key) => [...(nestedWaitsByKey.get(key) ?? [])])) {
       if (blocked.has(wait) || !isBlocked(wait, stuck)) continue;
       blocked.add(wait);
-      for (const work of awaitedBy) stuck.add(work);
+      for (const work of nestedWaits.get(wait)!.awaitedBy) stuck.add(work);
     }
   }
   return { stuck, blocked: [...blocked] };
