@@ -12,7 +12,7 @@ import type { Grant } from './grant.ts';
 import { CONFIRMATION_MS, hasTimedOut, type WaitOptions } from './limits.ts';
 import type { OwnClaim } from './session/claim.ts';
 import type { Session } from './session/session.ts';
-import type { SessionTerms } from './session/sessions.ts';
+import { closedError, type SessionTerms } from './session/sessions.ts';
 import { findPosition, notAcquiredError, type OnWait, reportWait, tell } from './waiting.ts';
 
 export interface AcquireOptions extends WaitOptions {
@@ -60,12 +60,15 @@ export async function acquire(
         signal,
       );
     } catch (error) {
-      if (signal.aborted || !HoldfastError.is(error, 'session-lost')) {
+      const isLost = HoldfastError.is(error, 'session-lost');
+      if (isLost && context.closing())
+        throw withOutcome(closedError(), mayHaveLostClaim ? 'unknown' : error.outcome);
+      if (signal.aborted || !isLost) {
         throw mayHaveLostClaim ? withOutcome(error, 'unknown') : error;
       }
       // The place in the queue ends with the session, so join again.
       mayHaveLostClaim ||= error.outcome === 'unknown';
-      if (!context.closing()) tell(request.onWait, { holder: undefined, ahead: 0, lost: error });
+      tell(request.onWait, { holder: undefined, ahead: 0, lost: error });
     }
   }
 }
@@ -145,7 +148,7 @@ async function giveUp(
   const [isGone, position] = await Promise.all([
     !mayExist || waitAtMost(context.clock, CONFIRMATION_MS, session.release(claim)),
     isTimeout
-      ? waitAtMost(context.clock, CONFIRMATION_MS, findPosition(context, claim))
+      ? waitAtMost(context.clock, CONFIRMATION_MS, findPosition(context, claim, false))
       : undefined,
   ]);
   // Otherwise the time was spent on an engine that is slow, or does not answer.

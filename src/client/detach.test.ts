@@ -105,15 +105,26 @@ it('a refused cooldown or `detach` changes nothing', async () => {
   expect(grant.held).toBe(true);
 });
 
-describe.each(['resume', 'renewDetached', 'releaseDetached'] as const)('%s', (method) => {
-  it('refuses a text of an older history, which may have been used, and leaves its lock taken', async () => {
+it.each(['resume', 'renewDetached'] as const)(
+  '%s refuses a text of an older history, which may have been used, and leaves its lock taken',
+  async (method) => {
     const { hf, other, engine, finish, queues } = await setUp();
     const text = await (await other.lock('a').acquire()).detach({ ttl: '1h' });
     await beginHistory(engine);
     await expect(finish<unknown>(hf[method](text))).rejects.toMatchObject({ code: 'grant-lost' });
     expect(await queues()).toHaveLength(1);
-  });
+  },
+);
 
+it('`releaseDetached` frees a lock of an older history', async () => {
+  const { hf, other, engine, finish, queues } = await setUp();
+  const text = await (await other.lock('a').acquire()).detach({ ttl: '1h' });
+  await beginHistory(engine);
+  await finish(hf.releaseDetached(text));
+  expect(await queues()).toEqual([]);
+});
+
+describe.each(['resume', 'renewDetached', 'releaseDetached'] as const)('%s', (method) => {
   it('refuses the text of a lock that was released by force', async () => {
     const { hf, other } = await setUp();
     const text = await (await other.lock('a').acquire()).detach({ ttl: '1h' });

@@ -107,6 +107,37 @@ describe('the watchdog', () => {
     expect([signal, output.includes('survived')]).toEqual(['SIGKILL', false]);
   });
 
+  const runWithClient = (options: string, steps: string): Promise<Result> =>
+    run(`
+      const { connect } = await import(${JSON.stringify(bundled('src/client/client.ts'))});
+      const block = (ms) => { const end = Date.now() + ms; while (Date.now() < end); };
+      const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+      const hf = await connect('memory:', { watchdog: true, ...${options} });
+      ${steps}
+      process.exit(0);`);
+
+  test('leaves a process alone that only has a schedule', async () => {
+    const steps = `hf.schedule('nightly', '0 2 1 1 *', () => {});
+      await pause(1_000); block(1_500); console.log('survived');`;
+    expect((await runWithClient(`{ ttl: '500ms' }`, steps)).output).toContain('survived');
+  });
+
+  test('leaves a busy process most of the drift margin to end its session', async () => {
+    const steps = `const { session } = await hf.lock('a').acquire();
+      block(session.remainingMs + 200); await pause(1_000); console.log('survived');`;
+    expect((await runWithClient('{ ttl: 2_000, drift: 0.4 }', steps)).output).toContain('survived');
+  });
+
+  test('has one thread for all sessions, which watches the earliest deadline', async () => {
+    const steps = `let threads = 0;
+      process.on('worker', () => threads++);
+      for (const ttl of [60_000, 1_000, 70_000]) await hf.lock('a' + ttl).acquire({ ttl });
+      await (await hf.lock('b').acquire()).release();
+      console.log('threads:', threads); await pause(10); block(20_000);`;
+    const { signal, output } = await runWithClient('{}', steps);
+    expect([signal, output]).toEqual(['SIGKILL', expect.stringContaining('threads: 1')]);
+  });
+
   let result: Result;
 
   beforeAll(async () => {

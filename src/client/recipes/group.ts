@@ -39,6 +39,11 @@ export interface JoinOptions extends WaitOptions {
   readonly value?: string | undefined;
 }
 
+interface GroupOptions extends TtlOptions {
+  /** The group is Holdfast's own; see `OwnClaim.isInternal`. */
+  readonly isInternal?: boolean;
+}
+
 const JOIN_OPTIONS: OptionNames<JoinOptions> = { ...WAIT_OPTIONS, value: 'string' };
 const FAREWELL_TTL_MS = 60_000;
 const FAREWELL_WAIT_MS = 1_000;
@@ -46,11 +51,11 @@ const FAREWELL_WAIT_MS = 1_000;
 export class Group {
   readonly name: string;
   readonly #context: ClientContext;
-  readonly #options: TtlOptions;
+  readonly #options: GroupOptions;
   readonly #queue: string;
 
   /** @internal */
-  constructor(name: string, context: ClientContext, options: TtlOptions = {}) {
+  constructor(name: string, context: ClientContext, options: GroupOptions = {}) {
     this.name = checkName(name, context.namespace);
     this.#context = context;
     this.#options = options;
@@ -63,7 +68,7 @@ export class Group {
     const join = async (signal: AbortSignal): Promise<Membership> => {
       const value = checkText(options.value ?? '', 'value');
       const request = {
-        ...this.#options,
+        ttl: this.#options.ttl,
         name,
         names: [this.#queue],
         mode: 'shared',
@@ -71,6 +76,7 @@ export class Group {
         wait: true,
       } as const;
       const claim = (await acquire(context, request, signal))!;
+      claim.isInternal = this.#options.isInternal === true;
       return new Membership({ context, claim, kind: 'group', name });
     };
     return withLimits(context, options, join, { names: JOIN_OPTIONS });

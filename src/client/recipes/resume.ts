@@ -90,10 +90,7 @@ export function releaseDetached(
 ): Promise<void> {
   return withLimits(context, options, async (signal) => {
     const detached = await checkDetached(context, text, signal);
-    // Fails after a restore. The text may have been used since the backup, by a holder that still runs.
-    await renewSession(context, detached, signal).catch((error) => {
-      if (!HoldfastError.is(error, 'permission-denied')) throw error;
-    });
+    // This also works in a new history, which keeps the lock taken although its session cannot be renewed.
     const { type } = await applyOnce(
       context,
       { type: 'break', hold: holdOf(detached), note: '' },

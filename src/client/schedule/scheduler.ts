@@ -211,7 +211,8 @@ export class Scheduler {
   /** Resolves when the session was lost. */
   async #joinGroup(signal: AbortSignal): Promise<void> {
     const value = processName(this.#context);
-    const member = await new Group(SCHEDULERS, this.#context).join({ value, signal });
+    const group = new Group(SCHEDULERS, this.#context, { isInternal: true });
+    const member = await group.join({ value, signal });
     this.#member = member;
     this.#define([]);
     await new Promise<void>((resolve) => member.onEnd(resolve));

@@ -95,3 +95,16 @@ it('a waiter that closes causes no lock-delay', async () => {
   await hf.close();
   expect(await queues()).toMatchObject([{ waiters: [] }]);
 });
+
+it('a lost session ends as soon as its last grant is released', async () => {
+  const { hf, other, engine, pass } = await setUp();
+  const [first, last] = [await hf.lock('x').acquire(), await hf.lock('y').acquire()];
+  await beginHistory(engine);
+  await pass(TTL_MS / 2);
+  await first.release();
+  await pass();
+  expect([last.held, await other.lock('y').tryAcquire()]).toEqual([false, undefined]);
+  await last.release();
+  await pass();
+  expect(await other.lock('y').tryAcquire()).toBeDefined();
+});

@@ -4,7 +4,7 @@
  */
 
 import { abortable, onAbort } from '../../base/abort.ts';
-import { abortAfter, inBackground, waitAtMost, waitUntil } from '../../base/clock.ts';
+import { abortAfter, inBackground, waitAtMost } from '../../base/clock.ts';
 import { SharedCalls } from '../../base/shared-calls.ts';
 import type { OpenedSession, Operation, SessionRequest } from '../../engine/contract.ts';
 import type { Certification } from '../../model/certification.ts';
@@ -14,6 +14,7 @@ import { type Answer, Batches } from './batches.ts';
 import type { SessionContext } from './context.ts';
 import { Health, type HealthCheck } from './health.ts';
 import { Session } from './session.ts';
+import type { Watchdog } from './watchdog.ts';
 
 export interface SessionOptions {
   /** How long the locks of this client stay taken after it crashes or loses its connection. Default 10 s. */
@@ -22,7 +23,7 @@ export interface SessionOptions {
   readonly drift?: number | undefined;
   /** The session is renewed only while this check succeeds. */
   readonly health?: HealthCheck | undefined;
-  /** Ends the process at the deadline if its event loop is blocked. Default false. */
+  /** Ends the process if its event loop is blocked past the deadline of a grant. Default false. */
   readonly watchdog?: boolean | undefined;
 }
 
@@ -67,6 +68,7 @@ export class Sessions {
   /** Lost sessions that the engine may still have. */
   readonly #ending = new Map<Session, Promise<void>>();
   readonly #closing = new AbortController();
+  #watchdog: Promise<Watchdog> | undefined;
   #separateClaims = 0;
   #hasWarnedOfName = false;
 
@@ -138,7 +140,8 @@ export class Sessions {
     }
     for (const session of this.#live.values()) session.lose('closed', 'the session was closed');
     const releases = [...this.#leases].map((lease) => lease.release());
-    await Promise.all([...this.#ending.values(), ...releases]);
+    const stopped = this.#watchdog?.then((watchdog) => watchdog.close()).catch(() => {});
+    await Promise.all([...this.#ending.values(), ...releases, stopped]);
   }
 
   #find(key: string): Session | undefined {
@@ -153,18 +156,16 @@ export class Sessions {
 
   async #start({ key, ttlMs, delayMs }: SessionKind, signal: AbortSignal): Promise<Session> {
     const { drift = 0.05, watchdog: hasWatchdog } = this.#options;
+    const watchdog = hasWatchdog ? await this.#startWatchdog() : undefined;
     await abortable(this.#tidy(ttlMs), signal);
     const life = delayMs > 0 ? 'ttl' : 'process';
     const opened = await this.#request({ ttlMs: Math.ceil(ttlMs + delayMs), life }, signal, ttlMs);
-    const watchdog = hasWatchdog
-      ? await (await import('./watchdog.ts')).startWatchdog()
-      : undefined;
     const init = {
       ...opened,
       ttlMs: opened.ttlMs - delayMs,
       drift,
       health: this.#health,
-      watchdog,
+      watchdog: watchdog?.watch((opened.ttlMs - delayMs) * drift),
     };
     const session = new Session(this.#context, init);
     onAbort(session.signal, () => {
@@ -180,11 +181,24 @@ export class Sessions {
     return session;
   }
 
+  #startWatchdog(): Promise<Watchdog> {
+    this.#watchdog ??= import('./watchdog.ts')
+      .then(({ startWatchdog }) => startWatchdog())
+      .catch((error) => {
+        this.#watchdog = undefined;
+        throw error;
+      });
+    return this.#watchdog;
+  }
+
   /** Bounds the number of idle sessions. Gives lost ones a moment to end, because their claims would block new ones. */
   async #tidy(ttlMs: number): Promise<void> {
     const { clock } = this.#context;
     const ends = [...this.#ending]
-      .filter(([session]) => session.grants > 0 && clock.now() >= session.expiresAtMs)
+      .filter(
+        ([session]) =>
+          session.grants > 0 && (session.isReleased || clock.now() >= session.expiresAtMs),
+      )
       .map(([, end]) => end);
     const idle = this.live.filter((session) => session.isIdle);
     for (const session of idle.slice(0, -IDLE_SESSIONS_MAX))
@@ -215,6 +229,20 @@ export class Sessions {
     return requests.retry(open, signal, { ttlMs: patienceMs });
   }
 
+  /** Work that was told to stop gets the rest of the TTL, unless it releases its grants or the client closes. */
+  async #waitForWork(session: Session): Promise<void> {
+    const { clock } = this.#context;
+    const { signal } = this.#closing;
+    if (signal.aborted) return;
+    let forget = (): void => {};
+    const stopped = new Promise<void>((resolve) => {
+      session.onReleased = resolve;
+      forget = onAbort(signal, () => resolve());
+    });
+    await waitAtMost(inBackground(clock), session.expiresAtMs - clock.now(), stopped);
+    forget();
+  }
+
   /** Ends a lost session at the engine, where a restart may have given it another TTL. */
   async #end(session: Session, delayMs: number): Promise<void> {
     const { engine, requests, clock, closed } = this.#context;
@@ -222,12 +250,8 @@ export class Sessions {
     try {
       // A lock-delay is never cut short.
       if (session.grants > 0 && delayMs > 0) return;
-      if (session.grants > 0 && clock.now() < session.expiresAtMs) {
-        // Work that was told to stop gets the rest of the TTL, unless the client closes.
-        await waitUntil(inBackground(clock), session.expiresAtMs, this.#closing.signal).catch(
-          () => {},
-        );
-      }
+      if (!session.isReleased && clock.now() < session.expiresAtMs)
+        await this.#waitForWork(session);
       // The outcome of the last batch is lost with the session.
       const { sending } = session.batches;
       if (sending)

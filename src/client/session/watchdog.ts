@@ -2,16 +2,17 @@
  * A watchdog thread that ends the process at the deadline of the holder. It also works while the event loop
  * of the main thread is blocked, when no timer and no signal of the session can fire.
  *
- * The main thread writes the deadline into shared memory after each confirmed renewal, and the watchdog
- * reads it. The watchdog waits slightly longer than the deadline, so that a main thread that is not blocked
- * can end its session normally. The session's margin before the expiry of the lease covers this time.
+ * A client has one such thread. The main thread writes the earliest deadline of its sessions into shared memory, and the
+ * watchdog reads it. The watchdog waits for most of the margin between that deadline and the expiry at the engine, so that
+ * a main thread that is only busy can end its session normally.
  */
 import { Worker } from 'node:worker_threads';
 import { readClocks } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
 
-/** The time after the deadline in which the main thread can end the session itself. */
-const GRACE_MS = 10;
+/** The part of the margin in which the main thread can end the session itself. The rest is for the drift and the kill. */
+const GRACE_SHARE = 0.8;
+const GRACE_MS_MIN = 10;
 
 /** Plain JavaScript as text, so that it runs both from the TypeScript sources and from a build. */
 const WATCHER = `
@@ -53,10 +54,15 @@ export interface DeadlineGuard {
   /** Ends the process after this time, unless `extend` or `disarm` is called before. */
   extend(remainingMs: number): void;
   disarm(): void;
+}
+
+export interface Watchdog {
+  /** For a session whose deadline is `marginMs` before its expiry at the engine. */
+  watch(marginMs: number): DeadlineGuard;
   close(): Promise<void>;
 }
 
-export async function startWatchdog(): Promise<DeadlineGuard> {
+export async function startWatchdog(): Promise<Watchdog> {
   const memory = new SharedArrayBuffer(8);
   const turns = new SharedArrayBuffer(4);
   const view = new BigInt64Array(memory);
@@ -76,21 +82,34 @@ export async function startWatchdog(): Promise<DeadlineGuard> {
   // If the thread ends, the deadline timer of the session remains.
   worker.on('error', () => {});
   worker.unref();
-  const next = (): void => {
+  const deadlinesNs = new Map<DeadlineGuard, bigint>();
+  let isClosed = false;
+  const publish = (): void => {
+    if (isClosed) return;
+    let earliestNs = 0n;
+    for (const ns of deadlinesNs.values())
+      if (earliestNs === 0n || ns < earliestNs) earliestNs = ns;
+    Atomics.store(view, 0, earliestNs);
     Atomics.add(turn, 0, 1);
     Atomics.notify(turn, 0);
   };
   return {
-    extend: (remainingMs) => {
-      const leftNs = BigInt(Math.ceil((remainingMs + GRACE_MS) * 1e6));
-      Atomics.store(view, 0, process.hrtime.bigint() + leftNs);
-      next();
-    },
-    disarm: () => {
-      Atomics.store(view, 0, 0n);
-      next();
+    watch(marginMs) {
+      const graceMs = Math.max(GRACE_MS_MIN, marginMs * GRACE_SHARE);
+      const guard: DeadlineGuard = {
+        extend(remainingMs) {
+          const leftNs = BigInt(Math.ceil((remainingMs + graceMs) * 1e6));
+          deadlinesNs.set(guard, process.hrtime.bigint() + leftNs);
+          publish();
+        },
+        disarm() {
+          if (deadlinesNs.delete(guard)) publish();
+        },
+      };
+      return guard;
     },
     close: async () => {
+      isClosed = true;
       Atomics.store(turn, 0, -1);
       Atomics.notify(turn, 0);
       await worker.terminate();
