@@ -6,29 +6,36 @@ export interface TcpProxy extends AsyncDisposable {
   readonly port: number;
   /** The port for new connections. If undefined, they are refused. */
   target: number | undefined;
-  /** Closes all current connections. */
-  cut(): void;
-  /** Keeps all current connections open but forwards no more data. */
-  silence(): void;
+  readonly connections: number;
+  /** The number of connections that were refused. */
+  refused: number;
+  /** Closes all current connections, or one of them. The oldest is 0. */
+  cut(at?: number): void;
+  /** Like `cut`, but keeps them open and forwards no more data. */
+  silence(at?: number): void;
   close(): Promise<void>;
 }
 
 export async function startProxy(target: number): Promise<TcpProxy> {
-  const sockets = new Set<Socket>();
+  const pairs = new Set<readonly Socket[]>();
+  const select = (at?: number): Socket[] =>
+    [...pairs].filter((_, index) => at === undefined || index === at).flat();
   const server = createServer({ noDelay: true }, (inbound) => {
     if (proxy.target === undefined) {
+      proxy.refused++;
       inbound.destroy();
       return;
     }
     const outbound = createConnection({ host: '127.0.0.1', port: proxy.target, noDelay: true });
+    const pair = [inbound, outbound];
+    pairs.add(pair);
     for (const [one, other] of [
       [inbound, outbound],
       [outbound, inbound],
     ] as const) {
-      sockets.add(one);
       one.on('error', () => {});
       one.on('close', () => {
-        sockets.delete(one);
+        pairs.delete(pair);
         other.destroy();
       });
       one.pipe(other);
@@ -44,11 +51,15 @@ export async function startProxy(target: number): Promise<TcpProxy> {
   const proxy: TcpProxy = {
     port: (server.address() as AddressInfo).port,
     target,
-    cut: () => {
-      for (const socket of sockets) socket.destroy();
+    get connections() {
+      return pairs.size;
     },
-    silence: () => {
-      for (const socket of sockets) {
+    refused: 0,
+    cut: (at) => {
+      for (const socket of select(at)) socket.destroy();
+    },
+    silence: (at) => {
+      for (const socket of select(at)) {
         socket.unpipe();
         socket.pause();
       }
