@@ -24,6 +24,8 @@ const TWO_CONNECTIONS = ['postgres', ...REDIS];
 const FROZEN_MS = 14_000;
 const STEPS = ['after open', 'after claim', 'after renew', 'before release', 'after release'];
 const WAITERS = 100_000;
+/** In the short form. Each waiter on etcd has a watch, and joins slowly. */
+const ETCD_WAITERS = 10_000;
 const DEFAULT_TTL_MS = 10_000;
 
 /** The cases of a group run at the same time. */
@@ -47,7 +49,7 @@ export const GROUPS: readonly (readonly Case[])[] = [
     { name: 'killed in the queue', run: killWaiter },
   ],
   [{ name: 'restart while idle', run: restart }],
-  [{ name: `${WAITERS.toLocaleString('en-US')} waiters`, run: crowd }],
+  [{ name: 'a long queue in one process', run: crowd }],
 ];
 
 /** `waiter` queues behind a healthy holder, and a healthy client behind it. Both must work after the release. */
@@ -176,15 +178,17 @@ async function restart(scene: Scene): Promise<number> {
   return await measure(client.lock(scene.name).run(() => {}));
 }
 
-async function crowd(scene: Scene): Promise<number> {
+async function crowd(scene: Scene): Promise<string> {
+  const isEtcd = scene.engine.url.startsWith('etcd');
+  const count = isEtcd && !scene.context.long ? ETCD_WAITERS : WAITERS;
   const holder = await scene.connect();
   const grant = await holder.lock(scene.name).acquire({ ttl: DEFAULT_TTL_MS });
   const { url } = scene.engine;
-  const child = await scene.startWorker('crowd', url, `${DEFAULT_TTL_MS}`, `${WAITERS}`);
+  const child = await scene.startWorker('crowd', url, `${DEFAULT_TTL_MS}`, `${count}`);
   assert(grant.held, 'the holder has lost its lock');
   const answer = nextMessage(child);
   void grant.release();
   const ms = await measure(answer, DEFAULT_TTL_MS + 2_000);
   assert((await answer) === 'held', 'the process with the waiters has lost another lock');
-  return ms;
+  return `${ms} ms with ${count.toLocaleString('en-US')} waiters`;
 }
