@@ -58,20 +58,24 @@ export function copyWords(list: unknown, what: string): RedisWord[] {
   });
 }
 
-export function senderOf(client: RedisClient): Send {
+/** The function puts `keyPrefix` before the keys of `EVAL`, `EVALSHA` and `DEL`, which is all that the guard needs. */
+export function senderOf(client: RedisClient, keyPrefix: string): Send {
   if (typeof client === 'function') return client;
   // ioredis also has a `sendCommand`, with other arguments, so `call` is checked first.
-  const { call, sendCommand, options } = (client ?? {}) as Partial<IoRedis & NodeRedis>;
-  if (options?.keyPrefix?.length) {
-    throw invalidArgument(
-      'the client does not put its `keyPrefix` before the keys in guarded commands: give the guard a ' +
-        "client without one, `client.duplicate({ keyPrefix: '' })`, and write the prefix into the commands",
-    );
-  }
-  if (call) return ([command, ...words]) => call.call(client, String(command), words);
-  if (sendCommand) return (words) => sendCommand.call(client, words);
+  const { call, sendCommand } = (client ?? {}) as Partial<IoRedis & NodeRedis>;
+  // ioredis adds the prefix itself. Some versions do so only for commands in lower case.
+  if (call) return ([command, ...words]) => call.call(client, String(command).toLowerCase(), words);
+  if (sendCommand) return (words) => sendCommand.call(client, prefixKeys(words, keyPrefix));
   throw invalidArgument(
     'pass a client of ioredis or node-redis, or a function that sends a command',
+  );
+}
+
+function prefixKeys(words: RedisWord[], keyPrefix: string): RedisWord[] {
+  if (!keyPrefix || words[0] === 'INFO') return words;
+  const [from, to] = words[0] === 'DEL' ? [1, words.length] : [3, 3 + Number(words[2])];
+  return words.map((word, at) =>
+    at >= from && at < to ? Buffer.concat([Buffer.from(keyPrefix), Buffer.from(word)]) : word,
   );
 }
 

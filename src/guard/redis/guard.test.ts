@@ -292,13 +292,29 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     }
   });
 
-  it('refuses a client with a key prefix, which would separate the marks from the data', async () => {
-    const prefixed = client.duplicate({ keyPrefix: 'shop:' });
-    await expect(guardRedis(prefixed)).rejects.toMatchObject({
-      code: 'invalid-argument',
-      message: expect.stringContaining('keyPrefix'),
-    });
-    prefixed.disconnect();
+  it('puts the key prefix of each client before the marks and the keys of commands', async () => {
+    const io = client.duplicate({ keyPrefix: 'io:' });
+    const node = await createClient({ url: server.url, keyPrefix: Buffer.from('node:') }).connect();
+    const commands = [['MSET', 'a', 'b', 'b', 'a'], ['PING'], ['MGET', 'a', 'b']];
+    try {
+      for (const [prefixed, token] of [
+        [io, 9],
+        [node, 5],
+      ] as const) {
+        const answers = await runWith(await guardRedis(prefixed), held(token), { commands });
+        expect(answers).toEqual(['OK', 'PONG', ['b', 'a']]);
+      }
+      expect((await client.keys('*')).sort()).toEqual(
+        ['io:', 'node:'].flatMap((prefix) =>
+          ['a', 'b', 'holdfast:mark:{r}'].map((key) => prefix + key),
+        ),
+      );
+      const ambiguous = { commands: [['ZUNIONSTORE', 'sum', '1', '1']] };
+      await expect(runWith(await guardRedis(io), held(9), ambiguous)).rejects.toThrow('keyPrefix');
+    } finally {
+      io.disconnect();
+      node.destroy();
+    }
   });
 
   it('pins one authority for all locks', async () => {
@@ -543,15 +559,14 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     expect(await client.ttl('holdfast:mark:{r}')).toBe(-1);
   });
 
-  it.each(['shop:', Buffer.from('shop:')])(
-    'refuses a key prefix of node-redis, too',
-    async (keyPrefix) => {
-      const prefixed = createClient({ url: server.url, keyPrefix });
-      await expect(guardRedis(prefixed)).rejects.toThrow('keyPrefix');
-      const plain = await prefixed.duplicate({ keyPrefix: '' }).connect();
-      await guardRedis(plain).finally(() => plain.destroy());
-    },
-  );
+  it('refuses a key prefix if scripts cannot find the keys of a command', async () => {
+    await server.command('ACL', 'SETUSER', ...'app on >secret ~* +@all -command'.split(' '));
+    const prefixed = client.duplicate({ keyPrefix: 'shop:', username: 'app', password: 'secret' });
+    await expect(guardRedis(prefixed).finally(() => prefixed.disconnect())).rejects.toMatchObject({
+      code: 'unsupported',
+      message: expect.stringContaining('COMMAND GETKEYS'),
+    });
+  });
 
   it('works through node-redis and through a bare function', async () => {
     const node = createClient({ url: server.url });

@@ -4,6 +4,7 @@ import { abortAfter } from '../../base/clock.ts';
 import { parseDuration } from '../../model/duration.ts';
 import { abortError, HoldfastError } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
+import { readKeyPrefix } from '../../model/key-prefix.ts';
 import { checkOptions } from '../../model/options.ts';
 import { checkRule } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
@@ -56,8 +57,10 @@ export interface RedisGuard extends Guard<RedisHandle>, Fenceable {}
  * **A guard in the same Redis as the locks loses its marks with them.** After a flush, a failover or a restart without
  * persistence, it admits a stale holder until a newer one has entered. It still refuses a holder that was only paused.
  *
- * Tests the server. Errors: `unsupported` when its scripts do not compare tokens exactly, or when it may evict
- * marks; `invalid-argument` when the client has a `keyPrefix`.
+ * The `keyPrefix` of the client comes before the marks, and before the keys in the commands.
+ *
+ * Tests the server. Errors: `unsupported` when its scripts do not compare tokens exactly, when it may evict marks, or
+ * when it cannot find the keys of a command for the `keyPrefix`.
  */
 export async function guardRedis(
   client: RedisClient,
@@ -65,7 +68,8 @@ export async function guardRedis(
 ): Promise<RedisGuard> {
   checkGuardOptions(options, { markKey: 'function' });
   const verifier = new GrantVerifier('redis', options);
-  const marks = new RedisMarks(senderOf(client), verifier, options);
+  const keyPrefix = readKeyPrefix(client);
+  const marks = new RedisMarks(senderOf(client, keyPrefix), verifier, { ...options, keyPrefix });
   await marks.probe();
   warnOfSharedLoss(options);
   const fence = async (

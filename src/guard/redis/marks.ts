@@ -10,7 +10,7 @@ import { ensureCanWrite, type VerifiedGrant } from '../grants/verified-grant.ts'
 import { Forgetting } from '../marks/forgetting.ts';
 import { type Access, ensureComparable, fenceAccess, type Mark } from '../marks/mark.ts';
 import { evaluate, probeEviction, type RedisWord, type Send, unsuitable } from './client.ts';
-import { ADMIT, ANSWER, SWEEP, SWEPT_MARKS_MAX } from './scripts.ts';
+import { ADMIT, ANSWER, COUNT_KEYS, SWEEP, SWEPT_MARKS_MAX } from './scripts.ts';
 
 /** The most unanswered runs that one guard may have for one mark. */
 const RUNS_OPEN_MAX = 32;
@@ -40,6 +40,8 @@ interface OpenRun {
 }
 
 interface RedisMarksOptions {
+  /** For the keys in commands. `send` adds it to the marks. */
+  readonly keyPrefix: string;
   readonly markKey?: ((lock: string) => string) | undefined;
   readonly forgetAfter?: Duration | undefined;
 }
@@ -49,6 +51,7 @@ export class RedisMarks {
   readonly #send: Send;
   readonly #verifier: GrantVerifier;
   readonly #markKey: (lock: string) => string;
+  readonly #keyPrefix: string;
   readonly #guardKeys: readonly string[];
   readonly #forgetting: Forgetting | undefined;
   readonly #runsField = `runs:${toHex(systemRandom.bytes(8))}`;
@@ -63,11 +66,12 @@ export class RedisMarks {
   constructor(
     send: Send,
     verifier: GrantVerifier,
-    { markKey = defaultMarkKey, forgetAfter }: RedisMarksOptions,
+    { markKey = defaultMarkKey, forgetAfter, keyPrefix }: RedisMarksOptions,
   ) {
     this.#send = send;
     this.#verifier = verifier;
     this.#markKey = markKey;
+    this.#keyPrefix = keyPrefix;
     const guardKey = markKey('.holdfast/guard');
     this.#guardKeys = [guardKey, `${guardKey}:uses`];
     this.#forgetting = Forgetting.after(forgetAfter);
@@ -75,6 +79,7 @@ export class RedisMarks {
 
   async probe(): Promise<void> {
     await probeEviction(this.#send);
+    if (this.#keyPrefix) await this.#probeKeys();
     try {
       await this.#probeRule();
     } catch (error) {
@@ -147,6 +152,7 @@ export class RedisMarks {
       refreshMs: this.#forgetting?.intervalMs,
       marks: marks.length,
       hasGuardKeys,
+      keyPrefix: this.#keyPrefix || undefined,
       access,
       run,
     };
@@ -212,6 +218,14 @@ export class RedisMarks {
     const words = [sweep.beforeMs, sweep.tokenMax, wallMs].map(String);
     const [count] = await evaluate(this.#send, SWEEP, { keys: this.#guardKeys, words });
     if (Number(count) < SWEPT_MARKS_MAX) this.#forgetting?.finishSweep(wallMs);
+  }
+
+  async #probeKeys(): Promise<void> {
+    const [count] = await evaluate(this.#send, COUNT_KEYS, { keys: [], words: ['GET', 'key'] });
+    if (Number(count) === 1) return;
+    throw unsuitable(
+      'for the keyPrefix of the client, scripts must be able to call COMMAND GETKEYS: allow it, or use a client without a keyPrefix, and write the prefix into markKey and the commands',
+    );
   }
 
   async #probeRule(): Promise<void> {

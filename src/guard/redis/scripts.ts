@@ -107,6 +107,33 @@ local function storeRuns(field, runs)
 end`;
 
 /**
+ * Puts the client's `keyPrefix` before the keys of a command, and returns nothing or an error. Redis names the keys, but
+ * not their positions, and a value can equal a key. So it is asked again, with positions in place of all such words.
+ */
+const PREFIX = `
+local function prefixKeys(command)
+  if #command == 1 then return end
+  local keys = redis.pcall('COMMAND', 'GETKEYS', unpack(command))
+  if keys.err then return not string.find(keys.err, 'no key arguments') and keys or nil end
+  local isKey, numbered = {}, {command[1]}
+  for _, key in ipairs(keys) do isKey[key] = true end
+  for i = 2, #command do numbered[i] = isKey[command[i]] and '#' .. i or command[i] end
+  local positions = redis.pcall('COMMAND', 'GETKEYS', unpack(numbered))
+  local ambiguous = {err = 'a key equals a keyword or a count of the command, so it cannot get the keyPrefix'}
+  if #positions ~= #keys then return ambiguous end
+  for i, key in ipairs(keys) do
+    local at = tonumber(string.match(positions[i], '^#(%d+)$'))
+    if not at or command[at] ~= key then return ambiguous end
+    command[at] = call.keyPrefix .. key
+  end
+end`;
+
+/** The number of keys in the command ARGV, or 0 if a script cannot ask for them. */
+export const COUNT_KEYS: Script = script(
+  `return {#redis.pcall('COMMAND', 'GETKEYS', unpack(ARGV))}`,
+);
+
+/**
  * Raises all marks or none, and then runs the commands. KEYS: `call.marks` marks, the guard's two keys if
  * `call.hasGuardKeys`, and the user's. ARGV: `call` as JSON, and each command as its length and words.
  */
@@ -114,6 +141,7 @@ export const ADMIT: Script = script(`
 local call = cjson.decode(ARGV[1])
 ${RULE}
 ${RUNS}
+${PREFIX}
 local runs = call.run and withRun(redis.call('HGET', KEYS[1], call.run.field), call.run)
 if call.run and call.run.number and not runs then return {${ANSWER.repeated}} end
 local guard, uses = KEYS[call.marks + 1], KEYS[call.marks + 2]
@@ -143,7 +171,8 @@ if authority or floor then redis.call('PERSIST', guard) end
 local answers, at = {${ANSWER.admitted}}, 2
 while at <= #ARGV do
   local count = tonumber(ARGV[at])
-  local answer = redis.pcall(unpack(ARGV, at + 1, at + count))
+  local command = {unpack(ARGV, at + 1, at + count)}
+  local answer = call.keyPrefix and prefixKeys(command) or redis.pcall(unpack(command))
   if type(answer) == 'table' and answer.err then return {${ANSWER.commandFailed}, #answers, answer.err} end
   answers[#answers + 1] = answer
   at = at + count + 1
