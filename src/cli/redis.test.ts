@@ -142,7 +142,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
       'yes',
     );
     expect(states(await checkRedis(`${url}?authority=shop`))).toMatchObject({
-      memory: 'warning',
+      memory: 'fault',
       persistence: 'ok',
       replicas: 'warning',
       authority: 'ok',

@@ -18,7 +18,7 @@ export async function checkRedis(url: string): Promise<Finding[]> {
   const signal = AbortSignal.timeout(CHECK_MS_MAX);
   const connector = await createConnector(settings.target);
   const link = await connector({
-    key: `{${settings.prefix}}:data`,
+    key: settings.names.keys[0],
     signal,
     onEnd() {},
   });
@@ -49,7 +49,7 @@ function checkMemory({ maxmemory, maxmemory_policy: policy, used_memory: used }:
   if (hasLimit && policy?.startsWith('allkeys')) {
     const advice =
       'set maxmemory-policy to noeviction or a volatile-* policy, or use a Redis that is not a cache';
-    return warning(
+    return fault(
       'memory',
       `with ${policy}, a full Redis may evict all locks and schedules`,
       advice,

@@ -105,6 +105,61 @@ describe.skipIf(!installed('redis-server')).concurrent('a Redis that loses data'
     },
   );
 
+  test.for([
+    ['a new process', 'a snapshot'],
+    ['an idle process', 'a snapshot'],
+    ['an idle process', 'nothing'],
+  ])('%s finds no pause long after a restart from %s', async ([process, source], context) => {
+    const { server, keep, join } = await setUp(context);
+    const idle = await join({ ttl: '1s' });
+    const token = await idle.lock('a').run((grant) => grant.token);
+    await pause(1_500);
+    if (source === 'a snapshot') await server.command('SAVE');
+    keep(await server.kill().then(server.restart));
+    await pause(2_100);
+    const hf = process === 'a new process' ? await join() : idle;
+    expect((await hf.lock('a').tryAcquire())?.token).toBeGreaterThan(token);
+  });
+
+  test.for(['a flush', 'a failover to a lagging replica', 'a switch to an empty server'])(
+    'the pause after %s does not count from the start of the server',
+    async (loss, context) => {
+      const world = await setUp(context);
+      const hf = await world.join();
+      const switchServer = (other: Redis) => async () => {
+        world.proxy.target = other.port;
+        world.proxy.cut();
+      };
+      const lose = await (LOSSES[loss]?.(world) ??
+        startRedis().then(world.keep).then(switchServer));
+      await pause(TTL_MS + 1_100);
+      await hf.lock('a').run(() => {});
+      await lose();
+      await expect(hf.lock('a').tryAcquire()).rejects.toThrow('nothing is granted');
+    },
+  );
+
+  test('after a restart, the end of an older session frees its locks at once', async (context) => {
+    const { server, keep, join } = await setUp(context);
+    const { engine } = await join();
+    const by = { holder: 'test', host: 'test', pid: 1 };
+    const { id } = await engine.open({ ttlMs: 300_000, life: 'ttl', by, namespace: '' });
+    // The second claim takes the short path.
+    for (const number of [1, 2]) {
+      const names = [`n${number}`];
+      const claim = { type: 'claim', id: number, names, mode: 'exclusive', wait: false } as const;
+      await engine.apply({ session: id, number, operations: [claim] });
+    }
+    await server.command('SAVE');
+    keep(await server.kill().then(server.restart));
+    const next = (await join()).engine;
+    const countHeld = async () => (await next.queues({ prefix: 'n', limit: 9 })).items.length;
+    await expect(next.renew(id)).rejects.toMatchObject({ code: 'session-lost' });
+    expect(await countHeld()).toBe(2);
+    await next.end(id);
+    expect(await countHeld()).toBe(0);
+  });
+
   test('the pause is the TTL of the forgotten holder, not that of the next one', async (context) => {
     const { server, join } = await setUp(context);
     await (await join({ ttl: '30s' })).lock('a').acquire();

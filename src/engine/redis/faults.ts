@@ -1,5 +1,6 @@
 /** Maps the errors of Redis to ours. They have no number, so the first word counts. */
 import { type ErrorCode, errorMessage, HoldfastError, withOutcome } from '../../model/errors.ts';
+import type { Names } from './names.ts';
 
 /** All others may pass: a replica, a server that is loading or busy, a slot that moves, a broken connection. */
 const PERMANENT: readonly (readonly [RegExp, ErrorCode, string])[] = [
@@ -8,11 +9,8 @@ const PERMANENT: readonly (readonly [RegExp, ErrorCode, string])[] = [
     'unauthenticated',
     '. Check the user and the password',
   ],
-  [
-    /^NOPERM|ACL failure|user executing the script/,
-    'permission-denied',
-    '. With the default prefix, the user needs: ~{holdfast}:* &holdfast:* +@read +@write +@scripting +@pubsub +@connection +info +time',
-  ],
+  [/^NOPERM|ACL failure|user executing the script/, 'permission-denied', '. The user needs: '],
+  [/^CROSSSLOT/, 'invalid-argument', '. Remove the empty hash tag {} from the keyPrefix'],
   [/^WRONGTYPE/, 'unsupported', '. Another program uses these keys: choose another prefix'],
   [
     /^UNSUITABLE|^ERR unknown command|Unknown \w* ?command|not allowed from script/,
@@ -23,13 +21,14 @@ const PERMANENT: readonly (readonly [RegExp, ErrorCode, string])[] = [
   [/^ERR .*user_script/, 'internal', ''],
 ];
 
-export function toHoldfastError(cause: unknown, isSent: boolean): HoldfastError {
+export function toHoldfastError(cause: unknown, isSent: boolean, names: Names): HoldfastError {
   const outcome = isSent ? 'unknown' : 'rejected';
   if (HoldfastError.is(cause)) return withOutcome(cause, outcome);
   // The error for a host with several addresses has only a code.
   const reply = errorMessage(cause) || String((cause as { code?: string }).code);
   const [, code, advice = ''] = PERMANENT.find(([pattern]) => pattern.test(reply)) ?? [];
-  const text = `Redis ${code ? 'refused a request' : 'cannot answer now'}: ${reply.replace(/ script: \w{40}.*/, '')}${advice}`;
+  const rights = code === 'permission-denied' ? names.rights : '';
+  const text = `Redis ${code ? 'refused a request' : 'cannot answer now'}: ${reply.replace(/ script: \w{40}.*/, '')}${advice}${rights}`;
   // No `cause`: the errors of drivers contain the command, which may be a login.
   return new HoldfastError(code ?? 'unavailable', text, { outcome });
 }

@@ -1,19 +1,22 @@
 /** Opens the engine on the Redis or Valkey of a URL, or of a client of `ioredis` or `redis`. */
+import { abortable } from '../../base/abort.ts';
 import { toHex } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { systemClock, systemRandom } from '../../base/node/system.ts';
 import type { Random } from '../../base/random.ts';
-import { invalidArgument } from '../../model/errors.ts';
+import { abortError, invalidArgument } from '../../model/errors.ts';
+import { readKeyPrefix } from '../../model/key-prefix.ts';
 import type { OptionNames } from '../../model/options.ts';
 import type { Engine, OnRetry } from '../contract.ts';
 import { DatabaseEngine } from '../database/engine.ts';
 import { makeFirstContact } from '../database/first-contact.ts';
 import { RedisDatabase, type Settings } from './database.ts';
 import { createConnector, type RedisTarget } from './drivers/connector.ts';
+import { createNames } from './names.ts';
 
 /** The first four can also be in the query of the URL: `redis://cache?prefix=shop&replicas=1`. */
 export interface RedisOptions {
-  /** The two keys are `{prefix}:data` and `{prefix}:index`. @default 'holdfast' */
+  /** The two keys are `{prefix}:data` and `{prefix}:index`, after the `keyPrefix` of a client. @default 'holdfast' */
   readonly prefix?: string | undefined;
   /** The name by which guards tell this engine from others. Redis may forget it, so all processes must know it. @default `redis-${prefix}` */
   readonly authority?: string | undefined;
@@ -46,16 +49,15 @@ export async function open(
 ): Promise<Engine> {
   const { clock = systemClock, random = systemRandom, signal } = options;
   const { target, ...settings } = parseSettings(given, options);
-  const connector = await createConnector(target, clock);
-  const channel = `${settings.prefix}:${toHex(random.bytes(16))}`;
-  const engine = new DatabaseEngine(new RedisDatabase({ connector, clock, channel, ...settings }));
+  const connector = await abortable(createConnector(target, clock), signal).catch((error) => {
+    throw signal?.aborted ? abortError(signal, 'rejected') : error;
+  });
+  const channel = settings.names.channelPrefix + toHex(random.bytes(16));
+  const database = new RedisDatabase({ connector, clock, channel, ...settings });
+  const engine = new DatabaseEngine(database);
   try {
-    const { authority } = await makeFirstContact(() => engine.status(signal), {
-      clock,
-      random,
-      signal,
-      onRetry,
-    });
+    const ask = () => database.check(signal).then(() => engine.status(signal));
+    const { authority } = await makeFirstContact(ask, { clock, random, signal, onRetry });
     if (authority === settings.authority) return engine;
     throw invalidArgument(
       `the engine in this Redis is named "${authority}", and this process expects "${settings.authority}". If it is the right Redis, add ?authority=${authority} to the URL, or rename it with holdfast adopt. All processes must know the name, because Redis may forget it`,
@@ -70,7 +72,10 @@ export async function open(
 export function parseSettings(
   given: string | RedisTarget,
   options: RedisOptions = {},
-): Pick<Settings, StoreOption> & { readonly target: string | RedisTarget } {
+): Omit<Settings, 'connector' | 'clock' | 'channel'> & {
+  readonly prefix: string;
+  readonly target: string | RedisTarget;
+} {
   const [address, search] = typeof given === 'string' ? given.split(/\?(?!.*@)(.*)/s) : [];
   const query = new URLSearchParams(search);
   const take = (name: StoreOption, pattern: RegExp, expected: string): string | undefined => {
@@ -83,6 +88,7 @@ export function parseSettings(
     take('prefix', /^[\w.:-]{1,58}$/, 'up to 58 letters, digits and _ . : -') ?? 'holdfast';
   return {
     prefix,
+    names: createNames(prefix, readKeyPrefix(given)),
     authority:
       take('authority', /^[!-~]{1,64}$/, 'up to 64 characters of ASCII') ?? `redis-${prefix}`,
     replicas: Number(take('replicas', /^\d{1,2}$/, 'a small whole number') ?? 0),

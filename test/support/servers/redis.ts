@@ -220,6 +220,19 @@ export async function startRedisCluster(options: RedisOptions = {}): Promise<Red
   return { url: nodes[0]!.url, nodes, owner, moveSlot, stop, [Symbol.asyncDispose]: stop };
 }
 
+/** The calls that took each path of the engine's script. Both paths call `TIME`, and only the general one `HSETNX`. */
+export async function countPaths(...servers: Redis[]): Promise<{ short: number; general: number }> {
+  const stats = (
+    await Promise.all(servers.map((each) => each.command('INFO', 'commandstats')))
+  ).join();
+  const count = (name: string): number =>
+    [...stats.matchAll(new RegExp(`_${name}:calls=(\\d+).*?rejected_calls=(\\d+)`, 'g'))].reduce(
+      (sum, [, calls, rejected]) => sum + Number(calls) + Number(rejected),
+      0,
+    );
+  return { short: count('time') - count('hsetnx'), general: count('hsetnx') };
+}
+
 function untilReply(server: Redis, words: [string, ...string[]], part: string): Promise<void> {
   return until(`${words.join(' ')} says ${part}`, async () =>
     String(await server.command(...words).catch(() => '')).includes(part),

@@ -1,8 +1,8 @@
 /** `connect` on the setups of users: their clients, limited rights, and primaries that change. */
 import { execFile } from 'node:child_process';
 import { inspect, promisify } from 'node:util';
-import { Redis as IoRedis } from 'ioredis';
-import { createClient } from 'redis';
+import { Cluster, Redis as IoRedis } from 'ioredis';
+import { createClient, createCluster } from 'redis';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
 import { listLoadedModules } from '../../../../test/support/loaded-modules.ts';
@@ -68,9 +68,9 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
     expect(await before.command('DBSIZE')).toBe(0);
   });
 
-  it.concurrent('shares locks between clients with any key prefix, and leaves them open', async () => {
+  it.concurrent('shares locks between clients with the same key prefix, and leaves them open', async () => {
     const io = new IoRedis(server.url, { keyPrefix: 'app:' });
-    const node = await createClient({ url: server.url }).connect();
+    const node = await createClient({ url: server.url, keyPrefix: Buffer.from('app:') }).connect();
     try {
       const [one, other] = [await connect(io, OPTIONS), await connect(node, OPTIONS)];
       await handOver(one, other);
@@ -78,6 +78,79 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
       expect([await io.ping(), await node.ping()]).toEqual(['PONG', 'PONG']);
     } finally {
       io.disconnect();
+      node.destroy();
+    }
+  });
+
+  it.concurrent('keeps key prefixes apart, with all keys and channels', async () => {
+    await using own = await startRedis();
+    const join = (keyPrefix: string) =>
+      connect(new IoRedis(own.url, { keyPrefix, lazyConnect: true }), OPTIONS);
+    await using staging = await join('staging:');
+    await using production = await connect(
+      createClient({ url: own.url, keyPrefix: 'production:' }),
+      OPTIONS,
+    );
+    for (const hf of [staging, production]) expect(await hf.lock('a').tryAcquire()).toBeDefined();
+    const list = async (...words: [string, string]) =>
+      ((await own.command(...words)) as string[]).sort();
+    expect(await list('KEYS', '*data')).toEqual([
+      'production:{holdfast}:data',
+      'staging:{holdfast}:data',
+    ]);
+    await eventually(
+      async () => (await list('PUBSUB', 'CHANNELS')).length === 2,
+      'the subscribers',
+    );
+    expect((await list('PUBSUB', 'CHANNELS')).join()).toMatch(
+      /^production:holdfast:\w+,staging:holdfast:/,
+    );
+  });
+
+  it.concurrent('uses the key prefix of a cluster, unless it splits the keys', async () => {
+    await using cluster = await startRedisCluster();
+    const rootNodes = [{ url: cluster.url }];
+    await using one = await connect(createCluster({ rootNodes, keyPrefix: 'app:' }), OPTIONS);
+    const io = (keyPrefix: string) =>
+      new Cluster([cluster.url], { lazyConnect: true, redisOptions: { keyPrefix } });
+    await using other = await connect(io('app:'), OPTIONS);
+    await handOver(one, other);
+    expect(await (await cluster.owner('{holdfast}')).command('EXISTS', 'app:{holdfast}:data')).toBe(
+      1,
+    );
+    await expect(connect(io('{}'))).rejects.toThrow('empty hash tag');
+  });
+
+  it.concurrent('uses the database that a client has selected', async () => {
+    const [io, node] = [new IoRedis(server.url), await createClient({ url: server.url }).connect()];
+    try {
+      await Promise.all([io.select(5), node.select(5)]);
+      await using direct = await connect(`${server.url}/5`, OPTIONS);
+      await direct.lock('selected').acquire();
+      for (const client of [io, node]) {
+        await using hf = await connect(client, OPTIONS);
+        expect(await hf.lock('selected').tryAcquire()).toBeUndefined();
+      }
+    } finally {
+      io.disconnect();
+      node.destroy();
+    }
+  });
+
+  it.concurrent('refuses a client that cannot tell its database, and accepts the remedy', async () => {
+    await server.command(
+      'ACL',
+      'SETUSER',
+      ...'mute on >secret ~* &* +@all -client|info'.split(' '),
+    );
+    const node = await createClient({ url: server.url.replace('//', '//mute') }).connect();
+    try {
+      await expect(connect(node)).rejects.toMatchObject({
+        code: 'unsupported',
+        message: expect.stringContaining('client.duplicate({ database: 0 })'),
+      });
+      await (await connect(node.duplicate({ database: 0 }), OPTIONS)).close();
+    } finally {
       node.destroy();
     }
   });

@@ -23,12 +23,12 @@ const CONFIRM_EVERY_MS = 2_000;
 const CONFIRM_MS_MAX = 10_000;
 const REDIRECTS_MAX = 4;
 
-/** Opens no connection. Errors: `invalid-argument`, and `unsupported` without a driver. */
+/** Opens no connection. Errors: `invalid-argument`; `unsupported` without a driver; `unavailable` if a client does not tell its database. */
 export async function createConnector(
   target: string | RedisTarget,
   clock: Clock = systemClock,
 ): Promise<Connector> {
-  const topology = await readTopology(target);
+  const topology = await readTopology(target, clock);
   if (topology.seeds.length === 0)
     throw invalidArgument('connect: the Redis client has no address');
   return topology.primaryName
@@ -36,12 +36,12 @@ export async function createConnector(
     : throughNodes(topology, clock);
 }
 
-async function readTopology(target: string | RedisTarget): Promise<Topology> {
+async function readTopology(target: string | RedisTarget, clock: Clock): Promise<Topology> {
   if (typeof target === 'string')
     return readUrl(target, await ioredis.load().catch(nodeRedis.load));
   if ('isCluster' in target) return await ioredis.readTopology(target);
   if ('destroy' in target && typeof target.duplicate === 'function')
-    return await nodeRedis.readTopology(target);
+    return await nodeRedis.readTopology(target, clock);
   throw invalidArgument(
     'connect: cannot read the settings of a pool, of a client of "redis" 4, or of a Sentinel client of "redis" 5: pass the URL instead, as redis://… or redis+sentinel://…',
   );

@@ -55,6 +55,7 @@ const PLAIN = {
   socketTimeout: undefined,
   sentinels: null,
   readOnly: false,
+  // The names of the engine already begin with it.
   keyPrefix: '',
   stringNumbers: false,
   protocol: 2,

@@ -1,5 +1,7 @@
 /** Links through the package `redis`. */
-import { HoldfastError } from '../../../model/errors.ts';
+import { abortable } from '../../../base/abort.ts';
+import { abortAfter, type Clock } from '../../../base/clock.ts';
+import { errorMessage, HoldfastError } from '../../../model/errors.ts';
 import {
   type Address,
   type AddressMap,
@@ -28,6 +30,7 @@ interface GroupOptions {
 
 interface Client {
   readonly options?: Options;
+  readonly isOpen: boolean;
   duplicate(options?: Options): Client;
   connect(): Promise<unknown>;
   destroy(): void;
@@ -40,6 +43,8 @@ interface Client {
 interface Package {
   createClient(options: Options): Client;
 }
+
+const ASK_MS_MAX = 10_000;
 
 /** Turns off all that would repeat, delay or rewrite a command or its reply. */
 const PLAIN = {
@@ -72,11 +77,12 @@ export async function load(): Promise<(settings: Settings) => Endpoint> {
     });
 }
 
-export async function readTopology(target: object): Promise<Topology> {
+export async function readTopology(target: object, clock: Clock): Promise<Topology> {
   const client = target as Client;
   if ('options' in target) {
+    const selected = client.isOpen ? { database: await askDatabase(client, clock) } : {};
     return {
-      seeds: [endpoint(client, {})],
+      seeds: [endpoint(client, selected)],
       locate: (address) => endpoint(client, { socket: mapAddress(address) }),
     };
   }
@@ -96,6 +102,25 @@ export async function readTopology(target: object): Promise<Topology> {
     primaryName: group.name,
     locate: at(group.nodeClientOptions ?? rootNodes[0]),
   };
+}
+
+/** `select` changes the database in a private field, so only the server can tell it. */
+async function askDatabase(client: Client, clock: Clock): Promise<number> {
+  const limit = abortAfter(clock, ASK_MS_MAX, 'no answer came in time');
+  try {
+    const info = await abortable(client.sendCommand(['CLIENT', 'INFO']), limit.signal);
+    const [, database] = /\bdb=(\d+)/.exec(String(info)) ?? [];
+    if (!database) throw new Error('ERR the answer names no database');
+    return Number(database);
+  } catch (error) {
+    const reply = errorMessage(error);
+    throw new HoldfastError(
+      /^(ERR|NOPERM) /.test(reply) ? 'unsupported' : 'unavailable',
+      `the Redis client cannot tell its database with CLIENT INFO (${reply}): pass a client that is not connected, such as client.duplicate({ database: 0 }), or the URL`,
+    );
+  } finally {
+    limit.unlink();
+  }
 }
 
 /** These options are private. `duplicate` passes them to the constructor, and `new Object(x)` returns `x`. */
