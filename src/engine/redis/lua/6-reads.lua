@@ -21,7 +21,9 @@ local function readClaims(name, state, hasTtl)
 end
 
 local function readQueue(name)
-  local holders, waiters = readClaims(name, 'held', true), readClaims(name, 'waiting')
+  local holders = readClaims(name, 'held', true)
+  local isSkipped = request.needsWaiters == false and holders ~= '[]'
+  local waiters = isSkipped and '[]' or readClaims(name, 'waiting')
   if holders == '[]' and waiters == '[]' then return nil end
   return '{"name":' .. quote(name) .. ',"holders":' .. holders .. ',"waiters":' .. waiters .. '}'
 end
@@ -60,6 +62,19 @@ local function readNotices(id, after)
     for _, place in ipairs(claim.places) do notices[#notices + 1] = noticeOf(claim, place) end
     stepsLeft = stepsLeft - #claim.places
     if stepsLeft <= 0 then return '{"notices":' .. list(notices) .. optional('after', field) .. '}' end
+  end
+  return '{"notices":' .. list(notices) .. '}'
+end
+
+-- The claims of a session that hold these names. Its cost does not depend on the number of waiters.
+local function readGrants(id, names)
+  local notices = {}
+  for _, name in ipairs(names) do
+    for _, entry in ipairs(entries(queuePrefix(name, 'held'), -1)) do
+      if entry:find('c' .. id .. ':', #queuePrefix(name) + DIGITS + 1, true) then
+        notices[#notices + 1] = noticeOf(resolve(name, entry))
+      end
+    end
   end
   return '{"notices":' .. list(notices) .. '}'
 end
