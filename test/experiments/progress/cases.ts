@@ -24,8 +24,8 @@ const TWO_CONNECTIONS = ['postgres', ...REDIS];
 const FROZEN_MS = 14_000;
 const STEPS = ['after open', 'after claim', 'after renew', 'before release', 'after release'];
 const WAITERS = 100_000;
-/** In the short form. Each waiter on etcd has a watch, and joins slowly. */
-const ETCD_WAITERS = 10_000;
+/** etcd sorts the whole queue for each waiter that joins it. */
+const ETCD_WAITERS = 2_000;
 const DEFAULT_TTL_MS = 10_000;
 
 /** The cases of a group run at the same time. */
@@ -105,7 +105,10 @@ async function refuseChannels(scene: Scene): Promise<string> {
     admin.call('ACL', 'SETUSER', 'app', 'on', '>pw', '~*', '+@all', rule);
   const url = scene.engine.url.replace('//', '//app:pw@');
   await setChannels('resetchannels');
-  await assert.rejects(scene.connect(url), { code: 'permission-denied', message: /ACL/ });
+  await assert.rejects(scene.connect(url), {
+    code: 'permission-denied',
+    message: /needs: .*&holdfast/,
+  });
   await setChannels('allchannels');
   const waiter = await scene.connect(url);
   await setChannels('resetchannels');
@@ -180,7 +183,7 @@ async function restart(scene: Scene): Promise<number> {
 
 async function crowd(scene: Scene): Promise<string> {
   const isEtcd = scene.engine.url.startsWith('etcd');
-  const count = isEtcd && !scene.context.long ? ETCD_WAITERS : WAITERS;
+  const count = isEtcd ? ETCD_WAITERS : WAITERS;
   const holder = await scene.connect();
   const grant = await holder.lock(scene.name).acquire({ ttl: DEFAULT_TTL_MS });
   const { url } = scene.engine;

@@ -45,8 +45,7 @@ export class Scene implements AsyncDisposable {
   async startWorker(role: string, url = this.engine.url, ...rest: string[]): Promise<ChildProcess> {
     const program = new URL('./worker.ts', import.meta.url);
     const args = [role, url, this.name, ...rest];
-    const limitMs = this.context.long ? 900_000 : 120_000;
-    const [child] = await within(startChild(this.context, program, args), role, limitMs);
+    const [child] = await within(startChild(this.context, program, args), role, 120_000);
     return child.removeAllListeners('exit');
   }
 
