@@ -1,4 +1,4 @@
-/** Errors and results in the form of redlock. Each call counts as one attempt on one server. */
+/** Errors and results in the form of redlock. They have its messages, because programs compare them. */
 import type { RedlockClient } from './keys.ts';
 
 export interface ExecutionStats {
@@ -17,7 +17,7 @@ export class ResourceLockedError extends Error {
   override name = 'ResourceLockedError';
 }
 
-/** A call has failed. Its `cause` is a `ResourceLockedError`, or says why Redis did not serve it. */
+/** A call has failed. Its `cause` says why: a `ResourceLockedError`, or the reason that Redis did not serve it. */
 export class ExecutionError extends Error {
   override name = 'ExecutionError';
   readonly attempts: ExecutionResult['attempts'];
@@ -28,8 +28,16 @@ export class ExecutionError extends Error {
   }
 }
 
-export function describeAttempt(client: RedlockClient, error?: Error): ExecutionResult['attempts'] {
+export const NO_QUORUM = 'The operation was unable to achieve a quorum during its retry window.';
+
+/** The vote against an attempt that has met another holder. */
+export function lockedError(resourceCount: number, cause?: Error): ResourceLockedError {
+  const message = `The operation was applied to: 0 of the ${resourceCount} requested resources.`;
+  return new ResourceLockedError(message, cause && { cause });
+}
+
+export function describeAttempt(client: RedlockClient, error?: Error): Promise<ExecutionStats> {
   const votesFor = new Set(error ? [] : [client]);
   const votesAgainst = new Map(error ? [[client, error]] : []);
-  return [Promise.resolve({ membershipSize: 1, quorumSize: 1, votesFor, votesAgainst })];
+  return Promise.resolve({ membershipSize: 1, quorumSize: 1, votesFor, votesAgainst });
 }

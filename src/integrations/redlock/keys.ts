@@ -1,8 +1,10 @@
 /** The keys by which redlock itself holds a lock: one for each resource, with a random value and an expiry. */
+import { abortable } from '../../base/abort.ts';
+import { abortAfter, type Clock } from '../../base/clock.ts';
+import { ANSWER_MS_MAX, type Requests } from '../../client/session/requests.ts';
 
 /** A `Redis` or a `Cluster` of ioredis. */
 export interface RedlockClient {
-  readonly options?: { readonly keyPrefix?: string | undefined };
   readonly evalsha: unknown;
   duplicate(): unknown;
   eval(script: string, keyCount: number, ...words: string[]): Promise<unknown>;
@@ -39,4 +41,19 @@ export function bindKeys(
 ): ChangeKeys {
   return async (action, durationMs = 0) =>
     Number(await client.eval(SCRIPT, keys.length, ...keys, action, value, `${durationMs}`)) === 1;
+}
+
+/** The client of the user may hang while the engine answers, so a change of keys has its own time limit. */
+export async function limitKeys(
+  { clock, requests, closed }: { clock: Clock; requests: Requests; closed: AbortSignal },
+  change: Promise<boolean>,
+): Promise<boolean> {
+  const { signal, unlink } = abortAfter(clock, ANSWER_MS_MAX, 'late', closed);
+  try {
+    return await abortable(change, signal);
+  } catch (error) {
+    throw error === 'late' ? requests.timeoutError(ANSWER_MS_MAX) : error;
+  } finally {
+    unlink();
+  }
 }

@@ -1,0 +1,149 @@
+/**
+ * One call of `acquire`. It tries to take its names, and then waits in the queue if it has only one. A call with several
+ * names tries again and again: in the queues it would keep the free names, and could deadlock with nested locks.
+ */
+import { onAbort } from '../../base/abort.ts';
+import { sleep, waitAtMost } from '../../base/clock.ts';
+import { ANSWER_MS_MAX } from '../../client/session/requests.ts';
+import { isTransient } from '../../engine/contract.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import type { Token } from '../../model/token.ts';
+import type { Context } from './context.ts';
+import { ResourceLockedError } from './errors.ts';
+import { limitKeys } from './keys.ts';
+import { CLEAN_UP_MS, Lease, move, planMove, type Resources, releaseClaims, type Term } from './lease.ts';
+import { SLACK_MS_MIN } from './shifts.ts';
+
+interface Request extends Resources, Term {
+  /** When the wait for other holders ends. */
+  readonly untilMs: number;
+  readonly drawDelayMs: () => number;
+}
+
+export class Acquisition {
+  hasWaited = false;
+  readonly #context: Context;
+  readonly #request: Request;
+  /** When the keys of a change-over were last requested with success. */
+  #keysSentMs = Infinity;
+
+  constructor(context: Context, request: Request) {
+    this.#context = context;
+    this.#request = request;
+  }
+
+  async run(): Promise<Lease> {
+    const { clock, closed } = this.#context;
+    const { names, untilMs, changeKeys, drawDelayMs } = this.#request;
+    for (;;) {
+      try {
+        const lease = await (changeKeys ? this.#attemptWithKeys() : this.#attempt());
+        if (lease) return lease;
+        if (clock.now() >= untilMs) throw new ResourceLockedError(`"${names}" is taken`);
+      } catch (error) {
+        closed.throwIfAborted();
+        // A lost session or claim says nothing about other holders, so even a call without retries gets another attempt.
+        const isLoss = HoldfastError.is(error, 'session-lost') || HoldfastError.is(error, 'grant-lost');
+        if (isLoss && clock.now() < untilMs + ANSWER_MS_MAX) continue;
+        if (!isTransient(error) || clock.now() >= untilMs) throw error;
+      }
+      this.hasWaited = true;
+      await sleep(clock, Math.min(drawDelayMs(), untilMs - clock.now()), closed);
+    }
+  }
+
+  /** The keys come first. Waiters in our queue would pass them on at once, and starve processes with redlock. */
+  async #attemptWithKeys(): Promise<Lease | undefined> {
+    let isTaken = false;
+    let lease: Lease | undefined;
+    try {
+      isTaken = !(await this.#takeKeys());
+      if (!isTaken) lease = await this.#attempt();
+      return lease;
+    } finally {
+      if (!isTaken && !lease) await this.#cleanUp(this.#request.changeKeys!('release'));
+    }
+  }
+
+  async #attempt(): Promise<Lease | undefined> {
+    const { clock, waiters } = this.#context;
+    const { names, untilMs } = this.#request;
+    const name = names[0]!;
+    const canQueue = (): boolean => names.length === 1 && clock.now() < untilMs;
+    let lease: Lease | undefined;
+    if (!waiters.isContended(name) || !canQueue()) {
+      try {
+        lease = await this.#context.silence.run((signal) => this.#try(signal));
+      } catch (error) {
+        if (!isTransient(error) || !canQueue()) throw error;
+      }
+      if (lease || !canQueue()) return lease;
+    }
+    this.hasWaited = true;
+    const onTurn = async (token: Token): Promise<void> => {
+      lease = await this.#leaveQueue(token);
+    };
+    if (await waiters.wait({ name, untilMs, onTurn })) return lease;
+    // A try throws if the reason is the pause after a loss, which callers must not take for another holder.
+    return await this.#context.silence.run((signal) => this.#try(signal));
+  }
+
+  async #try(signal: AbortSignal): Promise<Lease | undefined> {
+    const { clock, tries, newShifts } = this.#context;
+    const { names, durationMs } = this.#request;
+    const turn = tries.enter((fail) => onAbort(signal, () => fail(signal.reason)));
+    if (turn) await turn;
+    const sentMs = Math.min(clock.now(), this.#keysSentMs);
+    const shift = newShifts.get(durationMs);
+    const id = shift.newId();
+    try {
+      const claim = { type: 'claim', id, names, mode: 'exclusive', wait: false } as const;
+      const answer = await shift.send(claim, signal);
+      if (answer.type !== 'claimed') return void shift.forget();
+      return this.#begin({ shift, ids: [id], token: answer.token, generation: 0, sentMs });
+    } catch (error) {
+      shift.release(id).catch(() => {});
+      throw error;
+    } finally {
+      tries.leave();
+    }
+  }
+
+  async #leaveQueue(token: Token): Promise<Lease> {
+    const { clock, silence, movedShifts } = this.#context;
+    const { names, durationMs, changeKeys } = this.#request;
+    // Again, because the keys may have expired in the queue.
+    if (changeKeys && !(await this.#takeKeys())) {
+      throw new HoldfastError('grant-lost', `"${names}" was taken by a process with redlock`);
+    }
+    const sentMs = Math.min(clock.now(), this.#keysSentMs);
+    const claims = planMove(movedShifts.get(durationMs), names, { token, generation: 0 });
+    try {
+      await silence.run((signal) => move(names, claims, signal));
+      return this.#begin({ ...claims, sentMs });
+    } catch (error) {
+      releaseClaims(claims).catch(() => {});
+      throw error;
+    }
+  }
+
+  #begin(taken: ConstructorParameters<typeof Lease>[2]): Lease {
+    const lease = new Lease(this.#context, this.#request, taken);
+    // A very short lock may always be over when the answer arrives. redlock returns it nevertheless.
+    if (this.#request.durationMs > SLACK_MS_MIN) lease.ensureHeld();
+    return lease;
+  }
+
+  async #takeKeys(): Promise<boolean> {
+    const { changeKeys, durationMs } = this.#request;
+    const sentMs = this.#context.clock.now();
+    const hasKeys = await limitKeys(this.#context, changeKeys!('take', durationMs));
+    if (hasKeys) this.#keysSentMs = sentMs;
+    return hasKeys;
+  }
+
+  /** If it fails, the keys expire. */
+  async #cleanUp(release: Promise<boolean>): Promise<void> {
+    await waitAtMost(this.#context.clock, CLEAN_UP_MS, release).catch(() => {});
+  }
+}

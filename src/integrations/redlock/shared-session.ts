@@ -1,0 +1,98 @@
+/** A session for the claims of many calls, which travel in common batches. It ends when it is retired and empty. */
+import { abortable } from '../../base/abort.ts';
+import { abortAfter } from '../../base/clock.ts';
+import { type Answer, Batches } from '../../client/session/batches.ts';
+import { ANSWER_MS_MAX } from '../../client/session/requests.ts';
+import type { ClaimId, OpenedSession, Operation } from '../../engine/contract.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import type { SessionContext } from './context.ts';
+
+/** A batch is repeated after a part of the TTL. With a very short one, that would be before any answer can arrive. */
+const PATIENCE_MS_MIN = 1_000;
+
+export class SharedSession {
+  /** Resolves to `session`. */
+  readonly opened: Promise<OpenedSession>;
+  session: OpenedSession | undefined;
+  /** When the request was sent that has opened the session. The TTL began later. */
+  sentMs = 0;
+  /** It takes no more claims. */
+  isRetired = false;
+  readonly #context: SessionContext;
+  readonly #ended = new AbortController();
+  #batches: Batches | undefined;
+  #lastId = 0;
+  #claims = 0;
+
+  constructor(context: SessionContext, ttlMs: number) {
+    this.#context = context;
+    this.opened = this.#open(ttlMs);
+    this.opened.catch(() => this.retire());
+  }
+
+  /** Aborts when this process ends the session. */
+  get ended(): AbortSignal {
+    return this.#ended.signal;
+  }
+
+  /** The caller passes each id to `release` or to `forget`, once. */
+  newId(): ClaimId {
+    this.#claims++;
+    return ++this.#lastId;
+  }
+
+  send(operation: Operation, signal?: AbortSignal): Promise<Answer> {
+    if (this.#batches) return this.#batches.send(operation, signal);
+    return abortable(this.opened, signal).then(() => this.send(operation, signal));
+  }
+
+  /** Also undoes a claim with an unknown outcome. Resolves to whether the claim was intact. */
+  async release(id: ClaimId): Promise<boolean> {
+    try {
+      return (await this.#batches?.send({ type: 'release', id }))?.type === 'done';
+    } finally {
+      this.forget();
+    }
+  }
+
+  /** For an id that Redis does not know. */
+  forget(): void {
+    if (--this.#claims === 0 && this.isRetired) void this.end();
+  }
+
+  async retire(): Promise<void> {
+    this.isRetired = true;
+    if (this.#claims === 0) await this.end();
+  }
+
+  /** Never rejects: if Redis does not answer, the session expires. */
+  async end(): Promise<void> {
+    if (this.ended.aborted) return;
+    this.isRetired = true;
+    const error = new HoldfastError('session-lost', 'the session was ended');
+    this.#ended.abort(error);
+    this.#batches?.abandon(error);
+    const { session } = this;
+    if (!session) return;
+    const { engine, requests, clock } = this.#context;
+    const { signal, unlink } = abortAfter(clock, ANSWER_MS_MAX, error);
+    await requests.retry((limit) => engine.end(session.id, limit), signal).then(unlink, unlink);
+  }
+
+  async #open(ttlMs: number): Promise<OpenedSession> {
+    const { engine, requests, clock, identity: by } = this.#context;
+    // Only the Redis engine knows `isStrict`: the release of a claim that was broken is then `not-held`.
+    const terms = { ttlMs, life: 'ttl', by, namespace: '', isStrict: true } as const;
+    const session = await requests.retry((limit) => {
+      this.sentMs = clock.now();
+      return engine.open(terms, limit);
+    }, this.ended);
+    const patience = { id: session.id, ttlMs: Math.max(ttlMs, PATIENCE_MS_MIN) };
+    this.#batches = new Batches(this.#context, patience, (error) => {
+      this.isRetired = true;
+      this.#batches?.stop(error);
+    });
+    this.session = session;
+    return session;
+  }
+}

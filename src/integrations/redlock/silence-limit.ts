@@ -1,0 +1,47 @@
+/**
+ * One time limit for all requests: they fail together when none has been answered for a while. So a request that only
+ * waits behind many others does not fail, and no request needs a timer or a signal of its own.
+ */
+import { lastingController, onAbort } from '../../base/abort.ts';
+import type { Clock } from '../../base/clock.ts';
+import { ANSWER_MS_MAX, type Requests } from '../../client/session/requests.ts';
+
+export class SilenceLimit {
+  readonly #clock: Clock;
+  readonly #requests: Requests;
+  #controller = lastingController();
+  #open = 0;
+  #silentSinceMs = 0;
+  #hasTimer = false;
+
+  constructor(clock: Clock, requests: Requests, closed: AbortSignal) {
+    this.#clock = clock;
+    this.#requests = requests;
+    onAbort(closed, () => this.#controller.abort(closed.reason));
+  }
+
+  /** The request must end when its signal aborts. Errors: `unavailable`, `closed`. */
+  async run<T>(request: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    const { signal } = this.#controller;
+    signal.throwIfAborted();
+    if (this.#open++ === 0) this.#silentSinceMs = this.#clock.now();
+    if (!this.#hasTimer) this.#check();
+    try {
+      return await request(signal);
+    } finally {
+      if (--this.#open > 0) this.#silentSinceMs = this.#clock.now();
+    }
+  }
+
+  #check(): void {
+    this.#hasTimer = this.#open > 0 && !this.#controller.signal.aborted;
+    if (!this.#hasTimer) return;
+    if (this.#clock.now() >= this.#silentSinceMs + ANSWER_MS_MAX) {
+      const overdue = this.#controller;
+      this.#controller = lastingController();
+      this.#silentSinceMs = this.#clock.now();
+      overdue.abort(this.#requests.timeoutError(ANSWER_MS_MAX));
+    }
+    this.#clock.wakeAt(this.#silentSinceMs + ANSWER_MS_MAX, () => this.#check());
+  }
+}

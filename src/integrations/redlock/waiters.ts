@@ -1,0 +1,123 @@
+/**
+ * The calls that wait in queues share one session with a short TTL, which is renewed while any of them waits. A call
+ * whose turn has come moves its claim to a shift.
+ */
+import { sleep, waitAtMost } from '../../base/clock.ts';
+import { type Deferred, deferred } from '../../base/deferred.ts';
+import type { ClaimId } from '../../engine/contract.ts';
+import type { Token } from '../../model/token.ts';
+import type { SessionContext } from './context.ts';
+import { SharedSession } from './shared-session.ts';
+import type { SilenceLimit } from './silence-limit.ts';
+
+/** A waiter that has crashed delays its queue for at most this time. */
+const TTL_MS = 3_000;
+
+interface Wait {
+  readonly name: string;
+  readonly untilMs: number;
+  /** Moves the claim to another session, or throws. */
+  readonly onTurn: (token: Token) => Promise<void>;
+}
+
+export class Waiters {
+  readonly #context: SessionContext;
+  readonly #silence: SilenceLimit;
+  #present: WaitingSession | undefined;
+
+  constructor(context: SessionContext, silence: SilenceLimit) {
+    this.#context = context;
+    this.#silence = silence;
+  }
+
+  /** Whether a call has just had to wait for the name, so that a try would probably be wasted. */
+  isContended(name: string): boolean {
+    return this.#present?.contended.has(name) ?? false;
+  }
+
+  /** Resolves to whether the turn came in time. Errors: `session-lost` if the place in the queue is lost. */
+  wait(wait: Wait): Promise<boolean> {
+    if (!this.#present || this.#present.isRetired) {
+      this.#present = new WaitingSession(this.#context, this.#silence);
+    }
+    return this.#present.wait(wait);
+  }
+
+  async close(): Promise<void> {
+    await this.#present?.end();
+  }
+}
+
+class WaitingSession extends SharedSession {
+  /** The names for which a call has begun to wait since the last renewal. */
+  readonly contended = new Set<string>();
+  readonly #context: SessionContext;
+  readonly #silence: SilenceLimit;
+  readonly #turns = new Map<ClaimId, Deferred<true>>();
+  /** Claims that have moved, and hold nothing. Their releases wait for the next batch, which saves a request. */
+  readonly #moved: ClaimId[] = [];
+
+  constructor(context: SessionContext, silence: SilenceLimit) {
+    super(context, TTL_MS);
+    this.#context = context;
+    this.#silence = silence;
+    // The stream begins before the first claim is sent, because a notice may overtake the result.
+    this.opened
+      .then(({ id }) => Promise.all([this.#follow(id), this.#renew(id)]))
+      .catch((error) => {
+        this.contended.clear();
+        for (const turn of this.#turns.values()) turn.reject(error);
+        return this.end();
+      });
+  }
+
+  async wait({ name, untilMs, onTurn }: Wait): Promise<boolean> {
+    const { clock } = this.#context;
+    const [id, turn] = [this.newId(), deferred<true>()];
+    turn.promise.catch(() => {});
+    this.#turns.set(id, turn);
+    let hasMoved = false;
+    try {
+      this.#releaseMoved();
+      const claim = { type: 'claim', id, names: [name], mode: 'exclusive', wait: true } as const;
+      const answer = await this.#silence.run((signal) => this.send(claim, signal));
+      if (answer.type !== 'claimed') return false;
+      if (answer.notices.length > 0) this.contended.delete(name);
+      else {
+        this.contended.add(name);
+        if (!(await waitAtMost(clock, untilMs - clock.now(), turn.promise))) return false;
+      }
+      await onTurn(answer.token);
+      hasMoved = true;
+      return true;
+    } finally {
+      this.#turns.delete(id);
+      if (hasMoved) this.#moved.push(id);
+      else await waitAtMost(clock, TTL_MS / 3, this.release(id)).catch(() => {});
+    }
+  }
+
+  /** A claim that was broken also gets its turn. Its move then fails. */
+  async #follow(session: string): Promise<void> {
+    const { engine, requests } = this.#context;
+    const open = (limit: AbortSignal) => engine.notices(session, limit);
+    for await (const notices of requests.follow(open, this.ended, { hasFirstItem: false })) {
+      for (const { id } of notices) this.#turns.get(id)?.resolve(true);
+    }
+  }
+
+  async #renew(session: string): Promise<void> {
+    const { engine, requests, clock } = this.#context;
+    for (;;) {
+      await sleep(clock, TTL_MS / 3, this.ended);
+      this.contended.clear();
+      if (this.#turns.size === 0) return await this.end();
+      this.#releaseMoved();
+      await requests.retry((limit) => engine.renew(session, limit), this.ended);
+    }
+  }
+
+  #releaseMoved(): void {
+    for (const id of this.#moved.splice(0)) this.release(id).catch(() => {});
+  }
+}
