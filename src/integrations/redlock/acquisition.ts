@@ -11,7 +11,15 @@ import type { Token } from '../../model/token.ts';
 import type { Context } from './context.ts';
 import { ResourceLockedError } from './errors.ts';
 import { limitKeys } from './keys.ts';
-import { CLEAN_UP_MS, Lease, move, planMove, type Resources, releaseClaims, type Term } from './lease.ts';
+import {
+  CLEAN_UP_MS,
+  Lease,
+  move,
+  planMove,
+  type Resources,
+  releaseClaims,
+  type Term,
+} from './lease.ts';
 import { SLACK_MS_MIN } from './shifts.ts';
 
 interface Request extends Resources, Term {
@@ -43,7 +51,8 @@ export class Acquisition {
       } catch (error) {
         closed.throwIfAborted();
         // A lost session or claim says nothing about other holders, so even a call without retries gets another attempt.
-        const isLoss = HoldfastError.is(error, 'session-lost') || HoldfastError.is(error, 'grant-lost');
+        const isLoss =
+          HoldfastError.is(error, 'session-lost') || HoldfastError.is(error, 'grant-lost');
         if (isLoss && clock.now() < untilMs + ANSWER_MS_MAX) continue;
         if (!isTransient(error) || clock.now() >= untilMs) throw error;
       }

@@ -1,6 +1,7 @@
 /** A TCP proxy on loopback that can cut, refuse and redirect connections. */
 import { once } from 'node:events';
 import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
+import { Transform } from 'node:stream';
 
 export interface TcpProxy extends AsyncDisposable {
   readonly port: number;
@@ -13,7 +14,8 @@ export interface TcpProxy extends AsyncDisposable {
   close(): Promise<void>;
 }
 
-export async function startProxy(target: number): Promise<TcpProxy> {
+/** `delayMs` applies to each direction. */
+export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<TcpProxy> {
   const sockets = new Set<Socket>();
   const server = createServer({ noDelay: true }, (inbound) => {
     if (proxy.target === undefined) {
@@ -31,7 +33,7 @@ export async function startProxy(target: number): Promise<TcpProxy> {
         sockets.delete(one);
         other.destroy();
       });
-      one.pipe(other);
+      (delayMs > 0 ? one.pipe(delay(delayMs)) : one).pipe(other);
     }
   });
   server.listen(0, '127.0.0.1');
@@ -57,4 +59,14 @@ export async function startProxy(target: number): Promise<TcpProxy> {
     [Symbol.asyncDispose]: close,
   };
   return proxy;
+}
+
+function delay(ms: number): Transform {
+  return new Transform({
+    transform(chunk, _, next) {
+      setTimeout(() => this.push(chunk), ms);
+      next();
+    },
+    flush: (done) => setTimeout(done, ms + 1),
+  });
 }
