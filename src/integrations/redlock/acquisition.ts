@@ -18,6 +18,7 @@ import {
   planMove,
   type Resources,
   releaseClaims,
+  type Taken,
   type Term,
 } from './lease.ts';
 import { SLACK_MS_MIN } from './shifts.ts';
@@ -63,14 +64,18 @@ export class Acquisition {
 
   /** The keys come first. Waiters in our queue would pass them on at once, and starve processes with redlock. */
   async #attemptWithKeys(): Promise<Lease | undefined> {
-    let isTaken = false;
+    let isBusy = false;
     let lease: Lease | undefined;
     try {
-      isTaken = !(await this.#takeKeys());
-      if (!isTaken) lease = await this.#attempt();
+      isBusy = !(await this.#takeKeys());
+      if (!isBusy) lease = await this.#attempt();
       return lease;
     } finally {
-      if (!isTaken && !lease) await this.#cleanUp(this.#request.changeKeys!('release'));
+      if (!isBusy && !lease) {
+        // If the release fails, the keys expire.
+        const release = this.#request.changeKeys!('release');
+        await waitAtMost(this.#context.clock, CLEAN_UP_MS, release).catch(() => {});
+      }
     }
   }
 
@@ -84,6 +89,7 @@ export class Acquisition {
       try {
         lease = await this.#context.silence.run((signal) => this.#try(signal));
       } catch (error) {
+        // During the pause after a loss a try is refused, but a waiter gets its place.
         if (!isTransient(error) || !canQueue()) throw error;
       }
       if (lease || !canQueue()) return lease;
@@ -108,7 +114,10 @@ export class Acquisition {
     try {
       const claim = { type: 'claim', id, names, mode: 'exclusive', wait: false } as const;
       const answer = await shift.send(claim, signal);
-      if (answer.type !== 'claimed') return void shift.forget();
+      if (answer.type !== 'claimed') {
+        shift.forget();
+        return undefined;
+      }
       return this.#begin({ shift, ids: [id], token: answer.token, generation: 0, sentMs });
     } catch (error) {
       shift.release(id).catch(() => {});
@@ -136,7 +145,7 @@ export class Acquisition {
     }
   }
 
-  #begin(taken: ConstructorParameters<typeof Lease>[2]): Lease {
+  #begin(taken: Taken): Lease {
     const lease = new Lease(this.#context, this.#request, taken);
     // A very short lock may always be over when the answer arrives. redlock returns it nevertheless.
     if (this.#request.durationMs > SLACK_MS_MIN) lease.ensureHeld();
@@ -149,10 +158,5 @@ export class Acquisition {
     const hasKeys = await limitKeys(this.#context, changeKeys!('take', durationMs));
     if (hasKeys) this.#keysSentMs = sentMs;
     return hasKeys;
-  }
-
-  /** If it fails, the keys expire. */
-  async #cleanUp(release: Promise<boolean>): Promise<void> {
-    await waitAtMost(this.#context.clock, CLEAN_UP_MS, release).catch(() => {});
   }
 }
