@@ -185,7 +185,7 @@ local function move(session, id, hold)
   from.slot = nil
   enter(claim, place, 'held')
   endHold(old, from)
-  warnWaiters(hold.name)
+  if load('s' .. session).expiresAt < load('s' .. old.session).expiresAt then warnWaiters(hold.name) end
   return DONE
 end
 
