@@ -1,19 +1,10 @@
 /** What the locks of one `Redlock` share. */
-import type { Clock } from '../../base/clock.ts';
-import type { Requests } from '../../client/session/requests.ts';
-import type { Engine, Identity } from '../../engine/contract.ts';
+
 import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
+import type { SessionContext } from './shared-session.ts';
 import type { Shifts } from './shifts.ts';
 import type { SilenceLimit } from './silence-limit.ts';
 import type { Waiters } from './waiters.ts';
-
-export interface SessionContext {
-  readonly engine: Engine;
-  readonly requests: Requests;
-  /** Its timers do not keep the process running. */
-  readonly clock: Clock;
-  readonly identity: Identity;
-}
 
 export interface Context extends SessionContext {
   /** Aborts at `quit`. */

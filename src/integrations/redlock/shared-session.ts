@@ -1,14 +1,21 @@
 /** A session for the claims of many calls, which travel in common batches. It ends when it is retired and empty. */
 import { abortable } from '../../base/abort.ts';
-import { abortAfter } from '../../base/clock.ts';
+import { abortAfter, type Clock } from '../../base/clock.ts';
 import { type Answer, Batches } from '../../client/session/batches.ts';
-import { ANSWER_MS_MAX } from '../../client/session/requests.ts';
-import type { ClaimId, OpenedSession, Operation } from '../../engine/contract.ts';
+import { ANSWER_MS_MAX, type Requests } from '../../client/session/requests.ts';
+import type { ClaimId, Engine, Identity, OpenedSession, Operation } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import type { SessionContext } from './context.ts';
 
 /** A batch is repeated after a part of the TTL. With a very short one, that would be before any answer can arrive. */
 const PATIENCE_MS_MIN = 1_000;
+
+export interface SessionContext {
+  readonly engine: Engine;
+  readonly requests: Requests;
+  /** Its timers do not keep the process running. */
+  readonly clock: Clock;
+  readonly identity: Identity;
+}
 
 export class SharedSession {
   /** Resolves to `session`. */

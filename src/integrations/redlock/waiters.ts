@@ -6,8 +6,7 @@ import { sleep, waitAtMost } from '../../base/clock.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import type { ClaimId } from '../../engine/contract.ts';
 import type { Token } from '../../model/token.ts';
-import type { SessionContext } from './context.ts';
-import { SharedSession } from './shared-session.ts';
+import { type SessionContext, SharedSession } from './shared-session.ts';
 import type { SilenceLimit } from './silence-limit.ts';
 
 /** A waiter that has crashed delays its queue for at most this time. */
