@@ -21,7 +21,11 @@ const PERMANENT: readonly (readonly [RegExp, ErrorCode, string])[] = [
   [/^ERR .*user_script/, 'internal', ''],
 ];
 
-export function toHoldfastError(cause: unknown, isSent: boolean, names: Names): HoldfastError {
+export function toHoldfastError(
+  cause: unknown,
+  isSent: boolean,
+  names: Pick<Names, 'rights'>,
+): HoldfastError {
   const outcome = isSent ? 'unknown' : 'rejected';
   if (HoldfastError.is(cause)) return withOutcome(cause, outcome);
   // The error for a host with several addresses has only a code.

@@ -1,6 +1,6 @@
 /**
  * One call of `acquire`. It tries to take its names, and then waits in the queue if it has only one. A call with several
- * names tries again and again: in the queues it would keep the free names, and could deadlock with nested locks.
+ * names prefers to try again: in the queues it keeps the free names, which a nested lock may need.
  */
 import { onAbort } from '../../base/abort.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
@@ -22,6 +22,9 @@ import {
   type Term,
 } from './lease.ts';
 import { SLACK_MS_MIN } from './shifts.ts';
+
+/** The longest time for which a call with several names keeps the free ones. A call waits twice as long by default. */
+const LIST_QUEUE_MS = 1_000;
 
 interface Request extends Resources, Term {
   /** When the wait for other holders ends. */
@@ -82,25 +85,34 @@ export class Acquisition {
   async #attempt(): Promise<Lease | undefined> {
     const { clock, waiters } = this.#context;
     const { names, untilMs } = this.#request;
-    const name = names[0]!;
-    const canQueue = (): boolean => names.length === 1 && clock.now() < untilMs;
+    const isList = names.length > 1;
+    const canQueue = (): boolean => clock.now() < untilMs;
     let lease: Lease | undefined;
-    if (!waiters.isContended(name) || !canQueue()) {
+    if (isList || !waiters.isContended(names[0]!) || !canQueue()) {
       try {
         lease = await this.#context.silence.run((signal) => this.#try(signal));
       } catch (error) {
         // During the pause after a loss a try is refused, but a waiter gets its place.
-        if (!isTransient(error) || !canQueue()) throw error;
+        if (isList || !isTransient(error) || !canQueue()) throw error;
       }
-      if (lease || !canQueue()) return lease;
+      if (lease || !canQueue() || (isList && !(await this.#hasWaiters()))) return lease;
     }
     this.hasWaited = true;
     const onTurn = async (token: Token): Promise<void> => {
       lease = await this.#leaveQueue(token);
     };
-    if (await waiters.wait({ name, untilMs, onTurn })) return lease;
+    const leaveMs = isList ? Math.min(untilMs, clock.now() + LIST_QUEUE_MS) : untilMs;
+    if (await waiters.wait({ names, untilMs: leaveMs, onTurn })) return lease;
     // A try throws if the reason is the pause after a loss, which callers must not take for another holder.
     return await this.#context.silence.run((signal) => this.#try(signal));
+  }
+
+  /** A name with waiters passes from one to the next, so that a retry would never find it free. */
+  async #hasWaiters(): Promise<boolean> {
+    const { engine, silence } = this.#context;
+    const query = { exactly: this.#request.names };
+    const { items } = await silence.run((signal) => engine.queues(query, signal));
+    return items.some(({ waiters }) => waiters.length > 0);
   }
 
   async #try(signal: AbortSignal): Promise<Lease | undefined> {
@@ -155,7 +167,7 @@ export class Acquisition {
   async #takeKeys(): Promise<boolean> {
     const { changeKeys, durationMs } = this.#request;
     const sentMs = this.#context.clock.now();
-    const hasKeys = await limitKeys(this.#context, changeKeys!('take', durationMs));
+    const hasKeys = await limitKeys(this.#context, () => changeKeys!('take', durationMs));
     if (hasKeys) this.#keysSentMs = sentMs;
     return hasKeys;
   }

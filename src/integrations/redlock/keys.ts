@@ -1,7 +1,7 @@
 /** The keys by which redlock itself holds a lock: one for each resource, with a random value and an expiry. */
-import { abortable } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
 import { ANSWER_MS_MAX, type Requests } from '../../client/session/requests.ts';
+import { toHoldfastError } from '../../engine/redis/faults.ts';
 
 /** A `Redis` or a `Cluster` of ioredis. */
 export interface RedlockClient {
@@ -39,18 +39,24 @@ export function bindKeys(
   keys: readonly string[],
   value: string,
 ): ChangeKeys {
-  return async (action, durationMs = 0) =>
-    Number(await client.eval(SCRIPT, keys.length, ...keys, action, value, `${durationMs}`)) === 1;
+  return async (action, durationMs = 0) => {
+    try {
+      const words = [...keys, action, value, `${durationMs}`];
+      return Number(await client.eval(SCRIPT, keys.length, ...words)) === 1;
+    } catch (error) {
+      throw toHoldfastError(error, true, { rights: 'EVAL, and access to the keys of redlock' });
+    }
+  };
 }
 
-/** The client of the user may hang while the engine answers, so a change of keys has its own time limit. */
+/** The client of the user may hang while the engine answers, so a change of keys has its own retries and time limit. */
 export async function limitKeys(
   { clock, requests, closed }: { clock: Clock; requests: Requests; closed: AbortSignal },
-  change: Promise<boolean>,
+  change: () => Promise<boolean>,
 ): Promise<boolean> {
   const { signal, unlink } = abortAfter(clock, ANSWER_MS_MAX, 'late', closed);
   try {
-    return await abortable(change, signal);
+    return await requests.retry(change, signal);
   } catch (error) {
     throw error === 'late' ? requests.timeoutError(ANSWER_MS_MAX) : error;
   } finally {

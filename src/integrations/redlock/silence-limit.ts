@@ -6,12 +6,15 @@ import { lastingController, onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { ANSWER_MS_MAX, type Requests } from '../../client/session/requests.ts';
 
+/** The silence is counted in checks, so that a blocked event loop counts as one, and is not blamed on Redis. */
+const CHECK_MS = 250;
+
 export class SilenceLimit {
   readonly #clock: Clock;
   readonly #requests: Requests;
   #controller = lastingController();
   #open = 0;
-  #silentSinceMs = 0;
+  #silentMs = 0;
   #hasTimer = false;
 
   constructor(clock: Clock, requests: Requests, closed: AbortSignal) {
@@ -24,24 +27,26 @@ export class SilenceLimit {
   async run<T>(request: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const { signal } = this.#controller;
     signal.throwIfAborted();
-    if (this.#open++ === 0) this.#silentSinceMs = this.#clock.now();
+    this.#open++;
     if (!this.#hasTimer) this.#check();
     try {
       return await request(signal);
     } finally {
-      if (--this.#open > 0) this.#silentSinceMs = this.#clock.now();
+      this.#open--;
+      this.#silentMs = 0;
     }
   }
 
   #check(): void {
     this.#hasTimer = this.#open > 0 && !this.#controller.signal.aborted;
     if (!this.#hasTimer) return;
-    if (this.#clock.now() >= this.#silentSinceMs + ANSWER_MS_MAX) {
+    if (this.#silentMs >= ANSWER_MS_MAX) {
       const overdue = this.#controller;
       this.#controller = lastingController();
-      this.#silentSinceMs = this.#clock.now();
+      this.#silentMs = 0;
       overdue.abort(this.#requests.timeoutError(ANSWER_MS_MAX));
     }
-    this.#clock.wakeAt(this.#silentSinceMs + ANSWER_MS_MAX, () => this.#check());
+    this.#silentMs += CHECK_MS;
+    this.#clock.wakeAt(this.#clock.now() + CHECK_MS, () => this.#check());
   }
 }

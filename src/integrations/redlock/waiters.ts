@@ -9,14 +9,18 @@ import type { Token } from '../../model/token.ts';
 import { type SessionContext, SharedSession } from './shared-session.ts';
 import type { SilenceLimit } from './silence-limit.ts';
 
-/** A waiter that has crashed delays its queue for at most this time. */
-const TTL_MS = 3_000;
+/** A waiter that has crashed delays its queue for at most this time, which is less than a call waits by default. */
+const TTL_MS = 1_500;
 
 interface Wait {
-  readonly name: string;
+  readonly names: readonly string[];
   readonly untilMs: number;
   /** Moves the claim to another session, or throws. */
   readonly onTurn: (token: Token) => Promise<void>;
+}
+
+interface Turn extends Deferred<true> {
+  readonly awaited: Set<string>;
 }
 
 export class Waiters {
@@ -52,7 +56,7 @@ class WaitingSession extends SharedSession {
   readonly contended = new Set<string>();
   readonly #context: SessionContext;
   readonly #silence: SilenceLimit;
-  readonly #turns = new Map<ClaimId, Deferred<true>>();
+  readonly #turns = new Map<ClaimId, Turn>();
   /** Claims that have moved, and hold nothing. Their releases wait for the next batch, which saves a request. */
   readonly #moved: ClaimId[] = [];
 
@@ -70,22 +74,24 @@ class WaitingSession extends SharedSession {
       });
   }
 
-  async wait({ name, untilMs, onTurn }: Wait): Promise<boolean> {
+  async wait({ names, untilMs, onTurn }: Wait): Promise<boolean> {
     const { clock } = this.#context;
-    const [id, turn] = [this.newId(), deferred<true>()];
+    const [id, turn] = [this.newId(), { ...deferred<true>(), awaited: new Set(names) }];
     turn.promise.catch(() => {});
     this.#turns.set(id, turn);
     let hasMoved = false;
     try {
       this.#releaseMoved();
-      const claim = { type: 'claim', id, names: [name], mode: 'exclusive', wait: true } as const;
+      const claim = { type: 'claim', id, names, mode: 'exclusive', wait: true } as const;
       const answer = await this.#silence.run((signal) => this.send(claim, signal));
       if (answer.type !== 'claimed') return false;
-      if (answer.notices.length > 0) this.contended.delete(name);
-      else {
-        this.contended.add(name);
-        if (!(await waitAtMost(clock, untilMs - clock.now(), turn.promise))) return false;
+      for (const name of names) this.contended.add(name);
+      for (const { name } of answer.notices) {
+        this.contended.delete(name);
+        turn.awaited.delete(name);
       }
+      if (turn.awaited.size > 0 && !(await waitAtMost(clock, untilMs - clock.now(), turn.promise)))
+        return false;
       await onTurn(answer.token);
       hasMoved = true;
       return true;
@@ -101,7 +107,10 @@ class WaitingSession extends SharedSession {
     const { engine, requests } = this.#context;
     const open = (limit: AbortSignal) => engine.notices(session, limit);
     for await (const notices of requests.follow(open, this.ended, { hasFirstItem: false })) {
-      for (const { id } of notices) this.#turns.get(id)?.resolve(true);
+      for (const { id, name } of notices) {
+        const turn = this.#turns.get(id);
+        if (turn?.awaited.delete(name) && turn.awaited.size === 0) turn.resolve(true);
+      }
     }
   }
 

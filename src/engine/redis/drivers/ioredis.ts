@@ -22,13 +22,15 @@ interface Client {
   readonly options: Options;
   /** `select` changes the database without changing the options. */
   readonly condition?: { readonly select: number } | null;
+  readonly status: string;
   readonly stream?: Socket;
   duplicate(options: object): Client;
   connect(): Promise<void>;
   disconnect(): void;
   call(command: string, args: readonly string[]): Promise<unknown>;
   subscribe(channel: string): Promise<unknown>;
-  on(event: 'error' | 'end', listener: (error?: Error) => void): unknown;
+  off(event: string, listener: () => void): unknown;
+  on(event: 'error' | 'end' | 'ready' | 'close', listener: (error?: Error) => void): unknown;
   on(event: 'message', listener: (channel: string, text: string) => void): unknown;
 }
 
@@ -71,6 +73,7 @@ export async function load(): Promise<(settings: Settings) => Endpoint> {
 export async function readTopology(target: object): Promise<Topology> {
   const client = target as Client | Cluster;
   if (client.isCluster) return await readCluster(client);
+  if (client.status.includes('connect')) await endOfAttempt(client);
   const { sentinels, natMap, name, ...options } = client.options;
   const tls = sentinels && !options.enableTLSForSentinelMode ? undefined : options.tls;
   const db = client.condition?.select ?? options.db;
@@ -87,6 +90,18 @@ export async function readTopology(target: object): Promise<Topology> {
     primaryName: sentinels ? name : undefined,
     locate: (address) => endpoint(client, { ...mapAddress(address, natMap), tls, db }),
   };
+}
+
+/** A program may select its database when the client is ready. */
+function endOfAttempt(client: Client): Promise<void> {
+  const events = ['ready', 'close', 'end', 'error'] as const;
+  return new Promise((resolve) => {
+    const end = (): void => {
+      for (const event of events) client.off(event, end);
+      resolve();
+    };
+    for (const event of events) client.on(event, end);
+  });
 }
 
 async function readCluster(cluster: Cluster): Promise<Topology> {
