@@ -106,16 +106,14 @@ async function pauseHolder(
   return 'The demo has ended.';
 }
 
-/** Two transfers lock the same accounts in opposite orders. */
+/** Two transfers lock the same accounts in opposite orders. With `run`, one process would notice that and refuse it. */
 async function causeDeadlock(one: Client, other: Client): Promise<string> {
-  const transfer = (hf: Client, from: string, to: string) =>
-    hf.lock(from).run(
-      async ({ signal }) => {
-        await sleep(clock, WORK_MS.min, signal);
-        await hf.lock(to).run(() => {}, { signal });
-      },
-      { wait: '1s' },
-    );
+  const transfer = async (hf: Client, from: string, to: string): Promise<void> => {
+    await using grant = await hf.lock(from).acquire({ wait: '1s' });
+    const { signal } = grant;
+    await sleep(clock, WORK_MS.min, signal);
+    await hf.lock(to).run(() => {}, { signal });
+  };
   void Promise.allSettled([
     transfer(one, 'accounts/1', 'accounts/2'),
     transfer(other, 'accounts/2', 'accounts/1'),

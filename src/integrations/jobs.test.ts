@@ -83,9 +83,12 @@ describe('a request', () => {
 
   test('waits for the answer for as long as the tick may take', async () => {
     // `fetch` creates the timer for its timeout only once. This test comes first, so that it would be a fake timer.
-    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
     try {
-      const posting = attempt(post(`${url}/slow`));
+      const posting = attempt((tick) => {
+        // Not earlier: the timers of the session follow the real clock.
+        vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+        return post(`${url}/slow`)(tick);
+      });
       while (!received.some((request) => request.url === '/slow')) await nextTurn();
       vi.advanceTimersByTime(400_000);
       answer!();

@@ -68,6 +68,13 @@ describe.skipIf(!installed('redis-server')).concurrent('the connections to Redis
     await database.listen();
   });
 
+  test('the subscriber does not take the last connection of the server', async (context) => {
+    const { admin, database } = await setUp(context);
+    await admin.config('SET', 'maxclients', 2);
+    await expect(database.listen()).rejects.toMatchObject({ code: 'unavailable' });
+    await database.call('status', {});
+  });
+
   test('each survives the end of the other', async (context) => {
     const { admin, database, subscribe, countConnections } = await setUp(context);
     await Promise.all([database.call('status', {}), database.listen()]);
