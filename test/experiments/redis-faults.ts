@@ -13,6 +13,7 @@ import { eventually } from '../support/waiting.ts';
 import { eviction, type Fault, failover, flush, restart, splitBrain } from './redis/faults.ts';
 import { Fleet, RECOVERY_MS_MAX } from './redis/fleet.ts';
 import { type Event, SIDES, type Side, TABLES, TTL_MS } from './redis/messages.ts';
+import { chooseRedis, REDIS_PACKAGES } from './support/engines.ts';
 
 const HOST = '127.0.0.1';
 /** So many writes show that a worker goes on. */
@@ -25,7 +26,7 @@ const HARM = `
 export const experiment: Experiment = {
   about:
     'restart, flush, eviction, failover and split brain of Redis, with data behind the PostgreSQL guard',
-  needs: { 'redis-server': 'redis-server', postgres: 'postgresql', psql: 'postgresql' },
+  needs: { ...REDIS_PACKAGES, postgres: 'postgresql', psql: 'postgresql' },
   async run(context) {
     const database = await startPostgres();
     context.cleanup(() => database.stop());
@@ -46,7 +47,7 @@ async function runWithProxies(
   databaseUrl: string,
   trials: Trials,
 ): Promise<void> {
-  await using primary = await startRedis();
+  await using primary = await startRedis(chooseRedis(context));
   await using holder = await startProxy(primary.port);
   await using rival = await startProxy(primary.port);
   using fleet = await Fleet.start(context, databaseUrl, {
@@ -67,7 +68,7 @@ async function runWithSentinel(
   databaseUrl: string,
   trials: Trials,
 ): Promise<void> {
-  await using primary = await startRedis();
+  await using primary = await startRedis(chooseRedis(context));
   await using replica = await startReplica(primary);
   await using sentinel = await startSentinel(primary);
   const route = { name: sentinel.name, sentinels: [{ host: HOST, port: sentinel.port }] };

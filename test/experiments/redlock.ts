@@ -4,9 +4,10 @@
  */
 import { Redis } from 'ioredis';
 import type { Context, Experiment } from '../../scripts/experiment.ts';
-import { startRedis } from '../support/servers/redis.ts';
+import { countPaths, startRedis } from '../support/servers/redis.ts';
 import type { Count, Task } from './redis/counter.ts';
 import { ask, startChild } from './support/child.ts';
+import { chooseRedis, REDIS_PACKAGES } from './support/engines.ts';
 
 const TOTAL = 10_000;
 const CONTROL_TOTAL = 1_000;
@@ -14,7 +15,7 @@ const KINDS = ['redlock', 'adapter', 'redlock', 'adapter'] as const;
 
 export const experiment: Experiment = {
   about: 'processes with redlock and with holdfast/redlock count to 10,000 under one lock',
-  needs: { 'redis-server': 'redis-server' },
+  needs: REDIS_PACKAGES,
   async run(context) {
     const results = await count(context, TOTAL, true);
     context.log(`with changeOver: ${JSON.stringify(results)}`);
@@ -30,7 +31,7 @@ export const experiment: Experiment = {
 };
 
 async function count(context: Context, total: number, changeOver: boolean) {
-  const server = await startRedis();
+  const server = await startRedis(chooseRedis(context));
   context.cleanup(() => server.stop());
   const redis = new Redis(server.url);
   context.cleanup(() => redis.disconnect());
@@ -43,11 +44,14 @@ async function count(context: Context, total: number, changeOver: boolean) {
     }),
   );
   const sum = (name: keyof Count): number => counts.reduce((all, one) => all + one[name], 0);
+  const { short, general } = await countPaths(server);
   return {
     increments: total,
     counter: Number(await redis.get('counter')),
     overlaps: sum('overlaps'),
     changesOfKind: sum('changesOfKind'),
     longestStepMs: Math.max(...counts.map((one) => one.longestStepMs)),
+    'calls on the short path': short,
+    'calls on the general path': general,
   };
 }

@@ -51,6 +51,11 @@ export const REDIS_PACKAGES = {
   'valkey-server': 'conda-forge:valkey-server',
 };
 
+/** For an experiment that starts its own Redis, or Valkey with `--engine valkey`. */
+export function chooseRedis({ options }: Context): { readonly program: 'redis' | 'valkey' } {
+  return { program: options.engine === 'valkey' ? 'valkey' : 'redis' };
+}
+
 export const ENGINE_PACKAGES = {
   etcd: 'etcd-server',
   postgres: 'postgresql-15',
