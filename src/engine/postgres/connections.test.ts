@@ -27,14 +27,28 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL engine', () => 
     return urlFor(role);
   }
 
-  test('with one connection left, a client takes no lock, and says why', async () => {
-    const client = await startClient(await createRole('scarce', 1));
-    await expect(client.lock('scarce').acquire({ wait: '500ms' })).rejects.toMatchObject({
-      code: 'unavailable',
-      message: expect.stringContaining('needs two connections'),
-    });
+  test('a client that gets only one connection works with it, and takes a second when it can', async () => {
+    const client = await startClient(await createRole('scarce', 1), { ttl: '1500ms' });
+    const kept = await client.lock('scarce/kept').acquire({ wait: '2s' });
+    const other = await (await startClient(servers.direct.url)).lock('scarce/awaited').acquire();
+    const waiting = client.lock('scarce/awaited').acquire();
+    await sleep(systemClock, 2_000);
+    await other.release();
+    await within(waiting, 'the hand-over', 2_000);
+    expect(kept.held).toBe(true);
     await sql('alter role scarce connection limit 2');
-    await client.lock('scarce').acquire({ wait: '5s' });
+    await expectConnections('scarce', 2);
+  });
+
+  test('without any connection, a session does not open, and the error names the remedy', async () => {
+    const clock = new ManualClock();
+    await using engine = await open(await createRole('refused'), { clock });
+    await sql('alter role refused connection limit 0');
+    await clock.advance(10_000);
+    await expect(openSession(engine)).rejects.toMatchObject({
+      code: 'unavailable',
+      message: expect.stringContaining('raise max_connections'),
+    });
   });
 
   test('both connections stay while a session lives, and close after it', async () => {

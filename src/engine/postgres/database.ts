@@ -1,7 +1,7 @@
 /**
  * Sends requests over two connections. The second is only for renewals and for listening. Its requests expire no sessions
- * and wait for no names, so a renewal never waits behind a batch. A session needs both, and keeps them open. If one is
- * lost and cannot be had again, the other one carries everything.
+ * and wait for no names, so a renewal never waits behind a batch. A session opens both, and keeps them open. If one
+ * cannot be had, the other one carries everything.
  */
 import type { Clock } from '../../base/clock.ts';
 import { engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
@@ -140,8 +140,11 @@ export class PostgresDatabase implements Database {
 
   async #open(request: SessionRequest, options?: CallOptions): Promise<Reply<Calls['open'][1]>> {
     const own = new OwnSession(request);
-    const both = [this.#main, this.#reserved].map((connection) => connection.open(options?.signal));
-    await Promise.all(both).catch((error) => Promise.reject(explainShortage(error)));
+    // One after the other, because a role with one connection left may be refused both of two simultaneous logins.
+    for (const connection of [this.#main, this.#reserved])
+      await this.#choose(connection, options?.signal).catch((error) =>
+        Promise.reject(explainShortage(error)),
+      );
     const reply = await this.#send('open', { ...request, ...own.fields }, options);
     // A session that outlives its process, such as that of a cooldown, needs no connections unless it is renewed.
     if (request.life === 'process') own.neededUntilMs = this.clock.now() + own.ttlMs;

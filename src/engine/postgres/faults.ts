@@ -31,7 +31,7 @@ export function explainShortage(error: HoldfastError): HoldfastError {
   const { code, message, cause } = error;
   if (sqlState(cause) !== '53300') return error;
   const advice =
-    'A client needs two connections before it takes a lock, so that it can renew it: raise max_connections or the CONNECTION LIMIT, or make the pools of the application smaller';
+    'Allow two connections for each client: raise max_connections or the CONNECTION LIMIT, or make the pools of the application smaller';
   return new HoldfastError(code, `${message}. ${advice}`, { cause, outcome: 'rejected' });
 }
 
