@@ -201,3 +201,38 @@ test.each([8, 200])(
     ).toEqual([]);
   },
 );
+
+describe('a crowd of waiters in one session', () => {
+  const CROWD = 100;
+  const ids = Array.from({ length: CROWD }, (_, at) => at + 1);
+
+  test('joins without reading the queue', async () => {
+    const { apply, sent } = await setUp();
+    await apply(...ids.map((id) => claim(id, 'a')));
+    sent.length = 0;
+    await apply(...ids.map((id) => claim(CROWD + id, 'a')));
+    await turn();
+    const operations = sent.flatMap((request) => flattenTxn(request).operations);
+    expect(operations.filter((one) => one.type === 'range' && one.sortTarget)).toEqual([]);
+  });
+
+  test('does not overtake a claim of another session in its midst', async () => {
+    const { store, engine } = await setUp();
+    await using own = new Client(engine, { clock: new ManualClock() });
+    await using other = new Client(etcdEngine({ ...store, close: async () => {} }), {});
+    const waiters = [];
+    for (const client of [...ids.map(() => own), other, own, own]) {
+      waiters.push(client.lock('a').acquire());
+      // Operations keep their order, so the waiter has joined after this one.
+      if (waiters.length >= CROWD) await client.lock('b').run(() => {});
+    }
+    let holders = 0;
+    for (const waiter of waiters) void waiter.then(() => holders++);
+    for (const waiter of waiters) {
+      const grant = await waiter;
+      for (let turns = 0; turns < 10; turns++) await turn();
+      expect(holders--).toBe(1);
+      await grant.release();
+    }
+  });
+});

@@ -10,7 +10,7 @@ import { readQueue } from '../read-claims.ts';
 import { hasEnded, type Place } from './own-claims.ts';
 import { isFatal, type Outcome, type Plan } from './sequence.ts';
 import type { Session } from './session.ts';
-import { type Ahead, findAhead, newestKeys, takeTurn, waitForTurn } from './turn.ts';
+import { type Ahead, behindOwn, findAhead, newestKeys, takeTurn, waitForTurn } from './turn.ts';
 
 /** How often a try reads its queues again because a key was added meanwhile. */
 const RACES_MAX = 8;
@@ -59,10 +59,14 @@ export function planRelease({ claims, lease }: Session, id: ClaimId): Plan {
 
 function planJoin(session: Session, operation: ClaimOperation, compare: readonly Compare[]): Plan {
   const { claims, lease } = session;
-  const { id, names, mode, value } = operation;
+  const { id, names, mode, value, wait } = operation;
   const description = session.describe(mode, value);
+  const previous =
+    wait && mode === 'exclusive' && names.length === 1
+      ? claims.findEndOfCrowd(names[0]!)
+      : undefined;
   const places = claims.create(id, names, description);
-  const success: PlainOperation[] = places.map(newestKeys);
+  const success: PlainOperation[] = previous ? [] : places.map(newestKeys);
   for (const { key, candidateKey } of places) {
     if (candidateKey) success.push({ type: 'put', key, value: utf8(value!), lease });
     const stored = candidateKey ? { ...description, value: undefined } : description;
@@ -74,7 +78,8 @@ function planJoin(session: Session, operation: ClaimOperation, compare: readonly
     });
   }
   const cancel = (): void => claims.remove(id, true);
-  return { compare, success, cancel, finish: (outcome) => finishJoin(session, operation, outcome) };
+  const finish = (outcome: Outcome) => finishJoin(session, operation, outcome, previous);
+  return { compare, success, cancel, finish };
 }
 
 /**
@@ -100,12 +105,16 @@ async function finishJoin(
   session: Session,
   { id, mode, wait }: ClaimOperation,
   { revision, results }: Outcome,
+  previous: Place | undefined,
 ): Promise<Result> {
   const places = session.claims.placesOf(id);
   for (const [at, place] of places.entries()) {
     session.claims.markStored(place, revision);
     const newest = results?.[at];
-    const ahead = newest?.type === 'range' ? findAhead(place, revision, newest) : undefined;
+    const ahead =
+      newest?.type === 'range'
+        ? findAhead(place, revision, newest)
+        : previous && behindOwn(place, previous, session.lease);
     if (ahead && typeof mode === 'string' && isFree(mode, ahead.claims))
       place.notice ??= { id, name: place.name, state: 'held' };
     else if (!place.notice) await takeTurnOrWait(session, place, ahead);

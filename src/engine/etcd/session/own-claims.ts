@@ -37,11 +37,15 @@ interface OwnClaim {
   readonly isSpare?: boolean;
 }
 
+/** With fewer places of its own in a queue, a session leaves it to the store to find the newest claim. */
+const CROWD_PLACES_MIN = 64;
+
 export class OwnClaims {
   readonly followers: Set<Mailbox<Notice>> = new Set();
   readonly #lease: LeaseId;
   readonly #claims = new Map<ClaimId, OwnClaim>();
   readonly #byName = new Map<string, Set<Place>>();
+  readonly #newestByName = new Map<string, Place>();
   /**
    * On etcd, every deleted key slows its queue down until the next compaction, so keys are used again. The first claim
    * on a name has the usual number, and further ones have spare numbers.
@@ -70,6 +74,13 @@ export class OwnClaims {
     return undefined;
   }
 
+  /** The newest of many places in one queue, if it still waits. */
+  findEndOfCrowd(name: string): Place | undefined {
+    const place = this.#newestByName.get(name);
+    const isWaiting = place && place.revision > 0 && !place.notice;
+    return isWaiting && this.#byName.get(name)!.size >= CROWD_PLACES_MIN ? place : undefined;
+  }
+
   create(id: ClaimId, names: readonly string[], description: Description): readonly Place[] {
     const isSpare = names.some((name) => this.#byName.has(name));
     const number = isSpare ? (this.#spareNumbers.pop() ?? ++this.#lastNumber) : this.#usualNumber;
@@ -93,6 +104,7 @@ export class OwnClaims {
     this.#claims.set(id, claim);
     for (const place of claim.places) {
       this.#byName.set(place.name, (this.#byName.get(place.name) ?? new Set<Place>()).add(place));
+      this.#newestByName.set(place.name, place);
     }
   }
 
@@ -103,6 +115,7 @@ export class OwnClaims {
     for (const place of places) {
       const ofName = this.#byName.get(place.name)!;
       ofName.delete(place);
+      if (this.#newestByName.get(place.name) === place) this.#newestByName.delete(place.name);
       if (ofName.size === 0) this.#byName.delete(place.name);
     }
     if (areKeysGone && isSpare) this.#spareNumbers.push(number!);

@@ -4,12 +4,16 @@
  *
  * The next waiter sees this write. When a confirmed exclusive claim is gone, no older claim can be left, so the queue
  * is not read again, and a hand-over does not depend on its length. etcd's clients and candidates show no such write.
+ *
+ * etcd reads and sorts a whole queue to find its newest keys. So a session with many waiters in one queue does not ask:
+ * its next waiter watches its previous one (`behindOwn`).
  */
 import { backOff } from '../../../base/backoff.ts';
-import { text } from '../../../base/bytes.ts';
+import { EMPTY, text } from '../../../base/bytes.ts';
 import type { KeyRange } from '../../../kv/model/range.ts';
 import type {
   Compare,
+  LeaseId,
   PutOperation,
   RangeOperation,
   Revision,
@@ -33,6 +37,8 @@ export interface Ahead {
   readonly revision: Revision;
   readonly claims: readonly StoredClaim[];
   readonly isWhole: boolean;
+  /** Unknown claims may stand between these and the place, so the queue must be read when these are gone. */
+  readonly hasGap?: boolean;
 }
 
 export function newestKeys({ name, description: { mode } }: Place): RangeOperation {
@@ -51,6 +57,26 @@ export function findAhead(
   return !more || decidesTurn(place.description.mode, claims)
     ? { revision, claims, isWhole: !more }
     : undefined;
+}
+
+/** What an exclusive place knows without a read if `previous` was waiting when it joined. */
+export function behindOwn(place: Place, previous: Place, lease: LeaseId): Ahead {
+  const { name, key, revision, description } = previous;
+  const kv = {
+    key,
+    value: EMPTY,
+    lease,
+    createRevision: revision,
+    modRevision: revision,
+    version: 1,
+  };
+  const isCandidate = previous.candidateKey !== undefined;
+  return {
+    revision,
+    claims: [{ name, isCandidate, key: text(key), kv, description }],
+    isWhole: false,
+    hasGap: place.revision > revision + 1,
+  };
 }
 
 /** Gives the place its notice, or returns the claims for which it must wait. */
@@ -206,7 +232,7 @@ async function waitForProgress(
     if (change === 'delete') break;
     isOldest ||= showsConfirmation;
   }
-  return isOldest ? { revision, claims: [], isWhole: true } : undefined;
+  return isOldest && !ahead.hasGap ? { revision, claims: [], isWhole: true } : undefined;
 }
 
 /** Yields the changes of claims of one queue since a revision. */
