@@ -4,7 +4,9 @@ import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
+import pg from 'pg';
 import type { Client } from '../../../src/client/client.ts';
+import { grantsSql } from '../../../src/engine/postgres/schema.ts';
 import { HoldfastError } from '../../../src/model/errors.ts';
 import { eventually, within } from '../../support/waiting.ts';
 import { poolWithoutListen } from '../../support/without-listen.ts';
@@ -24,14 +26,13 @@ const TWO_CONNECTIONS = ['postgres', ...REDIS];
 const FROZEN_MS = 14_000;
 const STEPS = ['after open', 'after claim', 'after renew', 'before release', 'after release'];
 const WAITERS = 100_000;
-/** etcd sorts the whole queue for each waiter that joins it. */
-const ETCD_WAITERS = 2_000;
 const DEFAULT_TTL_MS = 10_000;
 
 /** The cases of a group run at the same time. */
 export const GROUPS: readonly (readonly Case[])[] = [
   [
     { name: 'no second connection', engines: TWO_CONNECTIONS, run: denySecondConnection },
+    { name: 'one connection from the start', engines: ['postgres'], run: limitRole },
     { name: 'no right to notifications', engines: ['postgres'], run: refuseListen },
     { name: 'no right to notifications', engines: REDIS, run: refuseChannels },
     {
@@ -79,7 +80,6 @@ export async function isStuckWithoutNotices(scene: Scene): Promise<boolean> {
 async function denySecondConnection(scene: Scene): Promise<number> {
   const { proxy, url } = await scene.startProxy();
   const waiter = await scene.connect(url);
-  // On PostgreSQL, a client begins no session without both connections.
   await waiter.lock(`${scene.name}-kept`).acquire();
   await eventually(() => proxy.connections === 2, 'both connections');
   await pause(300);
@@ -87,6 +87,27 @@ async function denySecondConnection(scene: Scene): Promise<number> {
   proxy.cut(1);
   const ms = await handOver(scene, waiter);
   assert(proxy.refused > 0 && proxy.connections === 1, 'no connection was refused');
+  return ms;
+}
+
+/** The waiter gets a pool of one connection, for a role that may have only one. */
+async function limitRole(scene: Scene): Promise<number> {
+  const url = new URL(scene.engine.url);
+  const admin = new pg.Pool({ connectionString: url.href });
+  scene.context.cleanup(() => admin.end());
+  // The first client creates the schema.
+  await scene.connect();
+  await admin.query(
+    `create role scarce login connection limit 1; ${grantsSql('holdfast', 'scarce')}`,
+  );
+  url.username = 'scarce';
+  const pool = new pg.Pool({ connectionString: url.href, max: 1 });
+  const ms = await handOver(scene, await scene.connect(pool));
+  await assert.rejects(
+    pool.query('select 1'),
+    { code: '53300' },
+    'a second connection was allowed',
+  );
   return ms;
 }
 
@@ -120,10 +141,12 @@ async function refuseChannels(scene: Scene): Promise<string> {
 
 async function dropConnection(scene: Scene, at: number): Promise<number> {
   const { proxy, url } = await scene.startProxy();
-  return await handOver(scene, await scene.connect(url), async () => {
+  const ms = await handOver(scene, await scene.connect(url), async () => {
     await eventually(() => proxy.connections > at, 'the connection');
     proxy.silence(at);
   });
+  assert(proxy.swallowedBytes > 0, 'nothing was sent into the dropped connection');
+  return ms;
 }
 
 async function freeze(scene: Scene): Promise<number> {
@@ -182,16 +205,14 @@ async function restart(scene: Scene): Promise<number> {
 }
 
 async function crowd(scene: Scene): Promise<string> {
-  const isEtcd = scene.engine.url.startsWith('etcd');
-  const count = isEtcd ? ETCD_WAITERS : WAITERS;
   const holder = await scene.connect();
   const grant = await holder.lock(scene.name).acquire({ ttl: DEFAULT_TTL_MS });
   const { url } = scene.engine;
-  const child = await scene.startWorker('crowd', url, `${DEFAULT_TTL_MS}`, `${count}`);
+  const child = await scene.startWorker('crowd', url, `${DEFAULT_TTL_MS}`, `${WAITERS}`);
   assert(grant.held, 'the holder has lost its lock');
   const answer = nextMessage(child);
   void grant.release();
   const ms = await measure(answer, DEFAULT_TTL_MS + 2_000);
   assert((await answer) === 'held', 'the process with the waiters has lost another lock');
-  return `${ms} ms with ${count.toLocaleString('en-US')} waiters`;
+  return `${ms} ms with ${WAITERS.toLocaleString('en-US')} waiters`;
 }

@@ -11,6 +11,8 @@ import type { RunningEngine } from '../support/engines.ts';
 
 export const TTL_MS = 4_000;
 export const BOUND_MS = TTL_MS + 2_000;
+/** On etcd, each waiter of a crowd needs a transaction of its own, because its token is the revision. */
+const START_MS_MAX = 600_000;
 const ADDRESSES = /127\.0\.0\.1:(\d+)[\d.:,]*/;
 
 export class Scene implements AsyncDisposable {
@@ -45,7 +47,7 @@ export class Scene implements AsyncDisposable {
   async startWorker(role: string, url = this.engine.url, ...rest: string[]): Promise<ChildProcess> {
     const program = new URL('./worker.ts', import.meta.url);
     const args = [role, url, this.name, ...rest];
-    const [child] = await within(startChild(this.context, program, args), role, 120_000);
+    const [child] = await within(startChild(this.context, program, args), role, START_MS_MAX);
     return child.removeAllListeners('exit');
   }
 

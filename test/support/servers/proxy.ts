@@ -14,12 +14,15 @@ export interface TcpProxy extends AsyncDisposable {
   cut(at?: number): void;
   /** Like `cut`, but keeps them open and forwards no more data. */
   silence(at?: number): void;
+  /** The bytes that were sent into silenced connections. A full buffer stops the count. */
+  readonly swallowedBytes: number;
   close(): Promise<void>;
 }
 
 /** `delayMs` applies to each direction. */
 export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<TcpProxy> {
   const pairs = new Set<readonly Socket[]>();
+  const bytesAtSilence = new Map<Socket, number>();
   const select = (at?: number): Socket[] =>
     [...pairs].filter((_, index) => at === undefined || index === at).flat();
   const server = createServer({ noDelay: true }, (inbound) => {
@@ -64,7 +67,14 @@ export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<
       for (const socket of select(at)) {
         socket.unpipe();
         socket.pause();
+        if (!bytesAtSilence.has(socket)) bytesAtSilence.set(socket, socket.bytesRead);
       }
+    },
+    get swallowedBytes() {
+      return [...bytesAtSilence].reduce(
+        (sum, [{ bytesRead }, before]) => sum + bytesRead - before,
+        0,
+      );
     },
     close,
     [Symbol.asyncDispose]: close,
