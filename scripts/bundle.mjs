@@ -41,7 +41,8 @@ const keepCoreTogether = {
 
 /**
  * `schedule` checks its expression at once, so it cannot wait for an import. The cron parser becomes a function in the
- * bundle instead, which is compiled and run when an expression is first used.
+ * bundle instead, which is compiled and run when an expression is first used. With `require`, esbuild would wrap every
+ * module of the core in a function, which Node.js then parses twice.
  */
 const embedCronParser = {
   name: 'embed-cron-parser',
@@ -49,8 +50,15 @@ const embedCronParser = {
     onResolve({ filter: /^croner$/ }, () => ({ path: 'croner', namespace: 'build' }));
     onLoad({ filter: /^croner$/, namespace: 'build' }, () => ({
       contents: `/*! croner\n${readFileSync('node_modules/croner/LICENSE', 'utf8')}*/
-        export function Cron(...args) { return new (require('./node_modules/croner/dist/croner.cjs').Cron)(...args); }`,
-      resolveDir: '.',
+        let croner;
+        function load(module) {
+          ${readFileSync('node_modules/croner/dist/croner.cjs', 'utf8')}
+          return module.exports;
+        }
+        export function Cron(...args) {
+          croner ??= load({});
+          return new croner.Cron(...args);
+        }`,
     }));
   },
 };
