@@ -23,8 +23,11 @@ const CONTROLS = {
     harm: /^balance 40.*\n31$/s,
   },
   'start/postgres': {
-    from: 'await guardPostgres(orm, { hf })',
-    to: '{ withLock: async (name, work) => { await hf.lock(name).acquire(); return work(orm); } }',
+    from: 'await guardPostgres(orm)',
+    to: `await (await import('holdfast')).connect(pool).then((hf) => ({
+      withLock: async (name, work) => { await hf.lock(name).acquire(); return work(orm); },
+      close: () => hf.close(),
+    }))`,
     harm: /^seat 8: booked\nseat 8: booked$/,
   },
   'start/redis': {
