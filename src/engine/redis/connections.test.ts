@@ -1,4 +1,6 @@
 /** The two connections of the engine, when one of them fails, falls silent, or has not been used for a long time. */
+import { once } from 'node:events';
+import { type AddressInfo, createServer } from 'node:net';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis as IoRedis } from 'ioredis';
 import { createClient } from 'redis';
@@ -74,6 +76,20 @@ describe.skipIf(!installed('redis-server')).concurrent('the connections to Redis
     await expect(database.listen()).rejects.toMatchObject({ code: 'unavailable' });
     await database.call('status', {});
   });
+
+  test('a client that never becomes ready is given up', async (context) => {
+    const mute = createServer((socket) => socket.resume()).listen(0, '127.0.0.1');
+    await once(mute, 'listening');
+    const client = new IoRedis((mute.address() as AddressInfo).port, '127.0.0.1');
+    context.onTestFinished(() => {
+      client.disconnect();
+      mute.close();
+    });
+    const clock = new ManualClock();
+    const connecting = createConnector(client, clock);
+    clock.advance(10_000);
+    await expect(connecting).rejects.toThrow('has not become ready');
+  }, 5_000);
 
   test('each survives the end of the other', async (context) => {
     const { admin, database, subscribe, countConnections } = await setUp(context);

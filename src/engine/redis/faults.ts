@@ -10,7 +10,11 @@ const PERMANENT: readonly (readonly [RegExp, ErrorCode, string])[] = [
     '. Check the user and the password',
   ],
   [/^NOPERM|ACL failure|user executing the script/, 'permission-denied', '. The user needs: '],
-  [/^CROSSSLOT/, 'invalid-argument', '. Remove the empty hash tag {} from the keyPrefix'],
+  [
+    /^CROSSSLOT/,
+    'invalid-argument',
+    '. Remove the empty hash tag {} from the keyPrefix, or give the resources of one redlock the same hash tag',
+  ],
   [/^WRONGTYPE/, 'unsupported', '. Another program uses these keys: choose another prefix'],
   [
     /^UNSUITABLE|^ERR unknown command|Unknown \w* ?command|not allowed from script/,

@@ -39,7 +39,7 @@ export async function createConnector(
 async function readTopology(target: string | RedisTarget, clock: Clock): Promise<Topology> {
   if (typeof target === 'string')
     return readUrl(target, await ioredis.load().catch(nodeRedis.load));
-  if ('isCluster' in target) return await ioredis.readTopology(target);
+  if ('isCluster' in target) return await ioredis.readTopology(target, clock);
   if ('destroy' in target && typeof target.duplicate === 'function')
     return await nodeRedis.readTopology(target, clock);
   throw invalidArgument(

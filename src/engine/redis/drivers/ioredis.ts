@@ -1,5 +1,8 @@
 /** Links through the package `ioredis`. */
 import type { Socket } from 'node:net';
+import { type Clock, waitAtMost } from '../../../base/clock.ts';
+import { deferred } from '../../../base/deferred.ts';
+import { HoldfastError } from '../../../model/errors.ts';
 import {
   type AddressMap,
   type Endpoint,
@@ -44,6 +47,8 @@ interface Cluster {
 /** Earlier arguments take precedence. */
 type ClientClass = new (...options: readonly unknown[]) => Client;
 
+const READY_MS_MAX = 10_000;
+
 /** Turns off all that would repeat, delay or rewrite a command or its reply. */
 const PLAIN = {
   lazyConnect: true,
@@ -70,10 +75,10 @@ export async function load(): Promise<(settings: Settings) => Endpoint> {
   return (settings) => endpoint(template, settings);
 }
 
-export async function readTopology(target: object): Promise<Topology> {
+export async function readTopology(target: object, clock: Clock): Promise<Topology> {
   const client = target as Client | Cluster;
   if (client.isCluster) return await readCluster(client);
-  if (client.status.includes('connect')) await endOfAttempt(client);
+  if (client.status.includes('connect')) await waitForAttempt(client, clock);
   const { sentinels, natMap, name, ...options } = client.options;
   const tls = sentinels && !options.enableTLSForSentinelMode ? undefined : options.tls;
   const db = client.condition?.select ?? options.db;
@@ -92,16 +97,19 @@ export async function readTopology(target: object): Promise<Topology> {
   };
 }
 
-/** A program may select its database when the client is ready. */
-function endOfAttempt(client: Client): Promise<void> {
+/** Waits until the client has connected or failed, because a program may select its database when the client is ready. */
+async function waitForAttempt(client: Client, clock: Clock): Promise<void> {
   const events = ['ready', 'close', 'end', 'error'] as const;
-  return new Promise((resolve) => {
-    const end = (): void => {
-      for (const event of events) client.off(event, end);
-      resolve();
-    };
-    for (const event of events) client.on(event, end);
-  });
+  const ended = deferred<true>();
+  const end = (): void => ended.resolve(true);
+  for (const event of events) client.on(event, end);
+  const hasEnded = await waitAtMost(clock, READY_MS_MAX, ended.promise);
+  for (const event of events) client.off(event, end);
+  if (hasEnded) return;
+  throw new HoldfastError(
+    'unavailable',
+    `the Redis client has not become ready in ${READY_MS_MAX} ms: Redis does not answer it, or is still loading its data`,
+  );
 }
 
 async function readCluster(cluster: Cluster): Promise<Topology> {
