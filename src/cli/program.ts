@@ -34,7 +34,7 @@ const GROUPS: Readonly<Record<string, typeof EVERYDAY>> = {
   Guards: {
     guard: () => import('./guards/guard.ts'),
     sql: () => import('./guards/sql.ts'),
-    migrate: () => import('./migrate/migrate.ts'),
+    migrate: () => import('./guards/migrate.ts'),
     'seal-keys': () => import('./guards/seal-keys.ts'),
     witness: () => import('./witness/witness.ts'),
     keeper: () => import('./witness/keeper.ts'),

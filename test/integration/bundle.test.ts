@@ -56,7 +56,7 @@ test.each(FORMATS)('a command in a bundle of format %s needs the package beside 
 
 test('a minified bundle loads `pg` from beside it, or says that it is missing there', () => {
   const directory = freshDirectory('bundle');
-  const open = JSON.stringify(join(import.meta.dirname, '../../src/engine/postgres/driver.ts'));
+  const open = JSON.stringify(join(import.meta.dirname, '../../src/postgres/driver.ts'));
   const program = `import { loadPg } from ${open};
     console.log(await loadPg().then(({ Pool }) => typeof Pool, String));`;
   const run = bundled(directory, 'esm', program);

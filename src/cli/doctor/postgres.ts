@@ -1,6 +1,6 @@
 /** Checks a PostgreSQL: its version and clock, poolers on the way, and the guard in it. */
 import { systemClock } from '../../base/node/system.ts';
-import { loadPg } from '../../engine/postgres/driver.ts';
+import { loadPg } from '../../postgres/driver.ts';
 import { checkClock } from './clock.ts';
 import { type Finding, ok, warning } from './finding.ts';
 import { compareWithGuard, type FreshGrant } from './guards.ts';

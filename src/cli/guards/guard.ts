@@ -8,6 +8,7 @@ import { unescape as decode } from 'node:querystring';
 import { InvalidArgumentError } from 'commander';
 import { Registry } from 'prom-client';
 import { toPath } from '../../base/node/directories.ts';
+import { guardBranches } from '../../guard/git/install.ts';
 import type { SealRule } from '../../guard/grants/guard-options.ts';
 import { guardProxy, type HttpRoute } from '../../guard/http/index.ts';
 import { isPlain } from '../../guard/http/target.ts';
@@ -19,7 +20,6 @@ import { Command } from '../command.ts';
 import { listenAt, metricsServer } from '../metrics-server.ts';
 import { checkOptionDependencies, duration, oneOf, repeated } from '../options.ts';
 import { openDevice } from './device.ts';
-import { guardBranches } from './git-guard.ts';
 import { globPattern } from './glob.ts';
 import { sealKeysFrom } from './seal-keys.ts';
 
@@ -87,7 +87,15 @@ command
   .verb('git', 'branches of the repository in this directory change only under their lock')
   .argument('<branches...>')
   .option('--lock <name>', 'the lock (default: the name of the branch)')
-  .handle(({ branches, lock }) => guardBranches(branches, lock === undefined ? {} : { lock }));
+  .handle(async ({ branches, lock }) => {
+    const locks = guardBranches(branches, process.argv[1]!, lock === undefined ? {} : { lock });
+    for (const [branch, name] of locks) {
+      console.log(
+        `${branch} accepts commits under the lock "${name}": holdfast run ${name} -- git …`,
+      );
+    }
+    return 0;
+  });
 
 const SIGNALS = ['SIGTERM', 'SIGINT'];
 

@@ -3,8 +3,8 @@ import { onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { abortError, engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
+import type { Connector, PgClient } from '../../postgres/driver.ts';
 import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../postgres/facts.ts';
-import type { Connector, PgClient } from './driver.ts';
 import { isConnectionUsable, toHoldfastError } from './faults.ts';
 
 const ANSWER_MS_MAX = 5_000;

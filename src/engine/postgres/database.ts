@@ -5,6 +5,7 @@
  */
 import type { Clock } from '../../base/clock.ts';
 import { engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
+import type { Connector } from '../../postgres/driver.ts';
 import { SERVER_ID } from '../../postgres/facts.ts';
 import {
   type Batch,
@@ -21,7 +22,6 @@ import type { Calls, Reply } from '../database/protocol.ts';
 import { Subscriptions } from '../database/subscriptions.ts';
 import { Confirmations } from './confirmations.ts';
 import { Connection, type QueryOptions } from './connection.ts';
-import type { Connector } from './driver.ts';
 import { explainShortage, mayConcernOneOperation } from './faults.ts';
 import { findFootprint, limitClaimedNames } from './footprint.ts';
 import {

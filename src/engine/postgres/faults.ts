@@ -1,5 +1,7 @@
 /** Maps the errors of PostgreSQL to ours. Only the SQLSTATE and the severity count, never the text. */
+
 import { type ErrorCode, errorMessage, HoldfastError } from '../../model/errors.ts';
+import { sqlState } from '../../postgres/driver.ts';
 
 /** The first match decides. All others may pass: deadlocks, lock timeouts, standbys, shutdowns, a lack of resources. */
 const PERMANENT: readonly (readonly [RegExp, ErrorCode])[] = [
@@ -49,11 +51,4 @@ export function isConnectionUsable(error: unknown): boolean {
   return (
     !/^(FATAL|PANI)/.test(severity ?? '') && !/^(08|57P|25|26|XX)/.test(sqlState(error) ?? '08')
   );
-}
-
-/** The SQLSTATE of an error that the server reported. */
-export function sqlState(error: unknown): string | undefined {
-  const code = (error as { readonly code?: unknown } | undefined)?.code;
-  // System error codes, such as `EPIPE`, can have five letters too, but they contain no digit.
-  return typeof code === 'string' && /^(?=.*\d)[0-9A-Z]{5}$/.test(code) ? code : undefined;
 }

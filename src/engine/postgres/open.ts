@@ -6,12 +6,12 @@ import type { Random } from '../../base/random.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { errorMessage, invalidArgument } from '../../model/errors.ts';
 import type { OptionNames } from '../../model/options.ts';
+import { type Connector, loadPg, type PgClient, type PgPool } from '../../postgres/driver.ts';
 import type { Engine, OnRetry } from '../contract.ts';
 import { DatabaseEngine } from '../database/engine.ts';
 import { makeFirstContact } from '../database/first-contact.ts';
 import { Connection } from './connection.ts';
 import { PostgresDatabase } from './database.ts';
-import { type Connector, loadPg, type PgClient, type PgPool } from './driver.ts';
 import { checkSchema, prepare } from './schema.ts';
 
 export interface PostgresOptions {

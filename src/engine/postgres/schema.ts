@@ -1,11 +1,11 @@
 /** Creates or upgrades the schema, and checks that a database can serve as engine. */
 
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { sqlState } from '../../postgres/driver.ts';
 import { SEARCH_PATH } from '../../postgres/facts.ts';
 import { type Schema, stepsSql, versionSql } from '../../postgres/steps.ts';
 import { compareVersion, retryWhileBusy } from '../../postgres/upgrade.ts';
 import type { Connection } from './connection.ts';
-import { sqlState } from './faults.ts';
 import { SOURCES } from './sql/gen/sources.ts';
 
 const CREATION_MS_MAX = 60_000;

@@ -2,7 +2,7 @@
 import { Client, type ClientOptions } from '../../client/client.ts';
 import { OnDemandEngine } from '../../engine/on-demand.ts';
 import { openEngine } from '../../engine/open.ts';
-import { loadPg, type PgPool } from '../../engine/postgres/driver.ts';
+import { loadPg, type PgPool } from '../../postgres/driver.ts';
 
 /** `reveal` returns a pool of `pg`, or the settings for one. The engine only copies how that pool connects. */
 export function connectOnDemand(

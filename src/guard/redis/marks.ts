@@ -215,7 +215,7 @@ export class RedisMarks {
     const wallMs = this.#verifier.clock.wall();
     const sweep = this.#forgetting?.dueSweep(wallMs);
     if (!sweep) return;
-    const words = [sweep.beforeMs, sweep.tokenMax, wallMs].map(String);
+    const words = [sweep.beforeMs, sweep.tokenMax, wallMs, SWEPT_MARKS_MAX].map(String);
     const [count] = await evaluate(this.#send, SWEEP, { keys: this.#guardKeys, words });
     if (Number(count) < SWEPT_MARKS_MAX) this.#forgetting?.finishSweep(wallMs);
   }

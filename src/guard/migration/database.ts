@@ -1,8 +1,8 @@
 /** Connections to the database that is migrated. Each must keep one backend, or ending that backend would stop nothing. */
 import type { Client } from 'pg';
 import { withoutCredentials } from '../../base/url.ts';
-import { loadPg } from '../../engine/postgres/driver.ts';
 import { type ErrorCode, errorMessage, HoldfastError } from '../../model/errors.ts';
+import { loadPg } from '../../postgres/driver.ts';
 
 export interface Database {
   readonly url: string;

@@ -1,18 +1,17 @@
 /**
- * `holdfast git-hook`: decides for git whether branches may change.
+ * Decides for git whether branches may change.
  *
- * Git runs it when it has locked the branches, and changes them only after this command has succeeded. So no other holder can
+ * Git runs the hook when it has locked the branches, and changes them only after the hook has succeeded. So no other holder can
  * act between the mark and the change.
  */
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { text } from 'node:stream/consumers';
 import { systemClock as clock } from '../../base/node/system.ts';
-import { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
-import { FileMarks } from '../../guard/marks/mark-store.ts';
-import { MarkTable } from '../../guard/marks/mark-table.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { git } from './git-guard.ts';
+import { GrantVerifier } from '../grants/grant-verifier.ts';
+import { FileMarks } from '../marks/mark-store.ts';
+import { MarkTable } from '../marks/mark-table.ts';
+import { git } from './git.ts';
 
 /** What git writes for a missing branch, and if the old value does not matter. */
 const NONE = /^0+$/;
@@ -23,14 +22,13 @@ interface Update {
   readonly after: string;
 }
 
-export async function runGitHook(): Promise<number> {
+/** `input` is what git writes to the hook. Throws if a guarded branch may not change under `grant`. */
+export async function checkUpdates(input: string, grant: string | undefined): Promise<void> {
   const directory = git('rev-parse', '--git-common-dir')!;
-  const updates = findGuarded(directory, parseUpdates(await text(process.stdin)));
-  const grant = process.env.HOLDFAST_GRANT;
+  const updates = findGuarded(directory, parseUpdates(input));
   if (grant || updates.some(({ isChange }) => isChange)) {
     await admitAll(directory, updates, grant);
   }
-  return 0;
 }
 
 interface GuardedUpdate {

@@ -1,5 +1,5 @@
-/** What the engine uses of the package `pg`. The types are structural, because it is an optional peer. */
-import { errorMessage, HoldfastError } from '../../model/errors.ts';
+/** What the engine and the guard of migrations use of the package `pg`. The types are structural, because it is an optional peer. */
+import { errorMessage, HoldfastError } from '../model/errors.ts';
 
 /** A `Pool` of `pg`. */
 export interface PgPool {
@@ -62,4 +62,11 @@ export async function loadPg(): Promise<PgModule> {
 
 function importUnbundled(name: string): Promise<unknown> {
   return import(/* webpackIgnore: true */ name);
+}
+
+/** The SQLSTATE of an error that the server reported. */
+export function sqlState(error: unknown): string | undefined {
+  const code = (error as { readonly code?: unknown } | undefined)?.code;
+  // System error codes, such as `EPIPE`, can have five letters too, but they contain no digit.
+  return typeof code === 'string' && /^(?=.*\d)[0-9A-Z]{5}$/.test(code) ? code : undefined;
 }

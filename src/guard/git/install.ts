@@ -1,5 +1,5 @@
-/** `holdfast guard git`: lets git refuse stale holders at branches, with a hook that runs `holdfast git-hook`. */
-import { spawnSync } from 'node:child_process';
+/** Lets git refuse stale holders at branches, with a hook that runs `holdfast git-hook`. */
+
 import {
   chmodSync,
   existsSync,
@@ -10,38 +10,30 @@ import {
 } from 'node:fs';
 import { isAbsolute, join } from 'node:path';
 import { makeDirectory } from '../../base/node/directories.ts';
-import { checkPlaceholders, lockOf } from '../../guard/grants/guard-options.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { checkPlaceholders, lockOf } from '../grants/guard-options.ts';
+import { git } from './git.ts';
 
 const HOOK = 'reference-transaction';
 
-/** Runs git in the present directory. Returns its output, or `undefined` if it has found nothing. Errors: `unavailable`. */
-export function git(...args: readonly string[]): string | undefined {
-  const { status, stdout, stderr, error } = spawnSync('git', args, { encoding: 'utf8' });
-  if (status === 0) return stdout.trimEnd();
-  if (status === 1) return undefined;
-  throw new HoldfastError('unavailable', `git failed: ${error?.message ?? stderr.trim()}`);
-}
-
-/** Guards the named branches of the repository, for all its worktrees. */
-export async function guardBranches(
+/**
+ * Guards branches of the repository in the present directory, for all its worktrees. `main` is the path of the command
+ * `holdfast`, which the hook runs. Returns the lock of each branch.
+ */
+export function guardBranches(
   branches: readonly string[],
-  values: { readonly lock?: string },
-): Promise<number> {
-  checkPlaceholders(values);
+  main: string,
+  options: { readonly lock?: string },
+): ReadonlyMap<string, string> {
+  checkPlaceholders(options);
   for (const branch of branches) {
     if (git('check-ref-format', `refs/heads/${branch}`) !== undefined) continue;
     throw invalidArgument(`${branch} cannot be the name of a branch`);
   }
-  installHook(findHooks());
-  for (const branch of branches) {
-    const { lock } = lockOf(values, branch);
-    git('config', `holdfast.${branch}.lock`, lock);
-    console.log(
-      `${branch} accepts commits under the lock "${lock}": holdfast run ${lock} -- git …`,
-    );
-  }
-  return 0;
+  installHook(findHooks(), main);
+  const locks = new Map(branches.map((branch) => [branch, lockOf(options, branch).lock]));
+  for (const [branch, lock] of locks) git('config', `holdfast.${branch}.lock`, lock);
+  return locks;
 }
 
 /** Returns the directory where git looks for the hooks of every worktree. */
@@ -59,7 +51,7 @@ function findHooks(): string {
 }
 
 /** An existing hook is kept under another name, and the new hook calls it first. */
-function installHook(directory: string): void {
+function installHook(directory: string, main: string): void {
   makeDirectory(directory);
   const path = join(directory, HOOK);
   const isOther = existsSync(path) && !readFileSync(path, 'utf8').includes(MARKER);
@@ -71,7 +63,7 @@ function installHook(directory: string): void {
   if (isOther) renameSync(path, first);
   // Replaces the hook atomically, because another process may commit at this moment.
   const draft = `${path}.new`;
-  writeFileSync(draft, hookScript(process.execPath, realpathSync(process.argv[1]!)));
+  writeFileSync(draft, hookScript(process.execPath, realpathSync(main)));
   chmodSync(draft, 0o755);
   renameSync(draft, path);
 }

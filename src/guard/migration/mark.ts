@@ -7,9 +7,9 @@
 import type { Client } from 'pg';
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { sqlState } from '../../engine/postgres/faults.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { GrantRecord } from '../../model/grant.ts';
+import { sqlState } from '../../postgres/driver.ts';
 import { type Schema, stepsSql, versionSql } from '../../postgres/steps.ts';
 import { compareVersion, retryWhileBusy } from '../../postgres/upgrade.ts';
 import { type Backend, type Connection, execute } from './database.ts';

@@ -1,15 +1,14 @@
 /** `holdfast migrate`: runs a migration tool under a lock, so that a paused migrator cannot run another statement. */
-import { abortable } from '../../base/abort.ts';
 import type { Grant } from '../../client/grant.ts';
+import { checkDatabase, type Database } from '../../guard/migration/database.ts';
+import { parseDatabaseUrl } from '../../guard/migration/environment.ts';
+import { guardMigration } from '../../guard/migration/guard.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { openClient, TTL_OPTION } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { CommandRunner } from '../locks/command-runner.ts';
-import { checkDatabase, type Database, withConnection } from './database.ts';
-import { environmentThroughProxy, parseDatabaseUrl } from './environment.ts';
-import { forgetBackends, takeOver } from './mark.ts';
-import { MigrationProxy } from './proxy.ts';
+import { printInBackground } from '../run/shared-output.ts';
 
 export const command = new Command('migrate')
   .description(`run a migration tool for PostgreSQL, one replica at a time
@@ -43,28 +42,22 @@ and another one takes over, the tool's connections are ended, and new ones are r
     }
   });
 
-async function migrate(database: Database, grant: Grant, runner: CommandRunner): Promise<number> {
-  const migrator = grant.toJSON();
-  if (await withConnection(database, ({ client }) => takeOver(client, migrator))) {
-    console.error(
-      'holdfast: the previous migration did not finish. If the tool now stops, undo what the last step has done outside a transaction, then follow the advice of the tool',
-    );
-  }
-  using proxy = new MigrationProxy(database, migrator);
-  const address = { port: await proxy.listen(), password: proxy.password };
-  await runner.run(grant, environmentThroughProxy(process.env, new URL(database.url), address));
-  const { exitCode = EXIT.lost } = runner;
-  if (exitCode === EXIT.lost)
-    console.error('holdfast: the migration was ended, because its lock was lost');
-  if (exitCode !== 0) return exitCode;
-  if (!proxy.wasUsed) {
-    throw invalidArgument(
-      'the tool has not connected through the proxy, so it was not fenced: let it read the URL from the environment',
-    );
-  }
-  await abortable(proxy.finish(), runner.stopping);
-  await withConnection(database, ({ client }) => forgetBackends(client, migrator));
-  return 0;
+function migrate(database: Database, grant: Grant, runner: CommandRunner): Promise<number> {
+  return guardMigration(database, grant.toJSON(), {
+    signal: runner.stopping,
+    async run(changes) {
+      await runner.run(grant, changes);
+      const { exitCode = EXIT.lost } = runner;
+      if (exitCode === EXIT.lost)
+        console.error('holdfast: the migration was ended, because its lock was lost');
+      return exitCode;
+    },
+    onUnfinished: () =>
+      console.error(
+        'holdfast: the previous migration did not finish. If the tool now stops, undo what the last step has done outside a transaction, then follow the advice of the tool',
+      ),
+    onRefused: ({ message }) => printInBackground(`holdfast: ${message}`),
+  });
 }
 
 function urlIn(variable: string): string {

@@ -7,7 +7,6 @@ import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { printInBackground } from '../run/shared-output.ts';
 import {
   type Connection,
   type Database,
@@ -23,15 +22,17 @@ export class MigrationProxy implements Disposable {
   readonly password: string = randomBytes(16).toString('hex');
   readonly #database: Database;
   readonly #migrator: Migrator;
+  readonly #onRefused: ((error: HoldfastError) => void) | undefined;
   readonly #server = createServer({ noDelay: true }, (socket) => void this.#accept(socket));
   readonly #sockets = new Set<Socket>();
   /** Each promise resolves when the database has closed the connection. */
   readonly #connections = new Map<Connection, Promise<void>>();
   #wasUsed = false;
 
-  constructor(database: Database, migrator: Migrator) {
+  constructor(database: Database, migrator: Migrator, onRefused?: (error: HoldfastError) => void) {
     this.#database = database;
     this.#migrator = migrator;
+    this.#onRefused = onRefused;
   }
 
   /** Returns the port. */
@@ -77,8 +78,7 @@ export class MigrationProxy implements Disposable {
       else throw invalidArgument('wrong password: read the whole URL from the environment');
       socket.end();
     } catch (error) {
-      // Some tools fail without showing why.
-      if (HoldfastError.is(error)) printInBackground(`holdfast: ${error.message}`);
+      if (HoldfastError.is(error)) this.#onRefused?.(error);
       socket.end(refusal(errorMessage(error)));
     }
   }

@@ -1,0 +1,42 @@
+-- Raises all marks or none, and then runs the commands. KEYS: `call.marks` marks, the guard's two keys if
+-- `call.hasGuardKeys`, and the user's. ARGV: `call` as JSON, and each command as its length and words.
+
+-- `ANSWER` of `scripts.ts` explains these.
+local REFUSED, ADMITTED, OTHER_AUTHORITY, REPEATED, COMMAND_FAILED = 0, 1, 2, 3, 4
+
+local runs = call.run and withRun(redis.call('HGET', KEYS[1], call.run.field), call.run)
+if call.run and call.run.number and not runs then return {REPEATED} end
+local guard, uses = KEYS[call.marks + 1], KEYS[call.marks + 2]
+local authority, floor
+if call.hasGuardKeys then authority, floor = unpack(redis.call('HMGET', guard, 'authority', 'floor')) end
+if authority and call.authority and authority ~= call.authority then return {OTHER_AUTHORITY, authority} end
+local marks = {}
+for i = 1, call.marks do
+  marks[i] = readMark(KEYS[i], floor)
+  if isRefused(marks[i]) then return {REFUSED, i, cjson.encode(marks[i])} end
+end
+-- A full Redis refuses only the first write of a script, so the writes that add data come before PERSIST.
+if runs then storeRuns(call.run.field, runs) end
+for i = 1, call.marks do raise(KEYS[i], marks[i]) end
+if call.hasGuardKeys and call.authority and not authority then redis.call('HSET', guard, 'authority', call.authority) end
+for i = 1, call.marks do
+  if call.refreshMs and tonumber(redis.call('ZSCORE', uses, KEYS[i]) or 0) + call.refreshMs < tonumber(call.atMs) then
+    redis.call('ZADD', uses, call.atMs, KEYS[i])
+  elseif call.hasGuardKeys and not call.refreshMs then
+    -- Otherwise another guard, with forgetAfter, would forget a mark that this one still uses.
+    redis.call('ZREM', uses, KEYS[i])
+  end
+  -- A script that cleans up may have set an expiry on all keys.
+  redis.call('PERSIST', KEYS[i])
+end
+if authority or floor then redis.call('PERSIST', guard) end
+local answers, at = {ADMITTED}, 2
+while at <= #ARGV do
+  local count = tonumber(ARGV[at])
+  local command = {unpack(ARGV, at + 1, at + count)}
+  local answer = call.keyPrefix and prefixKeys(command) or redis.pcall(unpack(command))
+  if type(answer) == 'table' and answer.err then return {COMMAND_FAILED, #answers, answer.err} end
+  answers[#answers + 1] = answer
+  at = at + count + 1
+end
+return answers
