@@ -18,6 +18,7 @@ const ENTRY_POINTS: Readonly<Record<string, string>> = {
   './http': 'HTTP handlers to mount in your own server',
   './witness': 'Grants that several witnesses sign',
   './offline': 'Coordination for machines that are often offline',
+  './engine': 'The contract of an engine, to write your own',
   './testing': 'An engine in memory, faults and clocks for your tests',
   './etcd': 'The engine for etcd, and its options',
   './copy': 'Copies the data of one engine to another',

@@ -48,6 +48,7 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
     'engine/directory',
     'engine/postgres',
     'engine/redis',
+    'postgres',
     'engine/etcd',
   ],
 
@@ -57,13 +58,19 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   'index.ts': [...CLIENT, 'engine/open.ts'],
   guard: [...COMMON, 'client/schedule', 'postgres', 'guard/postgres/own-client.ts'],
   // Loaded only by a guard that has got no client.
-  'guard/postgres/own-client.ts': [...CLIENT, 'engine', 'engine/open.ts', 'engine/postgres'],
+  'guard/postgres/own-client.ts': [
+    ...CLIENT,
+    'engine',
+    'engine/open.ts',
+    'engine/postgres',
+    'postgres',
+  ],
   witness: [...CLIENT, 'engine/pages.ts', 'engine/open.ts', 'guard'],
   integrations: [...CLIENT, 'guard', 'cli/run'],
   http: CLIENT,
   'integrations/redlock': [...CLIENT, 'engine/redis'],
   'integrations/kubernetes': [...CLIENT, 'engine'],
-  testing: ENGINE,
+  testing: [...ENGINE, 'engine/local'],
 
   storage: COMMON,
   'kv/model': ['base', 'model'],

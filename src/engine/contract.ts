@@ -133,7 +133,7 @@ export interface SessionRequest {
   readonly namespace: string;
 }
 
-interface Origin {
+export interface Origin {
   /** The name that guards pin. Copies and backups keep it. Absent if the user may not read it. */
   readonly authority?: string | undefined;
   /** Changes after a loss of data. Histories have no order. */
@@ -257,7 +257,7 @@ export type Notice = {
 /** Exactly these distinct names or keys, in this order. Or a page of those with a prefix, which continues beyond `after`. */
 export type Query = ExactQuery | PrefixQuery;
 
-interface ExactQuery {
+export interface ExactQuery {
   readonly exactly: readonly string[];
   /** If false, an engine may leave out the waiters of the queues, which can be thousands. */
   readonly needsWaiters?: boolean;

@@ -4,6 +4,7 @@
  *
  * The control is a list of engines with one known bug each, all of which the suite must find.
  */
+
 import { randomUUID } from 'node:crypto';
 import { createClient } from 'redis';
 import type { Context, Experiment } from '../../scripts/experiment.ts';
@@ -12,6 +13,9 @@ import { withoutCredentials } from '../../src/base/url.ts';
 import { etcdEngine } from '../../src/engine/etcd/engine.ts';
 import { type EngineTarget, openEngine } from '../../src/engine/open.ts';
 import { openMemoryKv } from '../../src/kv/memory/kv.ts';
+import { checkConcurrentHistories } from '../../src/testing/engine/concurrent.ts';
+import type { OpenEngineFixture } from '../../src/testing/engine/fixture.ts';
+import { compareWithMachine, FAULTS } from '../../src/testing/engine/histories.ts';
 import {
   arriveLate,
   dropAnswer,
@@ -20,9 +24,7 @@ import {
   repeatLate,
 } from '../../src/testing/verdicts.ts';
 import { BROKEN_ENGINES, findBlindParts } from '../suites/conformance/broken-engines.ts';
-import { checkConcurrentHistories } from '../suites/conformance/concurrent.ts';
-import { type OpenFixture, openMemory } from '../suites/conformance/fixture.ts';
-import { compareWithMachine, FAULTS } from '../suites/conformance/histories.ts';
+import { openMemory } from '../suites/conformance/memory.ts';
 import { faultyKv } from '../suites/kv/faults.ts';
 import type { Rule } from '../suites/kv/verdicts.ts';
 import { chooseEngines, ENGINE_PACKAGES, REDIS_PACKAGES, withEngine } from './support/engines.ts';
@@ -35,7 +37,7 @@ export const experiment: Experiment = {
     const histories = Number(options.histories ?? (long ? 2_000 : 100));
     const results: Record<string, number> = {};
     let failures = 0;
-    const check = async (name: string, open: OpenFixture): Promise<void> => {
+    const check = async (name: string, open: OpenEngineFixture): Promise<void> => {
       try {
         const counts = await compareWithMachine({ open, histories, seed, parallel: 8 });
         log(`${name}: ${JSON.stringify(counts)}`);
@@ -80,7 +82,7 @@ export const experiment: Experiment = {
   },
 };
 
-async function openShared({ cleanup }: Context, target: EngineTarget): Promise<OpenFixture> {
+async function openShared({ cleanup }: Context, target: EngineTarget): Promise<OpenEngineFixture> {
   const [engine, other] = [await openEngine(target), await openEngine(target)];
   // Engines do not keep the process running.
   const timer = setInterval(() => {}, 1_000);
@@ -100,7 +102,7 @@ async function openShared({ cleanup }: Context, target: EngineTarget): Promise<O
 }
 
 /** The adapter runs in the client, so its messages are those to etcd. */
-function openOverFaultyKv(seed: number, faults: { count: number }): OpenFixture {
+function openOverFaultyKv(seed: number, faults: { count: number }): OpenEngineFixture {
   const random = seededRandom(seed);
   const rule: Rule = () => {
     if (!random.chance(0.05)) return undefined;

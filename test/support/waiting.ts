@@ -1,40 +1,10 @@
-/**
- * Helpers that wait for a condition in tests. Real time only limits the wait, and never decides
- * whether a result is correct. A hang becomes a failure with a description.
- */
+/** Helpers that wait in tests. */
 import { sleep } from '../../src/base/clock.ts';
 import { systemClock } from '../../src/base/node/system.ts';
 
-export const PATIENCE_MS = 15_000;
+export { eventually, PATIENCE_MS, within } from '../../src/testing/waiting.ts';
 
 /** Lets all pending callbacks run, due timers and I/O included. */
 export function turn(): Promise<void> {
   return sleep(systemClock, 0);
-}
-
-/** Resolves when `condition` is true. Checks it again after each turn of the event loop. */
-export async function eventually(
-  condition: () => boolean | Promise<boolean>,
-  what: string,
-  patienceMs: number = PATIENCE_MS,
-): Promise<void> {
-  const giveUpAt = systemClock.now() + patienceMs;
-  for (let attempts = 0; !(await condition()); attempts++) {
-    if (systemClock.now() > giveUpAt) throw new Error(`waited ${patienceMs} ms for ${what}`);
-    await sleep(systemClock, attempts < 20 ? 0 : 10);
-  }
-}
-
-/** Settles like `work`, or fails after `patienceMs`. */
-export function within<T>(
-  work: Promise<T>,
-  what: string,
-  patienceMs: number = PATIENCE_MS,
-): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const cancel = systemClock.wakeAt(systemClock.now() + patienceMs, () =>
-      reject(new Error(`waited ${patienceMs} ms for ${what}`)),
-    );
-    work.then(resolve, reject).finally(cancel);
-  });
 }

@@ -1,10 +1,10 @@
 /** The conformance suite on the adapter: over a store in memory, a Holdfast server, and a real etcd. */
+
+import type { EngineFixture, OpenEngineFixture } from 'holdfast/testing';
+import { engineSuite, ManualClock } from 'holdfast/testing';
 import { afterAll, beforeAll, describe, it } from 'vitest';
-import type { Fixture, OpenFixture } from '../../../test/suites/conformance/fixture.ts';
-import { runConformance } from '../../../test/suites/conformance/run.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../../test/support/servers/etcd.ts';
-import { ManualClock } from '../../base/clock.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { serve } from '../../server/serve.ts';
 import { MaintenanceService } from '../../wire/messages/methods.ts';
@@ -14,7 +14,7 @@ import { open } from './open.ts';
 
 let fixtures = 0;
 
-function inMemory(skipsNestedPermissions: boolean): OpenFixture {
+function inMemory(skipsNestedPermissions: boolean): OpenEngineFixture {
   return async () => {
     const clock = new ManualClock();
     const store = await openMemoryKv({ clock });
@@ -36,7 +36,7 @@ function inMemory(skipsNestedPermissions: boolean): OpenFixture {
   };
 }
 
-async function connectTo(port: number, stop?: () => Promise<void>): Promise<Fixture> {
+async function connectTo(port: number, stop?: () => Promise<void>): Promise<EngineFixture> {
   const url = `etcd://127.0.0.1:${port}`;
   const [engine, other] = await Promise.all([open(url), open(url)]);
   const fill = async (): Promise<void> => {
@@ -49,20 +49,23 @@ async function connectTo(port: number, stop?: () => Promise<void>): Promise<Fixt
   return { engine, other, namespace: `case-${++fixtures}/`, ttlMs: 2_000, fill, dispose };
 }
 
-async function onServer(): Promise<Fixture> {
+async function onServer(): Promise<EngineFixture> {
   const kv = await openMemoryKv();
   const server = await serve({ engine: kv, listen: { port: 0 } });
   return await connectTo(server.port, () => server.close().then(() => kv.close()));
 }
 
-runConformance({ describe, it }, { name: 'the adapter in memory', open: inMemory(false) });
-runConformance(
-  { describe, it },
-  { name: 'the adapter of a restricted user', open: inMemory(true) },
-);
+describe('the adapter in memory keeps the engine contract', () => {
+  for (const { name, run } of engineSuite({ open: inMemory(false) })) it(name, run);
+});
+describe('the adapter of a restricted user keeps the engine contract', () => {
+  for (const { name, run } of engineSuite({ open: inMemory(true) })) it(name, run);
+});
 
 describe.concurrent('over the network', () => {
-  runConformance({ describe, it }, { name: 'a Holdfast server', open: onServer, histories: 5 });
+  describe('a Holdfast server keeps the engine contract', () => {
+    for (const { name, run } of engineSuite({ open: onServer, histories: 5 })) it(name, run);
+  });
 });
 
 describe.skipIf(!installed('etcd')).concurrent('with a real etcd', () => {
@@ -71,10 +74,12 @@ describe.skipIf(!installed('etcd')).concurrent('with a real etcd', () => {
     shared = await startEtcd();
   });
   afterAll(() => shared?.stop());
-  const onEtcd: OpenFixture = async ({ isAlone }) => {
+  const onEtcd: OpenEngineFixture = async ({ isAlone }) => {
     if (!isAlone) return await connectTo(shared.port);
     const own = await startEtcd();
     return await connectTo(own.port, () => own.stop());
   };
-  runConformance({ describe, it }, { name: 'etcd', open: onEtcd, histories: 5 });
+  describe('etcd keeps the engine contract', () => {
+    for (const { name, run } of engineSuite({ open: onEtcd, histories: 5 })) it(name, run);
+  });
 });

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest';
-import { withStore } from '../../../test/suites/conformance/test-store.ts';
 import { utf8 } from '../../base/bytes.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { leaseHex } from '../../kv/model/lease.ts';
 import { prefixRange } from '../../kv/model/range.ts';
 import { tokenAt } from '../../model/token.ts';
+import { withStore } from '../../testing/engine/test-store.ts';
 import { etcdEngine } from './engine.ts';
 
 async function setUp() {

@@ -1,6 +1,6 @@
 import { afterAll, describe, it } from 'vitest';
-import { runConformance } from '../../../test/suites/conformance/run.ts';
 import { hasPostgres, ROUTES, usePostgres } from '../../../test/support/postgres-engine.ts';
+import { engineSuite } from '../../testing/engine/suite.ts';
 import type { Engine } from '../contract.ts';
 import { open } from './open.ts';
 
@@ -32,24 +32,23 @@ describe.skipIf(!hasPostgres)('on a real server', () => {
     };
     let shared: ReturnType<typeof openTwo> | undefined;
     afterAll(async () => close(await shared));
-    runConformance(
-      { describe, it },
-      {
-        name: `PostgreSQL, ${route},`,
-        async open({ isAlone }) {
-          const name = `case_${++fixtures}`;
-          shared ??= openTwo(route);
-          const [engine, other] = await (isAlone ? openTwo(name) : shared);
-          return {
-            engine,
-            other,
-            namespace: `${name}/`,
-            ttlMs: 1_000,
-            fill: () => sql(fillSql(name)),
-            dispose: () => close(isAlone ? [engine, other] : []),
-          };
-        },
+    const suite = engineSuite({
+      async open({ isAlone }) {
+        const name = `case_${++fixtures}`;
+        shared ??= openTwo(route);
+        const [engine, other] = await (isAlone ? openTwo(name) : shared);
+        return {
+          engine,
+          other,
+          namespace: `${name}/`,
+          ttlMs: 1_000,
+          fill: () => sql(fillSql(name)),
+          dispose: () => close(isAlone ? [engine, other] : []),
+        };
       },
-    );
+    });
+    describe(`PostgreSQL, ${route}, keeps the engine contract`, () => {
+      for (const { name, run } of suite) it(name, run);
+    });
   }
 });

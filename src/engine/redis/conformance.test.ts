@@ -2,7 +2,6 @@ import { randomUUID } from 'node:crypto';
 import { Cluster, Redis as IoRedis } from 'ioredis';
 import { createClient } from 'redis';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { runConformance } from '../../../test/suites/conformance/run.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import {
   countPaths,
@@ -11,6 +10,7 @@ import {
   startRedisCluster,
 } from '../../../test/support/servers/redis.ts';
 import { systemClock } from '../../base/node/system.ts';
+import { engineSuite } from '../../testing/engine/suite.ts';
 import type { Engine } from '../contract.ts';
 import { DatabaseEngine } from '../database/engine.ts';
 import { RedisDatabase } from './database.ts';
@@ -49,13 +49,6 @@ const SETUPS = [
     client: (url: string) => new Cluster([url], LAZY),
   },
 ] as const;
-
-type Body = () => Promise<void>;
-/** A server is full for all its prefixes, so those cases run alone. */
-const mostlyConcurrent = Object.assign(
-  (name: string, body: Body) => (name.startsWith('a full store') ? it : it.concurrent)(name, body),
-  { skip: it.skip },
-);
 
 const close = (engines: readonly Engine[]) => Promise.all(engines.map((engine) => engine.close()));
 
@@ -111,26 +104,27 @@ for (const { name, program, isCluster, hasShortPath, client } of SETUPS) {
       await close(shared);
       await Promise.all(nodes.map((node) => node.stop()));
     });
-    runConformance(
-      { describe, it: mostlyConcurrent },
-      {
-        name,
-        async open({ isAlone }) {
-          const prefix = `case-${++fixtures}`;
-          const engines = isAlone ? await openTwo(prefix) : shared;
-          return {
-            engine: engines[0]!,
-            other: engines[1],
-            namespace: `${prefix}/`,
-            ttlMs: 1_000,
-            fill: () => limitMemory(1),
-            async dispose() {
-              if (isAlone) await Promise.all([close(engines), limitMemory(0)]);
-            },
-          };
-        },
+    const suite = engineSuite({
+      async open({ isAlone }) {
+        const prefix = `case-${++fixtures}`;
+        const engines = isAlone ? await openTwo(prefix) : shared;
+        return {
+          engine: engines[0]!,
+          other: engines[1],
+          namespace: `${prefix}/`,
+          ttlMs: 1_000,
+          fill: () => limitMemory(1),
+          async dispose() {
+            if (isAlone) await Promise.all([close(engines), limitMemory(0)]);
+          },
+        };
       },
-    );
+    });
+    describe(`${name} keeps the engine contract`, () => {
+      // A server is full for all its prefixes, so those cases run alone.
+      for (const { name, run } of suite)
+        (name.startsWith('a full store') ? it : it.concurrent)(name, run);
+    });
     it(`${name}: the suite has taken the paths that it was meant to`, async ({ annotate }) => {
       const { short, general } = await countPaths(...nodes);
       await annotate(`${short} short calls, ${general} general calls`);

@@ -1,11 +1,13 @@
 /** The controls of the conformance suite: engines with one known bug each. */
+
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Engine, Operation, RecordUpdate } from '../../../src/engine/contract.ts';
+import { checkConcurrentHistories } from '../../../src/testing/engine/concurrent.ts';
+import type { OpenEngineFixture } from '../../../src/testing/engine/fixture.ts';
+import { compareWithMachine } from '../../../src/testing/engine/histories.ts';
+import { namedCases } from '../../../src/testing/engine/suite.ts';
 import { changeOperations, changeResults, ignoreNumbers, override } from '../overrides.ts';
-import { checkConcurrentHistories } from './concurrent.ts';
-import { type OpenFixture, openMemory } from './fixture.ts';
-import { compareWithMachine } from './histories.ts';
-import { CASES } from './run.ts';
+import { openMemory } from './memory.ts';
 
 type Part = 'cases' | 'histories' | 'concurrent';
 type Plant = (engine: Engine) => Engine;
@@ -18,16 +20,17 @@ export interface BrokenEngine {
 }
 
 const PARTS = {
-  async cases(open: OpenFixture): Promise<void> {
-    for (const { run } of CASES) await run(open);
+  async cases(open: OpenEngineFixture): Promise<void> {
+    for (const { run } of namedCases(open)) await run();
   },
-  histories: (open: OpenFixture) => compareWithMachine({ open, seed: 1, histories: 300 }),
-  concurrent: (open: OpenFixture) => checkConcurrentHistories({ open, seed: 1, histories: 300 }),
+  histories: (open: OpenEngineFixture) => compareWithMachine({ open, seed: 1, histories: 300 }),
+  concurrent: (open: OpenEngineFixture) =>
+    checkConcurrentHistories({ open, seed: 1, histories: 300 }),
 };
 
 /** Returns the parts of the suite that should find the bug, and do not. */
 export async function findBlindParts({ plant, parts }: BrokenEngine): Promise<Part[]> {
-  const open: OpenFixture = async () => {
+  const open: OpenEngineFixture = async () => {
     const fixture = await openMemory();
     return { ...fixture, engine: plant(fixture.engine), patienceMs: 300 };
   };

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { ManualClock } from '../../../src/base/clock.ts';
 import { DirectoryEngine } from '../../../src/engine/directory/engine.ts';
-import type { Fixture } from './fixture.ts';
+import type { EngineFixture } from '../../../src/testing/engine/fixture.ts';
 
 const QUOTA_BYTES = 2 ** 24;
 
@@ -12,7 +12,7 @@ const QUOTA_BYTES = 2 ** 24;
 export async function openDirectory(
   role: 'owner' | 'guest',
   clock?: ManualClock,
-): Promise<Fixture> {
+): Promise<EngineFixture> {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-conformance-'));
   const open = () => DirectoryEngine.open(path, { clock, quotaBytes: QUOTA_BYTES });
   const [owner, guest] = [await open(), await open()];

@@ -2,7 +2,7 @@
  * A model of an engine's keys as registers, for the linearizability checker. Its operations are
  * read, write, delete, and write if the key has a given revision. Each key is checked separately.
  */
-import type { SequentialModel } from '../linearizable.ts';
+import type { SequentialModel } from '../../../src/testing/engine/linearizable.ts';
 
 export type RegisterInput = { readonly key: string } & (
   | { readonly kind: 'read' | 'delete' }

@@ -1,8 +1,8 @@
 /** Conformance cases for records, and for the queries and streams that read a store. */
 import assert from 'node:assert/strict';
-import type { Page, Query, RecordUpdate, StoredRecord } from '../../../src/engine/contract.ts';
-import { within } from '../../support/waiting.ts';
-import { asJson, type Cases, put, type TestStore, write } from './test-store.ts';
+import type { Page, Query, RecordUpdate, StoredRecord } from '../../../engine/contract.ts';
+import { within } from '../../waiting.ts';
+import { asJson, type Cases, put, type TestStore, write } from '../test-store.ts';
 
 /** In the order of their UTF-8 bytes, which is neither that of JavaScript nor that of a language. */
 const SORTED = ['%', 'B', '\\', '_', 'a', 'a b', 'a-b', 'a/b', 'a0', 'é', '\uffff', '😀'];

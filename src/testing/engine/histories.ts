@@ -5,11 +5,11 @@
 import assert from 'node:assert/strict';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
-import { type Random, seededRandom } from '../../../src/base/random.ts';
-import type { Batch, Result } from '../../../src/engine/contract.ts';
-import type { OpenFixture } from './fixture.ts';
+import { type Random, seededRandom } from '../../base/random.ts';
+import type { Batch, Result } from '../../engine/contract.ts';
+import { replay } from './cases/records.ts';
+import type { OpenEngineFixture } from './fixture.ts';
 import { describeClaims, Model } from './model.ts';
-import { replay } from './records.ts';
 import {
   expectLost,
   retry,
@@ -21,7 +21,7 @@ import {
 import { Workload } from './workload.ts';
 
 export interface HistoryOptions {
-  readonly open: OpenFixture;
+  readonly open: OpenEngineFixture;
   readonly histories: number;
   /** Of the first history. The error of a history names its own. */
   readonly seed: number;

@@ -1,8 +1,8 @@
 /** Conformance cases for a new history, and for what the sessions of an older one may still do. */
 import assert from 'node:assert/strict';
-import type { Status } from '../../../src/engine/contract.ts';
+import type { Status } from '../../../engine/contract.ts';
+import { type Cases, expectLost, put, retry, type TestStore, write } from '../test-store.ts';
 import { replay } from './records.ts';
-import { type Cases, expectLost, put, retry, type TestStore, write } from './test-store.ts';
 
 async function begin({ other }: TestStore): Promise<Status> {
   return await other.beginHistory({ after: (await other.status()).history, above: 1 });

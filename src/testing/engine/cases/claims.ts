@@ -1,6 +1,8 @@
 /** Conformance cases for queues, their modes, and the operations on claims. */
+
 import assert from 'node:assert/strict';
-import { type Cases, IDENTITY, tokensOf, write } from './test-store.ts';
+import { systemClock } from '../../../base/node/system.ts';
+import { type Cases, IDENTITY, tokensOf, write } from '../test-store.ts';
 
 const SHARED = { mode: 'shared' } as const;
 const TRY = { wait: false };
@@ -224,7 +226,7 @@ export const CLAIMS: Cases = {
       [holders[0]?.session, holders[0]?.mode, waiters[0]?.mode],
       [session.id, 'shared', { permits: 3 }],
     );
-    const wallMs = store.fixture.clock?.wall() ?? Date.now();
+    const wallMs = (store.fixture.clock ?? systemClock).wall();
     assert(Math.abs(sinceMs - wallMs) < 60_000 && heldSinceMs >= sinceMs);
     assert(ttlLeftMs > session.opened.ttlMs / 2 && ttlLeftMs <= session.opened.ttlMs);
     assert.equal(waiters[0]?.heldSinceMs, undefined);

@@ -1,6 +1,8 @@
 /** Conformance cases for sessions and their numbered batches. */
+
 import assert from 'node:assert/strict';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import { systemClock } from '../../../base/node/system.ts';
+import { HoldfastError } from '../../../model/errors.ts';
 import {
   type Cases,
   expectLost,
@@ -9,7 +11,7 @@ import {
   typesOf,
   withoutNotices,
   write,
-} from './test-store.ts';
+} from '../test-store.ts';
 
 export const SESSIONS: Cases = {
   async 'a session has a new id, at least its TTL, and the origin of the engine'(store) {
@@ -65,7 +67,7 @@ export const SESSIONS: Cases = {
   },
 
   async 'a waiter gets the name after the TTL of its holder, and not before'(store) {
-    const clock = store.fixture.clock ?? performance;
+    const clock = store.fixture.clock ?? systemClock;
     const session = await store.session(store.fixture.ttlMs);
     await session.claim(store.a);
     const waiter = await store.claim(store.a);

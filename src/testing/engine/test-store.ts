@@ -1,6 +1,8 @@
 /** A store under test, with short forms of its requests. It behaves as the contract asks of a client. */
+
 import assert from 'node:assert/strict';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
+import { systemClock } from '../../base/node/system.ts';
 import {
   type Batch,
   type ClaimId,
@@ -16,10 +18,10 @@ import {
   type Result,
   type StoredRecord,
   type WriteOperation,
-} from '../../../src/engine/contract.ts';
-import type { Token } from '../../../src/model/token.ts';
-import { eventually } from '../../support/waiting.ts';
-import type { Fixture } from './fixture.ts';
+} from '../../engine/contract.ts';
+import type { Token } from '../../model/token.ts';
+import { eventually } from '../waiting.ts';
+import type { EngineFixture } from './fixture.ts';
 
 /** By their names, which state a rule of the contract. */
 export type Cases = Readonly<Record<string, (store: TestStore) => Promise<void>>>;
@@ -45,7 +47,7 @@ const LONG_TTL_MS = 600_000;
 const ATTEMPTS_MAX = 100;
 
 export async function withStore<T>(
-  fixture: Fixture,
+  fixture: EngineFixture,
   work: (store: TestStore) => Promise<T>,
 ): Promise<T> {
   const store = new TestStore(fixture);
@@ -57,7 +59,7 @@ export async function withStore<T>(
 }
 
 export class TestStore {
-  readonly fixture: Fixture;
+  readonly fixture: EngineFixture;
   readonly engine: Engine;
   readonly other: Engine;
   /** Three names or keys, in ascending order. */
@@ -67,7 +69,7 @@ export class TestStore {
   readonly #sessions: TestSession[] = [];
   readonly #disposed = new AbortController();
 
-  constructor(fixture: Fixture) {
+  constructor(fixture: EngineFixture) {
     this.fixture = fixture;
     this.engine = fixture.engine;
     this.other = fixture.other ?? fixture.engine;
@@ -294,7 +296,7 @@ export class TestSession {
   }
 
   #note(notices: readonly Notice[]): void {
-    for (const notice of notices) this.notices.push({ ...notice, atMs: performance.now() });
+    for (const notice of notices) this.notices.push({ ...notice, atMs: systemClock.now() });
   }
 }
 

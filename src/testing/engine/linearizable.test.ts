@@ -1,6 +1,10 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { type RegisterInput, type RegisterOutput, registerModel } from './kv/register-model.ts';
+import {
+  type RegisterInput,
+  type RegisterOutput,
+  registerModel,
+} from '../../../test/suites/kv/register-model.ts';
 import { checkLinearizable, type Operation, type SequentialModel } from './linearizable.ts';
 
 type Input = { readonly kind: 'read' } | { readonly kind: 'write'; readonly value: number };

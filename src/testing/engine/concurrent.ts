@@ -1,9 +1,11 @@
 /** Lets several sessions work at once, and searches for an order in which the machine gives the same answers. */
+
 import assert, { AssertionError } from 'node:assert/strict';
-import type { Random } from '../../../src/base/random.ts';
-import type { Engine } from '../../../src/engine/contract.ts';
-import { checkLinearizable, type Operation, type SequentialModel } from '../linearizable.ts';
+import { systemClock } from '../../base/node/system.ts';
+import type { Random } from '../../base/random.ts';
+import type { Engine } from '../../engine/contract.ts';
 import { forEachHistory, type HistoryOptions } from './histories.ts';
+import { checkLinearizable, type Operation, type SequentialModel } from './linearizable.ts';
 import { Model } from './model.ts';
 import { retry, type TestSession, type TestStore } from './test-store.ts';
 import { Workload } from './workload.ts';
@@ -110,7 +112,7 @@ async function readRecords(engine: Engine, exactly: readonly string[]): Promise<
 async function timed<T>(
   call: () => Promise<T>,
 ): Promise<{ callMs: number; output: T; returnMs: number }> {
-  return { callMs: performance.now(), output: await call(), returnMs: performance.now() };
+  return { callMs: systemClock.now(), output: await call(), returnMs: systemClock.now() };
 }
 
 /** The machine cannot undo a step, so a state is the list of the steps that lead to it. */

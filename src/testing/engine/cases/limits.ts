@@ -1,9 +1,9 @@
 /** Conformance cases for the largest requests that every engine must accept, and for a store without room. */
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { LIMITS } from '../../../src/engine/contract.ts';
+import { LIMITS } from '../../../engine/contract.ts';
+import { type Cases, put, type TestStore, typesOf, write } from '../test-store.ts';
 import { replay } from './records.ts';
-import { type Cases, put, type TestStore, typesOf, write } from './test-store.ts';
 
 /** Random, because a database compresses what it indexes. */
 function longestNames(store: TestStore, count: number): string[] {
@@ -75,7 +75,7 @@ export const LARGEST: Cases = {
 };
 
 function fill({ fixture }: TestStore): unknown {
-  assert(fixture.fill, 'the fixture cannot fill its store: skip this group with a reason');
+  assert(fixture.fill, 'give the fixture a `fill`, or leave out the cases of "a full store"');
   return fixture.fill();
 }
 

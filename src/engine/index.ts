@@ -1,0 +1,38 @@
+/** `holdfast/engine`: the contract of an engine, and helpers to implement it. `engineSuite` of `holdfast/testing` checks it. */
+export { compareText } from '../base/text.ts';
+export {
+  type Batch,
+  type Change,
+  type Claim,
+  type ClaimId,
+  type ClaimOperation,
+  type Engine,
+  type EngineLocation,
+  type ExactQuery,
+  type HistoryRequest,
+  type Hold,
+  type Identity,
+  isTransient,
+  LIMITS,
+  type Mode,
+  type Notice,
+  type OnRetry,
+  type OpenedSession,
+  type Operation,
+  type Origin,
+  type Page,
+  type PrefixQuery,
+  type Properties,
+  type Query,
+  type Queue,
+  type RecordUpdate,
+  type Result,
+  type SessionId,
+  type SessionRequest,
+  type Status,
+  type StoredRecord,
+  sessionEnded,
+  type WriteOperation,
+} from './contract.ts';
+export { Mailbox } from './mailbox.ts';
+export { readPages } from './pages.ts';

@@ -1,0 +1,6 @@
+/** One test of a shipped suite, for any test runner: `for (const { name, run } of suite) test(name, run)`. */
+export interface SuiteCase {
+  readonly name: string;
+  /** Rejects if the test fails. */
+  readonly run: () => Promise<void>;
+}
