@@ -136,7 +136,7 @@ class JobRecords {
 
   async fence(presented: PresentedGrant, entry: EnterOptions): Promise<readonly LockGrant[]> {
     checkOptions(entry, { lock: 'string', wait: true, signal: true });
-    const grants = await this.#verifier.verifyAny(presented, entry.lock);
+    const grants = await this.#verifier.verify(presented, { lock: entry.lock });
     await this.#table.update((table) => {
       if (entry.signal?.aborted) throw abortError(entry.signal, 'rejected');
       for (const grant of grants) this.#raise(table, grant);
@@ -168,7 +168,7 @@ class JobRecords {
   }
 
   #raise(table: TableAccess, grant: LockGrant): void {
-    const use = { access: 'admit', atMs: this.#verifier.clock.wall() } as const;
+    const use = { access: 'fence', atMs: this.#verifier.clock.wall() } as const;
     const { admitted, mark } = this.#marks.raiseIn(table, grant, use);
     if (!admitted) throw this.#verifier.reportRefused(grant, mark);
   }

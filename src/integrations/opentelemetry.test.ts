@@ -280,7 +280,7 @@ test('a guard makes a span of each check, with the mark that refused', async () 
 
 test('a guard that finds the lock in the grant makes a span for each lock', async () => {
   const verifier = new GrantVerifier('postgres', { tracer });
-  const [first, second] = await verifier.verifyAny({ lock: ['b', 'a'], token: 5 });
+  const [first, second] = await verifier.verify({ lock: ['b', 'a'], token: 5 });
   verifier.reportAdmitted(first!);
   verifier.reportRefused(second!, { token: 9 });
   const found = spans.named('holdfast.guard.check').map(({ attributes }) => attributes);

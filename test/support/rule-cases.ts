@@ -4,7 +4,6 @@ import type { GrantData } from '../../src/model/grant.ts';
 import { TOKEN_MAX } from '../../src/model/token.ts';
 
 export interface RuleStep {
-  /** `admit` is the fence of a writer. */
   readonly access: Access;
   readonly token: number;
   readonly generation?: number;
@@ -40,7 +39,7 @@ const step =
 const [write, useOnce, fence, read] = [
   step('reusable'),
   step('single-use'),
-  step('admit'),
+  step('fence'),
   step('read'),
 ];
 const stale = (refused: RuleStep): RuleStep => ({ ...refused, expected: 'stale' });

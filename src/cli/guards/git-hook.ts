@@ -101,7 +101,7 @@ async function admit(
 ): Promise<void> {
   if (!grant) throw withoutGrant(branch, lock);
   const verifier = new GrantVerifier('git', { lock });
-  const verified = await verifier.verify(grant, branch);
+  const [verified] = await verifier.verify(grant, { resource: branch });
   const { admitted, mark } = await marks.raise(verified, 'reusable', clock.wall());
   if (!admitted) throw staleError(branch, verifier.reportRefused(verified, mark));
 }

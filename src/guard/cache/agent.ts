@@ -146,7 +146,10 @@ export class CacheAgent {
     checkOptions(options, { floor: true });
     const { floor } = options;
     const path = purgeablePath(target);
-    const verified = await this.#verifier.verify(presented, path, this.#lockOf(path));
+    const [verified] = await this.#verifier.verify(presented, {
+      resource: path,
+      storedLock: this.#lockOf(path).lock,
+    });
     const grant = floor === undefined ? verified : withFloor(verified, parseToken(floor));
     const atMs = this.#verifier.clock.wall();
     const { admitted, mark } = await this.#marks.raise(grant, 'reusable', atMs);

@@ -173,7 +173,7 @@ export class GuardedDirectory {
     { grants, changes, rule }: Commit,
     staged: readonly string[],
   ): Promise<void> {
-    const unused = rule === 'single-use' ? this.#raise(table, grants, 'admit') : [];
+    const unused = rule === 'single-use' ? this.#raise(table, grants, 'fence') : [];
     this.#raise(table, grants, rule);
     const actions: Action[] = [];
     for (const [i, change] of changes.entries()) {

@@ -65,7 +65,7 @@ export async function guardFiles(
   const directory = await GuardedDirectory.open(path, { ...options, declared, verifier });
   const guard = createGuard<Files>(options, {
     async open(presented, scope, entry) {
-      const all = await verifier.verifyAny(presented, entry.lock);
+      const all = await verifier.verify(presented, { lock: entry.lock });
       const grants = all.filter(({ lockName }) => matchesLock(declared.lock, lockName));
       await withinLimits(directory, entry, (signal) => abortable(directory.fence(grants), signal));
       for (const grant of grants) verifier.reportAdmitted(grant);

@@ -26,11 +26,18 @@ describe('a verifier that requires seals', () => {
   });
 
   it('refuses an invented token of 2^52, and still admits real ones', async () => {
-    await expect(verifier.verify(held(2 ** 52), 'orders/42')).rejects.toThrow('only sealed tokens');
+    await expect(verifier.verify(held(2 ** 52), { resource: 'orders/42' })).rejects.toThrow(
+      'only sealed tokens',
+    );
     await expect(
-      verifier.verify({ lock: 'r', token: 2 ** 52, seal: sealToken(keys, claims) }, 'orders/42'),
+      verifier.verify(
+        { lock: 'r', token: 2 ** 52, seal: sealToken(keys, claims) },
+        { resource: 'orders/42' },
+      ),
     ).rejects.toThrow('it is for token 34');
-    expect(await verifier.verify(sealToken(keys, claims), 'orders/42')).toMatchObject({
+    expect(
+      (await verifier.verify(sealToken(keys, claims), { resource: 'orders/42' }))[0],
+    ).toMatchObject({
       token: 34,
       holder: 'worker-2',
     });
@@ -40,22 +47,28 @@ describe('a verifier that requires seals', () => {
   it('refuses a seal that poses as a resumed grant', async () => {
     const seal = sealToken(keys, claims);
     const resumed = { lock: 'orders/42', token: 34, seal, generation: 2 };
-    await expect(verifier.verify(resumed, 'orders/42')).rejects.toThrow('has no generation');
+    await expect(verifier.verify(resumed, { resource: 'orders/42' })).rejects.toThrow(
+      'has no generation',
+    );
   });
 
   it('takes the lock from the seal, not from the grant beside it', async () => {
     const seal = sealToken(keys, claims);
     const permit = { lock: 'orders/42', token: 34, seal, kind: 'semaphore', slot: 9 };
     // Another permit would have another mark, behind which a stale holder could hide.
-    expect(await verifier.verify(permit, 'orders/42')).toMatchObject({ resource: 'orders/42' });
+    const [verified] = await verifier.verify(permit, { resource: 'orders/42' });
+    expect(verified).toMatchObject({ resource: 'orders/42' });
     const odd = JSON.stringify({ grant: seal, holder: 7 });
-    expect(await verifier.verify(odd, 'orders/42')).toMatchObject({ holder: 'worker-2' });
+    expect((await verifier.verify(odd, { resource: 'orders/42' }))[0]).toMatchObject({
+      holder: 'worker-2',
+    });
   });
 
   it('fetches the seal of a grant that this process holds', async () => {
     const sealedToken = async () => ({ seal: sealToken(keys, claims) });
     const live = { lock: 'orders/42', token: 34, ensureHeld() {}, sealedToken };
-    expect(await verifier.verify(live, 'orders/42')).toMatchObject({ isSealed: true });
+    const [verified] = await verifier.verify(live, { resource: 'orders/42' });
+    expect(verified).toMatchObject({ isSealed: true });
   });
 });
 
@@ -65,21 +78,28 @@ describe('a verifier', () => {
       grant: { token: '5', grant: { lock: 'r', token: '5' } },
     });
     const presented = presentedFromText(text, { lock: 'r' }, 'ann');
-    const verified = await new GrantVerifier('test', {}).verify(presented, 'r');
+    const [verified] = await new GrantVerifier('test', {}).verify(presented, { resource: 'r' });
     expect(verified).toMatchObject({ token: 5, holder: 'ann' });
   });
 
   it('says that an `await` is missing', async () => {
-    const verifying = new GrantVerifier('test', {}).verify(Promise.resolve(held(1)) as never, 'r');
+    const verifying = new GrantVerifier('test', {}).verify(Promise.resolve(held(1)) as never, {
+      resource: 'r',
+    });
     await expect(verifying).rejects.toThrow('this is a promise');
   });
 
   it('takes the value of a header, unless it is missing or repeated', async () => {
     const verifier = new GrantVerifier('test', {});
     const text = JSON.stringify({ ...held(5), sessionId: 'a' });
-    expect(await verifier.verify([text], 'r')).toMatchObject({ token: 5, session: 'a' });
+    expect((await verifier.verify([text], { resource: 'r' }))[0]).toMatchObject({
+      token: 5,
+      session: 'a',
+    });
     for (const value of [undefined, null, [], [text, text]]) {
-      await expect(verifier.verify(value, 'r')).rejects.toMatchObject({ code: 'token-invalid' });
+      await expect(verifier.verify(value, { resource: 'r' })).rejects.toMatchObject({
+        code: 'token-invalid',
+      });
     }
   });
 
@@ -87,10 +107,12 @@ describe('a verifier', () => {
     const received = { lock: 'seats/1', token: 5 };
     const live = { ...received, ensureHeld() {} };
     const enter = (grant: typeof received, declared?: string, lock?: string) =>
-      new GrantVerifier('test', { lock: declared }).verifyEntry(grant, lock).then(
-        () => 'entered',
-        ({ code }) => code,
-      );
+      new GrantVerifier('test', { lock: declared })
+        .verify(grant, { lock, mustKnowLock: true })
+        .then(
+          () => 'entered',
+          ({ code }) => code,
+        );
     expect(await enter(received)).toBe('invalid-argument');
     expect(await enter(received, 'seats/{name}')).toBe('invalid-argument');
     expect(await enter(received, undefined, 'seats/2')).toBe('wrong-lock');
@@ -102,7 +124,7 @@ describe('a verifier', () => {
 
   it('names the holder that raised the mark', async () => {
     const verifier = new GrantVerifier('test', {});
-    const stale = await verifier.verify(held(33), 'r');
+    const stale = (await verifier.verify(held(33), { resource: 'r' }))[0];
     const mark = { token: 34, holder: 'worker-2', atMs: Date.UTC(2026, 10, 20) };
     const error = verifier.reportRefused(stale, mark);
     expect(error.message).toBe(
@@ -122,7 +144,7 @@ describe('a verifier', () => {
     // An unhandled rejection would end the process, and fails the test.
     for (const onAdmit of [fail, async () => fail()]) {
       const verifier = new GrantVerifier('test', { onAdmit });
-      verifier.reportAdmitted(await verifier.verify(held(1), 'r'));
+      verifier.reportAdmitted((await verifier.verify(held(1), { resource: 'r' }))[0]);
     }
   });
 
@@ -131,7 +153,11 @@ describe('a verifier', () => {
     const verifier = new GrantVerifier('test', { clock, seal: { keys, tenant: 'shop' } });
     const needed = { lock: 'orders/42', kind: 'lock' } as const;
     const verify = (sent: object, header?: string) =>
-      verifier.verify(presentedFromText(JSON.stringify(sent), needed, header), 'orders/42');
+      verifier
+        .verify(presentedFromText(JSON.stringify(sent), needed, header), {
+          resource: 'orders/42',
+        })
+        .then(([verified]) => verified);
     const grant = { lock: 'orders/42', token: '34', holder: 'pc' };
     for (const form of [grant, JSON.stringify(grant), sealToken(keys, claims)]) {
       expect(await verify({ grant: form })).toMatchObject({ token: 34 });
@@ -146,12 +172,12 @@ describe('a verifier', () => {
   it('refuses values that are not grants, and seals that it has no keys for', async () => {
     const verifier = new GrantVerifier('test', {});
     for (const near of ['0', '-1', '034', '1e3', ' 1', '9007199254740992', '']) {
-      await expect(verifier.verify({ lock: 'r', token: near }, 'r')).rejects.toThrow(
+      await expect(verifier.verify({ lock: 'r', token: near }, { resource: 'r' })).rejects.toThrow(
         'is not a token',
       );
     }
     for (const near of ['', '{}', '[]', 'null', '{"lock":"r"}', '{"lock":7,"token":"1"}', 'r']) {
-      await expect(verifier.verify(near, 'r'), near).rejects.toMatchObject({
+      await expect(verifier.verify(near, { resource: 'r' }), near).rejects.toMatchObject({
         code: 'token-invalid',
       });
     }
@@ -165,13 +191,19 @@ describe('a verifier', () => {
     ];
     for (const more of odd) {
       const shown = { lock: 'r', token: 1, ...more } as never;
-      await expect(verifier.verify(shown, 'r')).rejects.toMatchObject({ code: 'token-invalid' });
+      await expect(verifier.verify(shown, { resource: 'r' })).rejects.toMatchObject({
+        code: 'token-invalid',
+      });
     }
     for (const number of [34, 34, '34']) {
-      const bare = verifier.verify(number as never, 'r');
+      const bare = verifier.verify(number as never, { resource: 'r' });
       await expect(bare).rejects.toThrow('does not say which lock');
     }
-    await expect(verifier.verify(sealToken(keys, claims), 'orders/42')).rejects.toThrow('no keys');
-    await expect(verifier.verify(held(1), '')).rejects.toThrow('the name of a resource has 1 to');
+    await expect(
+      verifier.verify(sealToken(keys, claims), { resource: 'orders/42' }),
+    ).rejects.toThrow('no keys');
+    await expect(verifier.verify(held(1), { resource: '' })).rejects.toThrow(
+      'the name of a resource has 1 to',
+    );
   });
 });

@@ -29,6 +29,32 @@ const HOLDER_LENGTH_MAX = 200;
 /** The name prefix of marks that belong to no resource. No lock name begins with it. */
 const RESERVED = '.holdfast/';
 
+/** The options of `verify` for a guard that keeps a mark for each resource. */
+export interface ResourceMarkOptions {
+  /** The grant must belong to the lock that protects this resource. */
+  readonly resource: string;
+  /** The lock that the guard has stored for the resource. Default: the lock that the guard's options declare. */
+  readonly storedLock?: string | undefined;
+}
+
+/** The options of `verify` for a guard that keeps a mark for each lock. The guard's options `lock` and `kind` apply too. */
+export interface LockMarkOptions {
+  /** The grant must include this lock. */
+  readonly lock?: string | undefined;
+  /**
+   * Refuses a grant from another process with `invalid-argument`, unless `lock` or the guard's options name one lock.
+   * A guard sets it if it cannot see what the work changes, because the sender could present a grant of any lock.
+   */
+  readonly mustKnowLock?: boolean;
+  /** Selects the marks that fence all resources of a lock at once. The result for a resource names them in `lockMark`. */
+  readonly coversAllResources?: boolean;
+}
+
+export type VerifyOptions = ResourceMarkOptions | LockMarkOptions;
+
+/** A grant has at least one lock, so the list is never empty. */
+export type VerifiedGrants = readonly [LockGrant, ...LockGrant[]];
+
 /** The content of a grant, from its seal if that was verified. */
 interface GrantContent {
   readonly locks: readonly string[];
@@ -68,62 +94,53 @@ export class GrantVerifier {
   }
 
   /**
-   * Verifies a grant of the lock that protects `resource`. A guard that has stored the declared lock passes it as
-   * `stored`. Errors: `token-invalid`, `wrong-lock`, `token-unsealed`, `invalid-argument`, `grant-lost`;
-   * `unavailable` when the key of a seal cannot be fetched.
+   * Verifies a grant, and returns one result for each mark that the guard must compare it with: the mark of `resource`,
+   * or else the mark of each lock of the grant. Errors: `token-invalid`, `wrong-lock`, `token-unsealed`,
+   * `invalid-argument`, `grant-lost`; `unavailable` when the key of a seal cannot be fetched.
    */
-  async verify(
+  verify(presented: PresentedGrant, options: VerifyOptions = {}): Promise<VerifiedGrants> {
+    // A resource that is undefined by mistake must be refused, and not select the marks of locks.
+    return 'resource' in options
+      ? this.#verifyForResource(presented, options)
+      : this.#verifyForLocks(presented, options);
+  }
+
+  async #verifyForResource(
     presented: PresentedGrant,
-    resource: string,
-    stored?: { lock: string },
-  ): Promise<VerifiedGrant> {
+    { resource, storedLock }: ResourceMarkOptions,
+  ): Promise<VerifiedGrants> {
     this.reporting(resource, () => checkResource(resource));
     const declared = lockOf(this.#options, resource);
-    const { lock } = stored ?? declared;
+    const lock = storedLock ?? declared.lock;
+    const isStored = storedLock !== undefined;
     const { slot, grant } = await this.#check(presented, { resource, lock });
-    return this.#observed({
+    const verified = this.#observed({
       ...grant,
+      lockName: lock,
       resource: markName(resource, 'lock', slot),
       lock: `${declared.kind} ${lock}`,
-      permitOf: stored || slot === undefined ? undefined : resource,
-      lockMark: stored ? undefined : lockMarkName(lock, declared.kind, slot),
+      permitOf: isStored || slot === undefined ? undefined : resource,
+      lockMark: isStored ? undefined : lockMarkName(lock, declared.kind, slot),
     });
+    return [verified];
   }
 
-  /**
-   * Verifies a grant for a guard whose marks belong to locks. Returns one result for each lock of the grant. The grant
-   * must fit `lock`, and the options `lock` and `kind`, as far as these are set.
-   */
-  verifyAny(presented: PresentedGrant, lock?: string): Promise<readonly LockGrant[]> {
-    return this.#verifyLocks(presented, { lock, pattern: this.#options.lock });
-  }
-
-  /**
-   * Like `verifyAny`, for the `enter` of a guard that cannot tell which lock the work needs. A received grant is refused
-   * (`invalid-argument`) unless `lock` or the guard's options name one lock.
-   */
-  verifyEntry(presented: PresentedGrant, lock?: string): Promise<readonly LockGrant[]> {
-    const mustBeLive = lock === undefined && hasLockForEach(this.#options);
-    return this.#verifyLocks(presented, { lock, pattern: this.#options.lock, mustBeLive });
-  }
-
-  /** Like `verifyAny`, with the marks that `verify` returns as `lockMark`. They fence all resources of the locks. */
-  verifyForAll(presented: PresentedGrant): Promise<readonly LockGrant[]> {
-    const { lock: pattern = '{name}' } = this.#options;
-    return this.#verifyLocks(presented, { lock: undefined, pattern }, lockMarkName);
-  }
-
-  async #verifyLocks(
+  async #verifyForLocks(
     presented: PresentedGrant,
-    expected: Expectation,
-    nameMark = markName,
-  ): Promise<readonly LockGrant[]> {
-    const { locks, kind, slot, grant } = await this.#check(presented, expected);
-    // Sorted, so that two transactions cannot wait for each other.
-    return [...new Set(locks)].sort().map((lockName) => {
+    { lock, mustKnowLock = false, coversAllResources }: LockMarkOptions,
+  ): Promise<VerifiedGrants> {
+    const { locks, kind, slot, grant } = await this.#check(presented, {
+      lock,
+      pattern: this.#options.lock ?? (coversAllResources ? '{name}' : undefined),
+      mustBeLive: mustKnowLock && lock === undefined && hasLockForEach(this.#options),
+    });
+    const nameMark = coversAllResources ? lockMarkName : markName;
+    // The marks are sorted, so that two transactions cannot wait for each other.
+    const verified: readonly LockGrant[] = [...new Set(locks)].sort().map((lockName) => {
       checkLength(lockName);
       return this.#observed({ ...grant, lockName, resource: nameMark(lockName, kind, slot) });
     });
+    return verified as VerifiedGrants;
   }
 
   reportAdmitted(grant: VerifiedGrant): void {
@@ -335,7 +352,7 @@ function checkLength(resource: string): void {
   );
 }
 
-/** Picks the grant of one lock from the result of `verifyAny`. Errors: `wrong-lock`. */
+/** Picks the grant of one lock from the result of `verify`. Errors: `wrong-lock`. */
 export function pickGrant(grants: readonly LockGrant[], needed: DeclaredLock): LockGrant {
   const held = grants.map(({ lockName }) => lockName);
   return (

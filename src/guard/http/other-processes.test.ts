@@ -108,7 +108,7 @@ describe('operations in several processes', () => {
     const clock = new ManualClock();
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
-    const grant = await new GrantVerifier('stream', {}).verify(held(34), 'r');
+    const [grant] = await new GrantVerifier('stream', {}).verify(held(34), { resource: 'r' });
     expect(await marks.raise(grant, 'reusable', 0)).toMatchObject({ admitted: true });
     const newer = new Turnstile(marks, { clock }).enter(held(34), 'r');
     // It waits.
@@ -123,7 +123,7 @@ describe('operations in several processes', () => {
     const other = await start(HOLDER);
     expect(await answerOf(other)).toBe('in');
     const own = await turnstile.enter(held(33), 'r');
-    const grant = await new GrantVerifier('stream', {}).verify(held(34), 'r');
+    const [grant] = await new GrantVerifier('stream', {}).verify(held(34), { resource: 'r' });
     await marks.raise(grant, 'reusable', 0);
     const newer = turnstile.enter(held(34), 'r');
     await expect.poll(() => clock.pending, SOON).toBe(1);

@@ -64,9 +64,9 @@ export async function guardedService(
     if (more.lock !== undefined) {
       // Only the service knows which kind of lock it needs.
       const kind = grant.kind as GuardOptions['kind'];
-      await new GrantVerifier('service', { ...options, kind, witnesses: undefined }).verifyAny(
+      await new GrantVerifier('service', { ...options, kind, witnesses: undefined }).verify(
         presented,
-        more.lock,
+        { lock: more.lock },
       );
     }
     const requests = new Requests(service, grant, linkAbort(closing.signal, more.signal));

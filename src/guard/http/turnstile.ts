@@ -83,12 +83,15 @@ export class Turnstile {
    * abort. Then nothing was done, and the caller can try again.
    */
   enter(presented: PresentedGrant, name: string, use: Use = 'reusable'): Promise<Admission> {
-    return this.#enter(async () => [await this.verifier.verify(presented, name)], use);
+    return this.#enter(() => this.verifier.verify(presented, { resource: name }), use);
   }
 
   /** For an operation whose resource is unknown: fences all resources under the locks of the grant. */
   enterLocks(presented: PresentedGrant): Promise<Admission> {
-    return this.#enter(() => this.verifier.verifyForAll(presented), 'fence');
+    return this.#enter(
+      () => this.verifier.verify(presented, { coversAllResources: true }),
+      'fence',
+    );
   }
 
   /** Waits for the present operations, including those that wait for admission and those of other guards with the same marks. */
@@ -137,7 +140,7 @@ export class Turnstile {
     let admitted = grant;
     if (!writer || !this.#writersAlone.has(writer)) {
       // A single-use token is not used yet, because this operation may have to give up.
-      await this.#raise(grant, access === 'single-use' ? 'admit' : access);
+      await this.#raise(grant, access === 'single-use' ? 'fence' : access);
       // The number is used up even then, or a replay could revive a refused request. The certificate was valid when
       // the request came, and may expire while it waits.
       if (grant.useNumber) admitted = { ...grant, useNumber: undefined, ensureHeld: undefined };

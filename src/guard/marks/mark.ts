@@ -46,14 +46,14 @@ export interface Comparison extends MarkVerdict {
 }
 
 /**
- * What the holder is about to do: write, under one of the rules, or read. `admit` is the fence of a writer: it keeps
+ * What the holder is about to do: write, under one of the rules, or read. With `fence`, a writer only keeps
  * older holders from writing, and leaves a single-use token unused.
  */
-export type Access = TokenRule | 'read' | 'admit';
+export type Access = TokenRule | 'read' | 'fence';
 
 /** The access with which a holder fences. */
 export function fenceAccess({ isReader }: VerifiedGrant): Access {
-  return isReader ? 'read' : 'admit';
+  return isReader ? 'read' : 'fence';
 }
 
 /**
@@ -74,7 +74,7 @@ export function compareWithMark(
     return { admitted: false, raised: false, mark };
   if (access === 'read') grant.ensureHeld?.();
   else ensureCanWrite(grant);
-  const isWrite = access !== 'read' && access !== 'admit';
+  const isWrite = access !== 'read' && access !== 'fence';
   const isNewest = isOlder(newestHolder(mark), grant);
   if (!(isWrite ? isOlder(mark, grant) : isNewest)) return { admitted: true, raised: false, mark };
   const { token, generation, holder, lock = mark.lock } = grant;

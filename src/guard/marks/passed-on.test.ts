@@ -8,7 +8,7 @@ import { HttpGuard } from '../http/guard.ts';
 import type { Access } from './mark.ts';
 import { MemoryMarks } from './mark-store.ts';
 
-const ACCESSES: readonly Access[] = ['read', 'admit', 'reusable', 'single-use'];
+const ACCESSES: readonly Access[] = ['read', 'fence', 'reusable', 'single-use'];
 
 test('an earlier holder never writes after a later one has read, been admitted or written', async () => {
   const random = seededRandom(1);
@@ -32,7 +32,7 @@ test('an earlier holder never writes after a later one has read, been admitted o
       log.push(`${resource} token ${token} holder ${from} ${access} ${admitted}`);
       const isEarlier = token < newest.token || (token === newest.token && from < newest.from);
       if (isEarlier)
-        expect(admitted && access !== 'read' && access !== 'admit', log.join('\n')).toBe(false);
+        expect(admitted && access !== 'read' && access !== 'fence', log.join('\n')).toBe(false);
       else if (token > newest.token || from > newest.from) {
         expect(admitted, log.join('\n')).toBe(true);
         newest = { token, from };

@@ -66,7 +66,7 @@ export async function guardObjects(
   await bucket.prepare(declared);
   const guard = createGuard<Objects>(options, {
     async open(presented, scope, { lock }) {
-      const grants = await verifier.verifyAny(presented, lock);
+      const grants = await verifier.verify(presented, { lock });
       await bucket.pinAuthority(grants[0]!);
       const grantFor = (name: string): VerifiedGrant => {
         if (typeof name !== 'string' || name.length > NAME_LENGTH_MAX || name.startsWith(prefix)) {

@@ -154,7 +154,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     for (const step of steps) {
       const grant = grantOfStep('r', step);
       const rule = step.access === 'single-use' ? step.access : undefined;
-      const shown = step.access === 'admit' ? db.fence(grant) : db.enter(grant, () => {}, { rule });
+      const shown = step.access === 'fence' ? db.fence(grant) : db.enter(grant, () => {}, { rule });
       const verdict = await shown.then(
         () => 'admitted',
         (error) => error.code,

@@ -150,7 +150,7 @@ export async function guardPostgres<C extends PostgresClient>(
   ): Promise<Foreign> {
     const { once: id, signal } = entry;
     const [rule, waitMs] = [checkRule(entry.rule), parseWait(entry)];
-    const grants = await verifier.verifyEntry(presented, entry.lock);
+    const grants = await verifier.verify(presented, { lock: entry.lock, mustKnowLock: true });
     const admission = { grants, rule, waitMs, signal };
     if (id === undefined) return await database.enter(admission, work);
     return await runOnce(database, admission, {
@@ -190,11 +190,11 @@ export async function guardPostgres<C extends PostgresClient>(
       const { lock, signal, within } = entry;
       const limits = { waitMs: parseWait(entry), signal };
       if (within === undefined) {
-        const grants = await verifier.verifyAny(presented, lock);
+        const grants = await verifier.verify(presented, { lock });
         return await database.enter({ grants, rule: 'fence', ...limits }, async () => {});
       }
       const send = chooseSender(within);
-      const grants = await verifier.verifyEntry(presented, lock);
+      const grants = await verifier.verify(presented, { lock, mustKnowLock: true });
       await database.admitWithin({ grants, rule: 'reusable', ...limits }, send);
     },
     schedule(name, when, job, scheduleOptions) {

@@ -109,7 +109,7 @@ export class JoinedLocks {
     const grant = await lock(name).acquire({ ...options, signal: outer.signal });
     outer.onEnd(grant.release);
     for (const key of grant.claim.keys) outer.hold(key);
-    const grants = await verifier.verifyEntry(grant);
+    const grants = await verifier.verify(grant, { mustKnowLock: true });
     await this.#orStop(
       database.enterWithin(outer, {
         grants,

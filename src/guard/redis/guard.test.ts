@@ -332,7 +332,7 @@ describe.skipIf(!installed('redis-server'))('the Redis guard on a real server (D
     for (const step of steps) {
       const [{ access }, grant] = [step, grantOfStep('r', step)];
       const effect =
-        access === 'read' || access === 'admit' ? { commands: [['GET', '{r}']] } : set('x', access);
+        access === 'read' || access === 'fence' ? { commands: [['GET', '{r}']] } : set('x', access);
       results.push(
         await runWith(shared, grant, effect).then(
           () => 'admitted',

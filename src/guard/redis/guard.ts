@@ -95,7 +95,7 @@ export async function guardRedis(
   };
   const guard = createGuard<RedisHandle>(options, {
     async open(presented, scope, entry) {
-      const grants = await verifier.verifyEntry(presented, entry.lock);
+      const grants = await verifier.verify(presented, { lock: entry.lock, mustKnowLock: true });
       await fence(grants, entry);
       return {
         async run(commands, how = {}) {
@@ -114,7 +114,7 @@ export async function guardRedis(
   });
   return {
     ...guard,
-    fence: async (grant, { signal } = {}) => fence(await verifier.verifyAny(grant), { signal }),
+    fence: async (grant, { signal } = {}) => fence(await verifier.verify(grant), { signal }),
   };
 }
 

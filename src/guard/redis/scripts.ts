@@ -61,7 +61,7 @@ local function isRefused(mark)
 end
 local function raise(key, mark)
   local isNewest = compareWithNewest(mark) > 0
-  if call.access == 'read' or call.access == 'admit' then
+  if call.access == 'read' or call.access == 'fence' then
     if not isNewest then return end
     redis.call('HSET', key, 'token', mark.token, 'readers', call.token, 'readersGeneration', call.generation)
   else

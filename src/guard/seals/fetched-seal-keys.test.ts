@@ -207,7 +207,7 @@ const verifiedToken = async (
   presented: string | { token: number; seal?: string },
 ) => {
   const shown = typeof presented === 'string' ? presented : { lock: 'r', ...presented };
-  return (await verifier.verify(shown, 'r')).token;
+  return (await verifier.verify(shown, { resource: 'r' }))[0].token;
 };
 
 describe('a verifier with fetched keys', () => {

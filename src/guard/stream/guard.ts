@@ -207,7 +207,7 @@ export class StreamGuard {
         throw this.#verifier.reportError({ resource, holder: undefined }, error);
       });
       const presented = presentedFromText(shown, lockOf(this.#options, resource), holder);
-      const grant = await this.#verifier.verify(presented, resource);
+      const [grant] = await this.#verifier.verify(presented, { resource });
       // Raises the mark before queuing, so that queued connections of older holders are refused instead of drained.
       const raised = this.#raiseMark(grant);
       // Queues without awaiting `raised`: later connections of this holder find the mark raised, and would overtake.
