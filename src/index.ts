@@ -11,7 +11,7 @@ export {
   connect,
 } from './client/client.ts';
 export type { DetachOptions, Grant } from './client/grant.ts';
-export type { WaitOptions } from './client/limits.ts';
+export type { FollowOptions, WaitOptions } from './client/limits.ts';
 export type { Share, ShareInit } from './client/offline/share.ts';
 export type { Barrier } from './client/recipes/barrier.ts';
 export type { Cell } from './client/recipes/cell.ts';
@@ -59,22 +59,34 @@ export type { Schedule } from './client/schedule/schedule.ts';
 export type { ScheduleOptions } from './client/schedule/scheduler.ts';
 export type { HistoryOptions, Schedules } from './client/schedule/schedules.ts';
 export type { TickReport } from './client/schedule/state.ts';
-export type { Job, Tick } from './client/schedule/tick.ts';
+export type { Job, Tick, TickRecord } from './client/schedule/tick.ts';
+export type { SealOptions } from './client/seals.ts';
 export type { HealthCheck } from './client/session/health.ts';
 export type { Renewal } from './client/session/session.ts';
+export type { SessionOptions } from './client/session/sessions.ts';
 export type { StaleOptions, StaleReport } from './client/stale.ts';
-export type { WaitReport } from './client/waiting.ts';
+export type { OnWait, WaitReport } from './client/waiting.ts';
 export type { Claim, Engine, Identity, Mode, Queue, StoredRecord } from './engine/contract.ts';
+export type { DirectoryOptions } from './engine/directory/options.ts';
+export type { EngineOptions, EngineTarget } from './engine/open.ts';
 export { openEngine } from './engine/open.ts';
+export type { PostgresOptions } from './engine/postgres/open.ts';
+export type { RedisTarget } from './engine/redis/drivers/connector.ts';
+export type { RedisOptions } from './engine/redis/open.ts';
 export type { Witnesses } from './model/certification.ts';
 export type { Duration } from './model/duration.ts';
+export type { HoldfastErrorOptions, SealFault } from './model/errors.ts';
 export {
+  ERROR_CODES,
   type ErrorCode,
   type ErrorDetails,
   HoldfastError,
+  KEY_VALUE_ERROR_CODES,
   type LossReason,
   type Outcome,
 } from './model/errors.ts';
 export type { Fenceable, GrantKind, GrantRecord } from './model/grant.ts';
 export type { SealedToken } from './model/seal.ts';
+export type { TimeLimitOption } from './model/time-limit.ts';
 export type { Token } from './model/token.ts';
+export type { PgPool, PgPoolClient } from './postgres/driver.ts';

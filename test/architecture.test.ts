@@ -90,6 +90,7 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
 
 /** Modules of which only types may be imported. A guard takes a client as an option, but must not load it. */
 const TYPES_ONLY: Readonly<Record<string, readonly string[]>> = {
+  'index.ts': ['engine/directory', 'engine/postgres', 'engine/redis', 'postgres'],
   guard: ['client', 'engine/contract.ts'],
   'engine/open.ts': ['kv'],
 };

@@ -9,7 +9,7 @@ export interface PgPool {
   on(event: 'error', listener: (error: Error) => void): unknown;
 }
 
-interface PgPoolClient {
+export interface PgPoolClient {
   query(sql: string): Promise<unknown>;
   release(destroy?: boolean | Error): void;
   on(event: 'error' | 'end', listener: () => void): unknown;

@@ -20,7 +20,7 @@ import type {
 } from '../engine/contract.ts';
 
 /** The methods of an engine, and what each is called with. */
-interface Requests {
+export interface Requests {
   readonly open: SessionRequest;
   readonly renew: SessionId;
   readonly end: SessionId;

@@ -21,12 +21,25 @@ import {
 } from './injector.ts';
 import type { Rule } from './verdicts.ts';
 
-/** Wraps `engine` for one client. Closing the result closes `engine`. */
-export function faultyEngine(engine: Engine, options: FaultOptions = {}): FaultyEngine {
-  return new FaultyEngine(engine, options);
+export interface FaultyEngine extends Engine {
+  /** Installs a rule after the existing ones. */
+  inject(rule: Rule): InstalledFault;
+  /** Separates the caller from the engine until the fault is uninstalled. Running streams break. */
+  partition(options?: PartitionOptions): InstalledFault;
+  /** Breaks all running streams, like a lost connection. */
+  cutStreams(error?: HoldfastError): void;
+  /** Ends all sessions that were opened through this engine, as if they had expired. */
+  expireSessions(): Promise<void>;
+  /** The number of calls so far, of one method or in total. */
+  calls(method?: EngineMethod): number;
 }
 
-export class FaultyEngine extends EngineWrapper {
+/** Wraps `engine` for one client. Closing the result closes `engine`. */
+export function faultyEngine(engine: Engine, options: FaultOptions = {}): FaultyEngine {
+  return new FaultyWrapper(engine, options);
+}
+
+export class FaultyWrapper extends EngineWrapper implements FaultyEngine {
   readonly #injector: Injector<Message>;
   readonly #streams = new Set<AbortController>();
   readonly #sessions = new Set<SessionId>();
@@ -36,30 +49,25 @@ export class FaultyEngine extends EngineWrapper {
     this.#injector = new Injector<Message>(options);
   }
 
-  /** Installs a rule after the existing ones. */
   inject(rule: Rule): InstalledFault {
     return this.#injector.inject(rule);
   }
 
-  /** Separates the caller from the engine until the fault is uninstalled. Running streams break. */
   partition(options: PartitionOptions = {}): InstalledFault {
     this.cutStreams();
     return this.#injector.partition(options);
   }
 
-  /** Breaks all running streams, like a lost connection. */
   cutStreams(error: HoldfastError = lost('the connection broke')): void {
     for (const stream of this.#streams) stream.abort(error);
   }
 
-  /** Ends all sessions that were opened through this engine, as if they had expired. */
   async expireSessions(): Promise<void> {
     const sessions = [...this.#sessions];
     this.#sessions.clear();
     await Promise.all(sessions.map((session) => this.inner.end(session)));
   }
 
-  /** The number of calls so far, of one method or in total. */
   calls(method?: EngineMethod): number {
     return this.#injector.calls(method);
   }

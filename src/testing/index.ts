@@ -2,14 +2,16 @@
 
 export { type Clock, ManualClock } from '../base/clock.ts';
 export { type Random, seededRandom } from '../base/random.ts';
+export type { MemoryOptions } from '../engine/memory.ts';
 export { openMemoryEngine } from '../engine/memory.ts';
 export type { EngineFixture, OpenEngineFixture } from './engine/fixture.ts';
 export { type EngineSubject, engineSuite } from './engine/suite.ts';
-export type { EngineMethod } from './engine-wrapper.ts';
+export type { EngineMethod, Message, Requests } from './engine-wrapper.ts';
 export { type FaultyEngine, faultyEngine } from './faults.ts';
 export type { FaultOptions, InstalledFault, PartitionOptions } from './injector.ts';
 export { PausableClock, type PausableClockOptions } from './pausable-clock.ts';
 export type { SuiteCase } from './suite-case.ts';
+export type { CallNumbers } from './verdicts.ts';
 export {
   arriveLate,
   type Call,

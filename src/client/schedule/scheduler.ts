@@ -35,14 +35,14 @@ export interface ScheduleOptions {
    * What happens to ticks that were due while no process could run them: `skip` them, run the newest one `once`
    * (default), or run `all`, at most `missedMax` of them.
    */
-  readonly missed?: Rules['missed'] | undefined;
+  readonly missed?: 'skip' | 'once' | 'all' | undefined;
   /** Default 100, which is also the maximum. */
   readonly missedMax?: number | undefined;
   /**
    * What happens to a tick that becomes due while the previous one runs: `skip` it (default), run `one-more` after
    * it, `cancel` the previous one, or `allow` both to run.
    */
-  readonly overlap?: Rules['overlap'] | undefined;
+  readonly overlap?: 'skip' | 'one-more' | 'cancel' | 'allow' | undefined;
   /** How often a tick is repeated after its job has thrown an error. Default 0. */
   readonly retries?: number | undefined;
   /** The pause before the first retry. It doubles with each further one. Default 10 s. */

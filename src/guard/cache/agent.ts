@@ -123,6 +123,7 @@ export class CacheAgent {
   readonly #purges = new Map<string, string>();
   readonly #refills = new Refills();
 
+  /** @internal */
   constructor(marks: MarkStore, options: CacheAgentOptions) {
     this.#purgeMs = parseDuration(options.purgeTimeout ?? '20s', 'purgeTimeout');
     this.#verifier = new GrantVerifier('cache', options);

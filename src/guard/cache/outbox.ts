@@ -51,6 +51,7 @@ export class PurgeOutbox {
   readonly #table: MarkTable;
   readonly #regions: readonly CacheRegion[];
 
+  /** @internal */
   constructor(table: MarkTable, regions: readonly CacheRegion[]) {
     this.#table = table;
     this.#regions = regions;

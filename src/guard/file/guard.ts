@@ -31,7 +31,7 @@ export interface FileGuardOptions extends GuardOptions, WitnessOption {
    * `{name}`, one lock protects the directory. The lock is stored, and every process must use the same.
    */
   readonly lock: string;
-  /** Called between the steps of a commit, so that a test can stop the process there. */
+  /** @internal Called between the steps of a commit, so that a test can stop the process there. */
   readonly onStep?: ((step: FileStep) => void) | undefined;
 }
 

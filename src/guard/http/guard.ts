@@ -21,8 +21,8 @@ import {
 
 export interface HttpGuardOptions extends TurnstileOptions, SignatureOptions {}
 
-type SetHeader = (name: string, value: string) => unknown;
-type AnyResponse = { setHeader: SetHeader } | { header: SetHeader } | Headers;
+export type SetHeader = (name: string, value: string) => unknown;
+export type AnyResponse = { setHeader: SetHeader } | { header: SetHeader } | Headers;
 
 /** What the work of an admitted request can use. */
 export interface RequestHandle extends Omit<Admission, 'cancel' | 'leave'> {

@@ -63,7 +63,7 @@ export interface GuardProxy extends AsyncDisposable {
   close(): Promise<void>;
 }
 
-interface ForwardOptions {
+export interface ForwardOptions {
   /** The first route that matches decides. */
   readonly routes?: readonly HttpRoute[] | undefined;
   /**

@@ -40,7 +40,7 @@ export interface PostgresGuardOptions extends GuardOptions {
    */
   readonly idleTimeout?: Duration | undefined;
   /** Default: that of the database. */
-  readonly isolation?: (typeof ISOLATIONS)[number] | undefined;
+  readonly isolation?: 'read committed' | 'repeatable read' | 'serializable' | undefined;
   /** How long the ids of `once` and of ticks are kept. After that, their work can run again. @default '30d' */
   readonly rememberFor?: Duration | undefined;
   /**

@@ -15,12 +15,12 @@ const READS: ReadonlySet<string> = new Set(
 export type RedisWord = string | Buffer;
 
 /** `ioredis`. */
-interface IoRedis {
+export interface IoRedis {
   call(command: string, words: RedisWord[]): Promise<unknown>;
   readonly options?: { readonly keyPrefix?: string | undefined };
 }
 /** `redis` (node-redis). */
-interface NodeRedis {
+export interface NodeRedis {
   sendCommand(words: RedisWord[]): Promise<unknown>;
   readonly options?: { readonly keyPrefix?: RedisWord | undefined } | undefined;
 }

@@ -1,4 +1,4 @@
-export type { RedisClient, RedisWord } from './client.ts';
+export type { IoRedis, NodeRedis, RedisClient, RedisWord } from './client.ts';
 export {
   guardRedis,
   type RedisGuard,

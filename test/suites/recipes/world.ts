@@ -9,7 +9,7 @@ import { Client, type ClientOptions } from '../../../src/client/client.ts';
 import type { Grant } from '../../../src/client/grant.ts';
 import type { Engine } from '../../../src/engine/contract.ts';
 import type { Message, Send } from '../../../src/testing/engine-wrapper.ts';
-import { FaultyEngine } from '../../../src/testing/faults.ts';
+import { FaultyWrapper } from '../../../src/testing/faults.ts';
 import { type InstalledFault, lost } from '../../../src/testing/injector.ts';
 import { turn } from '../../support/waiting.ts';
 import { fail } from '../kv/conformance/expect.ts';
@@ -39,7 +39,7 @@ export interface RecipeCase {
 }
 
 /** The connection between a client and the store. It can be cut, and it can lose answers. */
-export class FaultyConnection extends FaultyEngine {
+export class FaultyConnection extends FaultyWrapper {
   #partition: InstalledFault | undefined;
   /** How many of the next answers are lost. Their requests are still executed. */
   loseAnswers = 0;
