@@ -26,17 +26,22 @@ class LongFirst extends BaseSequencer {
 
 /** These tests replace modules or measure their process, so each needs one of its own. */
 const ALONE = [
-  'test/integration/grpc/garbage.test.ts',
-  'src/kv/mvcc/pauses.test.ts',
+  'packages/etcd/test/grpc/garbage.test.ts',
+  'packages/etcd/src/kv/mvcc/pauses.test.ts',
   // A process warns only of its first long wait.
-  'src/client/report/log.test.ts',
+  'packages/holdfast/src/client/report/log.test.ts',
   'test/integration/production.test.ts',
-  'src/storage/file/{era-file,handover,living-former-owner}.test.ts',
-  'src/guard/file/permissions.test.ts',
-  'src/guard/marks/{shared-file-system,unsynced}.test.ts',
+  'packages/holdfast/src/storage/file/era-file.test.ts',
+  'packages/etcd/test/storage/{handover,living-former-owner}.test.ts',
+  'packages/holdfast/src/guard/file/permissions.test.ts',
+  'packages/holdfast/src/guard/marks/{shared-file-system,unsynced}.test.ts',
 ];
 
-const LEFT_OUT = process.env.HOLDFAST_TESTS === 'unit' ? integrationTests(readTree()) : [];
+const PACKAGE = process.env.HOLDFAST_TEST_PACKAGE;
+const LEFT_OUT = [
+  ...(process.env.HOLDFAST_TESTS === 'unit' ? integrationTests(readTree()) : []),
+  ...(PACKAGE ? ['test/**', `packages/!(${PACKAGE})/**`] : []),
+];
 
 const config: ViteUserConfig = {
   resolve: { conditions: ['holdfast/source'] },
@@ -65,7 +70,7 @@ const config: ViteUserConfig = {
         extends: true,
         // Loading the modules again for each file would take a quarter of the processor time.
         test: {
-          include: ['{src,lab,test,console}/**/*.test.ts'],
+          include: ['packages/*/{src,test}/**/*.test.ts', 'test/**/*.test.ts'],
           exclude: [...ALONE, ...LEFT_OUT],
           isolate: false,
           // Node.js loads the modules itself. With Vite's module runner, each use of an import is the call of a getter.

@@ -2,17 +2,17 @@
  * Compares the message codec with protobufjs and protobuf-es, for the messages of typical calls.
  */
 import { fromBinary, toBinary } from '@bufbuild/protobuf';
-import type { Context, Experiment, Report } from '../scripts/experiment.ts';
-import { utf8 } from '../src/base/bytes.ts';
-import { decode, encode } from '../src/wire/messages/codec.ts';
-import type { MessageType } from '../src/wire/messages/descriptor.ts';
+import { decode, encode } from '../packages/etcd/src/wire/messages/codec.ts';
+import type { MessageType } from '../packages/etcd/src/wire/messages/descriptor.ts';
 import {
   PutRequest,
   RangeResponse,
   TxnRequest,
   WatchResponse,
-} from '../src/wire/messages/gen/rpc.ts';
-import { protobufEs, protobufJs } from '../test/integration/messages/references.ts';
+} from '../packages/etcd/src/wire/messages/gen/rpc.ts';
+import { protobufEs, protobufJs } from '../packages/etcd/test/messages/references.ts';
+import { utf8 } from '../packages/holdfast/src/base/bytes.ts';
+import type { Context, Experiment, Report } from '../scripts/experiment.ts';
 
 const header = {
   clusterId: 14_841_639_068_965_178_418n,

@@ -3,10 +3,10 @@ import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
+import { connect } from '../packages/holdfast/src/client/client.ts';
+import { TTL_MS_DEFAULT } from '../packages/holdfast/src/client/session/sessions.ts';
 import type { Experiment } from '../scripts/experiment.ts';
 import { installPacked } from '../scripts/packed.mjs';
-import { connect } from '../src/client/client.ts';
-import { TTL_MS_DEFAULT } from '../src/client/session/sessions.ts';
 import { quantile } from '../test/experiments/support/child.ts';
 import { startPostgres } from '../test/support/servers/postgres.ts';
 

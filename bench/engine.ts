@@ -7,11 +7,11 @@
 import { spawnSync } from 'node:child_process';
 import { open } from 'node:fs/promises';
 import { join } from 'node:path';
+import { type FileKv, openFileKv } from '../packages/etcd/src/kv/file/kv.ts';
+import { utf8 } from '../packages/holdfast/src/base/bytes.ts';
+import { type Random, seededRandom } from '../packages/holdfast/src/base/random.ts';
 import type { Context, Experiment, Report, Results } from '../scripts/experiment.ts';
 import { programArguments } from '../scripts/program.ts';
-import { utf8 } from '../src/base/bytes.ts';
-import { type Random, seededRandom } from '../src/base/random.ts';
-import { type FileKv, openFileKv } from '../src/kv/file/kv.ts';
 
 const VALUE = new Uint8Array(100).fill(0x76);
 const KEYS = 1_000;

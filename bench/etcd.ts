@@ -8,9 +8,9 @@
  */
 
 import { Etcd3 } from 'etcd3';
+import { openKv } from '../packages/etcd/src/kv/open.ts';
+import { connect } from '../packages/holdfast/src/client/client.ts';
 import type { Context, Experiment } from '../scripts/experiment.ts';
-import { connect } from '../src/client/client.ts';
-import { openKv } from '../src/kv/open.ts';
 import { type Etcd, startEtcd } from '../test/support/servers/etcd.ts';
 import {
   type Cycle,

@@ -3,9 +3,9 @@
  * h2load with a `Put` that stores nothing, and both clients on the same server.
  */
 import { join } from 'node:path';
+import { encodeFramed } from '../packages/etcd/src/wire/messages/codec.ts';
+import { KVService } from '../packages/etcd/src/wire/messages/methods.ts';
 import type { Experiment } from '../scripts/experiment.ts';
-import { encodeFramed } from '../src/wire/messages/codec.ts';
-import { KVService } from '../src/wire/messages/methods.ts';
 import { compareGrpc } from './support/compare-grpc.ts';
 
 const KEY = new TextEncoder().encode('bench/key/000123');

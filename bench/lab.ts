@@ -45,7 +45,9 @@ async function run({ cleanup, log }: Context): Promise<Report> {
     await page
       .context()
       .route('**', (route) =>
-        route.fulfill({ path: join('dist/console/lab', new URL(route.request().url()).pathname) }),
+        route.fulfill({
+          path: join('packages/console/dist/lab', new URL(route.request().url()).pathname),
+        }),
       );
     await page.goto(`http://localhost/index.html#/run?${query}`);
     await page.locator('.map button').nth(15).waitFor();

@@ -10,20 +10,20 @@ import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { Context, Experiment, Report } from '../scripts/experiment.ts';
-import { locate } from '../scripts/packages.mjs';
-import { utf8 } from '../src/base/bytes.ts';
-import { systemClock } from '../src/base/node/system.ts';
-import { PermissionType } from '../src/wire/messages/gen/auth.ts';
-import { CompareResult, CompareTarget } from '../src/wire/messages/gen/rpc.ts';
+import { PermissionType } from '../packages/etcd/src/wire/messages/gen/auth.ts';
+import { CompareResult, CompareTarget } from '../packages/etcd/src/wire/messages/gen/rpc.ts';
 import {
   AuthService,
   KVService,
   LeaseService,
   WatchService,
-} from '../src/wire/messages/methods.ts';
-import { GrpcClient } from '../src/wire/net/client/grpc-client.ts';
-import { certificate } from '../test/integration/http2/harness.ts';
+} from '../packages/etcd/src/wire/messages/methods.ts';
+import { GrpcClient } from '../packages/etcd/src/wire/net/client/grpc-client.ts';
+import { certificate } from '../packages/etcd/test/http2/harness.ts';
+import { utf8 } from '../packages/holdfast/src/base/bytes.ts';
+import { systemClock } from '../packages/holdfast/src/base/node/system.ts';
+import type { Context, Experiment, Report } from '../scripts/experiment.ts';
+import { locate } from '../scripts/packages.mjs';
 import { startEtcd } from '../test/support/servers/etcd.ts';
 import { fill, resident } from './support/footprint.ts';
 import { h2load, type Load, type Speed, type Target } from './support/h2load.ts';

@@ -1,9 +1,10 @@
 /** Measures a certified grant with four witness processes, the check of a signed request, and commits. All figures are medians. */
+
+import { systemClock } from '../packages/holdfast/src/base/node/system.ts';
+import { connect } from '../packages/holdfast/src/client/client.ts';
+import { RequestVerifier, signRequest } from '../packages/holdfast/src/guard/http/signatures.ts';
+import type { Certification } from '../packages/holdfast/src/model/certification.ts';
 import type { Context, Experiment } from '../scripts/experiment.ts';
-import { systemClock } from '../src/base/node/system.ts';
-import { connect } from '../src/client/client.ts';
-import { RequestVerifier, signRequest } from '../src/guard/http/signatures.ts';
-import type { Certification } from '../src/model/certification.ts';
 import { quantile } from '../test/experiments/support/child.ts';
 import { startWitnesses } from '../test/support/servers/witnesses.ts';
 import { noteIn } from './support/lock-clients.ts';

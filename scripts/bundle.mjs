@@ -1,18 +1,23 @@
 /**
- * Bundles the package into one file for each entry point, with chunks for shared code. Node.js
+ * Bundles a package into one file for each entry point, with chunks for shared code. Node.js
  * needs more than a millisecond for each file, so this makes `import 'holdfast'` three times as
  * fast.
  */
+
 import { readdirSync, readFileSync } from 'node:fs';
+import { LIBRARY } from './workspaces.mjs';
 
 /** The bundlers of applications would leave the console's files behind. They must have been built. */
 const embedConsole = {
   name: 'embed-console',
   setup: ({ onLoad }) =>
     onLoad({ filter: /console-assets\.ts$/ }, () => {
-      const files = readdirSync('dist/console')
+      const files = readdirSync('packages/console/dist', { recursive: true })
         .filter((name) => name !== 'lab')
-        .map((name) => [name, readFileSync(`dist/console/${name}`, 'utf8')]);
+        .map((name) => [
+          name.replaceAll('\\', '/'),
+          readFileSync(`packages/console/dist/${name}`, 'utf8'),
+        ]);
       return {
         contents: `export const readAsset = async (file) => (${JSON.stringify(Object.fromEntries(files))})[file];`,
       };
@@ -34,7 +39,7 @@ const keepCoreTogether = {
     }));
     onLoad({ filter: /^holdfast-core$/, namespace: 'build' }, () => ({
       contents: `import './src/index.ts'; import './src/engine/directory/open.ts';`,
-      resolveDir: '.',
+      resolveDir: LIBRARY.folder,
     }));
   },
 };
@@ -64,11 +69,10 @@ const embedCronParser = {
 };
 
 /** Resolves with undefined, or with the errors. */
-export async function bundle() {
-  const { exports, bin } = JSON.parse(readFileSync('package.json', 'utf8'));
-  const sources = Object.values(exports).flatMap((target) => target['holdfast/source'] ?? []);
-  const commands = Object.values(bin).map((path) =>
-    path.replace('./dist/', './src/').replace(/\.js$/, '.ts'),
+export async function bundle({ folder, manifest, entryPoints }) {
+  const sources = entryPoints.map(({ source }) => source);
+  const commands = Object.values(manifest.bin ?? {}).map((path) =>
+    path.replace('./dist/', `${folder}/src/`).replace(/\.js$/, '.ts'),
   );
   // `npm test` and `npm start` load this file before they install esbuild.
   const { build } = await import('esbuild');
@@ -78,15 +82,17 @@ export async function bundle() {
       target: 'node20.19',
       logLevel: 'silent',
       entryPoints: [...sources, ...commands],
-      outdir: 'dist',
-      outbase: 'src',
+      outdir: `${folder}/dist`,
+      outbase: `${folder}/src`,
       chunkNames: 'parts/[name]-[hash]',
       splitting: true,
       format: 'esm',
       platform: 'node',
       packages: 'external',
-      inject: [CORE],
-      plugins: [embedConsole, keepCoreTogether, embedCronParser],
+      ...(folder === LIBRARY.folder && {
+        inject: [CORE],
+        plugins: [embedConsole, keepCoreTogether, embedCronParser],
+      }),
     });
     return undefined;
   } catch (error) {

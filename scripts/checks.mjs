@@ -7,6 +7,7 @@ import { checkConsumer } from './consumer.mjs';
 import { reportInterface } from './interface.mjs';
 import { pack } from './packed.mjs';
 import { tool } from './tool.mjs';
+import { PUBLISHED } from './workspaces.mjs';
 
 /** By name: the check, which resolves with undefined or with its error output. */
 const SOURCE_CHECKS = {
@@ -14,13 +15,13 @@ const SOURCE_CHECKS = {
   'unused code': () => tool('knip', '--no-progress'),
   types: async () =>
     (await tool('tsc', '-p', 'tsconfig.json')) ??
-    (await tool('tsc', '-p', 'console/tsconfig.json')),
+    (await tool('tsc', '-p', 'packages/console/tsconfig.json')),
 };
 const PACKAGE_CHECKS = {
   build: () => pack().then(() => undefined),
   'public interface': reportInterface,
-  publint: async () => tool('publint', '--strict', await pack()),
-  attw: async () => tool('attw', await pack(), '--ignore-rules', 'cjs-resolves-to-esm'),
+  publint: () => checkTarballs('publint', '--strict'),
+  attw: () => checkTarballs('attw', '--ignore-rules', 'cjs-resolves-to-esm'),
   'installed package': checkConsumer,
 };
 
@@ -43,4 +44,11 @@ async function inTurn(checks) {
     results.push(error === undefined);
   }
   return results;
+}
+
+async function checkTarballs(name, ...options) {
+  for (const one of PUBLISHED) {
+    const error = await tool(name, await pack(one), ...options);
+    if (error !== undefined) return error;
+  }
 }

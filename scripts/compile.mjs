@@ -2,12 +2,22 @@
  * Compiles the benchmarks and their imports into `.cache/bench`, with the folder structure of the
  * repository.
  */
-import { copyFileSync, cpSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
-import { join, resolve } from 'node:path';
+
+import {
+  copyFileSync,
+  cpSync,
+  mkdirSync,
+  readdirSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
+import { dirname, join, resolve } from 'node:path';
 import { tool } from './tool.mjs';
+import { PUBLISHED } from './workspaces.mjs';
 
 const DIRECTORY = join('.cache', 'bench');
-const PROTO = join('src', 'wire', 'messages', 'proto');
+const PROTO = 'packages/etcd/src/wire/messages/proto';
 
 /** Resolves with the path of the compiled runner. */
 export async function compile() {
@@ -22,7 +32,18 @@ export async function compile() {
   for (const folder of [PROTO, join('scripts', 'no-services')]) {
     cpSync(folder, join(DIRECTORY, folder), { recursive: true });
   }
-  // The console finds its built files from its own folder.
-  symlinkSync(resolve('dist'), join(DIRECTORY, 'dist'), 'junction');
+  for (const one of PUBLISHED) linkPackage(one);
   return join(DIRECTORY, 'scripts', 'runner.js');
+}
+
+/** The packages import each other by name, and must find the compiled copies. */
+function linkPackage({ folder, manifest: { name, type, exports: targets } }) {
+  const exports = {};
+  for (const [path, target] of Object.entries(targets)) {
+    exports[path] = target['holdfast/source']?.replace(/ts$/, 'js') ?? target;
+  }
+  writeFileSync(join(DIRECTORY, folder, 'package.json'), JSON.stringify({ name, type, exports }));
+  const link = join(DIRECTORY, 'node_modules', name);
+  mkdirSync(dirname(link), { recursive: true });
+  symlinkSync(resolve(DIRECTORY, folder), link, 'junction');
 }

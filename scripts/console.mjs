@@ -1,13 +1,13 @@
 /**
- * Builds the web console into `dist/console`, and the page of the laboratory into `dist/console/lab`, which any server for
+ * Builds the web console into `packages/console/dist`, and the page of the laboratory into `packages/console/dist/lab`, which any server for
  * static files can host. Neither sends requests to other origins.
  */
 import { cpSync } from 'node:fs';
 import { join } from 'node:path';
 import { tool } from './tool.mjs';
 
-const FROM = 'console';
-const TO = join('dist', 'console');
+const FROM = 'packages/console/src';
+const TO = 'packages/console/dist';
 
 /** Resolves with undefined, or with the error output. */
 export async function buildConsole() {
@@ -29,6 +29,8 @@ function bundle(from, to, format) {
     join(FROM, from),
     `--outfile=${join(TO, to)}`,
     ...['--bundle', '--minify', '--log-level=warning', '--jsx=automatic'],
+    // The console uses pure parts of the packages. Their entry points also name code for Node.js, which the bundler drops.
+    ...['--conditions=holdfast/source', '--external:node:*', '--external:commander'],
     ...['--jsx-import-source=preact', ...(format ? [`--format=${format}`, '--target=es2023'] : [])],
   );
 }

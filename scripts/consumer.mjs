@@ -5,10 +5,11 @@
  */
 
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { installPacked } from './packed.mjs';
+import { LIBRARY, PUBLIC_ENTRY_POINTS } from './workspaces.mjs';
 
 const STEP_MS_MAX = 300_000;
 const COMMAND = 'node_modules/holdfast/dist/cli/main.js';
@@ -18,9 +19,9 @@ const RESOLUTIONS = ['nodenext', 'bundler'];
 export async function checkConsumer() {
   const folder = mkdtempSync(join(tmpdir(), 'holdfast-consumer-'));
   try {
-    const { peerDependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
+    const { peerDependencies } = LIBRARY.manifest;
     await installPacked(folder, Object.keys(peerDependencies));
-    const entries = entryPoints();
+    const entries = PUBLIC_ENTRY_POINTS.map(({ name }) => name);
     writeProject(folder, entries);
     const steps = [
       ['import.mjs'],
@@ -40,13 +41,6 @@ export async function checkConsumer() {
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
-}
-
-function entryPoints() {
-  const { exports } = JSON.parse(readFileSync('package.json', 'utf8'));
-  return Object.keys(exports)
-    .filter((path) => path !== './package.json')
-    .map((path) => `holdfast${path.slice(1)}`);
 }
 
 function writeProject(folder, entries) {

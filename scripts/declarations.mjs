@@ -1,7 +1,9 @@
-/** Writes the types of the package: only the declarations that its entry points reach. */
+/** Writes the types of the packages: only the declarations that their entry points reach. */
+
 import { cpSync, readFileSync, rmSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
 import { tool } from './tool.mjs';
+import { ENTRY_POINTS } from './workspaces.mjs';
 
 const ALL = join('.cache', 'declarations');
 const IMPORT = /(?:from |import[ (])['"](\.[^'"]*)\.ts['"]/g;
@@ -9,14 +11,13 @@ const IMPORT = /(?:from |import[ (])['"](\.[^'"]*)\.ts['"]/g;
 /** Resolves with undefined, or with the error output. */
 export async function buildDeclarations() {
   rmSync(ALL, { recursive: true, force: true });
-  const error = await tool('tsc', '-p', 'tsconfig.build.json', '--outDir', ALL);
+  const error = await tool('tsc', '-p', 'tsconfig.build.json');
   if (error !== undefined) return error;
-  const { exports } = JSON.parse(readFileSync('package.json', 'utf8'));
   const reached = new Set(
-    Object.values(exports).flatMap(({ types }) => (types ? relative('dist', types) : [])),
+    ENTRY_POINTS.map(({ source }) => relative('packages', source).replace(/ts$/, 'd.ts')),
   );
   for (const file of reached) {
-    cpSync(join(ALL, file), join('dist', file));
+    cpSync(join(ALL, file), join('packages', file.replace('src', 'dist')));
     for (const [, path] of readFileSync(join(ALL, file), 'utf8').matchAll(IMPORT)) {
       reached.add(join(dirname(file), `${path}.d.ts`));
     }

@@ -1,5 +1,5 @@
 /**
- * `npm run generate`: compiles src/wire/messages/proto/*.proto into src/wire/messages/gen/*.ts.
+ * `npm run generate`: compiles packages/etcd/src/wire/messages/proto/*.proto into packages/etcd/src/wire/messages/gen/*.ts.
  *
  * It supports the part of proto3 that those files use: messages and enums (also nested), oneof,
  * repeated, services, the option jstype, and two comments: "since X.Y" and "@json PATH" above an
@@ -10,7 +10,7 @@ import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-const ROOT = join(dirname(fileURLToPath(import.meta.url)), '..', 'src', 'wire', 'messages');
+const ROOT = join(dirname(fileURLToPath(import.meta.url)), '../packages/etcd/src/wire/messages');
 
 // ─── parsing ───────────────────────────────────────────────────────────────────────────────────
 
@@ -477,8 +477,8 @@ function header(module, own, file, text) {
     /\bBytes\b/.test(text) ? 'type Bytes' : '',
   ];
   const used = baseImports.filter(Boolean).join(', ');
-  if (used === 'type Bytes') lines.push("import type { Bytes } from '../../../base/bytes.ts';");
-  else if (used) lines.push(`import { ${used} } from '../../../base/bytes.ts';`);
+  if (used === 'type Bytes') lines.push("import type { Bytes } from 'holdfast/internal';");
+  else if (used) lines.push(`import { ${used} } from 'holdfast/internal';`);
   const others = new Map();
   for (const { fields } of own) {
     for (const { target } of fields) {

@@ -2,8 +2,10 @@
  * The public interface of the built package, as one checked-in report. A change of it must be deliberate: the checks
  * compare the report, and `npm run interface` writes it.
  */
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { tool } from './tool.mjs';
+import { PUBLIC_ENTRY_POINTS } from './workspaces.mjs';
 
 const FOLDER = '.cache/interface';
 
@@ -24,11 +26,9 @@ export async function reportInterface({ shouldWrite = false } = {}) {
 
 /** API Extractor takes one entry point, so each of ours becomes a namespace, such as `holdfast_guard_redis`. */
 function allEntryPoints() {
-  const { exports } = JSON.parse(readFileSync('package.json', 'utf8'));
-  const typed = Object.entries(exports).filter(([, target]) => target.types);
-  const lines = typed.map(([path, target]) => {
-    const name = `holdfast${path.slice(1).replace(/\W/g, '_')}`;
-    return `import * as ${name} from '../../${target.default}';\nexport { ${name} };\n`;
+  const lines = PUBLIC_ENTRY_POINTS.map(({ name: path, types }) => {
+    const name = path.replace('@', '').replace(/\W/g, '_');
+    return `import * as ${name} from '../../${types.replace(/d\.ts$/, 'js')}';\nexport { ${name} };\n`;
   });
   return lines.join('');
 }

@@ -1,8 +1,10 @@
-/** Builds and packs the package, and installs it as a user gets it. */
+/** Builds and packs the packages, and installs them as a user gets them. */
+
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import {
   chmodSync,
+  cpSync,
   existsSync,
   mkdirSync,
   readdirSync,
@@ -14,60 +16,86 @@ import { dirname, join, resolve } from 'node:path';
 import { bundle } from './bundle.mjs';
 import { buildConsole } from './console.mjs';
 import { buildDeclarations } from './declarations.mjs';
+import { ETCD, LIBRARY, PUBLISHED } from './workspaces.mjs';
 
 const CACHE = resolve('.cache/packed');
-const SOURCES = ['src', 'console', 'lab', 'scripts'];
-const manifest = JSON.parse(readFileSync('package.json', 'utf8'));
+const WORKSPACES = readdirSync('packages').map((name) => `packages/${name}`);
+/** Each published package gets a copy of these files of the root. */
+const SHARED_FILES = ['CHANGELOG.md', 'LICENSE', 'SECURITY.md'];
 
-/** Writes a clean `dist/`. Resolves with undefined, or with the error output. */
+/** Writes a clean `dist/` in each package. Resolves with undefined, or with the error output. */
 export async function build() {
-  rmSync('dist', { recursive: true, force: true });
-  return (await buildDeclarations()) ?? (await buildConsole()) ?? (await bundle());
+  for (const folder of WORKSPACES) rmSync(join(folder, 'dist'), { recursive: true, force: true });
+  for (const { folder } of PUBLISHED) {
+    for (const file of SHARED_FILES) cpSync(file, join(folder, file));
+  }
+  return (
+    (await buildDeclarations()) ??
+    (await buildConsole()) ??
+    (await bundle(LIBRARY)) ??
+    (await bundle(ETCD))
+  );
 }
 
-/** Resolves with the path of the tarball. Builds only if a source has changed. */
-export async function pack() {
-  const folder = join(CACHE, hashSources());
-  const tarball = join(folder, `${manifest.name}-${manifest.version}.tgz`);
-  if (existsSync(tarball) && existsSync(manifest.main)) return tarball;
+/** Resolves with the path of the tarball of a package. Builds only if a source has changed. */
+export async function pack({ folder, manifest } = LIBRARY) {
+  const tarballs = join(CACHE, hashSources());
+  const name = manifest.name.replace('@', '').replace('/', '-');
+  const tarball = join(tarballs, `${name}-${manifest.version}.tgz`);
+  if (existsSync(tarball) && existsSync(join(folder, manifest.main))) return tarball;
   const error = await build();
   if (error !== undefined) throw new Error(error);
   rmSync(CACHE, { recursive: true, force: true });
-  mkdirSync(folder, { recursive: true });
-  execFileSync('npm', ['pack', '--silent', '--ignore-scripts', '--pack-destination', folder], {
-    shell: process.platform === 'win32',
-  });
+  mkdirSync(tarballs, { recursive: true });
+  const workspaces = PUBLISHED.map((one) => `--workspace=${one.folder}`);
+  execFileSync(
+    'npm',
+    ['pack', '--silent', '--ignore-scripts', '--pack-destination', tarballs, ...workspaces],
+    {
+      shell: process.platform === 'win32',
+    },
+  );
   return tarball;
 }
 
-/** Links only the dependencies, the types of Node.js and `packages`, so that an undeclared import fails. */
+/**
+ * Installs the library, and `packages`, which may name `@holdfast/etcd`. Beyond these it links only the dependencies and
+ * the types of Node.js, so that an undeclared import fails.
+ */
 export async function installPacked(project, packages = []) {
   const modules = resolve(project, 'node_modules');
-  const target = join(modules, 'holdfast');
-  mkdirSync(target, { recursive: true });
-  execFileSync('tar', ['-xzf', await pack(), '-C', target, '--strip-components=1']);
   const link = (from, name) => {
     mkdirSync(dirname(join(modules, name)), { recursive: true });
     symlinkSync(from, join(modules, name));
   };
-  const command = join(target, manifest.bin.holdfast);
+  const names = new Set(['holdfast', '@types/node', 'undici-types', ...packages]);
+  for (const name of names) {
+    const ours = PUBLISHED.find(({ manifest }) => manifest.name === name);
+    if (!ours) {
+      link(resolve('node_modules', name), name);
+      continue;
+    }
+    mkdirSync(join(modules, name), { recursive: true });
+    execFileSync('tar', [
+      '-xzf',
+      await pack(ours),
+      '-C',
+      join(modules, name),
+      '--strip-components=1',
+    ]);
+    for (const dependency of Object.keys(ours.manifest.dependencies)) names.add(dependency);
+  }
+  const command = join(modules, 'holdfast', LIBRARY.manifest.bin.holdfast);
   chmodSync(command, 0o755);
   link(command, '.bin/holdfast');
-  for (const name of new Set([
-    ...Object.keys(manifest.dependencies),
-    '@types/node',
-    'undici-types',
-    ...packages,
-  ])) {
-    link(resolve('node_modules', name), name);
-  }
 }
 
 function hashSources() {
-  const files = ['.', ...SOURCES]
+  const files = ['.', 'scripts', ...WORKSPACES.map((folder) => `${folder}/src`)]
     .flatMap((folder) => readdirSync(folder, { recursive: folder !== '.', withFileTypes: true }))
     .filter((entry) => entry.isFile() && !/\.(test\.ts|log|tgz)$/.test(entry.name))
     .map(({ parentPath, name }) => join(parentPath, name));
+  for (const { folder } of PUBLISHED) files.push(`${folder}/package.json`, `${folder}/README.md`);
   const hash = createHash('sha256');
   for (const file of files.sort()) hash.update(file).update(readFileSync(file));
   return hash.digest('hex').slice(0, 16);

@@ -1,8 +1,9 @@
 /** Generates the pages of the reference that are checked in: entry points, commands and error codes. */
-import { readFileSync } from 'node:fs';
+
 import { type Command, Help } from 'commander';
-import { loadProgram } from '../src/cli/program.ts';
-import { ERROR_CODES, KEY_VALUE_ERROR_CODES } from '../src/model/errors.ts';
+import { loadProgram } from '../packages/holdfast/src/cli/program.ts';
+import { ERROR_CODES, KEY_VALUE_ERROR_CODES } from '../packages/holdfast/src/model/errors.ts';
+import { PUBLIC_ENTRY_POINTS } from './workspaces.mjs';
 
 const ENTRY_POINTS: Readonly<Record<string, string>> = {
   '.': '`connect`, and the client with its locks, elections, semaphores and schedules',
@@ -19,7 +20,7 @@ const ENTRY_POINTS: Readonly<Record<string, string>> = {
   './witness': 'Grants that several witnesses sign',
   './offline': 'Coordination for machines that are often offline',
   './testing': 'An engine in memory, faults and clocks for your tests',
-  './etcd': 'The engine for etcd, and its options',
+  '@holdfast/etcd': 'The engine for etcd, for programs that are bundled',
   './copy': 'Copies the data of one engine to another',
   './node-cron': 'Runs tasks of node-cron once across processes',
   './redlock': 'The interface of redlock 5, with tokens',
@@ -31,15 +32,11 @@ const ENTRY_POINTS: Readonly<Record<string, string>> = {
 };
 
 export function listEntryPoints(): { name: string; source: string; about: string }[] {
-  const { exports } = JSON.parse(readFileSync('package.json', 'utf8'));
-  return Object.keys(exports)
-    .filter((path) => exports[path].types)
-    .map((path) => {
-      const about = ENTRY_POINTS[path];
-      if (!about) throw new Error(`describe the entry point ${path} in scripts/reference.ts`);
-      const source = exports[path]['holdfast/source'].slice('./'.length);
-      return { name: path.replace('.', 'holdfast'), source, about };
-    });
+  return PUBLIC_ENTRY_POINTS.map(({ name, source }) => {
+    const about = ENTRY_POINTS[name.replace(/^holdfast/, '.')];
+    if (!about) throw new Error(`describe the entry point ${name} in scripts/reference.ts`);
+    return { name, source, about };
+  });
 }
 
 export function describeEntryPoints(): string {

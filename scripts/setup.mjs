@@ -2,15 +2,33 @@
  * Installs the npm packages if they are missing or outdated, so that every script works in a new
  * clone.
  */
+
 import { spawnSync } from 'node:child_process';
-import { cpSync, existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
+import { PUBLISHED } from './workspaces.mjs';
 
 const INSTALLED = 'node_modules/.package-lock.json';
 const NODE_MIN = [20, 19];
 const INSTALL_MS_MAX = 600_000;
-/** Beside the dependencies: the compiler, what is bundled, and the drivers for URLs. */
-const FOR_RUNNING = ['esbuild', 'croner', 'preact', '@preact/signals', 'pg', 'ioredis'];
+/** Beside the dependencies: the compiler, what is bundled, and the optional peers that commands load. */
+const FOR_RUNNING = [
+  'esbuild',
+  'croner',
+  'preact',
+  '@preact/signals',
+  'pg',
+  'ioredis',
+  '@noble/curves',
+];
 
 const readJson = (file) => JSON.parse(readFileSync(file, 'utf8'));
 
@@ -29,7 +47,8 @@ export function ensureRunnable() {
   // A developer keeps the other tools.
   if (existsSync('node_modules/vitest')) return ensureInstalled();
   checkNode();
-  const { dependencies, devDependencies } = readJson('package.json');
+  const { devDependencies, workspaces } = readJson('package.json');
+  const dependencies = Object.assign({}, ...PUBLISHED.map(({ manifest }) => manifest.dependencies));
   for (const name of FOR_RUNNING) dependencies[name] = devDependencies[name];
   const names = Object.keys(dependencies);
   if (areCurrent(names.map((name) => `node_modules/${name}`))) return;
@@ -37,7 +56,11 @@ export function ensureRunnable() {
   // npm cannot install a part of a project, so this part becomes a project of its own.
   const project = join('.cache', 'start');
   cpSync('package-lock.json', join(project, 'package-lock.json'));
-  writeFileSync(join(project, 'package.json'), JSON.stringify({ dependencies }));
+  writeFileSync(join(project, 'package.json'), JSON.stringify({ dependencies, workspaces }));
+  for (const name of readdirSync('packages')) {
+    const manifest = join('packages', name, 'package.json');
+    cpSync(manifest, join(project, manifest));
+  }
   npm('install', project);
   rmSync('node_modules', { recursive: true, force: true });
   renameSync(join(project, 'node_modules'), 'node_modules');
@@ -68,7 +91,9 @@ function areCurrent(paths) {
   const [installed, wanted] = [INSTALLED, 'package-lock.json'].map(
     (file) => readJson(file).packages,
   );
-  return paths.every((path) => installed[path]?.version === wanted[path].version);
+  return paths.every(
+    (path) => path in installed && installed[path].version === wanted[path].version,
+  );
 }
 
 function stop(message) {

@@ -15,4 +15,7 @@ const args = process.argv.slice(2);
 if (args.length === 0)
   console.error('starting the server; for a demonstration, run: npm start -- demo');
 const isNamed = /^\w/.test(args[0] ?? '');
-process.exitCode = await runSource('src/cli/main.ts', isNamed ? args : ['serve', ...args]);
+process.exitCode = await runSource(
+  'packages/holdfast/src/cli/main.ts',
+  isNamed ? args : ['serve', ...args],
+);

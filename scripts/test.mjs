@@ -22,7 +22,10 @@ const HANG_MS = 300_000;
 const CHECK_EVERY_MS = 1_000;
 
 const args = process.argv.slice(2);
-const filters = args.filter((arg) => arg !== '--checks');
+const filters = args.filter((arg) => !/^--(checks$|package=)/.test(arg));
+// `npm test -w PACKAGE` passes the folder of the package, which vitest.config.ts reads.
+process.env.HOLDFAST_TEST_PACKAGE =
+  args.find((arg) => arg.startsWith('--package='))?.split('=')[1] ?? '';
 
 ensureInstalled();
 const missing = install(JSON.parse(readFileSync('scripts/packages-needed.json', 'utf8')));

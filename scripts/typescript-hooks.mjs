@@ -6,6 +6,7 @@ import { mkdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'no
 import { fileURLToPath } from 'node:url';
 
 const CACHE = fileURLToPath(new URL('../.cache/source/', import.meta.url));
+const PACKAGES = new URL('../packages/', import.meta.url).href;
 const OPTIONS = {
   target: 'node20',
   jsx: 'automatic',
@@ -13,6 +14,13 @@ const OPTIONS = {
   sourcemap: 'inline',
   sourcesContent: false,
 };
+
+/** The sources of one package import the sources of the other, also in a process that has not been given the condition. */
+export function resolve(name, context, next) {
+  if (!context.parentURL?.startsWith(PACKAGES) || context.parentURL.endsWith('.js'))
+    return next(name, context);
+  return next(name, { ...context, conditions: ['holdfast/source', ...context.conditions] });
+}
 
 export async function load(url, context, next) {
   // Vitest adds a query to the URL of a test file.

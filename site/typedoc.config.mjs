@@ -1,10 +1,8 @@
 /** Makes one page of the reference for each entry point, from the declarations that the package ships. */
-import { readFileSync } from 'node:fs';
-
-const { exports } = JSON.parse(readFileSync(new URL('../package.json', import.meta.url), 'utf8'));
+import { PUBLIC_ENTRY_POINTS } from '../scripts/workspaces.mjs';
 
 export default {
-  entryPoints: Object.values(exports).flatMap(({ types }) => (types ? `../${types}` : [])),
+  entryPoints: PUBLIC_ENTRY_POINTS.map(({ types }) => `../${types}`),
   tsconfig: 'tsconfig.api.json',
   plugin: ['typedoc-plugin-markdown', 'typedoc-plugin-missing-exports'],
   placeInternalsInOwningModule: true,

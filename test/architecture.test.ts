@@ -2,12 +2,15 @@
  * Checks the architecture: which module may import which, and which constructs are banned.
  * ARCHITECTURE.md draws the same table. Every ban names its replacement.
  */
+import { ETCD, LIBRARY, type Package, PUBLISHED } from '../scripts/workspaces.mjs';
 import { readFileSync } from 'node:fs';
 import { posix } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { missingOptional } from '../scripts/complete-lock.mjs';
 import {
+  importedFromLibrary,
   isTest,
+  namedImports,
   plantedTree,
   readTree,
   resolveFrom,
@@ -19,13 +22,14 @@ import {
  * What every module that is not pure may import: basic types, and access to the clock, random
  * numbers and the file system.
  */
-const COMMON = ['base', 'base/node', 'model'] as const;
+const COMMON = ['base', 'base/node', 'model', 'peer.ts'] as const;
 const ENGINE = [...COMMON, 'engine/contract.ts', 'engine/pages.ts', 'engine'] as const;
-const KV = [...COMMON, 'kv/model', 'kv/contract.ts', 'kv'] as const;
+const KV = [...COMMON, 'etcd/base', 'etcd/kv/model', 'etcd/kv/contract.ts', 'etcd/kv'] as const;
 const CLIENT = [...COMMON, 'engine/contract.ts', 'client', 'client/schedule'] as const;
 
 /**
- * A module is a folder or file of `src/`; the longest matching name decides. It may import itself
+ * A module is a folder or file of the library's `src/`, or of another package's after the name of that package.
+ * The longest matching name decides. It may import itself
  * and the listed modules. Each engine is a module, so no engine can import another. Only modules
  * that list engines, the composition roots, can name one.
  */
@@ -33,6 +37,7 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   base: [],
   'base/node': ['base'],
   model: ['base'],
+  'peer.ts': ['model'],
   postgres: COMMON,
 
   'engine/contract.ts': ['base', 'model'],
@@ -42,19 +47,18 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   'engine/database': ENGINE,
   'engine/postgres': [...ENGINE, 'engine/database', 'postgres'],
   'engine/redis': [...ENGINE, 'engine/database'],
-  'engine/etcd': [...ENGINE, ...KV],
   'engine/open.ts': [
     ...ENGINE,
     'engine/directory',
     'engine/postgres',
     'engine/redis',
-    'engine/etcd',
   ],
 
   client: [...CLIENT, 'engine/open.ts', 'engine/pages.ts'],
   'engine/pages.ts': ['engine/contract.ts'],
   'client/schedule': CLIENT,
-  'index.ts': [...CLIENT, 'engine/open.ts'],
+  'internal.ts': ['*'],
+  'index.ts': [...CLIENT, 'engine', 'engine/open.ts'],
   guard: [...COMMON, 'client/schedule', 'postgres', 'guard/postgres/own-client.ts'],
   // Loaded only by a guard that has got no client.
   'guard/postgres/own-client.ts': [...CLIENT, 'engine', 'engine/open.ts', 'engine/postgres'],
@@ -66,25 +70,29 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   testing: ENGINE,
 
   storage: COMMON,
-  'kv/model': ['base', 'model'],
-  'kv/contract.ts': ['base', 'model', 'kv/model'],
-  'kv/mvcc': ['base', 'model', 'kv/model', 'kv/contract.ts', 'storage'],
-  kv: [...KV, 'kv/mvcc', 'storage', 'wire', 'wire/net'],
-  wire: ['base', 'model', 'kv/model'],
-  'wire/net': [...COMMON, 'wire'],
-  server: [...KV, 'client', 'engine/etcd', 'http', 'wire', 'wire/net'],
+
+  etcd: ['*'],
+  'etcd/cli': ['*'],
+  'etcd/base': ['base'],
+  'etcd/engine': [...ENGINE, ...KV],
+  'etcd/kv/model': ['base', 'etcd/base', 'model'],
+  'etcd/kv/contract.ts': ['base', 'etcd/base', 'model', 'etcd/kv/model'],
+  'etcd/kv/mvcc': ['base', 'etcd/base', 'model', 'etcd/kv/model', 'etcd/kv/contract.ts', 'storage'],
+  'etcd/kv': [...KV, 'etcd/kv/mvcc', 'storage', 'etcd/wire', 'etcd/wire/net'],
+  'etcd/wire': ['base', 'etcd/base', 'model', 'etcd/kv/model'],
+  'etcd/wire/net': [...COMMON, 'etcd/base', 'etcd/wire'],
+  'etcd/server': [...KV, 'client', 'etcd/engine', 'http', 'etcd/wire', 'etcd/wire/net'],
 
   // Also used by jobs of schedules.
   'cli/run': CLIENT,
   cli: ['*'],
-  // Beside `src/`.
+
   lab: ['base'],
 };
 
 /** Modules of which only types may be imported. A guard takes a client as an option, but must not load it. */
 const TYPES_ONLY: Readonly<Record<string, readonly string[]>> = {
   guard: ['client', 'engine/contract.ts'],
-  'engine/open.ts': ['kv'],
 };
 
 /**
@@ -96,10 +104,11 @@ const PURE = [
   'model',
   'engine/contract.ts',
   'engine/local',
-  'kv/model',
-  'kv/contract.ts',
-  'kv/mvcc',
-  'wire',
+  'etcd/base',
+  'etcd/kv/model',
+  'etcd/kv/contract.ts',
+  'etcd/kv/mvcc',
+  'etcd/wire',
   'lab',
 ];
 
@@ -126,8 +135,9 @@ const SOURCE_BANS: readonly Ban[] = [
     except: [
       'base/node/system.ts',
       'client/session/watchdog.ts',
-      'server/access/passwords.ts',
+      'etcd/server/access/passwords.ts',
       'cli',
+      'etcd/cli',
       'cli/run',
     ],
   },
@@ -142,8 +152,8 @@ const SOURCE_BANS: readonly Ban[] = [
     instead: 'clock.wakeAt, or sleep of base/clock.ts',
     except: ['base/node/system.ts'],
   },
-  { pattern: /\bconsole\.\w+\(/, instead: 'an error or an observer', except: ['cli'] },
-  { pattern: /\bprocess\.exit\(/, instead: 'an error or a hook', except: ['cli', 'cli/run'] },
+  { pattern: /\bconsole\.\w+\(/, instead: 'an error or an observer', except: ['cli', 'etcd/cli'] },
+  { pattern: /\bprocess\.exit\(/, instead: 'an error or a hook', except: ['cli', 'etcd/cli', 'cli/run'] },
   {
     pattern: /\bAbortSignal\.any\(/,
     instead: 'linkAbort of base/abort.ts: any() leaks on Node 20',
@@ -186,33 +196,40 @@ const FOLDER_FILES_MAX = 17;
  * only repeat its members.
  */
 const PART_OF: Readonly<Record<string, string>> = {
-  'src/storage/table/savepoint.ts': './ordered-table.ts',
-  'src/client/session/claim.ts': './session.ts',
-  'src/client/report/instrumentation.ts': '../grant.ts',
-  'src/wire/http2/receiver.ts': './connection.ts',
-  'src/wire/http2/stream.ts': './connection.ts',
-  'src/wire/net/server/send-in-parts.ts': './grpc-server-call.ts',
-  'src/engine/etcd/session/batch.ts': './session.ts',
-  'src/engine/etcd/session/ended-claims.ts': './session.ts',
-  'src/engine/etcd/session/join.ts': './session.ts',
-  'src/engine/etcd/session/operations.ts': './session.ts',
-  'src/engine/etcd/session/sequence.ts': './session.ts',
-  'src/engine/etcd/session/turn.ts': './session.ts',
+  'packages/holdfast/src/storage/table/savepoint.ts': './ordered-table.ts',
+  'packages/holdfast/src/client/session/claim.ts': './session.ts',
+  'packages/holdfast/src/client/report/instrumentation.ts': '../grant.ts',
+  'packages/etcd/src/wire/http2/receiver.ts': './connection.ts',
+  'packages/etcd/src/wire/http2/stream.ts': './connection.ts',
+  'packages/etcd/src/wire/net/server/send-in-parts.ts': './grpc-server-call.ts',
+  'packages/etcd/src/engine/session/batch.ts': './session.ts',
+  'packages/etcd/src/engine/session/ended-claims.ts': './session.ts',
+  'packages/etcd/src/engine/session/join.ts': './session.ts',
+  'packages/etcd/src/engine/session/operations.ts': './session.ts',
+  'packages/etcd/src/engine/session/sequence.ts': './session.ts',
+  'packages/etcd/src/engine/session/turn.ts': './session.ts',
 };
 
 /** This file contains the banned patterns. */
 const SELF = 'test/architecture.test.ts';
 
+/** `client/grant.ts` in the library, `etcd/kv/open.ts` in another package. */
+function shortPath(path: string): string {
+ return path.replace(/^packages\/(?:holdfast\/|(\w+\/))src\//, '$1');
+}
+
+const isOfEtcd = (path: string): boolean => path.startsWith(`${ETCD.folder}/`);
+
 function moduleOf(path: string): string | undefined {
-  const inside = path.replace(/^src\//, '');
+  const inside = shortPath(path);
   return Object.keys(MODULES)
     .filter((module) => inside === module || inside.startsWith(`${module}/`))
     .sort((a, b) => b.length - a.length)[0];
 }
 
-/** The sources of the package and of the laboratory, without tests. */
+/** The sources of the published packages and of the laboratory, without tests. */
 function shipped(tree: SourceTree): SourceFile[] {
-  return [...tree.values()].filter(({ path }) => /^(src|lab)\//.test(path) && !isTest(path));
+  return [...tree.values()].filter(({ path }) => /^packages\/(holdfast|etcd|lab)\/src\//.test(path) && !isTest(path));
 }
 
 function importFaults(tree: SourceTree): string[] {
@@ -223,6 +240,10 @@ function importFaults(tree: SourceTree): string[] {
       faults.push(`${file.path}: belongs to no module; add it to MODULES in ${SELF}`);
       continue;
     }
+    for (const path of importedFromLibrary(file, tree)) {
+      if (!MODULES[module]!.some((allowed) => allowed === '*' || allowed === moduleOf(path)))
+        faults.push(`${file.path}: ${module} may not import ${path}`);
+    }
     const withoutTypes = file.code.replace(/^import type [^;]*;/gm, '');
     for (const target of file.imports.filter((name) => name.startsWith('.'))) {
       const types = withoutTypes.includes(`'${target}'`) ? [] : (TYPES_ONLY[module] ?? []);
@@ -232,6 +253,7 @@ function importFaults(tree: SourceTree): string[] {
       if (!tree.has(path)) faults.push(`${file.path}: imports ${path}, which does not exist`);
       else if (isTest(path)) faults.push(`${file.path}: imports the test ${path}`);
       else if (to === undefined) faults.push(`${file.path}: imports ${path} from outside src`);
+      else if (isOfEtcd(path) !== isOfEtcd(file.path)) faults.push(`${file.path}: imports ${path} past the entry points of its package`);
       else if (to !== module && !allowed.includes(to) && !allowed.includes('*')) {
         faults.push(`${file.path}: ${module} may not import ${to} (${path})`);
       }
@@ -240,11 +262,16 @@ function importFaults(tree: SourceTree): string[] {
   return faults;
 }
 
-function packageFaults(tree: SourceTree, declared: readonly string[]): string[] {
+function packageFaults(tree: SourceTree): string[] {
   const faults: string[] = [];
   for (const file of shipped(tree)) {
+    const { dependencies, peerDependencies } = (isOfEtcd(file.path) ? ETCD : LIBRARY).manifest;
+    // `croner` is bundled. The library reaches the etcd package only through `importPeer`.
+    const declared = Object.keys({ ...dependencies, ...peerDependencies, croner: '' }).filter((name) => name !== ETCD.manifest.name);
     const pure = PURE.includes(moduleOf(file.path) ?? '');
     for (const name of file.imports.filter((target) => !target.startsWith('.'))) {
+      // `importFaults` checks each name that the etcd package takes from the library.
+      if (isOfEtcd(file.path) && /^holdfast\b/.test(name)) continue;
       if (pure) faults.push(`${file.path}: a pure module may not import ${name}`);
       else if (!name.startsWith('node:') && !declared.some((d) => `${name}/`.startsWith(`${d}/`))) {
         faults.push(`${file.path}: ${name} is not in the dependencies; use a structural type`);
@@ -258,7 +285,7 @@ function banFaults(tree: SourceTree): string[] {
   const faults: string[] = [];
   const apply = (file: SourceFile, bans: readonly Ban[], module = ''): void => {
     for (const { pattern, instead, except } of bans) {
-      if (except?.includes(module) || except?.includes(file.path.slice('src/'.length))) continue;
+      if (except?.includes(module) || except?.includes(shortPath(file.path))) continue;
       const found = pattern.exec(file.code);
       if (found) faults.push(`${at(file, found.index)}: ${found[0]}: use ${instead}`);
     }
@@ -305,12 +332,11 @@ function importCycles(tree: SourceTree): string[] {
   return cycles;
 }
 
-type Exports = Readonly<Record<string, Readonly<Record<string, string>> | string>>;
 
 /**
  * Each export must name one source file and the files that the build makes of it, in this order.
  */
-function exportFaults(tree: SourceTree, exports: Exports): string[] {
+function exportFaults(tree: SourceTree, folder: string, exports: Package['manifest']['exports']): string[] {
   const faults: string[] = [];
   for (const [name, target] of Object.entries(exports)) {
     if (name === './package.json') continue;
@@ -324,7 +350,7 @@ function exportFaults(tree: SourceTree, exports: Exports): string[] {
     if (JSON.stringify(target) !== JSON.stringify(wanted)) {
       faults.push(`package.json: exports["${name}"] must be ${JSON.stringify(wanted)}`);
     }
-    const path = source.slice('./'.length);
+    const path = posix.join(folder, source);
     const file = tree.get(path);
     if (!file)
       faults.push(`package.json: exports["${name}"] points to ${path}, which does not exist`);
@@ -336,12 +362,7 @@ function exportFaults(tree: SourceTree, exports: Exports): string[] {
 }
 
 const tree = readTree();
-const manifest = JSON.parse(readFileSync('package.json', 'utf8')) as {
-  version: string;
-  exports: Exports;
-  dependencies?: Readonly<Record<string, string>>;
-  peerDependencies?: Readonly<Record<string, string>>;
-};
+const { manifest } = LIBRARY;
 
 describe('the architecture', () => {
   test('every import is allowed by the table of modules', () => {
@@ -349,10 +370,7 @@ describe('the architecture', () => {
   });
 
   test('pure modules import no packages, other modules only declared ones', () => {
-    const { dependencies = {}, peerDependencies = {} } = manifest;
-    const bundled = ['croner'];
-    const declared = [...Object.keys(dependencies), ...Object.keys(peerDependencies), ...bundled];
-    expect(packageFaults(tree, declared)).toEqual([]);
+    expect(packageFaults(tree)).toEqual([]);
   });
 
   test('no banned construct is used', () => {
@@ -368,11 +386,11 @@ describe('the architecture', () => {
   });
 
   test('the exports of the package point to sources that list their public names', () => {
-    expect(exportFaults(tree, manifest.exports)).toEqual([]);
+    expect(PUBLISHED.flatMap((one) => exportFaults(tree, one.folder, one.manifest.exports))).toEqual([]);
   });
 
   test('every dependency is a range, so that users get its fixes', () => {
-    const { dependencies = {} } = manifest;
+    const dependencies = { ...manifest.dependencies, ...ETCD.manifest.dependencies };
     expect(Object.values(dependencies).filter((version) => !/^\^\d/.test(version))).toEqual([]);
   });
 
@@ -383,6 +401,19 @@ describe('the architecture', () => {
       ),
     );
     expect([...new Set(stated)].filter((version) => version !== manifest.version)).toEqual([]);
+  });
+
+  test('each package asks for exactly its own version of the other', () => {
+    expect(ETCD.manifest.version).toBe(manifest.version);
+    expect(ETCD.manifest.peerDependencies.holdfast).toBe(manifest.version);
+    expect(manifest.peerDependencies[ETCD.manifest.name]).toBe(manifest.version);
+  });
+
+  test('the unstable entry point has only what the etcd package uses, and nothing of the engine contract', () => {
+    const offered = namedImports(tree.get('packages/holdfast/src/internal.ts')!);
+    const used = shipped(tree).flatMap(namedImports).filter(({ from }) => from === 'holdfast/internal');
+    expect(new Set(offered.map(({ name }) => name))).toEqual(new Set(used.map(({ name }) => name)));
+    expect(offered.filter(({ from }) => from.startsWith('./engine/'))).toEqual([]);
   });
 
   test('the lock file contains no download URLs', () => {
@@ -404,107 +435,109 @@ describe('control: planted faults are reported', () => {
   test.each([
     [
       'an upward import',
-      'src/model/a.ts',
-      "import { x } from '../kv/mvcc/b.ts';",
-      'src/kv/mvcc/b.ts',
+      'packages/holdfast/src/model/a.ts',
+      "import { x } from '../engine/local/b.ts';",
+      'packages/holdfast/src/engine/local/b.ts',
     ],
-    ['a type import', 'src/base/a.ts', "import type { X } from '../model/b.ts';", 'src/model/b.ts'],
-    ['a re-export', 'src/base/a.ts', "export { x } from '../model/b.ts';", 'src/model/b.ts'],
+    ['a type import', 'packages/holdfast/src/base/a.ts', "import type { X } from '../model/b.ts';", 'packages/holdfast/src/model/b.ts'],
+    ['a re-export', 'packages/holdfast/src/base/a.ts', "export { x } from '../model/b.ts';", 'packages/holdfast/src/model/b.ts'],
     [
       'a side-effect import',
-      'src/guard/a.ts',
+      'packages/holdfast/src/guard/a.ts',
       "import '../client/recipes/b.ts';",
-      'src/client/recipes/b.ts',
+      'packages/holdfast/src/client/recipes/b.ts',
     ],
-    ['a dynamic import', 'src/wire/a.ts', "await import('./net/b.ts');", 'src/wire/net/b.ts'],
+    ['a dynamic import', 'packages/etcd/src/wire/a.ts', "await import('./net/b.ts');", 'packages/etcd/src/wire/net/b.ts'],
     [
       'an import over several lines',
-      'src/model/a.ts',
-      "import {\n  type X,\n  y,\n} from '../kv/mvcc/b.ts';",
-      'src/kv/mvcc/b.ts',
+      'packages/holdfast/src/model/a.ts',
+      "import {\n  type X,\n  y,\n} from '../engine/local/b.ts';",
+      'packages/holdfast/src/engine/local/b.ts',
     ],
     [
       'an engine that imports another',
-      'src/engine/postgres/a.ts',
-      "import { x } from '../etcd/b.ts';",
-      'src/engine/etcd/b.ts',
+      'packages/holdfast/src/engine/postgres/a.ts',
+      "import { x } from '../redis/b.ts';",
+      'packages/holdfast/src/engine/redis/b.ts',
     ],
     [
       'a recipe that names an engine',
-      'src/client/recipes/a.ts',
-      "import { x } from '../../engine/etcd/b.ts';",
-      'src/engine/etcd/b.ts',
+      'packages/holdfast/src/client/recipes/a.ts',
+      "import { x } from '../../engine/redis/b.ts';",
+      'packages/holdfast/src/engine/redis/b.ts',
     ],
     [
       'a pure module that uses the real clock',
-      'src/kv/mvcc/a.ts',
+      'packages/holdfast/src/engine/local/a.ts',
       "import { systemClock } from '../../base/node/system.ts';",
-      'src/base/node/system.ts',
+      'packages/holdfast/src/base/node/system.ts',
     ],
     [
       'a module that uses the testing kit',
-      'src/client/recipes/a.ts',
+      'packages/holdfast/src/client/recipes/a.ts',
       "import { x } from '../../testing/b.ts';",
-      'src/testing/b.ts',
+      'packages/holdfast/src/testing/b.ts',
     ],
-    ['a module that is not in the table', 'src/attic/a.ts', '', 'src/base/b.ts'],
+    ['a module that is not in the table', 'packages/holdfast/src/attic/a.ts', '', 'packages/holdfast/src/base/b.ts'],
     [
       'a laboratory that imports a recipe',
-      'lab/a.ts',
-      "import '../src/client/recipes/b.ts';",
-      'src/client/recipes/b.ts',
+      'packages/lab/src/a.ts',
+      "import '../../holdfast/src/client/recipes/b.ts';",
+      'packages/holdfast/src/client/recipes/b.ts',
     ],
+    ['a command of the library that imports the etcd package', 'packages/holdfast/src/cli/a.ts', "import '../../../etcd/src/kv/b.ts';", 'packages/etcd/src/kv/b.ts'],
+    ['an entry point that the module may not use', 'packages/etcd/src/wire/a.ts', "import { guardFiles } from 'holdfast/guard/file';", 'packages/holdfast/src/guard/file/index.ts'],
     [
       'an import of a missing file',
-      'src/base/a.ts',
+      'packages/holdfast/src/base/a.ts',
       "import { x } from './gone.ts';",
-      'src/base/b.ts',
+      'packages/holdfast/src/base/b.ts',
     ],
   ])('%s', (_, path, text, other) => {
     expect(importsIn(path, text, other)).toHaveLength(1);
   });
 
   test('an allowed import and an import in a comment are accepted', () => {
-    const text = "// import { x } from '../kv/mvcc/b.ts';\nimport { y } from '../base/c.ts';";
-    expect(importsIn('src/model/a.ts', text, 'src/kv/mvcc/b.ts', 'src/base/c.ts')).toEqual([]);
+    const text = "// import { x } from '../engine/local/b.ts';\nimport { y } from '../base/c.ts';";
+    expect(importsIn('packages/holdfast/src/model/a.ts', text, 'packages/holdfast/src/engine/local/b.ts', 'packages/holdfast/src/base/c.ts')).toEqual([]);
   });
 
   test.each([
-    ['src/kv/mvcc/a.ts', 'const now = Date.now();'],
-    ['src/client/recipes/a.ts', 'setTimeout(f, 1);'],
-    ['lab/world/a.ts', 'const now = performance.now();'],
-    ['src/guard/a.ts', 'const x = Math.random();'],
-    ['src/base/a.ts', 'queueMicrotask(f);'],
-    ['src/kv/mvcc/a.ts', 'if (process.env.X) f();'],
-    ['src/client/recipes/a.ts', 'console.log(1);'],
-    ['src/client/recipes/a.ts', 'export default 1;'],
-    ['src/client/recipes/a.ts', "import { AsyncResource } from 'node:async_hooks';"],
-    ['src/client/recipes/a.ts', 'AbortSignal.any([a, b]);'],
-    ['src/base/a.test.ts', 'const { promise } = Promise.withResolvers();'],
+    ['packages/holdfast/src/engine/local/a.ts', 'const now = Date.now();'],
+    ['packages/holdfast/src/client/recipes/a.ts', 'setTimeout(f, 1);'],
+    ['packages/lab/src/world/a.ts', 'const now = performance.now();'],
+    ['packages/holdfast/src/guard/a.ts', 'const x = Math.random();'],
+    ['packages/holdfast/src/base/a.ts', 'queueMicrotask(f);'],
+    ['packages/holdfast/src/engine/local/a.ts', 'if (process.env.X) f();'],
+    ['packages/holdfast/src/client/recipes/a.ts', 'console.log(1);'],
+    ['packages/holdfast/src/client/recipes/a.ts', 'export default 1;'],
+    ['packages/holdfast/src/client/recipes/a.ts', "import { AsyncResource } from 'node:async_hooks';"],
+    ['packages/holdfast/src/client/recipes/a.ts', 'AbortSignal.any([a, b]);'],
+    ['packages/holdfast/src/base/a.test.ts', 'const { promise } = Promise.withResolvers();'],
     ['test/a.ts', 'using stack = new DisposableStack();'],
     ['test/experiments/a.ts', 'await Array.fromAsync(x);'],
     ['test/a.test.ts', "key.export({ format: 'jwk' });"],
     ['test/a.test.ts', "test.only('x', () => {});"],
-    ['src/base/a.ts', '// TODO: later'],
+    ['packages/holdfast/src/base/a.ts', '// TODO: later'],
   ])('%s: %s', (path, text) => {
     expect(banFaults(plantedTree({ [path]: text }))).toHaveLength(1);
   });
 
   test('comments and exempt files may contain banned constructs', () => {
     const planted = plantedTree({
-      'src/base/a.ts':
+      'packages/holdfast/src/base/a.ts':
         '/** Like Math.random(), but seeded. */\nconst url = "http://x"; // Date.now()',
-      'src/base/node/system.ts': 'const wall = Date.now();',
+      'packages/holdfast/src/base/node/system.ts': 'const wall = Date.now();',
     });
     expect(banFaults(planted)).toEqual([]);
   });
 
   test('a pure module with a node: import, and an undeclared package', () => {
     const planted = plantedTree({
-      'src/model/a.ts': "import { join } from 'node:path';",
-      'src/storage/file/a.ts': "import { x } from 'declared';\nimport pg from 'pg';",
+      'packages/holdfast/src/model/a.ts': "import { join } from 'node:path';",
+      'packages/holdfast/src/storage/file/a.ts': "import { x } from 'commander';\nimport y from 'undeclared';",
     });
-    expect(packageFaults(planted, ['declared'])).toHaveLength(2);
+    expect(packageFaults(planted)).toHaveLength(2);
   });
 
   test('an optional package that the lock file lacks', () => {
@@ -516,24 +549,24 @@ describe('control: planted faults are reported', () => {
   test('a folder with too many files, where tests do not count', () => {
     const folderOf = (count: number, ending: string): SourceTree =>
       plantedTree(
-        Object.fromEntries(Array.from({ length: count }, (_, i) => [`src/base/${i}${ending}`, ''])),
+        Object.fromEntries(Array.from({ length: count }, (_, i) => [`packages/holdfast/src/base/${i}${ending}`, ''])),
       );
-    expect(crowdedFolders(folderOf(FOLDER_FILES_MAX + 1, '.ts'))).toEqual(['src/base']);
+    expect(crowdedFolders(folderOf(FOLDER_FILES_MAX + 1, '.ts'))).toEqual(['packages/holdfast/src/base']);
     expect(crowdedFolders(folderOf(FOLDER_FILES_MAX + 1, '.test.ts'))).toEqual([]);
   });
 
   test('an import cycle that is closed by a type', () => {
     const planted = plantedTree({
-      'src/base/a.ts': "import { b } from './b.ts';\nimport { c } from './c.ts';",
-      'src/base/b.ts': "import { c } from './c.ts';\nimport type { A } from './a.ts';",
-      'src/base/c.ts': '',
+      'packages/holdfast/src/base/a.ts': "import { b } from './b.ts';\nimport { c } from './c.ts';",
+      'packages/holdfast/src/base/b.ts': "import { c } from './c.ts';\nimport type { A } from './a.ts';",
+      'packages/holdfast/src/base/c.ts': '',
     });
-    expect(importCycles(planted)).toEqual(['src/base/a.ts → src/base/b.ts → src/base/a.ts']);
+    expect(importCycles(planted)).toEqual(['packages/holdfast/src/base/a.ts → packages/holdfast/src/base/b.ts → packages/holdfast/src/base/a.ts']);
   });
 
   test('exports that point to a missing file, to a wrong file, or use export *', () => {
     const planted = plantedTree({
-      'src/index.ts': "export * from './a.ts';",
+      'packages/holdfast/src/index.ts': "export * from './a.ts';",
     });
     const entryPoint = (path: string): Readonly<Record<string, string>> => ({
       'holdfast/source': `./src/${path}.ts`,
@@ -545,8 +578,8 @@ describe('control: planted faults are reported', () => {
       './gone': entryPoint('gone/index'),
       './odd': './dist/odd.js',
     };
-    expect(exportFaults(planted, exports).map((fault) => fault.split(':')[0])).toEqual([
-      'src/index.ts',
+    expect(exportFaults(planted, LIBRARY.folder, exports).map((fault) => fault.split(':')[0])).toEqual([
+      'packages/holdfast/src/index.ts',
       'package.json',
       'package.json',
       'package.json',

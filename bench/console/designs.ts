@@ -1,7 +1,10 @@
 /** The client process of `bench console`: with summaries and an open console, or with neither. */
 import { setTimeout as pause } from 'node:timers/promises';
-import { connect } from '../../src/client/client.ts';
-import { CONSOLE_HEADER, type Overview } from '../../src/http/console-protocol.ts';
+import { connect } from '../../packages/holdfast/src/client/client.ts';
+import {
+  CONSOLE_HEADER,
+  type Overview,
+} from '../../packages/holdfast/src/http/console-protocol.ts';
 import { holdfast, type Locks, locksOf, serveLoads } from '../support/lock-client.ts';
 
 export const PROGRAM: string = import.meta.url;

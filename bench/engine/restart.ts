@@ -1,6 +1,7 @@
 /** Opens a store, answers one read, and prints how long that took and how much memory it uses. */
-import { utf8 } from '../../src/base/bytes.ts';
-import { openFileKv } from '../../src/kv/file/kv.ts';
+
+import { openFileKv } from '../../packages/etcd/src/kv/file/kv.ts';
+import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
 
 const startMs = performance.now();
 const engine = await openFileKv(process.argv[2]!, { create: false });

@@ -4,9 +4,9 @@
  * Arguments: `ours` or `grpc-js`, port, calls at once, milliseconds.
  */
 import grpc from '@grpc/grpc-js';
-import { KVService } from '../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
-import { protobufJs } from '../../test/integration/messages/references.ts';
+import { KVService } from '../../packages/etcd/src/wire/messages/methods.ts';
+import { GrpcClient } from '../../packages/etcd/src/wire/net/client/grpc-client.ts';
+import { protobufJs } from '../../packages/etcd/test/messages/references.ts';
 import { measureRate } from '../support/cycles.ts';
 
 const [which, port, atOnce, forMs] = process.argv.slice(2);

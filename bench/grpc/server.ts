@@ -3,10 +3,10 @@
  * port. Argument: `ours` or `grpc-js`.
  */
 import grpc from '@grpc/grpc-js';
-import { KVService } from '../../src/wire/messages/methods.ts';
-import { GrpcServer } from '../../src/wire/net/server/grpc-server.ts';
-import { listen } from '../../src/wire/net/server/server.ts';
-import { protobufJs } from '../../test/integration/messages/references.ts';
+import { KVService } from '../../packages/etcd/src/wire/messages/methods.ts';
+import { GrpcServer } from '../../packages/etcd/src/wire/net/server/grpc-server.ts';
+import { listen } from '../../packages/etcd/src/wire/net/server/server.ts';
+import { protobufJs } from '../../packages/etcd/test/messages/references.ts';
 
 const HEADER = {
   clusterId: 14_841_639_068_965_178_418n,

@@ -1,7 +1,7 @@
 /** Libraries that lock a name in Redis. All have a TTL of 10 s, and wait without a limit. */
 import { Redis } from 'ioredis';
 import { Mutex } from 'redis-semaphore';
-import Adapter, { type Settings } from '../../src/integrations/redlock/index.ts';
+import Adapter, { type Settings } from '../../packages/holdfast/src/integrations/redlock/index.ts';
 import { realRedlock } from '../../test/support/real-redlock.ts';
 import { holdfast, type Locks, runWith, serveLoads } from '../support/lock-client.ts';
 

@@ -1,10 +1,10 @@
 /** Compares our gRPC server with others under h2load, and our client with that of grpc-js. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { run, start } from '../../packages/etcd/test/http2/harness.ts';
+import type { Bytes } from '../../packages/holdfast/src/base/bytes.ts';
 import type { Context, Report } from '../../scripts/experiment.ts';
 import { programArguments } from '../../scripts/program.ts';
-import type { Bytes } from '../../src/base/bytes.ts';
-import { run, start } from '../../test/integration/http2/harness.ts';
 
 export interface Comparison {
   /** The folder with the programs `server` and `client`. */

@@ -1,7 +1,8 @@
 /** Measures how often parallel workers can repeat something, such as acquiring and releasing a lock. */
-import { utf8 } from '../../src/base/bytes.ts';
-import type { Client } from '../../src/client/client.ts';
-import type { Kv } from '../../src/kv/contract.ts';
+
+import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
+import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
+import type { Client } from '../../packages/holdfast/src/client/client.ts';
 
 export type Cycle = (worker: number) => Promise<unknown>;
 

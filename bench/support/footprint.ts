@@ -1,8 +1,8 @@
 /** Fills a server with keys and reads the resident memory of its process. */
 import { readFileSync } from 'node:fs';
-import { utf8 } from '../../src/base/bytes.ts';
-import { KVService } from '../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
+import { KVService } from '../../packages/etcd/src/wire/messages/methods.ts';
+import { GrpcClient } from '../../packages/etcd/src/wire/net/client/grpc-client.ts';
+import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
 
 const PUTS_PER_TXN = 100;
 const TXNS_AT_ONCE = 16;

@@ -2,9 +2,9 @@
 import { spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { encodeFramed } from '../../packages/etcd/src/wire/messages/codec.ts';
+import type { Method } from '../../packages/etcd/src/wire/messages/descriptor.ts';
 import { locate } from '../../scripts/packages.mjs';
-import { encodeFramed } from '../../src/wire/messages/codec.ts';
-import type { Method } from '../../src/wire/messages/descriptor.ts';
 
 export interface Target {
   readonly port: number;

@@ -2,7 +2,7 @@
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
-import { systemClock } from '../../src/base/node/system.ts';
+import { systemClock } from '../../packages/holdfast/src/base/node/system.ts';
 import { accepts, freePort } from '../../test/support/servers/daemon.ts';
 
 export interface HoldfastServer {
@@ -27,7 +27,7 @@ export async function startHoldfast(
   const child = spawn(
     process.execPath,
     [
-      'dist/cli/main.js',
+      'packages/holdfast/dist/cli/main.js',
       'serve',
       '--engine',
       `file:${directory}`,
@@ -53,7 +53,8 @@ export async function startHoldfast(
 }
 
 function build(): void {
-  if (existsSync('dist/cli/main.js') && process.env.HOLDFAST_BUILT === '1') return;
+  if (existsSync('packages/holdfast/dist/cli/main.js') && process.env.HOLDFAST_BUILT === '1')
+    return;
   const built = spawnSync(process.execPath, ['scripts/build.mjs'], { encoding: 'utf8' });
   if (built.status !== 0) throw new Error(`the build failed:\n${built.stdout}${built.stderr}`);
 }

@@ -3,9 +3,9 @@
  * reports as expired nevertheless.
  */
 import { setTimeout as pause } from 'node:timers/promises';
-import { systemClock } from '../../src/base/node/system.ts';
-import { LeaseService } from '../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
+import { LeaseService } from '../../packages/etcd/src/wire/messages/methods.ts';
+import { GrpcClient } from '../../packages/etcd/src/wire/net/client/grpc-client.ts';
+import { systemClock } from '../../packages/holdfast/src/base/node/system.ts';
 
 export interface LiveLeases {
   readonly renewals: number;

@@ -1,6 +1,6 @@
 /** A client process of a benchmark. It runs each load that it is sent, and answers with its samples. */
 import { setTimeout as pause } from 'node:timers/promises';
-import { type Client, connect } from '../../src/client/client.ts';
+import { type Client, connect } from '../../packages/holdfast/src/client/client.ts';
 
 export interface Locks {
   /** Runs `hold` under the lock. */

@@ -4,10 +4,10 @@
  * Arguments: `ours` or `grpc-js`, port, calls at once, milliseconds.
  */
 import grpc from '@grpc/grpc-js';
-import { deferred } from '../../src/base/deferred.ts';
-import { clientHeaders } from '../../src/wire/grpc/request.ts';
-import { headerValue } from '../../src/wire/http2/headers.ts';
-import { connect } from '../../src/wire/net/client/client.ts';
+import { clientHeaders } from '../../packages/etcd/src/wire/grpc/request.ts';
+import { headerValue } from '../../packages/etcd/src/wire/http2/headers.ts';
+import { connect } from '../../packages/etcd/src/wire/net/client/client.ts';
+import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
 import { measureRate } from '../support/cycles.ts';
 
 const PATH = '/echo.Echo/Unary';

@@ -4,11 +4,11 @@
  */
 import http2 from 'node:http2';
 import grpc from '@grpc/grpc-js';
-import type { Bytes } from '../../src/base/bytes.ts';
-import { concatBytes } from '../../src/base/bytes.ts';
-import type { Header } from '../../src/wire/http2/headers.ts';
-import type { StreamHandler } from '../../src/wire/http2/stream.ts';
-import { listen } from '../../src/wire/net/server/server.ts';
+import type { Header } from '../../packages/etcd/src/wire/http2/headers.ts';
+import type { StreamHandler } from '../../packages/etcd/src/wire/http2/stream.ts';
+import { listen } from '../../packages/etcd/src/wire/net/server/server.ts';
+import type { Bytes } from '../../packages/holdfast/src/base/bytes.ts';
+import { concatBytes } from '../../packages/holdfast/src/base/bytes.ts';
 
 const PATH = '/echo.Echo/Unary';
 

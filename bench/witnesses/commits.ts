@@ -1,14 +1,15 @@
 /** Commits of one file to a small and a large tree, in turns, with four witness processes and a keeper on a directory. */
+
+import { systemClock } from '../../packages/holdfast/src/base/node/system.ts';
+import { connect } from '../../packages/holdfast/src/client/client.ts';
+import { LIMITS } from '../../packages/holdfast/src/engine/contract.ts';
+import { fileKey, hashContent } from '../../packages/holdfast/src/witness/metadata/commit.ts';
+import { guardMetadata } from '../../packages/holdfast/src/witness/metadata/guard.ts';
+import { LogKeeper } from '../../packages/holdfast/src/witness/metadata/keeper.ts';
+import { type Update, update } from '../../packages/holdfast/src/witness/metadata/trie.ts';
+import { generateSecretKey, parseSecretKey } from '../../packages/holdfast/src/witness/note.ts';
+import { applyPlan } from '../../packages/holdfast/src/witness/signer-store.ts';
 import type { Context } from '../../scripts/experiment.ts';
-import { systemClock } from '../../src/base/node/system.ts';
-import { connect } from '../../src/client/client.ts';
-import { LIMITS } from '../../src/engine/contract.ts';
-import { fileKey, hashContent } from '../../src/witness/metadata/commit.ts';
-import { guardMetadata } from '../../src/witness/metadata/guard.ts';
-import { LogKeeper } from '../../src/witness/metadata/keeper.ts';
-import { type Update, update } from '../../src/witness/metadata/trie.ts';
-import { generateSecretKey, parseSecretKey } from '../../src/witness/note.ts';
-import { applyPlan } from '../../src/witness/signer-store.ts';
 import { quantile } from '../../test/experiments/support/child.ts';
 import { filesLine } from '../../test/support/metadata.ts';
 import { startWitnesses, type WitnessProcesses } from '../../test/support/servers/witnesses.ts';

@@ -1,7 +1,7 @@
 /** The figures that `npm run bench -- NAME --save` keeps in `bench/results/`. */
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
-import { VERSION } from '../../src/model/version.ts';
+import { VERSION } from '../../packages/holdfast/src/model/version.ts';
 import type { Report, Results } from '../experiment.ts';
 
 const FOLDER = 'bench/results';

@@ -54,8 +54,8 @@ function stagePages(): void {
   for (const [path, text] of makeLlmsFiles(pages, sections)) stage(`public/${path}`, text);
   for (const [path, source] of assets) cpSync(source, `${STAGED}/public/${path}`);
   stage('sidebar.json', JSON.stringify(sections));
-  cpSync('dist/console/lab', `${STAGED}/public/lab`, { recursive: true });
-  cpSync('console/icon.svg', `${STAGED}/public/icon.svg`);
+  cpSync('packages/console/dist/lab', `${STAGED}/public/lab`, { recursive: true });
+  cpSync('packages/console/src/icon.svg', `${STAGED}/public/icon.svg`);
 }
 
 function stage(path: string, text: string): void {

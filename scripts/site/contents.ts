@@ -65,7 +65,7 @@ export function listSections(pages: Pages): Section[] {
 
 /** Returns the index, the guides in one file, and the Markdown of each page. */
 export function makeLlmsFiles(pages: Pages, sections: readonly Section[]): Pages {
-  const { description } = JSON.parse(readFileSync('package.json', 'utf8'));
+  const { description } = JSON.parse(readFileSync('packages/holdfast/package.json', 'utf8'));
   const index = [
     '# Holdfast',
     `> ${description}.`,

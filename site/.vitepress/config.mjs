@@ -1,6 +1,6 @@
 /** The settings of VitePress. `scripts/site/build.ts` first collects the pages in `.cache/pages`. */
 import { defineConfig } from 'vitepress';
-import manifest from '../../package.json';
+import manifest from '../../packages/holdfast/package.json';
 import { toSlug } from '../../scripts/markdown.ts';
 import sections from '../.cache/pages/sidebar.json';
 

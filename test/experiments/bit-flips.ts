@@ -9,11 +9,15 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface, type Interface } from 'node:readline';
+import {
+  type FileKv,
+  type InternalFileOptions,
+  openFileKv,
+} from '../../packages/etcd/src/kv/file/kv.ts';
+import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
+import { type Random, seededRandom } from '../../packages/holdfast/src/base/random.ts';
 import { bundled } from '../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { utf8 } from '../../src/base/bytes.ts';
-import { type Random, seededRandom } from '../../src/base/random.ts';
-import { type FileKv, type InternalFileOptions, openFileKv } from '../../src/kv/file/kv.ts';
 
 /** The kinds of files, and the share of the flips that each gets. */
 const KINDS = { checkpoint: 0.5, journal: 1, era: 0.1 } as const;

@@ -10,9 +10,9 @@
  * Control: the same processes and locks, without the guard. A paused holder then overwrites newer balances.
  */
 import { setTimeout as pause } from 'node:timers/promises';
+import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
+import { withoutCredentials } from '../../packages/holdfast/src/base/url.ts';
 import type { Context, Experiment } from '../../scripts/experiment.ts';
-import { seededRandom } from '../../src/base/random.ts';
-import { withoutCredentials } from '../../src/base/url.ts';
 import { type Audit, openBank } from './chaos/bank.ts';
 import { Fleet } from './chaos/fleet.ts';
 import {

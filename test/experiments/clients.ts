@@ -6,10 +6,10 @@
  * Control: a server that omits previous values must cause differences.
  */
 import { spawn } from 'node:child_process';
+import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
+import { openMemoryKv } from '../../packages/etcd/src/kv/memory/kv.ts';
+import { serve } from '../../packages/etcd/src/server/serve.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import type { Kv } from '../../src/kv/contract.ts';
-import { openMemoryKv } from '../../src/kv/memory/kv.ts';
-import { serve } from '../../src/server/serve.ts';
 import { startEtcd } from '../support/servers/etcd.ts';
 import { withoutPrevKv } from './etcdctl/without-prev-kv.ts';
 

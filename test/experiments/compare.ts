@@ -6,18 +6,22 @@
  * Control: a server that miscounts versions must be detected.
  */
 import { setTimeout as pause } from 'node:timers/promises';
+import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
+import { openMemoryKv } from '../../packages/etcd/src/kv/memory/kv.ts';
+import type { OperationResult } from '../../packages/etcd/src/kv/model/transaction.ts';
+import { serve } from '../../packages/etcd/src/server/serve.ts';
+import type { Method } from '../../packages/etcd/src/wire/messages/descriptor.ts';
+import { toJson } from '../../packages/etcd/src/wire/messages/json.ts';
+import {
+  KVService,
+  LeaseService,
+  WatchService,
+} from '../../packages/etcd/src/wire/messages/methods.ts';
+import { attachedStatus } from '../../packages/etcd/src/wire/messages/status.ts';
+import { GrpcClient } from '../../packages/etcd/src/wire/net/client/grpc-client.ts';
+import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
+import { type Random, seededRandom } from '../../packages/holdfast/src/base/random.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { utf8 } from '../../src/base/bytes.ts';
-import { type Random, seededRandom } from '../../src/base/random.ts';
-import type { Kv } from '../../src/kv/contract.ts';
-import { openMemoryKv } from '../../src/kv/memory/kv.ts';
-import type { OperationResult } from '../../src/kv/model/transaction.ts';
-import { serve } from '../../src/server/serve.ts';
-import type { Method } from '../../src/wire/messages/descriptor.ts';
-import { toJson } from '../../src/wire/messages/json.ts';
-import { KVService, LeaseService, WatchService } from '../../src/wire/messages/methods.ts';
-import { attachedStatus } from '../../src/wire/messages/status.ts';
-import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
 import { startEtcd } from '../support/servers/etcd.ts';
 
 interface Step {

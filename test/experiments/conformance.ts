@@ -6,19 +6,19 @@
  */
 import { randomUUID } from 'node:crypto';
 import { createClient } from 'redis';
-import type { Context, Experiment } from '../../scripts/experiment.ts';
-import { seededRandom } from '../../src/base/random.ts';
-import { withoutCredentials } from '../../src/base/url.ts';
-import { etcdEngine } from '../../src/engine/etcd/engine.ts';
-import { type EngineTarget, openEngine } from '../../src/engine/open.ts';
-import { openMemoryKv } from '../../src/kv/memory/kv.ts';
+import { etcdEngine } from '../../packages/etcd/src/engine/engine.ts';
+import { openMemoryKv } from '../../packages/etcd/src/kv/memory/kv.ts';
+import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
+import { withoutCredentials } from '../../packages/holdfast/src/base/url.ts';
+import { type EngineTarget, openEngine } from '../../packages/holdfast/src/engine/open.ts';
 import {
   arriveLate,
   dropAnswer,
   dropRequest,
   duplicate,
   repeatLate,
-} from '../../src/testing/verdicts.ts';
+} from '../../packages/holdfast/src/testing/verdicts.ts';
+import type { Context, Experiment } from '../../scripts/experiment.ts';
 import { BROKEN_ENGINES, findBlindParts } from '../suites/conformance/broken-engines.ts';
 import { checkConcurrentHistories } from '../suites/conformance/concurrent.ts';
 import { type OpenFixture, openMemory } from '../suites/conformance/fixture.ts';

@@ -11,9 +11,9 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import axe from 'axe-core';
 import type { Page } from 'playwright-core';
+import { CONSOLE_HEADER } from '../../packages/holdfast/src/http/console-protocol.ts';
+import type { Client } from '../../packages/holdfast/src/index.ts';
 import type { Context, Experiment } from '../../scripts/experiment.ts';
-import { CONSOLE_HEADER } from '../../src/http/console-protocol.ts';
-import type { Client } from '../../src/index.ts';
 import { DESKTOP, openBrowser, openClient, startConsole } from './console/browser.ts';
 import { FRAMEWORKS, LOGIN } from './console/frameworks.ts';
 import { EU, EXPECTED, startWorkload } from './console/workload.ts';

@@ -10,11 +10,11 @@
  * The control is a second register on the same schedule that accepts every write.
  */
 import { setTimeout as pause } from 'node:timers/promises';
+import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
+import { prefixRange } from '../../packages/etcd/src/kv/model/range.ts';
+import { openKv } from '../../packages/etcd/src/kv/open.ts';
+import { text, utf8 } from '../../packages/holdfast/src/base/bytes.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { text, utf8 } from '../../src/base/bytes.ts';
-import type { Kv } from '../../src/kv/contract.ts';
-import { prefixRange } from '../../src/kv/model/range.ts';
-import { openKv } from '../../src/kv/open.ts';
 import { type Etcd, startEtcdCluster } from '../support/servers/etcd.ts';
 import { NETWORK_NEEDS, Network } from '../support/servers/network.ts';
 import { Consumer } from './etcd/consumer.ts';

@@ -15,8 +15,8 @@
 import { spawn } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import type { EmbeddedOptions } from '../../packages/etcd/src/kv/embedded-options.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import type { EmbeddedOptions } from '../../src/kv/embedded-options.ts';
 import { Servers } from './etcd-tests/servers.ts';
 
 const GOPATH = '/usr/share/gocode';

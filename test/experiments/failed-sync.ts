@@ -9,15 +9,15 @@
 import { spawnSync } from 'node:child_process';
 import { closeSync, fdatasyncSync, mkdirSync, openSync, rmSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
+import { SERVER_FORMAT } from '../../packages/etcd/src/kv/file/format.ts';
+import { type FileKv, openFileKv } from '../../packages/etcd/src/kv/file/kv.ts';
+import { liveKey, valueOfRecord } from '../../packages/etcd/src/kv/mvcc/layout.ts';
+import { text, utf8 } from '../../packages/holdfast/src/base/bytes.ts';
+import { HoldfastError } from '../../packages/holdfast/src/model/errors.ts';
+import { segmentFile, segmentsIn } from '../../packages/holdfast/src/storage/file/files.ts';
+import type { SyncThread } from '../../packages/holdfast/src/storage/file/journal/sync-policy.ts';
+import { loadStore } from '../../packages/holdfast/src/storage/file/load.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { text, utf8 } from '../../src/base/bytes.ts';
-import { SERVER_FORMAT } from '../../src/kv/file/format.ts';
-import { type FileKv, openFileKv } from '../../src/kv/file/kv.ts';
-import { liveKey, valueOfRecord } from '../../src/kv/mvcc/layout.ts';
-import { HoldfastError } from '../../src/model/errors.ts';
-import { segmentFile, segmentsIn } from '../../src/storage/file/files.ts';
-import type { SyncThread } from '../../src/storage/file/journal/sync-policy.ts';
-import { loadStore } from '../../src/storage/file/load.ts';
 
 const KEY = utf8('k');
 /**

@@ -4,9 +4,15 @@
  *
  * Control: the same floods on a server without limits, where the attackers keep their connections.
  */
+
+import {
+  FLOODS,
+  type FloodResult,
+  runFlood,
+  victim,
+} from '../../packages/etcd/test/http2/floods.ts';
+import { certificate } from '../../packages/etcd/test/http2/harness.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { FLOODS, type FloodResult, runFlood, victim } from '../integration/http2/floods.ts';
-import { certificate } from '../integration/http2/harness.ts';
 
 /** Slow attacks end at the shortened timeouts of the victim, plus one sweep. */
 const LOST_WITHIN_MS = 5_000;

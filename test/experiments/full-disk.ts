@@ -19,14 +19,14 @@ import {
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
+import { openFileKv } from '../../packages/etcd/src/kv/file/kv.ts';
+import { binaryString } from '../../packages/holdfast/src/base/bytes.ts';
+import { type Random, seededRandom } from '../../packages/holdfast/src/base/random.ts';
+import { isNoSpace } from '../../packages/holdfast/src/storage/file/errors.ts';
+import { segmentsIn } from '../../packages/holdfast/src/storage/file/files.ts';
+import { ownerOf } from '../../packages/holdfast/src/storage/file/owner.ts';
 import { bundled } from '../../scripts/bundled.ts';
 import type { Experiment, Report } from '../../scripts/experiment.ts';
-import { binaryString } from '../../src/base/bytes.ts';
-import { type Random, seededRandom } from '../../src/base/random.ts';
-import { openFileKv } from '../../src/kv/file/kv.ts';
-import { isNoSpace } from '../../src/storage/file/errors.ts';
-import { segmentsIn } from '../../src/storage/file/files.ts';
-import { ownerOf } from '../../src/storage/file/owner.ts';
 import { type FormatContext, inEachFormat, openSubject } from './durability/formats.ts';
 import type { Command, Counts, Work } from './durability/full-disk-load.ts';
 

@@ -5,9 +5,10 @@
  * Each target runs for 8 s; in the long form for 11 minutes, or `--minutes N`. `--target NAME`
  * selects one. Control: for each target a machine with a planted bug, which the fuzzer must find.
  */
+
+import { fuzz, TARGETS } from '../../packages/etcd/test/http2/fuzz.ts';
+import { type Mutant, plant } from '../../packages/etcd/test/http2/mutants.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { fuzz, TARGETS } from '../integration/http2/fuzz.ts';
-import { type Mutant, plant } from '../integration/http2/mutants.ts';
 import { mebibytes, runChecked, selectTargets } from '../support/fuzz-checks.ts';
 
 const PLANTED: Readonly<Record<string, Mutant>> = {

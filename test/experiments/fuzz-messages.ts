@@ -6,9 +6,10 @@
  * selects one. Control: for each target a copy of the source with a planted bug, which the fuzzer
  * must find.
  */
+
+import { fuzz, TARGETS } from '../../packages/etcd/test/messages/fuzz.ts';
+import { type Mutant, plant } from '../../packages/etcd/test/messages/mutants.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { fuzz, TARGETS } from '../integration/messages/fuzz.ts';
-import { type Mutant, plant } from '../integration/messages/mutants.ts';
 import { mebibytes, runChecked, selectTargets } from '../support/fuzz-checks.ts';
 
 const PLANTED: Readonly<Record<string, Mutant>> = {

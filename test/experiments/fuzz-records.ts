@@ -5,8 +5,9 @@
  * selects one. Control: for each target a reader without its checks, whose errors the fuzzer must
  * find.
  */
+
+import { fuzzRecords, recordsTargets } from '../../packages/etcd/test/security/fuzz-records.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { fuzzRecords, recordsTargets } from '../integration/security/fuzz-records.ts';
 import { mebibytes, runChecked, selectTargets } from '../support/fuzz-checks.ts';
 
 const SLOWEST_MS_MAX = 2_000;

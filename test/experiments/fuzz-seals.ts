@@ -4,8 +4,9 @@
  * Runs for 10 s; in the long form for 11 minutes, or `--minutes N`. Control: guards with one fault
  * each, which the same fuzzer must find.
  */
+
+import { fuzzSeals, PLANTED } from '../../packages/etcd/test/security/fuzz-seals.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { fuzzSeals, PLANTED } from '../integration/security/fuzz-seals.ts';
 import { mebibytes, runChecked } from '../support/fuzz-checks.ts';
 
 async function run(context: Context): Promise<Report> {

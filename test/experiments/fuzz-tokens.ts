@@ -4,8 +4,13 @@
  * Each target runs for 4 s; in the long form for 11 minutes, or `--minutes N`. `--target NAME`
  * selects one. Control: checks with one fault each, which the same fuzzer must find.
  */
+
+import {
+  fuzzTokens,
+  PLANTED,
+  TOKENS_TARGETS,
+} from '../../packages/etcd/test/security/fuzz-tokens.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { fuzzTokens, PLANTED, TOKENS_TARGETS } from '../integration/security/fuzz-tokens.ts';
 import { mebibytes, runChecked, selectTargets } from '../support/fuzz-checks.ts';
 
 const SLOWEST_MS_MAX = 2_000;

@@ -4,14 +4,15 @@
  *
  * Control: the same cases on implementations with one rule broken each. Every one must be caught.
  */
+
+import { CASES, findDifference } from '../../packages/etcd/test/http2/cases.ts';
+import { conversation, outcome } from '../../packages/etcd/test/http2/conversation.ts';
+import { certificate, TOOLS } from '../../packages/etcd/test/http2/harness.ts';
+import { type Mutant, plant } from '../../packages/etcd/test/http2/mutants.ts';
+import { PEER_CHECKS } from '../../packages/etcd/test/http2/peers.ts';
+import type { MakeConnection } from '../../packages/etcd/test/http2/script.ts';
+import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { seededRandom } from '../../src/base/random.ts';
-import { CASES, findDifference } from '../integration/http2/cases.ts';
-import { conversation, outcome } from '../integration/http2/conversation.ts';
-import { certificate, TOOLS } from '../integration/http2/harness.ts';
-import { type Mutant, plant } from '../integration/http2/mutants.ts';
-import { PEER_CHECKS } from '../integration/http2/peers.ts';
-import type { MakeConnection } from '../integration/http2/script.ts';
 
 const MUTANTS: readonly Mutant[] = [
   ['receiver.ts', "if (to < from) return protocolError('more padding than payload');\n    }", '}'],

@@ -4,8 +4,8 @@
  * refuse it. No acknowledged update may be lost, and no rejected one applied. The control reads before it fences.
  */
 import { setTimeout as pause } from 'node:timers/promises';
+import { type Client, connect } from '../../packages/holdfast/src/index.ts';
 import type { Context, Experiment } from '../../scripts/experiment.ts';
-import { type Client, connect } from '../../src/index.ts';
 import { FORMS, LOCK } from './interleavings/forms.ts';
 import { type Details, openAuthority, type TaskRun, Worker } from './interleavings/worker.ts';
 

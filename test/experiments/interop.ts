@@ -10,9 +10,9 @@ import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
+import { type Client, connect } from '../../packages/holdfast/src/client/client.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { locate } from '../../scripts/packages.mjs';
-import { type Client, connect } from '../../src/client/client.ts';
 import { startEtcd } from '../support/servers/etcd.ts';
 
 const SIDES = 2;

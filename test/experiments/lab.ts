@@ -3,12 +3,12 @@
  * the simulator. The control are well-known mistakes, each of which must be found.
  */
 
-import { RING, type Topology, TREE } from '../../lab/algorithms/mobile-token.ts';
-import { findDamage, MISTAKES } from '../../lab/broken.ts';
-import { CATALOGUE } from '../../lab/catalogue.ts';
-import { compareCosts, formatRows } from '../../lab/cost-table.ts';
-import { describeStep } from '../../lab/trace.ts';
-import { randomScenario, runTrial } from '../../lab/trial.ts';
+import { RING, type Topology, TREE } from '../../packages/lab/src/algorithms/mobile-token.ts';
+import { findDamage, MISTAKES } from '../../packages/lab/src/broken.ts';
+import { CATALOGUE } from '../../packages/lab/src/catalogue.ts';
+import { compareCosts, formatRows } from '../../packages/lab/src/cost-table.ts';
+import { describeStep } from '../../packages/lab/src/trace.ts';
+import { randomScenario, runTrial } from '../../packages/lab/src/trial.ts';
 import type { Context, Experiment, Report, Results } from '../../scripts/experiment.ts';
 import { runChurn, withoutRepair } from './lab/churn.ts';
 import { isFastEnough, measureSpeed } from './lab/speed.ts';

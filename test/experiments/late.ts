@@ -6,8 +6,9 @@
  * The short form runs in memory, the long form on every engine. The controls wrap bugs that our own
  * recipes have had.
  */
+
+import { withoutCredentials } from '../../packages/holdfast/src/base/url.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { withoutCredentials } from '../../src/base/url.ts';
 import { runLate } from './late/run.ts';
 import { engineStore, kvStore, type Store } from './late/stores.ts';
 import { chooseEngines, ENGINE_PACKAGES, withEngine } from './support/engines.ts';

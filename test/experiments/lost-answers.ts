@@ -7,17 +7,22 @@
  */
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import { etcdEngine } from '../../packages/etcd/src/engine/engine.ts';
+import { openMemoryKv } from '../../packages/etcd/src/kv/memory/kv.ts';
+import { ManualClock, sleep } from '../../packages/holdfast/src/base/clock.ts';
+import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
+import { Client } from '../../packages/holdfast/src/client/client.ts';
+import type { Engine } from '../../packages/holdfast/src/engine/contract.ts';
+import { openMemoryEngine } from '../../packages/holdfast/src/engine/memory.ts';
+import type { Token } from '../../packages/holdfast/src/model/token.ts';
+import { faultyEngine } from '../../packages/holdfast/src/testing/faults.ts';
+import {
+  type CallNumbers,
+  dropAnswer,
+  dropRequest,
+  pass,
+} from '../../packages/holdfast/src/testing/verdicts.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { ManualClock, sleep } from '../../src/base/clock.ts';
-import { seededRandom } from '../../src/base/random.ts';
-import { Client } from '../../src/client/client.ts';
-import type { Engine } from '../../src/engine/contract.ts';
-import { etcdEngine } from '../../src/engine/etcd/engine.ts';
-import { openMemoryEngine } from '../../src/engine/memory.ts';
-import { openMemoryKv } from '../../src/kv/memory/kv.ts';
-import type { Token } from '../../src/model/token.ts';
-import { faultyEngine } from '../../src/testing/faults.ts';
-import { type CallNumbers, dropAnswer, dropRequest, pass } from '../../src/testing/verdicts.ts';
 import { faultyKv } from '../suites/kv/faults.ts';
 import { repeatLostWrites } from '../suites/simulation/planted-bugs.ts';
 

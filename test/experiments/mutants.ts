@@ -4,15 +4,15 @@
  * faults only make the code slower, or change nothing. A fault that causes an endless loop is printed as unnoticed,
  * because no test can report it.
  *
- * Options: `--folder src/client,src/engine` limits the places, `--count 60` sets the number of faults.
+ * Options: `--folder packages/holdfast/src/client,packages/holdfast/src/engine` limits the places, `--count 60` sets the number of faults.
  *
  * Control: the same tests must pass without a fault.
  */
 import { spawnSync } from 'node:child_process';
-import { chmodSync, cpSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { chmodSync, cpSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
+import { type Random, seededRandom } from '../../packages/holdfast/src/base/random.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { type Random, seededRandom } from '../../src/base/random.ts';
 import { readTree } from '../support/source-tree.ts';
 import { changesCode, type Mutation, mutationsOf, plant } from './mutants/mutations.ts';
 import { nearestTests } from './mutants/nearest-tests.ts';
@@ -36,8 +36,8 @@ async function run(context: Context): Promise<Report> {
   chmodSync(scratch, 0o755);
   const copy = join(scratch, 'copy');
   for (const name of trackedFiles('.')) cpSync(name, join(copy, name), { recursive: true });
-  symlinkSync(join(process.cwd(), 'node_modules'), join(copy, 'node_modules'));
-  const folder = typeof options.folder === 'string' ? options.folder : 'src';
+  linkModules(copy);
+  const folder = typeof options.folder === 'string' ? options.folder : 'packages/holdfast/src,packages/etcd/src';
   const mutations = choose(folder, wanted, seededRandom(seed));
   const count = mutations.length;
   const tree = readTree();
@@ -64,6 +64,16 @@ async function run(context: Context): Promise<Report> {
   };
 }
 
+/** Our own packages are relative links, which must lead into the copy. */
+function linkModules(copy: string): void {
+  mkdirSync(join(copy, 'node_modules'));
+  for (const name of readdirSync('node_modules')) {
+    const [from, to] = [join(process.cwd(), 'node_modules', name), join(copy, 'node_modules', name)];
+    if (/^@?holdfast$/.test(name)) cpSync(from, to, { recursive: true, verbatimSymlinks: true });
+    else symlinkSync(from, to);
+  }
+}
+
 function trackedFiles(pattern: string): string[] {
   const { stdout } = spawnSync('git', ['ls-files', pattern], { encoding: 'utf8' });
   return stdout.split('\n').filter((file) => file !== '');
@@ -74,7 +84,7 @@ function choose(folders: string, count: number, random: Random): Mutation[] {
   const files = folders
     .split(',')
     .flatMap((folder) => trackedFiles(`${folder}/*.ts`))
-    .filter((file) => !/\.test\.ts$|^src\/testing\/|\/gen\//.test(file))
+    .filter((file) => !/\.test\.ts$|\/src\/testing\/|\/gen\//.test(file))
     .map((file) => mutationsOf(file, readFileSync(file, 'utf8')));
   const chosen: Mutation[] = [];
   while (chosen.length < count) {

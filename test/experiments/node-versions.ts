@@ -13,7 +13,12 @@ import { installProgram } from './support/conda.ts';
 
 const VERSIONS = ['22', '24', '26'];
 const TOO_OLD = '18';
-const SHORT = ['src/base', 'src/wire/http2', 'test/conformance-file', 'test/bundle'];
+const SHORT = [
+  'packages/holdfast/src/base',
+  'packages/etcd/src/wire/http2',
+  'test/conformance-file',
+  'test/bundle',
+];
 const START_MS_MAX = 300_000;
 const TESTS_MS_MAX = 1_800_000;
 

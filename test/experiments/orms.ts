@@ -5,11 +5,11 @@
 import { execFileSync } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
 import type pg from 'pg';
+import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
+import { guardPostgres } from '../../packages/holdfast/src/guard/postgres/index.ts';
+import { type Client, connect, HoldfastError } from '../../packages/holdfast/src/index.ts';
 import type { Context, Experiment } from '../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
-import { deferred } from '../../src/base/deferred.ts';
-import { guardPostgres } from '../../src/guard/postgres/index.ts';
-import { type Client, connect, HoldfastError } from '../../src/index.ts';
 import { asRole, customersOf, prepareShop } from '../support/orms/database.ts';
 import { startPgBouncer, startPostgres } from '../support/servers/postgres.ts';
 import { eventually } from '../support/waiting.ts';
@@ -76,7 +76,14 @@ export const experiment: Experiment = {
 async function openWorld(context: Context): Promise<World> {
   let server = await startPostgres();
   context.cleanup(() => server.stop());
-  const command = ['src/cli/main.ts', 'sql', '--owner', 'migrator', '--app', 'app'];
+  const command = [
+    'packages/holdfast/src/cli/main.ts',
+    'sql',
+    '--owner',
+    'migrator',
+    '--app',
+    'app',
+  ];
   const migration = execFileSync(process.execPath, [...SOURCE_FLAGS, ...command]);
   const owner = await prepareShop(server, String(migration));
   context.cleanup(() => owner.end());

@@ -8,8 +8,9 @@
  *
  * The control is a second register on the same schedule that accepts every write.
  */
+
+import { connect } from '../../packages/holdfast/src/client/client.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { connect } from '../../src/client/client.ts';
 import {
   killServer,
   type Postgres,

@@ -22,9 +22,9 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
+import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
 import { bundled } from '../../scripts/bundled.ts';
 import type { Experiment, Report } from '../../scripts/experiment.ts';
-import { seededRandom } from '../../src/base/random.ts';
 import type { Script } from './durability/child.ts';
 import { type FormatContext, inEachFormat } from './durability/formats.ts';
 import { start, strace, verify } from './durability/supervisor.ts';

@@ -5,8 +5,9 @@
  *
  * The control is a waiter that depends on a notification which never comes. It keeps the lock without knowing it.
  */
+
+import { errorMessage } from '../../packages/holdfast/src/model/errors.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { errorMessage } from '../../src/model/errors.ts';
 import { type Case, GROUPS, isStuckWithoutNotices } from './progress/cases.ts';
 import { Scene } from './progress/scene.ts';
 import { ENGINE_PACKAGES, withEngine } from './support/engines.ts';

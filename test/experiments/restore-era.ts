@@ -15,11 +15,11 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
+import { ManualClock } from '../../packages/holdfast/src/base/clock.ts';
+import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
+import { restore } from '../../packages/holdfast/src/cli/store/formats.ts';
+import type { Token } from '../../packages/holdfast/src/model/token.ts';
 import type { Experiment, Report } from '../../scripts/experiment.ts';
-import { ManualClock } from '../../src/base/clock.ts';
-import { seededRandom } from '../../src/base/random.ts';
-import { restore } from '../../src/cli/store/formats.ts';
-import type { Token } from '../../src/model/token.ts';
 import { type FormatContext, inEachFormat, openSubject } from './durability/formats.ts';
 
 export const experiment: Experiment = {

@@ -11,10 +11,10 @@
  */
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
+import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
+import { openEngine } from '../../packages/holdfast/src/engine/open.ts';
+import { ownerOf } from '../../packages/holdfast/src/storage/file/owner.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { seededRandom } from '../../src/base/random.ts';
-import { openEngine } from '../../src/engine/open.ts';
-import { ownerOf } from '../../src/storage/file/owner.ts';
 import { type Acknowledged, nowMs, WorkerPool } from './shared/worker-pool.ts';
 
 const PROCESSES = 4;

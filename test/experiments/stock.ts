@@ -3,8 +3,8 @@
  * and whose shares are taken back. In the control, the sales are recorded without a check of the token.
  */
 
+import { connect } from '../../packages/holdfast/src/index.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { connect } from '../../src/index.ts';
 import { FaultCounts } from '../suites/simulation/network.ts';
 import { runHistory } from './stock/history.ts';
 

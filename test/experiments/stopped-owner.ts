@@ -9,10 +9,10 @@
 import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
+import type { InternalFileOptions } from '../../packages/etcd/src/kv/file/kv.ts';
+import { ownerOf } from '../../packages/holdfast/src/storage/file/owner.ts';
 import { bundled } from '../../scripts/bundled.ts';
 import type { Experiment, Report } from '../../scripts/experiment.ts';
-import type { InternalFileOptions } from '../../src/kv/file/kv.ts';
-import { ownerOf } from '../../src/storage/file/owner.ts';
 import type { Script } from './durability/child.ts';
 import {
   type FormatContext,

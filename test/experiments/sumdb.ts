@@ -7,9 +7,12 @@
  */
 import { execFileSync } from 'node:child_process';
 import { join, resolve } from 'node:path';
-import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { generateEd25519 } from '../../src/base/node/ed25519.ts';
-import { parseCheckpoint, parseHashes, writeCheckpointText } from '../../src/witness/checkpoint.ts';
+import { generateEd25519 } from '../../packages/holdfast/src/base/node/ed25519.ts';
+import {
+  parseCheckpoint,
+  parseHashes,
+  writeCheckpointText,
+} from '../../packages/holdfast/src/witness/checkpoint.ts';
 import {
   LOG_KEY,
   parseVerifierKey,
@@ -18,7 +21,7 @@ import {
   toBase64,
   verifyNote,
   WITNESS_KEY,
-} from '../../src/witness/note.ts';
+} from '../../packages/holdfast/src/witness/note.ts';
 import {
   appendLeaf,
   hashLeaf,
@@ -26,7 +29,8 @@ import {
   isIncluded,
   type LastLeaf,
   type TreeHead,
-} from '../../src/witness/tree.ts';
+} from '../../packages/holdfast/src/witness/tree.ts';
+import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { consistencyProof, inclusionProof } from '../support/merkle-tree.ts';
 
 const GOPATH = '/usr/share/gocode';

@@ -7,10 +7,10 @@
  */
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
+import type { InternalFileOptions } from '../../packages/etcd/src/kv/file/kv.ts';
+import type { SyncThread } from '../../packages/holdfast/src/storage/file/journal/sync-policy.ts';
 import { bundled } from '../../scripts/bundled.ts';
 import type { Experiment, Report } from '../../scripts/experiment.ts';
-import type { InternalFileOptions } from '../../src/kv/file/kv.ts';
-import type { SyncThread } from '../../src/storage/file/journal/sync-policy.ts';
 import type { Script } from './durability/child.ts';
 import { type FormatContext, inEachFormat, openSubject } from './durability/formats.ts';
 import { inParallel } from './durability/in-parallel.ts';

@@ -78,7 +78,7 @@ async function startWorld(context: Context) {
 
   /** Runs the output of a release's `holdfast sql`. */
   async function migrate(release: Release): Promise<void> {
-    const args = [...FLAGS, pathOf('../../src/cli/main.ts'), 'sql'];
+    const args = [...FLAGS, pathOf('../../packages/holdfast/src/cli/main.ts'), 'sql'];
     const env = { ...process.env, RELEASE: release };
     await admin.query((await promisify(execFile)(process.execPath, args, { env })).stdout);
   }

@@ -7,12 +7,15 @@
 import { generateKeyPairSync } from 'node:crypto';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
+import { ManualClock } from '../../packages/holdfast/src/base/clock.ts';
+import { publicEd25519 } from '../../packages/holdfast/src/base/node/ed25519.ts';
+import { connect } from '../../packages/holdfast/src/client/client.ts';
+import { revisionByClock } from '../../packages/holdfast/src/model/new-history.ts';
+import {
+  writeRelease,
+  writeRequest,
+} from '../../packages/holdfast/src/witness/admission/messages.ts';
 import type { Experiment } from '../../scripts/experiment.ts';
-import { ManualClock } from '../../src/base/clock.ts';
-import { publicEd25519 } from '../../src/base/node/ed25519.ts';
-import { connect } from '../../src/client/client.ts';
-import { revisionByClock } from '../../src/model/new-history.ts';
-import { writeRelease, writeRequest } from '../../src/witness/admission/messages.ts';
 import { turn } from '../support/waiting.ts';
 import { startLocalGroup } from '../support/witnesses.ts';
 

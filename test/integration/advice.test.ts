@@ -2,8 +2,8 @@
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { makePlan } from '../../lab/advisor/plan.ts';
-import { RESOURCES, type Situation, USUAL } from '../../lab/advisor/situation.ts';
+import { makePlan } from '../../packages/lab/src/advisor/plan.ts';
+import { RESOURCES, type Situation, USUAL } from '../../packages/lab/src/advisor/situation.ts';
 import { tool } from '../../scripts/tool.mjs';
 
 const OF_THE_READER = `

@@ -4,9 +4,9 @@ import { mkdtempSync, readFileSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { readLocks } from '../../packages/holdfast/src/cli/locks/list-locks.ts';
+import { connect } from '../../packages/holdfast/src/client/client.ts';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
-import { readLocks } from '../../src/cli/locks/list-locks.ts';
-import { connect } from '../../src/client/client.ts';
 
 /** Runs as text, because its own folder has no Holdfast installed. */
 const HOOK = readFileSync('examples/agent-hook/agent-hook.mjs', 'utf8');

@@ -3,16 +3,24 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { utf8 } from '../../src/base/bytes.ts';
-import { beginHistory } from '../../src/cli/store/begin-history.ts';
-import { type Client, connect } from '../../src/client/client.ts';
-import type { Grant } from '../../src/client/grant.ts';
-import { copy } from '../../src/engine/copy.ts';
-import { openMemoryEngine } from '../../src/engine/memory.ts';
-import { type FileGuard, guardFiles } from '../../src/guard/file/index.ts';
-import { guardJobs } from '../../src/guard/job.ts';
-import { AuthorityService, AuthService, KVService } from '../../src/wire/messages/methods.ts';
-import { PASSWORDS, refusedCall, ServerFixture } from './security/server-fixture.ts';
+import {
+  AuthorityService,
+  AuthService,
+  KVService,
+} from '../../packages/etcd/src/wire/messages/methods.ts';
+import {
+  PASSWORDS,
+  refusedCall,
+  ServerFixture,
+} from '../../packages/etcd/test/security/server-fixture.ts';
+import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
+import { beginHistory } from '../../packages/holdfast/src/cli/store/begin-history.ts';
+import { type Client, connect } from '../../packages/holdfast/src/client/client.ts';
+import type { Grant } from '../../packages/holdfast/src/client/grant.ts';
+import { copy } from '../../packages/holdfast/src/engine/copy.ts';
+import { openMemoryEngine } from '../../packages/holdfast/src/engine/memory.ts';
+import { type FileGuard, guardFiles } from '../../packages/holdfast/src/guard/file/index.ts';
+import { guardJobs } from '../../packages/holdfast/src/guard/job.ts';
 
 let root: string;
 const closing: (() => Promise<unknown>)[] = [];

@@ -10,14 +10,14 @@ import { locate } from '../../scripts/packages.mjs';
 import { freshDirectory } from '../support/servers/daemon.ts';
 
 const PROGRAM = `
-  import { connect } from ${JSON.stringify(new URL('../../src/index.ts', import.meta.url).pathname)};
+  import { connect } from ${JSON.stringify(new URL('../../packages/holdfast/src/index.ts', import.meta.url).pathname)};
   connect('./locks').then(async (hf) => {
     await hf.lock('a').run(async ({ token }) => console.log('held', String(token)));
     await hf.close();
   });`;
 
 const JOB = `
-  import { command } from ${JSON.stringify(new URL('../../src/integrations/jobs.ts', import.meta.url).pathname)};
+  import { command } from ${JSON.stringify(new URL('../../packages/holdfast/src/integrations/jobs.ts', import.meta.url).pathname)};
   command('true');`;
 
 const FORMATS = ['esm', 'cjs'] as const;
@@ -50,13 +50,15 @@ test.each(FORMATS)('a command in a bundle of format %s needs the package beside 
   const run = bundled(directory, format, JOB);
   expect(run().stderr).toContain('install it beside your bundle');
   mkdirSync(join(directory, 'node_modules'));
-  symlinkSync(join(import.meta.dirname, '../..'), join(directory, 'node_modules/holdfast'));
+  symlinkSync(join(import.meta.dirname, '../../packages/holdfast'), join(directory, 'node_modules/holdfast'));
   expect(run()).toMatchObject({ status: 0, stderr: '' });
 });
 
 test('a minified bundle loads `pg` from beside it, or says that it is missing there', () => {
   const directory = freshDirectory('bundle');
-  const open = JSON.stringify(join(import.meta.dirname, '../../src/engine/postgres/driver.ts'));
+  const open = JSON.stringify(
+    join(import.meta.dirname, '../../packages/holdfast/src/engine/postgres/driver.ts'),
+  );
   const program = `import { loadPg } from ${open};
     console.log(await loadPg().then(({ Pool }) => typeof Pool, String));`;
   const run = bundled(directory, 'esm', program);

@@ -9,15 +9,15 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { openKv } from '../../packages/etcd/src/kv/open.ts';
+import { serve } from '../../packages/etcd/src/server/serve.ts';
+import { connect } from '../../packages/holdfast/src/client/client.ts';
 import { bundled } from '../../scripts/bundled.ts';
-import { connect } from '../../src/client/client.ts';
-import { openKv } from '../../src/kv/open.ts';
-import { serve } from '../../src/server/serve.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { startEtcd } from '../support/servers/etcd.ts';
 import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
 
-const CLIENT = JSON.stringify(bundled('src/client/client.ts'));
+const CLIENT = JSON.stringify(bundled('packages/holdfast/src/client/client.ts'));
 
 /** Runs a program with a client `hf`. Returns its exit code, or `null` if it had to be killed. */
 async function run(url: string, work: string): Promise<number | null> {

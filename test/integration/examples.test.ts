@@ -1,7 +1,7 @@
 /** Quick checks of the example folders. `npm run prove -- examples` runs them all. */
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { SETTINGS } from '../../lab/settings/index.ts';
+import { SETTINGS } from '../../packages/lab/src/settings/index.ts';
 import { load, names } from '../../scripts/runner.ts';
 import { applyEdit, EXAMPLES, packagesOf } from '../experiments/examples/support/folders.ts';
 import type { ExampleStory } from '../experiments/examples/support/story.ts';

@@ -6,19 +6,22 @@ import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { Registry } from 'prom-client';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { utf8 } from '../../src/base/bytes.ts';
-import { type Client, connect } from '../../src/client/client.ts';
-import { etcdEngine } from '../../src/engine/etcd/engine.ts';
-import { findingMetrics, holdfastMetrics } from '../../src/integrations/metrics.ts';
-import { openMemoryKv } from '../../src/kv/memory/kv.ts';
-import { type RunningServer, serve } from '../../src/server/serve.ts';
+import { etcdEngine } from '../../packages/etcd/src/engine/engine.ts';
+import { openMemoryKv } from '../../packages/etcd/src/kv/memory/kv.ts';
+import { type RunningServer, serve } from '../../packages/etcd/src/server/serve.ts';
 import {
   KVService,
   LeaseService,
   LockService,
   WatchService,
-} from '../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
+} from '../../packages/etcd/src/wire/messages/methods.ts';
+import { GrpcClient } from '../../packages/etcd/src/wire/net/client/grpc-client.ts';
+import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
+import { type Client, connect } from '../../packages/holdfast/src/client/client.ts';
+import {
+  findingMetrics,
+  holdfastMetrics,
+} from '../../packages/holdfast/src/integrations/metrics.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { eventually } from '../support/waiting.ts';
 

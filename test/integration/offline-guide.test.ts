@@ -3,9 +3,9 @@ import { readFileSync } from 'node:fs';
 import { transformSync } from 'esbuild';
 import pg from 'pg';
 import { expect, it, onTestFinished } from 'vitest';
-import * as offline from '../../src/client/offline/index.ts';
-import { guardPostgres, protectTable } from '../../src/guard/postgres/index.ts';
-import * as holdfast from '../../src/index.ts';
+import * as offline from '../../packages/holdfast/src/client/offline/index.ts';
+import { guardPostgres, protectTable } from '../../packages/holdfast/src/guard/postgres/index.ts';
+import * as holdfast from '../../packages/holdfast/src/index.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
 

@@ -20,7 +20,7 @@ test('the guarantees have as many exceptions as they say', () => {
 });
 
 test('every page that a message or comment names exists', () => {
-  const named = ['src', 'lab', 'console']
+  const named = readdirSync('packages').map((name) => `packages/${name}/src`)
     .flatMap(listFiles)
     .flatMap(
       (path) => readFileSync(path, 'utf8').match(/(?<![\w/])docs\/[\w/-]+(\.(md|json))?/g) ?? [],

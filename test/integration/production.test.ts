@@ -8,22 +8,26 @@ import { createInterface } from 'node:readline';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import pg from 'pg';
 import { beforeEach, describe, expect, it, onTestFinished, test, vi } from 'vitest';
-import { bundled } from '../../scripts/bundled.ts';
-import { type Clock, ManualClock } from '../../src/base/clock.ts';
-import { seededRandom } from '../../src/base/random.ts';
-import { type Client, type ClientOptions, connect } from '../../src/client/client.ts';
-import { guardFiles } from '../../src/guard/file/index.ts';
-import { type FileKv, openFileKv } from '../../src/kv/file/kv.ts';
-import { openMemoryKv } from '../../src/kv/memory/kv.ts';
-import { type RunningServer, serve } from '../../src/server/serve.ts';
-import { defaultQuotaBytes } from '../../src/storage/quota.ts';
+import { type FileKv, openFileKv } from '../../packages/etcd/src/kv/file/kv.ts';
+import { openMemoryKv } from '../../packages/etcd/src/kv/memory/kv.ts';
+import { type RunningServer, serve } from '../../packages/etcd/src/server/serve.ts';
+import { type Clock, ManualClock } from '../../packages/holdfast/src/base/clock.ts';
+import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
+import {
+  type Client,
+  type ClientOptions,
+  connect,
+} from '../../packages/holdfast/src/client/client.ts';
+import { guardFiles } from '../../packages/holdfast/src/guard/file/index.ts';
+import { defaultQuotaBytes } from '../../packages/holdfast/src/storage/quota.ts';
 import {
   delay,
   dropRequest,
   faultyEngine,
   onMethod,
   openMemoryEngine,
-} from '../../src/testing/index.ts';
+} from '../../packages/holdfast/src/testing/index.ts';
+import { bundled } from '../../scripts/bundled.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
 import { startProxy } from '../support/servers/proxy.ts';
@@ -51,7 +55,7 @@ interface HolderOptions {
 async function holder(url: string, options: HolderOptions = {}): Promise<ChildProcess> {
   const { ttl = '5m', before = '', command = [] } = options;
   const program = `
-    const { connect } = await import(${JSON.stringify(bundled('src/client/client.ts'))});
+    const { connect } = await import(${JSON.stringify(bundled('packages/holdfast/src/client/client.ts'))});
     const hf = await connect(${JSON.stringify(url)}, { ttl: '${ttl}' });
     ${before}
     await hf.lock('a').acquire();

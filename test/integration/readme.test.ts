@@ -2,8 +2,8 @@
 import { spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { expect, onTestFinished, test } from 'vitest';
+import { connect } from '../../packages/holdfast/src/index.ts';
 import { installPacked } from '../../scripts/packed.mjs';
-import { connect } from '../../src/index.ts';
 import { temporaryDirectory } from '../support/directory.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';

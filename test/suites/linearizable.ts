@@ -10,7 +10,7 @@
  * With `revision`, the search rarely backtracks: operations with a revision can only occur in the
  * order of their revisions, so only those with an unknown outcome are tried at several positions.
  */
-import { seededRandom } from '../../src/base/random.ts';
+import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
 
 /** One operation as observed by its caller. */
 export interface Operation<Input, Output> {

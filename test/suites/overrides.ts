@@ -1,6 +1,11 @@
 /** Changes the behaviour of an engine from outside, to plant a bug for a control. */
-import type { Engine, Operation, Result, SessionId } from '../../src/engine/contract.ts';
-import { EngineWrapper } from '../../src/testing/engine-wrapper.ts';
+import type {
+  Engine,
+  Operation,
+  Result,
+  SessionId,
+} from '../../packages/holdfast/src/engine/contract.ts';
+import { EngineWrapper } from '../../packages/holdfast/src/testing/engine-wrapper.ts';
 
 export function override(engine: Engine, methods: Partial<Engine>): Engine {
   return Object.assign(new EngineWrapper(engine), methods);

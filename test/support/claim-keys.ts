@@ -1,8 +1,9 @@
 /** Finds what the etcd engine has stored for a grant. */
-import type { Grant } from '../../src/client/grant.ts';
-import { readHolder } from '../../src/engine/etcd/read-claims.ts';
-import type { Kv } from '../../src/kv/contract.ts';
-import type { KeyValue } from '../../src/kv/model/transaction.ts';
+
+import { readHolder } from '../../packages/etcd/src/engine/read-claims.ts';
+import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
+import type { KeyValue } from '../../packages/etcd/src/kv/model/transaction.ts';
+import type { Grant } from '../../packages/holdfast/src/client/grant.ts';
 
 export async function storedClaim(
   kv: Kv,

@@ -1,15 +1,15 @@
 /** Clients of one engine in memory, on a manual clock, for the unit tests of the client. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, onTestFinished } from 'vitest';
-import { ManualClock } from '../../src/base/clock.ts';
-import { seededRandom } from '../../src/base/random.ts';
-import type { AcquireOptions } from '../../src/client/acquire.ts';
-import { Client, type ClientOptions } from '../../src/client/client.ts';
-import type { Grant } from '../../src/client/grant.ts';
-import type { Engine } from '../../src/engine/contract.ts';
-import { MemoryTables, openOnTables } from '../../src/engine/memory.ts';
-import { faultyEngine } from '../../src/testing/faults.ts';
-import { delay, delayAnswer } from '../../src/testing/verdicts.ts';
+import { ManualClock } from '../../packages/holdfast/src/base/clock.ts';
+import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
+import type { AcquireOptions } from '../../packages/holdfast/src/client/acquire.ts';
+import { Client, type ClientOptions } from '../../packages/holdfast/src/client/client.ts';
+import type { Grant } from '../../packages/holdfast/src/client/grant.ts';
+import type { Engine } from '../../packages/holdfast/src/engine/contract.ts';
+import { MemoryTables, openOnTables } from '../../packages/holdfast/src/engine/memory.ts';
+import { faultyEngine } from '../../packages/holdfast/src/testing/faults.ts';
+import { delay, delayAnswer } from '../../packages/holdfast/src/testing/verdicts.ts';
 import { advanceManualClock } from '../suites/recipes/manual-time.ts';
 import { trackSettlement } from '../suites/recipes/world.ts';
 

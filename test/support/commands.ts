@@ -1,15 +1,15 @@
 /** Runs commands of the command line in the process of the test, against a server in memory. */
 import { Readable } from 'node:stream';
 import { expect, onTestFinished, vi } from 'vitest';
-import { utf8 } from '../../src/base/bytes.ts';
-import type { Command } from '../../src/cli/command.ts';
-import { exitCodeOf } from '../../src/cli/exit-codes.ts';
-import { type Client, connect } from '../../src/client/client.ts';
-import { etcdEngine } from '../../src/engine/etcd/engine.ts';
-import type { Kv } from '../../src/kv/contract.ts';
-import { openKv } from '../../src/kv/open.ts';
-import { HoldfastError } from '../../src/model/errors.ts';
-import { serve } from '../../src/server/serve.ts';
+import { etcdEngine } from '../../packages/etcd/src/engine/engine.ts';
+import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
+import { openKv } from '../../packages/etcd/src/kv/open.ts';
+import { serve } from '../../packages/etcd/src/server/serve.ts';
+import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
+import type { Command } from '../../packages/holdfast/src/cli/command.ts';
+import { exitCodeOf } from '../../packages/holdfast/src/cli/exit-codes.ts';
+import { type Client, connect } from '../../packages/holdfast/src/client/client.ts';
+import { HoldfastError } from '../../packages/holdfast/src/model/errors.ts';
 
 export interface Output {
   readonly code: number;

@@ -3,8 +3,13 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { onTestFinished } from 'vitest';
-import type { Engine, Operation, Result, SessionRequest } from '../../src/engine/contract.ts';
-import { DirectoryEngine } from '../../src/engine/directory/engine.ts';
+import type {
+  Engine,
+  Operation,
+  Result,
+  SessionRequest,
+} from '../../packages/holdfast/src/engine/contract.ts';
+import { DirectoryEngine } from '../../packages/holdfast/src/engine/directory/engine.ts';
 
 export const SESSION: SessionRequest = {
   ttlMs: 60_000,

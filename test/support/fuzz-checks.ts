@@ -9,7 +9,7 @@ import { memoryUsage } from 'node:process';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { Worker } from 'node:worker_threads';
-import { HoldfastError } from '../../src/model/errors.ts';
+import { HoldfastError } from '../../packages/holdfast/src/model/errors.ts';
 
 /**
  * The permitted growth of the heap after a full collection. A leak of a few bytes for each input

@@ -1,6 +1,6 @@
 /** Seal keys that are available only after a guard has fetched them, as after a key rotation. */
-import type { SealRule } from '../../src/guard/grants/guard-options.ts';
-import { type SealKeySet, sealKeySet } from '../../src/guard/seals/seal.ts';
+import type { SealRule } from '../../packages/holdfast/src/guard/grants/guard-options.ts';
+import { type SealKeySet, sealKeySet } from '../../packages/holdfast/src/guard/seals/seal.ts';
 
 export interface LateKeys {
   readonly keys: SealRule['keys'];

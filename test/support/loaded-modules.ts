@@ -5,7 +5,7 @@ import { promisify } from 'node:util';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 import { temporaryDirectory } from './directory.ts';
 
-const SOURCES = new URL('../../src/', import.meta.url).href;
+const SOURCES = new URL('../../packages/holdfast/src/', import.meta.url).href;
 
 /** The modules that a program loads in which two clients take a lock. Ours are relative to `src/`. */
 export async function listLoadedModules(target: string): Promise<string[]> {

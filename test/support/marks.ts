@@ -1,6 +1,6 @@
 /** Finds the mark of a guard from outside. */
-import { HoldfastError } from '../../src/model/errors.ts';
-import type { GrantData } from '../../src/model/grant.ts';
+import { HoldfastError } from '../../packages/holdfast/src/model/errors.ts';
+import type { GrantData } from '../../packages/holdfast/src/model/grant.ts';
 
 /** Shows the lowest token of the lock `r`, and returns the mark that refuses it, or 0. */
 export async function markOf(

@@ -1,6 +1,6 @@
 /** Roots and proofs over the first `size` leaves, as RFC 6962 defines them in section 2.1. */
-import type { Bytes } from '../../src/base/bytes.ts';
-import { EMPTY_TREE, hashNode, split } from '../../src/witness/tree.ts';
+import type { Bytes } from '../../packages/holdfast/src/base/bytes.ts';
+import { EMPTY_TREE, hashNode, split } from '../../packages/holdfast/src/witness/tree.ts';
 
 export function rootHash(size: number, leaves: readonly Bytes[]): Bytes {
   if (size <= 1) return size === 0 ? EMPTY_TREE.root : leaves[0]!;

@@ -1,22 +1,30 @@
 /** Logs of file metadata for tests, and the proposals of a keeper that follows no rules. */
 
-import { type Commit, listUpdates, type Writer } from '../../src/witness/metadata/commit.ts';
+import {
+  type Commit,
+  listUpdates,
+  type Writer,
+} from '../../packages/holdfast/src/witness/metadata/commit.ts';
 import {
   type DraftHead,
   type MetadataLog,
   type State,
   writeFilesLine,
-} from '../../src/witness/metadata/log.ts';
+} from '../../packages/holdfast/src/witness/metadata/log.ts';
 import {
   hashTrie,
   type Trie,
   type Update,
   update,
   writeProof,
-} from '../../src/witness/metadata/trie.ts';
-import type { Proposal } from '../../src/witness/metadata/witnessing.ts';
-import { type SignerKey, signNote, type VerifierKey } from '../../src/witness/note.ts';
-import { parsePolicy } from '../../src/witness/policy.ts';
+} from '../../packages/holdfast/src/witness/metadata/trie.ts';
+import type { Proposal } from '../../packages/holdfast/src/witness/metadata/witnessing.ts';
+import {
+  type SignerKey,
+  signNote,
+  type VerifierKey,
+} from '../../packages/holdfast/src/witness/note.ts';
+import { parsePolicy } from '../../packages/holdfast/src/witness/policy.ts';
 
 /** For the option `lines` of a group. The lock of a file is `orders/{name}`. */
 export function filesLine(

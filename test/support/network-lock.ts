@@ -3,8 +3,8 @@
  * browser and tests that create networks take turns.
  */
 import { mkdirSync } from 'node:fs';
-import { deferred } from '../../src/base/deferred.ts';
-import { ProcessLock } from '../../src/base/node/process-lock.ts';
+import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
+import { ProcessLock } from '../../packages/holdfast/src/base/node/process-lock.ts';
 
 const DIRECTORY = new URL('../../.cache/network-lock', import.meta.url).pathname;
 /** The longest time for which another file of tests may keep the lock. */

@@ -1,4 +1,4 @@
-import type { OwnerCheck } from '../../src/storage/file/owner.ts';
+import type { OwnerCheck } from '../../packages/holdfast/src/storage/file/owner.ts';
 
 /** For tests of single files of a store, in which no other process takes over. */
 export function owning(term: number): OwnerCheck {

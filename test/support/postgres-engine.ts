@@ -1,9 +1,17 @@
 /** Helpers for the tests of the PostgreSQL engine. */
 import pg from 'pg';
 import { afterAll, beforeAll, onTestFinished } from 'vitest';
-import { type Client, type ClientOptions, connect } from '../../src/client/client.ts';
-import type { ClaimOperation, Engine, Operation } from '../../src/engine/contract.ts';
-import type { EngineTarget } from '../../src/engine/open.ts';
+import {
+  type Client,
+  type ClientOptions,
+  connect,
+} from '../../packages/holdfast/src/client/client.ts';
+import type {
+  ClaimOperation,
+  Engine,
+  Operation,
+} from '../../packages/holdfast/src/engine/contract.ts';
+import type { EngineTarget } from '../../packages/holdfast/src/engine/open.ts';
 import { installed } from './servers/daemon.ts';
 import {
   type PgBouncer,

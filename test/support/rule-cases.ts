@@ -1,7 +1,7 @@
 /** The cases of the guards' rule. Its versions in TypeScript, Lua and SQL all run this table. */
-import type { Access } from '../../src/guard/marks/mark.ts';
-import type { GrantData } from '../../src/model/grant.ts';
-import { TOKEN_MAX } from '../../src/model/token.ts';
+import type { Access } from '../../packages/holdfast/src/guard/marks/mark.ts';
+import type { GrantData } from '../../packages/holdfast/src/model/grant.ts';
+import { TOKEN_MAX } from '../../packages/holdfast/src/model/token.ts';
 
 export interface RuleStep {
   /** `admit` is the fence of a writer. */

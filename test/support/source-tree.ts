@@ -2,10 +2,11 @@
  * Reads the TypeScript files of the repository for the architecture tests: their text, their code
  * without comments, and their imports. It needs no compiler and takes milliseconds.
  */
+import { LIBRARY } from '../../scripts/workspaces.mjs';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
 
-const FOLDERS = [...['src', 'lab', 'test', 'scripts', 'bench', 'examples', 'console']] as const;
+const FOLDERS = ['packages', 'test', 'scripts', 'bench', 'examples'] as const;
 
 export interface SourceFile {
   readonly path: string;
@@ -36,7 +37,7 @@ export function readTree(root = '.'): SourceTree {
   for (const folder of FOLDERS) {
     if (!existsSync(join(root, folder))) continue;
     for (const name of readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' })) {
-      if (!/\.(tsx?|mts|mjs)$/.test(name)) continue;
+      if (!/\.(tsx?|mts|mjs)$/.test(name) || /\b(dist|node_modules)\b/.test(name)) continue;
       const path = posix.join(folder, name.replaceAll('\\', '/'));
       tree.set(path, sourceFile(path, readFileSync(join(root, path), 'utf8')));
     }
@@ -60,7 +61,26 @@ export function references(file: SourceFile, tree: SourceTree): string[] {
   const quoted = [...file.code.matchAll(/['"`]([^'"`\n]+\.(?:ts|mjs))['"`]/g)].map((m) => m[1]!);
   return quoted
     .flatMap((name) => [resolveFrom(file.path, name), posix.normalize(name)])
-    .filter((path) => tree.has(path));
+    .filter((path) => tree.has(path))
+    .concat(importedFromLibrary(file, tree));
+}
+
+/** The files that define the names which a file imports from entry points of the library. */
+export function importedFromLibrary(file: SourceFile, tree: SourceTree): string[] {
+  return namedImports(file).flatMap(({ name, from }) => {
+    const entry = tree.get(LIBRARY.entryPoints.find((one) => one.name === from)?.source ?? '');
+    if (!entry) return [];
+    const passedOn = namedImports(entry).find((one) => one.name === name);
+    return passedOn ? resolveFrom(entry.path, passedOn.from) : entry.path;
+  });
+}
+
+/** Each name that a file imports or re-exports. */
+export function namedImports({ code }: SourceFile): { name: string; from: string }[] {
+  return [...code.matchAll(/^(?:import|export) (?:type )?\{([^}]*)\} from '(.*)'/gm)].flatMap(
+    ([, list, from]) =>
+      (list!.replace(/\btype | as \w+/g, '').match(/\w+/g) ?? []).map((name) => ({ name, from: from! })),
+  );
 }
 
 const PIECES = new RegExp(

@@ -8,7 +8,7 @@ import { isTest, resolveFrom, type SourceTree } from './source-tree.ts';
 export function integrationTests(tree: SourceTree): string[] {
   return [...tree.keys()]
     .filter(isTest)
-    .filter((path) => path.startsWith('test/') || startsPrograms(tree, path));
+    .filter((path) => /(^|\/)test\//.test(path) || startsPrograms(tree, path));
 }
 
 function startsPrograms(tree: SourceTree, test: string): boolean {
@@ -16,7 +16,8 @@ function startsPrograms(tree: SourceTree, test: string): boolean {
   for (const path of reached) {
     for (const name of tree.get(path)?.imports ?? []) {
       if (name === 'node:child_process') return true;
-      if (path === test && resolveFrom(path, name) === 'src/server/serve.ts') return true;
+      if (path === test && resolveFrom(path, name) === 'packages/etcd/src/server/serve.ts')
+        return true;
       if (name.startsWith('.')) reached.add(resolveFrom(path, name));
     }
   }

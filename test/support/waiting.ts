@@ -2,8 +2,8 @@
  * Helpers that wait for a condition in tests. Real time only limits the wait, and never decides
  * whether a result is correct. A hang becomes a failure with a description.
  */
-import { sleep } from '../../src/base/clock.ts';
-import { systemClock } from '../../src/base/node/system.ts';
+import { sleep } from '../../packages/holdfast/src/base/clock.ts';
+import { systemClock } from '../../packages/holdfast/src/base/node/system.ts';
 
 export const PATIENCE_MS = 15_000;
 

@@ -1,15 +1,20 @@
 /** A group of witnesses in this process, on memory. Calls replace the network, so that a test can interfere. */
-import type { Clock } from '../../src/base/clock.ts';
-import { generateEd25519 } from '../../src/base/node/ed25519.ts';
-import { systemClock } from '../../src/base/node/system.ts';
-import type { Engine } from '../../src/engine/contract.ts';
-import { openMemoryEngine } from '../../src/engine/memory.ts';
-import { WitnessGroup } from '../../src/witness/group.ts';
-import { LOG_KEY, type SignerKey, signerKey, type VerifierKey } from '../../src/witness/note.ts';
-import { parsePolicy } from '../../src/witness/policy.ts';
-import { answer } from '../../src/witness/requests.ts';
-import { dealShares } from '../../src/witness/threshold/threshold.ts';
-import { createWitness, Witness } from '../../src/witness/witness.ts';
+import type { Clock } from '../../packages/holdfast/src/base/clock.ts';
+import { generateEd25519 } from '../../packages/holdfast/src/base/node/ed25519.ts';
+import { systemClock } from '../../packages/holdfast/src/base/node/system.ts';
+import type { Engine } from '../../packages/holdfast/src/engine/contract.ts';
+import { openMemoryEngine } from '../../packages/holdfast/src/engine/memory.ts';
+import { WitnessGroup } from '../../packages/holdfast/src/witness/group.ts';
+import {
+  LOG_KEY,
+  type SignerKey,
+  signerKey,
+  type VerifierKey,
+} from '../../packages/holdfast/src/witness/note.ts';
+import { parsePolicy } from '../../packages/holdfast/src/witness/policy.ts';
+import { answer } from '../../packages/holdfast/src/witness/requests.ts';
+import { dealShares } from '../../packages/holdfast/src/witness/threshold/threshold.ts';
+import { createWitness, Witness } from '../../packages/holdfast/src/witness/witness.ts';
 
 export interface Sent {
   /** `a` to `d`. */

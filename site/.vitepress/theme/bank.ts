@@ -1,5 +1,5 @@
 /** The model behind the late write. Each action reaches two copies of one account, of which one has a guard. */
-import { isOlder, refusalText } from '../../../src/guard/fence.ts';
+import { isOlder, refusalText } from '../../../packages/holdfast/src/guard/fence.ts';
 
 export type Name = 'A' | 'B';
 export type Action = 'acquire' | 'freeze' | 'expire' | 'write';

@@ -3,10 +3,14 @@
  * asks it to do so for a number of milliseconds. It repeats no request.
  */
 import { setTimeout as pause } from 'node:timers/promises';
-import { utf8 } from '../../../src/base/bytes.ts';
-import { CompareTarget } from '../../../src/wire/messages/gen/rpc.ts';
-import { KVService, LeaseService, LockService } from '../../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../../src/wire/net/client/grpc-client.ts';
+import { CompareTarget } from '../../../packages/etcd/src/wire/messages/gen/rpc.ts';
+import {
+  KVService,
+  LeaseService,
+  LockService,
+} from '../../../packages/etcd/src/wire/messages/methods.ts';
+import { GrpcClient } from '../../../packages/etcd/src/wire/net/client/grpc-client.ts';
+import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
 import { quantile } from '../support/child.ts';
 import { runFirst } from '../support/priority.ts';
 

@@ -1,9 +1,9 @@
 /** Attacks a server in one way after another, and checks what it promises an honest client meanwhile. */
 import { readFileSync } from 'node:fs';
+import { AuthService, KVService } from '../../../packages/etcd/src/wire/messages/methods.ts';
+import { GrpcClient } from '../../../packages/etcd/src/wire/net/client/grpc-client.ts';
+import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
 import type { Context, Results } from '../../../scripts/experiment.ts';
-import { utf8 } from '../../../src/base/bytes.ts';
-import { AuthService, KVService } from '../../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../../src/wire/net/client/grpc-client.ts';
 import { ask, startChild } from '../support/child.ts';
 import type { Measurement } from './honest.ts';
 import type { ServerSettings } from './server.ts';

@@ -1,8 +1,8 @@
 /** Runs the server that is attacked, in its own process. Its first message is the port. */
 import { execFileSync } from 'node:child_process';
-import { openFileKv } from '../../../src/kv/file/kv.ts';
-import { openKv } from '../../../src/kv/open.ts';
-import { type ServeOptions, serve } from '../../../src/server/serve.ts';
+import { openFileKv } from '../../../packages/etcd/src/kv/file/kv.ts';
+import { openKv } from '../../../packages/etcd/src/kv/open.ts';
+import { type ServeOptions, serve } from '../../../packages/etcd/src/server/serve.ts';
 
 export interface ServerSettings
   extends Pick<ServeOptions, 'clientMemoryBytesMax' | 'tenantLimits'> {

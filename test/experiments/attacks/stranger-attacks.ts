@@ -2,17 +2,17 @@
 import { type ClientHttp2Session, connect as connectHttp2 } from 'node:http2';
 import { connect, type Socket } from 'node:net';
 import { gzipSync } from 'node:zlib';
-import { concatBytes, EMPTY, utf8 } from '../../../src/base/bytes.ts';
-import { SEAL_KEYS_PATH } from '../../../src/model/seal-keys.ts';
-import { frameMessage } from '../../../src/wire/grpc/message-reader.ts';
-import { PREFACE } from '../../../src/wire/http2/frame.ts';
-import { encode, encodeFramed } from '../../../src/wire/messages/codec.ts';
+import { frameMessage } from '../../../packages/etcd/src/wire/grpc/message-reader.ts';
+import { PREFACE } from '../../../packages/etcd/src/wire/http2/frame.ts';
+import { encode, encodeFramed } from '../../../packages/etcd/src/wire/messages/codec.ts';
 import {
   AuthenticateRequest,
   RangeRequest,
   WatchRequest,
-} from '../../../src/wire/messages/gen/rpc.ts';
-import { rawFrame } from '../../integration/http2/frame-codec.ts';
+} from '../../../packages/etcd/src/wire/messages/gen/rpc.ts';
+import { rawFrame } from '../../../packages/etcd/test/http2/frame-codec.ts';
+import { concatBytes, EMPTY, utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { SEAL_KEYS_PATH } from '../../../packages/holdfast/src/model/seal-keys.ts';
 
 interface Target {
   readonly port: number;

@@ -1,14 +1,14 @@
 /** A tenant that sends valid requests as fast as the server takes them. Runs the attack named by the last message. */
 import { setTimeout as pause } from 'node:timers/promises';
-import { utf8 } from '../../../src/base/bytes.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
 import {
   KVService,
   LeaseService,
   LockService,
   WatchService,
-} from '../../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../../src/wire/net/client/grpc-client.ts';
+} from '../../../packages/etcd/src/wire/messages/methods.ts';
+import { GrpcClient } from '../../../packages/etcd/src/wire/net/client/grpc-client.ts';
+import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { runInBackground } from '../support/priority.ts';
 
 const [port = '', token = ''] = process.argv.slice(2);

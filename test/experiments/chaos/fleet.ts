@@ -2,9 +2,9 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
+import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import { bundled } from '../../../scripts/bundled.ts';
 import type { Context } from '../../../scripts/experiment.ts';
-import { type Random, seededRandom } from '../../../src/base/random.ts';
 import { isStopped, stopProcess } from '../../support/servers/daemon.ts';
 import { eventually } from '../../support/waiting.ts';
 import { type Command, type Event, type Settings, TTL_MS, type Work } from './messages.ts';

@@ -5,8 +5,13 @@
 import { randomInt, randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import { guardPostgres } from '../../../src/guard/postgres/index.ts';
-import { connect, type Grant, HoldfastError, type Tick } from '../../../src/index.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import {
+  connect,
+  type Grant,
+  HoldfastError,
+  type Tick,
+} from '../../../packages/holdfast/src/index.ts';
 import {
   ACCOUNTS,
   type Command,

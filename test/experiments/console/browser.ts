@@ -1,12 +1,12 @@
 /** Chromium, and a console for it to open. */
 import { chromium, type Page } from 'playwright-core';
+import { listenAt } from '../../../packages/holdfast/src/cli/metrics-server.ts';
+import { consoleHandler } from '../../../packages/holdfast/src/http/index.ts';
+import { loopbackServer } from '../../../packages/holdfast/src/http/loopback-server.ts';
+import { type Client, type ClientOptions, connect } from '../../../packages/holdfast/src/index.ts';
 import { buildConsole } from '../../../scripts/console.mjs';
 import type { Context } from '../../../scripts/experiment.ts';
 import { locate } from '../../../scripts/packages.mjs';
-import { listenAt } from '../../../src/cli/metrics-server.ts';
-import { consoleHandler } from '../../../src/http/index.ts';
-import { loopbackServer } from '../../../src/http/loopback-server.ts';
-import { type Client, type ClientOptions, connect } from '../../../src/index.ts';
 import { lockNetwork } from '../../support/network-lock.ts';
 
 export const DESKTOP = { width: 1280, height: 800 };

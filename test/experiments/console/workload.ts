@@ -4,12 +4,12 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
+import { breakHold } from '../../../packages/holdfast/src/client/break-hold.ts';
+import { guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { guardRedis } from '../../../packages/holdfast/src/guard/redis/index.ts';
+import { type Client, type Grant, HoldfastError } from '../../../packages/holdfast/src/index.ts';
 import type { Context } from '../../../scripts/experiment.ts';
-import { breakHold } from '../../../src/client/break-hold.ts';
-import { guardFiles } from '../../../src/guard/file/index.ts';
-import { guardPostgres } from '../../../src/guard/postgres/index.ts';
-import { guardRedis } from '../../../src/guard/redis/index.ts';
-import { type Client, type Grant, HoldfastError } from '../../../src/index.ts';
 import { openClient } from './browser.ts';
 
 export const EU = 'imports/customers/europe/2026-12-30';

@@ -1,6 +1,9 @@
 /** Prints the ticks of a year in eight time zones, as a process of a host with the time zone `TZ` sees them. */
 import { createHash } from 'node:crypto';
-import { newestMoments, nextMoment } from '../../../src/client/schedule/expression.ts';
+import {
+  newestMoments,
+  nextMoment,
+} from '../../../packages/holdfast/src/client/schedule/expression.ts';
 
 const ZONES = [
   ...['UTC', 'Europe/Berlin', 'America/New_York', 'Australia/Lord_Howe'],

@@ -3,14 +3,18 @@
  * a bill. Afterwards every tick must be reported, and no tick may have two bills.
  */
 
-import { sleep } from '../../../src/base/clock.ts';
-import { type Random, seededRandom } from '../../../src/base/random.ts';
-import { parseState, reportsPrefix, stateKey } from '../../../src/client/schedule/records.ts';
-import type { ScheduleOptions } from '../../../src/client/schedule/scheduler.ts';
-import type { TickReport } from '../../../src/client/schedule/state.ts';
-import { parseReport } from '../../../src/client/schedule/store.ts';
-import type { Tick } from '../../../src/client/schedule/tick.ts';
-import type { Engine } from '../../../src/engine/contract.ts';
+import { sleep } from '../../../packages/holdfast/src/base/clock.ts';
+import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import {
+  parseState,
+  reportsPrefix,
+  stateKey,
+} from '../../../packages/holdfast/src/client/schedule/records.ts';
+import type { ScheduleOptions } from '../../../packages/holdfast/src/client/schedule/scheduler.ts';
+import type { TickReport } from '../../../packages/holdfast/src/client/schedule/state.ts';
+import { parseReport } from '../../../packages/holdfast/src/client/schedule/store.ts';
+import type { Tick } from '../../../packages/holdfast/src/client/schedule/tick.ts';
+import type { Engine } from '../../../packages/holdfast/src/engine/contract.ts';
 import { GOOD_CONDITIONS, type NetworkConditions } from '../../suites/simulation/network.ts';
 import {
   type Setup,

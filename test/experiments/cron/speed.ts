@@ -1,8 +1,8 @@
 /** Measures the delay from a tick to the start of its job, and the processor time of schedules that are not due. */
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
+import { connect } from '../../../packages/holdfast/src/client/client.ts';
 import type { Context } from '../../../scripts/experiment.ts';
-import { connect } from '../../../src/client/client.ts';
 import { quantile } from '../support/child.ts';
 import type { Part } from './part.ts';
 

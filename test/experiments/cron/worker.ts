@@ -5,8 +5,8 @@
 import { appendFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import { connect } from '../../../src/client/client.ts';
-import { guardJobs } from '../../../src/guard/job.ts';
+import { connect } from '../../../packages/holdfast/src/client/client.ts';
+import { guardJobs } from '../../../packages/holdfast/src/guard/job.ts';
 
 const [folder = '', url = '', name = '', ...schedules] = process.argv.slice(2);
 

@@ -3,8 +3,8 @@ import { execSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { cpSync, mkdirSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import { VERSION } from '../../../packages/holdfast/src/model/version.ts';
 import type { Context } from '../../../scripts/experiment.ts';
-import { VERSION } from '../../../src/model/version.ts';
 import { freePort } from '../../support/servers/daemon.ts';
 import { eventually } from '../../support/waiting.ts';
 

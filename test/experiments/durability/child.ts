@@ -15,11 +15,11 @@
  */
 
 import { writeSync } from 'node:fs';
-import type { InternalFileOptions } from '../../../src/kv/file/kv.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
-import type { FormatName } from '../../../src/storage/file/format.ts';
-import { Journal } from '../../../src/storage/file/journal/journal.ts';
-import { Ownership } from '../../../src/storage/file/owner.ts';
+import type { InternalFileOptions } from '../../../packages/etcd/src/kv/file/kv.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
+import type { FormatName } from '../../../packages/holdfast/src/storage/file/format.ts';
+import { Journal } from '../../../packages/holdfast/src/storage/file/journal/journal.ts';
+import { Ownership } from '../../../packages/holdfast/src/storage/file/owner.ts';
 import { openSubject } from './formats.ts';
 
 export interface Script {

@@ -2,10 +2,13 @@
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
+import { type InternalFileOptions, openFileKv } from '../../../packages/etcd/src/kv/file/kv.ts';
+import { text, utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import {
+  FORMAT_NAMES,
+  type FormatName,
+} from '../../../packages/holdfast/src/storage/file/format.ts';
 import type { Context, Experiment, Report, Results } from '../../../scripts/experiment.ts';
-import { text, utf8 } from '../../../src/base/bytes.ts';
-import { type InternalFileOptions, openFileKv } from '../../../src/kv/file/kv.ts';
-import { FORMAT_NAMES, type FormatName } from '../../../src/storage/file/format.ts';
 import { LocksWriter } from './locks-writer.ts';
 
 export interface FormatContext extends Context {

@@ -10,10 +10,10 @@
 import { writeSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
-import { utf8 } from '../../../src/base/bytes.ts';
-import { type FileKv, openFileKv } from '../../../src/kv/file/kv.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
-import { segmentsIn } from '../../../src/storage/file/files.ts';
+import { type FileKv, openFileKv } from '../../../packages/etcd/src/kv/file/kv.ts';
+import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
+import { segmentsIn } from '../../../packages/holdfast/src/storage/file/files.ts';
 
 export type Command =
   /** Puts keys from `from` on until the disk is full. */

@@ -2,8 +2,8 @@
 import { writeSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
-import { HoldfastError } from '../../../src/model/errors.ts';
-import { segmentsIn } from '../../../src/storage/file/files.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
+import { segmentsIn } from '../../../packages/holdfast/src/storage/file/files.ts';
 import type { Command, Counts, Work } from './full-disk-load.ts';
 import { LocksWriter, SESSION } from './locks-writer.ts';
 

@@ -1,9 +1,13 @@
 /** Owns a shared directory and writes records. Each write also gives up a lock and takes it again, as clients do. */
-import type { Operation, SessionId, SessionRequest } from '../../../src/engine/contract.ts';
-import { parseOptions } from '../../../src/engine/directory/options.ts';
-import { becomeOwner } from '../../../src/engine/directory/owner.ts';
-import type { Membership } from '../../../src/engine/directory/protocol.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import type {
+  Operation,
+  SessionId,
+  SessionRequest,
+} from '../../../packages/holdfast/src/engine/contract.ts';
+import { parseOptions } from '../../../packages/holdfast/src/engine/directory/options.ts';
+import { becomeOwner } from '../../../packages/holdfast/src/engine/directory/owner.ts';
+import type { Membership } from '../../../packages/holdfast/src/engine/directory/protocol.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 
 type Options = Parameters<typeof parseOptions>[0] & {
   readonly unresponsiveSocket?: string | undefined;

@@ -8,19 +8,22 @@ import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { type Bytes, getUint32, getUint48 } from '../../../src/base/bytes.ts';
-import { SERVER_FORMAT } from '../../../src/kv/file/format.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import { SERVER_FORMAT } from '../../../packages/etcd/src/kv/file/format.ts';
+import { type Bytes, getUint32, getUint48 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import {
   checkpointFile,
   checkpointsIn,
   segmentFile,
   segmentsIn,
-} from '../../../src/storage/file/files.ts';
-import { applyChanges } from '../../../src/storage/file/journal/changes.ts';
-import { BATCH_HEAD, roundToSectors } from '../../../src/storage/file/journal/format.ts';
-import { loadStore } from '../../../src/storage/file/load.ts';
-import { OrderedTable } from '../../../src/storage/table/ordered-table.ts';
+} from '../../../packages/holdfast/src/storage/file/files.ts';
+import { applyChanges } from '../../../packages/holdfast/src/storage/file/journal/changes.ts';
+import {
+  BATCH_HEAD,
+  roundToSectors,
+} from '../../../packages/holdfast/src/storage/file/journal/format.ts';
+import { loadStore } from '../../../packages/holdfast/src/storage/file/load.ts';
+import { OrderedTable } from '../../../packages/holdfast/src/storage/table/ordered-table.ts';
 
 const CHECKPOINT_HEAD = 43;
 

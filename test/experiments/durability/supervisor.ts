@@ -3,8 +3,8 @@
  * store afterwards.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
-import { HoldfastError } from '../../../src/model/errors.ts';
-import type { FormatName } from '../../../src/storage/file/format.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
+import type { FormatName } from '../../../packages/holdfast/src/storage/file/format.ts';
 import type { Script } from './child.ts';
 import { openSubject } from './formats.ts';
 

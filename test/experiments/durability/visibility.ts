@@ -7,11 +7,11 @@
  */
 import { writeSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
-import { utf8 } from '../../../src/base/bytes.ts';
-import { SERVER_FORMAT } from '../../../src/kv/file/format.ts';
-import { type InternalFileOptions, openFileKv } from '../../../src/kv/file/kv.ts';
-import { openStore } from '../../../src/storage/file/open-store.ts';
-import type { Table } from '../../../src/storage/table.ts';
+import { SERVER_FORMAT } from '../../../packages/etcd/src/kv/file/format.ts';
+import { type InternalFileOptions, openFileKv } from '../../../packages/etcd/src/kv/file/kv.ts';
+import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { openStore } from '../../../packages/holdfast/src/storage/file/open-store.ts';
+import type { Table } from '../../../packages/holdfast/src/storage/table.ts';
 
 export interface VisibilityTimes {
   readonly acknowledgedMs: number;

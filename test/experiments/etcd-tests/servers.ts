@@ -9,11 +9,14 @@ import { createServer, type IncomingMessage, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import type { TlsOptions } from 'node:tls';
-import { systemClock } from '../../../src/base/node/system.ts';
-import type { EmbeddedOptions } from '../../../src/kv/embedded-options.ts';
-import { openFileKv } from '../../../src/kv/file/kv.ts';
-import { type AuthTokens, signedAuthTokens } from '../../../src/server/access/tokens.ts';
-import { serve } from '../../../src/server/serve.ts';
+import type { EmbeddedOptions } from '../../../packages/etcd/src/kv/embedded-options.ts';
+import { openFileKv } from '../../../packages/etcd/src/kv/file/kv.ts';
+import {
+  type AuthTokens,
+  signedAuthTokens,
+} from '../../../packages/etcd/src/server/access/tokens.ts';
+import { serve } from '../../../packages/etcd/src/server/serve.ts';
+import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
 
 const SECRET = createSecretKey(randomBytes(32));
 /** The default of etcd. */

@@ -1,8 +1,9 @@
 /** Records every change that a watch reports, and resumes the watch after each failure. */
-import { text, utf8 } from '../../../src/base/bytes.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
-import { prefixRange } from '../../../src/kv/model/range.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+
+import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
+import { prefixRange } from '../../../packages/etcd/src/kv/model/range.ts';
+import { text, utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 
 export class Consumer {
   readonly events: string[] = [];

@@ -1,7 +1,7 @@
 /** Asks each member of a cluster for its leader, to detect elections and recovery. */
 import { setTimeout as pause } from 'node:timers/promises';
-import { MaintenanceService } from '../../../src/wire/messages/methods.ts';
-import { GrpcClient } from '../../../src/wire/net/client/grpc-client.ts';
+import { MaintenanceService } from '../../../packages/etcd/src/wire/messages/methods.ts';
+import { GrpcClient } from '../../../packages/etcd/src/wire/net/client/grpc-client.ts';
 
 const ANSWER_MS_MAX = 500;
 const POLL_MS = 25;

@@ -1,8 +1,8 @@
 /** Writes one key after another, to measure when a cluster accepts writes again after a fault. */
 import { setTimeout as pause } from 'node:timers/promises';
-import { utf8 } from '../../../src/base/bytes.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
+import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 
 const PAUSE_MS = 10;
 

@@ -1,5 +1,5 @@
-import type { Kv } from '../../../src/kv/contract.ts';
-import type { OperationResult } from '../../../src/kv/model/transaction.ts';
+import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
+import type { OperationResult } from '../../../packages/etcd/src/kv/model/transaction.ts';
 
 /**
  * An engine that omits the previous value from the results of puts. A control for comparisons with

@@ -1,5 +1,5 @@
 /** Anna's lock server is killed while her request is open. She gets the lock from the next one, and is then paused. */
-import { connect } from '../../../src/index.ts';
+import { connect } from '../../../packages/holdfast/src/index.ts';
 import { startEtcd } from '../../support/servers/etcd.ts';
 import { eventually } from '../../support/waiting.ts';
 import { countStale } from './support/application.ts';

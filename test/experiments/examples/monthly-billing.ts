@@ -1,5 +1,5 @@
 /** A replica is paused after its first bill. The control has the same schedule, transaction and check for earlier bills. */
-import { connect } from '../../../src/index.ts';
+import { connect } from '../../../packages/holdfast/src/index.ts';
 import { eventually } from '../../support/waiting.ts';
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
 import { defineStory, withoutGuard } from './support/story.ts';

@@ -1,6 +1,6 @@
 /** The classic picture of fencing: token 33 arrives at the storage after token 34. */
-import { systemClock } from '../../../src/base/node/system.ts';
-import { connect } from '../../../src/index.ts';
+import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
+import { connect } from '../../../packages/holdfast/src/index.ts';
 import { countStale } from './support/application.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 

@@ -6,10 +6,13 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
-import { guardObjects, type ObjectGuard } from '../../../src/guard/object/index.ts';
-import { guardPostgres } from '../../../src/guard/postgres/index.ts';
-import { guardRedis, type RedisGuard } from '../../../src/guard/redis/index.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import {
+  guardObjects,
+  type ObjectGuard,
+} from '../../../packages/holdfast/src/guard/object/index.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { guardRedis, type RedisGuard } from '../../../packages/holdfast/src/guard/redis/index.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { markOf } from '../../support/marks.ts';
 import { ObjectServer } from '../../support/servers/object-server.ts';
 import { startPostgres } from '../../support/servers/postgres.ts';

@@ -9,12 +9,12 @@ import { createConnection, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import { Redis } from 'ioredis';
 import pg from 'pg';
-import { guardFiles } from '../../../src/guard/file/index.ts';
-import { refusalOf } from '../../../src/guard/http/problems.ts';
-import { guardObjects } from '../../../src/guard/object/index.ts';
-import { guardPostgres } from '../../../src/guard/postgres/index.ts';
-import { guardRedis } from '../../../src/guard/redis/index.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import { guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
+import { refusalOf } from '../../../packages/holdfast/src/guard/http/problems.ts';
+import { guardObjects } from '../../../packages/holdfast/src/guard/object/index.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { guardRedis } from '../../../packages/holdfast/src/guard/redis/index.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 
 export const GUARDS = ['postgres', 'redis', 'file', 'http', 'object', 'stream', 'cache'] as const;
 export type GuardName = (typeof GUARDS)[number];

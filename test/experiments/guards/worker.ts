@@ -4,8 +4,8 @@
  * before it reads. The guard protects against an expiry between that check and the write.
  */
 import { setTimeout as pause } from 'node:timers/promises';
-import { connect } from '../../../src/client/client.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import { connect } from '../../../packages/holdfast/src/client/client.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { current, openResourceClient, type ResourceAddress } from './resource-clients.ts';
 
 export interface Task {

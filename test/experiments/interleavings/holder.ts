@@ -1,6 +1,6 @@
 /** A process that adds a word to the text under the lock, and stops at a given step. It never notices a lost lock. */
 
-import { type Client, connect, HoldfastError } from '../../../src/index.ts';
+import { type Client, connect, HoldfastError } from '../../../packages/holdfast/src/index.ts';
 import { FORMS, LOCK, type Text } from './forms.ts';
 import { runWorker } from './worker.ts';
 

@@ -9,9 +9,9 @@ import { once } from 'node:events';
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { type Deferred, deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import { type Client, connect, openEngine } from '../../../packages/holdfast/src/index.ts';
 import type { Context } from '../../../scripts/experiment.ts';
-import { type Deferred, deferred } from '../../../src/base/deferred.ts';
-import { type Client, connect, openEngine } from '../../../src/index.ts';
 
 const TTL_MS = 2_000;
 

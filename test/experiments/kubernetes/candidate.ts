@@ -5,10 +5,10 @@
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import type { Grant } from '../../../src/client/grant.ts';
-import { guardPostgres } from '../../../src/guard/postgres/index.ts';
-import { connectKubernetes } from '../../../src/integrations/kubernetes/index.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { connectKubernetes } from '../../../packages/holdfast/src/integrations/kubernetes/index.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 
 export interface CandidateEvent {
   readonly type: 'elected' | 'lost' | 'stalled' | 'written' | 'refused';

@@ -2,9 +2,9 @@
  * Engines with one known bug each. Most are bugs that etcd really had. A conformance suite that
  * passes one of them would miss the real bug too.
  */
-import { binaryString } from '../../../src/base/bytes.ts';
-import type { CallOptions, Kv } from '../../../src/kv/contract.ts';
-import { prefixRange } from '../../../src/kv/model/range.ts';
+
+import type { CallOptions, Kv } from '../../../packages/etcd/src/kv/contract.ts';
+import { prefixRange } from '../../../packages/etcd/src/kv/model/range.ts';
 import type {
   Compare,
   Header,
@@ -15,10 +15,15 @@ import type {
   RangeResult,
   TxnRequest,
   TxnResult,
-} from '../../../src/kv/model/transaction.ts';
-import { relayWatch } from '../../../src/kv/model/watch/relay.ts';
-import type { Watch, WatchBatch, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+} from '../../../packages/etcd/src/kv/model/transaction.ts';
+import { relayWatch } from '../../../packages/etcd/src/kv/model/watch/relay.ts';
+import type {
+  Watch,
+  WatchBatch,
+  WatchRequest,
+} from '../../../packages/etcd/src/kv/model/watch/watch.ts';
+import { binaryString } from '../../../packages/holdfast/src/base/bytes.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { KvWrapper } from '../../suites/kv/kv-wrapper.ts';
 
 export interface Mutant {

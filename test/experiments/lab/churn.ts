@@ -1,8 +1,8 @@
 /** Checks that ring and tree stay safe under churn, and serve every phone afterwards. */
-import type { Topology } from '../../../lab/algorithms/mobile-token.ts';
-import { findProblems, type Problem } from '../../../lab/checks/problems.ts';
-import { CHURN_MS, churn } from '../../../lab/settings/ad-hoc-network.ts';
-import { simulate } from '../../../lab/simulate.ts';
+import type { Topology } from '../../../packages/lab/src/algorithms/mobile-token.ts';
+import { findProblems, type Problem } from '../../../packages/lab/src/checks/problems.ts';
+import { CHURN_MS, churn } from '../../../packages/lab/src/settings/ad-hoc-network.ts';
+import { simulate } from '../../../packages/lab/src/simulate.ts';
 
 /** The phones walk on, so one may be out of everyone's range for a while. */
 const RECOVERY_MS = 60_000;

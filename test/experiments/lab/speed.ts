@@ -1,12 +1,13 @@
 /** Measures the simulator, in processor time, because other programs may run at the same time. */
-import { CATALOGUE, findAlgorithm } from '../../../lab/catalogue.ts';
-import { simulate } from '../../../lab/simulate.ts';
-import { constant, exponential, uniform } from '../../../lab/world/laws.ts';
-import { links } from '../../../lab/world/network.ts';
-import { randomFaults } from '../../../lab/world/random-faults.ts';
-import type { Scenario } from '../../../lab/world/scenario.ts';
-import { World } from '../../../lab/world/world.ts';
-import { seededRandom } from '../../../src/base/random.ts';
+
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { CATALOGUE, findAlgorithm } from '../../../packages/lab/src/catalogue.ts';
+import { simulate } from '../../../packages/lab/src/simulate.ts';
+import { constant, exponential, uniform } from '../../../packages/lab/src/world/laws.ts';
+import { links } from '../../../packages/lab/src/world/network.ts';
+import { randomFaults } from '../../../packages/lab/src/world/random-faults.ts';
+import type { Scenario } from '../../../packages/lab/src/world/scenario.ts';
+import { World } from '../../../packages/lab/src/world/world.ts';
 
 const EVENTS_PER_S_MIN = 1_000_000;
 const CHECKED_EVENTS_PER_S_MIN = 300_000;

@@ -1,6 +1,6 @@
 /** Chooses the ids of leases in the client, so that each copy of a request names the same lease. */
-import type { CallOptions } from '../../../src/kv/contract.ts';
-import type { LeaseGrant, LeaseGrantRequest } from '../../../src/kv/model/lease.ts';
+import type { CallOptions } from '../../../packages/etcd/src/kv/contract.ts';
+import type { LeaseGrant, LeaseGrantRequest } from '../../../packages/etcd/src/kv/model/lease.ts';
 import { KvWrapper } from '../../suites/kv/kv-wrapper.ts';
 
 let last = 0n;

@@ -5,13 +5,13 @@
  */
 import { randomUUID } from 'node:crypto';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
-import { ManualClock, sleep } from '../../../src/base/clock.ts';
-import { refProcess, unrefProcess } from '../../../src/base/node/system.ts';
-import { type Random, seededRandom } from '../../../src/base/random.ts';
-import { Client } from '../../../src/client/client.ts';
-import type { ShareRecord } from '../../../src/client/recipes/stock.ts';
-import type { Engine, StoredRecord } from '../../../src/engine/contract.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import { ManualClock, sleep } from '../../../packages/holdfast/src/base/clock.ts';
+import { refProcess, unrefProcess } from '../../../packages/holdfast/src/base/node/system.ts';
+import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { Client } from '../../../packages/holdfast/src/client/client.ts';
+import type { ShareRecord } from '../../../packages/holdfast/src/client/recipes/stock.ts';
+import type { Engine, StoredRecord } from '../../../packages/holdfast/src/engine/contract.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { LATE_MS_MAX, type Store, Traffic } from './stores.ts';
 
 export interface LateResult {

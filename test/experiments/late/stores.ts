@@ -1,19 +1,20 @@
 /** The engines on which the runs take place, behind connections that deliver each request twice. */
-import type { ManualClock } from '../../../src/base/clock.ts';
-import type { Random } from '../../../src/base/random.ts';
-import type { Engine } from '../../../src/engine/contract.ts';
-import { etcdEngine } from '../../../src/engine/etcd/engine.ts';
-import { openEngine } from '../../../src/engine/open.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
-import { openKv } from '../../../src/kv/open.ts';
-import { faultyEngine } from '../../../src/testing/faults.ts';
+
+import { etcdEngine } from '../../../packages/etcd/src/engine/engine.ts';
+import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
+import { openKv } from '../../../packages/etcd/src/kv/open.ts';
+import type { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
+import type { Random } from '../../../packages/holdfast/src/base/random.ts';
+import type { Engine } from '../../../packages/holdfast/src/engine/contract.ts';
+import { openEngine } from '../../../packages/holdfast/src/engine/open.ts';
+import { faultyEngine } from '../../../packages/holdfast/src/testing/faults.ts';
 import {
   delay,
   dropAnswer,
   dropRequest,
   pass,
   type Verdict,
-} from '../../../src/testing/verdicts.ts';
+} from '../../../packages/holdfast/src/testing/verdicts.ts';
 import { faultyKv } from '../../suites/kv/faults.ts';
 import { ignoreNumbers } from '../../suites/overrides.ts';
 import { ignoreSequence } from '../../suites/simulation/planted-bugs.ts';

@@ -31,7 +31,7 @@ function importDistances(tree: SourceTree, file: string): Map<string, number> {
   return distances;
 }
 
-/** Does not count the first folder, so that the tests in `test/` are as near as those in other parts of `src/`. */
+/** Does not count the first folder, so that the tests in `test/` are as near as those in other packages. */
 function commonFolders(test: string, file: string): number {
   const own = test.split('/').slice(0, -1);
   const other = file.split('/');

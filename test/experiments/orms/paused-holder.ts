@@ -1,6 +1,6 @@
 /** Begins a booking with each client, with and without the guard, and stops itself when all have found their seat free. */
-import { deferred } from '../../../src/base/deferred.ts';
-import { connect } from '../../../src/index.ts';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import { connect } from '../../../packages/holdfast/src/index.ts';
 import { book, describeFailure, openShops } from './shop.ts';
 
 const [locks = '', direct = '', pooled = ''] = process.argv.slice(2);

@@ -1,6 +1,9 @@
 /** What both processes of the experiment `orms` have: each client, directly and through PgBouncer. */
-import { guardPostgres, type PostgresGuard } from '../../../src/guard/postgres/index.ts';
-import { type Client, HoldfastError } from '../../../src/index.ts';
+import {
+  guardPostgres,
+  type PostgresGuard,
+} from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { type Client, HoldfastError } from '../../../packages/holdfast/src/index.ts';
 import { ORMS, type Orm } from '../../support/orms/clients.ts';
 
 export const IDLE_MS = 4_000;

@@ -1,6 +1,6 @@
 /** One call of every kind, with limits, for clients whose engine may be unavailable. */
-import type { Client } from '../../../src/client/client.ts';
-import type { WaitOptions } from '../../../src/client/limits.ts';
+import type { Client } from '../../../packages/holdfast/src/client/client.ts';
+import type { WaitOptions } from '../../../packages/holdfast/src/client/limits.ts';
 
 export type Call = (client: Client, limits: WaitOptions) => Promise<unknown>;
 

@@ -2,9 +2,9 @@
  * Measures how long each call takes to end while the engine is unavailable, and checks that it
  * works again afterwards.
  */
-import { type Clock, sleep } from '../../../src/base/clock.ts';
-import type { Client } from '../../../src/client/client.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import { type Clock, sleep } from '../../../packages/holdfast/src/base/clock.ts';
+import type { Client } from '../../../packages/holdfast/src/client/client.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { CALLS, type Call, TRIES } from './calls.ts';
 
 const WAIT_MS = 1_000;

@@ -3,9 +3,9 @@
  * writes the registers, and puts a key into the engine. It checks nothing before it writes, like a
  * process that was paused and believes that it still holds the lock.
  */
-import { type Client, connect } from '../../../src/client/client.ts';
-import type { Grant } from '../../../src/client/grant.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import { type Client, connect } from '../../../packages/holdfast/src/client/client.ts';
+import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import type { FromWorker, ToWorker } from './messages.ts';
 
 const name = process.argv[2] ?? 'worker';

@@ -1,9 +1,9 @@
 /** The clients, proxies and processes of one case. They end with it. */
 import type { ChildProcess } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
+import { type Client, connect } from '../../../packages/holdfast/src/client/client.ts';
+import type { EngineTarget } from '../../../packages/holdfast/src/engine/open.ts';
 import type { Context } from '../../../scripts/experiment.ts';
-import { type Client, connect } from '../../../src/client/client.ts';
-import type { EngineTarget } from '../../../src/engine/open.ts';
 import { startProxy, type TcpProxy } from '../../support/servers/proxy.ts';
 import { eventually, within } from '../../support/waiting.ts';
 import { startChild } from '../support/child.ts';

@@ -1,8 +1,8 @@
 /** A process that is frozen, killed or crowded. Its first message says that it is ready for that. */
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
-import { type Client, connect } from '../../../src/client/client.ts';
-import type { Batch } from '../../../src/engine/contract.ts';
+import { type Client, connect } from '../../../packages/holdfast/src/client/client.ts';
+import type { Batch } from '../../../packages/holdfast/src/engine/contract.ts';
 
 const [role, url, name, ...rest] = process.argv.slice(2) as [string, string, string, ...string[]];
 const open = (ttl: string): Promise<Client> => connect(url, { ttl: Number(ttl), log: () => {} });

@@ -1,7 +1,7 @@
 /** A process of `prove redlock`. It counts with `acquire`, `extend` and `using` in turn. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
-import Adapter from '../../../src/integrations/redlock/index.ts';
+import Adapter from '../../../packages/holdfast/src/integrations/redlock/index.ts';
 import { realRedlock } from '../../support/real-redlock.ts';
 
 export interface Task {

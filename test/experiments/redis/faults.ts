@@ -1,6 +1,6 @@
 /** The ways in which Redis loses acknowledged writes. */
 import assert from 'node:assert/strict';
-import { connect } from '../../../src/index.ts';
+import { connect } from '../../../packages/holdfast/src/index.ts';
 import type { TcpProxy } from '../../support/servers/proxy.ts';
 import type { Redis, Replica, Sentinel } from '../../support/servers/redis.ts';
 import { eventually } from '../../support/waiting.ts';

@@ -6,9 +6,9 @@ import { randomInt } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
-import { type Deferred, deferred } from '../../../src/base/deferred.ts';
-import { guardPostgres } from '../../../src/guard/postgres/index.ts';
-import { connect, type Grant, HoldfastError } from '../../../src/index.ts';
+import { type Deferred, deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { connect, type Grant, HoldfastError } from '../../../packages/holdfast/src/index.ts';
 import { realRedlock } from '../../support/real-redlock.ts';
 import { type Command, type Event, type Settings, TTL_MS } from './messages.ts';
 

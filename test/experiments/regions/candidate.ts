@@ -9,7 +9,7 @@ import { subscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { setTimeout as pause } from 'node:timers/promises';
-import { CONFIRMED_HEADER } from '../../../src/guard/cache/agent.ts';
+import { CONFIRMED_HEADER } from '../../../packages/holdfast/src/guard/cache/agent.ts';
 import {
   type CacheRegion,
   type CacheTarget,
@@ -19,8 +19,13 @@ import {
   openPurgeOutbox,
   type PurgeOutbox,
   varnishCache,
-} from '../../../src/guard/cache/index.ts';
-import { type Client, connect, HoldfastError, type Leadership } from '../../../src/index.ts';
+} from '../../../packages/holdfast/src/guard/cache/index.ts';
+import {
+  type Client,
+  connect,
+  HoldfastError,
+  type Leadership,
+} from '../../../packages/holdfast/src/index.ts';
 import { UNCHECKED } from './pages.ts';
 
 /** The arguments of the program, as JSON. */

@@ -1,14 +1,14 @@
 /** One region of a content network: its authority, two candidates for the purge leader, nginx and Varnish. */
 import { join } from 'node:path';
-import type { Context } from '../../../scripts/experiment.ts';
-import { type Deferred, deferred } from '../../../src/base/deferred.ts';
+import { type Deferred, deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
   type CacheRegion,
   type NginxCacheOptions,
   nginxLocation,
   varnishVcl,
-} from '../../../src/guard/cache/index.ts';
-import { openEngine } from '../../../src/index.ts';
+} from '../../../packages/holdfast/src/guard/cache/index.ts';
+import { openEngine } from '../../../packages/holdfast/src/index.ts';
+import type { Context } from '../../../scripts/experiment.ts';
 import { startNginx, startVarnish } from '../../support/servers/cache.ts';
 import { freePort } from '../../support/servers/daemon.ts';
 import { HostWorker } from '../support/host-worker.ts';

@@ -1,7 +1,7 @@
 /** Holds a lock while a command runs, without ending the command in time. The control of `test/experiments/run.ts`. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { connect } from '../../../src/client/client.ts';
+import { connect } from '../../../packages/holdfast/src/client/client.ts';
 
 const [url = '', lock = '', script = ''] = process.argv.slice(2);
 const hf = await connect(url);

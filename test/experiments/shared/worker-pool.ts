@@ -6,8 +6,8 @@
 
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
+import { NO_MARK } from '../../../packages/holdfast/src/guard/fence.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
-import { NO_MARK } from '../../../src/guard/fence.ts';
 import type { FromWorker, ToWorker } from './messages.ts';
 
 export interface Acknowledged {

@@ -4,10 +4,10 @@
  * and reports the answers of the store.
  */
 import { setTimeout as pause } from 'node:timers/promises';
-import { type Client, connect } from '../../../src/client/client.ts';
-import { isTransient } from '../../../src/engine/contract.ts';
-import { DirectoryEngine } from '../../../src/engine/directory/engine.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import { type Client, connect } from '../../../packages/holdfast/src/client/client.ts';
+import { isTransient } from '../../../packages/holdfast/src/engine/contract.ts';
+import { DirectoryEngine } from '../../../packages/holdfast/src/engine/directory/engine.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { SESSION } from '../durability/locks-writer.ts';
 import type { FromWorker, ToWorker } from './messages.ts';
 

@@ -3,13 +3,13 @@
  * restarted or lost, and an operator takes shares back at random, also those of living kiosks. The box office records the
  * sales, and checks the tokens of the shares.
  */
-import { sleep } from '../../../src/base/clock.ts';
-import type { Random } from '../../../src/base/random.ts';
-import { Share } from '../../../src/client/offline/share.ts';
-import type { Stock } from '../../../src/client/recipes/stock.ts';
-import { NO_MARK } from '../../../src/guard/fence.ts';
-import { type ErrorCode, HoldfastError } from '../../../src/model/errors.ts';
-import type { Token } from '../../../src/model/token.ts';
+import { sleep } from '../../../packages/holdfast/src/base/clock.ts';
+import type { Random } from '../../../packages/holdfast/src/base/random.ts';
+import { Share } from '../../../packages/holdfast/src/client/offline/share.ts';
+import type { Stock } from '../../../packages/holdfast/src/client/recipes/stock.ts';
+import { NO_MARK } from '../../../packages/holdfast/src/guard/fence.ts';
+import { type ErrorCode, HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
+import type { Token } from '../../../packages/holdfast/src/model/token.ts';
 import {
   type Setup,
   type SimulatedProcess,

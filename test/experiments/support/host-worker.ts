@@ -1,8 +1,8 @@
 /** The experiment's side of a program that runs on a host, and exchanges messages with it. */
 import type { ChildProcess } from 'node:child_process';
+import { type Deferred, deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { bundled } from '../../../scripts/bundled.ts';
 import type { Context } from '../../../scripts/experiment.ts';
-import { type Deferred, deferred } from '../../../src/base/deferred.ts';
 import { type Hosts, runOn } from './hosts.ts';
 
 interface AnyMessage {

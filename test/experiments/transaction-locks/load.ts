@@ -1,6 +1,6 @@
 /** Random jobs on a few names, two at a time in each process. */
 import { setTimeout as pause } from 'node:timers/promises';
-import { type Random, seededRandom } from '../../../src/base/random.ts';
+import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import { isAcknowledged, listWays } from './audit.ts';
 import type { Run, Worker } from './fleet.ts';
 import { ISOLATIONS, type Job } from './messages.ts';

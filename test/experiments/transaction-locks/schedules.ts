@@ -3,7 +3,7 @@
  * with that part and without it. They run once for each route and isolation level of the lease, on names of their own.
  */
 import { setTimeout as pause } from 'node:timers/promises';
-import { connect } from '../../../src/index.ts';
+import { connect } from '../../../packages/holdfast/src/index.ts';
 import { stopProcess } from '../../support/servers/daemon.ts';
 import type { Run, Worker } from './fleet.ts';
 import { ISOLATIONS, type Job } from './messages.ts';

@@ -4,9 +4,12 @@
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import { findServerError } from '../../../src/guard/postgres/errors.ts';
-import { guardPostgres, type PostgresGuard } from '../../../src/guard/postgres/index.ts';
-import { connect, HoldfastError } from '../../../src/index.ts';
+import { findServerError } from '../../../packages/holdfast/src/guard/postgres/errors.ts';
+import {
+  guardPostgres,
+  type PostgresGuard,
+} from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { connect, HoldfastError } from '../../../packages/holdfast/src/index.ts';
 import {
   type Command,
   type Event,

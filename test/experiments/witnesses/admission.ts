@@ -1,6 +1,7 @@
 /** Runs all attacks on the locks of one group, and the control with one more liar. */
+
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import type { Context, Report } from '../../../scripts/experiment.ts';
-import { seededRandom } from '../../../src/base/random.ts';
 import { startWitnesses } from '../../support/servers/witnesses.ts';
 import {
   blockLock,

@@ -1,21 +1,27 @@
 /** The network between holders and witnesses, with the keys of the liars. It records all messages, and makes certificates of them. */
 import { readFileSync } from 'node:fs';
-import { toBase64url } from '../../../src/base/base64url.ts';
-import type { Bytes } from '../../../src/base/bytes.ts';
-import { systemClock } from '../../../src/base/node/system.ts';
-import type { Random } from '../../../src/base/random.ts';
-import type { LeaseClaims } from '../../../src/model/certification.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import { toBase64url } from '../../../packages/holdfast/src/base/base64url.ts';
+import type { Bytes } from '../../../packages/holdfast/src/base/bytes.ts';
+import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
+import type { Random } from '../../../packages/holdfast/src/base/random.ts';
+import type { LeaseClaims } from '../../../packages/holdfast/src/model/certification.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import {
   endorse,
   signClaims,
   signedText,
   writeCertificate,
-} from '../../../src/witness/admission/certificates.ts';
-import { parseClaims, writeClaims } from '../../../src/witness/admission/messages.ts';
-import type { WitnessGroup } from '../../../src/witness/group.ts';
-import { requiredSigners } from '../../../src/witness/policy.ts';
-import { combineShares, signShare } from '../../../src/witness/threshold/threshold.ts';
+} from '../../../packages/holdfast/src/witness/admission/certificates.ts';
+import {
+  parseClaims,
+  writeClaims,
+} from '../../../packages/holdfast/src/witness/admission/messages.ts';
+import type { WitnessGroup } from '../../../packages/holdfast/src/witness/group.ts';
+import { requiredSigners } from '../../../packages/holdfast/src/witness/policy.ts';
+import {
+  combineShares,
+  signShare,
+} from '../../../packages/holdfast/src/witness/threshold/threshold.ts';
 import {
   draftLease,
   type LeaseDraft,

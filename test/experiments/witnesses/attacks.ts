@@ -1,10 +1,10 @@
 /** Planned attacks on locks. Each returns the harm that it has done, and throws if it could not be carried out. */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
-import { systemClock } from '../../../src/base/node/system.ts';
-import { openEngine } from '../../../src/engine/open.ts';
-import { revisionByClock } from '../../../src/model/new-history.ts';
-import { writeRelease } from '../../../src/witness/admission/messages.ts';
+import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
+import { openEngine } from '../../../packages/holdfast/src/engine/open.ts';
+import { revisionByClock } from '../../../packages/holdfast/src/model/new-history.ts';
+import { writeRelease } from '../../../packages/holdfast/src/witness/admission/messages.ts';
 import { draftLease } from '../../support/servers/witnesses.ts';
 import { imitateGrant, type Scene } from './scene.ts';
 

@@ -3,10 +3,9 @@
  * of the holders, and readers must refuse old states. Control: with one more key, a file is both paid and unpaid.
  */
 import { sign } from 'node:crypto';
-import type { Context, Report } from '../../../scripts/experiment.ts';
-import { type Random, seededRandom } from '../../../src/base/random.ts';
-import { connect } from '../../../src/client/client.ts';
-import { getCertificate } from '../../../src/witness/admission/certificates.ts';
+import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { connect } from '../../../packages/holdfast/src/client/client.ts';
+import { getCertificate } from '../../../packages/holdfast/src/witness/admission/certificates.ts';
 import {
   type Commit,
   hashContent,
@@ -14,18 +13,27 @@ import {
   readCommit,
   readMark,
   signCommit,
-} from '../../../src/witness/metadata/commit.ts';
-import { guardMetadata } from '../../../src/witness/metadata/guard.ts';
-import { MetadataLog, type State, writeHead } from '../../../src/witness/metadata/log.ts';
+} from '../../../packages/holdfast/src/witness/metadata/commit.ts';
+import { guardMetadata } from '../../../packages/holdfast/src/witness/metadata/guard.ts';
+import {
+  MetadataLog,
+  type State,
+  writeHead,
+} from '../../../packages/holdfast/src/witness/metadata/log.ts';
 import {
   hashTrie,
   lookUp,
   type Update,
   update,
   writeProof,
-} from '../../../src/witness/metadata/trie.ts';
-import { writeHeadAnswer } from '../../../src/witness/metadata/witnessing.ts';
-import { generateSecretKey, parseSecretKey, signNote } from '../../../src/witness/note.ts';
+} from '../../../packages/holdfast/src/witness/metadata/trie.ts';
+import { writeHeadAnswer } from '../../../packages/holdfast/src/witness/metadata/witnessing.ts';
+import {
+  generateSecretKey,
+  parseSecretKey,
+  signNote,
+} from '../../../packages/holdfast/src/witness/note.ts';
+import type { Context, Report } from '../../../scripts/experiment.ts';
 import { type Attempt, filesLine, propose } from '../../support/metadata.ts';
 import {
   draftLease,

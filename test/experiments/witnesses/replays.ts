@@ -4,11 +4,11 @@
  */
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
-import type { Random } from '../../../src/base/random.ts';
-import type { Grant } from '../../../src/client/grant.ts';
-import { guardedService } from '../../../src/guard/http/index.ts';
-import { FENCED_HEADER } from '../../../src/guard/http/tokens.ts';
-import { writeClaims } from '../../../src/witness/admission/messages.ts';
+import type { Random } from '../../../packages/holdfast/src/base/random.ts';
+import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
+import { guardedService } from '../../../packages/holdfast/src/guard/http/index.ts';
+import { FENCED_HEADER } from '../../../packages/holdfast/src/guard/http/tokens.ts';
+import { writeClaims } from '../../../packages/holdfast/src/witness/admission/messages.ts';
 import { LIES } from './adversary.ts';
 import { describeRequest, type HttpRequest, imitateGrant, type Scene } from './scene.ts';
 

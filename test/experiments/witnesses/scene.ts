@@ -2,16 +2,24 @@
 import { existsSync, mkdtempSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { join } from 'node:path';
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { type Client, connect } from '../../../packages/holdfast/src/client/client.ts';
+import type { Lock } from '../../../packages/holdfast/src/client/recipes/lock.ts';
+import { openMemoryEngine } from '../../../packages/holdfast/src/engine/memory.ts';
+import { guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
+import type { PresentedGrant } from '../../../packages/holdfast/src/guard/grants/presented-grant.ts';
+import {
+  guardedService,
+  guardHttp,
+  problemOf,
+} from '../../../packages/holdfast/src/guard/http/index.ts';
+import type {
+  Certification,
+  LeaseClaims,
+  Witnesses,
+} from '../../../packages/holdfast/src/model/certification.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import type { Context } from '../../../scripts/experiment.ts';
-import { seededRandom } from '../../../src/base/random.ts';
-import { type Client, connect } from '../../../src/client/client.ts';
-import type { Lock } from '../../../src/client/recipes/lock.ts';
-import { openMemoryEngine } from '../../../src/engine/memory.ts';
-import { guardFiles } from '../../../src/guard/file/index.ts';
-import type { PresentedGrant } from '../../../src/guard/grants/presented-grant.ts';
-import { guardedService, guardHttp, problemOf } from '../../../src/guard/http/index.ts';
-import type { Certification, LeaseClaims, Witnesses } from '../../../src/model/certification.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
 import { listen } from '../../support/listening.ts';
 import type { LeaseDraft, WitnessProcesses } from '../../support/servers/witnesses.ts';
 import { Adversary } from './adversary.ts';

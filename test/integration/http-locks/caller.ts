@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { Ajv2020 } from 'ajv/dist/2020.js';
 import { expect } from 'vitest';
-import type { GrantData } from '../../../src/model/grant.ts';
+import type { GrantData } from '../../../packages/holdfast/src/model/grant.ts';
 
 export const OPENAPI = readFileSync('docs/openapi.json', 'utf8');
 

@@ -6,20 +6,24 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Validator } from '@seriousme/openapi-schema-validator';
 import express from 'express';
 import { afterEach, expect, onTestFinished, test, vi } from 'vitest';
-import { utf8 } from '../../../src/base/bytes.ts';
-import { deferred } from '../../../src/base/deferred.ts';
-import { command } from '../../../src/cli/locks/api.ts';
-import { type Client, connect } from '../../../src/client/client.ts';
-import { write } from '../../../src/client/write.ts';
-import type { Result } from '../../../src/engine/contract.ts';
-import { copy } from '../../../src/engine/copy.ts';
-import { type LockApiOptions, lockApiHandler, toNodeHandler } from '../../../src/http/index.ts';
-import { prefixEnd } from '../../../src/kv/model/range.ts';
-import { AuthService, KVService } from '../../../src/wire/messages/methods.ts';
-import { Scheduler } from '../../../src/wire/net/limits/scheduler.ts';
+import { prefixEnd } from '../../../packages/etcd/src/kv/model/range.ts';
+import { AuthService, KVService } from '../../../packages/etcd/src/wire/messages/methods.ts';
+import { Scheduler } from '../../../packages/etcd/src/wire/net/limits/scheduler.ts';
+import { ServerFixture } from '../../../packages/etcd/test/security/server-fixture.ts';
+import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import { command } from '../../../packages/holdfast/src/cli/locks/api.ts';
+import { type Client, connect } from '../../../packages/holdfast/src/client/client.ts';
+import { write } from '../../../packages/holdfast/src/client/write.ts';
+import type { Result } from '../../../packages/holdfast/src/engine/contract.ts';
+import { copy } from '../../../packages/holdfast/src/engine/copy.ts';
+import {
+  type LockApiOptions,
+  lockApiHandler,
+  toNodeHandler,
+} from '../../../packages/holdfast/src/http/index.ts';
 import { listening } from '../../support/listening.ts';
 import { eventually } from '../../support/waiting.ts';
-import { ServerFixture } from '../security/server-fixture.ts';
 import { Caller, OPENAPI, schemaErrors } from './caller.ts';
 
 const name = 'orders/1';

@@ -1,6 +1,10 @@
 /** The controls of the conformance suite: engines with one known bug each. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import type { Engine, Operation, RecordUpdate } from '../../../src/engine/contract.ts';
+import type {
+  Engine,
+  Operation,
+  RecordUpdate,
+} from '../../../packages/holdfast/src/engine/contract.ts';
 import { changeOperations, changeResults, ignoreNumbers, override } from '../overrides.ts';
 import { checkConcurrentHistories } from './concurrent.ts';
 import { type OpenFixture, openMemory } from './fixture.ts';

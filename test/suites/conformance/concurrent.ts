@@ -1,7 +1,7 @@
 /** Lets several sessions work at once, and searches for an order in which the machine gives the same answers. */
 import assert, { AssertionError } from 'node:assert/strict';
-import type { Random } from '../../../src/base/random.ts';
-import type { Engine } from '../../../src/engine/contract.ts';
+import type { Random } from '../../../packages/holdfast/src/base/random.ts';
+import type { Engine } from '../../../packages/holdfast/src/engine/contract.ts';
 import { checkLinearizable, type Operation, type SequentialModel } from '../linearizable.ts';
 import { forEachHistory, type HistoryOptions } from './histories.ts';
 import { Model } from './model.ts';

@@ -2,8 +2,8 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { ManualClock } from '../../../src/base/clock.ts';
-import { DirectoryEngine } from '../../../src/engine/directory/engine.ts';
+import type { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
+import { DirectoryEngine } from '../../../packages/holdfast/src/engine/directory/engine.ts';
 import type { Fixture } from './fixture.ts';
 
 const QUOTA_BYTES = 2 ** 24;

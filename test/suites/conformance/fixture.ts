@@ -1,7 +1,7 @@
 /** What the conformance suite needs of an engine, and that fixture for `memory:`. */
-import { ManualClock } from '../../../src/base/clock.ts';
-import type { Engine } from '../../../src/engine/contract.ts';
-import { MemoryTables, openOnTables } from '../../../src/engine/memory.ts';
+import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
+import type { Engine } from '../../../packages/holdfast/src/engine/contract.ts';
+import { MemoryTables, openOnTables } from '../../../packages/holdfast/src/engine/memory.ts';
 
 export interface Fixture {
   readonly engine: Engine;

@@ -5,8 +5,8 @@
 import assert from 'node:assert/strict';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
-import { type Random, seededRandom } from '../../../src/base/random.ts';
-import type { Batch, Result } from '../../../src/engine/contract.ts';
+import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import type { Batch, Result } from '../../../packages/holdfast/src/engine/contract.ts';
 import type { OpenFixture } from './fixture.ts';
 import { describeClaims, Model } from './model.ts';
 import { replay } from './records.ts';

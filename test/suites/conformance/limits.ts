@@ -1,7 +1,7 @@
 /** Conformance cases for the largest requests that every engine must accept, and for a store without room. */
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { LIMITS } from '../../../src/engine/contract.ts';
+import { LIMITS } from '../../../packages/holdfast/src/engine/contract.ts';
 import { replay } from './records.ts';
 import { type Cases, put, type TestStore, typesOf, write } from './test-store.ts';
 

@@ -12,10 +12,10 @@ import type {
   Result,
   SessionId,
   StoredRecord,
-} from '../../../src/engine/contract.ts';
-import { Machine } from '../../../src/engine/local/machine.ts';
-import { MemoryTables } from '../../../src/engine/memory.ts';
-import type { Token } from '../../../src/model/token.ts';
+} from '../../../packages/holdfast/src/engine/contract.ts';
+import { Machine } from '../../../packages/holdfast/src/engine/local/machine.ts';
+import { MemoryTables } from '../../../packages/holdfast/src/engine/memory.ts';
+import type { Token } from '../../../packages/holdfast/src/model/token.ts';
 import { IDENTITY } from './test-store.ts';
 
 /** The tokens of an engine and of the machine, for each name or key. */

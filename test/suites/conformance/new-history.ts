@@ -1,6 +1,6 @@
 /** Conformance cases for a new history, and for what the sessions of an older one may still do. */
 import assert from 'node:assert/strict';
-import type { Status } from '../../../src/engine/contract.ts';
+import type { Status } from '../../../packages/holdfast/src/engine/contract.ts';
 import { replay } from './records.ts';
 import { type Cases, expectLost, put, retry, type TestStore, write } from './test-store.ts';
 

@@ -1,6 +1,11 @@
 /** Conformance cases for records, and for the queries and streams that read a store. */
 import assert from 'node:assert/strict';
-import type { Page, Query, RecordUpdate, StoredRecord } from '../../../src/engine/contract.ts';
+import type {
+  Page,
+  Query,
+  RecordUpdate,
+  StoredRecord,
+} from '../../../packages/holdfast/src/engine/contract.ts';
 import { within } from '../../support/waiting.ts';
 import { asJson, type Cases, put, type TestStore, write } from './test-store.ts';
 

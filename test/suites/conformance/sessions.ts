@@ -1,6 +1,6 @@
 /** Conformance cases for sessions and their numbered batches. */
 import assert from 'node:assert/strict';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import {
   type Cases,
   expectLost,

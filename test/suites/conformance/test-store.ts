@@ -16,8 +16,8 @@ import {
   type Result,
   type StoredRecord,
   type WriteOperation,
-} from '../../../src/engine/contract.ts';
-import type { Token } from '../../../src/model/token.ts';
+} from '../../../packages/holdfast/src/engine/contract.ts';
+import type { Token } from '../../../packages/holdfast/src/model/token.ts';
 import { eventually } from '../../support/waiting.ts';
 import type { Fixture } from './fixture.ts';
 

@@ -1,7 +1,13 @@
 /** Makes random operations on a few names. They refer to recent claims and versions, which may have ended meanwhile. */
-import type { Random } from '../../../src/base/random.ts';
-import type { ClaimId, Hold, Mode, Operation, Result } from '../../../src/engine/contract.ts';
-import type { Token } from '../../../src/model/token.ts';
+import type { Random } from '../../../packages/holdfast/src/base/random.ts';
+import type {
+  ClaimId,
+  Hold,
+  Mode,
+  Operation,
+  Result,
+} from '../../../packages/holdfast/src/engine/contract.ts';
+import type { Token } from '../../../packages/holdfast/src/model/token.ts';
 import { type TestSession, type TestStore, write } from './test-store.ts';
 
 export interface KnownClaim {

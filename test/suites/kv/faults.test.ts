@@ -1,11 +1,11 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { text, utf8 } from '../../../src/base/bytes.ts';
-import { ManualClock } from '../../../src/base/clock.ts';
-import { seededRandom } from '../../../src/base/random.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
-import { openMemoryKv } from '../../../src/kv/memory/kv.ts';
-import type { TxnRequest } from '../../../src/kv/model/transaction.ts';
-import { PausableClock } from '../../../src/testing/pausable-clock.ts';
+import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
+import { openMemoryKv } from '../../../packages/etcd/src/kv/memory/kv.ts';
+import type { TxnRequest } from '../../../packages/etcd/src/kv/model/transaction.ts';
+import { text, utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { PausableClock } from '../../../packages/holdfast/src/testing/pausable-clock.ts';
 import { turn } from '../../support/waiting.ts';
 import { type FaultyKv, faultyKv } from './faults.ts';
 import {

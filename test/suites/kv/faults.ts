@@ -1,11 +1,16 @@
 /** A key-value store that injects the faults of `faultyEngine`, for tests of the etcd adapter and the server. */
-import type { CallOptions, Kv, RaiseOptions, Status } from '../../../src/kv/contract.ts';
+import type {
+  CallOptions,
+  Kv,
+  RaiseOptions,
+  Status,
+} from '../../../packages/etcd/src/kv/contract.ts';
 import type {
   LeaseGrant,
   LeaseGrantRequest,
   LeaseInfo,
   LeaseRenewal,
-} from '../../../src/kv/model/lease.ts';
+} from '../../../packages/etcd/src/kv/model/lease.ts';
 import type {
   Header,
   LeaseId,
@@ -14,18 +19,18 @@ import type {
   Revision,
   TxnRequest,
   TxnResult,
-} from '../../../src/kv/model/transaction.ts';
-import { refusedWatch } from '../../../src/kv/model/watch/queue.ts';
-import type { Watch, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
-import type { Message } from '../../../src/testing/engine-wrapper.ts';
+} from '../../../packages/etcd/src/kv/model/transaction.ts';
+import { refusedWatch } from '../../../packages/etcd/src/kv/model/watch/queue.ts';
+import type { Watch, WatchRequest } from '../../../packages/etcd/src/kv/model/watch/watch.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
+import type { Message } from '../../../packages/holdfast/src/testing/engine-wrapper.ts';
 import {
   type FaultOptions,
   Injector,
   type InstalledFault,
   lost,
   type PartitionOptions,
-} from '../../../src/testing/injector.ts';
+} from '../../../packages/holdfast/src/testing/injector.ts';
 import { FaultyWatch } from './faulty-watch.ts';
 import { KvWrapper } from './kv-wrapper.ts';
 import type { Call, KvMethod, Requests, Rule } from './verdicts.ts';

@@ -1,8 +1,8 @@
 /** A watch that can be broken, and whose batches can be delayed. */
 
-import type { Header } from '../../../src/kv/model/transaction.ts';
-import type { Watch, WatchBatch } from '../../../src/kv/model/watch/watch.ts';
-import type { HoldfastError } from '../../../src/model/errors.ts';
+import type { Header } from '../../../packages/etcd/src/kv/model/transaction.ts';
+import type { Watch, WatchBatch } from '../../../packages/etcd/src/kv/model/watch/watch.ts';
+import type { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 
 export class FaultyWatch implements Watch {
   readonly created: Promise<Header>;

@@ -2,11 +2,11 @@
 import { randomUUID } from 'node:crypto';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { utf8 } from '../../../src/base/bytes.ts';
-import { ManualClock } from '../../../src/base/clock.ts';
-import { seededRandom } from '../../../src/base/random.ts';
-import { openFileKv } from '../../../src/kv/file/kv.ts';
-import { openMemoryKv } from '../../../src/kv/memory/kv.ts';
+import { openFileKv } from '../../../packages/etcd/src/kv/file/kv.ts';
+import { openMemoryKv } from '../../../packages/etcd/src/kv/memory/kv.ts';
+import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import type { OpenKvFixture } from './conformance/suite.ts';
 
 const PREFIX = utf8('test/');

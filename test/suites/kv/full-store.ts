@@ -1,8 +1,9 @@
 /** Simulates a store that runs out of space, with the behaviour of etcd. */
-import { binaryString } from '../../../src/base/bytes.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
-import { mayPut, someOperation } from '../../../src/kv/model/txn-contents.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+
+import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
+import { mayPut, someOperation } from '../../../packages/etcd/src/kv/model/txn-contents.ts';
+import { binaryString } from '../../../packages/holdfast/src/base/bytes.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 
 /**
  * The next write of a key that contains `part` fills the store. That write is applied. If it contains a put, it still

@@ -5,8 +5,7 @@
  * expire at the same moment, and their order is defined.
  */
 
-import { compareBytes } from '../../../src/base/bytes.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
+import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
 import type {
   Operation,
   OperationResult,
@@ -14,9 +13,10 @@ import type {
   RangeRequest,
   Revision,
   TxnRequest,
-} from '../../../src/kv/model/transaction.ts';
-import type { Event, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
-import { errorMessage, HoldfastError } from '../../../src/model/errors.ts';
+} from '../../../packages/etcd/src/kv/model/transaction.ts';
+import type { Event, WatchRequest } from '../../../packages/etcd/src/kv/model/watch/watch.ts';
+import { compareBytes } from '../../../packages/holdfast/src/base/bytes.ts';
+import { errorMessage, HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { eventually, PATIENCE_MS } from '../../support/waiting.ts';
 import { expectEqual, fail, show } from './conformance/expect.ts';
 import type { Fixture } from './conformance/test-store.ts';

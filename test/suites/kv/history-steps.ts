@@ -3,15 +3,16 @@
  * small numbers, which are resolved when a step runs. So any subset of the steps is a valid
  * history, which allows fast-check to shrink it.
  */
-import { concatBytes, utf8 } from '../../../src/base/bytes.ts';
-import { type KeyRange, prefixEnd } from '../../../src/kv/model/range.ts';
+
+import { type KeyRange, prefixEnd } from '../../../packages/etcd/src/kv/model/range.ts';
 import type {
   Compare,
   CompareResult,
   LeaseId,
   Operation,
   Revision,
-} from '../../../src/kv/model/transaction.ts';
+} from '../../../packages/etcd/src/kv/model/transaction.ts';
+import { concatBytes, utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
 import type { Model } from './model.ts';
 
 /** Keys at the edges of ranges: prefixes of each other, zero bytes, and 0xff. */

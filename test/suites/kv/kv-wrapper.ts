@@ -9,13 +9,13 @@ import type {
   Operator,
   RaiseOptions,
   Status,
-} from '../../../src/kv/contract.ts';
+} from '../../../packages/etcd/src/kv/contract.ts';
 import type {
   LeaseGrant,
   LeaseGrantRequest,
   LeaseInfo,
   LeaseRenewal,
-} from '../../../src/kv/model/lease.ts';
+} from '../../../packages/etcd/src/kv/model/lease.ts';
 import type {
   Header,
   LeaseId,
@@ -24,8 +24,8 @@ import type {
   Revision,
   TxnRequest,
   TxnResult,
-} from '../../../src/kv/model/transaction.ts';
-import type { Watch, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
+} from '../../../packages/etcd/src/kv/model/transaction.ts';
+import type { Watch, WatchRequest } from '../../../packages/etcd/src/kv/model/watch/watch.ts';
 
 export class KvWrapper implements Kv {
   protected readonly inner: Kv;

@@ -6,8 +6,13 @@
  * Where the contract allows several results, so does the model: `Refusal` carries every valid reason, and
  * `acceptsRange` accepts any order of pairs that tie on the sort target.
  */
-import { type Bytes, compareBytes, EMPTY, equalBytes } from '../../../src/base/bytes.ts';
-import { contains, interval, isEmptyInterval, type KeyRange } from '../../../src/kv/model/range.ts';
+
+import {
+  contains,
+  interval,
+  isEmptyInterval,
+  type KeyRange,
+} from '../../../packages/etcd/src/kv/model/range.ts';
 import type {
   Compare,
   DeleteOperation,
@@ -20,9 +25,15 @@ import type {
   RangeRequest,
   Revision,
   TxnRequest,
-} from '../../../src/kv/model/transaction.ts';
-import type { Event, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
-import type { ErrorCode } from '../../../src/model/errors.ts';
+} from '../../../packages/etcd/src/kv/model/transaction.ts';
+import type { Event, WatchRequest } from '../../../packages/etcd/src/kv/model/watch/watch.ts';
+import {
+  type Bytes,
+  compareBytes,
+  EMPTY,
+  equalBytes,
+} from '../../../packages/holdfast/src/base/bytes.ts';
+import type { ErrorCode } from '../../../packages/holdfast/src/model/errors.ts';
 import type { Change } from './validators.ts';
 
 /** Thrown when the request must be refused. An engine may use any of the codes. */

@@ -6,7 +6,7 @@
  */
 
 import fc from 'fast-check';
-import { errorMessage } from '../../../src/model/errors.ts';
+import { errorMessage } from '../../../packages/holdfast/src/model/errors.ts';
 import { show } from './conformance/expect.ts';
 import type { OpenKvFixture } from './conformance/suite.ts';
 import { runHistory } from './history-run.ts';

@@ -1,8 +1,12 @@
 import { describe, expect, it } from 'vitest';
-import { utf8 } from '../../../src/base/bytes.ts';
-import { prefixRange } from '../../../src/kv/model/range.ts';
-import type { KeyValue } from '../../../src/kv/model/transaction.ts';
-import type { Event, WatchBatch, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
+import { prefixRange } from '../../../packages/etcd/src/kv/model/range.ts';
+import type { KeyValue } from '../../../packages/etcd/src/kv/model/transaction.ts';
+import type {
+  Event,
+  WatchBatch,
+  WatchRequest,
+} from '../../../packages/etcd/src/kv/model/watch/watch.ts';
+import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
 import { type Change, replayOf, validateWatch } from './validators.ts';
 
 const kv = (key: string, mod: number, create: number, version: number): KeyValue => ({

@@ -5,10 +5,20 @@
  * The validators need only the recorded batches. So they apply to every engine, also across
  * restarts and faults.
  */
-import { binaryString, compareBytes, equalBytes, printable } from '../../../src/base/bytes.ts';
-import { contains, interval } from '../../../src/kv/model/range.ts';
-import type { KeyValue, Revision } from '../../../src/kv/model/transaction.ts';
-import type { Event, WatchBatch, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
+
+import { contains, interval } from '../../../packages/etcd/src/kv/model/range.ts';
+import type { KeyValue, Revision } from '../../../packages/etcd/src/kv/model/transaction.ts';
+import type {
+  Event,
+  WatchBatch,
+  WatchRequest,
+} from '../../../packages/etcd/src/kv/model/watch/watch.ts';
+import {
+  binaryString,
+  compareBytes,
+  equalBytes,
+  printable,
+} from '../../../packages/holdfast/src/base/bytes.ts';
 
 export interface WatchRecord {
   readonly request: WatchRequest;

@@ -1,14 +1,18 @@
 /** Rules for `FaultyKv`, and the verdicts that they return for a call. */
-import type { LeaseGrantRequest } from '../../../src/kv/model/lease.ts';
+import type { LeaseGrantRequest } from '../../../packages/etcd/src/kv/model/lease.ts';
 import type {
   LeaseId,
   RangeRequest,
   Revision,
   TxnRequest,
-} from '../../../src/kv/model/transaction.ts';
-import type { WatchRequest } from '../../../src/kv/model/watch/watch.ts';
-import type { Message } from '../../../src/testing/engine-wrapper.ts';
-import type { CallNumbers, Rule as RuleFor, Verdict } from '../../../src/testing/verdicts.ts';
+} from '../../../packages/etcd/src/kv/model/transaction.ts';
+import type { WatchRequest } from '../../../packages/etcd/src/kv/model/watch/watch.ts';
+import type { Message } from '../../../packages/holdfast/src/testing/engine-wrapper.ts';
+import type {
+  CallNumbers,
+  Rule as RuleFor,
+  Verdict,
+} from '../../../packages/holdfast/src/testing/verdicts.ts';
 
 export {
   delay,
@@ -20,7 +24,7 @@ export {
   onCall,
   sometimes,
   type Verdict,
-} from '../../../src/testing/verdicts.ts';
+} from '../../../packages/holdfast/src/testing/verdicts.ts';
 
 /** The methods of an engine, and what each is called with. */
 export interface Requests {

@@ -1,7 +1,12 @@
 /** Reads a watch in the background and records its batches, so that a test can wait for events. */
 
-import type { Event, Watch, WatchBatch, WatchRequest } from '../../../src/kv/model/watch/watch.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import type {
+  Event,
+  Watch,
+  WatchBatch,
+  WatchRequest,
+} from '../../../packages/etcd/src/kv/model/watch/watch.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { eventually, PATIENCE_MS, within } from '../../support/waiting.ts';
 
 export class WatchRecorder {

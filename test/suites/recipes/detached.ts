@@ -1,8 +1,8 @@
 /** Recipe cases for locks that pass from one process to another. */
 
-import type { Grant } from '../../../src/client/grant.ts';
-import type { HoldfastError } from '../../../src/model/errors.ts';
-import { dropAnswer, onMethod } from '../../../src/testing/verdicts.ts';
+import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
+import type { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
+import { dropAnswer, onMethod } from '../../../packages/holdfast/src/testing/verdicts.ts';
 import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
 import { keepSession, type RecipeCase, trackSettlement, type World } from './world.ts';
 

@@ -1,8 +1,8 @@
 /** Recipe cases for the lock, and for inspecting and breaking it. */
 
-import type { WaitReport } from '../../../src/client/waiting.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
-import { dropAnswer, onMethod } from '../../../src/testing/verdicts.ts';
+import type { WaitReport } from '../../../packages/holdfast/src/client/waiting.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
+import { dropAnswer, onMethod } from '../../../packages/holdfast/src/testing/verdicts.ts';
 import { eventually } from '../../support/waiting.ts';
 import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
 import { keepSession, type RecipeCase, trackSettlement, type World } from './world.ts';

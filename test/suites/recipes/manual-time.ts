@@ -2,7 +2,7 @@
  * Lets time pass by a manual clock, for recipe cases. Fires timers one by one, and settles their
  * effects in between.
  */
-import type { ManualClock } from '../../../src/base/clock.ts';
+import type { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
 import type { Fixture } from './world.ts';
 
 export function advanceManualClock(clock: ManualClock): Fixture['advance'] {

@@ -1,7 +1,7 @@
 /** Recipe cases for barriers, counter, stock, group, unique claims, view, transactions and new histories. */
 
-import type { GroupEvent } from '../../../src/client/recipes/group.ts';
-import { dropAnswer, onMethod } from '../../../src/testing/verdicts.ts';
+import type { GroupEvent } from '../../../packages/holdfast/src/client/recipes/group.ts';
+import { dropAnswer, onMethod } from '../../../packages/holdfast/src/testing/verdicts.ts';
 import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
 import { type FaultyConnection, type RecipeCase, trackSettlement, type World } from './world.ts';
 

@@ -2,8 +2,8 @@
  * Lets real time pass, for recipe cases on real servers. Also waits for outstanding answers of a
  * busy server.
  */
-import { sleep } from '../../../src/base/clock.ts';
-import { systemClock } from '../../../src/base/node/system.ts';
+import { sleep } from '../../../packages/holdfast/src/base/clock.ts';
+import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
 import type { Fixture } from './world.ts';
 
 /** Some requests are meant to wait, or are never answered, so the wait for answers is limited. */

@@ -1,5 +1,5 @@
 /** Recipe cases for schedules: one run for each tick, and another client that continues after a loss. */
-import type { Tick } from '../../../src/client/schedule/tick.ts';
+import type { Tick } from '../../../packages/holdfast/src/client/schedule/tick.ts';
 import { expectEqual, expectTrue } from '../kv/conformance/expect.ts';
 import type { RecipeCase, World } from './world.ts';
 

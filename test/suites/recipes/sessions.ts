@@ -1,5 +1,5 @@
 /** Recipe cases for sessions: renewal, and the loss of a lease. */
-import { HoldfastError } from '../../../src/model/errors.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
 import type { RecipeCase, World } from './world.ts';
 

@@ -1,6 +1,6 @@
 /** Recipe cases for the read-write lock, the semaphore and the multi-lock. */
-import type { Client } from '../../../src/client/client.ts';
-import type { Grant } from '../../../src/client/grant.ts';
+import type { Client } from '../../../packages/holdfast/src/client/client.ts';
+import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
 import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
 import { keepSession, type RecipeCase, trackSettlement, type World } from './world.ts';
 

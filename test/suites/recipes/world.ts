@@ -3,14 +3,14 @@
  * control over time. On a real server time is real, so a case takes as long as its leases.
  */
 
-import type { Clock } from '../../../src/base/clock.ts';
-import { seededRandom } from '../../../src/base/random.ts';
-import { Client, type ClientOptions } from '../../../src/client/client.ts';
-import type { Grant } from '../../../src/client/grant.ts';
-import type { Engine } from '../../../src/engine/contract.ts';
-import type { Message, Send } from '../../../src/testing/engine-wrapper.ts';
-import { FaultyEngine } from '../../../src/testing/faults.ts';
-import { type InstalledFault, lost } from '../../../src/testing/injector.ts';
+import type { Clock } from '../../../packages/holdfast/src/base/clock.ts';
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { Client, type ClientOptions } from '../../../packages/holdfast/src/client/client.ts';
+import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
+import type { Engine } from '../../../packages/holdfast/src/engine/contract.ts';
+import type { Message, Send } from '../../../packages/holdfast/src/testing/engine-wrapper.ts';
+import { FaultyEngine } from '../../../packages/holdfast/src/testing/faults.ts';
+import { type InstalledFault, lost } from '../../../packages/holdfast/src/testing/injector.ts';
 import { turn } from '../../support/waiting.ts';
 import { fail } from '../kv/conformance/expect.ts';
 

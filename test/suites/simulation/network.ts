@@ -4,9 +4,9 @@
  * partitioned.
  */
 
-import { type ManualClock, sleep } from '../../../src/base/clock.ts';
-import type { Random } from '../../../src/base/random.ts';
-import { lost } from '../../../src/testing/injector.ts';
+import { type ManualClock, sleep } from '../../../packages/holdfast/src/base/clock.ts';
+import type { Random } from '../../../packages/holdfast/src/base/random.ts';
+import { lost } from '../../../packages/holdfast/src/testing/injector.ts';
 import type { ProcessClock } from './process-clock.ts';
 import type { Route } from './routes.ts';
 

@@ -2,18 +2,23 @@
  * Known bugs of other lock clients, planted into ours. Each one changes requests or answers, so that the client, the engine
  * or the etcd adapter behaves as if it had the bug. The simulation must detect every one of them.
  */
-import { text } from '../../../src/base/bytes.ts';
-import { sleep } from '../../../src/base/clock.ts';
-import type { Leader } from '../../../src/client/recipes/election.ts';
-import { type Batch, type Engine, isTransient } from '../../../src/engine/contract.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
+
+import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
 import type {
   Operation,
   RangeOperation,
   TxnRequest,
   TxnResult,
-} from '../../../src/kv/model/transaction.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+} from '../../../packages/etcd/src/kv/model/transaction.ts';
+import { text } from '../../../packages/holdfast/src/base/bytes.ts';
+import { sleep } from '../../../packages/holdfast/src/base/clock.ts';
+import type { Leader } from '../../../packages/holdfast/src/client/recipes/election.ts';
+import {
+  type Batch,
+  type Engine,
+  isTransient,
+} from '../../../packages/holdfast/src/engine/contract.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { KvWrapper } from '../kv/kv-wrapper.ts';
 import { changeOperations, changeResults, ignoreNumbers, override } from '../overrides.ts';
 import type { ScenarioOptions } from './scenario.ts';

@@ -3,7 +3,7 @@
  * the process is paused, timers and network deliveries are held back. They run in order when it
  * resumes.
  */
-import type { Clock, ManualClock } from '../../../src/base/clock.ts';
+import type { Clock, ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
 
 interface Callback {
   readonly run: () => void;

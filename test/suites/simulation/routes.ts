@@ -1,12 +1,13 @@
 /** Sends all messages of an engine, or of a key-value store, along a route. A request that has left cannot be aborted. */
-import type { Engine } from '../../../src/engine/contract.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
+
+import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
+import type { Engine } from '../../../packages/holdfast/src/engine/contract.ts';
 import {
   EngineWrapper,
   type Message,
   type OpenStream,
   type Send,
-} from '../../../src/testing/engine-wrapper.ts';
+} from '../../../packages/holdfast/src/testing/engine-wrapper.ts';
 import { KvWrapper } from '../kv/kv-wrapper.ts';
 
 export interface Route {

@@ -4,15 +4,15 @@
  * waiting call must complete.
  */
 
-import { utf8 } from '../../../src/base/bytes.ts';
-import { sleep } from '../../../src/base/clock.ts';
-import type { Random } from '../../../src/base/random.ts';
-import { seededRandom } from '../../../src/base/random.ts';
-import type { Grant } from '../../../src/client/grant.ts';
-import type { Leader } from '../../../src/client/recipes/election.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
-import { prefixRange } from '../../../src/kv/model/range.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
+import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
+import { prefixRange } from '../../../packages/etcd/src/kv/model/range.ts';
+import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { sleep } from '../../../packages/holdfast/src/base/clock.ts';
+import type { Random } from '../../../packages/holdfast/src/base/random.ts';
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
+import type { Leader } from '../../../packages/holdfast/src/client/recipes/election.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { type Setup, type SimulatedProcess, SimulatedWorld } from './world.ts';
 
 export interface ScenarioResult {

@@ -4,14 +4,14 @@
  */
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { ManualClock, sleep } from '../../../src/base/clock.ts';
-import { type Random, seededRandom } from '../../../src/base/random.ts';
-import { Client } from '../../../src/client/client.ts';
-import type { Engine } from '../../../src/engine/contract.ts';
-import { etcdEngine } from '../../../src/engine/etcd/engine.ts';
-import { openMemoryEngine } from '../../../src/engine/memory.ts';
-import type { Kv } from '../../../src/kv/contract.ts';
-import { openMemoryKv } from '../../../src/kv/memory/kv.ts';
+import { etcdEngine } from '../../../packages/etcd/src/engine/engine.ts';
+import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
+import { openMemoryKv } from '../../../packages/etcd/src/kv/memory/kv.ts';
+import { ManualClock, sleep } from '../../../packages/holdfast/src/base/clock.ts';
+import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { Client } from '../../../packages/holdfast/src/client/client.ts';
+import type { Engine } from '../../../packages/holdfast/src/engine/contract.ts';
+import { openMemoryEngine } from '../../../packages/holdfast/src/engine/memory.ts';
 import { FaultCounts, GOOD_CONDITIONS, Network, type NetworkConditions } from './network.ts';
 import { ProcessClock } from './process-clock.ts';
 import { RoutedEngine, RoutedKv } from './routes.ts';

@@ -6,7 +6,7 @@ import { bundled } from '../../../scripts/bundled.ts';
 
 const ROOT = new URL('../../..', import.meta.url).pathname;
 /** The program, bundled as in the package. */
-export const MAIN: string = bundled('src/cli/main.ts');
+export const MAIN: string = bundled('packages/holdfast/src/cli/main.ts');
 
 export interface Run {
   readonly child: ChildProcess;

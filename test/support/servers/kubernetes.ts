@@ -6,7 +6,7 @@ import { request } from 'node:https';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { KubeConfig, loadAllYaml } from '@kubernetes/client-node';
-import type { Lease } from '../../../src/integrations/kubernetes/lease.ts';
+import type { Lease } from '../../../packages/holdfast/src/integrations/kubernetes/lease.ts';
 import { eventually } from '../waiting.ts';
 import { type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
 import { type Serving, serving } from './holdfast.ts';

@@ -8,8 +8,8 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { buffer } from 'node:stream/consumers';
-import { sleep } from '../../../src/base/clock.ts';
-import { systemClock } from '../../../src/base/node/system.ts';
+import { sleep } from '../../../packages/holdfast/src/base/clock.ts';
+import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
 
 export interface ObjectServerFaults {
   /** Ignores all conditions of a put. */

@@ -4,7 +4,7 @@
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { awsSigner } from '../../../src/guard/object/client.ts';
+import { awsSigner } from '../../../packages/holdfast/src/guard/object/client.ts';
 import { type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
 
 export interface SeaweedFS extends Daemon {

@@ -3,22 +3,32 @@
 import { generateKeyPairSync, type KeyObject, sign } from 'node:crypto';
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { publicEd25519 } from '../../../src/base/node/ed25519.ts';
-import { systemClock } from '../../../src/base/node/system.ts';
-import { createStore, saveKey, saveShares } from '../../../src/cli/witness/setup.ts';
-import { openEngine } from '../../../src/engine/open.ts';
-import type { LeaseClaims } from '../../../src/model/certification.ts';
-import { revisionByClock } from '../../../src/model/new-history.ts';
-import { writeRelease, writeRequest } from '../../../src/witness/admission/messages.ts';
-import { type WitnessesOptions, WitnessGroup } from '../../../src/witness/group.ts';
+import { publicEd25519 } from '../../../packages/holdfast/src/base/node/ed25519.ts';
+import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
+import {
+  createStore,
+  saveKey,
+  saveShares,
+} from '../../../packages/holdfast/src/cli/witness/setup.ts';
+import { openEngine } from '../../../packages/holdfast/src/engine/open.ts';
+import type { LeaseClaims } from '../../../packages/holdfast/src/model/certification.ts';
+import { revisionByClock } from '../../../packages/holdfast/src/model/new-history.ts';
+import {
+  writeRelease,
+  writeRequest,
+} from '../../../packages/holdfast/src/witness/admission/messages.ts';
+import {
+  type WitnessesOptions,
+  WitnessGroup,
+} from '../../../packages/holdfast/src/witness/group.ts';
 import {
   parseSecretKey,
   type SignerKey,
   type VerifierKey,
   WITNESS_KEY,
-} from '../../../src/witness/note.ts';
-import { parsePolicy } from '../../../src/witness/policy.ts';
-import { SignerStore } from '../../../src/witness/signer-store.ts';
+} from '../../../packages/holdfast/src/witness/note.ts';
+import { parsePolicy } from '../../../packages/holdfast/src/witness/policy.ts';
+import { SignerStore } from '../../../packages/holdfast/src/witness/signer-store.ts';
 import { type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
 import { MAIN } from './holdfast.ts';
 

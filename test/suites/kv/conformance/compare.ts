@@ -1,7 +1,8 @@
 /** Conformance cases for compares: all targets and results, missing keys, and ranges. */
-import { utf8 } from '../../../../src/base/bytes.ts';
-import type { KeyRange } from '../../../../src/kv/model/range.ts';
-import type { Compare, CompareResult } from '../../../../src/kv/model/transaction.ts';
+
+import type { KeyRange } from '../../../../packages/etcd/src/kv/model/range.ts';
+import type { Compare, CompareResult } from '../../../../packages/etcd/src/kv/model/transaction.ts';
+import { utf8 } from '../../../../packages/holdfast/src/base/bytes.ts';
 import { expectEqual } from './expect.ts';
 import { type ConformanceCase, group } from './suite.ts';
 import type { TestStore } from './test-store.ts';

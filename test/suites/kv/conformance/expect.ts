@@ -2,8 +2,12 @@
  * Assertions for the conformance suite, which does not depend on a test framework. A case fails
  * when it throws. Messages show bytes as text.
  */
-import { printable } from '../../../../src/base/bytes.ts';
-import { type ErrorCode, HoldfastError, type Outcome } from '../../../../src/model/errors.ts';
+import { printable } from '../../../../packages/holdfast/src/base/bytes.ts';
+import {
+  type ErrorCode,
+  HoldfastError,
+  type Outcome,
+} from '../../../../packages/holdfast/src/model/errors.ts';
 
 class ExpectationError extends Error {
   override readonly name = 'ExpectationError';

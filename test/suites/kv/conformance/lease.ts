@@ -1,8 +1,8 @@
 /** Conformance cases for leases: grant, renewal, attached keys, revocation, expiry, and restart. */
 
-import { LEASE_TTL_MS_MAX } from '../../../../src/kv/model/lease.ts';
-import type { LeaseId } from '../../../../src/kv/model/transaction.ts';
-import { HoldfastError } from '../../../../src/model/errors.ts';
+import { LEASE_TTL_MS_MAX } from '../../../../packages/etcd/src/kv/model/lease.ts';
+import type { LeaseId } from '../../../../packages/etcd/src/kv/model/transaction.ts';
+import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
 import { expectEqual, expectError, expectTrue } from './expect.ts';
 import { type ConformanceCase, group, type KvFeature } from './suite.ts';
 import { EXPIRY_LATE_MS, type TestStore } from './test-store.ts';

@@ -1,6 +1,7 @@
 /** Conformance cases for reads: ranges, order, filters, limits, and reads at old revisions. */
-import { binaryString, utf8 } from '../../../../src/base/bytes.ts';
-import { fromKey, prefixRange } from '../../../../src/kv/model/range.ts';
+
+import { fromKey, prefixRange } from '../../../../packages/etcd/src/kv/model/range.ts';
+import { binaryString, utf8 } from '../../../../packages/holdfast/src/base/bytes.ts';
 import { expectEqual, expectError, expectTrue } from './expect.ts';
 import { type ConformanceCase, group } from './suite.ts';
 import { asDelete, type TestStore } from './test-store.ts';

@@ -3,12 +3,10 @@
  * end of the case it closes all watches and revokes all leases. Time passes by the manual clock or
  * in real time.
  */
-import { type Bytes, concatBytes, EMPTY, text, utf8 } from '../../../../src/base/bytes.ts';
-import { type ManualClock, sleep } from '../../../../src/base/clock.ts';
-import { systemClock } from '../../../../src/base/node/system.ts';
-import type { Kv } from '../../../../src/kv/contract.ts';
-import type { LeaseGrant } from '../../../../src/kv/model/lease.ts';
-import { type KeyRange, prefixRange } from '../../../../src/kv/model/range.ts';
+
+import type { Kv } from '../../../../packages/etcd/src/kv/contract.ts';
+import type { LeaseGrant } from '../../../../packages/etcd/src/kv/model/lease.ts';
+import { type KeyRange, prefixRange } from '../../../../packages/etcd/src/kv/model/range.ts';
 import type {
   Compare,
   DeleteOperation,
@@ -23,8 +21,17 @@ import type {
   Revision,
   TxnRequest,
   TxnResult,
-} from '../../../../src/kv/model/transaction.ts';
-import type { Event, WatchRequest } from '../../../../src/kv/model/watch/watch.ts';
+} from '../../../../packages/etcd/src/kv/model/transaction.ts';
+import type { Event, WatchRequest } from '../../../../packages/etcd/src/kv/model/watch/watch.ts';
+import {
+  type Bytes,
+  concatBytes,
+  EMPTY,
+  text,
+  utf8,
+} from '../../../../packages/holdfast/src/base/bytes.ts';
+import { type ManualClock, sleep } from '../../../../packages/holdfast/src/base/clock.ts';
+import { systemClock } from '../../../../packages/holdfast/src/base/node/system.ts';
 import { eventually, turn } from '../../../support/waiting.ts';
 import { WatchRecorder } from '../watch-recorder.ts';
 import { fail } from './expect.ts';

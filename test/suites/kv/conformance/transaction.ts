@@ -1,10 +1,11 @@
 /** Conformance cases for transactions: branches, order, atomicity, nesting, duplicate keys. */
-import { text } from '../../../../src/base/bytes.ts';
+
 import type {
   NestedTransaction,
   Operation,
   TxnRequest,
-} from '../../../../src/kv/model/transaction.ts';
+} from '../../../../packages/etcd/src/kv/model/transaction.ts';
+import { text } from '../../../../packages/holdfast/src/base/bytes.ts';
 import { expectEqual, expectError } from './expect.ts';
 import { type ConformanceCase, group } from './suite.ts';
 import { asDelete, asNested, asPut, asRange, type TestStore } from './test-store.ts';

@@ -1,5 +1,5 @@
 /** Conformance cases for watches with slow readers, under compaction, and at their end. */
-import type { Revision } from '../../../../src/kv/model/transaction.ts';
+import type { Revision } from '../../../../packages/etcd/src/kv/model/transaction.ts';
 import { within } from '../../../support/waiting.ts';
 import { expectEqual, expectHoldfastError, expectTrue } from './expect.ts';
 import { type ConformanceCase, group, type KvFeature } from './suite.ts';

@@ -2,9 +2,10 @@
  * Conformance cases for watches: their start, their events and the order, and progress
  * notifications.
  */
-import { text, utf8 } from '../../../../src/base/bytes.ts';
-import { fromKey } from '../../../../src/kv/model/range.ts';
-import type { Revision } from '../../../../src/kv/model/transaction.ts';
+
+import { fromKey } from '../../../../packages/etcd/src/kv/model/range.ts';
+import type { Revision } from '../../../../packages/etcd/src/kv/model/transaction.ts';
+import { text, utf8 } from '../../../../packages/holdfast/src/base/bytes.ts';
 import { within } from '../../../support/waiting.ts';
 import { type Replay, replayOf, validateWatch } from '../validators.ts';
 import type { WatchRecorder } from '../watch-recorder.ts';

@@ -1,0 +1,66 @@
+/** Requests to the handler of the console, which works on every engine. */
+import { computed, signal } from '@preact/signals';
+import type { Claim } from '../../holdfast/src/engine/contract.ts';
+import {
+  type About,
+  type Action,
+  CONSOLE_HEADER,
+  type Reads,
+} from '../../holdfast/src/http/console-protocol.ts';
+import { ERROR_CODES, type ErrorCode, HoldfastError } from '../../holdfast/src/model/errors.ts';
+import { orUnavailable, readLines } from './gateway.ts';
+import { route } from './navigation.ts';
+import { gateway, loginRequired } from './session.ts';
+
+type Query = Readonly<Record<string, string>>;
+
+/** Undefined until the handler has answered. */
+export const about = signal<About | undefined>(undefined);
+export const isServer = computed(() => about.value?.isServer === true);
+export const namespace = computed(() =>
+  isServer.value ? route.value.below : (about.value?.namespace ?? ''),
+);
+/** Rises with each action, so that pages show its effect at once. */
+export const actionCount = signal(0);
+
+export async function read<N extends keyof Reads>(
+  name: N,
+  query: Query,
+  stop?: AbortSignal,
+): Promise<Reads[N]> {
+  return (await (await send(name, query, { signal: stop ?? null })).json()) as Reads[N];
+}
+
+export async function act(action: Action, query: Query): Promise<unknown> {
+  const response = await send(action, query, { method: 'POST' });
+  actionCount.value++;
+  return await response.json();
+}
+
+export async function* followHolders(
+  name: string,
+  stop: AbortSignal,
+): AsyncGenerator<readonly Claim[]> {
+  const { body } = await send('holders', { name }, { signal: stop });
+  for await (const line of readLines(body!)) yield JSON.parse(line);
+}
+
+async function send(api: string, query: Query, init: RequestInit): Promise<Response> {
+  const headers = { ...gateway.headers, [CONSOLE_HEADER]: '1' };
+  const search = new URLSearchParams({ api, namespace: route.peek().below, ...query });
+  const response = await orUnavailable(
+    fetch(`?${search}`, { ...init, headers, redirect: 'manual' }),
+  );
+  if (response.type === 'opaqueredirect')
+    throw new HoldfastError('unauthenticated', 'load the page again to sign in');
+  if (response.ok) return response;
+  const { type = '', detail = `the answer has the status ${response.status}` } = await response
+    .json()
+    .catch(() => ({}));
+  const code = type.replace('urn:holdfast:', '');
+  if (code === 'unauthenticated' && isServer.value) loginRequired.value = true;
+  throw new HoldfastError(
+    Object.hasOwn(ERROR_CODES, code) ? (code as ErrorCode) : 'unavailable',
+    detail,
+  );
+}

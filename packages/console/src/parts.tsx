@@ -1,0 +1,247 @@
+/** Components that several pages share. */
+import { signal, useSignal } from '@preact/signals';
+import type { ComponentChildren, JSX } from 'preact';
+import { useEffect, useRef } from 'preact/hooks';
+import { parseSessionId } from '../../etcd/src/engine/keys.ts';
+import type { LeaseId } from '../../etcd/src/kv/model/transaction.ts';
+import type { Claim } from '../../holdfast/src/engine/contract.ts';
+import { about, isServer, read } from './api.ts';
+import { formatDuration, formatTime, now } from './clock.ts';
+import { type LeaseTime, useLease } from './leases.ts';
+import { usePolling } from './polling.ts';
+import { formatKey, quoteForShell } from './value.ts';
+
+export function TtlBar({ lease }: { readonly lease: LeaseId }): JSX.Element {
+  return <TimeLeft left={useLease(lease)} />;
+}
+
+interface ClaimProps {
+  readonly name: string;
+  readonly claim: Claim;
+}
+
+/** The time until the session of a claim expires. Only a server tells it for waiters. */
+export function ClaimTtl({ name, claim }: ClaimProps): JSX.Element {
+  if (isServer.value) return <TtlBar lease={parseSessionId(claim.session).lease} />;
+  return <HolderTtl key={claim.session} name={name} claim={claim} />;
+}
+
+/** Engines do not tell the whole TTL, so the longest time that was seen stands for it. */
+function HolderTtl({ name, claim }: ClaimProps): JSX.Element {
+  const longestMs = useRef(1);
+  const { answer } = usePolling((stop) => read('queue', { name }, stop), [name]);
+  const remainingMs = answer?.holders.find(({ session }) => session === claim.session)?.ttlLeftMs;
+  if (remainingMs === undefined) return <TimeLeft left={undefined} />;
+  longestMs.current = Math.max(longestMs.current, remainingMs);
+  return <TimeLeft left={{ remainingMs, grantedMs: longestMs.current }} />;
+}
+
+/** Amber below a third, because a renewal is late then; red when the time is over. */
+function TimeLeft({ left }: { readonly left: Omit<LeaseTime, 'atMs'> | undefined }): JSX.Element {
+  if (!left) return <span class="faint">…</span>;
+  const share = Math.max(0, Math.min(1, left.remainingMs / left.grantedMs));
+  const state = share === 0 ? 'over' : share < 1 / 3 ? 'late' : 'well';
+  return (
+    <span class={`ttl ${state}`} title="until the lease ends, unless it is renewed">
+      <span class="ttl-left" style={{ width: `${share * 100}%` }} />
+      <span class="ttl-text">{formatDuration(left.remainingMs)}</span>
+    </span>
+  );
+}
+
+export function Ago({ ms }: { readonly ms: number | undefined }): JSX.Element {
+  if (ms === undefined) return <span class="faint">not known</span>;
+  return <span title={formatTime(ms)}>{formatDuration(now.value - ms)}</span>;
+}
+
+/**
+ * As of the time at which the claim was read, because it may have ended since. Without the time at which it began to hold,
+ * its arrival gives the longest possible time.
+ */
+export function HeldFor({
+  claim,
+  atMs,
+}: {
+  readonly claim: Claim;
+  readonly atMs: number;
+}): JSX.Element {
+  const fromMs = claim.heldSinceMs ?? claim.sinceMs;
+  if (fromMs === undefined) return <span class="faint">not known</span>;
+  return (
+    <span title={formatTime(fromMs)}>
+      {claim.heldSinceMs === undefined && '≤ '}
+      {formatDuration(atMs - fromMs)}
+    </span>
+  );
+}
+
+/** A shell command with a button that copies it. */
+export function Command({ text }: { readonly text: string }): JSX.Element {
+  const code = useRef<HTMLElement>(null);
+  const label = useSignal('copy');
+  const copy = async (): Promise<void> => {
+    try {
+      await navigator.clipboard.writeText(text);
+      label.value = 'copied';
+    } catch {
+      // Browsers allow the clipboard only on pages from HTTPS or localhost. Select the text instead.
+      getSelection()?.selectAllChildren(code.current!);
+      label.value = 'now Ctrl-C';
+    }
+    setTimeout(() => {
+      label.value = 'copy';
+    }, 2_000);
+  };
+  return (
+    <div class="command">
+      <code ref={code}>{text}</code>
+      <button type="button" onClick={() => void copy()}>
+        {label.value}
+      </button>
+    </div>
+  );
+}
+
+/** `command` may have several words. A console inside an application does not know the URL of its engine. */
+export function holdfast(command: string, ...words: readonly string[]): string {
+  const url = isServer.value ? location.origin.replace(/^http/, 'etcd') : about.value?.url;
+  return [
+    'holdfast',
+    command,
+    '--url',
+    url ? quoteForShell(url) : '"$HOLDFAST_URL"',
+    ...words.map(quoteForShell),
+  ].join(' ');
+}
+
+export function etcdctl(...words: readonly string[]): string {
+  return ['etcdctl', `--endpoints=${location.origin}`, ...words.map(quoteForShell)].join(' ');
+}
+
+/** The words for a key in a command. Any client can name a key like a flag. */
+export function asKey(key: string): string[] {
+  return key.startsWith('-') ? ['--', key] : [key];
+}
+
+/** The search field, which `/` focuses. */
+export function Search(props: {
+  readonly label: string;
+  readonly hint: string;
+  readonly value?: string;
+  readonly onSearch: (sought: string) => void;
+}): JSX.Element {
+  return (
+    <input
+      type="search"
+      defaultValue={props.value ?? ''}
+      placeholder={`${props.hint}   /`}
+      aria-label={props.label}
+      onInput={({ currentTarget }) => props.onSearch(currentTarget.value)}
+    />
+  );
+}
+
+const showsOwnKeys = signal(false);
+
+/** The records of Holdfast itself would crowd out the keys of the application. */
+export function isKeyShown(key: Uint8Array): boolean {
+  return showsOwnKeys.value || !formatKey(key).includes('.holdfast/');
+}
+
+export function OwnKeysSwitch(): JSX.Element {
+  const toggle = (): void => {
+    showsOwnKeys.value = !showsOwnKeys.value;
+  };
+  return (
+    <label>
+      <input type="checkbox" checked={showsOwnKeys.value} onChange={toggle} /> show internal keys
+    </label>
+  );
+}
+
+export interface Column<T> {
+  readonly title: string;
+  readonly cell: (row: T) => ComponentChildren;
+  readonly width?: string;
+  /** Left out on narrow screens. */
+  readonly isWide?: boolean;
+}
+
+const narrowScreen = matchMedia('(max-width: 55rem)');
+const isNarrow = signal(narrowScreen.matches);
+narrowScreen.addEventListener('change', () => {
+  isNarrow.value = narrowScreen.matches;
+});
+
+/** As in the style sheet. On a narrow screen the first column has two lines of its own. */
+const ROW_HEIGHT = { wide: 34, narrow: 68 };
+/** Rows drawn above and below the visible ones, so that scrolling shows no gap. */
+const EXTRA_ROWS = 6;
+
+/** A table that draws only its visible rows, so that its length costs nothing. */
+export function Table<T>(props: {
+  readonly columns: readonly Column<T>[];
+  readonly rows: readonly T[];
+  readonly id: (row: T) => string;
+  readonly open?: (row: T) => string;
+  readonly empty: ComponentChildren;
+}): JSX.Element {
+  const { rows, id, open } = props;
+  const columns = props.columns.filter(({ isWide }) => !isWide || !isNarrow.value);
+  const rowHeight = ROW_HEIGHT[isNarrow.value ? 'narrow' : 'wide'];
+  const frame = useRef<HTMLDivElement>(null);
+  const top = useSignal(0);
+  const height = useSignal(600);
+  useEffect(() => {
+    const watcher = new ResizeObserver(([entry]) => {
+      height.value = entry!.contentRect.height;
+    });
+    watcher.observe(frame.current!);
+    return () => watcher.disconnect();
+  }, []);
+  const room = Math.ceil(height.value / rowHeight) + 2 * EXTRA_ROWS;
+  // The table may have become shorter than the part that was scrolled past.
+  const from = Math.max(
+    0,
+    Math.min(Math.floor(top.value / rowHeight) - EXTRA_ROWS, rows.length - room),
+  );
+  const seen = rows.slice(from, from + room);
+  const template = columns
+    .slice(isNarrow.value ? 1 : 0)
+    .map(({ width = '1fr' }) => width)
+    .join(' ');
+  return (
+    <div class="table">
+      <div class="row head" style={{ gridTemplateColumns: template }}>
+        {columns.map(({ title }) => (
+          <span key={title}>{title}</span>
+        ))}
+      </div>
+      <div
+        class="rows"
+        ref={frame}
+        tabIndex={open ? undefined : 0}
+        onScroll={(event) => {
+          top.value = event.currentTarget.scrollTop;
+        }}
+      >
+        {rows.length === 0 && <div class="empty">{props.empty}</div>}
+        <div style={{ height: `${from * rowHeight}px` }} />
+        {seen.map((row) => {
+          const cells = columns.map(({ title, cell }) => <span key={title}>{cell(row)}</span>);
+          const style = { gridTemplateColumns: template };
+          return open ? (
+            <a class="row" style={style} key={id(row)} href={open(row)}>
+              {cells}
+            </a>
+          ) : (
+            <div class="row" style={style} key={id(row)}>
+              {cells}
+            </div>
+          );
+        })}
+        <div style={{ height: `${Math.max(0, rows.length - from - seen.length) * rowHeight}px` }} />
+      </div>
+    </div>
+  );
+}

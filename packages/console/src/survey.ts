@@ -1,0 +1,47 @@
+/** The latest survey of the namespace as a signal. */
+import { computed, signal } from '@preact/signals';
+import type { Overview } from '../../holdfast/src/http/console-protocol.ts';
+import type { HoldfastError } from '../../holdfast/src/model/errors.ts';
+import { about, read } from './api.ts';
+import { now } from './clock.ts';
+import { repeatUntilAborted } from './timers.ts';
+
+/** A survey that is so late no longer counts as the present. */
+const LATE_MS = 5_000;
+
+export const survey = signal<(Overview & { readonly receivedMs: number }) | undefined>(undefined);
+/** When the engine was read, by the clock of the browser. */
+export const surveyedMs = computed(() =>
+  survey.value ? survey.value.receivedMs - survey.value.ageMs : 0,
+);
+/** Why the last request failed. */
+export const failure = signal<HoldfastError | undefined>(undefined);
+export const isLive = computed(() => {
+  const { receivedMs = 0, nextInMs = 0 } = survey.value ?? {};
+  return !failure.value && now.value < receivedMs + nextInMs + LATE_MS;
+});
+
+/** Called for another user or namespace, so that nothing of the former one stays on the screen. */
+export function resetSurvey(): void {
+  survey.value = undefined;
+  failure.value = undefined;
+}
+
+/** Keeps `survey` current until `stop` aborts. */
+export function pollSurvey(hasQueues: boolean, stop: AbortSignal): Promise<void> {
+  const poll = async (): Promise<void> => {
+    if (!about.peek()) about.value = await read('about', {}, stop);
+    while (true) {
+      const answer = await read('overview', hasQueues ? { queues: '' } : {}, stop);
+      stop.throwIfAborted();
+      survey.value = { ...answer, receivedMs: Date.now() };
+      failure.value = undefined;
+      await new Promise((resolve) => setTimeout(resolve, answer.nextInMs));
+    }
+  };
+  return repeatUntilAborted(stop, poll, {
+    onError: (error) => {
+      failure.value = error;
+    },
+  });
+}

@@ -1,0 +1,64 @@
+/** The form that takes a lock from a holder. */
+import { useSignal } from '@preact/signals';
+import type { JSX } from 'preact';
+import { claimantName, displayToken } from '../../../holdfast/src/client/report/describe-queue.ts';
+import type { Claim, Queue } from '../../../holdfast/src/engine/contract.ts';
+import { useAction } from '../actions.tsx';
+import { act } from '../api.ts';
+
+export function BreakLock({ name, holders }: Omit<Queue, 'waiters'>): JSX.Element {
+  // Fixed when the form opens, so that a holder that follows while the user types keeps its lock.
+  const offered = useSignal<readonly Claim[]>([]);
+  const [outcome, start] = useAction();
+  const offer = (claims: readonly Claim[]): void => {
+    offered.value = claims;
+  };
+  const submit = (event: SubmitEvent): void => {
+    event.preventDefault();
+    const fields = new FormData(event.target as HTMLFormElement);
+    const { token, generation } = offered.value[Number(fields.get('holder'))]!;
+    const query = {
+      name,
+      token: `${token}`,
+      generation: `${generation}`,
+      reason: `${fields.get('reason')}`,
+    };
+    offer([]);
+    void start(async () =>
+      (await act('break', query))
+        ? 'The holder has lost the lock.'
+        : 'That hold had already ended.',
+    );
+  };
+  if (offered.value.length === 0) {
+    return (
+      <div class="tools">
+        <button type="button" disabled={holders.length === 0} onClick={() => offer(holders)}>
+          Break the lock …
+        </button>
+        <output>{outcome}</output>
+      </div>
+    );
+  }
+  return (
+    <form class="tools notice" onSubmit={submit}>
+      <select name="holder" aria-label="Holder">
+        {offered.value.map((claim, at) => (
+          <option key={claim.token} value={at}>
+            {claimantName(claim)}, token {displayToken(claim)}
+          </option>
+        ))}
+      </select>
+      <label>
+        Reason <input name="reason" required maxLength={200} />
+      </label>
+      <button type="submit" class="refused">
+        Break
+      </button>
+      <button type="button" onClick={() => offer([])}>
+        Cancel
+      </button>
+      <span>The holder may work for a moment longer. Only a guard stops it for certain.</span>
+    </form>
+  );
+}

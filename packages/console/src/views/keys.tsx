@@ -1,0 +1,156 @@
+/** The keys page: a list of keys, and the versions of one key. */
+import { useSignal } from '@preact/signals';
+import type { JSX } from 'preact';
+import { leaseHex } from '../../../etcd/src/kv/model/lease.ts';
+import { keyAfter, prefixRange } from '../../../etcd/src/kv/model/range.ts';
+import type { KeyValue } from '../../../etcd/src/kv/model/transaction.ts';
+import { KVService } from '../../../etcd/src/wire/messages/methods.ts';
+import { utf8 } from '../../../holdfast/src/base/bytes.ts';
+import { linkTo, route } from '../navigation.ts';
+import {
+  asKey,
+  type Column,
+  Command,
+  etcdctl,
+  isKeyShown,
+  OwnKeysSwitch,
+  Search,
+  Table,
+} from '../parts.tsx';
+import { usePolling } from '../polling.ts';
+import { gateway } from '../session.ts';
+import { formatKey, formatValue, parseKey } from '../value.ts';
+
+const PAGE_SIZE = 1_000;
+const VERSIONS_MAX = 10;
+
+const COLUMNS: readonly Column<KeyValue>[] = [
+  { title: 'key', cell: ({ key }) => <b>{formatKey(key)}</b>, width: '3fr' },
+  { title: 'version', cell: ({ version }) => version, width: '4rem' },
+  { title: 'created', cell: ({ createRevision }) => createRevision, width: '10rem', isWide: true },
+  { title: 'changed', cell: ({ modRevision }) => modRevision, width: '10rem' },
+  {
+    title: 'lease',
+    cell: ({ lease }) => (lease ? <code>{leaseHex(lease)}</code> : ''),
+    width: '11rem',
+    isWide: true,
+  },
+];
+
+export function Keys(): JSX.Element {
+  const { subject } = route.value;
+  return subject === '' ? <AllKeys /> : <KeyPage name={subject} />;
+}
+
+function AllKeys(): JSX.Element {
+  const { below } = route.value;
+  const prefix = useSignal(below);
+  const after = useSignal<KeyValue | undefined>(undefined);
+  const { answer, error } = usePolling(
+    (signal) => {
+      const { key, end: rangeEnd } = prefixRange(utf8(prefix.value));
+      const from = after.value ? keyAfter(after.value.key) : key;
+      const request = { key: from, rangeEnd, keysOnly: true, limit: PAGE_SIZE };
+      return gateway.call(KVService.Range, request, signal);
+    },
+    [prefix.value, after.value],
+  );
+  const kvs = answer?.kvs ?? [];
+  return (
+    <>
+      <section class="tools">
+        <Search
+          label="keys that begin with"
+          hint="begins with"
+          value={below}
+          onSearch={(words) => {
+            after.value = undefined;
+            prefix.value = words;
+          }}
+        />
+        <OwnKeysSwitch />
+        <span class="faint">
+          {answer &&
+            `${answer.count.toLocaleString()} keys${after.value ? ' from here on' : ' in all'}`}
+        </span>
+        {after.value && (
+          <button
+            type="button"
+            onClick={() => {
+              after.value = undefined;
+            }}
+          >
+            from the first
+          </button>
+        )}
+        {answer?.more && (
+          <button
+            type="button"
+            onClick={() => {
+              after.value = kvs.at(-1);
+            }}
+          >
+            the next {PAGE_SIZE.toLocaleString()}
+          </button>
+        )}
+      </section>
+      {error && <p role="alert">{error.message}</p>}
+      <Table
+        columns={COLUMNS}
+        rows={kvs.filter(({ key }) => isKeyShown(key))}
+        id={({ key }) => formatKey(key)}
+        open={({ key }) => linkTo('keys', formatKey(key))}
+        empty={
+          answer
+            ? kvs.length > 0
+              ? 'These are all internal keys.'
+              : 'There is no such key.'
+            : 'Reading …'
+        }
+      />
+    </>
+  );
+}
+
+function KeyPage({ name }: { readonly name: string }): JSX.Element {
+  const { answer, error } = usePolling((signal) => readVersions(name, signal), [name]);
+  return (
+    <>
+      <h1>
+        <code>{name}</code>
+      </h1>
+      {error && <p role="alert">{error.message}</p>}
+      {answer?.length === 0 && <p>There is no such key now.</p>}
+      {answer?.map((kv, i) => (
+        <section class="version" key={kv.modRevision}>
+          <h2>
+            {i === 0 ? 'now' : `until revision ${answer[i - 1]!.modRevision}`}{' '}
+            <small>
+              version {kv.version}, revision {kv.modRevision}
+            </small>
+          </h2>
+          <pre>{formatValue(kv.value)}</pre>
+        </section>
+      ))}
+      <Command text={etcdctl('get', ...asKey(name))} />
+    </>
+  );
+}
+
+/** Reads the newest versions of a key that are not compacted, newest first. */
+async function readVersions(name: string, signal: AbortSignal): Promise<KeyValue[]> {
+  const key = parseKey(name);
+  const found: KeyValue[] = [];
+  for (let revision = 0; found.length < VERSIONS_MAX; revision = found.at(-1)!.modRevision - 1) {
+    const answer = await gateway
+      .call(KVService.Range, { key, revision }, signal)
+      .catch((error: unknown) => {
+        if (found.length === 0) throw error;
+      });
+    const kv = answer?.kvs[0];
+    if (!kv) return found;
+    found.push(kv);
+    if (kv.version === 1) return found;
+  }
+  return found;
+}

@@ -1,0 +1,108 @@
+/** The locks page: every lock, election, semaphore and group, with its holders. */
+import { useSignal } from '@preact/signals';
+import type { ComponentChildren, JSX } from 'preact';
+import {
+  claimantName,
+  displayName,
+  KINDS,
+  kindOf,
+} from '../../../holdfast/src/client/report/describe-queue.ts';
+import type { Claim, Queue } from '../../../holdfast/src/engine/contract.ts';
+import { linkTo } from '../navigation.ts';
+import { ClaimTtl, type Column, HeldFor, Search, Table } from '../parts.tsx';
+import { survey, surveyedMs } from '../survey.ts';
+
+export function Locks(): JSX.Element {
+  const sought = useSignal('');
+  const kind = useSignal('');
+  const words = sought.value.toLowerCase();
+  const all = survey.value?.queues;
+  const queues = (all ?? [])
+    .filter((queue) => kind.value === '' || kindOf(queue) === kind.value)
+    .filter((queue) => matches(queue, words));
+  return (
+    <>
+      <section class="tools">
+        <Search
+          label="find a lock by its name or holder"
+          hint="name or holder"
+          onSearch={(words) => {
+            sought.value = words;
+          }}
+        />
+        <select
+          aria-label="kind"
+          onChange={({ currentTarget }) => {
+            kind.value = currentTarget.value;
+          }}
+        >
+          <option value="">every kind</option>
+          {KINDS.map((name) => (
+            <option key={name}>{name}</option>
+          ))}
+        </select>
+        <span class="faint">{queues.length.toLocaleString()} shown</span>
+      </section>
+      <Table
+        columns={COLUMNS}
+        rows={queues}
+        id={({ name }) => name}
+        open={({ name }) => linkTo('queue', name)}
+        empty={all ? <NoMatch name={sought.value} /> : 'Reading …'}
+      />
+    </>
+  );
+}
+
+/** A lock that is free, or beyond the end of the list, has a page, too. */
+function NoMatch({ name }: { readonly name: string }): JSX.Element {
+  return <p>No lock matches. {name && <a href={linkTo('queue', name)}>Open "{name}"</a>}</p>;
+}
+
+function matches({ name, holders }: Queue, words: string): boolean {
+  if (words === '' || name.toLowerCase().includes(words)) return true;
+  return holders.some((claim) => claimantName(claim).toLowerCase().includes(words));
+}
+
+const COLUMNS: readonly Column<Queue>[] = [
+  { title: 'name', cell: ({ name }) => <b>{displayName(name)}</b>, width: 'minmax(5rem, 2fr)' },
+  { title: 'kind', cell: kindOf, width: '8.5rem', isWide: true },
+  { title: 'held by', cell: holdersCell, width: 'minmax(5rem, 2fr)' },
+  {
+    title: 'token',
+    cell: ({ holders: [first] }) => first && <TokenText claim={first} />,
+    width: '9rem',
+    isWide: true,
+  },
+  {
+    title: 'lease',
+    cell: ({ name, holders: [first] }) => first && <ClaimTtl name={name} claim={first} />,
+    width: '7rem',
+    isWide: true,
+  },
+  {
+    title: 'held for',
+    cell: ({ holders: [first] }) => first && <HeldFor claim={first} atMs={surveyedMs.value} />,
+    width: '5rem',
+  },
+  {
+    title: 'waiting',
+    cell: ({ waiters }) => waiters.length || <span class="faint">–</span>,
+    width: '4rem',
+  },
+];
+
+function holdersCell({ holders }: Queue): ComponentChildren {
+  const [first, ...others] = holders;
+  if (!first) return <span class="faint">none</span>;
+  return others.length === 0
+    ? claimantName(first)
+    : `${claimantName(first)} and ${others.length} more`;
+}
+
+export function TokenText({ claim }: { readonly claim: Claim }): JSX.Element {
+  if (claim.token === 0) return <code title="a transaction needs no token">-</code>;
+  return (
+    <code title="guards refuse every lower token once this one has been used">{claim.token}</code>
+  );
+}

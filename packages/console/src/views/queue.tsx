@@ -1,0 +1,181 @@
+/** The page of one lock or election: its holders, its waiters, and its history. */
+import { useSignal } from '@preact/signals';
+import type { JSX } from 'preact';
+import { useEffect, useMemo } from 'preact/hooks';
+import { parseSessionId, queueRange } from '../../../etcd/src/engine/keys.ts';
+import {
+  claimantName,
+  displayName,
+  kindOf,
+} from '../../../holdfast/src/client/report/describe-queue.ts';
+import type { Claim, Queue } from '../../../holdfast/src/engine/contract.ts';
+import { IfAllowed } from '../actions.tsx';
+import { actionCount, followHolders, isServer, read } from '../api.ts';
+import { watchHistory } from '../changes.ts';
+import { visible } from '../clock.ts';
+import { KeyHistory } from '../key-history.ts';
+import { linkTo, route } from '../navigation.ts';
+import { Ago, asKey, ClaimTtl, Command, HeldFor, holdfast } from '../parts.tsx';
+import { usePolling } from '../polling.ts';
+import { gateway } from '../session.ts';
+import { survey } from '../survey.ts';
+import { type Tenure, Tenures } from '../tenures.ts';
+import { repeatUntilAborted, throttle } from '../timers.ts';
+import { BreakLock } from './break-lock.tsx';
+import { TokenText } from './locks.tsx';
+import { Timeline } from './timeline.tsx';
+
+const PAUSE_MS = 1_000;
+const AWAITED_MAX = 5;
+
+export function QueuePage(): JSX.Element {
+  const name = route.value.subject;
+  const tenures = useTenures(name);
+  const { answer, error } = usePolling(
+    (stop) => read('queue', { name }, stop),
+    [actionCount.value],
+    PAUSE_MS,
+  );
+  const queue = answer?.holders.length || answer?.waiters.length ? answer : undefined;
+  return (
+    <>
+      <h1>
+        {displayName(name)} <small>{queue && kindOf(queue)}</small>
+      </h1>
+      {error && <p role="alert">The present holder is not known: {error.message}</p>}
+      <IfAllowed kind="lock" name={name}>
+        <BreakLock name={name} holders={queue?.holders ?? []} />
+      </IfAllowed>
+      {queue ? (
+        <Claimants queue={queue} />
+      ) : (
+        <p>{answer && !error && 'It has no holder and no waiters.'}</p>
+      )}
+      <h2>History</h2>
+      {!isServer.value && (
+        <p class="faint">Since this page was opened. Short holds may be missing.</p>
+      )}
+      <Timeline tenures={tenures} />
+      <h2>As a command</h2>
+      <Command text={holdfast('who', ...asKey(displayName(name)))} />
+      <Command text={holdfast('break', '--reason', 'it hangs', ...asKey(name))} />
+    </>
+  );
+}
+
+/** The other locks that the process of a holder waits for. Callers without a process id cannot be told apart. */
+function Awaited({
+  name,
+  claim,
+}: {
+  readonly name: string;
+  readonly claim: Claim;
+}): JSX.Element | null {
+  const isItsWait = (other: Claim) =>
+    other.value === undefined && claimantName(other) === claimantName(claim);
+  const awaited = survey.value?.queues?.filter(
+    (queue) => queue.name !== name && queue.waiters.some(isItsWait),
+  );
+  if (!claim.pid || !awaited?.length) return null;
+  return (
+    <p>
+      Its process waits for
+      {awaited.slice(0, AWAITED_MAX).map((queue, at) => [
+        at > 0 ? ', ' : ' ',
+        <a key={queue.name} href={linkTo('queue', queue.name)}>
+          {queue.name}
+        </a>,
+      ])}
+      {awaited.length > AWAITED_MAX && ' and others'}
+    </p>
+  );
+}
+
+function Claimants({ queue }: { readonly queue: Queue }): JSX.Element {
+  return (
+    // biome-ignore lint/a11y/noNoninteractiveTabindex: a long queue must scroll by keyboard
+    <section class="queue" tabIndex={0}>
+      {queue.holders.map((claim) => (
+        <ClaimCard key={claim.token} name={queue.name} claim={claim} place="holds" />
+      ))}
+      {queue.waiters.map((claim, i) => (
+        <ClaimCard key={claim.token} name={queue.name} claim={claim} place={`${i + 1}.`} />
+      ))}
+    </section>
+  );
+}
+
+function ClaimCard(props: {
+  readonly name: string;
+  readonly claim: Claim;
+  readonly place: string;
+}): JSX.Element {
+  const { name, claim, place } = props;
+  const readMs = useMemo(Date.now, [claim]);
+  const holds = place === 'holds';
+  const ttl = <ClaimTtl name={name} claim={claim} />;
+  return (
+    <div class={`claim ${holds ? 'holds' : 'waits'}`}>
+      <b>{place}</b>
+      <span>{claimantName(claim)}</span>
+      <span>
+        token <TokenText claim={claim} />
+      </span>
+      <span>
+        for {holds ? <HeldFor claim={claim} atMs={readMs} /> : <Ago ms={claim.sinceMs} />}
+      </span>
+      {isServer.value ? (
+        <a href={linkTo('leases', parseSessionId(claim.session).lease.toString(16))}>{ttl}</a>
+      ) : (
+        holds && claim.token > 0 && ttl
+      )}
+      {claim.value && <code>{claim.value}</code>}
+      {holds && <Awaited name={name} claim={claim} />}
+    </div>
+  );
+}
+
+function useTenures(name: string): readonly Tenure[] {
+  const shown = useSignal<readonly Tenure[]>([]);
+  const seen = useMemo(() => new Tenures(), [name]);
+  useEffect(() => {
+    if (!visible.value) return;
+    const controller = new AbortController();
+    const { signal } = controller;
+    let newest = seen;
+    const showing = throttle(() => {
+      shown.value = newest.all;
+    });
+    void repeatUntilAborted(signal, async () => {
+      for await (newest of isServer.value
+        ? followPast(name, signal)
+        : followPresent(name, seen, signal))
+        showing.schedule();
+    });
+    return () => controller.abort();
+  }, [name, visible.value]);
+  return shown.value;
+}
+
+/** The tenures in the history that the server still has, and those that follow. */
+async function* followPast(name: string, signal: AbortSignal): AsyncGenerator<Tenures> {
+  const history = new KeyHistory(name);
+  for await (const changes of watchHistory(gateway, { range: queueRange(name), signal })) {
+    history.apply(changes);
+    yield history.tenures;
+  }
+}
+
+/** Adds to the tenures that were seen before an interruption. */
+async function* followPresent(
+  name: string,
+  seen: Tenures,
+  signal: AbortSignal,
+): AsyncGenerator<Tenures> {
+  let isFirst = true;
+  for await (const holders of followHolders(name, signal)) {
+    seen.observe(holders, isFirst ? undefined : Date.now());
+    isFirst = false;
+    yield seen;
+  }
+}

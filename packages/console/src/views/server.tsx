@@ -1,0 +1,81 @@
+/** The server page: readiness, alarms, size and metrics. */
+import { useSignal } from '@preact/signals';
+import type { JSX } from 'preact';
+import { ClusterService, MaintenanceService } from '../../../etcd/src/wire/messages/methods.ts';
+import { parseSamples, type Sample } from '../metrics.ts';
+import { type Column, Command, etcdctl, Search, Table } from '../parts.tsx';
+import { usePolling } from '../polling.ts';
+import { gateway } from '../session.ts';
+
+/** The prefix of Holdfast's own metrics. */
+const OWN_PREFIX = 'holdfast_';
+const NOT_KNOWN = '–';
+
+const COLUMNS: readonly Column<Sample>[] = [
+  { title: 'metric', cell: ({ name, help }) => <b title={help}>{name}</b>, width: '2fr' },
+  { title: 'labels', cell: ({ labels }) => <code>{labels}</code>, width: '2fr' },
+  {
+    title: 'value',
+    cell: ({ value }) => value.toLocaleString(undefined, { maximumSignificantDigits: 6 }),
+    width: 'minmax(4.5rem, 1fr)',
+  },
+];
+
+export function Server(): JSX.Element {
+  const sought = useSignal(OWN_PREFIX);
+  const status = usePolling((signal) => gateway.call(MaintenanceService.Status, {}, signal));
+  const members = usePolling((signal) => gateway.call(ClusterService.MemberList, {}, signal));
+  const ready = usePolling(() => gateway.getText('/readyz'));
+  const metrics = usePolling(() => gateway.getText('/metrics'));
+  const { answer } = status;
+  const samples = metrics.answer?.ok ? parseSamples(metrics.answer.text) : [];
+  const error = status.error ?? members.error ?? ready.error ?? metrics.error;
+  return (
+    <>
+      {error && <p role="alert">{error.message}</p>}
+      <dl class="facts">
+        <dt>ready</dt>
+        <dd class={ready.answer?.ok ? 'done' : 'refused'}>{ready.answer?.text ?? NOT_KNOWN}</dd>
+        <dt>alarms</dt>
+        <dd class={answer?.errors.length ? 'refused' : 'done'}>
+          {answer ? answer.errors.join(', ') || 'none' : NOT_KNOWN}
+        </dd>
+        <dt>compatible with etcd</dt>
+        <dd>{answer?.version ?? NOT_KNOWN}</dd>
+        <dt>store</dt>
+        <dd>
+          {answer
+            ? `${mebibytes(answer.dbSizeInUse)} in use of ${mebibytes(answer.dbSize)}`
+            : NOT_KNOWN}
+        </dd>
+        {members.answer?.members.map((member) => (
+          <>
+            <dt>{member.name || 'member'}</dt>
+            <dd>{member.clientURLs.join(', ')}</dd>
+          </>
+        ))}
+      </dl>
+      <section class="tools">
+        <Search
+          label="find a metric"
+          hint="metric"
+          value={OWN_PREFIX}
+          onSearch={(words) => {
+            sought.value = words;
+          }}
+        />
+      </section>
+      <Table
+        columns={COLUMNS}
+        rows={samples.filter(({ name, labels }) => `${name} ${labels}`.includes(sought.value))}
+        id={({ name, labels }) => `${name} ${labels}`}
+        empty={metrics.answer?.ok ? 'There is no such metric.' : NOT_KNOWN}
+      />
+      <Command text={etcdctl('endpoint', 'status', '-w', 'table')} />
+    </>
+  );
+}
+
+function mebibytes(bytes: number): string {
+  return `${(bytes / 2 ** 20).toFixed(1)} MiB`;
+}

@@ -1,0 +1,216 @@
+/** Tenures over time, one row for each client. A gap is a time without a holder. */
+import { useSignal } from '@preact/signals';
+import type { JSX } from 'preact';
+import type { RefusedWrite } from '../../../holdfast/src/http/console-protocol.ts';
+import { formatDuration, formatTime, now } from '../clock.ts';
+import { survey } from '../survey.ts';
+import { type Bar, bars, type Extent, layOut, type Tenure } from '../tenures.ts';
+
+const SPANS: Readonly<Record<string, number>> = {
+  '1 min': 60_000,
+  '10 min': 600_000,
+  '1 h': 3_600_000,
+  all: Number.POSITIVE_INFINITY,
+};
+const ROW_HEIGHT = 30;
+const ROWS_MAX = 20;
+const TICKS = 5;
+/** With the margins of the page, in pixels. */
+const NAMES_WIDTH = 200;
+/** With less room for each, the bars of a hot lock would blur into rows that seem to overlap. */
+const BAR_WIDTH = 10;
+/** The room that a digit of a token needs, in hundredths of a pixel. */
+const DIGIT_WIDTH = 750;
+
+interface Scale {
+  /** The position of a time, in percent of the width. */
+  readonly at: (ms: number) => number;
+}
+
+interface Row {
+  readonly bar: Bar;
+  readonly refusals: readonly RefusedWrite[];
+}
+
+export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): JSX.Element {
+  const span = useSignal('1 min');
+  const toMs = now.value;
+  const room = Math.max(1, Math.floor((innerWidth - NAMES_WIDTH) / BAR_WIDTH));
+  const isCut = span.value !== 'all' && tenures.length > room;
+  const all = bars(tenures, toMs)
+    .filter(({ tenure }, i) => !isCut || !tenure.ended || i >= tenures.length - room)
+    .map((bar): Row => ({ bar, refusals: refusalsOf(bar.tenure) }));
+  const first = all.find(({ bar }) => Number.isFinite(bar.fromMs));
+  const sinceFirstMs = toMs - (first?.bar.fromMs ?? toMs);
+  const fromMs =
+    toMs - Math.max(Math.min(SPANS[span.value]!, 1.05 * sinceFirstMs), isCut ? 100 : 10_000);
+  const at = (ms: number): number => (100 * (Math.max(ms, fromMs) - fromMs)) / (toMs - fromMs);
+  const seen = all.filter((row) => lastSeenMs(row) >= fromMs);
+  const extents = layOut(
+    seen.map(({ bar }) => bar),
+    at,
+  );
+  // The latest holder is at the top.
+  const holders = [...new Set(seen.map(({ bar }) => bar.tenure.holder).reverse())];
+  const names = holders.slice(0, ROWS_MAX);
+  const height = names.length * ROW_HEIGHT;
+  return (
+    <section class="timeline">
+      <div class="tools">
+        {Object.keys(SPANS).map((name) => (
+          <button
+            type="button"
+            key={name}
+            aria-pressed={span.value === name}
+            onClick={() => {
+              span.value = name;
+            }}
+          >
+            {name}
+          </button>
+        ))}
+        <span class="faint">
+          Each bar shows its token. <span class="refused">✕</span> marks a refused write.
+          {isCut && ` At most the last ${room} holds are shown.`}
+          {holders.length > ROWS_MAX &&
+            ` ${holders.length - ROWS_MAX} earlier holders are left out.`}
+        </span>
+      </div>
+      <div class="chart">
+        <div class="names">
+          {names.map((name) => (
+            <span key={name} title={name}>
+              {name}
+            </span>
+          ))}
+        </div>
+        <svg height={height + 24} role="img" aria-label="holders over time">
+          <Ticks fromMs={fromMs} toMs={toMs} height={height} />
+          {seen.map(
+            (row, i) =>
+              names.includes(row.bar.tenure.holder) && (
+                <svg
+                  key={row.bar.tenure.token}
+                  y={names.indexOf(row.bar.tenure.holder) * ROW_HEIGHT}
+                  height={ROW_HEIGHT}
+                  aria-hidden="true"
+                >
+                  <TenureBar {...extents[i]!} bar={row.bar} at={at} />
+                  {row.refusals.map((refusal) => (
+                    <RefusalMark
+                      key={JSON.stringify(refusal)}
+                      refusal={refusal}
+                      bar={row.bar}
+                      at={at}
+                    />
+                  ))}
+                </svg>
+              ),
+          )}
+        </svg>
+      </div>
+      <details>
+        <summary>In words</summary>
+        <ul class="plain">
+          {seen
+            .toReversed()
+            .flatMap(({ bar, refusals }) => [
+              ...refusals.map((refusal) => (
+                <li key={JSON.stringify(refusal)}>{describeRefusal(refusal, bar)}</li>
+              )),
+              <li key={bar.tenure.token}>{describeTenure(bar)}</li>,
+            ])}
+        </ul>
+      </details>
+    </section>
+  );
+}
+
+function refusalsOf({ token }: Tenure): RefusedWrite[] {
+  return (survey.value?.refusals ?? []).filter((refusal) => refusal.token === token);
+}
+
+function lastSeenMs({ bar, refusals }: Row): number {
+  return Math.max(bar.toMs, ...refusals.map(({ lastMs }) => lastMs));
+}
+
+function Ticks(props: {
+  readonly fromMs: number;
+  readonly toMs: number;
+  readonly height: number;
+}): JSX.Element {
+  const { fromMs, toMs, height } = props;
+  const ticks = Array.from({ length: TICKS }, (_, i) => i / TICKS);
+  return (
+    <g class="tick">
+      {ticks.map((part) => (
+        <g key={part}>
+          <line x1={`${100 * part}%`} x2={`${100 * part}%`} y1="0" y2={height} />
+          <text x={`${100 * part}%`} y={height + 16}>
+            {formatTime(fromMs + (toMs - fromMs) * part)}
+          </text>
+        </g>
+      ))}
+    </g>
+  );
+}
+
+function TenureBar({ bar, at, left, right }: Scale & Extent & { readonly bar: Bar }): JSX.Element {
+  const { tenure, fromMs, estimated } = bar;
+  const token = String(tenure.token);
+  const width = right - left;
+  const waited = Math.max(0, left - at(tenure.sinceMs ?? fromMs));
+  const state = `${tenure.ended ? 'past' : 'held'}${estimated ? ' estimated' : ''}`;
+  return (
+    <g class={`tenure ${state}`}>
+      <title>{describeTenure(bar)}</title>
+      <rect class="waited" x={`${left - waited}%`} y="13" width={`${waited}%`} height="4" />
+      <rect x={`${left}%`} y="3" width={`${width}%`} height={ROW_HEIGHT - 6} rx="3" />
+      {width * (innerWidth - NAMES_WIDTH) > DIGIT_WIDTH * (token.length + 1) && (
+        <text x={`${left + width / 2}%`} y="19" text-anchor="middle">
+          {token}
+        </text>
+      )}
+    </g>
+  );
+}
+
+/** A cross where the holder was refused, and a thin line to it from the end of its tenure. */
+function RefusalMark(
+  props: Scale & { readonly refusal: RefusedWrite; readonly bar: Bar },
+): JSX.Element {
+  const { refusal, bar, at } = props;
+  const { lastMs } = refusal;
+  return (
+    <g class="refusal">
+      <title>{describeRefusal(refusal, bar)}</title>
+      <line x1={`${at(bar.toMs)}%`} x2={`${at(lastMs)}%`} y1={ROW_HEIGHT / 2} y2={ROW_HEIGHT / 2} />
+      <text x={`${at(lastMs)}%`} y="20" text-anchor="middle">
+        ✕
+      </text>
+    </g>
+  );
+}
+
+function describeRefusal(
+  { token, mark, guard, resource, holder, times, lastMs }: RefusedWrite,
+  bar: Bar,
+): string {
+  const late = formatDuration(Math.max(0, lastMs - bar.toMs));
+  const client = holder ?? bar.tenure.holder;
+  const often = times > 1 ? `, ${times} times` : '';
+  return `refused: token ${token}${mark ? ` < ${mark}` : ''}, ${late} after its end, by ${client}, at ${guard} ${resource}${often}`;
+}
+
+function describeTenure({ tenure, fromMs, toMs }: Bar): string {
+  const { heldSinceMs, endedMs, ended } = tenure;
+  const beginning =
+    heldSinceMs === undefined ? 'beginning unknown' : `from ${formatTime(heldSinceMs)}`;
+  const known = heldSinceMs === undefined ? '' : `, ${formatDuration(toMs - fromMs)}`;
+  const end = !ended
+    ? ` until now${known}`
+    : endedMs === undefined
+      ? '; ended at an unknown time'
+      : ` to ${formatTime(endedMs)}${known}`;
+  return `token ${tenure.token}: ${tenure.holder}, ${beginning}${end}`;
+}

@@ -1,0 +1,163 @@
+/** Tests which requests reach the data and the actions of the console, standalone and on a server. */
+import { once } from 'node:events';
+import { request } from 'node:http';
+import { text } from 'node:stream/consumers';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { AuthService } from '../../etcd/src/wire/messages/methods.ts';
+import { PASSWORDS, ServerFixture } from '../../etcd/test/security/server-fixture.ts';
+import { listenAt } from '../../holdfast/src/cli/metrics-server.ts';
+import { type Client, connect } from '../../holdfast/src/client/client.ts';
+import { type ConsoleOptions, consoleHandler } from '../../holdfast/src/http/console.ts';
+import { CONSOLE_HEADER } from '../../holdfast/src/http/console-protocol.ts';
+import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';
+
+const OWN = { [CONSOLE_HEADER]: '1' };
+
+/** Unlike `fetch`, it can send any header. */
+async function send(url: string, method = 'GET', headers: Record<string, string> = OWN) {
+  const [response] = await once(request(url, { method, headers, agent: false }).end(), 'response');
+  return { status: response.statusCode, body: await text(response) };
+}
+
+async function stateOf(hf: Client): Promise<string | undefined> {
+  return (await hf.schedules.list())[0]?.state;
+}
+
+async function startApp(url: string, lock: string, namespace = ''): Promise<Client> {
+  const hf = await connect(url, { namespace, log: () => {} });
+  onTestFinished(() => hf.close());
+  hf.schedule('s', '0 0 1 1 *', () => {});
+  await Promise.all([hf.lock(lock).acquire(), stateOf(hf)]);
+  return hf;
+}
+
+async function standalone(allowActions: ConsoleOptions['allowActions'], namespace = '') {
+  const hf = await startApp('memory:', 'secret', namespace);
+  const server = loopbackServer(consoleHandler(hf, { allowActions }));
+  onTestFinished(() => server.close().closeAllConnections());
+  return { hf, api: `http://${await listenAt(server)}/ops?api` };
+}
+
+test.each([
+  ['a form or an image', {}],
+  ['a script of another site', { ...OWN, origin: 'http://evil.example' }],
+  ['a page on another port', { ...OWN, 'sec-fetch-site': 'same-site' }],
+  [
+    'a rebound name',
+    { ...OWN, host: 'localhost.evil.example', origin: 'http://localhost.evil.example' },
+  ],
+])('%s neither reads nor acts', async (_, headers) => {
+  const { hf, api } = await standalone(true);
+  expect((await send(`${api}=overview`, 'GET', headers)).status).toBe(403);
+  expect((await send(`${api}=pause&name=s`, 'POST', headers)).status).toBe(403);
+  expect(await stateOf(hf)).toBe('waiting');
+  // Control: the console's own page does both.
+  expect((await send(`${api}=overview`)).body).toContain('secret');
+  await send(`${api}=pause&name=s`, 'POST');
+  expect(await stateOf(hf)).toBe('paused');
+});
+
+test('a console without actions changes nothing, and survives bad requests', async () => {
+  const { hf, api } = await standalone(false);
+  const open = vi.spyOn(hf.engine, 'open');
+  for (const action of ['run', 'pause', 'resume', 'backfill', 'break']) {
+    expect((await send(`${api}=${action}&name=s`, 'POST')).status).toBe(403);
+    expect((await send(`${api}=${action}&name=s`)).status).toBe(404);
+  }
+  expect((await send(`${api}=overview`, 'TRACE')).status).toBe(400);
+  for (const read of ['about', 'overview', 'queue', 'schedules', 'ticks', 'may-change'])
+    expect((await send(`${api}=${read}&name=s`)).status).toBe(200);
+  expect((await send(`${api}=constructor`)).status).toBe(404);
+  expect((await send(`${api}=queue&name=%00`)).status).toBe(400);
+  expect(open).not.toHaveBeenCalled();
+});
+
+test('only an answer of true allows an action', async () => {
+  for (const [answer, status] of [
+    [false, 403],
+    ['no', 403],
+    [true, 200],
+  ]) {
+    const { api } = await standalone(async () => answer as boolean);
+    expect((await send(`${api}=pause&name=s`, 'POST')).status).toBe(status);
+  }
+});
+
+test('a console neither shows nor breaks a lock outside of its namespace', async () => {
+  const { hf, api } = await standalone(true, 'shop/');
+  await using other = await connect(hf.engine);
+  const { token } = await other.lock('bank/vault').acquire();
+  const query = `namespace=bank/&name=bank/vault&token=${token}&generation=0&reason=r&queues`;
+  expect((await send(`${api}=overview&${query}`)).body).not.toContain('vault');
+  for (const [route, method] of [['queue'], ['holders'], ['break', 'POST']])
+    expect((await send(`${api}=${route}&${query}`, method)).status).toBe(404);
+});
+
+test('viewers share a survey', async () => {
+  const { hf, api } = await standalone(false);
+  const queues = vi.spyOn(hf.engine, 'queues');
+  await Promise.all(
+    [1, 2, 3].map(() => consoleHandler(hf)(new Request(`${api}=overview`, { headers: OWN }))),
+  );
+  expect(queues).toHaveBeenCalledOnce();
+});
+
+test('the engine stops following holders when the browser leaves', async () => {
+  const { hf, api } = await standalone(false);
+  const follow = vi.spyOn(hf.engine, 'followHolders');
+  const { body } = await fetch(`${api}=holders&name=secret`, { headers: OWN });
+  await body!.cancel();
+  await expect.poll(() => follow.mock.lastCall?.[1].aborted).toBe(true);
+});
+
+test('on a server, each user and tenant sees and changes only its own', async () => {
+  const fixture = await ServerFixture.openWithAccessControl();
+  onTestFinished(() => fixture[Symbol.asyncDispose]());
+  const root = await fixture.as('root');
+  await root.unary(AuthService.UserAdd, { name: 'acme/x', password: 'pw' });
+  await root.unary(AuthService.UserGrantRole, { user: 'acme/x', role: 'root' });
+  const { port, url } = fixture.server;
+  const ours = await startApp(`etcd://root:${PASSWORDS.root}@127.0.0.1:${port}`, 'ours', 'a/');
+  const theirs = await startApp(`etcd://acme%2Fx:pw@127.0.0.1:${port}`, 'theirs', 'a/');
+  const as = async (name: string, password: string) => ({
+    ...OWN,
+    authorization: (await root.unary(AuthService.Authenticate, { name, password })).token,
+  });
+  const [ann, eve, tenant] = [
+    await as('ann', PASSWORDS.ann),
+    await as('eve', PASSWORDS.eve),
+    await as('acme/x', 'pw'),
+  ];
+  const at = (path: string): string =>
+    `${url}/console/?api=${path}&namespace=a/&name=${path === 'queue' ? 'a/s' : 's'}`;
+
+  for (const path of ['overview', 'queue', 'schedules', 'ticks', 'pause']) {
+    const users = [OWN, { ...OWN, authorization: 'forged' }, eve];
+    const answers = await Promise.all(
+      users.map((user) => send(at(path), path === 'pause' ? 'POST' : 'GET', user)),
+    );
+    expect([path, ...answers.map(({ status }) => status)]).toEqual([path, 401, 401, 403]);
+  }
+  expect((await send(at('overview'), 'GET', ann)).body.match(/ours|theirs/g)).toEqual(['ours']);
+  expect((await send(at('overview'), 'GET', tenant)).body.match(/ours|theirs/g)).toEqual([
+    'theirs',
+  ]);
+  expect(await send(at('pause'), 'POST', tenant)).toEqual({ status: 200, body: 'null' });
+  expect([await stateOf(ours), await stateOf(theirs)]).toEqual(['waiting', 'paused']);
+  await send(at('pause'), 'POST', ann);
+  expect(await stateOf(ours)).toBe('paused');
+  const { token } = await ours.lock('x').acquire();
+  const breakAs = (user: typeof ann) =>
+    send(
+      `${url}/console/?api=break&namespace=a/&name=a/x&token=${token}&generation=0&reason=r`,
+      'POST',
+      user,
+    );
+  expect([
+    (await breakAs(eve)).status,
+    (await breakAs(tenant)).body,
+    // She may write the lock, but has no permission for forced releases.
+    (await breakAs(ann)).status,
+    (await breakAs(await as('root', PASSWORDS.root))).body,
+  ]).toEqual([403, 'false', 403, 'true']);
+});

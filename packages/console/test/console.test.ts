@@ -1,0 +1,557 @@
+/** Tests the console in a real browser, with a real server and locks of real clients. */
+
+import { spawnSync } from 'node:child_process';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core';
+import {
+  afterAll,
+  afterEach,
+  beforeAll,
+  beforeEach,
+  describe,
+  expect,
+  onTestFinished,
+  test,
+} from 'vitest';
+import { buildConsole } from '../../../scripts/console.mjs';
+import { locate } from '../../../scripts/packages.mjs';
+import { lockNetwork, NETWORK_LOCK_MS } from '../../../test/support/network-lock.ts';
+import { installed } from '../../../test/support/servers/daemon.ts';
+import { holdfast, waitForOutput } from '../../../test/support/servers/holdfast.ts';
+import { startPostgres } from '../../../test/support/servers/postgres.ts';
+import { etcdEngine } from '../../etcd/src/engine/engine.ts';
+import { AuthService } from '../../etcd/src/wire/messages/methods.ts';
+import { PASSWORDS, ServerFixture } from '../../etcd/test/security/server-fixture.ts';
+import { utf8 } from '../../holdfast/src/base/bytes.ts';
+import { type Client, connect } from '../../holdfast/src/client/client.ts';
+
+const FLAGS = ['--no-sandbox', '--ignore-certificate-errors'];
+const WAIT_MS = 20_000;
+
+/** Scripts for the browser. */
+const BRIGHTNESS = `getComputedStyle(document.documentElement).backgroundColor
+  .match(/\\d+/g).reduce((sum, part) => sum + Number(part), 0)`;
+const OVERFLOW = `Math.max(...['html', 'header', 'main', '.rows']
+  .flatMap((part) => document.querySelector(part) ?? [])
+  .map(({ scrollWidth, clientWidth }) => scrollWidth - clientWidth))`;
+
+describe.skipIf(!installed('chromium'))('the console', () => {
+  let browser: Browser;
+  let fixture: ServerFixture;
+  let hf: Client;
+  /** The errors that the browser logged. */
+  let errors: string[];
+  /** Those that a test expects. Some are only logged while the page closes. */
+  let expectedErrors: RegExp | undefined;
+
+  beforeAll(lockNetwork, NETWORK_LOCK_MS);
+  beforeAll(async () => {
+    expect(await buildConsole()).toBeUndefined();
+    const executablePath = locate('chromium')!;
+    browser = await chromium.launch({ executablePath, args: FLAGS });
+  });
+  afterAll(() => browser?.close());
+
+  beforeEach(async () => {
+    fixture = await ServerFixture.open();
+    hf = await connect(etcdEngine(fixture.engine), { holder: 'api-7' });
+    errors = [];
+    expectedErrors = undefined;
+  });
+  afterEach(async () => {
+    await Promise.all(browser.contexts().map((context) => context.close()));
+    await hf.close();
+    await fixture[Symbol.asyncDispose]();
+    expect(errors.filter((line) => !expectedErrors?.test(line))).toEqual([]);
+  });
+
+  async function open(hash = '', options: BrowserContextOptions = {}): Promise<Page> {
+    const context = await browser.newContext({
+      viewport: { width: 1280, height: 720 },
+      ...options,
+    });
+    context.setDefaultTimeout(WAIT_MS);
+    const page = await context.newPage();
+    page.on('console', (line) => {
+      if (line.type() === 'error') errors.push(line.text());
+    });
+    page.on('pageerror', (error) => errors.push(error.message));
+    await page.goto(new URL(hash || '/', `${fixture.server.url}/console/`).href);
+    return page;
+  }
+
+  test('shows first steps without locks, and a lock as soon as there is one', async () => {
+    const page = await open();
+    await page.getByText('No lock is held now').waitFor();
+    await page
+      .getByText(`holdfast run --url etcd://127.0.0.1:${fixture.server.port} orders/42`)
+      .waitFor();
+    const grant = await hf.lock('orders/42').acquire();
+    await page.getByRole('link', { name: '1 held' }).click();
+    const row = page.locator('a.row', { hasText: 'orders/42' });
+    await row.getByText('api-7').waitFor();
+    await row.getByText(String(grant.token), { exact: true }).waitFor();
+    await row.locator('.ttl.well').waitFor();
+    await grant.release();
+    await row.waitFor({ state: 'detached' });
+  });
+
+  test('a late write of a former holder shows on the bar of its lock, and in the list', async () => {
+    const late = await hf.lock('printer').acquire();
+    const page = await open('#/queue/printer');
+    await page.locator('.tenure.held').waitFor();
+    await late.release();
+    const next = await hf.lock('printer').acquire();
+    await page.locator('.tenure.past').waitFor();
+    expect(await page.locator('.refusal').count()).toBe(0);
+    const refused = { guard: 'file', resource: 'pages', holder: 'api-7' };
+    hf.reportRefusal({ ...refused, token: late.token, mark: next.token });
+    const title = page.locator('.refusal title');
+    await title.waitFor({ state: 'attached' });
+    const told = `refused: token ${late.token} < ${next.token}, .* after its end, by api-7, at file pages`;
+    expect(await title.textContent()).toMatch(new RegExp(told));
+    await page.getByRole('link', { name: 'Refused writes' }).click();
+    await page.getByText(`${late.token} < ${next.token}`).waitFor();
+  });
+
+  test.for(['directory', 'postgres'])(
+    'holdfast console shows locks, refusals and schedules, and nothing of etcd: %s',
+    async (engine, { skip }) => {
+      skip(engine === 'postgres' && !installed('postgres'));
+      const server = engine === 'postgres' ? await startPostgres() : undefined;
+      const url = server?.url ?? mkdtempSync(join(tmpdir(), 'holdfast-console-'));
+      onTestFinished(() => (server ? server.stop() : rmSync(url, { recursive: true })));
+      await using app = await connect(url, { holder: 'api-9', namespace: 'shop/' });
+      const late = await app.lock('printer').acquire();
+      app.schedule('billing', '0 2 1 * *', () => {});
+      const run = holdfast([
+        'console',
+        url,
+        '--port',
+        '0',
+        '--namespace',
+        'shop/',
+        '--allow-actions',
+      ]);
+      onTestFinished(() => void run.child.kill('SIGKILL'));
+      const page = await open((await waitForOutput(run, /http:\S+/))[0]);
+      await page.getByRole('link', { name: 'Locks' }).click();
+      const row = page.locator('a.row', { hasText: 'shop/printer' });
+      await row.locator('.ttl.well').waitFor();
+      expect(await page.locator('body').textContent()).not.toMatch(/keys|revision|etcd/i);
+      await row.click();
+      await page.locator('.tenure.held').waitFor();
+      await late.release();
+      const next = await app.lock('printer').acquire();
+      await page.locator('.tenure.past').waitFor();
+      app.reportRefusal({ guard: 'file', resource: 'pages', token: late.token, mark: next.token });
+      await page.locator('.refusal title').waitFor({ state: 'attached' });
+      await page.getByRole('link', { name: 'Schedules' }).click();
+      await page.locator('a.row', { hasText: 'billing' }).click();
+      await page.getByRole('button', { name: 'Run now' }).click();
+      await page.locator('.row', { hasText: 'done' }).waitFor();
+      await page.close();
+      run.child.kill('SIGTERM');
+      expect(await run.ended).toBe(0);
+    },
+  );
+
+  test('breaks the hold that the user saw, with a reason, and never its successor', async () => {
+    const first = await hf.lock('printer').acquire();
+    const page = await open('#/queue/printer');
+    const confirm = async (outcome: string): Promise<void> => {
+      await page.getByLabel('Reason').fill('paper jam');
+      await page.keyboard.press('Enter');
+      await page.getByText(outcome).waitFor();
+    };
+    await page.getByRole('button', { name: 'Break the lock' }).click();
+    await first.release();
+    const { token, signal } = await hf.lock('printer').acquire();
+    await page.locator('.claim', { hasText: `token ${token}` }).waitFor();
+    await confirm('had already ended');
+    await page.getByRole('button', { name: 'Break the lock' }).click();
+    await confirm('has lost the lock');
+    await expect.poll(() => signal.reason?.message, { timeout: WAIT_MS }).toContain('paper jam');
+  });
+
+  test('names with HTML are shown as text', async () => {
+    const name = '<img src=x onerror=alert(1)>"\'&';
+    await hf.lock(name).acquire();
+    const page = await open('#/locks');
+    await page.locator('a.row', { hasText: name }).click();
+    await page.getByRole('heading', { name }).waitFor();
+    expect(await page.locator('main img').count()).toBe(0);
+  });
+
+  test('ten thousand locks show as about thirty rows, and / finds one', async () => {
+    const { id } = await fixture.engine.grantLease({ ttlMs: 600_000 });
+    for (let from = 0; from < 10_000; from += 100) {
+      const keys = Array.from({ length: 100 }, (_, i) => `seats/${from + i}/${id.toString(16)}`);
+      const put = (key: string) => ({ type: 'put' as const, key: utf8(key), value: utf8('') });
+      await fixture.engine.txn({ success: keys.map((key) => ({ ...put(key), lease: id })) });
+    }
+    const page = await open('#/locks');
+    await page.getByText('10,000 shown').waitFor();
+    expect(await page.locator('a.row').count()).toBeLessThan(60);
+    await page.locator('.rows').evaluate((rows) => rows.scrollTo(0, rows.scrollHeight));
+    await page.locator('a.row', { hasText: 'seats/9999' }).waitFor();
+    await page.keyboard.press('/');
+    await page.keyboard.type('seats/4711');
+    await page.getByText('1 shown').waitFor();
+    await page.locator('a.row', { hasText: 'seats/4711' }).waitFor();
+  });
+
+  test('says when there are more locks than it lists, and still shows each on its page', async () => {
+    const { id: lease } = await fixture.engine.grantLease({ ttlMs: 600_000 });
+    const puts = (from: number) =>
+      Array.from({ length: 100 }, (_, i) => utf8(`a/${from + i}/${lease.toString(16)}`));
+    for (let from = 0; from < 21_100; from += 100) {
+      const success = puts(from).map((key) => ({
+        type: 'put' as const,
+        key,
+        value: utf8(''),
+        lease,
+      }));
+      await fixture.engine.txn({ success });
+    }
+    await hf.lock('z').acquire();
+    const other = await connect(etcdEngine(fixture.engine), { holder: 'api-8' });
+    const page = await open();
+    await page.getByText(/only the first \d+ locks/).waitFor();
+    await page.getByText('The state is not fully known').waitFor();
+    await page.goto(`${page.url()}#/queue/z`);
+    const waiting = other.lock('z').acquire();
+    await page.locator('.tenure.held').waitFor();
+    await page.locator('.claim.holds', { hasText: 'api-7' }).waitFor();
+    await page.locator('.claim.waits', { hasText: 'api-8' }).waitFor();
+    await hf.close();
+    await waiting;
+    await other.close();
+  });
+
+  test('a holder whose claim is older than the compacted history is still shown', async () => {
+    await hf.lock('printer').acquire();
+    const { revision } = await fixture.engine.status().then(({ header }) => header);
+    await hf.cell('x').compareAndSet(0, 'x');
+    await fixture.engine.compact(revision + 1);
+    const other = await connect(etcdEngine(fixture.engine), { holder: 'api-8' });
+    const page = await open('#/queue/printer');
+    await page.locator('.tenure.held').waitFor();
+    const waiting = other.lock('printer').acquire();
+    await page.locator('.claim.waits', { hasText: 'api-8' }).waitFor();
+    expect(await page.locator('.tenure title').allTextContents()).toEqual([
+      expect.stringContaining('api-7'),
+    ]);
+    await hf.close();
+    await page.locator('.tenure.held title', { hasText: 'api-8' }).waitFor({ state: 'attached' });
+    await waiting;
+    await other.close();
+  });
+
+  test('shows the history of a key, new changes, metrics and leases', async () => {
+    const cell = hf.cell('orders/42');
+    await cell.update(() => '{"state":"new"}');
+    await cell.update(() => '{"state":"paid"}');
+    const page = await open('#/keys/orders%2F42');
+    await page.getByText('"state": "paid"').waitFor();
+    await page.getByText('"state": "new"').waitFor();
+    await page.getByRole('link', { name: 'Changes' }).click();
+    await page.locator('a.row', { hasText: 'orders/42' }).nth(1).waitFor();
+    await cell.update(() => 'late');
+    await page.locator('a.row', { hasText: 'late' }).waitFor();
+    await page.getByRole('link', { name: 'Server' }).click();
+    await page.locator('.row', { hasText: 'holdfast_leases' }).waitFor();
+    await page.getByRole('link', { name: 'Leases' }).click();
+    await page.getByText('There is no lease.').or(page.locator('a.row')).first().waitFor();
+  });
+
+  test('a signed-in user sees the keys that this user may read, and no others', async () => {
+    await hf.lock('a/1').acquire();
+    await hf.lock('z/1').acquire();
+    await fixture.withAccessControl();
+    const page = await open('#/locks');
+    const signIn = async (name: string, password: string): Promise<void> => {
+      // Types as slowly as people do, because a repeated request must not replace the form
+      // meanwhile.
+      await page.getByLabel('Name', { exact: true }).fill('');
+      await page.getByLabel('Name', { exact: true }).pressSequentially(name, { delay: 500 });
+      await page.getByLabel('Password').fill(password);
+      await page.getByRole('button', { name: 'Sign in' }).click();
+    };
+    await signIn('ann', 'wrong');
+    await page.getByText('authentication failed').waitFor();
+    await signIn('ann', PASSWORDS.ann);
+    await page.getByText('You may not read every key').waitFor();
+    await page.getByLabel('namespace').fill('a');
+    await page.keyboard.press('Enter');
+    await page.locator('a.row', { hasText: 'a/1' }).waitFor();
+    expect(await page.getByText('z/1').count()).toBe(0);
+    await page.getByRole('button', { name: 'sign out' }).click();
+    await page.getByLabel('Name', { exact: true }).waitFor();
+    await page.getByLabel('namespace').fill('');
+    await page.keyboard.press('Enter');
+    await signIn('root', PASSWORDS.root);
+    await page.locator('a.row', { hasText: 'z/1' }).waitFor();
+    // The new password invalidates the token, while the watch opened with it continues.
+    const root = await fixture.as('root');
+    await root.unary(AuthService.UserChangePassword, { name: 'root', password: 'another-4714' });
+    await page.getByLabel('Name', { exact: true }).waitFor();
+    expect(await page.getByText('z/1').count()).toBe(0);
+    await signIn('root', 'another-4714');
+    await page.locator('a.row', { hasText: 'z/1' }).waitFor();
+    // The browser logs every failed response. These are expected.
+    expectedErrors = /status of 40[0-3]/;
+  });
+
+  test('shows the schedules, and runs, pauses, resumes and back-fills one', async () => {
+    const page = await open('#/schedules');
+    await page.getByText('There is no schedule').waitFor();
+    hf.schedule(
+      'billing',
+      '0 2 1 * *',
+      () => {
+        throw new Error('no paper');
+      },
+      { timeZone: 'Europe/Berlin' },
+    );
+    const row = page.locator('a.row', { hasText: 'billing' });
+    await row.getByText('waiting').waitFor();
+    await page.getByText('Processes with schedules: api-7').waitFor();
+    await row.click();
+    await page.getByText('No tick was due yet.').waitFor();
+    await page.getByRole('button', { name: 'Run now' }).click();
+    const tick = page.locator('.row', { hasText: 'no paper' });
+    await tick.getByText('failed').waitFor();
+    await page.getByRole('button', { name: 'Pause' }).click();
+    await page.getByRole('button', { name: 'Resume' }).waitFor();
+    expect(await hf.schedules.list()).toMatchObject([{ name: 'billing', state: 'paused' }]);
+    await page.getByRole('button', { name: 'Resume' }).click();
+    await page.getByRole('button', { name: 'Pause' }).waitFor();
+    expect(await hf.schedules.list()).toMatchObject([{ name: 'billing', state: 'waiting' }]);
+    await page.getByLabel('From').fill('2025-12-20T00:00');
+    await page.getByLabel('until').fill('2026-02-10T00:00');
+    await page.getByRole('button', { name: 'Back-fill' }).click();
+    await page.getByText('Ticks that are due now: 2.').waitFor();
+    // With that of "Run now".
+    await tick.nth(2).getByText('failed').waitFor();
+    await page.getByRole('button', { name: 'Back-fill' }).click();
+    await page.getByText('No tick of this time is missing.').waitFor();
+    await hf.close();
+    await page.getByText('No process with schedules is alive').waitFor();
+  });
+
+  test('a user without write permission sees a schedule without buttons', async () => {
+    const shop = await connect(etcdEngine(fixture.engine), { namespace: 'a/', holder: 'api-8' });
+    await shop.schedule('billing', '0 2 1 * *', () => {}).run();
+    await fixture.withAccessControl();
+    const root = await fixture.as('root');
+    const perm = { permType: 0, key: utf8('a/'), rangeEnd: utf8('a0') };
+    await root.unary(AuthService.RoleAdd, { name: 'reader' });
+    await root.unary(AuthService.RoleGrantPermission, { name: 'reader', perm });
+    await root.unary(AuthService.UserGrantRole, { user: 'eve', role: 'reader' });
+    const page = await open('#/schedules/billing?below=a%2F');
+    for (const name of ['eve', 'ann'] as const) {
+      await page.getByLabel('Name', { exact: true }).fill(name);
+      await page.getByLabel('Password').fill(PASSWORDS[name]);
+      await page.getByRole('button', { name: 'Sign in' }).click();
+      await page.locator('.row', { hasText: 'done' }).waitFor();
+      const isReader = name === 'eve';
+      if (isReader) await page.getByText('You may not change this schedule').waitFor();
+      else await page.getByRole('button', { name: 'Run now' }).waitFor();
+      expect(await page.getByRole('button', { name: 'Pause' }).count()).toBe(isReader ? 0 : 1);
+      await page.getByRole('button', { name: 'sign out' }).click();
+    }
+    await shop.close();
+    expectedErrors = /status of 40[0-3]/;
+  });
+
+  test('fits on a phone, also in dark mode', async () => {
+    hf.schedule('billing', '0 2 1 * *', () => {}, { timeZone: 'Europe/Berlin' });
+    await hf.lock('orders/42').acquire();
+    const phone = { viewport: { width: 375, height: 700 }, colorScheme: 'dark' } as const;
+    const page = await open('#/schedules', phone);
+    const row = page.locator('a.row', { hasText: 'billing' });
+    await row.getByText('waiting').waitFor();
+    expect(await page.getByText('Europe/Berlin').count()).toBe(0);
+    expect(await page.evaluate(BRIGHTNESS)).toBeLessThan(150);
+    expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);
+    await row.click();
+    await page.getByRole('button', { name: 'Run now' }).click();
+    await page.locator('.row', { hasText: 'done' }).waitFor();
+    expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);
+    for (const title of ['Locks', 'Refused writes', 'Leases', 'Keys', 'Server']) {
+      await page.getByRole('link', { name: title }).click();
+      await page.locator(`nav [aria-current]:text('${title}')`).waitFor();
+      expect({ title, overflow: await page.evaluate(OVERFLOW) }).toEqual({ title, overflow: 0 });
+    }
+  });
+
+  describe('the laboratory', () => {
+    test('shows a late write without and with a guard, step by step', async () => {
+      const page = await open('lab/');
+      await page.getByText('✗ old text').waitFor();
+      await page.clock.install();
+      await page.getByRole('button', { name: 'Watch what goes wrong' }).click();
+      await page.clock.fastForward(6_000);
+      await page.locator('[aria-current=step]', { hasText: 'A freezes' }).waitFor();
+      expect(await page.getByText('✗ old text').count()).toBe(0);
+      await page.clock.fastForward(12_000);
+      await page.getByText('✗ old text').waitFor();
+      await page.getByText('✓ refuses A').waitFor();
+    });
+
+    test('a run is played, broken by hand, and shared by its address', async () => {
+      const page = await open('lab/#/run');
+      await page.getByText('Nothing went wrong').waitFor();
+      await page.getByRole('button', { name: 'Play' }).click();
+      await page.getByRole('button', { name: 'Stop' }).click();
+      await page.getByRole('slider', { name: 'Time' }).fill('1020');
+      await page.getByRole('button', { name: 'Pause' }).click();
+      await page.getByText('The guard refuses a late write').waitFor();
+      await page.getByLabel('with a guard').uncheck();
+      const late = page.locator('li', { hasText: 'It replaces newer data' });
+      await late.getByRole('button').click();
+      for (const member of ['member 0', 'member 1']) {
+        await page.getByRole('button', { name: member }).click();
+      }
+      await page.getByRole('button', { name: 'Separate' }).click();
+      await page.getByText('the network splits into 0+1 and 2+3+4').waitFor();
+      await page.waitForURL(/partition.*at=2/);
+      await page.getByText('waits until the end').first().waitFor();
+      const shown = await page.locator('article').textContent();
+      const other = await open(`lab/${new URL(page.url()).hash}`);
+      await other.getByText('It replaces newer data').waitFor();
+      expect(await other.locator('article').textContent()).toBe(shown);
+    });
+
+    test('a click on the map pauses a member, cuts it off and reconnects it', async () => {
+      const page = await open('lab/#/run?at=1020');
+      await page.getByRole('button', { name: 'holds the lock' }).click();
+      await page.getByText('The guard refuses a late write').waitFor();
+      await page.getByLabel('A click on a member').selectOption('cut');
+      await page.getByRole('button', { name: 'holds the lock, paused' }).click();
+      await page.locator('.broken[d^=M]').waitFor({ state: 'attached' });
+      await page.getByRole('button', { name: 'cut off' }).click();
+      await page.getByText('the network is repaired').waitFor();
+      const robots = await open('lab/#/run?setting=robots');
+      await robots.getByRole('button', { name: '1: cut off' }).waitFor();
+    });
+
+    test('draws 16 members in less than a sixtieth of a second', async () => {
+      const page = await open('lab/#/run?choice=Lamport&members=16');
+      await page.getByText('Nothing went wrong').waitFor();
+      await page.getByRole('button', { name: 'Play' }).click();
+      const devTools = await page.context().newCDPSession(page);
+      // Only the time of the processor counts, because other tests run at the same time.
+      await devTools.send('Performance.enable', { timeDomain: 'threadTicks' });
+      const busyMs = async (): Promise<number> => {
+        const { metrics } = await devTools.send('Performance.getMetrics');
+        return 1_000 * metrics.find(({ name }) => name === 'TaskDuration')!.value;
+      };
+      const beforeMs = await busyMs();
+      const frames = 30;
+      await page.evaluate(`new Promise((resolve) => {
+        let left = ${frames};
+        const next = () => (left-- > 0 ? requestAnimationFrame(next) : resolve());
+        next();
+      })`);
+      expect(((await busyMs()) - beforeMs) / frames).toBeLessThan(1_000 / 60);
+    });
+
+    test('recommends an algorithm for the system that a reader describes', async () => {
+      const page = await open('lab/#/advise');
+      await page.getByText('1. Coordinator with backup').waitFor();
+      await page.getByText('Lamport: members still waited').waitFor();
+      await page.locator('pre', { hasText: 'etcd://' }).waitFor();
+      for (const fault of ['crash', 'pause', 'partition']) await page.getByLabel(fault).uncheck();
+      await page.getByLabel('Medium').selectOption('radio');
+      const members = page.getByLabel('Members (2 to 10000)');
+      await members.fill('1');
+      await members.press('Enter');
+      await page.waitForFunction((input) => input.value === '2', await members.elementHandle());
+      await members.fill('9');
+      await members.press('Enter');
+      await page.getByText('Build "Coordinator"').waitFor();
+      const other = await open(`lab/${new URL(page.url()).hash}`);
+      await other.getByText('Build "Coordinator"').waitFor();
+    });
+
+    test('compares algorithms, and fits on a phone in dark mode', async () => {
+      const phone = { viewport: { width: 375, height: 700 }, colorScheme: 'dark' } as const;
+      const page = await open('lab/#/compare?algorithm=Lamport', phone);
+      await page.getByRole('img', { name: '36 members: 105 messages' }).waitFor();
+      // A crashed coordinator takes the lock with it, as in a run that the reader breaks.
+      await page
+        .locator('tr', { hasText: 'Coordinator' })
+        .first()
+        .getByText('stops in 3')
+        .waitFor();
+      for (const title of ['Advice', 'Compare', 'Break it yourself', 'The late write']) {
+        await page.getByRole('link', { name: title }).first().click();
+        await page.locator(`nav [aria-current]:text('${title}')`).waitFor();
+        expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);
+      }
+      expect(await page.evaluate(BRIGHTNESS)).toBeLessThan(150);
+    });
+  });
+
+  test.skipIf(!installed('openssl'))('works over TLS, on the port of gRPC', async () => {
+    const directory = mkdtempSync(join(tmpdir(), 'holdfast-console-'));
+    const [cert, key] = [join(directory, 'cert.pem'), join(directory, 'key.pem')];
+    const made = ['req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1'];
+    spawnSync('openssl', [
+      ...made,
+      '-nodes',
+      '-subj',
+      '/CN=localhost',
+      '-out',
+      cert,
+      '-keyout',
+      key,
+    ]);
+    await fixture[Symbol.asyncDispose]();
+    fixture = await ServerFixture.open({
+      tls: { cert: readFileSync(cert), key: readFileSync(key) },
+    });
+    rmSync(directory, { recursive: true });
+    const other = await connect(etcdEngine(fixture.engine), { holder: 'api-8' });
+    const page = await open('', { ignoreHTTPSErrors: true });
+    await page.getByText('No lock is held now').waitFor();
+    await other.lock('orders/42').acquire();
+    await page.locator('a.ranked', { hasText: 'api-8' }).waitFor();
+    const protocol = "performance.getEntriesByType('navigation')[0].nextHopProtocol";
+    expect(await page.evaluate(protocol)).toBe('http/1.1');
+    // A watch that outlived its view or stayed in a hidden tab would soon take all six connections.
+    for (let tabs = 0; tabs < 7; tabs++) {
+      const tab = await page.context().newPage();
+      await tab.goto(page.url());
+      await tab.locator('a.ranked', { hasText: 'api-8' }).click();
+      await tab.getByRole('link', { name: 'Changes' }).first().click();
+      await tab.evaluate(`Object.defineProperty(document, 'hidden', { value: true });
+        document.dispatchEvent(new Event('visibilitychange'))`);
+    }
+    await other.close();
+  });
+
+  test('shows a lost connection and reconnects by itself', async () => {
+    const { port } = fixture.server;
+    await hf.lock('printer').acquire();
+    const page = await open('#/queue/printer');
+    await page.locator('.connection.live').waitFor();
+    await fixture.server.close();
+    await page.locator('.connection.failed').waitFor();
+    await page.locator('.claim', { hasText: 'api-7' }).waitFor();
+    await hf.close();
+    await fixture.engine.close();
+    fixture = await ServerFixture.open({ listen: { port } });
+    await page.locator('.connection.live').waitFor();
+    await page.locator('.claim').waitFor({ state: 'detached' });
+    const other = await connect(etcdEngine(fixture.engine), { holder: 'api-8' });
+    await other.lock('printer').acquire();
+    await page.locator('.tenure.held title', { hasText: 'api-8' }).waitFor({ state: 'attached' });
+    await other.close();
+    expectedErrors = /ERR_(CONNECTION_REFUSED|INCOMPLETE)/;
+  });
+});

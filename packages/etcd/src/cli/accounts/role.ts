@@ -1,0 +1,78 @@
+/** `holdfast role`: roles, and the keys that they may read and write. */
+import { invalidArgument, text, utf8 } from 'holdfast/internal';
+import { prefixRange } from '../../kv/model/range.ts';
+import { AuthService } from '../../wire/messages/methods.ts';
+import { accountCommand, READ, type Verb, WRITE } from './accounts.ts';
+
+/** In the order of their numbers in the protocol. */
+const RIGHTS = ['read', 'write', 'readwrite'];
+
+const VERBS: Readonly<Record<string, Verb>> = {
+  ls: {
+    about: 'list the roles',
+    async run(call) {
+      const { roles } = await call(AuthService.RoleList, {}, READ);
+      return roles.map((name) => ({ name }));
+    },
+  },
+  show: {
+    about: 'show the keys of a role',
+    takes: '<role>',
+    async run(call, [role = '']) {
+      const { perm } = await call(AuthService.RoleGet, { role }, READ);
+      return perm.map(({ permType, key, rangeEnd }) => ({
+        right: RIGHTS[permType],
+        key: text(key),
+        ...(rangeEnd.length > 0 && { to: text(rangeEnd) }),
+      }));
+    },
+  },
+  add: {
+    about: 'add a role',
+    takes: '<role>',
+    run: (call, [name = '']) => call(AuthService.RoleAdd, { name }, WRITE),
+  },
+  rm: {
+    about: 'remove a role',
+    takes: '<role>',
+    run: (call, [role = '']) => call(AuthService.RoleDelete, { role }, WRITE),
+  },
+  grant: {
+    about: 'give a role the right "read", "write" or "readwrite" on a key',
+    takes: '<role> <right> <key>',
+    async run(call, [name = '', right = '', key = ''], isPrefix) {
+      const permType = RIGHTS.indexOf(right);
+      if (permType < 0) {
+        const message = `the right is one of ${RIGHTS.join(', ')}, not ${JSON.stringify(right)}`;
+        throw invalidArgument(message);
+      }
+      const perm = { permType, ...keysOf(key, isPrefix) };
+      await call(AuthService.RoleGrantPermission, { name, perm }, WRITE);
+    },
+  },
+  revoke: {
+    about: 'take the right on a key from a role',
+    takes: '<role> <key>',
+    async run(call, [role = '', key = ''], isPrefix) {
+      await call(AuthService.RoleRevokePermission, { role, ...keysOf(key, isPrefix) }, WRITE);
+    },
+  },
+};
+
+function keysOf(
+  name: string,
+  isPrefix: boolean,
+): { readonly key: Uint8Array; readonly rangeEnd?: Uint8Array | undefined } {
+  if (!isPrefix) return { key: utf8(name) };
+  const { key, end } = prefixRange(utf8(name));
+  return { key, rangeEnd: end };
+}
+
+export const command = accountCommand('role', VERBS).description(`manage the roles of users
+
+  holdfast role add orders
+  holdfast role grant orders readwrite orders/ --prefix    all locks whose names begin with "orders/"
+  holdfast role show orders
+  holdfast role revoke orders orders/ --prefix
+  holdfast role ls
+  holdfast role rm orders`);

@@ -1,0 +1,163 @@
+/**
+ * `holdfast demo`: starts a server in memory and several workers that share a printer, to be watched in the console.
+ *
+ * Each worker is a process. At the start, and at the press of a button, the holder of the printer is paused until its lease has
+ * expired and another worker has printed. When it resumes, it has not noticed the pause and prints, and the guard refuses
+ * that.
+ */
+import { type ChildProcess, spawn } from 'node:child_process';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { type Client, connect, HoldfastError } from 'holdfast';
+import { guardFiles } from 'holdfast/guard/file';
+import {
+  Command,
+  systemClock as clock,
+  systemRandom as random,
+  sleep,
+  waitForStopSignal,
+} from 'holdfast/internal';
+import { etcdEngine } from '../engine/engine.ts';
+import { openKv } from '../kv/open.ts';
+import { serve } from '../server/serve.ts';
+import { listenOn } from './serve/serve.ts';
+
+const WORKERS = ['ann', 'bob', 'cid'];
+const TTL = '3s';
+const WORK_MS = { min: 600, max: 1_500 };
+/** Long enough for the lease to expire and another worker to print. */
+const PAUSE_MS = 6_000;
+const FIRST_PAUSE_AFTER_MS = 6_000;
+
+export const command = new Command('demo')
+  .description(`watch in the console how a guard refuses a worker that was paused
+
+  holdfast demo                        on 127.0.0.1:2379, until Ctrl-C; stores nothing
+  holdfast demo --listen HOST:PORT     on another address`)
+  .option('--listen <host:port>', 'the address of the server')
+  .handle(({ listen }) => runDemo(listen));
+
+command
+  .verb('worker', 'one of the workers', { hidden: true })
+  .argument('<name>')
+  .argument('<server>')
+  .argument('<printer>')
+  .handle((values) => runWorker(values.name, values));
+
+async function runDemo(listen: string | undefined): Promise<number> {
+  const engine = await openKv('memory:');
+  const open = (holder: string) => connect(etcdEngine(engine), { holder, log: () => {} });
+  const [dee, eve] = [await open('dee'), await open('eve')];
+  const demoButtons = new Map([
+    ['Pause a holder', (): Promise<string> => pauseHolder(dee, workers)],
+    ['Cause a deadlock', () => causeDeadlock(dee, eve)],
+  ]);
+  const server = await serve({ engine, listen: listenOn(listen), demoButtons });
+  const printer = mkdtempSync(join(tmpdir(), 'holdfast-demo-'));
+  const workers = WORKERS.map((name) =>
+    startWorker(name, server.url.replace('http', 'etcd'), printer),
+  );
+  console.error(`console: ${server.url}/console/\n`);
+  sleep(clock, FIRST_PAUSE_AFTER_MS, dee.context.closed)
+    .then(() => pauseHolder(dee, workers))
+    .catch(() => {});
+  await waitForStopSignal();
+  await Promise.all([dee.close(), eve.close(), ...workers.map(kill)]);
+  await server.drain(1_000);
+  await engine.close();
+  rmSync(printer, { recursive: true, force: true });
+  return 0;
+}
+
+function startWorker(name: string, server: string, printer: string): ChildProcess {
+  const own = ['demo', 'worker', name, server, printer];
+  const args = [...process.execArgv, process.argv[1]!, ...own];
+  return spawn(process.execPath, args, { stdio: ['pipe', 'inherit', 'inherit'] });
+}
+
+/** SIGKILL also ends a paused process. */
+function kill(worker: ChildProcess): Promise<void> {
+  return new Promise((resolve) => {
+    if (worker.exitCode !== null || worker.signalCode !== null) resolve();
+    worker.once('exit', () => resolve());
+    worker.kill('SIGKILL');
+  });
+}
+
+async function pauseHolder(
+  { engine, context: { closed } }: Client,
+  workers: readonly ChildProcess[],
+): Promise<string> {
+  let first: number | undefined;
+  for await (const [claim] of engine.followHolders('printer', closed)) {
+    // The present holder may have printed already, so the next one is paused.
+    first ??= claim?.token;
+    const worker = workers.find(({ pid }) => pid === claim?.pid);
+    if (!claim || !worker || claim.token === first) continue;
+    await sleep(clock, WORK_MS.min / 2, closed);
+    worker.kill('SIGSTOP');
+    sleep(clock, PAUSE_MS, closed).then(
+      () => worker.kill('SIGCONT'),
+      () => {},
+    );
+    const text = `${claim.holder} is paused while it holds the printer`;
+    console.error(text);
+    return `${text}. It tries to print after ${PAUSE_MS / 1_000} s.`;
+  }
+  return 'The demo has ended.';
+}
+
+/** Two transfers lock the same accounts in opposite orders. With `run`, one process would notice that and refuse it. */
+async function causeDeadlock(one: Client, other: Client): Promise<string> {
+  const transfer = async (hf: Client, from: string, to: string): Promise<void> => {
+    await using grant = await hf.lock(from).acquire({ wait: '1s' });
+    const { signal } = grant;
+    await sleep(clock, WORK_MS.min, signal);
+    await hf.lock(to).run(() => {}, { signal });
+  };
+  void Promise.allSettled([
+    transfer(one, 'accounts/1', 'accounts/2'),
+    transfer(other, 'accounts/2', 'accounts/1'),
+  ]);
+  return 'The overview shows it in a few seconds. Break one of its locks to end it.';
+}
+
+async function runWorker(
+  holder: string,
+  { server, printer }: { readonly server: string; readonly printer: string },
+): Promise<number> {
+  // Standard input ends with the demo, even if the demo is killed. The worker then resumes any paused worker and exits.
+  process.stdin.resume().once('end', () => {
+    process.kill(0, 'SIGCONT');
+    process.exit(0);
+  });
+  // Without a log, each worker would warn of its waits.
+  const hf = await connect(server, { holder, ttl: TTL, log: () => {} });
+  const pages = await guardFiles(printer, { hf, lock: 'printer' });
+  const print = (): Promise<void> =>
+    pages.withLock('printer', async (dir) => {
+      await sleep(clock, random.integer(WORK_MS.min, WORK_MS.max));
+      await dir.write('page.txt', `printed by ${holder}\n`);
+    });
+  const lead = (): Promise<void> =>
+    hf
+      .election('chief')
+      .run(({ signal }) => sleep(clock, random.integer(9_000, 20_000), signal), { value: holder });
+  hf.schedule('report', '*/10 * * * * *', () => sleep(clock, WORK_MS.min));
+  await Promise.all([print, lead].map(repeat));
+  return 0;
+}
+
+/** Repeats an action for ever. After an error, such as a lost lock, it starts again. */
+async function repeat(action: () => Promise<void>): Promise<void> {
+  while (true) {
+    await action().catch(logRefusal);
+    await sleep(clock, random.integer(100, 600));
+  }
+}
+
+function logRefusal(error: unknown): void {
+  const { code, message } = HoldfastError.from(error);
+  if (code === 'stale') console.error(`  … resumes and prints: ${message}`);
+}

@@ -1,0 +1,25 @@
+/**
+ * Traces the server if the process was started with an OpenTelemetry SDK (`node --import ./tracing.js …`). The SDK can be
+ * detected by the global variable of the API.
+ */
+import type { Tracer } from 'holdfast';
+import type { Log } from '../../server/serve.ts';
+
+/** The global variable in which version 1 of the API stores the registered SDK. */
+const API_GLOBAL = Symbol.for('opentelemetry.js.api.1');
+
+export async function tracerOfProcess(log: Log): Promise<Tracer | undefined> {
+  const registered: unknown = Reflect.get(globalThis, API_GLOBAL);
+  if (typeof registered !== 'object' || registered === null || !('trace' in registered)) {
+    return undefined;
+  }
+  try {
+    const { openTelemetry } = await import('holdfast/opentelemetry');
+    log('info', 'tracing with OpenTelemetry');
+    return openTelemetry();
+  } catch (error) {
+    const reason = (error as Error).message;
+    log('warn', 'no tracing: @opentelemetry/api cannot be loaded beside holdfast', { reason });
+    return undefined;
+  }
+}

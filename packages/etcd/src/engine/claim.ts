@@ -1,0 +1,141 @@
+/**
+ * Claims as they are stored. Ours have a description: a line of JSON, followed by the value of the claim if it has one.
+ * Claims of etcd's clients have none, and are exclusive.
+ */
+
+import type { Claim, Identity, Mode } from 'holdfast';
+import { type Bytes, parseObject, startsWith, text, utf8 } from 'holdfast/internal';
+import type { Compare, Header, KeyValue, Revision } from '../kv/model/transaction.ts';
+import { type ClaimKey, formatSessionId, parseClaimKey } from './keys.ts';
+
+export interface Description extends Partial<Identity> {
+  readonly mode: Mode;
+  readonly value?: string | undefined;
+  /** That of the session, which finds the note of a forced release there. */
+  readonly namespace?: string | undefined;
+  readonly era?: number | undefined;
+  readonly tokenOffset?: number | undefined;
+  readonly generation?: number | undefined;
+  readonly slot?: number | undefined;
+  readonly sinceMs?: number | undefined;
+  /** Set by every change of the description, because only holders change. Absent if the name was free at once. */
+  readonly heldSinceMs?: number | undefined;
+}
+
+export interface StoredClaim extends Omit<ClaimKey, 'lease'> {
+  readonly key: string;
+  readonly kv: KeyValue;
+  readonly description: Description;
+}
+
+const DESCRIPTION_START = utf8('{"holdfast":');
+/** A longer line is not parsed. Servers read claims too, and a client can store JSON that takes a second to parse. */
+const LINE_BYTES_MAX = 16_384;
+const IDENTITY_LENGTH_MAX = 500;
+const NEWLINE = 0x0a;
+
+export function encodeDescription(description: Description): Bytes {
+  const { mode, value, holder, host, pid, generation, slot, sinceMs, heldSinceMs } = description;
+  const line = JSON.stringify({
+    holdfast: typeof mode === 'object' ? mode.permits : mode,
+    holder: holder?.slice(0, IDENTITY_LENGTH_MAX),
+    host: host?.slice(0, IDENTITY_LENGTH_MAX),
+    pid,
+    namespace: description.namespace || undefined,
+    era: description.era || undefined,
+    tokenOffset: description.tokenOffset || undefined,
+    generation,
+    slot,
+    sinceMs,
+    heldSinceMs,
+  });
+  return utf8(value === undefined ? line : `${line}\n${value}`);
+}
+
+function decodeDescription(bytes: Bytes): Description | undefined {
+  if (!startsWith(bytes, DESCRIPTION_START)) return undefined;
+  const head = bytes.subarray(0, LINE_BYTES_MAX);
+  const end = head.indexOf(NEWLINE);
+  const fields = parseObject(text(end < 0 ? head : head.subarray(0, end)));
+  if (!fields) return undefined;
+  return {
+    mode: asMode(fields.holdfast),
+    value: end < 0 ? undefined : text(bytes.subarray(end + 1)),
+    ...asIdentity(fields),
+    namespace: asText(fields.namespace) ?? '',
+    era: asNumber(fields.era) ?? 0,
+    tokenOffset: asNumber(fields.tokenOffset) ?? 0,
+    generation: asNumber(fields.generation),
+    slot: asNumber(fields.slot),
+    sinceMs: asNumber(fields.sinceMs),
+    heldSinceMs: asNumber(fields.heldSinceMs),
+  };
+}
+
+/** Returns `undefined` for other data. A candidate still lacks its description: see `describeCandidate`. */
+export function parseClaim(kv: KeyValue): StoredClaim | undefined {
+  if (kv.lease === 0n) return undefined;
+  const key = text(kv.key);
+  const parsed = parseClaimKey(key);
+  if (!parsed) return undefined;
+  const { name, lease, isCandidate } = parsed;
+  const description = isCandidate ? undefined : decodeDescription(kv.value);
+  if (description) return { name, isCandidate, key, kv, description };
+  if (lease !== kv.lease) return undefined;
+  const value = isCandidate || kv.value.length > 0 ? text(kv.value) : undefined;
+  return { name, isCandidate, key, kv, description: { mode: 'exclusive', value } };
+}
+
+/** `kv` is what its `candidateKey` contains. */
+export function describeCandidate(claim: StoredClaim, kv: KeyValue | undefined): StoredClaim {
+  return {
+    ...claim,
+    description: { ...(kv && decodeDescription(kv.value)), ...claim.description },
+  };
+}
+
+/** Claims without a description count as claims of the present history. */
+export function toClaim({ kv, description }: StoredClaim, header: Header): Claim {
+  const present = header.tokenOffset ?? 0;
+  const {
+    namespace: _,
+    era = header.era,
+    tokenOffset = present,
+    generation = 0,
+    ...shown
+  } = description;
+  // An offset never falls, so a higher one was copied from another store.
+  const token = kv.createRevision + Math.min(tokenOffset, present);
+  return { ...shown, token, generation, session: formatSessionId(kv.lease, era) };
+}
+
+export function createdAt(key: Bytes, revision: Revision): Compare {
+  return { key, target: 'create', result: '=', value: revision };
+}
+
+export function unchanged({ key, modRevision }: Pick<KeyValue, 'key' | 'modRevision'>): Compare {
+  return { key, target: 'mod', result: '=', value: modRevision };
+}
+
+function asIdentity({
+  holder,
+  host,
+  pid,
+}: Readonly<Record<string, unknown>>): Identity | undefined {
+  const isComplete =
+    typeof holder === 'string' && typeof host === 'string' && typeof pid === 'number';
+  return isComplete ? { holder, host, pid } : undefined;
+}
+
+function asMode(field: unknown): Mode {
+  if (typeof field === 'number') return { permits: field };
+  return field === 'shared' ? field : 'exclusive';
+}
+
+function asText(field: unknown): string | undefined {
+  return typeof field === 'string' ? field : undefined;
+}
+
+function asNumber(field: unknown): number | undefined {
+  return typeof field === 'number' ? field : undefined;
+}

@@ -1,0 +1,80 @@
+/** The conformance suite on the adapter: over a store in memory, a Holdfast server, and a real etcd. */
+import { afterAll, beforeAll, describe, it } from 'vitest';
+import type { Fixture, OpenFixture } from '../../../../test/suites/conformance/fixture.ts';
+import { runConformance } from '../../../../test/suites/conformance/run.ts';
+import { installed } from '../../../../test/support/servers/daemon.ts';
+import { type Etcd, startEtcd } from '../../../../test/support/servers/etcd.ts';
+import { ManualClock } from '../../../holdfast/src/base/clock.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
+import { serve } from '../server/serve.ts';
+import { MaintenanceService } from '../wire/messages/methods.ts';
+import { GrpcClient } from '../wire/net/client/grpc-client.ts';
+import { etcdEngine } from './engine.ts';
+import { open } from './open.ts';
+
+let fixtures = 0;
+
+function inMemory(skipsNestedPermissions: boolean): OpenFixture {
+  return async () => {
+    const clock = new ManualClock();
+    const store = await openMemoryKv({ clock });
+    const kv = { ...store, capabilities: { ...store.capabilities, skipsNestedPermissions } };
+    const [engine, other] = [
+      etcdEngine({ ...kv, close: async () => {} }, { clock }),
+      etcdEngine(kv, { clock }),
+    ];
+    const dispose = () => engine.close().then(() => other.close());
+    return {
+      engine,
+      other,
+      clock,
+      namespace: 'suite/',
+      ttlMs: 1_000,
+      fill: () => store.operator.arm('no-space'),
+      dispose,
+    };
+  };
+}
+
+async function connectTo(port: number, stop?: () => Promise<void>): Promise<Fixture> {
+  const url = `etcd://127.0.0.1:${port}`;
+  const [engine, other] = await Promise.all([open(url), open(url)]);
+  const fill = async (): Promise<void> => {
+    const client = new GrpcClient({ port });
+    await client
+      .unary(MaintenanceService.Alarm, { action: 1, alarm: 1 })
+      .finally(() => client.destroy());
+  };
+  const dispose = () => Promise.all([engine.close(), other.close()]).then(() => stop?.());
+  return { engine, other, namespace: `case-${++fixtures}/`, ttlMs: 2_000, fill, dispose };
+}
+
+async function onServer(): Promise<Fixture> {
+  const kv = await openMemoryKv();
+  const server = await serve({ engine: kv, listen: { port: 0 } });
+  return await connectTo(server.port, () => server.close().then(() => kv.close()));
+}
+
+runConformance({ describe, it }, { name: 'the adapter in memory', open: inMemory(false) });
+runConformance(
+  { describe, it },
+  { name: 'the adapter of a restricted user', open: inMemory(true) },
+);
+
+describe.concurrent('over the network', () => {
+  runConformance({ describe, it }, { name: 'a Holdfast server', open: onServer, histories: 5 });
+});
+
+describe.skipIf(!installed('etcd')).concurrent('with a real etcd', () => {
+  let shared: Etcd;
+  beforeAll(async () => {
+    shared = await startEtcd();
+  });
+  afterAll(() => shared?.stop());
+  const onEtcd: OpenFixture = async ({ isAlone }) => {
+    if (!isAlone) return await connectTo(shared.port);
+    const own = await startEtcd();
+    return await connectTo(own.port, () => own.stop());
+  };
+  runConformance({ describe, it }, { name: 'etcd', open: onEtcd, histories: 5 });
+});

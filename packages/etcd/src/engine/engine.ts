@@ -1,0 +1,223 @@
+/**
+ * The engine for etcd and Holdfast servers: an adapter from the contract to keys, leases and watches. A session is a lease,
+ * a queue is the keys below its name (`keys.ts`), a token is a revision, and a history is an era.
+ */
+
+import {
+  type Claim,
+  type Clock,
+  type Engine,
+  HoldfastError,
+  type Queue,
+  type Random,
+  type SealedToken,
+  type StoredRecord,
+} from 'holdfast';
+import {
+  abortError,
+  type Batch,
+  engineClosed,
+  type HistoryRequest,
+  type Hold,
+  inBackground,
+  type Notice,
+  type OpenedSession,
+  type Page,
+  type Properties,
+  type Query,
+  type RecordUpdate,
+  type Result,
+  type SessionId,
+  type SessionRequest,
+  type Status,
+  sessionEnded,
+  systemClock,
+  systemRandom,
+  toHex,
+  tokenAt,
+} from 'holdfast/internal';
+import { advanceFrom } from '../kv/advance.ts';
+import { readOrCreateAuthorityName, writeAuthorityName } from '../kv/authority-name.ts';
+import type { Kv } from '../kv/contract.ts';
+import { formatSessionId, parseSessionId } from './keys.ts';
+import { readHolder } from './read-claims.ts';
+import { followHolders, followRecords, historyOf, readQueues, readRecords } from './reads.ts';
+import { batchLength } from './session/batch.ts';
+import { Session, type Time } from './session/session.ts';
+import { ignore, read, Store } from './store.ts';
+
+export interface EtcdEngineOptions {
+  readonly clock?: Clock | undefined;
+  readonly random?: Random | undefined;
+}
+
+/** With fewer sessions, the engine does not look for those that have ended without it. */
+const SWEEP_SESSIONS_MIN = 64;
+
+/** Closing the engine closes `kv`. */
+export function etcdEngine(
+  kv: Kv,
+  { clock = systemClock, random = systemRandom }: EtcdEngineOptions = {},
+): Engine {
+  return new EtcdEngine(new Store(kv), { clock: inBackground(clock), random });
+}
+
+class EtcdEngine implements Engine {
+  readonly properties: Properties = { name: 'etcd', isDurable: true, batchLength };
+  readonly #store: Store;
+  readonly #time: Time;
+  readonly #sessions = new Map<SessionId, Session>();
+  #sweepAtSize = SWEEP_SESSIONS_MIN;
+
+  constructor(store: Store, time: Time) {
+    this.#store = store;
+    this.#time = time;
+  }
+
+  async open(request: SessionRequest, signal?: AbortSignal): Promise<OpenedSession> {
+    const store = this.#store;
+    const [grant, { header }, authority] = await Promise.all([
+      store.kv.grantLease({ ttlMs: request.ttlMs }, { signal }).catch(ignore('no-space')),
+      read(store.reader(signal)),
+      this.#readAuthority(),
+    ]);
+    const { id: lease = 0n, ttlMs = request.ttlMs } = grant ?? {};
+    const id = grant
+      ? formatSessionId(lease, header.era)
+      : `full-${toHex(this.#time.random.bytes(8))}`;
+    const sessions = this.#sessions;
+    if (sessions.size >= this.#sweepAtSize) void this.#sweep();
+    sessions.set(
+      id,
+      new Session({ ...request, id, lease, ttlMs, header, store, time: this.#time, sessions }),
+    );
+    return { id, ttlMs, authority, history: historyOf(header) };
+  }
+
+  async renew(id: SessionId, signal?: AbortSignal): Promise<void> {
+    const store = this.#store;
+    store.signal.throwIfAborted();
+    const { lease, era } = parseSessionId(id);
+    if (lease === 0n) return this.#session(id).ensureLive();
+    const renewal =
+      era < store.era
+        ? undefined
+        : await store.kv.keepAlive(lease, { signal }).catch(ignore('lease-not-found'));
+    if (renewal) store.observe(renewal.header);
+    if (renewal?.header.era !== era) throw sessionEnded(id);
+    void this.#sessions.get(id)?.checkClaims();
+  }
+
+  async end(id: SessionId, signal?: AbortSignal): Promise<void> {
+    this.#store.signal.throwIfAborted();
+    const { lease } = parseSessionId(id);
+    if (lease !== 0n)
+      await this.#store.kv.revokeLease(lease, { signal }).catch(ignore('lease-not-found'));
+    this.#sessions.get(id)?.lose();
+  }
+
+  async apply(batch: Batch, signal?: AbortSignal): Promise<readonly Result[]> {
+    if (signal?.aborted) throw abortError(signal, 'rejected');
+    return await this.#session(batch.session).apply(batch, signal);
+  }
+
+  async *notices(id: SessionId, signal: AbortSignal): AsyncIterable<readonly Notice[]> {
+    yield* untilAborted(this.#session(id).notices(signal), signal);
+  }
+
+  queues(query: Query, signal?: AbortSignal): Promise<Page<Queue>> {
+    return readQueues(this.#store, query, signal);
+  }
+
+  records(query: Query, signal?: AbortSignal): Promise<Page<StoredRecord>> {
+    return readRecords(this.#store, query, signal);
+  }
+
+  followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]> {
+    return untilAborted(followHolders(this.#store, name, signal), signal);
+  }
+
+  followRecords(prefix: string, signal: AbortSignal): AsyncIterable<RecordUpdate> {
+    return untilAborted(followRecords(this.#store, prefix, signal), signal);
+  }
+
+  async status(signal?: AbortSignal): Promise<Status> {
+    const authority = await this.#readAuthority();
+    const { header } = await read(this.#store.reader(signal));
+    return { authority, history: historyOf(header), lastToken: tokenAt(header, header.revision) };
+  }
+
+  async beginHistory(
+    { after, above, authority }: HistoryRequest,
+    signal?: AbortSignal,
+  ): Promise<Status> {
+    const { kv } = this.#store;
+    const { header } = await read(this.#store.reader(signal));
+    if (historyOf(header) === after) {
+      // The name comes first, because a repeated call does nothing once the era has risen.
+      if (authority !== undefined) await writeAuthorityName(kv, authority);
+      await advanceFrom(kv, header, { wallMs: this.#time.clock.wall(), above });
+    }
+    return await this.status(signal);
+  }
+
+  async seal(id: SessionId, hold: Hold, signal?: AbortSignal): Promise<SealedToken> {
+    const { sealer } = this.#store.kv;
+    const { name, token } = hold;
+    if (!sealer)
+      throw new HoldfastError(
+        'unsupported',
+        `"${name}": etcd cannot seal tokens; use a Holdfast server`,
+      );
+    const key =
+      this.#sessions.get(id)?.findHeld(hold)?.key ??
+      (await readHolder(this.#store.reader(signal), hold))?.kv.key;
+    const request = key && { key, token, lease: parseSessionId(id).lease };
+    const sealed =
+      request && (await sealer.seal(request, { signal }).catch(ignore('lease-not-found')));
+    if (!sealed) throw new HoldfastError('grant-lost', `"${name}" is not held with token ${token}`);
+    return sealed;
+  }
+
+  close(): Promise<void> {
+    for (const session of this.#sessions.values()) session.lose(engineClosed());
+    return this.#store.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #session(id: SessionId): Session {
+    this.#store.signal.throwIfAborted();
+    const session = this.#sessions.get(id);
+    if (!session) throw sessionEnded(id);
+    return session;
+  }
+
+  /** Undefined if the user may not read the name, or if a full store has none yet. */
+  #readAuthority(): Promise<string | undefined> {
+    return readOrCreateAuthorityName({ engine: this.#store.kv, random: this.#time.random })
+      .catch(ignore('permission-denied'))
+      .catch(ignore('no-space'));
+  }
+
+  /** Forgets sessions that have expired, or that another process has ended, such as those of detached locks. */
+  async #sweep(): Promise<void> {
+    this.#sweepAtSize = 2 * this.#sessions.size;
+    for (const session of [...this.#sessions.values()]) {
+      await this.#store.kv.leaseInfo(session.lease).catch((error) => {
+        if (HoldfastError.is(error, 'lease-not-found')) session.lose();
+      });
+    }
+    this.#sweepAtSize = Math.max(SWEEP_SESSIONS_MIN, 2 * this.#sessions.size);
+  }
+}
+
+async function* untilAborted<T>(stream: AsyncIterable<T>, signal: AbortSignal): AsyncGenerator<T> {
+  try {
+    yield* stream;
+  } catch (error) {
+    if (!signal.aborted) throw error;
+  }
+}

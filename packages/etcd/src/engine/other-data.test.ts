@@ -1,0 +1,129 @@
+/** Locks whose name is also the beginning of the keys of other data. */
+
+import { expect, it, onTestFinished } from 'vitest';
+import { KvWrapper } from '../../../../test/suites/kv/kv-wrapper.ts';
+import { utf8 } from '../../../holdfast/src/base/bytes.ts';
+import { Client } from '../../../holdfast/src/client/client.ts';
+import type { Kv } from '../kv/contract.ts';
+import { openMemoryKv } from '../kv/memory/kv.ts';
+import type { KeyValue, OperationResult } from '../kv/model/transaction.ts';
+import { etcdEngine } from './engine.ts';
+import { parseSessionId } from './keys.ts';
+
+/** Counts the bytes of the values that it returns. */
+class CountingEngine extends KvWrapper {
+  bytes = 0;
+  /** As etcd 3.7 does. */
+  hidesLeasesOfKeys = false;
+  override range: Kv['range'] = async (...given) => {
+    const answer = await this.inner.range(...given);
+    this.#count(answer.kvs);
+    return answer;
+  };
+  override txn: Kv['txn'] = async (...given) => {
+    const answer = await this.inner.txn(...given);
+    for (const result of answer.results) this.#countResult(result);
+    const [[operation] = [], [result]] = [given[0].success, answer.results];
+    const isHidden = this.hidesLeasesOfKeys && operation?.type === 'range' && operation.keysOnly;
+    if (!isHidden || result?.type !== 'range') return answer;
+    const kvs = result.kvs.map((kv) => ({ ...kv, lease: 0n }));
+    return { ...answer, results: [{ ...result, kvs }] };
+  };
+
+  #countResult(result: OperationResult): void {
+    if (result.type === 'range') this.#count(result.kvs);
+    if (result.type === 'txn') for (const each of result.results) this.#countResult(each);
+  }
+
+  #count(kvs: readonly KeyValue[]): void {
+    for (const { value } of kvs) this.bytes += value.length;
+  }
+}
+
+async function setUp() {
+  const engine = new CountingEngine(await openMemoryKv());
+  const connect = (holder: string): Client => {
+    const client = new Client(etcdEngine(engine), { holder });
+    onTestFinished(() => client.close());
+    return client;
+  };
+  onTestFinished(() => engine.close());
+  return { engine, connect };
+}
+
+it('data with a lease is no claim, and no force releases it', async () => {
+  const { engine, connect } = await setUp();
+  const other = connect('b');
+  const { id: lease } = await engine.grantLease({ ttlMs: 60_000 });
+  const key = 'services/api-1';
+  await engine.txn({ success: [{ type: 'put', key: utf8(key), lease }] });
+  const lock = other.lock('services');
+  expect((await lock.inspect()).holder).toBeUndefined();
+  expect(await other.election('services').leader()).toBeUndefined();
+  expect(await lock.forceRelease({ reason: 'test' })).toBe(false);
+  await lock.run(() => {}, { wait: 0 });
+  expect((await engine.range({ key: utf8(key) })).count).toBe(1);
+});
+
+it('a holder can store data with its lease below the name of its lock', async () => {
+  const { engine, connect } = await setUp();
+  const [hf, other] = [connect('a'), connect('b')];
+  await hf.lock('orders/42').run(async ({ session }) => {
+    await engine.txn({
+      success: [
+        { type: 'put', key: utf8('orders/42/status'), lease: parseSessionId(session.id).lease },
+      ],
+    });
+  });
+  await other.lock('orders/42').run(() => {}, { wait: 0 });
+});
+
+it('the values of other data are not read', async () => {
+  const { engine, connect } = await setUp();
+  const value = new Uint8Array(1_000);
+  for (let i = 0; i < 50; i++) {
+    const put = (_: unknown, j: number) =>
+      ({ type: 'put', key: utf8(`orders/${i}x${j}`), value }) as const;
+    await engine.txn({ success: Array.from({ length: 100 }, put) });
+  }
+  const [hf, other] = [connect('a'), connect('b')];
+  engine.bytes = 0;
+  const grant = await hf.lock('orders').acquire();
+  const waiting = other.lock('orders').acquire();
+  await expect.poll(async () => (await hf.lock('orders').inspect()).waiters.length).toBe(1);
+  await grant.release();
+  await (await waiting).release();
+  expect(engine.bytes).toBeLessThan(1_000_000);
+});
+
+it('a long queue is found on an engine that shows no leases with keysOnly', async () => {
+  const { engine, connect } = await setUp();
+  engine.hidesLeasesOfKeys = true;
+  const [hf, other] = [connect('a'), connect('b')];
+  const { token } = await hf.lock('orders').acquire();
+  for (let i = 0; i < 70; i++) await hf.lock(`orders/${i}`).acquire();
+  expect(await other.lock('orders').tryAcquire()).toBeUndefined();
+  expect((await other.lock('orders').inspect()).holder).toMatchObject({ token });
+});
+
+it('the values of data whose keys look like claims are not read', async () => {
+  const { engine, connect } = await setUp();
+  const value = new Uint8Array(1_000);
+  for (let i = 0; i < 1_000; i++) {
+    await engine.txn({ success: [{ type: 'put', key: utf8(`orders/${i}`), value }] });
+  }
+  engine.bytes = 0;
+  expect((await connect('a').lock('orders').inspect()).holder).toBeUndefined();
+  expect(engine.bytes).toBeLessThan(200_000);
+});
+
+it('a try succeeds above more keys than a comparison may visit', async () => {
+  const { engine, connect } = await setUp();
+  for (let i = 0; i < 110; i++) {
+    const put = (_: unknown, j: number) =>
+      ({ type: 'put', key: utf8(`orders/${i}x${j}`) }) as const;
+    await engine.txn({ success: Array.from({ length: 100 }, put) });
+  }
+  expect(await connect('a').lock('orders').tryAcquire()).toBeDefined();
+  expect(await connect('b').lock('orders').tryAcquire()).toBeUndefined();
+});

@@ -1,0 +1,84 @@
+/** Which keys are claims, and which claims hold their name. */
+
+import { expect, test } from 'vitest';
+import { utf8 } from '../../../holdfast/src/base/bytes.ts';
+import type { KeyValue } from '../kv/model/transaction.ts';
+import { type Description, encodeDescription, parseClaim } from './claim.ts';
+import { findQueues } from './queues.ts';
+
+type Entry = readonly [key: string, value: string | Description, lease?: bigint];
+
+function toKv([key, value, lease = 0x7an]: Entry, at = 0): KeyValue {
+  const bytes = typeof value === 'string' ? utf8(value) : encodeDescription(value);
+  return {
+    key: utf8(key),
+    value: bytes,
+    lease,
+    createRevision: at + 1,
+    modRevision: at + 1,
+    version: 1,
+  };
+}
+
+function queuesOf(...entries: Entry[]) {
+  return findQueues(entries.map(toKv).reverse(), { revision: 99, era: 2, tokenOffset: 1_000 });
+}
+
+test('a lock of etcdctl has no value, its election has one, and both are of the present history', () => {
+  expect(queuesOf(['jobs/7a', ''], ['boss/7a', 'me'])).toEqual([
+    {
+      name: 'boss',
+      holders: [{ mode: 'exclusive', value: 'me', token: 1_002, generation: 0, session: '7a-2' }],
+      waiters: [],
+    },
+    {
+      name: 'jobs',
+      holders: [{ mode: 'exclusive', token: 1_001, generation: 0, session: '7a-2' }],
+      waiters: [],
+    },
+  ]);
+});
+
+test('a claim keeps the token and the session of its history', () => {
+  const [queue] = queuesOf(['a/7a-0', { mode: 'exclusive', era: 1, tokenOffset: 500 }]);
+  expect(queue!.holders).toMatchObject([{ token: 501, session: '7a-1' }]);
+});
+
+test('the value of a candidate is never taken for its description', () => {
+  const value = '{"holdfast":"shared"}';
+  const queues = queuesOf(
+    ['a/7a-c0', value],
+    ['a.holdfast/candidate/7a-c0', { mode: 'exclusive', holder: 'one', host: 'here', pid: 1 }],
+  );
+  expect(queues).toMatchObject([
+    { name: 'a', holders: [{ mode: 'exclusive', holder: 'one', value }] },
+  ]);
+});
+
+test('a lock below another has a queue of its own', () => {
+  expect(queuesOf(['a/7a', ''], ['a/b/7a', ''])).toMatchObject([
+    { name: 'a', waiters: [] },
+    { name: 'a/b', waiters: [] },
+  ]);
+});
+
+test('a reader waits behind a client of etcd', () => {
+  const [queue] = queuesOf(
+    ['a/7a-0', { mode: 'shared' }],
+    ['a/7a-1', { mode: 'shared' }],
+    ['a/7a', ''],
+    ['a/7a-2', { mode: 'shared' }],
+  );
+  expect([queue!.holders.length, queue!.waiters.length]).toEqual([2, 2]);
+});
+
+test('a key that does not end with its own lease is no claim, unless it was moved', () => {
+  expect(isClaim(toKv(['a/7a-0', { mode: 'exclusive', generation: 1 }, 0x7bn]))).toBe(true);
+  expect(isClaim(toKv(['a/7a-0', '{}', 0x7bn]))).toBe(false);
+  expect(isClaim(toKv(['a/7a', '', 0n]))).toBe(false);
+  expect(isClaim(toKv(['.holdfast/session/7/sequence/7', '', 7n]))).toBe(false);
+});
+
+function isClaim(kv: Parameters<typeof parseClaim>[0]): boolean {
+  return parseClaim(kv) !== undefined;
+}

@@ -1,0 +1,85 @@
+/** The recipe suite on real etcd: every case on one member, those of the core on three. */
+import { afterAll, beforeAll, describe, it } from 'vitest';
+import { recipeCases } from '../../../../test/suites/recipes/cases.ts';
+import { advanceRealTime } from '../../../../test/suites/recipes/real-time.ts';
+import { runRecipeCase } from '../../../../test/suites/recipes/run.ts';
+import type { OpenFixture, RecipeCase } from '../../../../test/suites/recipes/world.ts';
+import { installed } from '../../../../test/support/servers/daemon.ts';
+import { startEtcd, startEtcdCluster } from '../../../../test/support/servers/etcd.ts';
+import { systemClock } from '../../../holdfast/src/base/node/system.ts';
+import { open } from './open.ts';
+
+/** The shortest TTL that etcd grants is two seconds. */
+const TTL_MS = 3_000;
+let fixtures = 0;
+
+interface Served {
+  readonly urls: readonly string[];
+  stop(): Promise<void>;
+}
+
+const alone: OpenFixture = async () => {
+  const server = await startEtcd();
+  const fixture = await fixtureOn(() => ({ urls: [server.url], stop: () => server.stop() }))();
+  const dispose = async (): Promise<void> => {
+    await fixture.dispose();
+    await server.stop();
+  };
+  return { ...fixture, dispose };
+};
+
+function fixtureOn(served: () => Served): OpenFixture {
+  return async () => {
+    const engine = await open(
+      `etcd://${served()
+        .urls.map((url) => new URL(url).host)
+        .join(',')}`,
+    );
+    return {
+      engine,
+      clock: systemClock,
+      namespace: `case-${++fixtures}/`,
+      ttlMs: TTL_MS,
+      advance: advanceRealTime,
+      dispose: () => engine.close(),
+    };
+  };
+}
+
+/** The cases that also run on three members. */
+const CORE: ReadonlySet<string> = new Set(['lock', 'session', 'election']);
+/** Cases that expect an era that was never raised. */
+const ALONE: ReadonlySet<string> = new Set(['a restored authority']);
+
+describe.skipIf(!installed('etcd'))('on a real etcd', () => {
+  let single: Served;
+  let cluster: Served;
+
+  beforeAll(async () => {
+    const [one, three] = await Promise.all([startEtcd(), startEtcdCluster()]);
+    single = { urls: [one.url], stop: () => one.stop() };
+    cluster = three;
+  });
+
+  afterAll(async () => {
+    await Promise.all([single?.stop(), cluster?.stop()]);
+  });
+
+  const cases = recipeCases();
+  register('etcd', cases, (one) => (ALONE.has(one.group) ? alone : fixtureOn(() => single)));
+  const core = cases.filter(({ group }) => CORE.has(group));
+  register('etcd, three members', core, () => fixtureOn(() => cluster));
+});
+
+function register(
+  name: string,
+  cases: readonly RecipeCase[],
+  open: (one: RecipeCase) => OpenFixture,
+): void {
+  // The cases wait for leases in real time, so they run concurrently.
+  describe.concurrent(`recipes on ${name}`, () => {
+    for (const one of cases) {
+      it(`${one.group}: ${one.name}`, () => runRecipeCase(one, open(one)));
+    }
+  });
+}

@@ -1,0 +1,18 @@
+/** Lets tokens go on from the clock, after a loss of history that the kv could not notice. */
+
+import type { Token } from 'holdfast';
+import { eraByClock, revisionByClock, tokenAt } from 'holdfast/internal';
+import type { Kv } from './contract.ts';
+import type { Header } from './model/transaction.ts';
+
+/** Ends all sessions. Later tokens are above the clock, above `above`, and above the token that is returned. */
+export async function advanceFrom(
+  kv: Kv,
+  header: Header,
+  { wallMs, above }: { readonly wallMs: number; readonly above: Token },
+): Promise<Token> {
+  // Running clients accept only a higher era than they know, and a restored store has forgotten its later eras.
+  const era = Math.max(header.era + 1, eraByClock(wallMs));
+  const raised = await kv.raiseEra(era, { above: Math.max(above, revisionByClock(wallMs)) });
+  return tokenAt(raised, raised.revision);
+}

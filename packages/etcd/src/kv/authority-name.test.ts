@@ -1,0 +1,21 @@
+/** How a client finds the name of its authority. */
+
+import { expect, it } from 'vitest';
+import { KvWrapper } from '../../../../test/suites/kv/kv-wrapper.ts';
+import { connect } from '../../../holdfast/src/client/client.ts';
+import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
+import { etcdEngine } from '../engine/engine.ts';
+import { openMemoryKv } from './memory/kv.ts';
+
+it('a client that may not read the name gets grants without it, and a warning', async () => {
+  await using engine = await openMemoryKv();
+  const refusing = Object.assign(new KvWrapper(engine), {
+    authorityName: () => Promise.reject(new HoldfastError('permission-denied', 'refused')),
+  });
+  const warnings: string[] = [];
+  await using hf = await connect(etcdEngine(refusing), {
+    log: (_, text) => void warnings.push(text),
+  });
+  expect((await hf.lock('x').acquire()).authorityName).toBeUndefined();
+  expect(warnings).toEqual([expect.stringContaining('no authority name')]);
+});

@@ -1,0 +1,42 @@
+/**
+ * The name that identifies an authority to guards.
+ *
+ * Tokens of different authorities cannot be compared. A store that was created by mistake, as in the wrong
+ * folder, has higher tokens than the real one and would fence it out. So each store has a random name, every
+ * grant contains it, and a guard refuses the grants of another authority. Copies and backups keep the name.
+ */
+
+import type { Random } from 'holdfast';
+import { text, toHex, utf8 } from 'holdfast/internal';
+import type { Kv } from './contract.ts';
+import { AUTHORITY_KEY } from './model/own-keys.ts';
+import type { RangeOperation } from './model/transaction.ts';
+
+const READ: RangeOperation = { type: 'range', key: AUTHORITY_KEY };
+
+/** Creates the name if the store has none. */
+export async function readOrCreateAuthorityName({
+  engine,
+  random,
+}: {
+  readonly engine: Kv;
+  readonly random: Random;
+}): Promise<string> {
+  const known = await engine.authorityName?.();
+  if (known) return known;
+  const { kvs } = await engine.range(READ);
+  if (kvs[0]) return text(kvs[0].value);
+  const name = toHex(random.bytes(8));
+  const { succeeded, results } = await engine.txn({
+    compare: [{ key: AUTHORITY_KEY, target: 'create', result: '=', value: 0 }],
+    success: [{ type: 'put', key: AUTHORITY_KEY, value: utf8(name) }],
+    failure: [READ],
+  });
+  const [first] = results;
+  const stored = !succeeded && first?.type === 'range' ? first.kvs[0] : undefined;
+  return stored ? text(stored.value) : name;
+}
+
+export async function writeAuthorityName(engine: Kv, name: string): Promise<void> {
+  await engine.txn({ success: [{ type: 'put', key: AUTHORITY_KEY, value: utf8(name) }] });
+}

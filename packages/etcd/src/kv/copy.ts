@@ -1,0 +1,179 @@
+/**
+ * Copies all data from one engine to another. The queue of each lock keeps its order, and all later tokens
+ * are above all earlier ones.
+ *
+ * Keys are written in the order of their creation, which is the order of the queues. Leases keep their ids and start
+ * with their full TTL. Versions and revisions start anew. First the era and the tokens of the target are raised above
+ * those of the source. A grant from the source is not valid at the target, but its claim keeps its place in the queue.
+ *
+ * `copy` fails if the source changes meanwhile. After a failure the target holds a part of the data: empty it
+ * before the next attempt.
+ */
+
+import { HoldfastError } from 'holdfast';
+import { type Bytes, compareBytes, invalidArgument, tokenAt } from 'holdfast/internal';
+import { IdMap } from '../base/id-map.ts';
+import type { Kv } from './contract.ts';
+import { AUTHORITY_KEY, ERA_KEY } from './model/own-keys.ts';
+import { keyAfter } from './model/range.ts';
+import type { Header, KeyValue, LeaseId, Operation, Revision } from './model/transaction.ts';
+
+export interface CopyOptions {
+  /** Allow a target that has keys already. Those with the same name are overwritten. */
+  readonly intoNonEmpty?: boolean | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+export interface Copied {
+  readonly keys: number;
+  readonly leases: number;
+  /** Revision and era of the source. */
+  readonly source: Header;
+  /** Revision and era of the target after the copy. Its era is above that of the source. */
+  readonly target: Header;
+}
+
+const PAGE = 500;
+/** A server in front of etcd needs two of the 128 operations of a transaction itself. */
+const PUTS_MAX = 126;
+const ZERO: Bytes = Uint8Array.of(0);
+
+export async function copy(from: Kv, to: Kv, options: CopyOptions = {}): Promise<Copied> {
+  const { signal } = options;
+  const call = { signal };
+  await from.checkCopy?.(call);
+  const before = await to.range({ key: ZERO, end: ZERO, limit: 3, keysOnly: true }, call);
+  if (before.kvs.some(isUserData) && !options.intoNonEmpty) {
+    const message = `the target holds ${before.count} keys; copy into an empty one, or set intoNonEmpty`;
+    throw invalidArgument(message);
+  }
+  const { header: source } = await from.status(call);
+  // The users of a tenant may not raise the era. An administrator can do it before the copy.
+  const above = tokenAt(source, source.revision);
+  if (before.header.era <= source.era || tokenAt(before.header, before.header.revision) < above) {
+    await to.raiseEra(source.era + 1, { signal, above });
+  }
+
+  const kvs = await readAll(from, source.revision, signal);
+  const leases = await copyLeases(from, to, kvs, signal);
+  let keys = 0;
+  for (const creation of groupByCreation(kvs)) {
+    for (const part of splitByLimits(creation, to.capabilities)) {
+      await to.txn({ success: part.map((kv) => toPut(kv, leases)) }, call);
+      keys += part.length;
+    }
+  }
+  await ensureUnchanged(from, source, signal);
+  const { header: target } = await to.status(call);
+  return { source, target, keys, leases: leases.size };
+}
+
+/** Excludes the key of the era, which belongs to the store and not to its data. */
+function isContent({ key }: KeyValue): boolean {
+  return compareBytes(key, ERA_KEY) !== 0;
+}
+
+/** Also excludes the authority's name, which the first client writes to an empty store. */
+function isUserData(kv: KeyValue): boolean {
+  return isContent(kv) && compareBytes(kv.key, AUTHORITY_KEY) !== 0;
+}
+
+/** All keys at one revision. */
+async function readAll(
+  engine: Kv,
+  revision: Revision,
+  signal: AbortSignal | undefined,
+): Promise<KeyValue[]> {
+  const kvs: KeyValue[] = [];
+  for (let key: Bytes | undefined = ZERO; key; ) {
+    const page = await engine.range({ key, end: ZERO, revision, limit: PAGE }, { signal });
+    for (const kv of page.kvs) if (isContent(kv)) kvs.push(kv);
+    const last: KeyValue | undefined = page.kvs[page.kvs.length - 1];
+    key = page.more && last ? keyAfter(last.key) : undefined;
+  }
+  return kvs;
+}
+
+/** Skips leases that end meanwhile. */
+async function copyLeases(
+  from: Kv,
+  to: Kv,
+  kvs: readonly KeyValue[],
+  signal: AbortSignal | undefined,
+): Promise<IdMap<LeaseId, true>> {
+  const ids = new IdMap<LeaseId, LeaseId>();
+  for (const id of await (from.operator?.leases() ?? [])) ids.set(id, id);
+  for (const { lease } of kvs) if (lease !== 0n) ids.set(lease, lease);
+  const copied = new IdMap<LeaseId, true>();
+  for (const id of ids.values()) {
+    try {
+      const { grantedTtlMs, remainingTtlMs } = await from.leaseInfo(id, { signal });
+      // A restored store reports a TTL of 0 for its leases, which cannot be renewed.
+      await to.grantLease({ id, ttlMs: Math.max(grantedTtlMs, remainingTtlMs) }, { signal });
+      copied.set(id, true);
+    } catch (error) {
+      if (!HoldfastError.is(error, 'lease-not-found')) throw error;
+    }
+  }
+  return copied;
+}
+
+/** Groups keys by their create revision, oldest first. */
+function* groupByCreation(kvs: readonly KeyValue[]): Iterable<readonly KeyValue[]> {
+  const sorted = [...kvs].sort((a, b) => a.createRevision - b.createRevision);
+  for (let i = 0; i < sorted.length; ) {
+    const first = sorted[i]!;
+    const start = i;
+    while (sorted[i]?.createRevision === first.createRevision) i++;
+    yield sorted.slice(start, i);
+  }
+}
+
+/** Splits keys that were created together into transactions that the target accepts. */
+function* splitByLimits(
+  kvs: readonly KeyValue[],
+  limits: { readonly operationsMax: number; readonly requestBytesMax: number },
+): Iterable<readonly KeyValue[]> {
+  let part: KeyValue[] = [];
+  let bytes = 0;
+  for (const kv of kvs) {
+    const size = kv.key.length + kv.value.length;
+    const full =
+      part.length >= Math.min(limits.operationsMax, PUTS_MAX) ||
+      bytes + size > limits.requestBytesMax;
+    if (part.length > 0 && full) {
+      yield part;
+      part = [];
+      bytes = 0;
+    }
+    part.push(kv);
+    bytes += size;
+  }
+  if (part.length > 0) yield part;
+}
+
+/** Fails if the key's lease has ended meanwhile, because a key without its lease would never expire. */
+function toPut(kv: KeyValue, leases: IdMap<LeaseId, true>): Operation {
+  const { key, value, lease } = kv;
+  if (lease === 0n) return { type: 'put', key, value };
+  if (!leases.has(lease)) throw sourceChanged('a lease ended while it was copied');
+  return { type: 'put', key, value, lease };
+}
+
+async function ensureUnchanged(
+  from: Kv,
+  source: Header,
+  signal: AbortSignal | undefined,
+): Promise<void> {
+  const { header } = await from.status({ signal });
+  if (header.revision === source.revision && header.era === source.era) return;
+  throw sourceChanged(`it went from revision ${source.revision} to ${header.revision}`);
+}
+
+function sourceChanged(what: string): HoldfastError {
+  return new HoldfastError(
+    'conflict',
+    `the source changed while it was copied (${what}); stop its users, empty the target, begin again`,
+    { outcome: 'unknown' },
+  );
+}

@@ -1,0 +1,86 @@
+/** The options of all embedded engines, and their defaults. */
+
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import type { Clock, Duration, Random } from 'holdfast';
+import {
+  invalidArgument,
+  type OptionNames,
+  parseDuration,
+  parseQuota,
+  systemClock,
+  systemRandom,
+  VERSION,
+} from 'holdfast/internal';
+import type { LocalKvOptions } from './mvcc/local-kv.ts';
+
+export interface EmbeddedOptions {
+  readonly clock?: Clock | undefined;
+  readonly random?: Random | undefined;
+  /**
+   * Bytes of data above which puts and lease grants are refused until space is free again. Before that,
+   * history is compacted to make space. 0 means the maximum, 16 GiB.
+   * @default 8 GiB in memory; on files half of the machine's memory, at most 2 GiB
+   */
+  readonly quotaBytes?: number | undefined;
+  /** The number of revisions to keep. Older ones are compacted. 0 means no limit. @default 100,000 */
+  readonly retainRevisions?: number | undefined;
+  /** The bytes of history to keep. 0 means no limit. @default an eighth of the quota, from 16 to 64 MiB */
+  readonly retainBytes?: number | undefined;
+  /** How often a quiet watch that asked for progress gets a notification. 0 means the default. @default 10 minutes */
+  readonly progressInterval?: Duration | undefined;
+  /** The largest request, counted in bytes of keys and values, up to 16 MiB. @default 1.5 MiB */
+  readonly requestBytesMax?: number | undefined;
+  /** The most operations in one transaction. @default 128 */
+  readonly operationsMax?: number | undefined;
+}
+
+export const EMBEDDED_OPTIONS: OptionNames<EmbeddedOptions> = {
+  clock: true,
+  random: true,
+  quotaBytes: 'number',
+  retainRevisions: 'number',
+  retainBytes: 'number',
+  progressInterval: true,
+  requestBytesMax: 'number',
+  operationsMax: 'number',
+};
+
+const QUOTA_BYTES = 8 * 2 ** 30;
+/** The changes of one request, including the former values, may be four times this size (`mvcc/write/change-limit.ts`). */
+const REQUEST_BYTES_MAX = 16 * 2 ** 20;
+const RETAIN_BYTES_MIN = 16 * 2 ** 20;
+const RETAIN_BYTES_MAX = 64 * 2 ** 20;
+
+/** The options of `LocalKv.open` apart from the store. */
+export function embeddedOptions(
+  options: EmbeddedOptions,
+  keyBytesMax: number,
+): Omit<LocalKvOptions, 'store' | 'term'> {
+  const quotaBytes = parseQuota(options.quotaBytes ?? QUOTA_BYTES);
+  const { requestBytesMax = 1.5 * 2 ** 20 } = options;
+  if (!(requestBytesMax > 0 && requestBytesMax <= REQUEST_BYTES_MAX)) {
+    throw invalidArgument(
+      `requestBytesMax is ${requestBytesMax}; it must be from 1 to ${REQUEST_BYTES_MAX}`,
+    );
+  }
+  return {
+    clock: options.clock ?? systemClock,
+    random: options.random ?? systemRandom,
+    yieldToEventLoop: () => nextTurn(),
+    quotaBytes,
+    retainRevisions: options.retainRevisions ?? 100_000,
+    retainBytes: options.retainBytes ?? defaultRetainBytes(quotaBytes),
+    progressIntervalMs: parseDuration(options.progressInterval ?? 0, 'progressInterval') || 600_000,
+    leaseTtlMsMin: 100,
+    limits: {
+      keyBytesMax,
+      requestBytesMax,
+      operationsMax: options.operationsMax ?? 128,
+    },
+    version: VERSION,
+  };
+}
+
+function defaultRetainBytes(quotaBytes: number): number {
+  return Math.min(Math.max(quotaBytes / 8, RETAIN_BYTES_MIN), RETAIN_BYTES_MAX);
+}

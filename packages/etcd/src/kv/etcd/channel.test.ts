@@ -1,0 +1,234 @@
+/** Endpoints that fail, stall, or ask for credentials; on real etcd. */
+import { spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { type AddressInfo, createServer } from 'node:net';
+import { join } from 'node:path';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { locate } from '../../../../../scripts/packages.mjs';
+import { freePort, freshDirectory, installed } from '../../../../../test/support/servers/daemon.ts';
+import {
+  type Etcd,
+  startEtcd,
+  startEtcdCluster,
+} from '../../../../../test/support/servers/etcd.ts';
+import { startProxy } from '../../../../../test/support/servers/proxy.ts';
+import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
+import type { Kv } from '../contract.ts';
+import type { EtcdOptions } from './config.ts';
+import { open } from './open.ts';
+
+async function opened(url: string, options: EtcdOptions = {}): Promise<Kv> {
+  const engine = await open(url, options);
+  onTestFinished(() => engine.close());
+  return engine;
+}
+
+function put(engine: Kv, name: string): Promise<unknown> {
+  return engine.txn({ success: [{ type: 'put', key: utf8(name) }] });
+}
+
+describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', () => {
+  it('an endpoint that refuses connections is skipped', async () => {
+    const server = await startEtcd();
+    onTestFinished(() => server.stop());
+    const engine = await opened(`etcd://127.0.0.1:${await freePort()},127.0.0.1:${server.port}`);
+    await put(engine, 'x');
+    expect((await engine.range({ key: utf8('x') })).count).toBe(1);
+  });
+
+  it('a server without TLS is reported as such, and not as a timeout', async () => {
+    const server = await startEtcd();
+    onTestFinished(() => server.stop());
+    await expect(
+      open(`etcds://127.0.0.1:${server.port}`, { callTimeout: 3_000 }),
+    ).rejects.toMatchObject({ code: 'unavailable', message: expect.stringContaining('TLS') });
+  });
+
+  it('calls and watches move away from a stalled member within a time limit', async () => {
+    const cluster = await startEtcdCluster();
+    onTestFinished(() => cluster.stop());
+    const [stalled] = cluster.members;
+    const url = `etcd://${cluster.urls.map((one) => new URL(one).host).join(',')}`;
+    const engine = await opened(url, { attemptTimeout: 500 });
+    const watch = engine.watch({ key: utf8('seen') });
+    await watch.created;
+    await put(engine, 'x');
+    onTestFinished(() => stalled!.signal('SIGCONT'));
+    await stalled!.stopProcess();
+    const from = performance.now();
+    // A read may be retried at another member, even if the stalled member was the leader.
+    await engine.range({ key: utf8('x') });
+    const other = await opened(`etcd://${new URL(cluster.urls[1]!).host}`);
+    await put(other, 'seen');
+    const step = await watch[Symbol.asyncIterator]().next();
+    expect(step.done).toBe(false);
+    // One attempt and possibly an election, but not the timeout of a keepalive.
+    expect(performance.now() - from).toBeLessThan(6_500);
+    await watch.close();
+  });
+
+  it('a silent connection is replaced, also with a single endpoint', async () => {
+    const server = await startEtcd();
+    onTestFinished(() => server.stop());
+    const proxy = await startProxy(server.port);
+    onTestFinished(() => proxy.close());
+    const engine = await opened(`etcd://127.0.0.1:${proxy.port}`, { attemptTimeout: 500 });
+    const direct = await opened(`etcd://127.0.0.1:${server.port}`);
+    const watch = engine.watch({ key: utf8('seen') });
+    await watch.created;
+    const { id } = await engine.grantLease({ ttlMs: 60_000 });
+    proxy.silence();
+    await expect(engine.keepAlive(id)).rejects.toMatchObject({ outcome: 'unknown' });
+    const from = performance.now();
+    await engine.keepAlive(id);
+    await put(engine, 'x');
+    await put(direct, 'seen');
+    expect((await watch[Symbol.asyncIterator]().next()).done).toBe(false);
+    // Shorter than the time after which a silent connection is pinged.
+    expect(performance.now() - from).toBeLessThan(4_500);
+  });
+
+  it('a renewal leaves a silent connection before its lease ends', async () => {
+    const server = await startEtcd();
+    onTestFinished(() => server.stop());
+    const proxy = await startProxy(server.port);
+    onTestFinished(() => proxy.close());
+    const engine = await opened(`etcd://127.0.0.1:${proxy.port}`, { attemptTimeout: 600_000 });
+    const { id } = await engine.grantLease({ ttlMs: 3_000 });
+    proxy.silence();
+    await expect(engine.keepAlive(id)).rejects.toMatchObject({ code: 'unavailable' });
+  });
+
+  it('every call obeys its signal while the server is silent', async () => {
+    const server = await startEtcd();
+    onTestFinished(() => server.stop());
+    const proxy = await startProxy(server.port);
+    onTestFinished(() => proxy.close());
+    const at = `127.0.0.1:${proxy.port}`;
+    const engine = await opened(`etcd://${at}`);
+    proxy.silence();
+    const deaf = createServer(() => {}).listen(0, '127.0.0.1');
+    onTestFinished(() => void deaf.close());
+    await once(deaf, 'listening');
+    const { port } = deaf.address() as AddressInfo;
+    const aborting = new AbortController();
+    const { signal } = aborting;
+    const key = utf8('x');
+    const running = [
+      engine.txn({ success: [{ type: 'put', key }] }, { signal }),
+      engine.range({ key }, { signal }),
+      engine.keepAlive(1n, { signal }),
+      engine.raiseEra(1, { signal }),
+      open(`etcd://127.0.0.1:${port}`, { signal }),
+      open(`etcd://user:secret@127.0.0.1:${port}`, { signal }),
+    ];
+    const from = performance.now();
+    aborting.abort();
+    const errors = await Promise.all(running.map((call) => call.catch((error: unknown) => error)));
+    for (const error of errors) expect(error).toMatchObject({ code: 'cancelled' });
+    await engine.close();
+    expect(performance.now() - from).toBeLessThan(500);
+  });
+
+  it('a write on a member that stalls is unknown, not repeated', async () => {
+    const cluster = await startEtcdCluster();
+    onTestFinished(() => cluster.stop());
+    const url = `etcd://${cluster.urls.map((one) => new URL(one).host).join(',')}`;
+    const engine = await opened(url, { attemptTimeout: 300 });
+    // All members are stalled, so a retry at another member would be visible in the final state.
+    const goOn = (): void => {
+      for (const member of cluster.members) member.signal('SIGCONT');
+    };
+    onTestFinished(goOn);
+    await Promise.all(cluster.members.map((member) => member.stopProcess()));
+    const begun = performance.now();
+    await expect(put(engine, 'once')).rejects.toMatchObject({ outcome: 'unknown' });
+    expect(performance.now() - begun).toBeLessThan(5_000);
+    goOn();
+    for (const one of cluster.urls) await put(await opened(`etcd://${new URL(one).host}`), 'after');
+    const found = await engine.range({ key: utf8('once') });
+    expect(found.kvs[0]?.version ?? 1).toBe(1);
+  });
+
+  it('a token that the server no longer knows is replaced by a new login', async () => {
+    const server = await startEtcd();
+    onTestFinished(() => server.stop());
+    const ctl = (...args: string[]): void => etcdctl(server, args);
+    ctl('user', 'add', 'root:secret');
+    ctl('user', 'grant-role', 'root', 'root');
+    const at = `127.0.0.1:${server.port}`;
+    const early = await opened(`etcd://root:secret@${at}`);
+    ctl('auth', 'enable');
+    await put(early, 'opened before access control was turned on');
+    const engine = await opened(`etcd://root:secret@${at}`);
+    await put(engine, 'x');
+    await expect(open(`etcd://root:wrong@${at}`)).rejects.toMatchObject({
+      code: 'unauthenticated',
+    });
+    await server.kill();
+    // etcd keeps simple tokens in memory only.
+    const again = await server.restart();
+    onTestFinished(() => again.stop());
+    const read = await Promise.all([1, 2, 3].map(() => engine.range({ key: utf8('x') })));
+    expect(read.map(({ count }) => count)).toEqual([1, 1, 1]);
+    await put(engine, 'y');
+  });
+
+  it('with TLS client certificates, only known clients are admitted', async () => {
+    const { args, tls } = certificates(freshDirectory('etcd-tls'));
+    const server = await startEtcd({ scheme: 'https', args });
+    onTestFinished(() => server.stop());
+    const url = `etcds://127.0.0.1:${server.port}`;
+    const engine = await opened(url, { tls });
+    await put(engine, 'x');
+    const quick = { callTimeout: 1_000 };
+    await expect(open(url, { ...quick, tls: { ca: tls.ca } })).rejects.toThrow();
+    await expect(open(url, { ...quick, tls: { cert: tls.cert, key: tls.key } })).rejects.toThrow();
+  });
+});
+
+function etcdctl(server: Etcd, args: readonly string[]): void {
+  const { status, stderr } = spawnSync(
+    locate('etcdctl') ?? 'etcdctl',
+    ['--endpoints', server.url, ...args],
+    { env: { ...process.env, ETCDCTL_API: '3' }, encoding: 'utf8', timeout: 30_000 },
+  );
+  if (status !== 0) throw new Error(`etcdctl ${args.join(' ')}: ${stderr}`);
+}
+
+interface Certificates {
+  readonly args: readonly string[];
+  readonly tls: { readonly ca: Buffer; readonly cert: Buffer; readonly key: Buffer };
+}
+
+/** A certificate authority, and one certificate for both sides. */
+function certificates(directory: string): Certificates {
+  const file = (name: string): string => join(directory, name);
+  const openssl = (...args: string[]): void => {
+    const { status, stderr } = spawnSync('openssl', args, { encoding: 'utf8' });
+    if (status !== 0) throw new Error(`openssl ${args[0]}: ${stderr}`);
+  };
+  const ec = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes'];
+  writeFileSync(
+    file('ext'),
+    'subjectAltName=IP:127.0.0.1\nextendedKeyUsage=serverAuth,clientAuth\n',
+  );
+  const ca = ['-keyout', file('ca.key'), '-out', file('ca.crt'), '-subj', '/CN=ca'];
+  openssl('req', '-x509', ...ec, ...ca, '-days', '2');
+  openssl('req', ...ec, '-keyout', file('key'), '-out', file('csr'), '-subj', '/CN=holdfast');
+  const signed = ['-CA', file('ca.crt'), '-CAkey', file('ca.key'), '-CAcreateserial'];
+  const out = ['-out', file('crt'), '-days', '2', '-extfile', file('ext')];
+  openssl('x509', '-req', '-in', file('csr'), ...signed, ...out);
+  return {
+    args: [
+      ...['--cert-file', file('crt'), '--key-file', file('key')],
+      ...['--trusted-ca-file', file('ca.crt'), '--client-cert-auth'],
+    ],
+    tls: {
+      ca: readFileSync(file('ca.crt')),
+      cert: readFileSync(file('crt')),
+      key: readFileSync(file('key')),
+    },
+  };
+}

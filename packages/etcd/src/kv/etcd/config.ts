@@ -1,0 +1,107 @@
+/** The options of an etcd kv, and its URL. */
+
+import { unescape as decode } from 'node:querystring';
+import type { ConnectionOptions as TlsOptions } from 'node:tls';
+import type { Duration, EtcdOptions as UserOptions } from 'holdfast';
+import { clientTls, invalidArgument, type OptionNames } from 'holdfast/internal';
+import type { OnRetry } from '../contract.ts';
+
+export interface Endpoint {
+  readonly host: string;
+  readonly port: number;
+  /** A Unix socket instead of host and port. */
+  readonly path?: string;
+}
+
+export interface EtcdOptions extends UserOptions {
+  /** Called when a connection has ended, even if it had no open call. */
+  readonly onDisconnect?: (() => void) | undefined;
+  /**
+   * Set by a Holdfast server that serves this kv. The members must be etcd: Holdfast servers refuse its
+   * requests.
+   */
+  readonly isForServer?: boolean | undefined;
+}
+
+export const ETCD_OPTIONS: OptionNames<EtcdOptions> = {
+  clock: true,
+  random: true,
+  signal: true,
+  tls: true,
+  user: 'string',
+  password: 'string',
+  attemptTimeout: true,
+  callTimeout: true,
+  failFast: 'boolean',
+  onDisconnect: 'function',
+  isForServer: 'boolean',
+  tracer: true,
+  onWarning: 'function',
+  watchBytesMax: 'number',
+  operationsMax: 'number',
+  requestBytesMax: 'number',
+};
+
+export interface EtcdConfig extends EtcdOptions {
+  readonly endpoints: readonly Endpoint[];
+  /** How long a new connection may take until the server has answered. @default 1,500 */
+  readonly connectTimeout?: Duration | undefined;
+  /** The limit of the server for the length of a key. @default that of a request */
+  readonly keyBytesMax?: number | undefined;
+  /** Called when a request that was refused is sent again. */
+  readonly onRetry?: OnRetry | undefined;
+}
+
+const DEFAULT_PORT = 2379;
+
+/**
+ * Parses `etcd://user:secret@a:2379,b,c:2381`, `etcds://a?ca=FILE&cert=FILE&key=FILE` with TLS, and `etcd+unix:/path`
+ * for a socket. If the URL has a user but no password, HOLDFAST_PASSWORD is used, which keeps the password out of
+ * command lines.
+ */
+export function parseEtcdUrl(url: string, options: EtcdOptions = {}): EtcdConfig {
+  if (url.startsWith('etcd+unix:')) {
+    const path = url.slice('etcd+unix:'.length);
+    return { ...options, endpoints: [{ host: 'localhost', port: 0, path }] };
+  }
+  const match = /^(etcds?):\/\/(?:([^/?]*)@)?([^/?#@]+)\/?(\?.*)?$/.exec(url);
+  if (!match) {
+    throw invalidArgument(
+      `${JSON.stringify(url.replace(/\/\/.*@/s, '//…@'))} is not an etcd URL; write etcd://host:2379 or etcd://a:2379,b:2379,c:2379, and %2F for a slash in a password`,
+    );
+  }
+  const [, scheme, credentials, hosts = '', query] = match;
+  if (query && scheme === 'etcd') {
+    throw invalidArgument('only etcds:// takes parameters; write %3F for a "?" in a password');
+  }
+  const [user, password] = (credentials ?? '').split(/:(.*)/s, 2).map((part) => decode(part));
+  return {
+    ...options,
+    ...(user ? { user, password: password ?? process.env.HOLDFAST_PASSWORD ?? '' } : {}),
+    ...(scheme === 'etcds' ? { tls: readTls(query, options.tls) } : {}),
+    endpoints: hosts.split(',').map(parseEndpoint),
+  };
+}
+
+function readTls(query: string | undefined, given: TlsOptions | undefined): TlsOptions {
+  try {
+    return clientTls(new URLSearchParams(query), given);
+  } catch (error) {
+    throw invalidArgument(`cannot use the TLS files of the URL: ${(error as Error).message}`);
+  }
+}
+
+function parseEndpoint(text: string): Endpoint {
+  const match = /^(\[[0-9a-fA-F:]+\]|[^:[\]]+)(?::(\d{1,5}))?$/.exec(text);
+  const port = Number(match?.[2] ?? DEFAULT_PORT);
+  const host = match?.[1]?.replace(/^\[|\]$/g, '');
+  if (!host || port < 1 || port > 65_535) {
+    throw invalidArgument(`${JSON.stringify(text)} is not host:port`);
+  }
+  return { host, port };
+}
+
+/** Whether the server knows this client by name, and may refuse access to some keys. */
+export function hasRestrictedRights({ user, tls }: EtcdConfig): boolean {
+  return user !== undefined || tls?.cert !== undefined || tls?.pfx !== undefined;
+}

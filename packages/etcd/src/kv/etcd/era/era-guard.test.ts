@@ -1,0 +1,53 @@
+/** Guarded transactions on an engine in memory, which has the data model and the limits of etcd. */
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { utf8 } from '../../../../../holdfast/src/base/bytes.ts';
+import { openMemoryKv } from '../../memory/kv.ts';
+import { ERA_KEY } from '../../model/own-keys.ts';
+import type { Compare, Operation, TxnRequest } from '../../model/transaction.ts';
+import { guardEra } from './era-guard.ts';
+
+const OPERATIONS_MAX = 8;
+const key = utf8('k');
+const versionIs = (value: number): Compare => ({ key, target: 'version', result: '=', value });
+
+describe.each([
+  { name: 'short', comparisons: 1 },
+  { name: 'close to the limit', comparisons: OPERATIONS_MAX - 1 },
+])('a guarded transaction that is $name', ({ comparisons }) => {
+  const read: Operation = { type: 'range', key };
+  const request = (version: number): TxnRequest => ({
+    compare: Array.from({ length: comparisons }, () => versionIs(version)),
+    success: [{ type: 'put', key }],
+    failure: [read, read],
+  });
+
+  /** Returns the answer for the caller, and the number of keys that the transaction has written. */
+  async function run(txn: TxnRequest, knownEra: string) {
+    const engine = await openMemoryKv({ operationsMax: OPERATIONS_MAX });
+    onTestFinished(() => engine.close());
+    await engine.txn({ success: [{ type: 'put', key: ERA_KEY, value: utf8('2') }] });
+    const era: Compare = { key: ERA_KEY, target: 'value', result: '=', value: utf8(knownEra) };
+    const guarded = guardEra(txn, era, OPERATIONS_MAX);
+    const answer = guarded.unwrap(await engine.txn(guarded.request));
+    return { answer, written: (await engine.range({ key })).count };
+  }
+
+  test('answers as the transaction itself while the era is the same', async () => {
+    expect(await run(request(0), '2')).toMatchObject({
+      answer: { header: { revision: 3 }, succeeded: true, results: [{ type: 'put' }] },
+      written: 1,
+    });
+    expect(await run(request(1), '2')).toMatchObject({
+      answer: { succeeded: false, results: [{ type: 'range' }, { type: 'range' }] },
+      written: 0,
+    });
+  });
+
+  test('runs neither branch after the era was raised, and returns the new era', async () => {
+    for (const version of [0, 1]) {
+      const writing: TxnRequest = { ...request(version), failure: [{ type: 'put', key }] };
+      const raised = { answer: { raisedEra: { value: utf8('2') } }, written: 0 };
+      expect(await run(writing, '1')).toMatchObject(raised);
+    }
+  });
+});

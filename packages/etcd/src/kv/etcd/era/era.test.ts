@@ -1,0 +1,325 @@
+/** The era on a real etcd: how it rises, and how a restored cluster is detected. */
+
+import { cp, rename, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { installed } from '../../../../../../test/support/servers/daemon.ts';
+import { type Etcd, startEtcd } from '../../../../../../test/support/servers/etcd.ts';
+import { startProxy } from '../../../../../../test/support/servers/proxy.ts';
+import { turn } from '../../../../../../test/support/waiting.ts';
+import { utf8 } from '../../../../../holdfast/src/base/bytes.ts';
+import {
+  type Client,
+  type ClientOptions,
+  connect,
+} from '../../../../../holdfast/src/client/client.ts';
+import { type Token, tokenAt } from '../../../../../holdfast/src/model/token.ts';
+import { etcdEngine } from '../../../engine/engine.ts';
+import type { Kv } from '../../contract.ts';
+import { leaseHex } from '../../model/lease.ts';
+import { open } from '../open.ts';
+import { Eras } from './eras.ts';
+
+async function server(): Promise<Etcd> {
+  const started = await startEtcd();
+  onTestFinished(() => started.stop());
+  return started;
+}
+
+async function engineAt(port: number): Promise<Kv> {
+  const engine = await open(`etcd://127.0.0.1:${port}`);
+  onTestFinished(() => engine.close());
+  return engine;
+}
+
+async function clientAt(port: number, options?: ClientOptions): Promise<Client> {
+  const client = await connect(`etcd://127.0.0.1:${port}`, options);
+  onTestFinished(() => client.close());
+  return client;
+}
+
+let keys = 0;
+
+/** Creates a key with a lease, as a lock does. */
+async function grant(engine: Kv, lease: bigint): Promise<Token> {
+  const key = utf8(`claim-${++keys}`);
+  const { header } = await engine.txn({
+    compare: [{ key, target: 'create', result: '=', value: 0 }],
+    success: [{ type: 'put', key, lease }],
+  });
+  return tokenAt(header, header.revision);
+}
+
+describe.skipIf(!installed('etcd'))('with a real etcd', () => {
+  it('tokens only rise while many raise the era and others are granted', async () => {
+    const { port } = await server();
+    const engines = await Promise.all([1, 2, 3, 4].map(() => engineAt(port)));
+    const { id } = await engines[0]!.grantLease({ ttlMs: 60_000 });
+    const raising = [3, 1, 5, 2].map((era, i) => engines[i]!.raiseEra(era));
+    const granting = engines.map(async (engine) => {
+      const tokens: Token[] = [];
+      for (let i = 0; i < 25; i++) tokens.push(await grant(engine, id));
+      return tokens;
+    });
+    const headers = await Promise.all(raising);
+    expect(headers.map(({ era }, i) => era >= [3, 1, 5, 2][i]!)).toEqual([true, true, true, true]);
+    for (const tokens of await Promise.all(granting)) {
+      expect(tokens).toEqual([...tokens].sort((a, b) => (a < b ? -1 : 1)));
+    }
+    const last = await grant(engines[3]!, id);
+    for (const engine of engines) expect(await grant(engine, id)).toBeGreaterThan(last);
+    expect(last).toBeGreaterThan(Math.max(...headers.map((one) => tokenAt(one, one.revision))));
+  });
+
+  it('a client that only renews its lease notices that the era was raised', async () => {
+    const { port } = await server();
+    const [idle, other] = [await engineAt(port), await engineAt(port)];
+    const { id } = await idle.grantLease({ ttlMs: 60_000 });
+    await other.raiseEra(1);
+    expect((await idle.keepAlive(id)).header.era).toBe(1);
+  });
+
+  it('a client that only reads notices that the era was raised', async () => {
+    const { port } = await server();
+    const [b, ...idle] = await Promise.all([1, 2, 3, 4].map(() => clientAt(port)));
+    const kv = await engineAt(port);
+    const { id } = await kv.grantLease({ ttlMs: 60_000 });
+    await kv.raiseEra(1);
+    const claim = await b!.unique('invoice').claim('b');
+    // A lock of another etcd client, which stores no era.
+    await kv.txn({ success: [{ type: 'put', key: utf8(`l/${leaseHex(id)}`), lease: id }] });
+    const newest = await b!.lock('orders').acquire();
+    // An ordinary refusal: a newer holder has acted.
+    expect(await idle[0]!.reportStale(newest.token)).toEqual({ raised: false });
+    expect((await idle[1]!.unique('invoice').owner())?.token).toBe(claim.token);
+    expect((await idle[2]!.lock('l').inspect()).holder!.token).toBeGreaterThan(claim.token);
+    newest.ensureHeld();
+  });
+
+  it('a grant that fails by its own comparison is distinguished from one that met a higher era', async () => {
+    const { port } = await server();
+    const [one, other] = [await engineAt(port), await engineAt(port)];
+    const { id } = await one.grantLease({ ttlMs: 60_000 });
+    const key = utf8('taken');
+    const claim = {
+      compare: [{ key, target: 'create', result: '=', value: 0 }],
+      success: [{ type: 'put', key, lease: id }],
+      failure: [{ type: 'range', key }],
+    } as const;
+    await one.raiseEra(2);
+    const first = await other.txn(claim);
+    expect([first.succeeded, first.header.era]).toEqual([true, 2]);
+    const second = await one.txn(claim);
+    expect([second.succeeded, second.results[0]?.type]).toEqual([false, 'range']);
+  });
+
+  it('a store that was reset is refused until the era is raised above', async () => {
+    const etcd = await server();
+    const engine = await engineAt(etcd.port);
+    const { id } = await engine.grantLease({ ttlMs: 60_000 });
+    for (let i = 0; i < 5; i++) await grant(engine, id);
+    const before = await grant(engine, id);
+    await etcd.kill();
+    await rm(join(etcd.directory, 'data'), { recursive: true });
+    const reset = await etcd.restart();
+    onTestFinished(() => reset.stop());
+    const regressed = { code: 'era-regressed' };
+    await expect(engine.range({ key: utf8('x') })).rejects.toMatchObject(regressed);
+    // Calls stay refused, even after the revision has caught up.
+    const fresh = await engineAt(reset.port);
+    for (let i = 0; i < 10; i++) await fresh.txn({ success: [{ type: 'put', key: utf8('x') }] });
+    await expect(grant(engine, id)).rejects.toMatchObject(regressed);
+    await expect(engine.keepAlive(id)).rejects.toMatchObject(regressed);
+    await engine.raiseEra(1);
+    const lease = await engine.grantLease({ ttlMs: 60_000 });
+    expect(await grant(engine, lease.id)).toBeGreaterThan(before);
+    // A client that had seen nothing notices it with its next grant.
+    expect(await grant(fresh, lease.id)).toBeGreaterThan(before);
+  });
+
+  it('after a restore the era rises above the restored one, and all clients read again', async () => {
+    const etcd = await server();
+    const [data, backup] = ['data', 'backup'].map((name) => join(etcd.directory, name));
+    await (await engineAt(etcd.port)).raiseEra(1);
+    await etcd.kill();
+    await cp(data!, backup!, { recursive: true });
+    const original = await etcd.restart();
+    onTestFinished(() => original.stop());
+
+    const [engine, other, watching] = await Promise.all([1, 2, 3].map(() => engineAt(etcd.port)));
+    const { id } = await engine!.grantLease({ ttlMs: 60_000 });
+    const watches = [engine!, other!, watching!].map((one) => one.watch({ key: utf8('watched') }));
+    const events = watches.map((watch) => watch[Symbol.asyncIterator]());
+    await Promise.all(watches.map((watch) => watch.created));
+    for (let i = 0; i < 5; i++) {
+      await engine!.txn({ success: [{ type: 'put', key: utf8('watched') }] });
+      await Promise.all(events.map((iterator) => iterator.next()));
+    }
+    const before = await grant(engine!, id);
+    await other!.range({ key: utf8('x') });
+
+    await original.kill();
+    await rm(data!, { recursive: true });
+    await rename(backup!, data!);
+    const restored = await original.restart();
+    onTestFinished(() => restored.stop());
+    expect((await engine!.raiseEra(1)).era).toBe(2);
+    const lease = await engine!.grantLease({ ttlMs: 60_000 });
+    expect(await grant(engine!, lease.id)).toBeGreaterThan(before);
+    for (const iterator of events) {
+      await expect(iterator.next()).rejects.toMatchObject({ code: 'compacted' });
+    }
+    // The other clients accept the history, too, without a call of their own.
+    expect(await grant(other!, lease.id)).toBeGreaterThan(before);
+  });
+
+  it('a watch that has seen lost revisions accepts an era that another call adopts meanwhile', async () => {
+    const { port } = await server();
+    using readEnd = vi.spyOn(Eras.prototype, 'readEnd');
+    const engine = await engineAt(port);
+    const eras = readEnd.mock.contexts[0] as Eras;
+    await (await engineAt(port)).raiseEra(1);
+    // As `Watches` does when it resumes.
+    await Promise.all([eras.readEnd(), eras.readEnd(1_000)]);
+    expect((await engine.status()).header.era).toBe(1);
+  });
+
+  it('a transaction runs again in a new era, in which its revisions may be those of other values', async () => {
+    const { port } = await server();
+    const [hf, operator] = [await clientAt(port), await engineAt(port)];
+    let runs = 0;
+    await hf.transact(async (transaction) => {
+      await transaction.get('k');
+      if (++runs === 1) await operator.raiseEra(1);
+      transaction.put('k', `run ${runs}`);
+    });
+    expect((await hf.cell('k').get())?.value).toEqual('run 2');
+  });
+
+  it('an idle client notices a second restore of the same backup', async () => {
+    let etcd = await server();
+    const [data, backup] = ['data', 'backup'].map((name) => join(etcd.directory, name));
+    await etcd.kill();
+    await cp(data!, backup!, { recursive: true });
+    const restore = async (era: number): Promise<void> => {
+      await etcd.kill();
+      await rm(data!, { recursive: true });
+      await cp(backup!, data!, { recursive: true });
+      const restored = await etcd.restart();
+      onTestFinished(() => restored.stop());
+      etcd = restored;
+      await (await engineAt(etcd.port)).raiseEra(era);
+    };
+    await restore(1);
+    const idle = await engineAt(etcd.port);
+    await restore(2);
+    const other = await engineAt(etcd.port);
+    const { id } = await other.grantLease({ ttlMs: 60_000 });
+    const before = await grant(other, id);
+    const isConnected = () => idle.leaseInfo(id).then(Boolean, () => false);
+    await expect.poll(isConnected, { timeout: 20_000 }).toBe(true);
+    expect(await grant(idle, id)).toBeGreaterThan(before);
+  });
+
+  it('a client that has not noticed the new era yet cannot resume a lock of the old one', async () => {
+    const etcd = await server();
+    const [first, second] = [await clientAt(etcd.port), await clientAt(etcd.port)];
+    await second.lock('other').acquire();
+    const text = await (await first.lock('a').acquire()).detach({ ttl: '10m' });
+    await (await engineAt(etcd.port)).raiseEra(1);
+    await expect(second.resume(text)).rejects.toMatchObject({ code: 'grant-lost' });
+    expect((await second.lock('a').inspect()).holder).toMatchObject({ generation: 1 });
+  });
+
+  it('a call that waits outlives a restore', async () => {
+    const [one, restored] = [await server(), await server()];
+    const proxy = await startProxy(one.port);
+    onTestFinished(() => proxy.close());
+    const kv = await engineAt(proxy.port);
+    await using client = await connect(etcdEngine(kv), { log: () => {} });
+    await (await engineAt(restored.port)).raiseEra(1);
+    proxy.target = restored.port;
+    proxy.cut();
+    await expect.poll(() => kv.leaseInfo(1n).catch(({ code }) => code)).toBe('lease-not-found');
+    expect((await client.lock('a').acquire({ wait: '20s' })).session.history).toBe('1');
+  });
+
+  it('an era that rises while a candidate waits ends the term, and the next ones have higher tokens', async () => {
+    const { port } = await server();
+    const [a, b] = await Promise.all(
+      ['a', 'b'].map((holder) => clientAt(port, { holder, ttl: '3s' })),
+    );
+    const first = await a!.election('e').campaign();
+    const waiting = b!.election('e').campaign();
+    while ((await a!.lock('e').inspect()).waiters.length < 1) await turn();
+    await (await engineAt(port)).raiseEra(1);
+    const second = await waiting;
+    expect(second.token).toBeGreaterThan(first.token);
+    // This holds for a client that has written nothing since, too.
+    expect((await a!.election('e').leader())?.token).toBe(second.token);
+    await second.resign();
+    expect((await a!.election('e').campaign()).token).toBeGreaterThan(second.token);
+  });
+
+  it('serializable reads from a member that lags do not stop the engine', async () => {
+    // The other server answers with a lower revision, like a member that lags.
+    const [one, lagging] = [await server(), await server()];
+    const proxy = await startProxy(one.port);
+    onTestFinished(() => proxy.close());
+    const engine = await engineAt(proxy.port);
+    const put = { type: 'put', key: utf8('x') } as const;
+    for (let i = 0; i < 5; i++) await engine.txn({ success: [put] });
+    const { header } = await engine.txn({ success: [put] });
+    const read = { type: 'range', key: utf8('x'), serializable: true } as const;
+    proxy.target = lagging.port;
+    proxy.cut();
+    const old = await answered(() => engine.txn({ success: [read] }));
+    expect(old.header.revision).toBeLessThan(header.revision);
+    proxy.target = one.port;
+    proxy.cut();
+    const now = await answered(() => engine.range({ key: utf8('x') }));
+    expect(now.header.revision).toBe(header.revision);
+  });
+
+  it('another cluster behind the same address is refused, until the first one answers again', async () => {
+    const [one, other] = [await server(), await server()];
+    const proxy = await startProxy(one.port);
+    onTestFinished(() => proxy.close());
+    const engine = await engineAt(proxy.port);
+    const direct = await engineAt(other.port);
+    for (let i = 0; i < 20; i++) await direct.txn({ success: [{ type: 'put', key: utf8('x') }] });
+    await engine.txn({ success: [{ type: 'put', key: utf8('x') }] });
+    proxy.target = other.port;
+    proxy.cut();
+    const failure = await eventually(() => engine.range({ key: utf8('x') }));
+    expect(failure).toMatchObject({ code: 'era-regressed' });
+    expect(String(failure)).toContain('another cluster');
+    proxy.target = one.port;
+    proxy.cut();
+    await answered(() => engine.range({ key: utf8('x') }), ['unavailable', 'era-regressed']);
+  });
+});
+
+/** The first answer after the connection was cut. */
+async function answered<T>(call: () => Promise<T>, errors = ['unavailable']): Promise<T> {
+  for (;;) {
+    try {
+      return await call();
+    } catch (error) {
+      if (!errors.includes((error as { code: string }).code)) throw error;
+      await turn();
+    }
+  }
+}
+
+/** The first error that does not come from the broken connection. */
+async function eventually(call: () => Promise<unknown>): Promise<unknown> {
+  for (let i = 0; i < 20; i++) {
+    const error = await call().then(
+      () => undefined,
+      (reason: unknown) => reason,
+    );
+    if (error && (error as { code?: string }).code !== 'unavailable') return error;
+  }
+  return undefined;
+}

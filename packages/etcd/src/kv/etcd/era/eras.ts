@@ -1,0 +1,174 @@
+/** Reads and raises the era of the cluster, and repeats requests that fail because the era was raised. */
+
+import { type Clock, HoldfastError, type Token } from 'holdfast';
+import { checkRaise, revisionByClock, tokenAt, utf8 } from 'holdfast/internal';
+import { headerToModel, txnToWire } from '../../../wire/messages/convert.ts';
+import type { ResponseHeader } from '../../../wire/messages/gen/rpc.ts';
+import { AuthorityService, KVService } from '../../../wire/messages/methods.ts';
+import type { RaiseOptions } from '../../contract.ts';
+import { ERA_KEY } from '../../model/own-keys.ts';
+import type { Compare, Header, Revision, TxnRequest, TxnResult } from '../../model/transaction.ts';
+import type { Channel } from '../channel.ts';
+import { type EraRaised, eraIn, withEra } from './era-guard.ts';
+import { decodeEra, type History, type StoredEra } from './history.ts';
+
+/** How often a request is sent again because another client raised the era meanwhile. */
+const ATTEMPTS = 8;
+
+interface Found {
+  readonly header: ResponseHeader | undefined;
+  readonly stored: StoredEra | undefined;
+}
+
+export class Eras {
+  readonly #channel: Channel;
+  readonly #history: History;
+  readonly #clock: Clock;
+  readonly #onReplaced: () => void;
+  #isChecking = false;
+
+  /**
+   * `onReplaced` is called when the history may have been replaced, so that earlier revisions are
+   * meaningless.
+   */
+  constructor(channel: Channel, history: History, clock: Clock, onReplaced: () => void) {
+    this.#clock = clock;
+    this.#channel = channel;
+    this.#history = history;
+    this.#onReplaced = onReplaced;
+  }
+
+  /**
+   * Reads the newest revision and the current era. Fails with `era-regressed` if the revision is below `seen`, until
+   * the era is raised.
+   */
+  async readEnd(seen: Revision = 0, signal?: AbortSignal): Promise<Header> {
+    const history = this.#history;
+    const known = history.begin();
+    const start = { ...known, seen: Math.max(seen, known.seen) };
+    const { header, stored } = await this.#read(signal);
+    const { revision, era } = headerToModel(header);
+    const present = history.serverSendsEra ? era : decodeEra(stored).era;
+    // Compares with `start.era`: another request may have adopted the new era meanwhile, but `seen` predates it.
+    const isRestored = present > start.era && present >= history.era && revision < start.seen;
+    if (history.regressed ? present >= history.eraWanted : isRestored) {
+      this.#accept(header, stored);
+    } else {
+      history.confirm(header, start);
+      this.#adopt(stored);
+    }
+    return { ...history.header(header), era: history.era };
+  }
+
+  /**
+   * Checks in the background whether calls may continue (`History`). They are refused until then. Switches
+   * to the next member, because the wrong history may be limited to the current member.
+   */
+  recheck(): void {
+    if (this.#isChecking) return;
+    this.#isChecking = true;
+    this.#channel.moveOn();
+    this.readEnd()
+      .catch(() => {})
+      .finally(() => {
+        this.#isChecking = false;
+      });
+  }
+
+  /** Raises the era to at least `era`, and tokens to `above`; both also above a history that was replaced. */
+  async raise(era: number, { signal, above = 0 }: RaiseOptions): Promise<Header> {
+    checkRaise(era, above);
+    // Notices a restore that no earlier call has noticed.
+    await this.readEnd().catch(() => {});
+    const wanted = Math.max(era, this.#history.eraWanted);
+    checkRaise(wanted);
+    const known = Math.max(above, this.#history.regressed ? this.#history.highestToken : 0);
+    if (!this.#history.serverSendsEra) return this.#raiseKey(wanted, known, signal);
+    const { header } = await this.#channel.unary(
+      AuthorityService.RaiseEra,
+      { era: wanted, above: known },
+      { effect: 'write', signal },
+    );
+    return this.#raised(header, undefined);
+  }
+
+  /** Sends a request that compares the era, and repeats it if the era was raised meanwhile. */
+  async send<T extends object>(request: (era: Compare) => Promise<T | EraRaised>): Promise<T> {
+    for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
+      const answer = await request(this.#history.eraUnchanged());
+      if (!('raisedEra' in answer)) return answer;
+      this.#adopt(answer.raisedEra);
+    }
+    throw new HoldfastError('conflict', 'other clients keep raising the era; try again');
+  }
+
+  /** Sends a transaction that only reads. The header of the answer has the current era. */
+  async sendRead(
+    request: TxnRequest,
+    send: (request: TxnRequest) => Promise<TxnResult>,
+  ): Promise<TxnResult> {
+    const asked = withEra(request);
+    if (!asked) return await send(request);
+    const { header, succeeded, results } = await send(asked);
+    this.#adopt(eraIn(results.at(-1)));
+    return {
+      header: this.#history.headerAt(header.revision),
+      succeeded,
+      results: results.slice(0, -1),
+    };
+  }
+
+  async #read(signal?: AbortSignal): Promise<Found> {
+    const options = { effect: 'read', signal } as const;
+    if (this.#history.serverSendsEra) {
+      // Raising the era to 0 changes nothing, and needs no access to any key.
+      const { header } = await this.#channel.unary(AuthorityService.RaiseEra, { era: 0 }, options);
+      return { header, stored: undefined };
+    }
+    const { header, kvs } = await this.#channel.unary(KVService.Range, { key: ERA_KEY }, options);
+    return { header, stored: kvs[0] };
+  }
+
+  async #raiseKey(wanted: number, above: Token, signal: AbortSignal | undefined): Promise<Header> {
+    const key = ERA_KEY;
+    for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
+      const found = await this.#read(signal);
+      const stored = decodeEra(found.stored);
+      const newest = tokenAt(stored, headerToModel(found.header).revision);
+      if (stored.era >= wanted && newest >= above) return this.#raised(found.header, found.stored);
+      // The offset changes only with the era, so that all tokens of a session have the same one.
+      const era = Math.max(wanted, stored.era + 1);
+      const next = Math.max(newest, above, revisionByClock(this.#clock.wall()));
+      const value = utf8(`${era} ${stored.tokenOffset + next - newest}`);
+      const modRevision = found.stored?.modRevision ?? 0;
+      const request = txnToWire({
+        compare: [{ key, target: 'mod', result: '=', value: modRevision }],
+        success: [{ type: 'put', key, value }],
+      });
+      const options = { effect: 'write', signal } as const;
+      const { header, succeeded } = await this.#channel.unary(KVService.Txn, request, options);
+      const { revision } = headerToModel(header);
+      if (succeeded) return this.#raised(header, { value, modRevision: revision });
+    }
+    throw new HoldfastError('conflict', 'other clients keep raising the era; try again');
+  }
+
+  #raised(header: ResponseHeader | undefined, kv: StoredEra | undefined): Header {
+    if (this.#history.regressed) this.#accept(header, kv);
+    else this.#history.adoptEra(kv);
+    return this.#history.header(header);
+  }
+
+  #accept(header: ResponseHeader | undefined, kv: StoredEra | undefined): void {
+    this.#history.accept(header);
+    this.#history.adoptEra(kv);
+    this.#onReplaced();
+  }
+
+  /** Adopts the stored era. If it is higher, another client has raised it, probably after a restore. */
+  #adopt(kv: StoredEra | undefined): void {
+    const { era } = this.#history;
+    this.#history.adoptEra(kv);
+    if (this.#history.era > era) this.#onReplaced();
+  }
+}

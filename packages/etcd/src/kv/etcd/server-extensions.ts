@@ -1,0 +1,56 @@
+/** The extensions of Holdfast servers to the etcd protocol: the name of the authority, and sealed tokens. */
+import { HoldfastError } from 'holdfast';
+import type { Sealer } from 'holdfast/internal';
+import { AuthorityService } from '../../wire/messages/methods.ts';
+import { attachedStatus, FAILED_PRECONDITION } from '../../wire/messages/status.ts';
+import type { Channel } from './channel.ts';
+
+/** Returns `undefined` if the server is an earlier version. */
+export async function readAuthorityName(channel: Channel): Promise<string | undefined> {
+  try {
+    return (await channel.unary(AuthorityService.Identify, {}, { effect: 'read' })).name;
+  } catch (error) {
+    if (HoldfastError.is(error, 'unsupported')) return undefined;
+    throw error;
+  }
+}
+
+export function createSealer(channel: Channel): Sealer {
+  return {
+    // Sealing changes nothing, so the request may be repeated.
+    async seal(request, { signal } = {}) {
+      const sealed = await channel
+        .unary(AuthorityService.SealToken, request, { effect: 'read', signal })
+        .catch(toGrantLost);
+      const { seal, token, tenant, resource, holder, validMs } = sealed;
+      return { seal, token, tenant, resource, holder, validMs };
+    },
+    async rotate({ discard = false } = {}) {
+      const effect = { effect: 'write' as const };
+      const { keyId, published } = await channel.unary(
+        AuthorityService.RotateSealKeys,
+        { discard },
+        effect,
+      );
+      return { keyId, published };
+    },
+  };
+}
+
+/** `FAILED_PRECONDITION` from this method means that the grant is not held. */
+function toGrantLost(error: unknown): never {
+  if (attachedStatus(error)?.code !== FAILED_PRECONDITION) throw error;
+  const { message } = HoldfastError.from(error);
+  throw new HoldfastError('grant-lost', message, { cause: error });
+}
+
+/** Whether this is a Holdfast server. It has a service that etcd does not have. */
+export async function isHoldfastServer(channel: Channel): Promise<boolean> {
+  try {
+    await channel.unary(AuthorityService.RaiseEra, { era: 0 }, { effect: 'read' });
+    return true;
+  } catch (error) {
+    if (HoldfastError.is(error, 'unsupported')) return false;
+    throw error;
+  }
+}

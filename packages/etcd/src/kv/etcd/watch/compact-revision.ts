@@ -1,0 +1,43 @@
+/** Finds the oldest readable revision of etcd, which its error for a compacted revision does not name. */
+import type { Clock } from 'holdfast';
+import { deferred, engineClosed } from 'holdfast/internal';
+import { KVService, WatchService } from '../../../wire/messages/methods.ts';
+import { ERA_KEY } from '../../model/own-keys.ts';
+import type { Revision } from '../../model/transaction.ts';
+import type { Channel } from '../channel.ts';
+
+/** How long to wait for the compact revision. etcd serves watches that are behind ten times a second. */
+const COMPACT_REVISION_MS = 500;
+
+/**
+ * Watches from revision 1, because etcd sends the compact revision only when it cancels such a watch. If that
+ * does not happen within `COMPACT_REVISION_MS`, nothing is compacted.
+ */
+export async function findCompactRevision(channel: Channel, clock: Clock): Promise<Revision> {
+  const found = deferred<Revision>();
+  const { call } = await channel.stream(WatchService.Watch, {
+    onMessage: ({ canceled, compactRevision }) => {
+      if (canceled) found.resolve(compactRevision);
+    },
+    onEnd: (error) => found.reject(error ?? engineClosed()),
+  });
+  const cancel = clock.wakeAt(clock.now() + COMPACT_REVISION_MS, () => found.resolve(0));
+  try {
+    call.send({ createRequest: { key: ERA_KEY, startRevision: 1 } });
+    return await found.promise;
+  } finally {
+    cancel();
+    call.cancel();
+  }
+}
+
+/**
+ * Whether revision 1 is still readable. If so, the caller can skip `findCompactRevision`, which would wait
+ * for its timeout. Only for etcd: a Holdfast server would undo its whole history to answer this read.
+ */
+export function hasFirstRevision(channel: Channel): Promise<boolean> {
+  return channel.unary(KVService.Range, { key: ERA_KEY, revision: 1 }, { effect: 'read' }).then(
+    () => true,
+    () => false,
+  );
+}

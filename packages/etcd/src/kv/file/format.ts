@@ -1,0 +1,83 @@
+/** The format of a server's directory. Its records are described in `mvcc/layout.ts`. */
+import {
+  type Bytes,
+  ERA_MAX,
+  eraByClock,
+  type Format,
+  invalidArgument,
+  type KnownHistory,
+  revisionAfterLoss,
+  revisionByClock,
+  type Table,
+} from 'holdfast/internal';
+import {
+  countLogged,
+  decodeLease,
+  decodeState,
+  encodeLease,
+  encodeLog,
+  encodeState,
+  isLiveKey,
+  isLogKey,
+  keyOfLive,
+  LEASES_END,
+  LEASES_START,
+  logBytes,
+  STATE_KEY,
+  type State,
+} from '../mvcc/layout.ts';
+
+export const SERVER_FORMAT: Format = {
+  name: 'server',
+  batchBytes: 2 ** 20,
+  log: {
+    isLogKey,
+    loggedKey: (key) => (isLiveKey(key) ? keyOfLive(key) : undefined),
+    count: countLogged,
+    encode: encodeLog,
+    bytes: logBytes,
+  },
+  progress(table) {
+    const state = table.get(STATE_KEY);
+    return state && decodeState(state);
+  },
+  beginHistory,
+};
+
+/**
+ * Raises revision and era so that every new token is above all earlier ones. If the clock is behind, new tokens are
+ * above the known ones only. Errors: `invalid-argument` after the last era.
+ */
+function beginHistory(table: Table, known: KnownHistory, wallMs: number): State {
+  const state = decodeState(table.get(STATE_KEY));
+  const revision = Math.max(state.revision, known.revision);
+  const isClockBehind = revisionByClock(wallMs) <= revision || wallMs < known.atMs;
+  const highest = Math.max(state.era, known.era);
+  const era = Math.max(highest + (isClockBehind ? 1 : 0), eraByClock(wallMs));
+  if (era > ERA_MAX) {
+    throw invalidArgument(`there is no era after ${ERA_MAX}`);
+  }
+  const first = revisionAfterLoss(revision, wallMs);
+  // A watch from the lost history then fails with `compacted`, instead of waiting for a revision with another meaning.
+  const next = { ...state, revision: first, compactRevision: first, era };
+  table.put(STATE_KEY, encodeState(next));
+  forbidRenewals(table);
+  return next;
+}
+
+/**
+ * Makes all leases non-renewable, so that they expire. Their locks may have been released or passed on in the
+ * lost history. The era does not always reveal that, because a second restore on the same day keeps the era.
+ */
+function forbidRenewals(table: Table): void {
+  const records: [key: Bytes, record: Bytes][] = [];
+  table.scan(LEASES_START, LEASES_END, (key, record) => records.push([key, record]) > 0);
+  for (const [key, record] of records) {
+    const { ttlMs, remainingMs } = decodeLease(record);
+    // A holder may have renewed its lease in the lost history, so the countdown starts again.
+    table.put(
+      key,
+      encodeLease({ ttlMs: 0, remainingMs: remainingMs && Math.max(ttlMs, remainingMs) }),
+    );
+  }
+}

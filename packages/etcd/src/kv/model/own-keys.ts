@@ -1,0 +1,31 @@
+/** Keys that Holdfast stores among the keys of its users, because every kv supports that. */
+import { type Bytes, utf8 } from 'holdfast/internal';
+
+/**
+ * The era and the token offset of etcd, as two decimal numbers with a space between them. They belong to the
+ * history of that cluster and are never copied to another store.
+ */
+export const ERA_KEY: Bytes = utf8('.holdfast/era');
+
+/** The name of the authority (`kv/authority-name.ts`). A copy of the store keeps it. */
+export const AUTHORITY_KEY: Bytes = utf8('.holdfast/authority');
+
+/** `\0token`: the keys that sign login tokens. */
+export const TOKEN_KEYS_KEY: Bytes = utf8('\0token');
+
+/** `\0seal`: the keys that sign sealed tokens. */
+export const SEAL_KEYS_KEY: Bytes = utf8('\0seal');
+
+/**
+ * Backups leave these keys out: a client could take a backup while access control is off, and forge logins and sealed
+ * tokens later. A restored store makes new keys.
+ */
+export const PRIVATE_KEYS: readonly Bytes[] = [TOKEN_KEYS_KEY, SEAL_KEYS_KEY];
+
+/**
+ * Whether a server keeps its own records under this key: users and roles, private keys, the owners of leases.
+ * No client can access keys that start with a zero byte. The data of tenants is below `\0t/`.
+ */
+export function isServerKey(key: Bytes): boolean {
+  return key[0] === 0 && !(key[1] === 0x74 && key[2] === 0x2f);
+}

@@ -1,0 +1,48 @@
+/**
+ * Makes calls wait for the event loop when it has not run for some milliseconds. Calls that are answered from
+ * memory settle without a turn of the event loop, so a program that polls would otherwise stop all timers,
+ * signals and sockets of its process, and lose its session.
+ */
+import type { Clock } from 'holdfast';
+
+/** Under continuous calls, the event loop runs at least about once in two intervals. */
+const INTERVAL_MS = 5;
+/** Only one of this many calls reads the clock, because that takes a noticeable part of a short read. */
+const CALLS_PER_CHECK = 8;
+
+export interface EventLoopYielderOptions {
+  readonly clock: Pick<Clock, 'now'>;
+  /** Resolves after the event loop has run. */
+  yieldToEventLoop(): Promise<void>;
+}
+
+export class EventLoopYielder {
+  readonly #options: EventLoopYielderOptions;
+  /** Set while calls must wait. Resolves at the next turn of the event loop. */
+  #overdue: Promise<void> | undefined;
+  #next: Promise<void> | undefined;
+  #checkAtMs = Number.NEGATIVE_INFINITY;
+  #calls = 0;
+
+  constructor(options: EventLoopYielderOptions) {
+    this.#options = options;
+  }
+
+  /** Returns a promise if the caller must wait for the event loop first. */
+  overdueTurn(): Promise<void> | undefined {
+    if (!this.#overdue && ++this.#calls % CALLS_PER_CHECK === 0) this.#check();
+    return this.#overdue;
+  }
+
+  #check(): void {
+    const now = this.#options.clock.now();
+    if (now < this.#checkAtMs) return;
+    this.#overdue = this.#next;
+    // Most programs reach the next turn before the next check, and then no call has to wait.
+    this.#next ??= this.#options.yieldToEventLoop().then(() => {
+      this.#next = undefined;
+      this.#overdue = undefined;
+    });
+    this.#checkAtMs = now + INTERVAL_MS;
+  }
+}

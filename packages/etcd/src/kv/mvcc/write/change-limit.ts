@@ -1,0 +1,91 @@
+/** Limits how much one request changes, because all other requests wait for it. */
+
+import type { HoldfastError } from 'holdfast';
+import { type Bytes, invalidArgument } from 'holdfast/internal';
+
+/** The largest change in one revision, including the former values. The log stores it in one record. */
+const BYTES_MAX = 64 * 1024 * 1024;
+/** Changing this many keys takes half a second, or a few seconds with leases on a busy machine. */
+const KEYS_MAX = 100_000;
+/**
+ * A request that reads too much is refused after its writes, which must then be undone. A client could repeat that
+ * without end. So a change above these limits may have only one read, because a single read is never refused.
+ */
+const UNDONE_KEYS_MAX = 4_096;
+const UNDONE_BYTES_MAX = 16 * 1024 * 1024;
+/** An upper bound for what a store writes for a change besides keys and values. */
+const CHANGE_BYTES = 64;
+
+export interface ChangeLimitOptions {
+  readonly bytesMax?: number;
+  /** Limits the new values, including those that `ignoreValue` copies. A store reserves disk space for this much. */
+  readonly requestBytesMax?: number;
+}
+
+export class ChangeLimit {
+  readonly bytesMax: number;
+  readonly #valueBytesMax: number;
+  #keys = 0;
+  #bytes = 0;
+  #valueBytes = 0;
+  #reads = 0;
+
+  constructor({ bytesMax = BYTES_MAX, requestBytesMax = Infinity }: ChangeLimitOptions = {}) {
+    this.bytesMax = bytesMax;
+    this.#valueBytesMax = requestBytesMax;
+  }
+
+  /** Starts the count for the next request. */
+  reset(): void {
+    this.#keys = 0;
+    this.#bytes = 0;
+    this.#valueBytes = 0;
+    this.#reads = 0;
+  }
+
+  countRead(): void {
+    this.#reads++;
+  }
+
+  /** Call this when all changes and reads are counted. Errors: `invalid-argument`. */
+  checkReads(): void {
+    if (this.#reads <= 1) return;
+    const formerBytes = this.#bytes - this.#valueBytes;
+    if (this.#keys > UNDONE_KEYS_MAX || formerBytes > UNDONE_BYTES_MAX)
+      throw readsBesideLargeChange();
+  }
+
+  /** Counts the change of one key. Errors: `invalid-argument`. */
+  count(stored: Bytes, before: Bytes | undefined, valueBytes = 0): void {
+    this.#bytes += writtenBytes(stored, before) + valueBytes;
+    if (++this.#keys > KEYS_MAX || this.#bytes > this.bytesMax) throw tooMuchChanged(this.bytesMax);
+    this.#valueBytes += valueBytes;
+    if (this.#valueBytes > this.#valueBytesMax) throw tooMuchKept(this.#valueBytesMax);
+  }
+}
+
+/** Bytes that a change writes: the former record (in the log) and the key three times (log, live key, attachment). */
+export function writtenBytes(stored: Bytes, record: Bytes | undefined): number {
+  return CHANGE_BYTES + 3 * stored.length + (record?.length ?? 0);
+}
+
+function tooMuchChanged(bytesMax: number): HoldfastError {
+  return invalidArgument(
+    `one request may change at most ${KEYS_MAX} keys and write at most ${bytesMax} bytes, former ` +
+      'values included: change them in parts, such as smaller ranges',
+  );
+}
+
+function readsBesideLargeChange(): HoldfastError {
+  return invalidArgument(
+    `a transaction that changes more than ${UNDONE_KEYS_MAX} keys, or replaces more than ${UNDONE_BYTES_MAX} bytes, ` +
+      'may read only one range: read the others in another request',
+  );
+}
+
+function tooMuchKept(bytesMax: number): HoldfastError {
+  return invalidArgument(
+    `the puts of one request may have values of at most ${bytesMax} bytes, including those that ignoreValue ` +
+      'keeps: change the keys in several requests',
+  );
+}

@@ -1,0 +1,101 @@
+/**
+ * The users to whom leases were granted. The owner of a lease is recorded in a key of the server that is
+ * attached to the lease. So the record ends with the lease, and all servers of the store can read it.
+ *
+ * Leases whose id was chosen by a client have no owner, because clients may choose an id twice. Leases from before
+ * access control was turned on have none, either.
+ *
+ * Servers cache owners. A client may reuse the id of a lease that has ended, perhaps at another server. So the cache is
+ * trusted only if it names the caller as the owner. For any other caller, the record is read again.
+ */
+
+import { HoldfastError } from 'holdfast';
+import { type Bytes, concatBytes, utf8 } from 'holdfast/internal';
+import { IdMap } from '../../base/id-map.ts';
+import type { CallOptions, Kv } from '../../kv/contract.ts';
+import { leaseHex } from '../../kv/model/lease.ts';
+import { keyAfter, prefixRange } from '../../kv/model/range.ts';
+import type { LeaseId } from '../../kv/model/transaction.ts';
+
+/** The number of owners that are kept in memory. Others are read again. */
+const KNOWN_MAX = 100_000;
+const RECORDS_PER_PAGE = 256;
+/** The prefix of the records, one for each lease. */
+const RECORDS = utf8('\0lease/');
+/** Used instead of `text`, which would drop a byte order mark and so return the name of another user. */
+const NAME_DECODER = new TextDecoder('utf-8', { ignoreBOM: true });
+
+export class LeaseOwners {
+  readonly #engine: Pick<Kv, 'range' | 'txn' | 'revokeLease'>;
+  /** The cache of owners, least recently used first. */
+  readonly #known = new IdMap<LeaseId, string>();
+
+  constructor(engine: Pick<Kv, 'range' | 'txn' | 'revokeLease'>) {
+    this.#engine = engine;
+  }
+
+  /** Returns the cached owner. Undefined if the lease has none, or if the owner was never looked up or was evicted. */
+  known(id: LeaseId): string | undefined {
+    return this.#known.get(id);
+  }
+
+  /** Call this for a new lease, whose id may be that of one that has ended. */
+  forget(id: LeaseId): void {
+    this.#known.delete(id);
+  }
+
+  /** Returns the owner of a lease that `caller` wants to use. */
+  async find(id: LeaseId, caller: string | undefined): Promise<string | undefined> {
+    const known = this.#known.get(id);
+    if (known !== undefined && known === caller) return this.#remember(id, known);
+    const { kvs } = await this.#engine.range({ key: ownerKey(id) });
+    if (kvs[0]) return this.#remember(id, NAME_DECODER.decode(kvs[0].value));
+    this.#known.delete(id);
+    return undefined;
+  }
+
+  /** Records the owner of a new lease. If that fails, as after a deletion of the user, the lease is revoked. */
+  async add(id: LeaseId, user: string, call: CallOptions): Promise<void> {
+    const record = { type: 'put', key: ownerKey(id), value: utf8(user), lease: id } as const;
+    try {
+      await this.#engine.txn({ success: [record] }, call);
+      this.#remember(id, user);
+    } catch (error) {
+      this.#engine.revokeLease(id).catch(() => {});
+      throw error;
+    }
+  }
+
+  /**
+   * Revokes all leases of a deleted user. Otherwise its locks could stay taken for years, and a later user of this name
+   * would own them.
+   */
+  async revokeAll(user: string): Promise<void> {
+    const records = prefixRange(RECORDS);
+    for (let start: Bytes | undefined = records.key; start; ) {
+      const page = await this.#engine.range({ ...records, key: start, limit: RECORDS_PER_PAGE });
+      const own = page.kvs.filter(({ value }) => NAME_DECODER.decode(value) === user);
+      await Promise.all(own.map(({ lease }) => this.#revoke(lease)));
+      start = page.more ? keyAfter(page.kvs.at(-1)!.key) : undefined;
+    }
+  }
+
+  async #revoke(id: LeaseId): Promise<void> {
+    try {
+      await this.#engine.revokeLease(id);
+    } catch (error) {
+      if (!HoldfastError.is(error, 'lease-not-found')) throw error;
+    }
+  }
+
+  #remember(id: LeaseId, user: string): string {
+    this.#known.delete(id);
+    this.#known.set(id, user);
+    if (this.#known.size > KNOWN_MAX) this.#known.deleteOldest();
+    return user;
+  }
+}
+
+function ownerKey(id: LeaseId): Bytes {
+  return concatBytes(RECORDS, utf8(leaseHex(id)));
+}

@@ -1,0 +1,141 @@
+/** etcd's Lock and Election recipes on any engine. The server waits on behalf of the client. */
+
+import { HoldfastError } from 'holdfast';
+import { type Bytes, invalidArgument } from 'holdfast/internal';
+import { leaseHex } from '../../kv/model/lease.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import type { Header, KeyValue, LeaseId, Revision } from '../../kv/model/transaction.ts';
+import { weighEvents } from '../../kv/model/watch/watch.ts';
+import type { ScheduledKv } from '../limits/kv-calls.ts';
+import { type Claim, type ClaimRequest, claim, leaseOf, linePrefix } from './line.ts';
+
+/**
+ * Identifies one term of a leader. The key alone does not: with the same lease, a later term has
+ * the same key and another create revision.
+ */
+export interface LeaderKey {
+  readonly name: Bytes;
+  readonly key: Bytes;
+  readonly rev: Revision;
+  readonly lease: LeaseId;
+}
+
+/** When to stop waiting; see `ClaimRequest`. */
+export type Wait = Pick<ClaimRequest, 'signal' | 'abandoned' | 'withoutQuotas'>;
+
+export function lock(
+  engine: ScheduledKv,
+  { name, lease }: { readonly name: Bytes; readonly lease: LeaseId },
+  wait: Wait,
+): Promise<Claim> {
+  const expired = new HoldfastError('session-lost', 'mutex: session is expired');
+  return claim(engine, { name, lease, expired, ...wait });
+}
+
+/** Deletes a claim. Other keys are not deleted: a claim is attached to the lease in its name. */
+export async function unlock(engine: ScheduledKv, key: Bytes): Promise<Header> {
+  const lease = leaseOf(key);
+  if (lease === undefined) {
+    throw invalidArgument('not the key of a lock: expected <name>/<lease in hex>');
+  }
+  const { header } = await engine.txn({
+    compare: [{ key, target: 'lease', result: '=', value: lease }],
+    success: [{ type: 'delete', key }],
+  });
+  return header;
+}
+
+export async function campaign(
+  engine: ScheduledKv,
+  request: { readonly name: Bytes; readonly lease: LeaseId; readonly value: Bytes },
+  wait: Wait,
+): Promise<{ readonly header: Header; readonly leader: LeaderKey }> {
+  const { name, lease } = request;
+  const expired = new HoldfastError(
+    'lease-not-found',
+    `the lease ${leaseHex(lease)} of this candidate ended while it waited`,
+  );
+  const { key, createRevision, header } = await claim(engine, { ...request, expired, ...wait });
+  return { header, leader: { name, key, rev: createRevision, lease } };
+}
+
+export async function proclaim(
+  engine: ScheduledKv,
+  leader: LeaderKey,
+  value: Bytes,
+): Promise<Header> {
+  const { succeeded, header } = await engine.txn({
+    compare: [{ key: leader.key, target: 'create', result: '=', value: leader.rev }],
+    success: [{ type: 'put', key: leader.key, value, ignoreLease: true }],
+  });
+  if (!succeeded) throw new HoldfastError('not-leader', 'election: not leader');
+  return header;
+}
+
+/** Ends the term of this leader. Succeeds even if the term has already ended. */
+export async function resign(engine: ScheduledKv, leader: LeaderKey): Promise<Header> {
+  const { header } = await engine.txn({
+    compare: [{ key: leader.key, target: 'create', result: '=', value: leader.rev }],
+    success: [{ type: 'delete', key: leader.key }],
+  });
+  return header;
+}
+
+export async function leader(
+  engine: ScheduledKv,
+  name: Bytes,
+  signal: AbortSignal,
+): Promise<{ readonly header: Header; readonly kv: KeyValue }> {
+  const { kvs, header } = await oldest(engine, name, signal);
+  const kv = kvs[0];
+  if (!kv) throw new HoldfastError('no-leader', 'election: no leader');
+  return { header, kv };
+}
+
+/**
+ * Yields the current leader, each of its proclamations, the next leader, and so on. Before each yield, it reports to
+ * `onHeld` the bytes that it keeps in memory, because a slow client may suspend the generator for hours.
+ */
+export async function* observe(
+  engine: ScheduledKv,
+  name: Bytes,
+  { signal, onHeld }: { readonly signal: AbortSignal; readonly onHeld: (bytes: number) => void },
+): AsyncGenerator<{ readonly header: Header; readonly kv: KeyValue }> {
+  /** Set after a compaction: the mod revision of the last leader that was yielded. */
+  let knownRevision: Revision | undefined;
+  for (;;) {
+    const { kvs, header } = await oldest(engine, name, signal);
+    const current = kvs[0];
+    const firstBytes = current?.value.length ?? 0;
+    onHeld(firstBytes);
+    if (current && current.modRevision !== knownRevision) yield { header, kv: current };
+    let lastRevision = current?.modRevision;
+    knownRevision = undefined;
+    const range = current ? { key: current.key } : prefixRange(linePrefix(name));
+    await using watch = engine.watch({ ...range, startRevision: header.revision + 1 }, { signal });
+    try {
+      term: for await (const batch of watch) {
+        onHeld(firstBytes + weighEvents(batch.events));
+        for (const event of batch.events) {
+          if (!current || event.type === 'delete') break term;
+          lastRevision = event.kv.modRevision;
+          yield { header: batch.header, kv: event.kv };
+        }
+      }
+    } catch (error) {
+      if (!HoldfastError.is(error, 'compacted')) throw error;
+      knownRevision = lastRevision;
+    }
+  }
+}
+
+function oldest(
+  engine: ScheduledKv,
+  name: Bytes,
+  signal: AbortSignal,
+): ReturnType<ScheduledKv['range']> {
+  return engine.range(
+    { ...prefixRange(linePrefix(name)), sortTarget: 'create', sortOrder: 'ascend', limit: 1 },
+    { signal },
+  );
+}

@@ -1,0 +1,254 @@
+/**
+ * The line of claims under a name, in the format of etcd's own recipes: one key per lease, ordered
+ * by create revision. Each claim waits only for the one before it.
+ *
+ * After the wait, a claim reads its own key again. If its lease has ended, the claim fails. If the
+ * client leaves or the wait fails, its claim is deleted. Otherwise its lease could live on and acquire
+ * a lock that no client would ever release.
+ *
+ * Values are never read, because each waiting call would keep a copy in memory.
+ */
+
+import { HoldfastError } from 'holdfast';
+import {
+  abortError,
+  type Bytes,
+  concatBytes,
+  EMPTY,
+  linkAbort,
+  text,
+  utf8,
+} from 'holdfast/internal';
+import type { CallOptions, Kv } from '../../kv/contract.ts';
+import { leaseHex } from '../../kv/model/lease.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import type {
+  Header,
+  KeyValue,
+  LeaseId,
+  OperationResult,
+  RangeOperation,
+  Revision,
+  TxnRequest,
+} from '../../kv/model/transaction.ts';
+import type { ScheduledKv } from '../limits/kv-calls.ts';
+
+export interface Claim {
+  readonly key: Bytes;
+  readonly createRevision: Revision;
+  readonly header: Header;
+}
+
+export interface ClaimRequest {
+  readonly name: Bytes;
+  readonly lease: LeaseId;
+  /**
+   * Replaces the value of an earlier call with this lease. If absent, that value is kept; a new claim gets an empty
+   * value.
+   */
+  readonly value?: Bytes | undefined;
+  /** Thrown if the key of the claim is gone after the wait. */
+  readonly expired: HoldfastError;
+  /** Ends the wait. */
+  readonly signal: AbortSignal;
+  /** Aborts if the client leaves or loses its permission. If only `signal` aborts, the claim keeps its place. */
+  readonly abandoned: AbortSignal;
+  /** The engine that deletes the claim after an error. It has no quotas, because a quota may have caused the error. */
+  readonly withoutQuotas: Pick<Kv, 'txn'>;
+}
+
+/** A claim after it has joined the line. */
+interface Joined {
+  /** Its header has the revision at which this call wrote the key. */
+  readonly claim: Claim;
+  readonly isFirst: boolean;
+  /** An earlier call with the same lease may have received the claim. */
+  readonly mayBeHeld: boolean;
+}
+
+const SLASH = utf8('/');
+
+export function linePrefix(name: Bytes): Bytes {
+  return concatBytes(name, SLASH);
+}
+
+/**
+ * The lease that the key of a claim names, or undefined if it is not the key of a claim. Unlike the recipes, this
+ * accepts no suffix after the lease, because Unlock must not delete data such as `jobs/7-result`.
+ */
+export function leaseOf(key: Bytes): LeaseId | undefined {
+  const [, hex] = /\/([0-9a-f]{1,16})$/.exec(text(key)) ?? [];
+  return hex === undefined ? undefined : BigInt(`0x${hex}`);
+}
+
+/** Joins the line, waits until the claim is first, and returns it. */
+export async function claim(engine: ScheduledKv, request: ClaimRequest): Promise<Claim> {
+  const prefix = linePrefix(request.name);
+  request.signal.throwIfAborted();
+  const joined = await join(engine, prefix, request);
+  try {
+    request.abandoned.throwIfAborted();
+    if (joined.isFirst) return joined.claim;
+    return await waitForTurn(engine, prefix, joined.claim, request);
+  } catch (error) {
+    const isUnavailable = request.signal.aborted && !request.abandoned.aborted;
+    if (!joined.mayBeHeld && !isUnavailable) await deleteClaim(request.withoutQuotas, joined.claim);
+    throw error;
+  }
+}
+
+async function waitForTurn(
+  engine: ScheduledKv,
+  prefix: Bytes,
+  joined: Claim,
+  { signal, abandoned, expired }: ClaimRequest,
+): Promise<Claim> {
+  const { key, createRevision } = joined;
+  await waitUntilFirst(engine, prefix, joined, signal);
+  const { kvs, header } = await engine.range({ key, keysOnly: true }, { signal });
+  const own = kvs[0];
+  if (own?.createRevision !== createRevision) throw expired;
+  if (own.modRevision === joined.header.revision) return { ...joined, header };
+  // Another call with this lease waits, too. Touch the key, so that the other call cannot delete the claim if its
+  // client leaves.
+  const isOwn = { key, target: 'create', result: '=', value: createRevision } as const;
+  const touch = { type: 'put', key, ignoreValue: true, ignoreLease: true } as const;
+  const changed = await engine.txn(
+    { compare: [isOwn], success: [touch] },
+    unlessAborted(abandoned),
+  );
+  if (!changed.succeeded) throw expired;
+  return { ...joined, header: changed.header };
+}
+
+/** Deletes the claim unless another call has changed it. If this fails, the end of its lease deletes it. */
+async function deleteClaim(engine: Pick<Kv, 'txn'>, { key, header }: Claim): Promise<void> {
+  const untouched = { key, target: 'mod', result: '=', value: header.revision } as const;
+  await engine.txn({ compare: [untouched], success: [{ type: 'delete', key }] }).catch(() => {});
+}
+
+/**
+ * Creates the claim, or takes over the one that an earlier call with the same lease created. Taking
+ * over changes the key, so that the earlier call does not delete it when its client leaves. The
+ * transaction is not cancelled when the client leaves: its outcome must be known for the clean-up.
+ */
+async function join(
+  engine: ScheduledKv,
+  prefix: Bytes,
+  { lease, value, abandoned }: ClaimRequest,
+): Promise<Joined> {
+  const key = concatBytes(prefix, utf8(leaseHex(lease)));
+  const owner = oldestOf(prefix);
+  const put = { type: 'put', key, value: value ?? EMPTY } as const;
+  const takeOver = { ...put, ignoreValue: !value, ignoreLease: true };
+  const entry: TxnRequest = {
+    compare: [{ key, target: 'create', result: '=', value: 0 }],
+    success: [{ ...put, lease }, owner],
+    failure: [{ type: 'range', key, keysOnly: true }, takeOver, owner],
+  };
+  const { header, succeeded, results } = await engine.txn(entry, unlessAborted(abandoned));
+  const former = succeeded ? undefined : first(results[0]);
+  const createRevision = former?.createRevision ?? header.revision;
+  const oldest = first(results[succeeded ? 1 : 2]);
+  const isFirst = !oldest || oldest.createRevision === createRevision;
+  return {
+    claim: { key, createRevision, header },
+    isFirst,
+    mayBeHeld: isFirst && !succeeded,
+  };
+}
+
+/** Waits until no earlier claim is left, or until this one is deleted. */
+async function waitUntilFirst(
+  engine: ScheduledKv,
+  prefix: Bytes,
+  own: Claim,
+  signal: AbortSignal,
+): Promise<void> {
+  for (;;) {
+    const { kvs, header } = await engine.range(
+      {
+        ...prefixRange(prefix),
+        sortTarget: 'create',
+        sortOrder: 'descend',
+        limit: 1,
+        keysOnly: true,
+        maxCreateRevision: own.createRevision - 1,
+      },
+      { signal },
+    );
+    const before = kvs[0];
+    if (!before) return;
+    const deleted = await waitForDeletion(engine, before.key, header.revision + 1, own.key, signal);
+    if (deleted === own.key) return;
+    if (deleted === undefined && !(await exists(engine, own, signal))) return;
+  }
+}
+
+async function exists(engine: ScheduledKv, claim: Claim, signal: AbortSignal): Promise<boolean> {
+  const { kvs } = await engine.range({ key: claim.key, keysOnly: true }, { signal });
+  return kvs[0]?.createRevision === claim.createRevision;
+}
+
+/**
+ * Waits until the key before this claim is deleted, or the claim's own key: a claim that is lost
+ * need not wait for its turn. It watches two single keys, so that a release wakes one waiter, not
+ * the whole line. Returns the deleted key, or `undefined` if the history was compacted. That happens when a
+ * remote engine reconnects after a long wait.
+ */
+async function waitForDeletion(
+  engine: ScheduledKv,
+  key: Bytes,
+  startRevision: Revision,
+  own: Bytes,
+  signal: AbortSignal,
+): Promise<Bytes | undefined> {
+  const over = linkAbort(signal);
+  const ends = [key, own].map((watched) =>
+    deletion(engine, { key: watched, startRevision }, over.signal),
+  );
+  try {
+    return await Promise.race(ends);
+  } catch (error) {
+    if (HoldfastError.is(error, 'compacted')) return undefined;
+    throw error;
+  } finally {
+    over.unlink();
+    over.controller.abort();
+    await Promise.allSettled(ends);
+  }
+}
+
+async function deletion(
+  engine: ScheduledKv,
+  from: { readonly key: Bytes; readonly startRevision: Revision },
+  signal: AbortSignal,
+): Promise<Bytes> {
+  await using watch = engine.watch({ ...from, noPut: true }, { signal });
+  for await (const { events } of watch) if (events.length > 0) return from.key;
+  throw new HoldfastError('closed', 'the watch ended while the claim waited');
+}
+
+function oldestOf(prefix: Bytes): RangeOperation {
+  return {
+    type: 'range',
+    ...prefixRange(prefix),
+    sortTarget: 'create',
+    sortOrder: 'ascend',
+    limit: 1,
+    keysOnly: true,
+  };
+}
+
+function first(result: OperationResult | undefined): KeyValue | undefined {
+  return result?.type === 'range' ? result.kvs[0] : undefined;
+}
+
+/** Drops a write if `signal` aborts before it is evaluated. The option `signal` would hide the outcome of a later abort. */
+function unlessAborted(signal: AbortSignal): CallOptions {
+  return {
+    authorize() {
+      if (signal.aborted) throw abortError(signal, 'rejected');
+    },
+  };
+}

@@ -1,0 +1,126 @@
+/**
+ * Checks that a claim may be sealed: its client must hold the lock or election now.
+ *
+ * A claim is a key `<name>/<lease in hex>` that is attached to this lease. The oldest claim under a
+ * name is the holder's; the others wait. A waiter's token is higher than the holder's, so a guard
+ * that accepted it too early would reject the holder.
+ */
+
+import { HoldfastError, type Token } from 'holdfast';
+import {
+  abortError,
+  type Bytes,
+  equalBytes,
+  invalidArgument,
+  NAME_LENGTH_MAX,
+  text,
+  tokenAt,
+  utf8,
+} from 'holdfast/internal';
+import { parseClaimKey } from '../../engine/keys.ts';
+import { readOneClaim } from '../../engine/read-claims.ts';
+import { leaseHex } from '../../kv/model/lease.ts';
+import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
+import type { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
+
+export interface ClaimRequest {
+  readonly key: Bytes;
+  /** 0: the lease that the key names. */
+  readonly lease: LeaseId;
+  /** 0: any token. Otherwise the claim must have this one. */
+  readonly token: Token;
+}
+
+export interface HeldClaim {
+  readonly header: Header;
+  /** The name of the lock or election. Guards identify the resource by it. */
+  readonly resource: string;
+  readonly lease: LeaseId;
+  readonly token: Token;
+}
+
+interface ParsedClaim {
+  readonly resource: string;
+  readonly lease: LeaseId;
+}
+
+const SLASH = 0x2f;
+
+/**
+ * Checks the caller's permission and reads the claim linearizably. Throws `invalid-argument` if the
+ * key is not a claim, and `grant-lost` if the client does not hold it.
+ */
+export async function heldClaim(
+  backend: Backend,
+  request: ClaimRequest,
+  call: Call,
+): Promise<HeldClaim> {
+  const { key } = request;
+  // Creating a claim takes write permission, so sealing it does, too.
+  backend.authorizer.authorize(call.identity, [{ right: 'write', range: { key } }]);
+  const claim = parseClaim(request);
+  await requireOwner(backend, claim.lease, call);
+  const send = async (read: TxnRequest): Promise<TxnResult> => {
+    if (call.signal.aborted) throw abortError(call.signal, 'rejected');
+    return await backend.txn(read, call);
+  };
+  const { claim: stored, header, hasOlder } = await readOneClaim(send, claim.resource, key);
+  if (stored?.kv.lease !== claim.lease) throw notHeld('there is no claim of this lease');
+  if (stored.description.mode !== 'exclusive') {
+    throw invalidArgument(
+      'only exclusive locks and elections can be sealed, not permits or read locks',
+    );
+  }
+  if (hasOlder) {
+    throw notHeld('the claim is still waiting; only the holder’s token can be sealed');
+  }
+  const token = tokenAt(header, stored.kv.createRevision);
+  if (request.token !== 0 && request.token !== token) {
+    throw notHeld(`the claim there has token ${token}, not ${request.token}`);
+  }
+  return { header, resource: claim.resource, lease: claim.lease, token };
+}
+
+/** Several users may be able to write the claim, but only the owner of its lease holds the lock. */
+async function requireOwner(backend: Backend, lease: LeaseId, call: Call): Promise<void> {
+  const { identity } = call;
+  if (backend.authorizer.isAccessControlOff) return;
+  const owner = await backend.admission.cheap(call, () =>
+    backend.leaseOwners.find(lease, identity.user),
+  );
+  if (owner !== undefined && owner !== identity.user) throw notHeld('another user holds the claim');
+}
+
+function parseClaim({ key, lease }: ClaimRequest): ParsedClaim {
+  const slash = key.lastIndexOf(SLASH);
+  const named = parseClaimKey(text(key))?.lease;
+  if (named === undefined || named === 0n) {
+    throw invalidArgument('not the key of a lock or an election: expected <name>/<lease in hex>');
+  }
+  const resource = resourceOf(key.subarray(0, slash));
+  if (lease !== 0n && lease !== named) {
+    throw notHeld(`the claim belongs to lease ${leaseHex(named)}, not to ${leaseHex(lease)}`);
+  }
+  return { resource, lease: named };
+}
+
+/**
+ * The name as text. It must be valid UTF-8: invalid bytes decode to the same replacement character,
+ * so two locks could get one resource name.
+ */
+function resourceOf(name: Bytes): string {
+  const resource = text(name);
+  // Many decoders drop a byte order mark at the start, and a guard would then read the name of another lock.
+  const isAmbiguous = !equalBytes(utf8(resource), name) || resource.startsWith('\ufeff');
+  if (isAmbiguous || resource.length > NAME_LENGTH_MAX) {
+    throw invalidArgument(
+      `the name must be valid UTF-8 of 1 to ${NAME_LENGTH_MAX} characters to be sealed`,
+    );
+  }
+  return resource;
+}
+
+function notHeld(why: string): HoldfastError {
+  return new HoldfastError('grant-lost', `not held: ${why}`);
+}

@@ -1,0 +1,161 @@
+/** Events between the steps of sealing: a raised era, a paused server, an expired lease. */
+import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { KvWrapper } from '../../../../../test/suites/kv/kv-wrapper.ts';
+import { equalBytes, utf8 } from '../../../../holdfast/src/base/bytes.ts';
+import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
+import { SEAL_LIFE_MS_MAX } from '../../../../holdfast/src/model/seal.ts';
+import type { Kv } from '../../kv/contract.ts';
+import { openMemoryKv } from '../../kv/memory/kv.ts';
+import { SEAL_KEYS_KEY } from '../../kv/model/own-keys.ts';
+import { StoredAuthTokens } from '../access/stored-tokens.ts';
+import { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
+import { type Sealing, seal } from './seal.ts';
+
+const call: Call = {
+  identity: { user: undefined },
+  address: '127.0.0.1',
+  signal: new AbortController().signal,
+  connection: {},
+  queueKey: { group: '', member: {} },
+  countAnswerBytes: () => {},
+  countBytesUntilEnd: () => true,
+  header: () => undefined,
+};
+
+/** Runs `interrupt` between reading the claim and reading the keys. */
+class InterruptedEngine extends KvWrapper {
+  interrupt: () => Promise<unknown> = async () => {};
+  /** The most keys that a range of a transaction returned. */
+  mostKeys = 0;
+  /** The bytes of all values that transactions returned. */
+  valueBytes = 0;
+
+  override async txn(...request: Parameters<Kv['txn']>): ReturnType<Kv['txn']> {
+    const result = await super.txn(...request);
+    for (const part of result.results) {
+      if (part.type !== 'range') continue;
+      this.mostKeys = Math.max(this.mostKeys, part.kvs.length);
+      for (const { value } of part.kvs) this.valueBytes += value.length;
+    }
+    return result;
+  }
+
+  override async range(...request: Parameters<Kv['range']>): ReturnType<Kv['range']> {
+    if (equalBytes(request[0].key, SEAL_KEYS_KEY)) await this.interrupt();
+    return super.range(...request);
+  }
+}
+
+let clock: ManualClock;
+let engine: InterruptedEngine;
+let backend: Backend;
+
+beforeEach(async () => {
+  clock = new ManualClock();
+  engine = new InterruptedEngine(await openMemoryKv({ clock }));
+  const tokens = new StoredAuthTokens(engine, clock);
+  const options = { name: 'test', clientUrls: () => [], tokens };
+  backend = await Backend.open({ engine, clock, ...options });
+});
+
+afterEach(() => engine.close());
+
+/** Adds a claim with a new lease. The first claim under a name is the holder's. */
+async function claim(name: string, ttlMs = 30_000): Promise<{ key: Uint8Array; lease: bigint }> {
+  const { id } = await engine.grantLease({ ttlMs });
+  const key = utf8(`${name}/${id.toString(16)}`);
+  await engine.txn({ success: [{ type: 'put', key, lease: id }] });
+  return { key, lease: id };
+}
+
+const sealed = (own: { key: Uint8Array; lease: bigint }, token = 0): Promise<Sealing> =>
+  seal(backend, { ...own, token }, call);
+
+describe('a seal', () => {
+  test('made while the era is raised keeps its token, and has the key of the new era', async () => {
+    const own = await claim('orders/42');
+    const { claims: before } = await sealed(own);
+    let raises = 0;
+    engine.interrupt = async () => {
+      if (raises++ === 0) await engine.raiseEra(1);
+    };
+    const { claims, seal: text } = await sealed(own);
+    expect(claims.token).toBe(before.token);
+    expect((await backend.sealKeys.signer()).era).toBe(1);
+    expect((await backend.sealKeys.signer()).keyId).toBe(text.split('.')[1]);
+  });
+
+  test('is made for the holder of a lock whose name begins the keys of older data', async () => {
+    await engine.txn({ success: [{ type: 'put', key: utf8('orders/42') }] });
+    const { claims } = await sealed(await claim('orders'));
+    expect(claims.resource).toBe('orders');
+  });
+
+  test('does not live longer when the server pauses before it signs', async () => {
+    const own = await claim('orders/42');
+    await sealed(own);
+    const askedAtMs = clock.wall();
+    engine.interrupt = async () => clock.skip(3_600_000);
+    const { claims, validMs } = await sealed(own);
+    expect(validMs).toBe(30_000);
+    expect(claims.expiresAtMs).toBe(askedAtMs + 30_000);
+  });
+
+  test('expires with its lease, and never later than guards allow', async () => {
+    const short = await claim('short', 10_000);
+    const long = await claim('long', 86_400_000);
+    clock.advance(4_000);
+    expect((await sealed(short)).validMs).toBe(6_000);
+    expect((await sealed(long)).validMs).toBe(SEAL_LIFE_MS_MAX);
+    clock.advance(6_000);
+    // The expired lease deletes the claim, perhaps a moment later.
+    await expect(sealed(short)).rejects.toMatchObject({
+      code: expect.stringMatching(/^(lease-not-found|grant-lost)$/),
+    });
+  });
+
+  test('is only for the holder, also when many older locks share its prefix', async () => {
+    for (let at = 0; at < 20; at++) await claim(`a/${at}`);
+    const holder = await claim('a');
+    const waiter = await claim('a');
+    expect((await sealed(holder)).claims.resource).toBe('a');
+    await expect(sealed(waiter)).rejects.toMatchObject({ code: 'grant-lost' });
+    await engine.revokeLease(holder.lease);
+    expect((await sealed(waiter)).claims.resource).toBe('a');
+  });
+
+  test('reads a limited number of keys at once, however many locks share its prefix', async () => {
+    for (let page = 0; page < 50; page++) {
+      const puts = Array.from({ length: 100 }, (_, at) => utf8(`a/${page}/${at}`));
+      await engine.txn({ success: puts.map((key) => ({ type: 'put', key })) });
+    }
+    const [holder, waiter] = [await claim('a'), await claim('a')];
+    expect((await sealed(holder)).claims.resource).toBe('a');
+    await expect(sealed(waiter)).rejects.toMatchObject({ code: 'grant-lost' });
+    expect(engine.mostKeys).toBe(4_096);
+  });
+
+  test('reads no values of the other keys that a client has put into the line', async () => {
+    const holder = await claim('a');
+    const value = new Uint8Array(10_000);
+    for (let i = 1; i <= 200; i++) {
+      const key = utf8(`a/${i.toString(16)}`);
+      await engine.txn({ success: [{ type: 'put', key, value, lease: holder.lease }] });
+    }
+    await sealed(holder);
+    expect(engine.valueBytes).toBeLessThan(value.length);
+  });
+
+  test('refuses names that are not valid UTF-8 or are too long', async () => {
+    const { id } = await engine.grantLease({ ttlMs: 30_000 });
+    const tail = [...utf8(`/${id.toString(16)}`)];
+    for (const name of [[0xff], [0xef, 0xbb, 0xbf, 0x61], [0xc3], [0xed, 0xa0, 0x80]]) {
+      const key = Uint8Array.from([...name, ...tail]);
+      await engine.txn({ success: [{ type: 'put', key, lease: id }] });
+      await expect(sealed({ key, lease: id })).rejects.toMatchObject({ code: 'invalid-argument' });
+    }
+    const long = await claim('x'.repeat(513));
+    await expect(sealed(long)).rejects.toMatchObject({ code: 'invalid-argument' });
+  });
+});

@@ -1,0 +1,71 @@
+/**
+ * Seals a token: signs a statement of the resource, its holder, the token and an expiry time.
+ *
+ * The order of the steps matters:
+ *
+ *   1. Read the clock. A server that pauses before it signs must not extend the expiry.
+ *   2. Check the claim.
+ *   3. Read the key, so that the key is not one that was retired before step 1.
+ */
+
+import { HoldfastError } from 'holdfast';
+import type { SealClaims } from 'holdfast/guard';
+import { SEAL_LIFE_MS_MAX, writeSeal } from 'holdfast/internal';
+import { leaseHex } from '../../kv/model/lease.ts';
+import type { Header, LeaseId } from '../../kv/model/transaction.ts';
+import type { Backend } from '../backend.ts';
+import type { Call } from '../call.ts';
+import { type ClaimRequest, heldClaim } from './claim.ts';
+
+export interface Sealing {
+  readonly header: Header;
+  readonly seal: string;
+  readonly claims: SealClaims;
+  readonly validMs: number;
+}
+
+const HOLDER_LENGTH_MAX = 200;
+/** Attempts when the era is raised between reading the claim and reading the key. */
+const ATTEMPTS_MAX = 4;
+
+export async function seal(backend: Backend, request: ClaimRequest, call: Call): Promise<Sealing> {
+  backend.authorizer.requireUser(call.identity);
+  const view = backend.view(call);
+  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+    const wallMs = backend.options.clock.wall();
+    const { token, resource, lease, header } = await heldClaim(backend, request, call);
+    // This follows `heldClaim`, so that a caller without permission consumes none of its tenant's quota.
+    const authority = await backend.authorityName(call);
+    const validMs = await remainingLifeMs(backend, lease, call);
+    const signer = await backend.admission.cheap(call, () => backend.sealKeys.signer());
+    if (header.era !== signer.era) continue;
+    // The seal names the caller's tenant, so the claim must be one of that tenant.
+    backend.authorizeAgain(call, view, []);
+    const claims: SealClaims = {
+      token,
+      tenant: backend.authorizer.tenantOf(call.identity) ?? '',
+      resource,
+      holder: holderOf(call, lease),
+      authority,
+      expiresAtMs: wallMs + validMs,
+    };
+    return { header, claims, validMs, seal: writeSeal(claims, signer.keyId, signer.sign) };
+  }
+  throw new HoldfastError('conflict', 'the era keeps being raised; try again');
+}
+
+/** The remaining lifetime of the lease, without further renewals, up to the limit of guards. */
+async function remainingLifeMs(backend: Backend, lease: LeaseId, call: Call): Promise<number> {
+  const { remainingTtlMs } = await backend.admission.cheap(call, () =>
+    backend.view(call).leaseInfo(lease),
+  );
+  const validMs = Math.floor(Math.min(remainingTtlMs, SEAL_LIFE_MS_MAX));
+  if (validMs > 0) return validMs;
+  throw new HoldfastError('lease-not-found', `lease ${leaseHex(lease)} has ended`);
+}
+
+/** Only what the authority has verified: the lease, and the user if access control is on. */
+function holderOf({ identity }: Call, lease: LeaseId): string {
+  const of = `lease ${leaseHex(lease)}`;
+  return identity.user === undefined ? of : `${identity.user.slice(0, HOLDER_LENGTH_MAX)}, ${of}`;
+}

@@ -1,0 +1,55 @@
+/** Tests the errors of a server that cannot listen. */
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { ServerFixture } from '../../test/security/server-fixture.ts';
+import { serve } from './serve.ts';
+
+const hasUnixSockets = process.platform !== 'win32';
+
+async function makeSocketPath(): Promise<string> {
+  const directory = await mkdtemp(join(tmpdir(), 'holdfast-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  return join(directory, 's');
+}
+
+function unavailable(message: string): object {
+  return { code: 'unavailable', message: expect.stringContaining(message) };
+}
+
+test('a port in use is named in the error, with the remedy', async () => {
+  await using fixture = await ServerFixture.open();
+  const { port } = fixture.server;
+  const error = await serve({ engine: fixture.engine, listen: { port } }).catch((e: unknown) => e);
+  expect(error).toMatchObject(unavailable(`127.0.0.1:${port} is in use by another program`));
+  expect(error).toMatchObject(unavailable('choose another port with --listen'));
+});
+
+test.runIf(hasUnixSockets)('a file at the path of the socket is reported and kept', async () => {
+  await using fixture = await ServerFixture.open();
+  const path = await makeSocketPath();
+  await writeFile(path, 'data');
+  await expect(serve({ engine: fixture.engine, listen: { path } })).rejects.toMatchObject(
+    unavailable(`${path} is the socket of a running program, or another file`),
+  );
+  expect(await readFile(path, 'utf8')).toBe('data');
+});
+
+test.runIf(hasUnixSockets)('other errors of listening name the address', async () => {
+  await using fixture = await ServerFixture.open();
+  const path = join(await makeSocketPath(), 's');
+  await expect(serve({ engine: fixture.engine, listen: { path } })).rejects.toMatchObject(
+    unavailable(`cannot listen on ${path}: `),
+  );
+});
+
+test.runIf(hasUnixSockets)('a server that cannot listen for probes frees its address', async () => {
+  await using fixture = await ServerFixture.open();
+  const { port } = fixture.server;
+  const options = { engine: fixture.engine, listen: { path: await makeSocketPath() } };
+  await expect(serve({ ...options, probes: { port } })).rejects.toMatchObject(
+    unavailable(`cannot listen for probes on 127.0.0.1:${port}: `),
+  );
+  await (await serve(options)).close();
+});

@@ -1,0 +1,51 @@
+/** The Authority service: Holdfast's own methods, which etcd does not have. */
+import { invalidArgument } from 'holdfast/internal';
+import { AuthorityService } from '../../wire/messages/methods.ts';
+import type { Backend } from '../backend.ts';
+import { publicKeys } from '../sealing/keyring.ts';
+import { seal } from '../sealing/seal.ts';
+import { type Handler, unary } from './service.ts';
+
+export function authorityService(backend: Backend): Handler[] {
+  return [
+    unary(AuthorityService.RaiseEra, async ({ era, above }, call) => {
+      if (era === 0 && above === 0) {
+        backend.authorizer.requireUser(call.identity);
+        return { header: backend.header((await backend.engineCalls.status()).header) };
+      }
+      backend.requireOperator(call);
+      return { header: backend.header(await backend.engine.raiseEra(era, { above })) };
+    }),
+    unary(AuthorityService.Identify, async (_request, call) => {
+      backend.authorizer.requireUser(call.identity);
+      const name = await backend.authorityName(call);
+      return { header: backend.header((await backend.engineCalls.status()).header), name };
+    }),
+    unary(AuthorityService.CheckCopy, async (_request, call) => {
+      const { authorizer, access, tenants } = backend;
+      // The copy by a tenant's user is the export of that tenant.
+      if (authorizer.tenantOf(call.identity) !== undefined) return {};
+      backend.requireOperator(call);
+      const hasAccounts = access.state.users.size + access.state.roles.size > 0;
+      if (!hasAccounts && !(await tenants.hasData())) return {};
+      throw invalidArgument(
+        'a copy through this server would lack its users, roles and tenants: stop the server, and copy from its --engine',
+      );
+    }),
+    unary(AuthorityService.SealToken, async (request, call) => {
+      const { header, seal: sealed, claims, validMs } = await seal(backend, request, call);
+      const { token, tenant, resource, holder, expiresAtMs: expiresMs } = claims;
+      const names = { tenant, resource, holder };
+      return { header: backend.header(header), seal: sealed, token, ...names, expiresMs, validMs };
+    }),
+    unary(AuthorityService.RotateSealKeys, async (request, call) => {
+      backend.requireOperator(call);
+      const keyring = await backend.sealKeys.rotate(request.discard);
+      return {
+        header: backend.header((await backend.engineCalls.status()).header),
+        keyId: keyring.signing.id,
+        published: publicKeys(keyring, backend.options.clock.wall()).map(({ id }) => id),
+      };
+    }),
+  ];
+}

@@ -1,0 +1,93 @@
+/**
+ * Keeps the name and the era of a store when clients delete keys. Without them, new tokens could be lower than
+ * earlier ones, and guards would refuse every grant.
+ *
+ * A delete of a range that contains such a key becomes a nested transaction, which deletes the parts around it.
+ */
+import { AUTHORITY_NAME_LENGTH_MAX, equalBytes, invalidArgument } from 'holdfast/internal';
+import { AUTHORITY_KEY, ERA_KEY } from '../../kv/model/own-keys.ts';
+import { fromKey, includesKey, interval, isEmptyInterval, keyAfter } from '../../kv/model/range.ts';
+import type {
+  DeleteOperation,
+  DeleteResult,
+  NestedResult,
+  Operation,
+  OperationResult,
+  PlainOperation,
+  TxnRequest,
+} from '../../kv/model/transaction.ts';
+import { someOperation } from '../../kv/model/txn-contents.ts';
+
+/** In byte order. */
+const PERMANENT_KEYS = [AUTHORITY_KEY, ERA_KEY] as const;
+const NONE: readonly never[] = [];
+
+/**
+ * Returns the same request if it changes no permanent key. Throws if it puts the era, or a name that
+ * is too long or would end with a lease.
+ */
+export function keepPermanentKeys<T extends TxnRequest>(request: T): T {
+  return someOperation(request, changesPermanentKey) ? keepIn(request) : request;
+}
+
+/**
+ * Runs for every write, so it allocates nothing for single keys. Puts of the name pass: `Authorizer` permits
+ * them only to users that may write all keys.
+ */
+function changesPermanentKey(operation: PlainOperation): boolean {
+  if (operation.type === 'put') {
+    const { key, value, lease = 0n } = operation;
+    // With a lease, the name would end with it. A long name would be sent to every client.
+    const isBadName = lease !== 0n || (value?.length ?? 0) > AUTHORITY_NAME_LENGTH_MAX;
+    return equalBytes(key, ERA_KEY) || (isBadName && equalBytes(key, AUTHORITY_KEY));
+  }
+  if (operation.type === 'range') return false;
+  return includesKey(operation, AUTHORITY_KEY) || includesKey(operation, ERA_KEY);
+}
+
+function keepIn<T extends TxnRequest>(request: T): T {
+  const { success = NONE, failure = NONE } = request;
+  return { ...request, success: success.map(keepInOne), failure: failure.map(keepInOne) };
+}
+
+function keepInOne(operation: Operation): Operation {
+  if (operation.type === 'txn') return keepIn(operation);
+  if (operation.type === 'delete') return deleteAround(operation);
+  if (operation.type === 'put' && changesPermanentKey(operation)) {
+    throw invalidArgument(
+      'the server keeps its era and its name under these keys: raise the era with holdfast advance, and set a name without a lease, of at most 64 bytes',
+    );
+  }
+  return operation;
+}
+
+function deleteAround(operation: DeleteOperation): Operation {
+  const kept = PERMANENT_KEYS.filter((key) => includesKey(operation, key));
+  if (kept.length === 0) return operation;
+  const range = interval(operation);
+  const parts = [range.start, ...kept.map(keyAfter)].map((key, at) => {
+    const end = kept[at] ?? range.end ?? fromKey(key).end;
+    return { ...operation, key, end };
+  });
+  return { type: 'txn', success: parts.filter((part) => !isEmptyInterval(interval(part))) };
+}
+
+/** Converts the result of a request that `keepPermanentKeys` rewrote into the result of the original request. */
+export function joinDeletes<T extends Pick<NestedResult, 'succeeded' | 'results'>>(
+  { success = [], failure = [] }: TxnRequest,
+  answer: T,
+): T {
+  const operations = answer.succeeded ? success : failure;
+  return { ...answer, results: answer.results.map((one, at) => joined(operations[at], one)) };
+}
+
+function joined(operation: Operation | undefined, result: OperationResult): OperationResult {
+  if (result.type !== 'txn') return result;
+  if (operation?.type === 'txn') return joinDeletes(operation, result);
+  const parts = result.results.filter((part): part is DeleteResult => part.type === 'delete');
+  return {
+    type: 'delete',
+    deleted: parts.reduce((sum, { deleted }) => sum + deleted, 0),
+    prevKvs: parts.flatMap(({ prevKvs }) => prevKvs),
+  };
+}

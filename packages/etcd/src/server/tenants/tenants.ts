@@ -1,0 +1,215 @@
+/**
+ * Isolates the tenants of a server from each other.
+ *
+ * A user named `acme/ann` belongs to tenant `acme`. The keys of a tenant are stored below a prefix
+ * that no other tenant can access. It can use only leases that it granted itself. Its limits are
+ * checked before a request reaches the engine, so it cannot delay the commits of others. Users
+ * without a slash in their name have no tenant, and their keys have no prefix.
+ */
+
+import { type Clock, HoldfastError } from 'holdfast';
+import { type Bytes, concatBytes, utf8 } from 'holdfast/internal';
+import { IdMap } from '../../base/id-map.ts';
+import type { CallOptions, Kv } from '../../kv/contract.ts';
+import { leaseHex } from '../../kv/model/lease.ts';
+import { prefixRange } from '../../kv/model/range.ts';
+import type { Header, LeaseId, TxnRequest } from '../../kv/model/transaction.ts';
+import { flattenTxn } from '../../kv/model/txn-contents.ts';
+import { limitHistory } from './history-limit.ts';
+import { type LeaseCheck, namespaced, PublicNamespace, TenantNamespace } from './namespace.ts';
+import { Quotas, type TenantLimits } from './quotas.ts';
+import { WritesInProgress } from './writes-in-progress.ts';
+
+export class Tenants {
+  /** The writes of all users. */
+  readonly writes: WritesInProgress = new WritesInProgress();
+  readonly #engine: Kv;
+  readonly #clock: Clock;
+  readonly #limits: TenantLimits;
+  readonly #public: Kv;
+  readonly #views = new Map<string, TenantParts>();
+
+  constructor(engine: Kv, clock: Clock, limits: TenantLimits = {}) {
+    this.#engine = engine;
+    this.#clock = clock;
+    this.#limits =
+      engine.capabilities.name === 'etcd'
+        ? withEtcdDefaults(limits)
+        : { ...limits, historyBytes: undefined };
+    this.#public = namespaced(engine, new PublicNamespace(), this.writes);
+  }
+
+  async close(): Promise<void> {
+    for (const { quotas } of this.#views.values()) await quotas.close();
+  }
+
+  /** Whether any tenant has keys or leases. */
+  async hasData(): Promise<boolean> {
+    return (await this.#engine.range({ ...prefixRange(utf8('\0t/')), countOnly: true })).count > 0;
+  }
+
+  view(tenant: string | undefined): Kv {
+    return tenant === undefined ? this.#public : this.#partsOf(tenant).view;
+  }
+
+  /** A view of a tenant's keys without its limits. */
+  withoutQuotas(tenant: string): Kv {
+    return this.#partsOf(tenant).own;
+  }
+
+  #partsOf(tenant: string): TenantParts {
+    const known = this.#views.get(tenant);
+    if (known) return known;
+    const [keys, leases] = [tenantPrefix(tenant, 'k'), tenantPrefix(tenant, 'l')];
+    const { historyBytes } = this.#limits;
+    const engine =
+      historyBytes === undefined ? this.#engine : limitHistory(this.#engine, historyBytes);
+    const quotas = new Quotas({ engine, keys, leases, clock: this.#clock }, this.#limits);
+    const ownLeases = new TenantLeases(engine, leases);
+    const own = namespaced(engine, new TenantNamespace(keys), this.writes, ownLeases);
+    const view = tenantView({ own, leases: ownLeases, quotas });
+    const parts = { own, view, quotas };
+    this.#views.set(tenant, parts);
+    return parts;
+  }
+}
+
+interface TenantParts {
+  /** A view of the tenant's keys without its limits. */
+  readonly own: Kv;
+  readonly view: Kv;
+  readonly quotas: Quotas;
+}
+
+/** A full etcd stays full until an operator repairs it, so there every tenant has limits. */
+function withEtcdDefaults(limits: TenantLimits): TenantLimits {
+  const { keys = 100_000, leases = 100_000, bytes = 2 ** 26, historyBytes = 2 ** 26 } = limits;
+  return { ...limits, keys, leases, bytes, historyBytes };
+}
+
+function tenantPrefix(tenant: string, section: 'k' | 'l'): Bytes {
+  return concatBytes(Uint8Array.of(0), utf8(`t/${encodeURIComponent(tenant)}/${section}/`));
+}
+
+interface ViewOptions {
+  readonly own: Kv;
+  readonly leases: TenantLeases;
+  readonly quotas: Quotas;
+}
+
+function tenantView({ own, leases, quotas }: ViewOptions): Kv {
+  const { operator: _operator, synchronous, ...view } = own;
+  return {
+    ...view,
+    range: (request, call) => quotas.request(() => own.range(request, call)),
+    ...(synchronous && {
+      synchronous: {
+        range: (request) => quotas.rangeSync(() => synchronous.range(request)),
+        // Only `keepAlive` below checks that the lease is the tenant's.
+        keepAlive: () => undefined,
+      },
+    }),
+    txn: async (request, call = {}) => {
+      for (const lease of leasesOf(request)) await leases.require(lease, call);
+      return quotas.txn(request, () => {
+        // Its permission may have been revoked while it waited.
+        call.authorize?.();
+        return own.txn(request, call);
+      });
+    },
+    watch: (request, call) => quotas.watch(() => own.watch(request, call)),
+    grantLease: (request, call = {}) =>
+      quotas.grant(async () => {
+        call.authorize?.();
+        const grant = await own.grantLease(request, call);
+        return { ...grant, header: await leases.add(grant.id, call) };
+      }),
+    keepAlive: async (id, call) => {
+      await leases.require(id, call);
+      return own.keepAlive(id, call);
+    },
+    revokeLease: async (id, call = {}) => {
+      await leases.require(id, call);
+      call.authorize?.();
+      return own.revokeLease(id, call);
+    },
+    leaseInfo: async (id, call) => {
+      await leases.require(id, call);
+      return own.leaseInfo(id, call);
+    },
+    compact: () => Promise.reject(notForTenants()),
+    raiseEra: () => Promise.reject(notForTenants()),
+  };
+}
+
+export function leaseNotFound(id: LeaseId): HoldfastError {
+  return new HoldfastError('lease-not-found', `lease ${leaseHex(id)} does not exist`);
+}
+
+function notForTenants(): HoldfastError {
+  return new HoldfastError(
+    'permission-denied',
+    'all tenants share the history, so only an operator may do this',
+  );
+}
+
+function leasesOf(request: TxnRequest): Iterable<LeaseId> {
+  const leases = new IdMap<LeaseId, LeaseId>();
+  for (const operation of flattenTxn(request).operations) {
+    if (operation.type === 'put' && operation.lease) leases.set(operation.lease, operation.lease);
+  }
+  return leases.values();
+}
+
+/**
+ * The leases that a tenant has granted. Each has an entry: a key that is attached to the lease, so
+ * that it is deleted with the lease. For other tenants the lease does not exist.
+ */
+class TenantLeases implements LeaseCheck {
+  readonly #engine: Kv;
+  readonly #prefix: Bytes;
+
+  constructor(engine: Kv, prefix: Bytes) {
+    this.#engine = engine;
+    this.#prefix = prefix;
+  }
+
+  /** Adds an entry. If that fails, the lease is revoked, because it would belong to no tenant. */
+  async add(id: LeaseId, call: CallOptions | undefined): Promise<Header> {
+    const entry: TxnRequest = { success: [{ type: 'put', key: this.#key(id), lease: id }] };
+    try {
+      return (await this.#engine.txn(entry, call)).header;
+    } catch (error) {
+      this.#engine.revokeLease(id).catch(() => {});
+      throw error;
+    }
+  }
+
+  async require(id: LeaseId, call: CallOptions | undefined): Promise<void> {
+    const { kvs } = await this.#engine.range({ key: this.#key(id), keysOnly: true }, call);
+    if (kvs.length > 0) return;
+    throw leaseNotFound(id);
+  }
+
+  /**
+   * Checks again at the commit. While a write waits after `require`, its lease may end, and another tenant may choose
+   * the same id.
+   */
+  checkedAtCommit(
+    write: TxnRequest | LeaseId,
+    call: CallOptions | undefined,
+  ): CallOptions | undefined {
+    const ids = typeof write === 'bigint' ? [write] : [...leasesOf(write)];
+    if (ids.length === 0) return call;
+    const authorize: CallOptions['authorize'] = (present) => {
+      call?.authorize?.(present);
+      const lost = ids.find((id) => present?.firstKeys(id, [{ key: this.#key(id) }]).length === 0);
+      if (lost !== undefined) throw leaseNotFound(lost);
+    };
+    return { ...call, authorize };
+  }
+
+  #key(id: LeaseId): Bytes {
+    return concatBytes(this.#prefix, utf8(leaseHex(id)));
+  }
+}

@@ -1,0 +1,120 @@
+/** A user with exactly the permissions that docs/reference/server.md lists for a recipe can use that recipe, and no other. */
+
+import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
+import { afterAll, beforeAll, expect, it } from 'vitest';
+import { storedClaim } from '../../../test/support/claim-keys.ts';
+import { utf8 } from '../../holdfast/src/base/bytes.ts';
+import { type Client, connect } from '../../holdfast/src/client/client.ts';
+import { prefixEnd } from '../src/kv/model/range.ts';
+import { AuthService } from '../src/wire/messages/methods.ts';
+import { PASSWORDS, ServerFixture } from './security/server-fixture.ts';
+
+const NAME = 'orders/42';
+const RECIPES: Readonly<Record<string, (client: Client) => Promise<unknown>>> = {
+  lock: (client) => client.lock(NAME).run(() => {}),
+  'several locks': (client) => client.locks([NAME]).run(() => {}),
+  'read-write lock': async (client) => {
+    await client.readWriteLock(NAME).read(() => {});
+    await client.readWriteLock(NAME).write(() => {});
+  },
+  semaphore: (client) => client.semaphore(NAME, 2).run(() => {}),
+  election: (client) => client.election(NAME).lead(() => {}),
+  group: async (client) => (await client.group(NAME).join()).release(),
+  counter: (client) => client.counter(NAME).add(1),
+  stock: async (client) => {
+    const stock = client.stock(NAME);
+    await stock.release(await stock.share(0));
+  },
+  barrier: (client) => client.barrier(NAME).hold(),
+  unique: (client) => client.unique(NAME).claim('ann'),
+  cell: (client) => client.cell(NAME).compareAndSet(0, 'paid'),
+  schedule: async (client) => {
+    await client.schedule(NAME, '0 0 1 1 *', () => {}).run();
+  },
+};
+
+/** The prefixes of each recipe, from the table in the documentation. */
+const documented = new Map(
+  [
+    ...readFileSync('docs/reference/server.md', 'utf8').matchAll(
+      /^\| ([\w, -]+) \| (`[^|]*42.*`) \|$/gm,
+    ),
+  ].flatMap(([, recipes, prefixes]) =>
+    recipes!
+      .split(', ')
+      .map((recipe) => [recipe, prefixes!.split(', ').map((one) => one.slice(1, -1))] as const),
+  ),
+);
+
+let fixture: ServerFixture;
+beforeAll(async () => {
+  fixture = await ServerFixture.openWithAccessControl();
+  const root = await fixture.as('root');
+  for (const [recipe, prefixes] of documented) {
+    await root.unary(AuthService.UserAdd, { name: recipe, password: 'pw' });
+    await root.unary(AuthService.RoleAdd, { name: recipe });
+    for (const prefix of prefixes) {
+      const key = utf8(prefix);
+      const perm = { permType: 2, key, rangeEnd: prefixEnd(key) };
+      await root.unary(AuthService.RoleGrantPermission, { name: recipe, perm });
+    }
+    await root.unary(AuthService.UserGrantRole, { user: recipe, role: recipe });
+  }
+});
+afterAll(() => fixture[Symbol.asyncDispose]());
+
+function connectAs(user: string, password = 'pw'): Promise<Client> {
+  const address = `127.0.0.1:${fixture.server.port}`;
+  return connect(`etcd://${encodeURIComponent(user)}:${password}@${address}`);
+}
+
+it('the documentation lists each recipe', () => {
+  expect([...documented.keys()]).toEqual(Object.keys(RECIPES));
+});
+
+it.each(Object.entries(RECIPES))('the listed permissions suffice for: %s', async (recipe, use) => {
+  await using client = await connectAs(recipe);
+  await use(client);
+});
+
+it('an error names the prefixes of the recipe that was refused', async () => {
+  await using client = await connectAs('lock');
+  for (const [recipe, use] of Object.entries(RECIPES)) {
+    if (['lock', 'several locks', 'read-write lock', 'semaphore', 'cell'].includes(recipe))
+      continue;
+    const error = await use(client).catch((caught: unknown) => caught);
+    expect(error).toMatchObject({ code: 'permission-denied', outcome: 'rejected' });
+    expect(String(error)).toContain(JSON.stringify(documented.get(recipe)!.at(-1)).slice(0, -1));
+    // With this permission, the user could end the locks of others.
+    expect(String(error)).not.toContain('.holdfast/session/');
+  }
+});
+
+it('a holder learns the reason of a forced release, and can acquire the lock again', async () => {
+  await using holder = await connectAs('lock');
+  await using operator = await connectAs('root', PASSWORDS.root);
+  const { signal } = await holder.lock(NAME).acquire();
+  const ended = once(signal, 'abort');
+  expect(await operator.lock(NAME).forceRelease({ reason: 'stuck since noon' })).toBe(true);
+  await ended;
+  expect(String(signal.reason)).toContain('stuck since noon');
+  await holder.lock(NAME).run(() => {});
+});
+
+it('a holder notices that its key was deleted, also if it may not read another key of its lease', async () => {
+  await using holder = await connectAs('lock');
+  const grant = await holder.lock(NAME).acquire();
+  const { signal } = grant;
+  const { key, lease } = await storedClaim(fixture.engine, grant);
+  const ended = once(signal, 'abort');
+  const other = { key: utf8('secret'), value: utf8(''), lease };
+  await fixture.engine.txn({
+    success: [
+      { type: 'put', ...other },
+      { type: 'delete', key },
+    ],
+  });
+  await ended;
+  expect(signal.reason).toMatchObject({ details: { reason: 'broken' } });
+});

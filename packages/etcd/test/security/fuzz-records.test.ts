@@ -1,0 +1,42 @@
+/** The short form of `npm run prove -- fuzz-records`. If another seed fails, that is a bug, too. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { runChecked } from '../../../../test/support/fuzz-checks.ts';
+import { FAULTY_READERS, plantInReader } from './fuzz-journal.ts';
+import { fuzzRecords, journalReader, type RecordsTarget, recordsTargets } from './fuzz-records.ts';
+
+let scratch: string;
+let targets: readonly RecordsTarget[];
+
+beforeAll(async () => {
+  scratch = mkdtempSync(join(tmpdir(), 'holdfast-fuzz-'));
+  targets = await recordsTargets(scratch);
+});
+
+afterAll(() => rmSync(scratch, { recursive: true, force: true }));
+
+describe.each(['journal', 'checkpoint', 'changes', 'backup'])('%s', (name) => {
+  test('altered, it is what it was or is refused; a careless reader is found out', async () => {
+    const target = targets.find((one) => one.name === name)!;
+    const { result, leaksMemory } = await runChecked(
+      name,
+      () => fuzzRecords(target, 1, { inputs: 50 }),
+      () => fuzzRecords(target, 20_261, { inputs: 300 }),
+    );
+    expect(result).toMatchObject({ finding: undefined, inputs: 300 });
+    expect(leaksMemory).toBe(false);
+    const careless = await fuzzRecords(target, 20_261, { inputs: 300 }, target.careless);
+    expect(careless.finding).toBeDefined();
+  });
+});
+
+describe('control: a reader of the journal with one fault is found out', () => {
+  test.each(Object.keys(FAULTY_READERS))('it %s', async (name) => {
+    const recovery = await plantInReader(scratch, name);
+    const target = targets.find((one) => one.name === 'journal')!;
+    const read = journalReader(join(scratch, 'journal'), recovery);
+    expect((await fuzzRecords(target, 20_261, { inputs: 1_000 }, read)).finding).toBeDefined();
+  });
+});

@@ -1,0 +1,126 @@
+/** Stored records are untrusted: another program may have written them. */
+import { chmodSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { utf8 } from '../../../holdfast/src/base/bytes.ts';
+import { seededRandom } from '../../../holdfast/src/base/random.ts';
+import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
+import { openFileKv } from '../../src/kv/file/kv.ts';
+import { openMemoryKv } from '../../src/kv/memory/kv.ts';
+import { serve } from '../../src/server/serve.ts';
+import { AuthService, KVService } from '../../src/wire/messages/methods.ts';
+import { ServerFixture } from './server-fixture.ts';
+
+/** The key under which the server stores users and roles. */
+const ACCESS_KEY = Uint8Array.of(0, 0x61, 0x75, 0x74, 0x68);
+
+let directory: string;
+
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'holdfast-records-'));
+});
+
+afterEach(() => rmSync(directory, { recursive: true, force: true }));
+
+const CRAFTED = [
+  '',
+  'null',
+  '[]',
+  '{}',
+  '{"enabled":true}',
+  '{"enabled":"no","revision":1,"users":[],"roles":[]}',
+  '{"enabled":false,"revision":1e400,"users":[],"roles":[]}',
+  '{"enabled":true,"revision":1,"users":5,"roles":{}}',
+  '{"enabled":true,"revision":1,"users":[],"roles":[{"name":"x"}]}',
+  '{"enabled":true,"revision":1,"users":[null],"roles":[]}',
+];
+
+describe('records', () => {
+  test('a crafted record is refused without a crash: a server does not start on one', async () => {
+    for (const record of CRAFTED) {
+      const engine = await openMemoryKv();
+      await engine.txn({ success: [{ type: 'put', key: ACCESS_KEY, value: utf8(record) }] });
+      await expect(serve({ engine, listen: { port: 0 } })).rejects.toMatchObject({
+        code: 'corrupt',
+      });
+      await engine.close();
+    }
+  });
+
+  test('a crafted record is refused without a crash: a running server refuses calls until it is repaired', async () => {
+    await using fixture = await (await ServerFixture.open()).withAccessControl();
+    const before = fixture.server.backend.access.state;
+    const { value } = (await fixture.engine.range({ key: ACCESS_KEY })).kvs[0]!;
+    for (const record of CRAFTED) {
+      await fixture.engine.txn({
+        success: [{ type: 'put', key: ACCESS_KEY, value: utf8(record) }],
+      });
+    }
+    const ask = () =>
+      fixture
+        .client()
+        .unary(KVService.Range, { key: utf8('a') })
+        .catch(String);
+    expect(await ask()).toContain('no leader');
+    expect(fixture.logged.join()).toContain('the record of users and roles is damaged');
+    await fixture.engine.txn({ success: [{ type: 'put', key: ACCESS_KEY, value }] });
+    await expect.poll(ask, { timeout: 20_000 }).toContain('user name is empty');
+    expect(fixture.server.backend.access.state).toBe(before);
+  });
+
+  test('random bytes in place of users and roles never disable access control', async () => {
+    const random = seededRandom(20_260);
+    for (let round = 0; round < 200; round++) {
+      const value = Uint8Array.from({ length: random.integer(0, 60) }, () =>
+        random.integer(0, 256),
+      );
+      const engine = await openMemoryKv();
+      await engine.txn({ success: [{ type: 'put', key: ACCESS_KEY, value }] });
+      const started = await serve({ engine, listen: { port: 0 } }).catch((error: unknown) => error);
+      expect(HoldfastError.is(started, 'corrupt')).toBe(true);
+      await engine.close();
+    }
+  });
+
+  test('users can reach neither the record nor another tenant through their own keys', async () => {
+    await using fixture = await ServerFixture.open();
+    const client = fixture.client();
+    await client.unary(AuthService.RoleAdd, { name: 'x' });
+    for (const key of [ACCESS_KEY, Uint8Array.of(0), utf8('\0t/a/k/x')]) {
+      await expect(client.unary(KVService.Put, { key })).rejects.toMatchObject({
+        code: 'invalid-argument',
+      });
+    }
+    const everything = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
+    expect((await client.unary(KVService.Range, everything)).kvs).toEqual([]);
+    await client.unary(KVService.DeleteRange, everything);
+    expect(fixture.server.backend.access.state.roles.has('x')).toBe(true);
+    expect((await fixture.engine.range({ key: ACCESS_KEY })).kvs).toHaveLength(1);
+  });
+});
+
+describe('directories', () => {
+  test.each([
+    { directoryMode: 0o700, fileMode: 0o600 },
+    { directoryMode: 0o755, fileMode: 0o600 },
+    { directoryMode: 0o770, fileMode: 0o660 },
+  ])('of mode $directoryMode hold files that no other user can read', async (modes) => {
+    const path = join(directory, 'data');
+    mkdirSync(path);
+    chmodSync(path, modes.directoryMode);
+    const umask = process.umask(0);
+    try {
+      const engine = await openFileKv(path, { checkpointEveryBytes: 1 });
+      await engine.txn({ success: [{ type: 'put', key: utf8('a'), value: utf8('b') }] });
+      const files = readdirSync(path).filter((name) => !name.startsWith('owner-'));
+      expect(files.length).toBeGreaterThan(3);
+      for (const name of files) {
+        expect([name, statSync(join(path, name)).mode & 0o777]).toEqual([name, modes.fileMode]);
+      }
+      await engine.close();
+    } finally {
+      process.umask(umask);
+    }
+  });
+});

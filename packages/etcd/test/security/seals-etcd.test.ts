@@ -1,0 +1,62 @@
+/** Tests sealed tokens on a real etcd, with two servers in front of it and without a server. */
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { installed } from '../../../../test/support/servers/daemon.ts';
+import { type Etcd, startEtcd } from '../../../../test/support/servers/etcd.ts';
+import { connect } from '../../../holdfast/src/client/client.ts';
+import { fetchSealKeys } from '../../../holdfast/src/guard/seals/fetched-seal-keys.ts';
+import { verifySeal } from '../../../holdfast/src/guard/seals/seal.ts';
+import type { Kv } from '../../src/kv/contract.ts';
+import { openKv } from '../../src/kv/open.ts';
+import { type RunningServer, serve } from '../../src/server/serve.ts';
+
+describe.skipIf(!installed('etcd'))('before an etcd', () => {
+  let etcd: Etcd;
+  const engines: Kv[] = [];
+  const servers: RunningServer[] = [];
+
+  beforeAll(async () => {
+    etcd = await startEtcd();
+    for (let at = 0; at < 2; at++) {
+      const engine = await openKv(`etcd://127.0.0.1:${etcd.port}`);
+      engines.push(engine);
+      servers.push(await serve({ engine, listen: { port: 0 } }));
+    }
+  });
+
+  afterAll(async () => {
+    for (const server of servers) await server.close();
+    for (const engine of engines) await engine.close();
+    await etcd?.stop();
+  });
+
+  test('two servers seal as one authority, also after one of them rotates the keys', async () => {
+    const [a, b] = servers as [RunningServer, RunningServer];
+    const keys = await fetchSealKeys(b.url);
+    const hf = await connect(`etcd://127.0.0.1:${a.port}`);
+    const grant = await hf.lock('orders/42').acquire();
+    const before = await grant.sealedToken();
+    const other = await openKv(`etcd://127.0.0.1:${b.port}`);
+    const { keyId } = await other.sealer!.rotate();
+    const after = await grant.sealedToken({ refresh: true });
+    expect(after.seal.split('.')[1]).toBe(keyId);
+    for (const { seal, token } of [before, after]) {
+      const claims = verifySeal(keys, seal, { resource: 'orders/42', token }, Date.now());
+      expect(claims.token).toBe(grant.token);
+    }
+    await hf.close();
+    await other.close();
+  });
+
+  test('a server seals the claim of a client that is connected to etcd directly', async () => {
+    const plain = await connect(`etcd://127.0.0.1:${etcd.port}`);
+    const grant = await plain.lock('orders/43').acquire();
+    const hf = await connect(`etcd://127.0.0.1:${servers[0]!.port}`);
+    const { claim, token, session } = grant;
+    const sealed = await hf.engine.seal!(session.id, claim.holds[0]!);
+    expect(sealed).toMatchObject({ token, resource: 'orders/43' });
+    // etcd itself cannot seal tokens.
+    await expect(grant.sealedToken()).rejects.toMatchObject({ code: 'unsupported' });
+    await plain.close();
+    await hf.close();
+  });
+});

@@ -1,0 +1,514 @@
+/**
+ * Tests sealed tokens end to end. A server seals tokens, a client holds the lock, and an HTTP guard
+ * that knows only the public keys of the server admits valid seals and nothing else.
+ */
+
+import { createServer, type Server } from 'node:http';
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { storedClaim } from '../../../../test/support/claim-keys.ts';
+import { listening } from '../../../../test/support/listening.ts';
+import { text, utf8 } from '../../../holdfast/src/base/bytes.ts';
+import { ManualClock } from '../../../holdfast/src/base/clock.ts';
+import { type Client, connect } from '../../../holdfast/src/client/client.ts';
+import type { Grant } from '../../../holdfast/src/client/grant.ts';
+import type { SealRule } from '../../../holdfast/src/guard/grants/guard-options.ts';
+import { HttpGuard } from '../../../holdfast/src/guard/http/guard.ts';
+import { problemOf } from '../../../holdfast/src/guard/http/problems.ts';
+import { MemoryMarks } from '../../../holdfast/src/guard/marks/mark-store.ts';
+import {
+  type FetchedSealKeys,
+  fetchSealKeys,
+} from '../../../holdfast/src/guard/seals/fetched-seal-keys.ts';
+import { generateSealKey, sealKeySet, sealToken } from '../../../holdfast/src/guard/seals/seal.ts';
+import { SEAL_KEYS_PATH } from '../../../holdfast/src/model/seal-keys.ts';
+import { etcdEngine } from '../../src/engine/engine.ts';
+import type { Kv } from '../../src/kv/contract.ts';
+import { openMemoryKv } from '../../src/kv/memory/kv.ts';
+import { openKv } from '../../src/kv/open.ts';
+import { serve } from '../../src/server/serve.ts';
+import type { Method } from '../../src/wire/messages/descriptor.ts';
+import { AuthorityService, AuthService, KVService } from '../../src/wire/messages/methods.ts';
+import { PASSWORDS, ServerFixture, type UserName } from './server-fixture.ts';
+
+const RESOURCE = 'a/orders';
+let fixture: ServerFixture;
+let closing: (() => unknown)[];
+
+beforeEach(async () => {
+  closing = [];
+  fixture = await ServerFixture.open();
+});
+
+afterEach(async () => {
+  for (const close of closing.reverse()) await close();
+  await fixture[Symbol.asyncDispose]();
+});
+
+const address = (): string => `http://127.0.0.1:${fixture.server.port}`;
+
+async function client(user?: string, password = ''): Promise<Client> {
+  const login = user === undefined ? '' : `${encodeURIComponent(user)}:${password}@`;
+  const made = await connect(`etcd://${login}127.0.0.1:${fixture.server.port}`, { ttl: '20s' });
+  closing.push(() => made.close());
+  return made;
+}
+
+const as = (name: UserName): Promise<Client> => client(name, PASSWORDS[name]);
+
+/** A service behind a guard. It records the requests that reached it. */
+interface Service {
+  readonly effects: string[];
+  readonly guard: string;
+  send(token: string | number, effect: string): Promise<number>;
+}
+
+async function guarded(seal: SealRule | undefined, clock = new ManualClock()): Promise<Service> {
+  const effects: string[] = [];
+  const options = { clock, ...(seal ? { seal } : {}) };
+  const guard = new HttpGuard(new MemoryMarks(), options);
+  const server = createServer(async (request, response) => {
+    try {
+      await guard.enter(
+        request,
+        async () => {
+          let body = '';
+          for await (const part of request) body += text(part as Uint8Array);
+          effects.push(body);
+        },
+        { resource: RESOURCE },
+      );
+      response.end();
+    } catch (error) {
+      const { status, headers, body } = problemOf(error);
+      response.writeHead(status, headers).end(body);
+    }
+  });
+  const url = await listen(server);
+  const send = async (token: string | number, body: string): Promise<number> => {
+    const headers = { 'holdfast-token': String(token) };
+    const response = await fetch(url, { method: 'POST', headers, body });
+    await response.text();
+    return response.status;
+  };
+  return { effects, guard: url, send };
+}
+
+const listen = (server: Server): Promise<string> => listening(server, closing);
+
+/** Returns a clock that differs from the server's by `offsetMs`. */
+const clockAt = (offsetMs = 0): ManualClock => new ManualClock({ wallMs: Date.now() + offsetMs });
+
+async function authorityKeys(clock?: ManualClock): Promise<FetchedSealKeys> {
+  return await fetchSealKeys(address(), clock ? { clock } : {});
+}
+
+const sealOf = async (grant: Grant): Promise<string> => (await grant.sealedToken()).seal;
+
+async function code(run: Promise<unknown>): Promise<string> {
+  return await run.then(
+    () => 'no error',
+    (error: { code?: string }) => error.code ?? String(error),
+  );
+}
+
+describe('a guard that requires seals', () => {
+  test('admits the holder of a lock and refuses every number that was only invented', async () => {
+    const grant = await (await client()).lock(RESOURCE).acquire();
+    const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
+    const forger = sealKeySet([
+      generateSealKey((await authorityKeys()).verifiers.keys().next().value!),
+    ]);
+    const expiresAtMs = Date.now() + 60_000;
+    const forged = sealToken(forger, {
+      token: 2 ** 52,
+      tenant: '',
+      resource: RESOURCE,
+      holder: 'a forger',
+      expiresAtMs,
+    });
+    expect(await service.send(2 ** 52, 'invented')).toBe(403);
+    expect(await service.send(forged, 'forged')).toBe(403);
+    expect(await service.send(grant.token, 'bare')).toBe(403);
+    expect(await service.send(await sealOf(grant), 'real')).toBe(200);
+    expect(service.effects).toEqual(['real']);
+  });
+
+  test('control: without the requirement an invented number passes and locks the holder out', async () => {
+    const grant = await (await client()).lock(RESOURCE).acquire();
+    const service = await guarded(undefined);
+    expect(await service.send(2 ** 52, 'invented')).toBe(200);
+    expect(await service.send(grant.token, 'real')).toBe(409);
+    expect(service.effects).toEqual(['invented']);
+  });
+
+  test('refuses a seal of another resource, and with a name of its own admits it', async () => {
+    const hf = await client();
+    const other = await hf.lock('a/invoices').acquire();
+    const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
+    expect(await service.send(await sealOf(other), 'other')).toBe(403);
+    expect(await service.send(await sealOf(await hf.lock(RESOURCE).acquire()), 'own')).toBe(200);
+  });
+
+  test('refuses as stale the sealed token of a holder before, and of an older era', async () => {
+    const hf = await client();
+    const clock = clockAt();
+    const service = await guarded({ keys: await authorityKeys(clock), required: true }, clock);
+    const first = await hf.lock(RESOURCE).acquire();
+    const firstSeal = await sealOf(first);
+    await first.release();
+    const second = await hf.lock(RESOURCE).acquire();
+    const secondSeal = await sealOf(second);
+    expect(await service.send(secondSeal, 'second')).toBe(200);
+    expect(await service.send(firstSeal, 'first, late')).toBe(409);
+    await second.release();
+    await fixture.engine.raiseEra(1);
+    const third = await hf.lock(RESOURCE).acquire();
+    expect(third.token).toBeGreaterThan(second.token);
+    // The new era has new keys, and the guard may fetch them again.
+    clock.advance(5_000);
+    expect(await service.send(await sealOf(third), 'third')).toBe(200);
+    expect(await service.send(secondSeal, 'second, of the era before')).toBe(409);
+    expect(service.effects).toEqual(['second', 'third']);
+  });
+
+  test('admits a sealed token that has travelled as JSON', async () => {
+    const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
+    const grant = await (await client()).lock(RESOURCE).acquire();
+    expect(await service.send(JSON.stringify(await grant.sealedToken()), 'x')).toBe(200);
+  });
+
+  test('refuses a seal that has expired, by its own clock and with the allowance it was given', async () => {
+    const keys = await authorityKeys();
+    const grant = await (await client()).lock(RESOURCE).acquire();
+    const { seal, validMs } = await grant.sealedToken();
+    expect(validMs).toBeGreaterThan(10_000);
+    expect(validMs).toBeLessThanOrEqual(20_000);
+    const late = clockAt(21_000);
+    expect(await (await guarded({ keys, required: true }, late)).send(seal, 'x')).toBe(403);
+    const patient = { keys, required: true, skew: '1m' };
+    expect(await (await guarded(patient, late)).send(seal, 'x')).toBe(200);
+  });
+
+  test('refuses everything when its clock is so far behind that it could not tell what has expired', async () => {
+    const keys = await authorityKeys();
+    const grant = await (await client()).lock(RESOURCE).acquire();
+    const seal = await sealOf(grant);
+    const behind = await guarded({ keys, required: true }, clockAt(-3_600_000));
+    expect(await behind.send(seal, 'x')).toBe(403);
+    const slightly = await guarded({ keys, required: true }, clockAt(-30_000));
+    expect(await slightly.send(seal, 'x')).toBe(200);
+  });
+
+  test('admits what the key before signed and what the new one signs, after a rotation', async () => {
+    const hf = await client();
+    const keys = await authorityKeys();
+    const service = await guarded({ keys, required: true }, clockAt());
+    const grant = await hf.lock(RESOURCE).acquire();
+    const before = await sealOf(grant);
+    const root = fixture.client();
+    const known = [...keys.verifiers.keys()];
+    const { keyId, published } = await root.unary(AuthorityService.RotateSealKeys, {});
+    // The guard already had the new key before it was used.
+    expect(known).toContain(keyId);
+    expect(published).toContain(known[0]);
+    const { seal: after } = await grant.sealedToken({ refresh: true });
+    expect(after.split('.')[1]).toBe(keyId);
+    expect(before.split('.')[1]).toBe(known[0]);
+    expect(await service.send(after, 'after')).toBe(200);
+    expect(await service.send(before, 'before')).toBe(200);
+  });
+
+  test('fetches a key it does not know, and trusts none that was thrown away', async () => {
+    const hf = await client();
+    const clock = clockAt();
+    const keys = await authorityKeys(clock);
+    const service = await guarded({ keys, required: true }, clock);
+    const grant = await hf.lock(RESOURCE).acquire();
+    const stolen = await sealOf(grant);
+    await fixture.client().unary(AuthorityService.RotateSealKeys, { discard: true });
+    const { seal } = await grant.sealedToken({ refresh: true });
+    // The guard limits its fetches, whatever callers send.
+    expect(await service.send(seal, 'too early')).toBe(403);
+    clock.advance(5_000);
+    expect(await service.send(seal, 'new key')).toBe(200);
+    expect(await service.send(stolen, 'void')).toBe(403);
+    expect(service.effects).toEqual(['new key']);
+  });
+
+  test('goes on with the keys it has while the authority is away', async () => {
+    const clock = clockAt();
+    const keys = await authorityKeys(clock);
+    const service = await guarded({ keys, required: true }, clock);
+    const hf = await client();
+    const seal = await sealOf(await hf.lock(RESOURCE).acquire());
+    await hf.close();
+    await fixture.server.close();
+    clock.advance(10_000);
+    expect(await service.send(seal, 'offline')).toBe(200);
+  });
+});
+
+async function kvAs(user?: string, password?: string): Promise<Kv> {
+  const kv = await openKv(
+    `etcd://127.0.0.1:${fixture.server.port}`,
+    user ? { user, password } : {},
+  );
+  onTestFinished(() => kv.close());
+  return kv;
+}
+
+async function sealerAs(user: keyof typeof PASSWORDS) {
+  return (await kvAs(user, PASSWORDS[user])).sealer!;
+}
+
+describe('the server seals only what is true', () => {
+  test('not the token of a waiter, which is above the holder’s', async () => {
+    const hf = await client();
+    const holder = await hf.lock(RESOURCE).acquire();
+    const other = await client();
+    const waiting = other.lock(RESOURCE).acquire();
+    const root = fixture.client();
+    const line = { key: utf8(`${RESOURCE}/`), rangeEnd: utf8(`${RESOURCE}0`) };
+    let waiter: { key: Uint8Array; lease: bigint } | undefined;
+    while (!waiter) {
+      const { kvs } = await root.unary(KVService.Range, line);
+      waiter = kvs.find((kv) => kv.createRevision !== holder.token);
+    }
+    const { key, lease } = waiter;
+    await expect(root.unary(AuthorityService.SealToken, { key, lease })).rejects.toThrow(
+      'still waiting',
+    );
+    await holder.release();
+    const grant = await waiting;
+    const sealed = await root.unary(AuthorityService.SealToken, { key, lease });
+    expect(sealed.token).toBe(grant.token);
+  });
+
+  test('not a claim that is gone, of another lease, under another token, or no claim at all', async () => {
+    const hf = await client();
+    const grant = await hf.lock(RESOURCE).acquire();
+    const { key, token, lease } = await storedClaim(fixture.engine, grant);
+    const { sealer } = await kvAs();
+    const ask = (request: object): Promise<string> =>
+      code(sealer!.seal({ key, lease, token, ...request }));
+    expect(await ask({})).toBe('no error');
+    expect(await ask({ token: token + 1 })).toBe('grant-lost');
+    expect(await ask({ token: 1 })).toBe('grant-lost');
+    expect(await ask({ token: 2 ** 48 + token })).toBe('grant-lost');
+    expect(await ask({ lease: lease + 1n })).toBe('grant-lost');
+    for (const odd of ['', 'x', '/', 'a/', '/7a3f', 'a/orders', 'a/xyz', 'a/0', 'a/7a3f/']) {
+      expect([odd, await ask({ key: utf8(odd) })]).toEqual([odd, 'invalid-argument']);
+    }
+    const unheld = utf8('a/plain/7a3f');
+    await fixture.client().unary(KVService.Put, { key: unheld });
+    expect(await ask({ key: unheld, lease: 0x7a3fn, token: 0 })).toBe('grant-lost');
+    // The key names another lease than the one it is attached to.
+    const posing = utf8('a/posing/7a3f');
+    await fixture.client().unary(KVService.Put, { key: posing, lease });
+    expect(await ask({ key: posing, lease: 0n, token: 0 })).toBe('grant-lost');
+    await grant.release();
+    expect(await ask({})).toBe('grant-lost');
+    await hf.engine.end(grant.session.id);
+    expect(await code(grant.sealedToken())).toBe('grant-lost');
+  });
+
+  test('not permits and read-write locks, which can have several holders', async () => {
+    const hf = await client();
+    const reader = await hf.readWriteLock('a/book').acquire('read');
+    for (let slot = 0; slot < 2; slot++) {
+      const permit = await hf.semaphore('a/pool', 2).acquire();
+      expect(await code(permit.sealedToken())).toBe('invalid-argument');
+    }
+    expect(await code(reader.sealedToken())).toBe('invalid-argument');
+  });
+
+  test('a lock below another one’s name does not stand in its line', async () => {
+    const hf = await client();
+    for (let at = 0; at < 20; at++) await hf.lock(`a/${at}`).acquire();
+    const grant = await hf.lock('a').acquire();
+    expect((await grant.sealedToken()).resource).toBe('a');
+    const second = fixture.client().unary(AuthorityService.SealToken, { key: utf8('a/7a3f') });
+    await expect(second).rejects.toThrow('no claim');
+  });
+
+  test('a leader, each lock of several, and a lock with a delay have their seals too', async () => {
+    const hf = await client();
+    const leadership = await hf.election('a/chair').campaign();
+    expect(await leadership.sealedToken()).toMatchObject({
+      token: leadership.token,
+      resource: 'a/chair',
+      tenant: '',
+      holder: `lease ${leadership.session.id}`,
+    });
+    const several = await hf.locks(['a/2', 'a/1']).acquire();
+    const sealed = await several.sealedTokens();
+    expect([...sealed].map(([name, { resource }]) => [name, resource])).toEqual([
+      ['a/1', 'a/1'],
+      ['a/2', 'a/2'],
+    ]);
+    await several.release();
+    const seal = vi.spyOn(hf.engine, 'seal');
+    await expect(several.sealedTokens({ refresh: true })).rejects.toMatchObject({
+      code: 'grant-lost',
+    });
+    expect(seal).not.toHaveBeenCalled();
+    const delayed = await hf.lock('a/delayed', { lockDelay: '5s' }).acquire();
+    expect((await delayed.sealedToken()).token).toBe(delayed.token);
+  });
+
+  test('a claim that etcd’s own Lock service made, through JSON', async () => {
+    const { ID } = JSON.parse(await (await fixture.json('/v3/lease/grant', '{"TTL":20}')).text());
+    const name = Buffer.from(RESOURCE).toString('base64');
+    const lock = JSON.stringify({ name, lease: ID });
+    const { key } = JSON.parse(await (await fixture.json('/v3/lock/lock', lock)).text());
+    const body = JSON.stringify({ key, lease: ID });
+    const answer = JSON.parse(await (await fixture.json('/v3/authority/seal', body)).text());
+    expect(answer).toMatchObject({ resource: RESOURCE, token: expect.stringMatching(/^\d+$/) });
+    const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
+    expect(await service.send(answer.seal, 'by JSON')).toBe(200);
+  });
+
+  test('a present seal is used until half of its time is over', async () => {
+    const grant = await (await client()).lock(RESOURCE).acquire();
+    const [one, two] = await Promise.all([grant.sealedToken(), grant.sealedToken()]);
+    expect(two).toBe(one);
+    expect(await grant.sealedToken()).toBe(one);
+    expect(await grant.sealedToken({ refresh: true })).not.toBe(one);
+  });
+});
+
+describe('with access control', () => {
+  beforeEach(() => fixture.withAccessControl());
+
+  /** Logs in again, because each change of users invalidates earlier logins. */
+  const asRoot = async (method: Method, request: object): Promise<void> => {
+    await (await fixture.as('root')).unary(method, request as never);
+  };
+
+  test('a seal needs write permission on the claim and read permission on its queue, and names the user', async () => {
+    const grant = await (await as('ann')).lock(RESOURCE).acquire();
+    const { holder } = await grant.sealedToken();
+    expect(holder).toBe(`ann, lease ${grant.session.id}`);
+    const { key, token, lease } = await storedClaim(fixture.engine, grant);
+    const eve = await sealerAs('eve');
+    expect(await code(eve.seal({ key, lease, token }))).toBe('permission-denied');
+    await asRoot(AuthService.RoleAdd, { name: 'reader' });
+    const perm = { permType: 0, key: utf8('a'), rangeEnd: utf8('c') };
+    await asRoot(AuthService.RoleGrantPermission, { name: 'reader', perm });
+    await asRoot(AuthService.UserGrantRole, { user: 'eve', role: 'reader' });
+    const reader = await sealerAs('eve');
+    expect(await code(reader.seal({ key, lease, token }))).toBe('permission-denied');
+  });
+
+  test('a guard that requires seals refuses a user who may write the lock, but does not hold it', async () => {
+    await asRoot(AuthService.UserGrantRole, { user: 'eve', role: 'ab' });
+    const grant = await (await as('ann')).lock(RESOURCE).acquire();
+    const { key, token, lease: own } = await storedClaim(fixture.engine, grant);
+    for (const name of ['eve', 'root'] as const) {
+      const other = await sealerAs(name);
+      for (const lease of [0n, own]) {
+        expect(await code(other.seal({ key, lease, token }))).toBe('grant-lost');
+      }
+    }
+    const service = await guarded({ keys: await authorityKeys(), required: true }, clockAt());
+    expect(await service.send(await sealOf(grant), 'ann')).toBe(200);
+  });
+
+  test('only root rotates the keys', async () => {
+    expect(await code((await sealerAs('ann')).rotate())).toBe('permission-denied');
+    const before = await (await sealerAs('root')).rotate();
+    const { keyId } = await (await sealerAs('root')).rotate({ discard: true });
+    expect(before.published).not.toContain(keyId);
+  });
+
+  test('a tenant’s seal is for that tenant: a resource of the same name is another one', async () => {
+    for (const name of ['shop/ann', 'bank/bob']) {
+      await asRoot(AuthService.UserAdd, { name, password: 'secret' });
+      await asRoot(AuthService.UserGrantRole, { user: name, role: 'root' });
+    }
+    const shop = await (await client('shop/ann', 'secret')).lock(RESOURCE).acquire();
+    const bank = await (await client('bank/bob', 'secret')).lock(RESOURCE).acquire();
+    const own = await (await as('root')).lock(RESOURCE).acquire();
+    expect((await shop.sealedToken()).tenant).toBe('shop');
+    const keys = await authorityKeys();
+    const seals = [await sealOf(shop), await sealOf(bank), await sealOf(own)];
+    const admitted = async (rule: SealRule): Promise<number[]> => {
+      const service = await guarded({ required: true, ...rule }, clockAt());
+      const answers: number[] = [];
+      for (const seal of seals) answers.push(await service.send(seal, 'x'));
+      return answers;
+    };
+    expect(await admitted({ keys, tenant: 'shop' })).toEqual([200, 403, 403]);
+    expect(await admitted({ keys, tenant: 'bank' })).toEqual([403, 200, 403]);
+    expect(await admitted({ keys })).toEqual([403, 403, 200]);
+    // A claim of one tenant does not exist for another.
+    const claim = await storedClaim(await kvAs('shop/ann', 'secret'), shop);
+    const bob = (await kvAs('bank/bob', 'secret')).sealer!;
+    expect(await code(bob.seal(claim))).toBe('grant-lost');
+  });
+});
+
+describe('the public keys', () => {
+  test('are served without a login, can be cached, and contain no secret', async () => {
+    await fixture.withAccessControl();
+    const response = await fetch(address() + SEAL_KEYS_PATH);
+    expect(response.status).toBe(200);
+    expect(response.headers.get('cache-control')).toBe('public, max-age=300');
+    const body = await response.text();
+    const { keys } = JSON.parse(body) as { keys: Record<string, string>[] };
+    expect(keys).toHaveLength(2);
+    for (const key of keys) {
+      expect(key).toMatchObject({ kty: 'OKP', crv: 'Ed25519', use: 'sig', alg: 'EdDSA' });
+      expect(Object.keys(key)).not.toContain('d');
+    }
+    const etag = response.headers.get('etag')!;
+    const again = await fetch(address() + SEAL_KEYS_PATH, { headers: { 'if-none-match': etag } });
+    expect(again.status).toBe(304);
+    const posted = await fetch(address() + SEAL_KEYS_PATH, { method: 'POST' });
+    expect(posted.status).toBe(405);
+  });
+
+  test('cannot be read or changed by clients and tenants', async () => {
+    await fetch(address() + SEAL_KEYS_PATH);
+    const root = fixture.client();
+    const everything = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
+    expect((await root.unary(KVService.Range, everything)).kvs).toEqual([]);
+    const record = utf8('\0seal');
+    expect((await fixture.engine.range({ key: record })).kvs).toHaveLength(1);
+    for (const method of [KVService.Put, KVService.Range, KVService.DeleteRange]) {
+      expect(await code(root.unary(method as typeof KVService.Put, { key: record }))).toBe(
+        'invalid-argument',
+      );
+    }
+    const before = await (await fetch(address() + SEAL_KEYS_PATH)).text();
+    await root.unary(KVService.DeleteRange, everything);
+    expect(await (await fetch(address() + SEAL_KEYS_PATH)).text()).toBe(before);
+  });
+
+  test('are the same from all servers on one engine', async () => {
+    const servers = await Promise.all(
+      [1, 2, 3].map(() => serve({ engine: fixture.engine, listen: { port: 0 } })),
+    );
+    const documents = await Promise.all(
+      servers.map(async ({ port }) => {
+        return await (await fetch(`http://127.0.0.1:${port}${SEAL_KEYS_PATH}`)).text();
+      }),
+    );
+    expect(new Set(documents).size).toBe(1);
+    for (const server of servers) await server.close();
+  });
+});
+
+describe('an authority that cannot seal', () => {
+  test('fails with the code unsupported', async () => {
+    const engine = await openMemoryKv();
+    const hf = await connect(etcdEngine(engine));
+    const grant = await hf.lock(RESOURCE).acquire();
+    await expect(grant.sealedToken()).rejects.toMatchObject({
+      code: 'unsupported',
+      message: expect.stringContaining('use a Holdfast server'),
+    });
+    await hf.close();
+    await engine.close();
+  });
+});

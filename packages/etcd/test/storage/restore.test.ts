@@ -1,0 +1,101 @@
+/** The era and the tokens of a restored store, and restores that are refused. */
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { ManualClock } from '../../../holdfast/src/base/clock.ts';
+import { restore } from '../../../holdfast/src/cli/store/formats.ts';
+import { ERA_MAX } from '../../../holdfast/src/model/new-history.ts';
+import {
+  ERA_FILE,
+  raiseEraFile,
+  readEraFile,
+} from '../../../holdfast/src/storage/file/era-file.ts';
+import { checkpointsIn } from '../../../holdfast/src/storage/file/files.ts';
+import { OrderedTable } from '../../../holdfast/src/storage/table/ordered-table.ts';
+import { openFileKv } from '../../src/kv/file/kv.ts';
+import { dump } from '../../src/kv/mvcc/backup.ts';
+import { encodeState, FRESH_STATE, STATE_KEY } from '../../src/kv/mvcc/layout.ts';
+
+/** Later than the time of any file, so that the clock is never taken to be behind. */
+const clock = new ManualClock({ wallMs: Date.now() + 3_600_000 });
+/** A token that is ahead of the clock. */
+const AHEAD = 2 ** 47;
+let path: string;
+
+beforeEach(() => {
+  path = mkdtempSync(join(tmpdir(), 'holdfast-restore-'));
+});
+
+afterEach(() => rmSync(path, { recursive: true, force: true }));
+
+function backupOfEra(era: number, revision = 1): Iterable<Uint8Array> {
+  const table = new OrderedTable();
+  table.put(STATE_KEY, encodeState({ ...FRESH_STATE, era, revision }));
+  return dump(table);
+}
+
+test.each([
+  { backup: 20_000, directory: 1 },
+  { backup: 1, directory: 20_000 },
+])('the restored era is the highest of %o', async ({ backup, directory }) => {
+  raiseEraFile(path, 1, { era: directory });
+  expect((await restore(backupOfEra(backup), path, { clock })).era).toBe(20_000);
+  expect(readEraFile(path)?.era).toBe(20_000);
+});
+
+test('a damaged file "era" is replaced only if the operator names a token', async () => {
+  await restore(backupOfEra(1), path, { clock });
+  const checkpoints = checkpointsIn(path);
+  writeFileSync(join(path, ERA_FILE), 'damaged');
+  await expect(restore(backupOfEra(1), path, { clock })).rejects.toMatchObject({
+    code: 'corrupt',
+    message: expect.stringContaining('--above'),
+  });
+  expect(readFileSync(join(path, ERA_FILE), 'utf8')).toBe('damaged');
+  expect(checkpointsIn(path)).toEqual(checkpoints);
+  await restore(backupOfEra(1), path, { above: AHEAD, clock });
+  expect(readEraFile(path)?.revision).toBeGreaterThan(AHEAD);
+});
+
+test.each([
+  { backup: AHEAD, directory: 1, above: 1 },
+  { backup: 1, directory: AHEAD, above: 1 },
+  { backup: 1, directory: 1, above: AHEAD },
+])('restored tokens are above the highest of %o', async ({ backup, directory, above }) => {
+  raiseEraFile(path, 1, { revision: directory });
+  expect((await restore(backupOfEra(1, backup), path, { above, clock })).revision).toBeGreaterThan(
+    AHEAD,
+  );
+});
+
+test('a restore may reach the last era, and changes nothing if it would use up eras or tokens', async () => {
+  const refused = { code: 'invalid-argument' };
+  await expect(restore(backupOfEra(ERA_MAX, AHEAD), path, { clock })).rejects.toMatchObject(
+    refused,
+  );
+  await expect(restore(backupOfEra(1), path, { above: 2 ** 48, clock })).rejects.toMatchObject(
+    refused,
+  );
+  expect([readEraFile(path), checkpointsIn(path)]).toEqual([undefined, []]);
+  expect((await restore(backupOfEra(ERA_MAX), path, { clock })).era).toBe(ERA_MAX);
+});
+
+test('tokens rise when a snapshot from before a restore is written into the same files', async () => {
+  const grant = async (): Promise<{ token: number; era: number }> => {
+    await using engine = await openFileKv(path);
+    const { header } = await engine.txn({ success: [{ type: 'put', key: Uint8Array.of(1) }] });
+    return { token: header.revision, era: header.era };
+  };
+  await grant();
+  const files = readdirSync(path, { withFileTypes: true }).filter((entry) => entry.isFile());
+  const snapshot = new Map(files.map(({ name }) => [name, readFileSync(join(path, name))]));
+  await restore(backupOfEra(0), path);
+  const lost = await grant();
+  for (const name of readdirSync(path)) if (!snapshot.has(name)) rmSync(join(path, name));
+  for (const [name, bytes] of snapshot) writeFileSync(join(path, name), bytes);
+  const next = await grant();
+  // The lower era shows that the store has not noticed the snapshot.
+  expect(next.era).toBeLessThan(lost.era);
+  expect(next.token).toBeGreaterThan(lost.token);
+});

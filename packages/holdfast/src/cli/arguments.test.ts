@@ -1,0 +1,88 @@
+/** Arguments that would have no effect are refused, because the command would do something else than was meant. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { failed, runCommand } from '../../../../test/support/commands.ts';
+import { hostAndPort } from './address.ts';
+import { command as completion } from './completion.ts';
+import { EXIT } from './exit-codes.ts';
+import { command as guard } from './guards/guard.ts';
+import { command as sealKeys } from './guards/seal-keys.ts';
+import { loadProgram } from './program.ts';
+import { command as cron } from './schedules/cron.ts';
+import { command as backup } from './store/backup.ts';
+import { command as restore } from './store/restore.ts';
+import { command as verify } from './store/verify.ts';
+import { command as witness } from './witness/witness.ts';
+
+test.each([
+  ['--from', sealKeys, ['rotate', '--from', 'http://127.0.0.1:1']],
+  ['--server', sealKeys, ['--server', 'etcd://127.0.0.1:1']],
+  ['--device', guard, ['http', '--upstream', 'http://a', '--device', '/dev/null']],
+  ['--route', guard, ['device', '--device', '/dev/null', '--route', 'PUT /x x']],
+])('%s of another verb is refused', async (option, command, args) => {
+  await expect(command.run(args)).rejects.toThrow(`unknown option '${option}'`);
+});
+
+test.each([
+  ['backup', backup, ['./no-store', './no-file']],
+  ['restore', restore, ['./no-file', './no-store', './no-other']],
+  ['verify', verify, ['./no-store', './no-other']],
+])('%s refuses more names than it uses', async (name, command, args) => {
+  await expect(command.run(args)).rejects.toThrow(`holdfast ${name} `);
+});
+
+test.each(['/orders/{id}', '/orders/:id', '/orders?id=*', '/orders//*'])(
+  'the route %s is refused, because it would match no request',
+  async (path) => {
+    const marks = mkdtempSync(join(tmpdir(), 'holdfast-marks-'));
+    onTestFinished(() => rmSync(marks, { recursive: true }));
+    const args = ['http', '--upstream', 'http://127.0.0.1:1', '--marks', marks];
+    await expect(guard.run([...args, '--route', `PUT ${path} orders`])).rejects.toThrow('match no');
+  },
+);
+
+test.each([[sealKeys], [guard]])('an unknown verb is refused', async (command) => {
+  await expect(command.run(['rotat'])).rejects.toMatchObject({ code: 'invalid-argument' });
+});
+
+test.each([
+  ['too many arguments', witness, 'trial a b'],
+  ["required option '--policy <file>'", witness, 'run a'],
+  ['--share once for each directory', witness, 'run a b --policy c --share d'],
+  ["required option '--save <dir>'", witness, 'deal a'],
+  ['too many arguments', witness, 'deal a b --save c'],
+  ['unknown command', completion, 'toString'],
+  ['too many arguments', completion, 'bash zsh'],
+  ['too many arguments', cron, 'ls billing'],
+  ["missing required argument 'name'", cron, 'pause'],
+  ['write --url after "pause"', cron, '--url ./other pause a'],
+  ['too many arguments', cron, 'pause a b'],
+  ["missing required argument 'until'", cron, 'backfill billing 2027-01-01'],
+  ['takes a whole number from 1', cron, 'history billing --limit 0'],
+])('wrong arguments get the message "%s" (%#)', async (text, command, line) => {
+  expect(await runCommand(command, line.split(' '))).toEqual(failed(EXIT.usage, text));
+});
+
+test('an address has a port up to 65535, and may have a host', () => {
+  expect(hostAndPort('listen', '65535')).toStrictEqual({ port: 65_535 });
+  expect(hostAndPort('listen', ':80')).toStrictEqual({ port: 80 });
+  expect(hostAndPort('listen', '[::1]:80')).toEqual({ host: '::1', port: 80 });
+  for (const wrong of ['65536', 'host', '::1:80']) {
+    expect(() => hostAndPort('listen', wrong)).toThrow(`--listen takes HOST:PORT, not ${wrong}`);
+  }
+});
+
+test.each([
+  ['rnu', 'Did you mean run?'],
+  ['run a --wiat 5s -- true', '(Did you mean --wait?): see holdfast run --help'],
+  ['user grnat', 'Did you mean grant?'],
+  ['run a ls --try', 'too many arguments'],
+  ['run a b -- true', 'too many arguments'],
+  ['run a', 'name the command after "--"'],
+  ['cron nonsense -- true --help', 'nonsense'],
+])('holdfast %s is refused with "%s"', async (line, text) => {
+  const args = line.split(' ');
+  expect(await runCommand(await loadProgram(args[0]), args)).toEqual(failed(EXIT.usage, text));
+});

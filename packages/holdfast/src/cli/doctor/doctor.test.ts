@@ -1,0 +1,180 @@
+/** Runs the checks of `holdfast doctor` on healthy and on broken installations. */
+
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import pg from 'pg';
+import { Registry } from 'prom-client';
+import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { runCommand, serveMemory } from '../../../../../test/support/commands.ts';
+import { installed } from '../../../../../test/support/servers/daemon.ts';
+import {
+  postgresCommands,
+  startPgBouncer,
+  startPostgres,
+} from '../../../../../test/support/servers/postgres.ts';
+import { eventually } from '../../../../../test/support/waiting.ts';
+import { connect } from '../../client/client.ts';
+import { guardFiles } from '../../guard/file/index.ts';
+import { findingMetrics } from '../../integrations/metrics.ts';
+import { EXIT } from '../exit-codes.ts';
+import { checkClock } from './clock.ts';
+import { checkDisk, checkFileSystem } from './directory.ts';
+import { command } from './doctor.ts';
+import type { Finding } from './finding.ts';
+import { compareWithGuard } from './guards.ts';
+import { checkPostgres } from './postgres.ts';
+
+let home = '';
+beforeEach(() => {
+  home = mkdtempSync(join(tmpdir(), 'holdfast-doctor-'));
+});
+afterEach(() => {
+  vi.restoreAllMocks();
+  rmSync(home, { recursive: true, force: true });
+});
+
+async function doctor(...args: string[]): Promise<{ code: number; findings: Finding[] }> {
+  const log = vi.spyOn(console, 'log').mockImplementation(() => {});
+  const code = await command.run([...args, '--json']);
+  const findings = JSON.parse(log.mock.calls.at(-1)![0]) as Finding[];
+  log.mockRestore();
+  return { code, findings };
+}
+
+const find = (findings: readonly Finding[], check: string): Finding | undefined =>
+  findings.findLast((finding) => finding.check === check);
+
+test('a guard that refuses new locks is found, and why', async () => {
+  const orders = join(home, 'orders');
+  const guard = await guardFiles(orders, { lock: 'orders' });
+  const hf = await connect(join(home, 'locks'));
+  await hf.lock('orders').run((grant) => guard.enter(grant, (dir) => dir.write('42.json', '{}')));
+  await hf.close();
+  const args = ['--guard', orders, '--url'];
+  const healthy = await doctor(...args, join(home, 'locks'));
+  expect(find(healthy.findings, 'guard')).toMatchObject({ state: 'ok' });
+  expect(healthy.code).toBe(0);
+  await (await connect(join(home, 'other'))).close();
+  const other = await doctor(...args, join(home, 'other'));
+  expect(find(other.findings, 'guard')).toMatchObject({
+    state: 'warning',
+    advice: expect.stringContaining('holdfast adopt STORE'),
+  });
+});
+
+test('the doctor and the metrics name a failing schedule in a namespace', async () => {
+  const url = join(home, 'locks');
+  await using hf = await connect(url, { namespace: 'shop/', log: () => {} });
+  const registry = new Registry();
+  findingMetrics(registry, hf);
+  const counts = async (n: number) =>
+    (await registry.metrics()).includes(`holdfast_findings{kind="failing-schedule"} ${n}`);
+  expect(await counts(0)).toBe(true);
+  const billing = hf.schedule('billing', '0 2 1 1 *', () => Promise.reject(new Error('no paper')));
+  await expect(billing.run()).rejects.toThrow('no paper');
+  await eventually(() => counts(1), 'the finding');
+  const { findings } = await doctor('--url', url, '--namespace', 'shop/');
+  expect(find(findings, 'failing-schedule')?.text).toContain('billing');
+  await hf.close();
+  expect(await registry.metrics()).toContain('holdfast_findings{kind="unread"} 1');
+});
+
+test('after a restore without a new era, the advice is to raise it', () => {
+  const [known, authorityName] = [[{ token: 9, authority: 'a' }], 'a'];
+  expect(compareWithGuard('x', known, { token: 10, authorityName }).state).toBe('ok');
+  expect(compareWithGuard('x', known, { token: 9, authorityName })).toMatchObject({
+    state: 'fault',
+    advice: expect.stringContaining('holdfast advance --above 9'),
+  });
+});
+
+test('a missing store is a fault', async () => {
+  const { code, findings } = await doctor('--url', join(home, 'missing'));
+  expect(find(findings, 'locks')).toMatchObject({ state: 'fault' });
+  expect(code).toBe(EXIT.unavailable);
+});
+
+test('clocks, disks and file systems get advice when they are unsuitable', () => {
+  const clock = { beforeMs: 100_000, afterMs: 100_500 };
+  expect(checkClock({ ...clock, serverMs: 101_000 }).state).toBe('ok');
+  expect(checkClock({ ...clock, serverMs: 99_000, precisionMs: 1_000 }).state).toBe('ok');
+  expect(checkClock({ ...clock, serverMs: 130_500 }).text).toContain('30 s behind');
+  expect(checkClock({ ...clock, serverMs: 40_000 }).text).toContain('60 s ahead');
+  expect(checkDisk('/x', 2 ** 34).state).toBe('ok');
+  expect(checkDisk('/x', 2 ** 20).state).toBe('warning');
+  expect(checkFileSystem('/x', 0x6969)).toMatchObject({
+    state: 'fault',
+    text: '/x is on NFS, which several machines can use',
+  });
+  expect(checkFileSystem('/x', 0xef53).state).toBe('ok');
+});
+
+test.skipIf(!installed(...postgresCommands, 'pgbouncer'))('a pooler is recognized', async () => {
+  const server = await startPostgres();
+  const bouncer = await startPgBouncer(server);
+  try {
+    const states: unknown[] = [];
+    for (const { url } of [server, bouncer]) {
+      const { findings } = await doctor('--url', url);
+      expect(find(findings, 'clock')?.state).toBe('ok');
+      states.push(find(findings, 'pooler')?.state);
+    }
+    expect(states).toEqual(['ok', 'warning']);
+  } finally {
+    await bouncer.stop();
+    await server.stop();
+  }
+});
+
+test.skipIf(!installed(...postgresCommands))(
+  'a connection that breaks during the checks fails them, but does not end the process',
+  async () => {
+    const server = await startPostgres();
+    try {
+      const { query } = pg.Client.prototype;
+      vi.spyOn(pg.Client.prototype, 'query').mockImplementation(function (
+        this: pg.Client,
+        ...args
+      ) {
+        const answer = query.apply(this, args);
+        this.connection.stream.destroy();
+        return answer;
+      });
+      await expect(checkPostgres(server.url, undefined as never)).rejects.toThrow('terminated');
+    } finally {
+      await server.stop();
+    }
+  },
+);
+
+test('a clock may differ by two seconds, and a disk needs one free GiB', () => {
+  const clock = { beforeMs: 100_000, afterMs: 100_500, precisionMs: 1_000 };
+  const states = [96_999, 97_000, 102_500, 102_501].map(
+    (serverMs) => checkClock({ ...clock, serverMs }).state,
+  );
+  expect(states).toEqual(['warning', 'ok', 'ok', 'warning']);
+  expect(checkDisk('/x', 2 ** 30)).toMatchObject({ state: 'ok', text: '1.0 GiB are free at /x' });
+  expect(checkDisk('/x', 2 ** 30 - 1).state).toBe('warning');
+});
+
+test('without --json the advice follows the table', async () => {
+  const { out } = await runCommand(command, ['--url', join(home, 'missing')]);
+  expect(out).toMatch(/^ok +version +holdfast .*\nfault +locks .*\n\nlocks: no lock can be .*\n$/);
+});
+
+test('a directory without marks gets a warning, which is not a fault', async () => {
+  const { url } = await serveMemory();
+  const { code, findings } = await doctor('--url', url, '--guard', home);
+  const text = `${home} has no marks of a guard`;
+  expect(find(findings, 'guard')).toMatchObject({ state: 'warning', text });
+  expect(find(findings, 'store')).toBeUndefined();
+  expect(code).toBe(0);
+});
+
+test('a token without the name of an authority is compared with those of any store', () => {
+  const fresh = { token: 5, authorityName: 'a' };
+  expect(compareWithGuard('x', [{ token: 9 }], fresh).state).toBe('fault');
+  expect(compareWithGuard('x', [{ token: 9, authority: 'b' }], { token: 5 }).state).toBe('fault');
+  expect(compareWithGuard('x', [{ token: 9, authority: 'b' }], fresh).state).toBe('warning');
+});

@@ -1,0 +1,202 @@
+/** Checks the output and the exit codes of the commands that show, take and break locks by hand. */
+import { hostname } from 'node:os';
+import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import {
+  failed,
+  type MemoryServer,
+  printed,
+  serveMemory,
+} from '../../../../../test/support/commands.ts';
+import { eventually } from '../../../../../test/support/waiting.ts';
+import { utf8 } from '../../base/bytes.ts';
+import type { Command } from '../command.ts';
+import { EXIT } from '../exit-codes.ts';
+import { refuseOwnLock } from './acquire.ts';
+import { command as breakLock } from './break.ts';
+import { command as cooldown } from './cooldown.ts';
+import { readLocksNamed, table } from './list-locks.ts';
+import { command as ls } from './ls.ts';
+import { command as release } from './release.ts';
+import { command as renew } from './renew.ts';
+import { command as take } from './take.ts';
+import { command as token } from './token.ts';
+import { command as who } from './who.ts';
+
+let server: MemoryServer;
+beforeEach(async () => {
+  server = await serveMemory();
+});
+afterEach(() => void vi.unstubAllEnvs());
+
+const shown = (holder: string): string => `${holder} (${hostname()} ${process.pid})`;
+const cells = (out: string): string[][] =>
+  out
+    .trimEnd()
+    .split('\n')
+    .map((line) => line.split(/ {2,}/));
+const TIME = expect.stringMatching(/^20\d\d-.*Z$/);
+
+async function json(command: Command, ...args: string[]): Promise<unknown> {
+  return JSON.parse((await server.run(command, ...args, '--json')).out);
+}
+
+async function taken(...args: string[]): Promise<string> {
+  const { code, out } = await server.run(take, ...args);
+  expect(code).toBe(0);
+  return out.trimEnd();
+}
+
+test('ls and who show the holder and the waiters of a lock', async () => {
+  const [ann, bob] = [await server.connectAs('ann'), await server.connectAs('bob')];
+  const held = String((await ann.lock('deploy').acquire()).token);
+  bob
+    .lock('deploy')
+    .acquire()
+    .catch(() => {});
+  const isWaiting = async (): Promise<boolean> =>
+    (await readLocksNamed(ann, 'deploy'))[0]?.waiters.length === 1;
+  await eventually(isWaiting, 'the waiter', 50_000);
+  expect(cells((await server.run(ls)).out)).toEqual([
+    ['NAME', 'KIND', 'TOKEN', 'HOLDER', 'WAITING'],
+    ['deploy', 'lock', held, shown('ann'), '1'],
+  ]);
+  expect(cells((await server.run(who, 'deploy')).out)).toEqual([
+    ['', 'TOKEN', 'SINCE', 'HOLDER'],
+    ['holds', held, TIME, shown('ann')],
+    ['waits', expect.any(String), TIME, shown('bob')],
+  ]);
+  const holders = [{ holder: shown('ann'), token: Number(held), sinceMs: expect.any(Number) }];
+  const waiters = [expect.objectContaining({ holder: shown('bob') })];
+  expect(await json(who, 'deploy')).toEqual([{ name: 'deploy', kind: 'lock', holders, waiters }]);
+  expect(await server.run(token, 'deploy')).toEqual(printed(`${held}\n`));
+});
+
+test('who shows the value of a leader', async () => {
+  const ann = await server.connectAs('ann');
+  await ann.election('chief').campaign({ value: '10.0.0.1' });
+  const { code, out } = await server.run(who, 'chief');
+  expect([code, ...cells(out).map((row) => row.at(-1))]).toEqual([0, 'VALUE', '10.0.0.1']);
+  const holders = [{ value: '10.0.0.1' }];
+  expect(await json(who, 'chief')).toMatchObject([{ kind: 'election', holders }]);
+});
+
+test('ls selects by prefix and sorts by name, and who needs the whole name', async () => {
+  const ann = await server.connectAs('ann');
+  for (const name of ['orders/2', 'other', 'orders/1']) await ann.lock(name).acquire();
+  await ann.group('workers').join();
+  expect(await json(ls, 'work')).toMatchObject([{ name: 'workers', kind: 'group' }]);
+  expect(await json(ls, 'orders/')).toMatchObject([{ name: 'orders/1' }, { name: 'orders/2' }]);
+  expect(await server.run(ls, 'nothing')).toEqual(printed());
+  expect(await server.run(who, 'orders')).toEqual(failed(EXIT.free, '"orders" is free'));
+});
+
+test('ls finds a lock behind a thousand other keys', async () => {
+  for (let batch = 0; batch < 10; batch++) {
+    const keys = Array.from({ length: 100 }, (_, i) => utf8(`a${batch}-${i}`));
+    await server.engine.txn({ success: keys.map((key) => ({ type: 'put', key, value: key })) });
+  }
+  await (await server.connectAs('ann')).lock('z').acquire();
+  expect(await json(ls)).toMatchObject([{ name: 'z' }]);
+});
+
+test('the columns of a table are aligned, and lines have no spaces at the end', () => {
+  const rows = [
+    ['a', 'bbb', ''],
+    ['ccc', 'd', 'e'],
+  ];
+  expect(table(rows)).toBe('a    bbb\nccc  d    e');
+});
+
+test('a free lock has its own exit code, and an empty array as JSON', async () => {
+  for (const [command, ...args] of [[who], [token], [breakLock, '--reason', 'x']] as const) {
+    expect(await server.run(command, 'a', ...args)).toEqual(failed(EXIT.free, '"a" '));
+    const answer = await server.run(command, 'a', ...args, '--json');
+    expect(answer).toMatchObject({ code: EXIT.free, out: '[]\n' });
+  }
+});
+
+test('break with a token ends only that holder', async () => {
+  const build = (await server.connectAs('ann')).semaphore('build', 2);
+  const [first, second] = [`${(await build.acquire()).token}`, `${(await build.acquire()).token}`];
+  expect(await server.run(token, 'build')).toEqual(printed(`${first}\n${second}\n`));
+  const args = ['build', '--reason', 'host lost', '--token'];
+  const missing = failed(EXIT.free, 'no holder with the token 999');
+  expect(await server.run(breakLock, ...args, '999')).toEqual(missing);
+  expect(await json(breakLock, ...args, second)).toMatchObject([{ token: Number(second) }]);
+  expect(await server.run(token, 'build')).toEqual(printed(`${first}\n`));
+  expect(await server.run(breakLock, 'build', '--reason', 'all')).toEqual(printed());
+  expect((await server.run(token, 'build')).code).toBe(EXIT.free);
+});
+
+test('a lock that was taken by hand is renewed, and released once', async () => {
+  await server.engine.raiseEra(2);
+  const grant = await taken('deploy', '--holder', 'night shift', '--ttl', '5m');
+  expect((await server.run(who, 'deploy')).out).toContain('night shift');
+  const held = Number((await server.run(token, 'deploy')).out);
+  expect(await json(token, grant)).toEqual([held]);
+  expect(await json(renew, grant)).toEqual({ ttlMs: 300_000 });
+  expect(await server.run(renew, grant)).toEqual(printed());
+  expect(await json(release, grant)).toEqual({ lock: 'deploy', token: held });
+  expect((await server.run(who, 'deploy')).code).toBe(EXIT.free);
+  expect((await server.run(release, grant)).code).toBe(EXIT.lost);
+  expect((await server.run(renew, grant)).code).toBe(EXIT.lost);
+});
+
+test('take holds for ten minutes by default, and --try names the holder', async () => {
+  const grant = await taken('deploy', '--holder', 'night shift');
+  expect(await json(renew, grant)).toEqual({ ttlMs: 600_000 });
+  const refused = failed(EXIT.notAcquired, 'night shift');
+  expect(await server.run(take, 'deploy', '--try')).toEqual(refused);
+});
+
+test.each([
+  ['--shared', '--shared', 0],
+  ['--shared', '--exclusive', EXIT.notAcquired],
+  ['--exclusive', '--shared', EXIT.notAcquired],
+  ['--permits=2', '--permits=2', 0],
+  ['--permits=1', '--permits=1', EXIT.notAcquired],
+])('beside a holder with %s, take %s has the exit code %i', async (first, second, code) => {
+  await taken('a', first);
+  expect((await server.run(take, 'a', second, '--try')).code).toBe(code);
+});
+
+test.each([
+  [[], ['--shared']],
+  [['--shared'], ['--permits=2']],
+  [['--permits=2'], []],
+])('a holder with %j excludes one with %j', async (first, second) => {
+  await taken('a', ...first);
+  expect((await server.run(take, 'a', ...second, '--try')).code).toBe(EXIT.notAcquired);
+});
+
+test('a command is refused only if it would wait for the lock that it runs under', async () => {
+  const ann = await server.connectAs('ann');
+  const grant = await ann.readWriteLock('a').acquire('read');
+  vi.stubEnv('HOLDFAST_GRANT', String(grant));
+  for (const values of [{ exclusive: true }, { permits: 1 }, { permits: 2 }]) {
+    await expect(refuseOwnLock(ann, 'a', values)).rejects.toMatchObject({ code: 'deadlock' });
+  }
+  for (const values of [{ shared: true }, { try: true }]) {
+    await expect(refuseOwnLock(ann, 'a', values)).resolves.toBeUndefined();
+  }
+  await ann.lock('b').acquire();
+  await expect(refuseOwnLock(ann, 'b')).resolves.toBeUndefined();
+  await grant.release();
+  await (await server.connectAs('bob')).readWriteLock('a').acquire('write');
+  await expect(refuseOwnLock(ann, 'a', { exclusive: true })).resolves.toBeUndefined();
+});
+
+test.each([
+  ["'0x10' is invalid. It takes a whole number from 1", take, ['a', '--permits=0x10']],
+  ['use only one of', take, ['a', '--shared', '--exclusive']],
+  ['use only one of', take, ['a', '--shared', '--permits=2']],
+  ['use only one of', take, ['a', '--try', '--wait=1s']],
+  ['too many arguments', take, ['a', 'b']],
+  ['the lock is empty', who, ['']],
+  ['too many arguments', ls, ['a', 'b']],
+  ["required option '--reason <text>' not specified", breakLock, ['a']],
+  ['too many arguments', cooldown, ['a', '1h', 'b']],
+  ['the lock is empty', cooldown, ['', '1h']],
+])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
+  expect(await server.run(command, ...args)).toEqual(failed(EXIT.usage, text));
+});

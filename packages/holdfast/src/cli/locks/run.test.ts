@@ -1,0 +1,428 @@
+/** Runs `holdfast run` and its relatives as processes. */
+import { type ChildProcessByStdio, execFile, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { constants, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import type { Readable } from 'node:stream';
+import { setTimeout as pause } from 'node:timers/promises';
+import { promisify } from 'node:util';
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { MAIN, serving } from '../../../../../test/support/servers/holdfast.ts';
+import { eventually } from '../../../../../test/support/waiting.ts';
+import { connect } from '../../client/client.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { EXIT, exitCodeOf } from '../exit-codes.ts';
+
+// Processes start slowly on a busy machine.
+vi.setConfig({ testTimeout: 300_000 });
+
+type Child = ChildProcessByStdio<null, Readable, Readable>;
+
+interface Ran {
+  readonly code: number | null;
+  readonly out: string;
+  readonly said: string;
+}
+
+let directory = '';
+let children: Child[] = [];
+
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'holdfast-run-'));
+});
+
+afterEach(() => {
+  for (const child of children) child.kill('SIGKILL');
+  children = [];
+  rmSync(directory, { recursive: true, force: true, maxRetries: 10 });
+});
+
+function start(...args: string[]): { readonly child: Child; readonly ran: Promise<Ran> } {
+  const env = { ...process.env, HOLDFAST_URL: './locks' };
+  const child = spawn(process.execPath, [MAIN, ...args], {
+    cwd: directory,
+    env,
+    stdio: ['ignore', 'pipe', 'pipe'],
+  });
+  children.push(child);
+  let [out, said] = ['', ''];
+  child.stdout.on('data', (part) => (out += part));
+  child.stderr.on('data', (part) => (said += part));
+  const ran = new Promise<Ran>((resolve) =>
+    child.once('close', (code) => resolve({ code, out, said })),
+  );
+  return { child, ran };
+}
+
+const holdfast = (...args: string[]): Promise<Ran> => start(...args).ran;
+const path = (name: string): string => join(directory, name);
+const untilExists = (name: string): Promise<void> =>
+  eventually(() => existsSync(path(name)), name, 120_000);
+
+describe('holdfast run', () => {
+  test('gives the command the lock in its environment, and returns its exit code', async () => {
+    const script =
+      'echo "$HOLDFAST_LOCK $HOLDFAST_TOKEN $HOLDFAST_DEADLINE $HOLDFAST_GRANT"; exit 3';
+    const { code, out } = await holdfast('run', 'a', '--', 'sh', '-c', script);
+    expect(code).toBe(3);
+    const [, deadline] = /^a \d+ (\d+) \{"lock":"a"/.exec(out) ?? [];
+    expect(Number(deadline)).toBeGreaterThan(Date.now() / 1_000 - 60);
+  });
+
+  test('has an exit code for each reason', async () => {
+    const { out: grant } = await holdfast('take', 'taken', '--ttl', '5m');
+    const scenarios: Readonly<Record<keyof typeof EXIT, readonly string[] | undefined>> = {
+      free: ['who', 'nothing'],
+      usage: ['run', 'a'],
+      unavailable: ['run', '--url', 'etcd://127.0.0.1:1', 'a', '--', 'true'],
+      notAcquired: ['run', '--try', 'taken', '--', 'true'],
+      jobFailed: undefined,
+      denied: undefined,
+      deadlock: [
+        'run',
+        'a',
+        '--',
+        process.execPath,
+        MAIN,
+        'run',
+        '--wait',
+        '10s',
+        'a',
+        '--',
+        'true',
+      ],
+      // Not the generation that holds the lock.
+      lost: ['release', grant.replace(/"generation":\d+/, '"generation":2')],
+      timedOut: ['run', '--wait', '10s', 'taken', '--', 'true'],
+      cannotStart: ['run', 'a', '--', '/'],
+      notFound: ['run', 'b', '--', './missing'],
+    };
+    const codes: [string, number | null][] = [];
+    for (const [name, args] of Object.entries(scenarios)) {
+      if (args) codes.push([name, (await holdfast(...args)).code]);
+    }
+    codes.push(['jobFailed', exitCodeOf(new HoldfastError('job-failed', ''))]);
+    codes.push(['denied', exitCodeOf(new HoldfastError('permission-denied', ''))]);
+    expect(Object.fromEntries(codes)).toEqual(EXIT);
+    expect((await holdfast('run', 'c', '--', 'sh', '-c', 'kill -9 $$')).code).toBe(128 + 9);
+  });
+
+  test.runIf(process.platform === 'linux')(
+    'leaves a pipe blocking that it shares with the holder',
+    async () => {
+      const run = `"${process.execPath}" "${MAIN}" run a --`;
+      const holder = `${run} sh -c 'touch held; until [ -e waits ]; do sleep 0.1; done; grep flags /proc/self/fdinfo/2'`;
+      const claims = `"${process.execPath}" "${MAIN}" who a --json 2>/dev/null | grep -o '"token"' | wc -l`;
+      const waiter = `until [ -e held ]; do sleep 0.1; done; ${run} true & until [ $(${claims}) -ge 2 ]; do :; done; touch waits; wait`;
+      const env = { ...process.env, HOLDFAST_URL: './locks' };
+      const script = `(${holder} & ${waiter}) 2>&1 | cat`;
+      const { stdout } = await promisify(execFile)('sh', ['-c', script], { cwd: directory, env });
+      expect(Number.parseInt(/flags:\s*(\d+)/.exec(stdout)![1]!, 8) & constants.O_NONBLOCK).toBe(0);
+    },
+  );
+
+  test('refuses to wait for a lock that a command two levels further out holds', async () => {
+    const run = [process.execPath, MAIN, 'run', '--wait', '10s'];
+    // The URL is relative, and the inner commands run in another folder.
+    const elsewhere = ['sh', '-c', 'mkdir sub && cd sub && exec "$@"', 'sh'];
+    const inner = [...elsewhere, ...run, 'b', '--', ...run, 'a', '--', 'true'];
+    const { code } = await holdfast('run', '--url', './others', 'a', '--', ...inner);
+    expect(code).toBe(EXIT.deadlock);
+  });
+
+  test('passes a signal on to a command that has a process group of its own', async () => {
+    const { child, ran } = start(
+      'run',
+      'a',
+      '--',
+      'timeout',
+      '1h',
+      'sh',
+      '-c',
+      'touch up; sleep 20',
+    );
+    await untilExists('up');
+    child.kill('SIGTERM');
+    expect((await ran).code).toBe(128 + 15);
+  });
+
+  test('ends the command of a nested run together with the outer one', async () => {
+    const inner = [process.execPath, MAIN, 'run', 'b', '--ttl', '5m', '--', 'timeout', '1h'];
+    const job = ['sh', '-c', 'trap "" TERM; echo $$ > new; mv new pid; exec sleep 600'];
+    const { ran } = start('run', 'a', '--ttl', '10s', '--', ...inner, ...job);
+    await untilExists('pid');
+    await holdfast('break', 'a', '--reason', 'a test');
+    // The output stays open for as long as the job lives.
+    expect((await ran).code).toBe(EXIT.lost);
+  });
+
+  test('says why a command cannot be started', async () => {
+    writeFileSync(path('plain'), 'true');
+    writeFileSync(path('windows'), '#!/bin/sh\r\ntrue\r\n', { mode: 0o700 });
+    const reasons = {
+      nosuch: 'nosuch was not found\n',
+      'echo hi': 'echo hi was not found: write the program and its arguments separately',
+      './plain': './plain is not executable',
+      './windows': './windows begins with the name of a program that was not found',
+    };
+    for (const [program, reason] of Object.entries(reasons)) {
+      expect((await holdfast('run', 'a', '--', program)).said).toContain(`holdfast: ${reason}`);
+    }
+  });
+
+  test('runs one command at a time, and names the holder to others', async () => {
+    const script = 'touch begun; while [ ! -e go ]; do sleep 0.05; done';
+    const first = start('run', 'a', '--', 'sh', '-c', script);
+    await untilExists('begun');
+    const second = await holdfast('run', '--try', 'a', '--', 'touch', 'second');
+    expect(second).toMatchObject({ code: 75, said: expect.stringContaining('held by') });
+    const who = await holdfast('who', 'a', '--json');
+    expect(JSON.parse(who.out)).toMatchObject([{ name: 'a', holders: [{}], waiters: [] }]);
+    expect((await holdfast('ls')).out).toMatch(/^a +lock +\d+/m);
+    const shared = await holdfast('run', '--try', '--shared', 'a', '--', 'touch', 'second');
+    expect(shared).toMatchObject({ code: 75, said: expect.stringContaining('held by') });
+    await holdfast('run', 'b', '--', 'touch', 'go');
+    expect((await first.ran).code).toBe(0);
+    expect(existsSync(path('second'))).toBe(false);
+  });
+
+  test('renews the lock while the command runs', async () => {
+    const ran = await holdfast('run', '--ttl', '10s', 'a', '--', 'sh', '-c', 'sleep 14; echo done');
+    expect(ran).toMatchObject({ code: 0, out: 'done\n' });
+  });
+
+  test('passes signals on, and waits until the command has ended', async () => {
+    const script = `trap 'touch again' HUP; trap 'sleep 0.2; echo ended; exit 5' TERM
+      touch begun; while :; do sleep 0.05; done`;
+    const { child, ran } = start('run', 'a', '--', 'sh', '-c', script);
+    await untilExists('begun');
+    child.kill('SIGHUP');
+    await untilExists('again');
+    child.kill('SIGTERM');
+    expect(await ran).toMatchObject({ code: 5, out: 'ended\n' });
+  });
+
+  test('a program behind a script survives SIGHUP, and has time to clean up after SIGTERM', async () => {
+    const program = `trap 'sleep 0.5; touch cleaned; exit' TERM; touch begun; while :; do sleep 0.05; done`;
+    const script = `trap 'touch again' HUP; sh -c "$0" & while :; do sleep 0.05; done`;
+    const { child, ran } = start('run', 'a', '--', 'sh', '-c', script, program);
+    await untilExists('begun');
+    child.kill('SIGHUP');
+    await untilExists('again');
+    child.kill('SIGTERM');
+    await ran;
+    expect(existsSync(path('cleaned'))).toBe(true);
+  });
+
+  test('a program behind a script cleans up if all processes get SIGTERM, as from systemd', async () => {
+    const program = `trap 'sleep 0.5; touch cleaned; exit' TERM; touch begun; while :; do sleep 0.05; done`;
+    const script = 'echo $PPID > group; sh -c "$0"; true';
+    const { ran } = start('run', 'a', '--', 'sh', '-c', script, program);
+    await untilExists('begun');
+    process.kill(-Number(readFileSync(path('group'), 'utf8')), 'SIGTERM');
+    await ran;
+    expect(existsSync(path('cleaned'))).toBe(true);
+  });
+
+  test('the command gets one SIGTERM if `holdfast` gets it, too', async () => {
+    const script = `trap 'echo TERM' TERM; echo $PPID > group; touch begun; until [ -e end ]; do sleep 0.01; done`;
+    const { child, ran } = start('run', 'a', '--', 'sh', '-c', script);
+    await untilExists('begun');
+    // The supervisor learns of both signals at once, however busy the machine is.
+    const supervisor = Number(readFileSync(path('group'), 'utf8'));
+    process.kill(supervisor, 'SIGSTOP');
+    child.kill('SIGTERM');
+    process.kill(-supervisor, 'SIGTERM');
+    await once(child.stdout, 'data');
+    await pause(500);
+    process.kill(supervisor, 'SIGCONT');
+    await pause(500);
+    writeFileSync(path('end'), '');
+    expect((await ran).out).toBe('TERM\n');
+  });
+
+  test('a signal ends the wait', async () => {
+    const first = start('run', 'a', '--', 'sh', '-c', 'touch begun; sleep 600');
+    await untilExists('begun');
+    const { child, ran } = start('run', 'a', '--', 'touch', 'second');
+    const isWaiting = async (): Promise<boolean> => /waits/.test((await holdfast('who', 'a')).out);
+    await eventually(isWaiting, 'the wait', 120_000);
+    child.kill('SIGINT');
+    await ran;
+    expect(child.signalCode).toBe('SIGINT');
+    first.child.kill('SIGTERM');
+    expect((await first.ran).code).toBe(143);
+  });
+
+  test('a signal also ends the attempts to connect', async () => {
+    const { child, ran } = start(
+      'run',
+      '--url',
+      'etcd://127.0.0.1:1',
+      '--wait',
+      '1h',
+      'a',
+      '--',
+      'true',
+    );
+    await once(child.stderr, 'data');
+    child.kill('SIGTERM');
+    expect((await ran).code).toBe(143);
+  });
+
+  test('kills what the command leaves in the background', async () => {
+    const script = 'sleep 600 & echo $! > pid';
+    expect((await holdfast('run', 'a', '--', 'sh', '-c', script)).code).toBe(0);
+    const pid = Number(readFileSync(path('pid'), 'utf8'));
+    await eventually(() => !isRunning(pid), 'its end');
+  });
+
+  test.each(['SIGSTOP', 'SIGKILL'] as const)(
+    'ends the command before another process gets the lock, also after %s',
+    async (signal) => {
+      const script = "trap '' TERM; echo $$ > new; mv new pid; while :; do sleep 0.1; done";
+      const first = start('run', '--ttl', '20s', 'a', '--', 'sh', '-c', script);
+      await untilExists('pid');
+      first.child.kill(signal);
+      const next = 'grep "^State:.[^ZX]" /proc/$(cat pid)/status || echo dead';
+      expect((await holdfast('run', 'a', '--', 'sh', '-c', next)).out).toBe('dead\n');
+    },
+  );
+
+  test('ends the command when the lock is broken', async () => {
+    const { ran } = start('run', '--permits', '2', 'a', '--', 'sh', '-c', 'touch begun; sleep 600');
+    await untilExists('begun');
+    const other = await holdfast('break', 'a', '--token', '1', '--reason', 'a test');
+    expect(other.code).toBe(EXIT.free);
+    expect((await holdfast('break', 'a', '--reason', 'a test')).code).toBe(0);
+    expect(await ran).toMatchObject({ code: EXIT.lost });
+  });
+});
+
+test('holdfast lead runs the command again after a loss', async () => {
+  const script = 'echo x >> terms; [ $(wc -l < terms) -ge 2 ] && exit 4; sleep 600';
+  const { ran } = start('lead', 'e', '--value', 'here', '--', 'sh', '-c', script);
+  await untilExists('terms');
+  const who = await holdfast('who', 'e', '--json');
+  expect(JSON.parse(who.out)).toMatchObject([{ kind: 'election', holders: [{ value: 'here' }] }]);
+  expect((await holdfast('who', 'e')).out).toMatch(/ VALUE\n.* here\n$/);
+  expect((await holdfast('break', 'e', '--reason', 'a test')).code).toBe(0);
+  expect((await ran).code).toBe(4);
+});
+
+test('holdfast lead ends on a signal between two terms', async () => {
+  const { child, ran } = start('lead', 'e', '--', 'sh', '-c', 'touch begun; sleep 600');
+  await untilExists('begun');
+  await using hf = await connect(path('locks'));
+  const next = hf.election('e').campaign();
+  const isNext = async (): Promise<boolean> => (await hf.lock('e').inspect()).waiters.length > 0;
+  await eventually(isNext, 'the next candidate');
+  await hf.lock('e').forceRelease({ reason: 'a test' });
+  await next;
+  await eventually(isNext, 'the next campaign', 120_000);
+  child.kill('SIGTERM');
+  expect((await ran).code).toBe(143);
+});
+
+test('a program continues a lock that holdfast take has taken', async () => {
+  const { out: text } = await holdfast('take', 'a', '--holder', 'ada');
+  expect((await holdfast('who', 'a')).out).toContain('ada');
+  expect(JSON.parse((await holdfast('renew', text, '--json')).out)).toEqual({ ttlMs: 600_000 });
+  await using hf = await connect(path('locks'));
+  const grant = await hf.resume(text);
+  expect((await holdfast('renew', text)).code).toBe(EXIT.lost);
+  expect((await holdfast('release', await grant.detach())).code).toBe(0);
+  expect(await hf.lock('a').tryAcquire()).toBeDefined();
+});
+
+test('Ctrl-C ends a waiting holdfast take by the signal, so that its script stops', async () => {
+  await using hf = await connect(path('locks'));
+  await hf.lock('a').acquire();
+  const taking = spawn(process.execPath, [MAIN, 'take', 'a', '--url', path('locks')]);
+  const waiters = async (): Promise<number> => (await hf.lock('a').inspect()).waiters.length;
+  await expect.poll(waiters, { timeout: 20_000 }).toBe(1);
+  taking.kill('SIGINT');
+  expect(await once(taking, 'exit')).toEqual([null, 'SIGINT']);
+  expect(await waiters()).toBe(0);
+});
+
+test('a mistyped command or option gets a suggestion', async () => {
+  expect((await holdfast('--url', 'x', 'ls')).said).toContain('holdfast COMMAND --url');
+  expect((await holdfast('relaese', 'x')).said).toContain('Did you mean release?');
+  const { code, said } = await holdfast('run', '--shard', 'a', '--', 'true');
+  expect(said).toContain('Did you mean --shared?');
+  expect(code).toBe(EXIT.usage);
+});
+
+function isRunning(pid: number): boolean {
+  try {
+    process.kill(pid, 0);
+    return !/^State:\s+Z/m.test(readFileSync(`/proc/${pid}/status`, 'utf8'));
+  } catch {
+    return false;
+  }
+}
+
+test('`holdfast lead` starts its command again after an outage', async () => {
+  const server = await serving(['--engine', 'memory:']);
+  onTestFinished(() => void server.child.kill('SIGKILL'));
+  const options = ['--url', `etcd://127.0.0.1:${server.port}`, '--ttl', '6s'];
+  const script =
+    '[ -e ended ] && exit 7; trap "touch ended; exit" TERM; touch up; sleep 600 & wait';
+  const { ran } = start('lead', 'e', ...options, '--', 'sh', '-c', script);
+  await untilExists('up');
+  server.child.kill('SIGSTOP');
+  await untilExists('ended');
+  server.child.kill('SIGCONT');
+  expect((await ran).code).toBe(7);
+});
+
+test('`holdfast lead` keeps trying when another store answers at its address', async () => {
+  const first = await serving(['--engine', path('first')]);
+  onTestFinished(() => void first.child.kill('SIGKILL'));
+  const options = ['--url', `etcd://127.0.0.1:${first.port}`, '--ttl', '6s'];
+  const script = 'trap "touch ended; exit" TERM; touch up; sleep 600 & wait';
+  const { child, ran } = start('lead', 'e', ...options, '--', 'sh', '-c', script);
+  await untilExists('up');
+  first.child.kill('SIGKILL');
+  await once(first.child, 'close');
+  const second = await serving(['--engine', path('second'), '--listen', String(first.port)]);
+  onTestFinished(() => void second.child.kill('SIGKILL'));
+  await untilExists('ended');
+  expect(await Promise.race([ran, pause(3_000)])).toBeUndefined();
+  child.kill('SIGTERM');
+  expect((await ran).code).toBe(143);
+});
+
+test.each([
+  ['lead', 'e'],
+  ['cron', '0 3 * * *'],
+])('`holdfast %s` says that without a URL it covers only this machine', async (...args) => {
+  const env = { ...process.env, HOLDFAST_URL: undefined, XDG_STATE_HOME: directory };
+  const child = spawn(process.execPath, [MAIN, ...args, '--', 'true'], {
+    env,
+    stdio: ['ignore', 'pipe', 'pipe'],
+  });
+  children.push(child);
+  expect(
+    await Promise.race([once(child.stderr, 'data'), once(child, 'close')]).then(String),
+  ).toMatch(/for several machines set --url/);
+});
+
+test('`lead` and `cron` wait for a server for longer than `run`, and end on a signal', async () => {
+  const url = ['--url', 'etcd://127.0.0.1:1'];
+  const lead = start('lead', 'e', ...url, '--', 'true');
+  const cron = start('cron', '* * * * *', ...url, '--', 'true');
+  expect((await holdfast('run', 'a', ...url, '--', 'true')).code).toBe(69);
+  expect(await Promise.race([lead.ran, cron.ran, pause(2_000)])).toBeUndefined();
+  for (const { child } of [lead, cron]) child.kill('SIGTERM');
+  expect([(await lead.ran).code, (await cron.ran).code]).toEqual([143, 0]);
+});
+
+test('`holdfast run` says why it has ended the command', async () => {
+  const { ran } = start('run', 'a', '--', 'sh', '-c', 'touch begun; sleep 600');
+  await untilExists('begun');
+  await holdfast('break', 'a', '--reason', 'it hangs');
+  expect(await ran).toMatchObject({ code: EXIT.lost, said: expect.stringContaining('it hangs') });
+});

@@ -1,0 +1,163 @@
+/** The commands on a real Redis that has no `CONFIG`, like a managed one. */
+import { join } from 'node:path';
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { failed, type Output, printed, runCommand } from '../../../../test/support/commands.ts';
+import { temporaryDirectory } from '../../../../test/support/directory.ts';
+import { installed } from '../../../../test/support/servers/daemon.ts';
+import { holdfast, waitForOutput } from '../../../../test/support/servers/holdfast.ts';
+import { type Redis, startRedis, startReplica } from '../../../../test/support/servers/redis.ts';
+import { connect } from '../client/client.ts';
+import { CONSOLE_HEADER } from '../http/console-protocol.ts';
+import type { Finding } from './doctor/finding.ts';
+import { checkRedis } from './doctor/redis.ts';
+import { EXIT } from './exit-codes.ts';
+import { loadProgram } from './program.ts';
+
+const run = async (...args: string[]): Promise<Output> =>
+  await runCommand(await loadProgram(args[0]), args);
+const out = async (...args: string[]): Promise<string> => {
+  const output = await run(...args);
+  expect(output.code, output.said).toBe(0);
+  return output.out.trimEnd();
+};
+const states = (findings: Finding[]) =>
+  Object.fromEntries(findings.map(({ check, state }) => [check, state]));
+
+function start(...args: string[]) {
+  const started = holdfast(args);
+  onTestFinished(async () => {
+    started.child.kill();
+    await started.ended;
+  });
+  return started;
+}
+
+describe.skipIf(!installed('redis-server'))('on Redis', () => {
+  let server: Redis;
+  let url: string;
+  beforeEach(async () => {
+    server = await startRedis({
+      password: 'secret',
+      args: ['--rename-command', 'CONFIG', 'HIDDEN'],
+    });
+    url = `redis://default@127.0.0.1:${server.port}`;
+    vi.stubEnv('HOLDFAST_URL', url).stubEnv('HOLDFAST_PASSWORD', 'secret');
+  });
+  afterEach(() => void vi.unstubAllEnvs());
+  // The processes of a test end first.
+  beforeEach(() => onTestFinished(() => server.stop()));
+
+  test('locks are taken, shown, renewed, broken and released', async () => {
+    const grant = await out('take', 'a');
+    const token = await out('token', grant);
+    expect(await out('ls')).toContain(token);
+    expect(await out('who', 'a')).toContain(token);
+    expect((await run('take', 'a', '--try')).said).toContain('held by');
+    await out('renew', grant);
+    await out('break', 'a', '--reason', 'hangs');
+    await out('release', await out('take', 'a', '--try'));
+    expect(await run('ls')).toEqual(printed());
+  });
+
+  test('values are written, read and deleted', async () => {
+    await out('put', 'k', 'v');
+    expect(await out('get', 'k')).toBe('v');
+    await out('del', 'k');
+    expect((await run('get', 'k')).code).toBe(EXIT.free);
+  });
+
+  test('run, lead and cron give their commands a token', async () => {
+    const program = ['--', 'sh', '-c', 'echo token $HOLDFAST_TOKEN >&2'];
+    const runs = [
+      ['run', 'a'],
+      ['lead', 'b'],
+      ['cron', '* * * * * *'],
+    ].map((args) => start(...args, ...program));
+    for (const each of runs) await waitForOutput(each, /^token \d+/m);
+    expect([await runs[0]!.ended, await runs[1]!.ended]).toEqual([0, 0]);
+    expect(await out('cron', 'ls')).toContain('* * * * * *');
+  });
+
+  test('after a loss, a queue without a holder is shown', async () => {
+    const [, address] = await waitForOutput(start('console', '--port', '0'), /console: (\S+)/);
+    await using hf = await connect(url, { ttl: '1m', log: () => {} });
+    await hf.lock('a').run(() => {});
+    await server.command('FLUSHALL');
+    const onWait = vi.fn();
+    hf.lock('a')
+      .acquire({ onWait })
+      .catch(() => {});
+    await vi.waitFor(
+      () => expect(onWait).toHaveBeenCalledWith({ holder: undefined, ahead: 0 }),
+      10_000,
+    );
+    expect(await out('ls')).toMatch(/a +lock +- +none +1/);
+    expect(await out('who', 'a')).toMatch(/HOLDER\nwaits .*$/);
+    expect((await run('take', 'a', '--try')).said).toContain('nothing is granted');
+    const answer = await fetch(`${address}?api=overview&queues`, {
+      headers: { [CONSOLE_HEADER]: '1' },
+    });
+    expect(await answer.json()).toMatchObject({
+      queues: [{ name: 'a', holders: [], waiters: [{}] }],
+    });
+  });
+
+  test('copy moves a store there and back, and says how to name it', async () => {
+    const [first, last] = [temporaryDirectory(), temporaryDirectory()];
+    await out('put', 'k', 'v', '--url', first);
+    const before = Number(await out('token', await out('take', 'a', '--url', first)));
+    const [query] = /\?authority=\w+$/.exec(await out('copy', first, url))!;
+    expect((await run('ls')).said).toContain(query);
+    expect(Number(await out('token', 'a', '--url', url + query))).toBeGreaterThan(before);
+    expect(await out('copy', url + query, last)).toBe('copied 1 records and 1 holders');
+    expect(await out('get', 'k', '--url', last)).toBe('v');
+  });
+
+  test('advance raises the tokens, and adopt changes the name', async () => {
+    await out('advance', '--above', String(2 ** 47));
+    expect(await out('adopt', url, 'shop')).toContain('?authority=shop');
+    const grant = await out('take', 'a', '--url', `${url}?authority=shop`);
+    expect(grant).toContain('"shop"');
+    expect(Number(await out('token', grant))).toBeGreaterThan(2 ** 47);
+  });
+
+  test('doctor says what can be lost', async () => {
+    expect(states(JSON.parse(await out('doctor', '--json')))).toMatchObject({
+      clock: 'ok',
+      memory: 'ok',
+      persistence: 'warning',
+      replicas: 'ok',
+      authority: 'warning',
+    });
+    expect(states(await checkRedis(`${url}?replicas=1`)).replicas).toBe('fault');
+    await using _replica = await startReplica(server);
+    await server.command(
+      'HIDDEN',
+      'SET',
+      'maxmemory',
+      '1gb',
+      'maxmemory-policy',
+      'allkeys-lru',
+      'appendonly',
+      'yes',
+    );
+    expect(states(await checkRedis(`${url}?authority=shop`))).toMatchObject({
+      memory: 'fault',
+      persistence: 'ok',
+      replicas: 'warning',
+      authority: 'ok',
+    });
+    await server.command('HIDDEN', 'SET', 'maxmemory-policy', 'noeviction', 'maxmemory', 1);
+    expect(states(JSON.parse((await run('doctor', '--json')).out))).toMatchObject({
+      memory: 'warning',
+      locks: 'fault',
+    });
+  });
+
+  test('serve and backup refuse it with advice', async () => {
+    await waitForOutput(start('serve', '--engine', url), /Redis needs no server/);
+    expect(await run('backup', join(temporaryDirectory(), 'file'))).toEqual(
+      failed(EXIT.usage, 'holdfast copy'),
+    );
+  });
+});

@@ -1,0 +1,185 @@
+/** Runs commands on cron schedules. If several machines run the same schedule, only one of them runs each tick. */
+import { readFileSync } from 'node:fs';
+import { systemClock } from '../../base/node/system.ts';
+import { firstTickAfter } from '../../client/schedule/expression.ts';
+import { parseSettings, type ScheduleOptions } from '../../client/schedule/scheduler.ts';
+import type { Job } from '../../client/schedule/tick.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import {
+  exportUrlToChildren,
+  openClient,
+  TTL_OPTION,
+  WAIT_FOREVER,
+  warnIfLocal,
+} from '../client-options.ts';
+import { Command } from '../command.ts';
+import { listenAt, openMetrics } from '../metrics-server.ts';
+import { flagOf, URL_OPTION, wholeNumber } from '../options.ts';
+import { checkCommand } from '../run/start-problem.ts';
+import { runTickCommand } from '../run/tick-command.ts';
+import { waitForStopSignal } from '../signals.ts';
+
+export const NAMESPACE_OPTION = ['--namespace <text>', 'the namespace of the programs'] as const;
+
+/** `holdfast cron` without its subcommands. */
+export const cronCommand = new Command('cron')
+  .argument('[expression...]')
+  .takesProgram('<expression> -- <command...>')
+  .option('--file <file>', 'a JSON file of schedules, in place of the expression and the command')
+  .option('--name <text>', 'of the schedule (default: the time zone, expression and command)')
+  .option('--time-zone <zone>', 'such as Europe/Berlin (default: UTC)')
+  .option('--missed <rule>', 'if no machine could run ticks: skip, once (default) or all')
+  .option('--overlap <rule>', 'if a tick still runs: skip (default), one-more, cancel or allow')
+  .option('--retries <n>', 'after an exit code other than 0 (default: 0)', wholeNumber())
+  .option('--time-limit <duration>', 'then the command is ended')
+  .option('--metrics <host:port>', 'serve /metrics with the state and the results of the schedules')
+  .option(...TTL_OPTION)
+  .option(...NAMESPACE_OPTION)
+  .option(...URL_OPTION);
+
+type Values = typeof cronCommand.values;
+
+/**
+ * How long a shutdown waits for running ticks. Their commands are killed after 7 s, and the results must then be
+ * recorded. Docker kills this process after 10 s.
+ */
+const STOP_WAIT = '8.5s';
+
+/** The options of a schedule that is given on the command line. */
+const ENTRY_OPTIONS = ['name', 'timeZone', 'missed', 'overlap', 'retries', 'timeLimit'] as const;
+
+/** An entry of the file: the options of `hf.schedule`, the expression and the command. */
+interface Entry extends ScheduleOptions {
+  readonly cron: string;
+  readonly command: readonly string[];
+}
+
+/** Runs until SIGINT or SIGTERM. */
+export async function runSchedules(values: Values): Promise<number> {
+  const { file, namespace } = values;
+  const entryOption = ENTRY_OPTIONS.find((option) => values[option] !== undefined);
+  if (file !== undefined && entryOption) {
+    const text = `${flagOf(entryOption)} does not apply to --file: write the options of each schedule in ${file}`;
+    throw invalidArgument(text);
+  }
+  const entries = file === undefined ? entryOf(values) : readEntries(file, values);
+  const nextMs = Math.min(
+    ...Object.entries(entries).map(([name, entry]) => checkedNextTickMs(name, entry)),
+  );
+  const stopping = new AbortController();
+  const ending = waitForStopSignal().then(() => stopping.abort());
+  // Node.js undoes `nohup` when it starts. So ignore SIGHUP here, unless this process runs in a terminal.
+  if (!process.stderr.isTTY) process.on('SIGHUP', () => {});
+  const metrics = values.metrics === undefined ? undefined : await openMetrics();
+  if (metrics) {
+    const page = metrics.page.unref();
+    console.error(`holdfast: metrics on ${await listenAt(page, values.metrics, 'metrics')}`);
+  }
+  const observer = metrics?.hooks.observer;
+  const engine = { signal: stopping.signal };
+  const opening = openClient(values, { namespace, observer, engine, wait: WAIT_FOREVER });
+  await using hf = await opening.catch((error) =>
+    stopping.signal.aborted ? undefined : Promise.reject(error),
+  );
+  if (!hf) return 0;
+  exportUrlToChildren(values);
+  warnIfLocal(values);
+  const stored = await hf.schedules.list({ wait: 0 }).catch(() => []);
+  const paused = stored.filter(({ name, state }) => state === 'paused' && entries[name]);
+  const schedules = Object.entries(entries).map(([name, { cron, command, ...options }]) =>
+    hf.schedule(name, cron, jobOf(command, stopping.signal), options),
+  );
+  const next = new Date(nextMs).toISOString();
+  console.error(
+    `holdfast: ${schedules.length} scheduled, next at ${next}; holdfast cron ls shows them`,
+  );
+  for (const { name } of paused) {
+    console.error(`holdfast: ${name} is paused; holdfast cron resume continues it`);
+  }
+  await ending;
+  await Promise.all(schedules.map((schedule) => schedule.stop({ wait: STOP_WAIT }))).catch(() =>
+    console.error(
+      `holdfast: not all ticks were recorded within ${STOP_WAIT}, so they may run again`,
+    ),
+  );
+  return 0;
+}
+
+/** If this process shuts down before the command has finished, the tick is left to another process. */
+function jobOf(command: readonly string[], stopping: AbortSignal): Job {
+  return async (tick) => {
+    const unlink = tick.grant.abortWith(stopping);
+    try {
+      await runTickCommand(tick, command, process.argv[1]!);
+    } catch (error) {
+      if (stopping.aborted) await tick.grant.release();
+      throw error;
+    } finally {
+      unlink();
+    }
+  };
+}
+
+function entryOf(values: Values): Readonly<Record<string, Entry>> {
+  const { program: command, timeZone, timeLimit } = values;
+  const [cron, ...more] = values.expression;
+  if (!cron || more.length > 0 || command.length === 0) {
+    const text = `write the expression in quotes, and the command after "--": holdfast cron '0 3 * * *' -- ./job.sh; holdfast cron --help lists the subcommands`;
+    throw invalidArgument(text);
+  }
+  const zone = timeZone === undefined ? [] : [`TZ=${timeZone}`];
+  // Trailing slashes are removed, because names of schedules must not end with one.
+  const defaultName = [...zone, cron, ...command].join(' ').replace(/\/+$/, '');
+  const { name = defaultName, retries, missed, overlap } = values;
+  const options = {
+    timeZone,
+    timeLimit,
+    retries,
+    missed: missed as ScheduleOptions['missed'],
+    overlap: overlap as ScheduleOptions['overlap'],
+  };
+  return { [name]: { cron, command, ...options } };
+}
+
+function readEntries(
+  file: string,
+  { expression, program }: Values,
+): Readonly<Record<string, Entry>> {
+  const refuse = (why: string): never => {
+    const example = '{"nightly": {"cron": "0 3 * * *", "command": ["./job.sh"]}}';
+    throw invalidArgument(`${file}: ${why}. Expected, for example, ${example}`);
+  };
+  if (expression.length + program.length > 0)
+    refuse('with --file, the expressions and commands are in the file');
+  let entries: Readonly<Record<string, Entry>>;
+  try {
+    entries = JSON.parse(readFileSync(file, 'utf8'));
+  } catch (error) {
+    return refuse((error as Error).message);
+  }
+  const isObject = typeof entries === 'object' && entries !== null && !Array.isArray(entries);
+  if (!isObject || Object.keys(entries).length === 0) {
+    return refuse('expected a JSON object that maps names to schedules, with at least one entry');
+  }
+  for (const [name, entry] of Object.entries(entries)) {
+    const { cron, command } = entry ?? {};
+    const isCommand =
+      Array.isArray(command) &&
+      command.length > 0 &&
+      command.every((one) => typeof one === 'string');
+    if (typeof cron === 'string' && isCommand) continue;
+    refuse(`"${name}" needs "cron" (a string) and "command" (a non-empty array of strings)`);
+  }
+  return entries;
+}
+
+/** Needs no connection, so a mistake in the entry is reported even while the server is down. */
+function checkedNextTickMs(name: string, { cron, command, ...options }: Entry): number {
+  try {
+    checkCommand(command[0]!);
+    return firstTickAfter(parseSettings(name, cron, options), systemClock.wall());
+  } catch (error) {
+    if (!HoldfastError.is(error, 'invalid-argument')) throw error;
+    throw invalidArgument(`${name}: ${error.message}`);
+  }
+}

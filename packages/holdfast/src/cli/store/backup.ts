@@ -1,0 +1,49 @@
+/** `holdfast backup`: saves a store at one revision to a file, while it is in use. */
+
+import { createReadStream } from 'node:fs';
+import { DirectoryEngine } from '../../engine/directory/engine.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import { readBackup } from '../../storage/backup.ts';
+import { pathOf } from '../../storage/directory-url.ts';
+import { Command } from '../command.ts';
+import { loadServerStores } from '../etcd-package.ts';
+import { printResult } from '../options.ts';
+import { saveFile } from '../save-file.ts';
+import { databaseOf, isDirectory, serverUrl } from '../stores.ts';
+import { isServerStore } from './open-store.ts';
+
+export const command = new Command('backup')
+  .description(`save a store to a file while it is in use
+
+  holdfast backup locks.backup                          of a running server
+  holdfast backup locks.backup --from ./locks           of a directory
+
+See holdfast restore.`)
+  .argument('<file>')
+  .option(
+    '--from <url>',
+    'the server or directory (default: HOLDFAST_URL, or etcd://127.0.0.1:2379)',
+  )
+  .option('--json', 'print {"file":"locks.backup","bytes":4096}')
+  .handle(async ({ file: target, ...values }) => {
+    const bytes = await saveFile(target, source(serverUrl(values.from)), { verify });
+    const text = `${target}: ${bytes.toLocaleString('en-US')} bytes`;
+    printResult(values.json, text, { file: target, bytes });
+    return 0;
+  });
+
+async function* source(from: string): AsyncGenerator<Uint8Array> {
+  const database = databaseOf(from);
+  if (database)
+    throw invalidArgument(
+      `back up ${database} with its own tools, or move its locks with holdfast copy URL ./locks`,
+    );
+  if (!isDirectory(from) || isServerStore(from))
+    return yield* (await loadServerStores()).backUp(from);
+  await using engine = await DirectoryEngine.open(pathOf(from), { create: false });
+  yield* engine.backup();
+}
+
+async function verify(path: string): Promise<void> {
+  for await (const _ of readBackup(createReadStream(path)));
+}

@@ -1,0 +1,32 @@
+/** Opens stores for operators. Unlike programs, these may also name the directory of a server that is not running. */
+
+import type { Engine } from '../../engine/contract.ts';
+import { openEngine } from '../../engine/open.ts';
+import { pathOf } from '../../storage/directory-url.ts';
+import { readFormatName } from '../../storage/file/checkpoint/format.ts';
+import { loadServerStores } from '../etcd-package.ts';
+import { isDirectory } from '../stores.ts';
+
+interface OpenOptions {
+  /** By default a missing directory is an error, because its path may be mistyped. */
+  readonly create?: boolean;
+}
+
+/** Whether the store has etcd's keys and leases. */
+export function isServerStore(url: string): boolean {
+  return isDirectory(url) ? readFormatName(pathOf(url)) === 'server' : /^etcd/i.test(url);
+}
+
+export async function openStore(
+  url: string,
+  { create = false }: OpenOptions = {},
+): Promise<Engine> {
+  if (isServerStore(url))
+    return await (await loadServerStores()).openAsEngine(url, { create: false });
+  return await openEngine(url, isDirectory(url) ? { create } : {});
+}
+
+/** Redis can lose its name with its data, so each of its clients must know the name. */
+export function adviseAuthority(name: string): string {
+  return `From now on, use its URL with ?authority=${encodeURIComponent(name)}`;
+}

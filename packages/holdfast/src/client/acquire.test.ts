@@ -1,0 +1,209 @@
+/** How an acquire ends while the engine is slow, silent or has lost the session. */
+import { describe, expect, it } from 'vitest';
+import { trackSettlement } from '../../../../test/suites/recipes/world.ts';
+import {
+  beginHistory,
+  EXCLUSIVE,
+  GRANTS,
+  LOCKS,
+  NEVER_ANSWERED,
+  NEVER_ARRIVES,
+  setUp,
+  TTL_MS,
+} from '../../../../test/support/clients.ts';
+import { HoldfastError } from '../model/errors.ts';
+import { delay, delayAnswer, failWith, onMethod } from '../testing/verdicts.ts';
+
+describe.each(GRANTS)('a call for %s', (_, take) => {
+  it('leaves no claim behind, at whichever step it is aborted', async () => {
+    const { hf, link, pass, finish, queues } = await setUp();
+    link.inject(onMethod('apply', delay(2, delayAnswer(2))));
+    const ends = new Set<string>();
+    for (let ms = -1; ms < 7; ms++) {
+      const caller = new AbortController();
+      const call = take(hf, { signal: caller.signal }).then(
+        (grant) => grant.release().then(() => 'held'),
+        ({ outcome }) => outcome,
+      );
+      if (ms >= 0) await pass(ms);
+      caller.abort();
+      ends.add(await finish(call));
+      expect(await queues()).toEqual([]);
+    }
+    expect(ends).toEqual(new Set(['rejected', 'held']));
+  });
+
+  it('has an unknown outcome if it is aborted in an outage; the claim then goes, and the session stays', async () => {
+    const { hf, link, pass, finish, queues } = await setUp();
+    const kept = await hf.lock('kept').acquire();
+    const outage = link.inject(onMethod('apply', NEVER_ANSWERED));
+    const caller = new AbortController();
+    const call = take(hf, { signal: caller.signal });
+    await pass();
+    caller.abort();
+    await expect(finish(call, 75)).rejects.toMatchObject({ code: 'cancelled', outcome: 'unknown' });
+    outage.uninstall();
+    await pass(TTL_MS / 2);
+    expect([await queues(), kept.held]).toMatchObject([[{ name: 'kept' }], true]);
+  });
+
+  it('gets no grant from an answer that arrives after the deadline', async () => {
+    const { hf, engine, link, clock, finish } = await setUp();
+    link.inject(onMethod('open', NEVER_ARRIVES));
+    link.apply = (batch) => engine.apply(batch).finally(() => clock.skip(0.97 * TTL_MS));
+    await expect(finish(take(hf, { wait: '30s' }))).rejects.toMatchObject({
+      code: 'unavailable',
+      outcome: 'unknown',
+    });
+  });
+
+  it('leaves nothing behind if it was applied, but answered with a lasting error', async () => {
+    const { hf, engine, link, pass, finish, queues } = await setUp();
+    const reset = new HoldfastError('internal', 'the stream was reset', { outcome: 'unknown' });
+    link.apply = (batch) => engine.apply(batch).then(() => Promise.reject(reset));
+    await expect(finish(take(hf))).rejects.toBe(reset);
+    await pass();
+    expect(await queues()).toEqual([]);
+  });
+});
+
+describe.each(EXCLUSIVE)('on a slow connection, %s', (_, take) => {
+  it('that is taken is not reported as an outage', async () => {
+    const { hf, other, link, finish } = await setUp();
+    await take(other);
+    link.inject(() => delayAnswer(100));
+    await expect(finish(take(hf, { wait: 600 }), 675)).rejects.toMatchObject({
+      code: 'not-acquired',
+    });
+  });
+
+  it('that is free is not reported as taken', async () => {
+    const { hf, link, finish } = await setUp();
+    link.inject(() => delayAnswer(30));
+    await expect(finish(take(hf, { wait: 1 }))).rejects.toMatchObject({ code: 'unavailable' });
+  });
+
+  it('is acquired with `wait: 0` only if it is free', async () => {
+    const { hf, link, finish } = await setUp();
+    link.inject(() => delayAnswer(30));
+    expect((await finish(take(hf, { wait: 0 }))).held).toBe(true);
+    await expect(finish(take(hf, { wait: 0 }), 100)).rejects.toMatchObject({
+      code: 'not-acquired',
+      details: { holder: 'hf' },
+    });
+  });
+});
+
+it.each(LOCKS)('a timeout of the signal ends the wait for %s like `wait`', async (_, take) => {
+  const { hf, other } = await setUp();
+  await take(other);
+  const caller = new AbortController();
+  const onWait = (): void => caller.abort(new DOMException('late', 'TimeoutError'));
+  await expect(take(hf, { signal: caller.signal, onWait })).rejects.toMatchObject({
+    code: 'not-acquired',
+    outcome: 'rejected',
+    details: { holder: 'other' },
+  });
+});
+
+it('a try without an answer returns undefined only if the lock is taken', async () => {
+  const { hf, other, link, finish } = await setUp();
+  await other.lock('taken').acquire();
+  link.inject(onMethod('apply', NEVER_ARRIVES));
+  expect(await finish(hf.lock('taken').tryAcquire(), 2_075)).toBeUndefined();
+  await expect(finish(hf.lock('free').tryAcquire(), 2_075)).rejects.toMatchObject({
+    code: 'unavailable',
+  });
+});
+
+it('a waiter leaves the queue with the error if its notices are refused', async () => {
+  const { hf, other, link, pass, finish, queues } = await setUp();
+  await other.lock('a').acquire();
+  link.inject(onMethod('notices', failWith('permission-denied')));
+  await expect(finish(hf.lock('a').acquire())).rejects.toMatchObject({ code: 'permission-denied' });
+  await pass();
+  expect(await queues()).toMatchObject([{ waiters: [] }]);
+});
+
+it.each(['unavailable', 'era-regressed'] as const)(
+  'after %s, a waiter pauses, and then learns of its grant',
+  async (code) => {
+    const { hf, other, link, pass, finish } = await setUp();
+    const held = await other.lock('a').acquire();
+    const outage = link.inject(onMethod('notices', failWith(code)));
+    const waiting = hf.lock('a').acquire();
+    await pass();
+    await held.release();
+    expect(outage.hits).toBe(1);
+    outage.uninstall();
+    expect((await finish(waiting)).token).toBeGreaterThan(held.token);
+  },
+);
+
+it.each(['its session has ended', 'a new history has begun'])(
+  'a waiter joins again after %s',
+  async (what) => {
+    const { hf, other, engine, pass, finish, queues } = await setUp();
+    const held = await other.lock('a').acquire();
+    const losses: unknown[] = [];
+    const waiting = hf.lock('a').acquire({ onWait: ({ lost }) => lost && losses.push(lost) });
+    await pass();
+    const first = (await queues())[0]!.waiters[0]!;
+    await (what === 'its session has ended' ? engine.end(first.session) : beginHistory(engine));
+    await held.release();
+    expect((await finish(waiting)).token).toBeGreaterThan(first.token);
+    expect(losses).toHaveLength(1);
+  },
+);
+
+it('a claim on several locks fails at once when one is released by force while it waits', async () => {
+  const { hf, other, pass, queues } = await setUp();
+  await other.lock('y').acquire();
+  const waiting = trackSettlement(hf.locks(['x', 'y']).acquire());
+  await pass();
+  await other.lock('x').forceRelease({ reason: 'a test' });
+  await pass();
+  expect(waiting.error).toMatchObject({
+    code: 'grant-lost',
+    message: '"x", "y": forced release by other: a test',
+  });
+  expect(await queues()).toMatchObject([{ name: 'y', waiters: [] }]);
+});
+
+it('a claim that was released by force before its answer came gives no grant', async () => {
+  const { hf, other, link, pass, finish } = await setUp();
+  const kept = await hf.lock('kept').acquire();
+  link.inject(onMethod('apply', delayAnswer(50)));
+  const acquiring = hf.lock('a').acquire();
+  await pass();
+  await other.lock('a').forceRelease({ reason: 'a test' });
+  await expect(finish(acquiring)).rejects.toMatchObject({
+    code: 'grant-lost',
+    details: { reason: 'broken' },
+  });
+  expect(kept.held).toBe(true);
+});
+
+it('a nested lock waits behind a claim on both locks until that claim gives up', async () => {
+  const { hf, other, pass } = await setUp();
+  await hf.lock('a').acquire();
+  const both = trackSettlement(other.locks(['a', 'b']).acquire({ wait: '1s' }));
+  await pass();
+  const inner = trackSettlement(hf.lock('b').acquire());
+  await pass(999);
+  expect(inner.settled).toBe(false);
+  await pass(1);
+  expect([both.error, inner.value?.held]).toMatchObject([{ code: 'not-acquired' }, true]);
+});
+
+it('a call that holds a permit may wait for another one, unless it holds all', async () => {
+  const { hf, pass } = await setUp();
+  const semaphore = hf.semaphore('x', 2);
+  const [first, within] = [await semaphore.acquire(), await semaphore.acquire()];
+  const second = semaphore.acquire({ within });
+  await pass();
+  await first.release();
+  await expect(semaphore.acquire({ within: await second })).rejects.toMatchObject({
+    code: 'deadlock',
+  });
+});

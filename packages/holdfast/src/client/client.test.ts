@@ -1,0 +1,148 @@
+/** What `connect` opens, and how it ends while the engine does not answer. */
+import { once } from 'node:events';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { type AddressInfo, createServer, type Socket } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { expect, it } from 'vitest';
+import { eventually } from '../../../../test/support/waiting.ts';
+import { openMemoryKv } from '../../../etcd/src/kv/memory/kv.ts';
+import { serve } from '../../../etcd/src/server/serve.ts';
+import { ManualClock } from '../base/clock.ts';
+import { connect } from './client.ts';
+
+it.each(['etcd', 'postgres'])(
+  '%s: after the time limit no connection keeps the process running',
+  async (scheme) => {
+    const sockets = new Set<Socket>();
+    const silent = createServer((socket) => {
+      sockets.add(socket.resume().on('error', () => {}));
+    }).listen(0, '127.0.0.1');
+    await once(silent, 'listening');
+    const { port } = silent.address() as AddressInfo;
+    const clock = new ManualClock();
+    const options = { wait: 1_000, clock };
+    const connecting = connect(`${scheme}://u@127.0.0.1:${port}/`, options).catch(String);
+    await eventually(() => sockets.size > 0, 'a connection');
+    clock.advance(1_000);
+    expect(await connecting).toContain('no answer from the engine in 1000 ms');
+    await eventually(() => [...sockets].every((socket) => socket.destroyed), 'the end of it');
+    silent.close();
+  },
+);
+
+it.each(['etcd', 'postgres'])(
+  '%s: a refused connection is logged at once, and is the cause of the error',
+  async (scheme) => {
+    const server = createServer().listen(0, '127.0.0.1');
+    await once(server, 'listening');
+    const { port } = server.address() as AddressInfo;
+    await new Promise((resolve) => server.close(resolve));
+    const clock = new ManualClock();
+    const messages: string[] = [];
+    const log = (_level: string, message: string): number => messages.push(message);
+    const url = `${scheme}://u:secret@127.0.0.1:${port}/`;
+    const connecting = connect(url, { wait: '10m', clock, log }).catch((error) => error);
+    await eventually(() => messages.length > 0, 'the first message');
+    const place = `cannot connect to ${scheme}://127.0.0.1:${port}/`;
+    expect(messages[0]).toMatch(new RegExp(`^${place}, trying again: .*ECONNREFUSED`));
+    clock.advance(600_000);
+    const { message, cause } = await connecting;
+    expect(message).toContain(place);
+    expect(cause.message).toContain('ECONNREFUSED');
+  },
+);
+
+it('a path and its URL name the same store', async () => {
+  const path = mkdtempSync(join(tmpdir(), 'holdfast my dir '));
+  const url = pathToFileURL(path);
+  try {
+    await using holder = await connect(path);
+    await holder.lock('a').acquire();
+    for (const target of [url, url.href]) {
+      await using other = await connect(target);
+      expect(await other.lock('a').tryAcquire()).toBeUndefined();
+    }
+  } finally {
+    rmSync(path, { recursive: true, force: true });
+  }
+});
+
+it('connects to a server on a socket', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-socket-'));
+  const path = join(directory, 'hf.sock');
+  await using engine = await openMemoryKv();
+  const server = await serve({ engine, listen: { path } });
+  try {
+    await using hf = await connect(`etcd+unix:${path}`);
+    expect(await hf.lock('a').run(({ held }) => held)).toBe(true);
+    await expect(connect(`unix:${path}`)).rejects.toThrow(`write etcd+unix:${path}`);
+  } finally {
+    await server.close();
+    rmSync(directory, { recursive: true });
+  }
+});
+
+it('refuses times that are probably meant in seconds', async () => {
+  const text = "600 means 600 ms; write '600s'";
+  await expect(connect('memory:', { ttl: 600 })).rejects.toThrow(text);
+  await using hf = await connect('memory:', { ttl: '600ms' });
+  await expect(hf.lock('a').acquire({ ttl: 600 })).rejects.toThrow(text);
+  expect(() => hf.lock('a', { lockDelay: 600 })).toThrow(text);
+  const grant = await hf.lock('a').acquire();
+  await expect(grant.detach({ ttl: 600 })).rejects.toThrow(text);
+  for (const option of ['timeLimit', 'backOff', 'jitter']) {
+    expect(() => hf.schedule('a', '0 0 1 1 *', () => {}, { [option]: 600 })).toThrow(text);
+  }
+  const hour = 3600 as unknown as string;
+  await expect(hf.lock('b').cooldown(hour)).rejects.toThrow("write '3600s'");
+});
+
+it('asks for the unit of a time', async () => {
+  await using hf = await connect('memory:');
+  await expect(hf.lock('a').acquire({ wait: '5' })).rejects.toThrow('with its unit');
+});
+
+it('takes a time in days', async () => {
+  await using hf = await connect('memory:');
+  await hf.lock('a').cooldown('2d');
+  expect((await hf.lock('a').inspect()).holder!.ttlLeftMs! / 3_600_000).toBeCloseTo(48);
+});
+
+it('a grant that is used after its release says that its work must be awaited', async () => {
+  await using hf = await connect('memory:');
+  const grant = await hf.lock('a').acquire();
+  await grant.release();
+  expect(grant.ensureHeld).toThrow('await all work that uses it before');
+});
+
+it('the name of a lock cannot be resumed', async () => {
+  await using hf = await connect('memory:');
+  await expect(hf.resume('a')).rejects.toThrow('pass what `detach` or `holdfast take` gave');
+});
+
+it.each([
+  ['election', ['e']],
+  ['readWriteLock', ['r']],
+  ['semaphore', ['s', 2]],
+  ['locks', [['a', 'b']]],
+  ['barrier', ['b']],
+  ['group', ['g']],
+] as const)('%s refuses options that it would ignore', async (recipe, given) => {
+  await using hf = await connect('memory:');
+  const make = (...extra: unknown[]): unknown =>
+    Reflect.apply(hf[recipe], hf, [...given, ...extra]);
+  expect(make(undefined)).toBeDefined();
+  expect(() => make({ wait: '3s' })).toThrow('no option');
+});
+
+it('the methods of a leadership and the stop of a schedule work without their object', async () => {
+  await using hf = await connect('memory:');
+  const { proclaim, resign } = await hf.election('e').campaign();
+  await proclaim('new');
+  expect((await hf.election('e').leader())?.value).toBe('new');
+  await resign();
+  const { stop } = hf.schedule('s', '0 0 1 1 *', () => {});
+  await stop();
+});

@@ -1,0 +1,88 @@
+/** The end of grants. */
+import { expect, it } from 'vitest';
+import { trackSettlement } from '../../../../test/suites/recipes/world.ts';
+import { GRANTS, NEVER_ARRIVES, setUp } from '../../../../test/support/clients.ts';
+import { onMethod } from '../testing/verdicts.ts';
+
+it('a listener that throws does not keep the other grants of a lost session from ending', async () => {
+  const { hf, engine, pass, logged } = await setUp();
+  const [first, { signal }] = [await hf.lock('a').acquire(), await hf.lock('b').acquire()];
+  first.onEnd(() => {
+    throw new Error('broken');
+  });
+  await engine.end(first.sessionId);
+  await pass();
+  expect(signal.reason).toMatchObject({ code: 'grant-lost', details: { reason: 'revoked' } });
+  expect(logged).toContain('a listener of the grant threw: Error: broken');
+});
+
+it('after a forced release the holder learns the reason, and gives up its other names', async () => {
+  const { hf, other, pass, queues } = await setUp();
+  const grant = await hf.locks(['a', 'b']).acquire();
+  await other.lock('a').forceRelease({ reason: 'a jam' });
+  await pass();
+  expect(grant.ensureHeld).toThrow('a jam');
+  expect([await queues(), grant.session.isIdle]).toEqual([[], true]);
+});
+
+it('a run that is paused past its deadline names the causes, and does not say that nothing happened', async () => {
+  const { hf, clock } = await setUp();
+  await expect(hf.lock('a').run(() => clock.skip(15_000))).rejects.toMatchObject({
+    code: 'grant-lost',
+    outcome: 'unknown',
+    message: expect.stringContaining(
+      'event loop was blocked, or the process or machine was suspended',
+    ),
+    details: { reason: 'suspended' },
+  });
+});
+
+it.each(GRANTS)(
+  'a release of %s without an answer ends after 2 s, and the session continues with it',
+  async (_, take) => {
+    const { hf, link, pass, queues } = await setUp({ ttl: '1m' });
+    const grant = await take(hf);
+    const outage = link.inject(onMethod('apply', NEVER_ARRIVES));
+    const releasing = trackSettlement(grant.release());
+    await pass(1_999);
+    expect(releasing.settled).toBe(false);
+    await pass(1);
+    expect(releasing).toMatchObject({ settled: true, error: undefined });
+    outage.uninstall();
+    await pass(5_000);
+    expect([await queues(), grant.session.alive]).toEqual([[], true]);
+  },
+);
+
+it.each(GRANTS)('%s whose release is refused ends with its session', async (_, take) => {
+  const { hf, link, pass, queues } = await setUp();
+  const grant = await take(hf);
+  link.apply = async () => [
+    { type: 'refused', code: 'permission-denied', message: 'no longer yours' },
+  ];
+  await grant.release();
+  await pass();
+  expect([await queues(), grant.session.alive]).toEqual([[], false]);
+});
+
+it('a grant that is acquired while the client closes is lost', async () => {
+  let grants = 0;
+  // Each run closes the client one microtask later, to cover every step of `acquire`.
+  for (let microtasks = 0; microtasks < 40; microtasks++) {
+    const { hf, engine, link } = await setUp();
+    const closeSoon = async (): Promise<void> => {
+      for (let i = 0; i < microtasks; i++) await Promise.resolve();
+      void hf.close();
+    };
+    link.apply = (batch) => engine.apply(batch).finally(() => void closeSoon());
+    const grant = await hf
+      .lock('x')
+      .acquire()
+      .catch(() => undefined);
+    await hf.close();
+    if (!grant) continue;
+    grants++;
+    expect([grant.held, grant.signal.aborted]).toEqual([false, true]);
+  }
+  expect(grants).toBeGreaterThan(0);
+});

@@ -1,0 +1,189 @@
+import { once } from 'node:events';
+import { setTimeout as pause } from 'node:timers/promises';
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { beginHistory, NEVER_ARRIVES } from '../../../../../test/support/clients.ts';
+import { ManualClock } from '../../base/clock.ts';
+import type { Engine } from '../../engine/contract.ts';
+import { openMemoryEngine } from '../../engine/memory.ts';
+import { EngineWrapper } from '../../testing/engine-wrapper.ts';
+import { faultyEngine } from '../../testing/faults.ts';
+import { Client } from '../client.ts';
+import type { Leadership } from './election.ts';
+
+let engine: Engine;
+beforeEach(async () => {
+  engine = openMemoryEngine();
+  onTestFinished(() => engine.close());
+});
+
+function connect(holder: string, on: Engine = engine): Client {
+  const client = new Client(on, { holder });
+  onTestFinished(() => client.close());
+  return client;
+}
+
+describe('an election', () => {
+  it('`lead` campaigns again after each loss, until the signal aborts', async () => {
+    const hf = connect('a');
+    const terms: number[] = [];
+    const controller = new AbortController();
+    const work = async ({ token, signal }: Leadership) => {
+      terms.push(token);
+      if (terms.length === 3) controller.abort();
+      if (!signal.aborted) {
+        const ended = new Promise((resolve) => signal.addEventListener('abort', resolve));
+        await connect('operator').lock('e').forceRelease({ reason: 'a test' });
+        await ended;
+      }
+    };
+    await hf.election('e').lead(work, { signal: controller.signal });
+    expect(terms.length).toBe(3);
+    expect([...terms].sort((a, b) => (a < b ? -1 : 1))).toEqual(terms);
+  });
+
+  it.each<[string, (leadership: Leadership) => Promise<unknown>]>([
+    ['ended its session', ({ session }) => engine.end(session.id)],
+    ['removed its claim', () => connect('b').lock('e').forceRelease({ reason: 'a test' })],
+  ])('campaigns again if the work fails first after an operator has %s', async (_, takeAway) => {
+    const unnoticing = faultyEngine(engine, { clock: new ManualClock() });
+    unnoticing.inject(({ method }) => (method === 'notices' ? NEVER_ARRIVES : undefined));
+    await using hf = new Client(unnoticing, { log: () => {} });
+    let terms = 0;
+    await hf.election('e').lead(async (leadership) => {
+      if (++terms > 1) return;
+      await takeAway(leadership);
+      expect(leadership.held).toBe(true);
+      throw new Error('a guard has refused the write');
+    });
+    expect(terms).toBe(2);
+  });
+
+  it('warns if the work of `lead` goes on after a loss', async () => {
+    const clock = new ManualClock();
+    const log = vi.fn();
+    await using hf = new Client(engine, { clock, log, ttl: '10m' });
+    let terms = 0;
+    await hf.election('e').lead(async ({ signal }) => {
+      if (++terms > 1) return;
+      const lost = once(signal, 'abort');
+      await connect('operator').lock('e').forceRelease({ reason: 'a test' });
+      await lost;
+      clock.advance(10_000);
+    });
+    expect(log).toHaveBeenCalledWith(
+      'error',
+      expect.stringContaining('the work goes on'),
+      expect.anything(),
+    );
+  });
+
+  it('ends `lead` with the error of the work, also if that concerns another grant or client', async () => {
+    const [hf, closed] = [connect('a'), connect('b')];
+    await closed.close();
+    const printer = await hf.lock('printer').acquire();
+    await printer.release();
+    const failures = [() => printer.ensureHeld(), () => closed.lock('x').acquire()];
+    for (const [i, fail] of failures.entries()) {
+      const work = vi.fn(fail);
+      const leading = hf.election('e').lead(work, { signal: AbortSignal.timeout(5_000) });
+      await expect(leading).rejects.toMatchObject({ code: ['grant-lost', 'closed'][i] });
+      expect(work).toHaveBeenCalledTimes(1);
+    }
+  });
+
+  it.each([
+    [new Error('flush failed'), ['"e": the work failed while it stopped: Error: flush failed']],
+    [new DOMException('aborted', 'AbortError'), []],
+  ])(
+    'logs an error of the work after the signal of `lead`, unless it is the abort: %s',
+    async (error, logged) => {
+      const lines: string[] = [];
+      const log = (level: string, line: string): unknown => level === 'error' && lines.push(line);
+      await using hf = new Client(engine, { log });
+      const stop = new AbortController();
+      const work = (): never => {
+        stop.abort();
+        throw error;
+      };
+      await hf.election('e').lead(work, { signal: stop.signal });
+      expect(lines).toEqual(logged);
+    },
+  );
+
+  it('logs an error of the work of `lead` after the client was closed', async () => {
+    const log = vi.fn();
+    const hf = new Client(engine, { log });
+    await hf.election('e').lead(async ({ signal }) => {
+      void hf.close();
+      await once(signal, 'abort');
+      throw new Error('flush failed');
+    });
+    expect(log).toHaveBeenCalledWith(
+      'error',
+      expect.stringContaining('flush failed'),
+      expect.anything(),
+    );
+  });
+
+  it('ends `lead` when the work has resigned, also with its error', async () => {
+    const hf = connect('a');
+    const work = vi.fn((leadership: Leadership) => leadership.resign());
+    await hf.election('e').lead(work, { signal: AbortSignal.timeout(5_000) });
+    const failing = hf.election('e').lead(async (leadership) => {
+      await work(leadership);
+      throw new Error('no paper');
+    });
+    await expect(failing).rejects.toThrow('no paper');
+    expect(work).toHaveBeenCalledTimes(2);
+  });
+
+  it('ends `lead` when the work stops through its signal after `resign`', async () => {
+    const leading = connect('a')
+      .election('e')
+      .lead(async (leadership) => {
+        void pause(1).then(() => leadership.resign());
+        await pause(60_000, undefined, { signal: leadership.signal });
+      });
+    await expect(leading).resolves.toBeUndefined();
+  });
+
+  it('returns leaders, holders and unique claims that can be serialized', async () => {
+    const hf = connect('a');
+    const { token } = await hf.election('e').campaign();
+    await hf.lock('l').acquire();
+    const found = await Promise.all([
+      hf.election('e').leader(),
+      hf.lock('l').inspect(),
+      hf.unique('name').claim('ada'),
+    ]);
+    const [leader, line, claim] = JSON.parse(JSON.stringify(found));
+    expect(leader.token).toBe(token);
+    expect([line.holder.token, claim.token]).toEqual([expect.any(Number), expect.any(Number)]);
+  });
+
+  it('shows the tokens of leaders and holders even in a new history', async () => {
+    const hf = connect('a');
+    const leader = await hf.election('e').campaign({ value: 'here' });
+    const lock = await hf.lock('l').acquire();
+    await beginHistory(engine);
+    const seen = await connect('b').election('e').leader();
+    expect([seen?.token, seen?.value]).toEqual([leader.token, 'here']);
+    expect((await connect('b').lock('l').inspect()).holder?.token).toBe(lock.token);
+    const next = await hf.lock('m').acquire();
+    expect((await connect('b').lock('m').inspect()).holder?.token).toBe(next.token);
+    expect(next.session.history).not.toBe(lock.session.history);
+    const many = await connect('c').locks(['x', 'y']).acquire();
+    expect((await connect('b').lock('y').inspect()).holder?.token).toBe(many.token);
+  });
+});
+
+it('observe leaves out a leader that a restore has brought back', async () => {
+  const restored = new EngineWrapper(engine);
+  restored.followHolders = async function* () {
+    for (const token of [5, 3, 9])
+      yield [{ token, generation: 0, session: 's', mode: 'exclusive' }];
+  };
+  const seen = connect('a', restored).election('e').observe();
+  expect([(await seen.next()).value?.token, (await seen.next()).value?.token]).toEqual([5, 9]);
+  await seen.return();
+});

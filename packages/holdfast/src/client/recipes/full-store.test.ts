@@ -1,0 +1,31 @@
+/** A full store refuses what needs room, and allows all that makes room. */
+import { expect, it } from 'vitest';
+import { GRANTS, setUp } from '../../../../../test/support/clients.ts';
+
+it.each(GRANTS)('%s can be released, but not taken', async (_, take) => {
+  const { hf, tables, queues } = await setUp();
+  const grant = await take(hf);
+  tables.isFull = true;
+  const refused = expect(take(hf)).rejects.toMatchObject({ code: 'no-space', outcome: 'rejected' });
+  await Promise.all([refused, grant.release()]);
+  expect([await queues(), grant.session.alive]).toEqual([[], true]);
+});
+
+it('a client without a session can free locks and delete records', async () => {
+  const { hf, other, engine, tables, queues } = await setUp();
+  const text = await (await hf.lock('detached').acquire()).detach();
+  await Promise.all([
+    hf.lock('held').acquire(),
+    hf.unique('name').claim('ann'),
+    hf.barrier('gate').hold(),
+  ]);
+  tables.isFull = true;
+  await other.releaseDetached(text);
+  await other.lock('held').forceRelease({ reason: 'a test' });
+  await other.unique('name').release('ann');
+  await other.barrier('gate').release();
+  expect([await queues(), (await engine.records({ prefix: '', limit: 9 })).items]).toEqual([
+    [],
+    [],
+  ]);
+});

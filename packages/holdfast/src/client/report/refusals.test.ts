@@ -1,0 +1,40 @@
+/** The records of refused writes are bounded in number and in time. */
+import { expect, it, vi } from 'vitest';
+import { setUp } from '../../../../../test/support/clients.ts';
+
+const HOUR_MS = 3_600_000;
+
+async function setUpReports() {
+  const world = await setUp();
+  const refuse = (token: number): void =>
+    world.hf.reportRefusal({ guard: 'http', resource: 'orders', token, mark: 2 ** 40 });
+  const recordsAfter = async (ms: number): Promise<number> => {
+    await world.pass(ms);
+    return (await world.engine.records({ prefix: '.holdfast/refused/', limit: 1_000 })).items
+      .length;
+  };
+  return { ...world, refuse, recordsAfter };
+}
+
+it('records are limited to 100 an hour, so that invented tokens cannot fill the store, and last a day', async () => {
+  const { refuse, recordsAfter } = await setUpReports();
+  for (let token = 1; token <= 1_000; token++) refuse(token);
+  expect(await recordsAfter(5_000)).toBe(100);
+  refuse(5_000);
+  expect(await recordsAfter(HOUR_MS)).toBe(100);
+  refuse(5_000);
+  expect(await recordsAfter(5_000)).toBe(101);
+  expect(await recordsAfter(24 * HOUR_MS)).toBe(0);
+});
+
+it('after its session was ended, the reporter uses a new one', async () => {
+  const { engine, link, refuse, recordsAfter } = await setUpReports();
+  const apply = vi.spyOn(link, 'apply');
+  refuse(7);
+  expect(await recordsAfter(5_000)).toBe(1);
+  await engine.end(apply.mock.calls[0]![0].session);
+  refuse(7);
+  expect(await recordsAfter(5_000)).toBe(0);
+  refuse(7);
+  expect(await recordsAfter(5_000)).toBe(1);
+});

@@ -1,0 +1,176 @@
+import { expect, test } from 'vitest';
+import { setUp } from '../../../../../test/support/clients.ts';
+import { sleep } from '../../base/clock.ts';
+import type { Client } from '../client.ts';
+import { write } from '../write.ts';
+import { findCycles } from './deadlocks.ts';
+import { survey } from './survey.ts';
+
+const texts = async ({ context }: Client) =>
+  (await survey(context)).findings.map(({ text }) => text);
+const leave = (waiting: Promise<unknown>): void => void waiting.catch(() => {});
+
+test('a cycle is a possible deadlock after 5 s, and a chain only a long wait', async () => {
+  const { hf, other, pass } = await setUp();
+  await Promise.all([hf.lock('a').acquire(), other.lock('b').acquire()]);
+  leave(hf.lock('b').acquire());
+  await pass(29_000);
+  expect(await texts(hf)).toEqual([]);
+  leave(other.lock('a').acquire());
+  await pass(4_000);
+  expect(await texts(hf)).toEqual([
+    expect.stringMatching(/^hf .*waited for "b" for 33 s/),
+    expect.stringMatching(/^hf .*held "a" for 33 s/),
+  ]);
+  await pass(1_000);
+  expect(await texts(hf)).toEqual([
+    expect.stringMatching(
+      /deadlock: hf .*holds "a" and waits for "b"; other .*holds "b" and waits for "a"/,
+    ),
+  ]);
+});
+
+test('candidates, a permit that will be freed, and a wait from before the hold make no cycle', async () => {
+  const { hf, other, pass } = await setUp();
+  await Promise.all([hf.election('x').campaign(), other.election('y').campaign()]);
+  leave(hf.election('y').campaign());
+  leave(other.election('x').campaign());
+  await pass(31_000);
+  await Promise.all([
+    hf.semaphore('s', 2).acquire(),
+    other.semaphore('s', 2).acquire(),
+    other.lock('b').acquire(),
+  ]);
+  leave(hf.lock('b').acquire());
+  leave(other.semaphore('s', 2).acquire());
+  await pass(6_000);
+  expect(await texts(hf)).toEqual([]);
+
+  const second = await setUp();
+  await second.other.lock('b').acquire();
+  leave(second.hf.lock('b').acquire());
+  await second.pass(10);
+  await second.hf.lock('a').acquire();
+  leave(second.other.lock('a').acquire());
+  await second.pass(6_000);
+  expect(await texts(second.hf)).toEqual([]);
+});
+
+test('the waits of all clients make a lock hot, free locks do not, and idle clients report nothing', async () => {
+  const { hf, other, pass, clock, engine } = await setUp();
+  const work = async (client: Client, name: string): Promise<void> => {
+    while (clock.now() < 4_000) await client.lock(name).run(() => sleep(clock, 100));
+  };
+  for (const client of [hf, hf, other, other]) leave(work(client, 'hot'));
+  leave(work(hf, 'busy'));
+  await pass(4_000);
+  expect(await texts(hf)).toEqual([
+    expect.stringMatching(/"hot" changes hands 1[01] times a second, and callers wait 29\d ms/),
+  ]);
+  await pass(4_000);
+  const { lastToken } = await engine.status();
+  await pass(10_000);
+  expect((await engine.status()).lastToken).toBe(lastToken);
+  expect((await engine.records({ prefix: '', limit: 1 })).items).toEqual([]);
+});
+
+test('a schedule that fails every other time is failing, and one without a process is overdue', async () => {
+  const { hf, other, pass, finish } = await setUp();
+  let ticks = 0;
+  other.schedule(
+    'bill',
+    '* * * * * *',
+    () => ++ticks % 2 === 1 && ticks < 4 && Promise.reject(new Error('no paper')),
+  );
+  await pass(4_500);
+  expect(await texts(hf)).toEqual(['"bill" failed in 2 of its last 4 attempts']);
+  await pass(5_000);
+  expect(await texts(hf)).toEqual([]);
+  await finish(other.close());
+  await pass(62_000);
+  expect(await texts(hf)).toEqual(['"bill" is due, and no process has started it']);
+});
+
+test('the search for cycles looks at each claim only a few times', () => {
+  let looks = 0;
+  const claim = {
+    token: 1,
+    generation: 0,
+    session: 's',
+    mode: 'shared',
+    holder: 'p',
+    pid: 1,
+    get sinceMs() {
+      looks++;
+      return 1;
+    },
+  } as const;
+  const awaited = Array.from({ length: 499 }, (_, at) => ({
+    name: `a${at}`,
+    holders: [],
+    waiters: [claim],
+  }));
+  expect(
+    findCycles([{ name: 'a', holders: Array(1_000).fill(claim), waiters: [] }, ...awaited]),
+  ).toEqual([]);
+  expect(looks).toBeLessThan(10_000);
+  const inOneProcess = ['a', 'b'].map((name) => ({ name, holders: [claim], waiters: [claim] }));
+  expect(findCycles(inOneProcess)).toMatchObject([[{ name: 'a' }, { name: 'b' }]]);
+});
+
+test('a holder that hangs is found although each caller gives up early', async () => {
+  const { hf, other, pass } = await setUp();
+  await other.lock('a').acquire();
+  await pass(31_000);
+  expect(await texts(hf)).toEqual([]);
+  leave(hf.lock('a').acquire({ wait: '2s' }));
+  await pass(1_000);
+  expect(await texts(hf)).toEqual([expect.stringMatching(/^other .*has held "a" for 32 s/)]);
+});
+
+test('a job that hangs makes its schedule overdue', async () => {
+  const { hf, other, pass, clock } = await setUp();
+  other.schedule('bill', '* * * * * *', () => sleep(clock, 100_000));
+  await pass(50_000);
+  expect(await texts(hf)).toEqual([]);
+  await pass(15_000);
+  expect(await texts(hf)).toEqual(['"bill" is due, and its previous tick still runs']);
+});
+
+test('a holder that is refused by its own deadline is shown with its successor, for 15 minutes', async () => {
+  const { hf, other, pass } = await setUp({ holder: 'late' });
+  const { token } = await hf.lock('a').run((grant) => grant);
+  await other.lock('a').acquire({ ttl: '1h' });
+  hf.reportRefusal({ guard: 'file', resource: 'a', holder: 'late', token });
+  await pass(1_000);
+  expect(await texts(hf)).toEqual([
+    `"a" refused late with token ${token}, after other had taken over`,
+  ]);
+  await pass(15 * 60_000);
+  expect(await texts(hf)).toEqual([]);
+});
+
+test('damaged records are left out or named as a gap', async () => {
+  const { hf } = await setUp();
+  for (const key of ['summary/a', 'refused/1/a', 'schedule/a'])
+    await hf.cell(`.holdfast/${key}`).update(() => '{"waits":[null,1]}');
+  expect(await survey(hf.context)).toMatchObject({
+    findings: [],
+    gaps: [expect.stringContaining('schedules cannot be read')],
+  });
+});
+
+test.each([{ seenMs: [0, 0] }, { open: [0] }, { more: [[]] }, { cron: '1,'.repeat(40_000) }])(
+  'a schedule that would be costly to examine is refused (%#)',
+  async (change) => {
+    const { hf } = await setUp();
+    const state = { cron: '* * * * *', timeZone: 'UTC', open: [], seenMs: 0 };
+    const gapsWith = async (value: object) => {
+      const changes = [{ key: '.holdfast/schedule/a', value: JSON.stringify(value) }];
+      await write(hf.context, { expect: [], changes }, hf.context.closed);
+      return (await survey(hf.context)).gaps;
+    };
+    expect(await gapsWith(state)).toEqual([]);
+    expect(await gapsWith({ ...state, ...change })).toHaveLength(1);
+  },
+);

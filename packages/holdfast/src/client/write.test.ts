@@ -1,0 +1,117 @@
+/** Writes whose answers are lost: each is applied at most once, and its outcome is reported truly. */
+import { describe, expect, it, vi } from 'vitest';
+import { trackSettlement } from '../../../../test/suites/recipes/world.ts';
+import { NEVER_ARRIVES, setUp, TTL_MS } from '../../../../test/support/clients.ts';
+import { delayAnswer, dropAnswer, dropRequest, failWith, onMethod } from '../testing/verdicts.ts';
+import type { Client } from './client.ts';
+
+/** The next batch is applied, but no answer arrives until the session has expired. */
+async function loseAnswerAndSession<T>(
+  call: (hf: Client) => Promise<T>,
+  meanwhile?: (other: Client) => Promise<unknown>,
+) {
+  const { hf, other, link, pass } = await setUp();
+  await hf.barrier('gate').hold();
+  const outage = link.inject(({ method }) =>
+    method === 'records' ? undefined : method === 'apply' ? dropAnswer() : dropRequest(),
+  );
+  const seen = trackSettlement(call(hf));
+  await pass();
+  await meanwhile?.(other);
+  await pass(2 * TTL_MS);
+  outage.uninstall();
+  await pass(TTL_MS);
+  return { ...seen, other };
+}
+
+const UNKNOWN = { code: 'session-lost', outcome: 'unknown' };
+
+describe('if the answer is lost with the session,', () => {
+  it('an addition is unknown, and counts once', async () => {
+    const { error, other } = await loseAnswerAndSession((hf) => hf.counter('c').add(1));
+    expect([error, await other.counter('c').get()]).toMatchObject([UNKNOWN, 1n]);
+  });
+
+  it('a transaction is not repeated, even if its keys are as before', async () => {
+    const { error, other } = await loseAnswerAndSession(
+      (hf) => hf.cell('job').update(() => 'todo'),
+      (hf) => hf.transact((one) => one.delete('job')),
+    );
+    expect([error, await other.cell('job').get()]).toMatchObject([UNKNOWN, undefined]);
+  });
+
+  it('a barrier that was closed again stays closed', async () => {
+    const { error, other } = await loseAnswerAndSession(
+      (hf) => hf.barrier('gate').release(),
+      (hf) => hf.barrier('gate').hold(),
+    );
+    expect(error).toMatchObject(UNKNOWN);
+    await expect(other.barrier('gate').wait({ wait: 0 })).rejects.toMatchObject({
+      code: 'deadline-exceeded',
+    });
+  });
+
+  it('a unique claim belongs to its claimant', async () => {
+    const { value, other } = await loseAnswerAndSession((hf) => hf.unique('name').claim('ann'));
+    expect(value).toEqual({ ...(await other.unique('name').owner()), by: 'ann' });
+  });
+
+  it('a transaction that only reads goes on', async () => {
+    const seen = await loseAnswerAndSession((hf) => hf.transact((one) => one.get('x')));
+    expect(seen).toMatchObject({ settled: true, error: undefined });
+  });
+});
+
+it('a write that was certainly not applied goes on after an outage of any length', async () => {
+  const { hf, link, pass, finish } = await setUp();
+  const outage = link.inject(() => failWith('unavailable', 'rejected'));
+  const writing = hf.cell('x').compareAndSet(0, 'a');
+  await pass(3 * TTL_MS);
+  outage.uninstall();
+  expect(await finish(writing)).toBeGreaterThan(0);
+});
+
+it('an applied write is not reported as rejected when its retry is refused, or when it is aborted', async () => {
+  const { hf, link, pass, finish } = await setUp();
+  const verdicts = [dropAnswer(), failWith('unauthenticated', 'rejected'), delayAnswer(50)];
+  link.inject(({ method }) => (method === 'apply' ? verdicts.shift() : undefined));
+  await expect(finish(hf.counter('c').add(1))).rejects.toMatchObject({
+    code: 'unauthenticated',
+    outcome: 'unknown',
+  });
+  const caller = new AbortController();
+  const adding = hf.counter('c').add(1, { signal: caller.signal });
+  await pass();
+  caller.abort();
+  expect(await finish(adding)).toBe(2n);
+});
+
+it.each([
+  ['goes on', 0],
+  ['is lost', 0.7 * TTL_MS],
+])('a write that timed out cannot follow a later one, if the session %s', async (_, outageMs) => {
+  // With this drift, the client gives up its session long before the engine does.
+  const { hf, engine, link, pass, finish } = await setUp({ drift: 0.4 });
+  const apply = vi.spyOn(link, 'apply');
+  const outage = link.inject(() => dropRequest());
+  await expect(finish(hf.barrier('gate').hold({ wait: 100 }))).rejects.toMatchObject({
+    outcome: 'unknown',
+  });
+  await pass(outageMs);
+  outage.uninstall();
+  await finish(hf.barrier('gate').release());
+  await engine.apply(apply.mock.calls[0]![0]).catch(() => {});
+  await hf.barrier('gate').wait({ wait: 0 });
+});
+
+it('a report of a stale token survives a lost answer, and is unknown if it is given up', async () => {
+  const { hf, link, finish } = await setUp();
+  const outage = link.inject(onMethod('beginHistory', NEVER_ARRIVES));
+  await expect(finish(hf.reportStale(1_000, { trusted: true, wait: 100 }))).rejects.toMatchObject({
+    outcome: 'unknown',
+  });
+  outage.uninstall();
+  link.inject(onMethod('beginHistory', dropAnswer(), 2));
+  expect(await finish(hf.reportStale(1_000, { trusted: true }))).toEqual({ raised: true });
+  expect((await finish(hf.lock('a').acquire())).token).toBeGreaterThan(1_000);
+});

@@ -1,0 +1,69 @@
+/** Waiters and followers make progress without notifications, and stay idle without changes. */
+import { setTimeout as pause } from 'node:timers/promises';
+import { describe, expect, test } from 'vitest';
+import {
+  countingPool,
+  hasPostgres,
+  startClient,
+  usePostgres,
+} from '../../../../../test/support/postgres-engine.ts';
+import { startProxy } from '../../../../../test/support/servers/proxy.ts';
+import { eventually, within } from '../../../../../test/support/waiting.ts';
+import { poolWithoutListen } from '../../../../../test/support/without-listen.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { open } from '../postgres/open.ts';
+
+describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
+  const { servers } = usePostgres();
+
+  test.each([
+    ['refused', {}],
+    ['ignored', {}],
+    ['ignored', { wait: '600ms' }],
+  ] as const)('a waiter learns of its grant if LISTEN is %s, with %o', async (fault, options) => {
+    const { pool, hits } = poolWithoutListen(servers.direct.url, fault);
+    const [holder, waiter] = [await startClient(servers.direct.url), await startClient(pool)];
+    const grant = await holder.lock('a').acquire({ ttl: '1m' });
+    const waiting = waiter.lock('a').run(() => {}, options);
+    await eventually(() => hits() > 0, 'the attempt to listen');
+    await pause(50);
+    await grant.release();
+    await within(waiting, 'the hand-over', 2_000);
+  });
+
+  test('a view and a holder learn of changes if LISTEN is refused', async () => {
+    const { pool, hits } = poolWithoutListen(servers.direct.url, 'refused');
+    const [other, client] = [await startClient(servers.direct.url), await startClient(pool)];
+    const grant = await client.lock('b').acquire({ ttl: '1500ms' });
+    const view = client.view('config/');
+    await within(view.ready(), 'the first read', 2_000);
+    await other.cell('config/a').compareAndSet(0, 'x');
+    await eventually(() => view.size === 1, 'the change', 1_000);
+    await other.lock('b').forceRelease({ reason: 'a test' });
+    await eventually(() => grant.lossReason === 'broken', 'the loss', 1_500);
+    expect(hits()).toBeLessThanOrEqual(3);
+  });
+
+  test('a follower stays idle while other sessions expire', async () => {
+    const { pool, queries } = countingPool(servers.direct.url);
+    const other = await startClient(servers.direct.url);
+    const by = { holder: 'test', host: 'here', pid: 1 };
+    for (let i = 0; i < 100; i++)
+      await other.engine.open({ ttlMs: 500 + 20 * i, life: 'ttl', by, namespace: '' });
+    await (await startClient(pool)).view('idle/').ready();
+    queries.length = 0;
+    await pause(2_000);
+    expect(queries.length).toBeLessThanOrEqual(8);
+  });
+
+  test('a connection that was dropped while the process was frozen is not used again', async () => {
+    await using proxy = await startProxy(servers.direct.port);
+    const clock = new ManualClock();
+    await using engine = await open(`postgres://postgres@127.0.0.1:${proxy.port}/postgres`, {
+      clock,
+    });
+    proxy.silence();
+    clock.skip(25_000);
+    await within(engine.status(), 'the answer', 2_000);
+  });
+});

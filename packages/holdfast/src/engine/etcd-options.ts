@@ -1,0 +1,39 @@
+/** The options that `connect` takes with `etcd://`. The engine itself is in the package `@holdfast/etcd`. */
+import type { ConnectionOptions as TlsOptions } from 'node:tls';
+import type { Clock } from '../base/clock.ts';
+import type { Random } from '../base/random.ts';
+import type { Tracer } from '../base/tracer.ts';
+import type { Duration } from '../model/duration.ts';
+
+export interface EtcdOptions {
+  readonly clock?: Clock | undefined;
+  readonly random?: Random | undefined;
+  /** Aborts the opening of the engine. */
+  readonly signal?: AbortSignal | undefined;
+  /** CA, client certificate and key. If set, all connections use TLS. */
+  readonly tls?: TlsOptions | undefined;
+  readonly user?: string | undefined;
+  readonly password?: string | undefined;
+  /** How long one member may take to answer before the next one is tried. @default 2,000 */
+  readonly attemptTimeout?: Duration | undefined;
+  /** The time limit of a whole call. @default 8,000 */
+  readonly callTimeout?: Duration | undefined;
+  /** Report the first failure of a member instead of trying another one. */
+  readonly failFast?: boolean | undefined;
+  /** Adds the context of the active span to requests. A batch gets the context of its first request. */
+  readonly tracer?: Tracer | undefined;
+  /**
+   * Called if the release of the cluster has known faults, and when its space will soon be used up.
+   * @default Space warnings go to `process.emitWarning`; version warnings are dropped.
+   */
+  readonly onWarning?: ((message: string) => void) | undefined;
+  /**
+   * Limit in bytes for undelivered events of all watches together. Above it, watches with slow readers pause.
+   * @default 32 MiB
+   */
+  readonly watchBytesMax?: number | undefined;
+  /** The limit of the server for operations in a transaction. @default 128 */
+  readonly operationsMax?: number | undefined;
+  /** The limit of the server for the size of a request. @default 1.5 MiB */
+  readonly requestBytesMax?: number | undefined;
+}

@@ -1,0 +1,98 @@
+/** Opens the engine that a URL names. Only the module of that engine is loaded. */
+
+import { withoutCredentials } from '../base/url.ts';
+import { invalidArgument } from '../model/errors.ts';
+import { checkOptions } from '../model/options.ts';
+import { importPeer } from '../peer.ts';
+import type { Engine, OnRetry } from './contract.ts';
+import type { DirectoryOptions } from './directory/options.ts';
+import type { EtcdOptions } from './etcd-options.ts';
+import type { PgPool } from './postgres/driver.ts';
+import type { PostgresOptions } from './postgres/open.ts';
+import type { RedisTarget } from './redis/drivers/connector.ts';
+import type { RedisOptions } from './redis/open.ts';
+
+export type EngineTarget = string | URL | PgPool | RedisTarget;
+export type EngineOptions = DirectoryOptions | EtcdOptions | PostgresOptions | RedisOptions;
+
+interface EngineModule {
+  open(
+    target: EngineTarget,
+    options: Readonly<Record<string, unknown>>,
+    onRetry?: OnRetry,
+  ): Promise<Engine>;
+  readonly URL_OPTIONS: Readonly<Record<string, true>>;
+}
+
+const loadEtcd = () => importPeer('@holdfast/etcd/internal', 'etcd://');
+
+const ENGINES: Readonly<Record<string, () => Promise<unknown>>> = {
+  memory: () => import('./memory.ts'),
+  file: () => import('./directory/open.ts'),
+  etcd: loadEtcd,
+  etcds: loadEtcd,
+  'etcd+unix': loadEtcd,
+  postgres: () => import('./postgres/open.ts'),
+  postgresql: () => import('./postgres/open.ts'),
+  redis: () => import('./redis/open.ts'),
+  rediss: () => import('./redis/open.ts'),
+  'redis+sentinel': () => import('./redis/open.ts'),
+  'rediss+sentinel': () => import('./redis/open.ts'),
+};
+
+/**
+ * Opens the engine of a URL: `file:./path` or `./path`, `memory:`, `etcd://a:2379,b:2379`,
+ * `postgres://…`, `redis://…`. A pool of `pg` or a client of Redis stands for its server.
+ */
+export async function openEngine(
+  target: EngineTarget,
+  options: Readonly<Record<string, unknown>> = {},
+  onRetry?: OnRetry,
+): Promise<Engine> {
+  const url = urlOf(target);
+  // A single letter is a Windows drive.
+  const scheme = /^([a-z][a-z0-9+.-]+):/i.exec(url)?.[1]?.toLowerCase() ?? 'file';
+  const engine = ENGINES[scheme];
+  if (scheme === 'kubernetes') {
+    throw invalidArgument(
+      'Kubernetes is not an engine: use connectKubernetes of "holdfast/kubernetes", holdfast lead or holdfast run',
+    );
+  }
+  if (!engine) {
+    const [, tls = '', server] = /^(?:http(s?):\/\/)?([^/:]+(?::\d+)?)\/?$/i.exec(url) ?? [];
+    const serverUrl = scheme === 'unix' ? `etcd+${url}` : server && `etcd${tls}://${server}`;
+    const advice = serverUrl ? `; for a server write ${serverUrl}` : '';
+    throw invalidArgument(
+      `no engine for ${JSON.stringify(withoutCredentials(url))}; supported URL schemes: ${Object.keys(ENGINES).join(', ')}${advice}`,
+    );
+  }
+  const { open, URL_OPTIONS } = (await engine()) as EngineModule;
+  // `connect` gives its tracer and a signal to every engine.
+  checkOptions(options, { ...URL_OPTIONS, tracer: true, signal: true });
+  return await open(isPool(target) || isRedisClient(target) ? target : url, options, onRetry);
+}
+
+/** Names the target in messages. Errors: `invalid-argument`. */
+export function describeTarget(target: EngineTarget): string {
+  if (isRedisClient(target)) return 'the Redis of the client';
+  return isPool(target) ? 'the database of the pool' : withoutCredentials(urlOf(target));
+}
+
+function isPool(target: EngineTarget): target is PgPool {
+  return typeof (target as PgPool)?.totalCount === 'number';
+}
+
+function isRedisClient(target: EngineTarget): target is RedisTarget {
+  const { duplicate, sendCommand } = Object(target);
+  return typeof (duplicate ?? sendCommand) === 'function';
+}
+
+function urlOf(target: EngineTarget): string {
+  if (isPool(target)) return 'postgres:';
+  if (isRedisClient(target)) return 'redis:';
+  const url = (target as URL)?.href ?? target;
+  if (typeof url === 'string' && url !== '') return url;
+  throw invalidArgument(
+    `connect: expected a URL, a path, a Pool of "pg", a client of Redis or an engine, got ${url === '' ? '""' : url}; is a setting missing?`,
+  );
+}

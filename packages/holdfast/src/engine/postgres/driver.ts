@@ -1,0 +1,49 @@
+/** What the engine uses of the package `pg`. The types are structural, because it is an optional peer. */
+import { importPeer } from '../../peer.ts';
+
+/** A `Pool` of `pg`. */
+export interface PgPool {
+  readonly totalCount: number;
+  connect(): Promise<PgPoolClient>;
+  end(): Promise<void>;
+  on(event: 'error', listener: (error: Error) => void): unknown;
+}
+
+interface PgPoolClient {
+  query(sql: string): Promise<unknown>;
+  release(destroy?: boolean | Error): void;
+  on(event: 'error' | 'end', listener: () => void): unknown;
+}
+
+/** A `Client` of `pg`. */
+export interface PgClient {
+  readonly processID?: number;
+  /** A client of `pg-native` has none. */
+  readonly connection?: { readonly stream: { destroy(): void } };
+  connect(): Promise<unknown>;
+  query(
+    sql: string | { name: string; text: string },
+    values?: readonly unknown[],
+  ): Promise<unknown>;
+  end(): Promise<void>;
+  unref?(): void;
+  on(event: 'error' | 'end', listener: () => void): unknown;
+  on(event: 'notice', listener: (notice: { readonly routine?: string }) => void): unknown;
+  on(event: 'notification', listener: (message: { readonly payload?: string }) => void): unknown;
+}
+
+/** Makes the connections of an engine. */
+export interface Connector {
+  create(): PgClient;
+  onConnect?(client: PgClient): Promise<void>;
+}
+
+export interface PgModule {
+  readonly Client: new (config: Readonly<Record<string, unknown>>) => PgClient;
+  readonly Pool: new (config: Readonly<Record<string, unknown>>) => PgPool;
+}
+
+/** Errors: `unsupported` if the package cannot be loaded. */
+export function loadPg(): Promise<PgModule> {
+  return importPeer('pg', 'postgres://');
+}

@@ -1,0 +1,286 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import { createServer } from 'node:http';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterEach, expect, it } from 'vitest';
+import { listening } from '../../../../../test/support/listening.ts';
+import { inBackground, ManualClock } from '../../base/clock.ts';
+import type { SealRule } from '../grants/guard-options.ts';
+import { MemoryMarks } from '../marks/mark-store.ts';
+import { MarkTable } from '../marks/mark-table.ts';
+import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
+import { CacheAgent, type CacheTarget } from './agent.ts';
+import { openPurgeOutbox, PurgeOutbox } from './outbox.ts';
+import { type CacheRegion, purgeRegions } from './regions.ts';
+
+const GRANT = JSON.stringify({ lock: 'page', token: '7' });
+
+const closing: (() => unknown)[] = [];
+afterEach(async () => {
+  for (const close of closing.splice(0).reverse()) await close();
+});
+
+/** A region whose caches store nothing. `broken` gives, for each cache, how many purges it refuses. */
+async function startRegion(name: string, broken: readonly number[], seal?: SealRule) {
+  const origin = await listening(
+    createServer((_, response) => response.setHeader('cache-control', 'no-store').end()),
+    closing,
+  );
+  const caches = broken.map((refusals, i): CacheTarget => {
+    let left = refusals;
+    const purge = async (): Promise<void> => {
+      if (left-- > 0) throw new Error('out of order');
+    };
+    return { url: `${origin}/?${i}`, purge };
+  });
+  const agent = new CacheAgent(new MemoryMarks(), { origin, caches, purgeTimeout: 1, seal });
+  const control = createServer((request, response) => void agent.control(request, response));
+  const url = await listening(control, closing);
+  const region: CacheRegion = { name, url, caches: caches.map((cache) => cache.url) };
+  return { agent, region };
+}
+
+it('names the caches that have not confirmed a purge', async () => {
+  // This clock advances only in the pauses between attempts, and skips them without waiting.
+  const clock = new ManualClock();
+  const wakeAt = (atMs: number, wake: () => void): (() => void) => {
+    clock.advanceTo(Math.max(atMs, clock.now()));
+    setImmediate(wake);
+    return () => {};
+  };
+  const hurried = { ...inBackground(clock), wakeAt };
+  const { region: east } = await startRegion('east', [0, 0]);
+  const { region: west } = await startRegion('west', [Infinity, 0]);
+  const gone: CacheRegion = { name: 'north', url: 'http://127.0.0.1:1', caches: ['a', 'b'] };
+  const unconfirmed = await purgeRegions(GRANT, '/page', [east, west, gone], { clock: hurried });
+  // The agent may have purged some of its caches.
+  const error = { code: 'unavailable', outcome: 'unknown' };
+  expect(unconfirmed).toMatchObject([
+    { region: 'west', cache: west.caches[0], error },
+    { region: 'north', cache: 'a', error },
+    { region: 'north', cache: 'b', error },
+  ]);
+});
+
+it.each([null, 1.5, 'abc', 0])('refuses the floor %s before it stores anything', async (given) => {
+  const floor = given as never;
+  const refusal = { code: 'token-invalid' };
+  const { agent, region } = await startRegion('east', [0]);
+  await expect(agent.purge(GRANT, '/page', { floor })).rejects.toMatchObject(refusal);
+  expect(await agent.floor('/page')).toBe(0);
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-outbox-'));
+  const outbox = await openPurgeOutbox(directory, [region]);
+  closing.push(
+    () => rmSync(directory, { recursive: true }),
+    () => outbox.close(),
+  );
+  await expect(outbox.purge(GRANT, '/page', { floor })).rejects.toMatchObject(refusal);
+  expect(await outbox.repeat()).toEqual([]);
+});
+
+it.each([5, '5'])('takes the floor %j for a token, as a database returns it', async (floor) => {
+  const { agent } = await startRegion('east', [0]);
+  const admitted = agent.purge(GRANT, '/page', { floor: floor as never });
+  await expect(admitted.then(() => agent.floor('/page'))).resolves.toBe(5);
+});
+
+it('does not take the 204 of another service for a confirmation', async () => {
+  const url = await listening(
+    createServer((_, response) => response.writeHead(204).end()),
+    closing,
+  );
+  const region = { name: 'east', url, caches: ['a'] };
+  expect(await purgeRegions(GRANT, '/page', [region], { wait: 100 })).toMatchObject([
+    { cache: 'a' },
+  ]);
+});
+
+it('an outbox needs a region, or it would drop its purges', () => {
+  return expect(openPurgeOutbox('/nowhere/at/all', [])).rejects.toThrow('at least one region');
+});
+
+it('repeats a purge until all caches have confirmed it', async () => {
+  const { region } = await startRegion('east', [2, 1]);
+  const wait = Number.POSITIVE_INFINITY;
+  expect(await purgeRegions(GRANT, '/page', [region], { wait })).toEqual([]);
+});
+
+it('reports a region in which a newer purge came first', async () => {
+  const { agent, region } = await startRegion('east', [0]);
+  await agent.purge({ lock: 'page', token: 8 }, '/page');
+  const [only] = await purgeRegions(GRANT, '/page', [region]);
+  expect(only).toMatchObject({ error: { code: 'stale', details: { mark: 8 } } });
+});
+
+it('purges a page after a newer holder of the same lock has purged another one', async () => {
+  const options = { lock: 'pages', origin: 'http://127.0.0.1:1', caches: [] };
+  const agent = new CacheAgent(new MemoryMarks(), options);
+  await agent.purge({ lock: 'pages', token: 8 }, '/other');
+  await agent.purge({ lock: 'pages', token: 7 }, '/page');
+  const late = agent.purge({ lock: 'pages', token: 7 }, '/other');
+  await expect(late).rejects.toMatchObject({ code: 'stale' });
+});
+
+it('refuses a region without caches, of which it could report none', async () => {
+  const region = { name: 'east', url: 'http://127.0.0.1:1', caches: [] };
+  await expect(purgeRegions(GRANT, '/page', [region])).rejects.toThrow('name those of the region');
+});
+
+it('purges the page "/", whose lock has a fixed name', async () => {
+  const { region } = await startRegion('east', [0]);
+  const grant = JSON.stringify({ lock: '(home)', token: '7' });
+  expect(await purgeRegions(grant, '/', [region])).toEqual([]);
+});
+
+it('takes only the answer of an agent for a confirmation or a refusal', async () => {
+  const login = createServer((request, response) => {
+    if (request.url === '/login') response.end('Please log in');
+    else if (request.url === '/page') response.writeHead(302, { location: '/login' }).end();
+    else response.writeHead(403).end('Forbidden');
+  });
+  const region = { name: 'east', url: await listening(login, closing), caches: ['a'] };
+  const purge = (target: string) => purgeRegions(GRANT, target, [region], { wait: 50 });
+  expect(await purge('/page')).toMatchObject([{ error: { code: 'unavailable' } }]);
+  expect(await purge('/other')).toMatchObject([{ error: { code: 'unavailable' } }]);
+});
+
+it('ends while an agent does not answer', async () => {
+  const url = await listening(createServer(), closing);
+  const region = { name: 'east', url, caches: ['a'] };
+  expect(await purgeRegions(GRANT, '/page', [region], { wait: 50 })).toHaveLength(1);
+});
+
+/** Returns a function that opens outboxes in one shared directory, as separate processes would. */
+function outboxes(): (regions: readonly CacheRegion[]) => PurgeOutbox {
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-outbox-'));
+  closing.push(() => rmSync(directory, { recursive: true }));
+  return (regions) => {
+    const outbox = new PurgeOutbox(MarkTable.open(directory), regions);
+    closing.push(() => outbox.close());
+    return outbox;
+  };
+}
+
+it('a stored purge is not replaced by one with a lower floor', async () => {
+  const { agent, region } = await startRegion('east', [0]);
+  const open = outboxes();
+  const cutOff = open([{ ...region, url: 'http://127.0.0.1:1' }]);
+  await cutOff.purge(GRANT, '/page', { wait: 50 });
+  await cutOff.purge(GRANT, '/page', { wait: 50, floor: 5 });
+  await cutOff.close();
+  await open([region]).repeat();
+  expect(await agent.floor('/page')).toBe(7);
+});
+
+it('the next sender repeats the purges that an earlier one has not finished', async () => {
+  const { agent, region } = await startRegion('east', [0]);
+  let receive = (): void => {};
+  const received = new Promise<void>((resolve) => {
+    receive = resolve;
+  });
+  const silent = { ...region, url: await listening(createServer(receive), closing) };
+  const open = outboxes();
+  const failed = open([silent]);
+  // The sender's process ends while it waits for the answer.
+  void failed.purge(GRANT, '/page').catch(() => {});
+  await received;
+  await failed.close();
+
+  const next = open([region]);
+  expect(await next.repeat()).toEqual([]);
+  expect(await agent.floor('/page')).toBe(7);
+  await agent.purge({ lock: 'page', token: 8 }, '/page');
+  // The confirmed purge is not sent again. The agent would refuse it now.
+  expect(await next.repeat()).toEqual([]);
+});
+
+it('an outbox keeps a purge when an earlier one of the same page and grant is confirmed', async () => {
+  const { agent, region } = await startRegion('east', [0]);
+  const asked: (() => void)[] = [];
+  const slow = createServer((request, response) => {
+    asked.push(() => void agent.control(request, response));
+  });
+  const outbox = outboxes()([{ ...region, url: await listening(slow, closing) }]);
+  const first = outbox.purge(GRANT, '/page');
+  await expect.poll(() => asked.length).toBe(1);
+  const second = outbox.purge(GRANT, '/page', { wait: 1 });
+  expect(await second).toHaveLength(1);
+  asked[0]!();
+  expect(await first).toEqual([]);
+  const before = asked.length;
+  const again = outbox.repeat();
+  await expect.poll(() => asked.length).toBeGreaterThan(before);
+  asked.at(-1)!();
+  expect(await again).toEqual([]);
+});
+
+it('an outbox keeps a purge only while a repetition can help', async () => {
+  const { agent, region } = await startRegion('east', [0]);
+  const open = outboxes();
+  const cutOff = open([{ ...region, url: 'http://127.0.0.1:1' }]);
+  await expect(cutOff.purge(GRANT, '/a/../page')).rejects.toThrow(/needs no purge/);
+  expect(await cutOff.repeat()).toEqual([]);
+  const unconfirmed = await cutOff.purge(GRANT, '/page', { wait: 1 });
+  expect(unconfirmed).toMatchObject([{ error: { code: 'unavailable' } }]);
+  await agent.purge({ lock: 'page', token: 8 }, '/page');
+  const connected = open([region]);
+  expect(await connected.repeat()).toMatchObject([{ error: { code: 'stale' } }]);
+  expect(await connected.repeat()).toEqual([]);
+});
+
+it('an outbox keeps a purge after its seal has expired, until a later holder repeats it', async () => {
+  const keys = sealKeySet([generateSealKey('k')]);
+  const { agent, region } = await startRegion('east', [0], { keys, required: true });
+  const seal = (token: number, lifeMs: number): string => {
+    const expiresAtMs = Date.now() + lifeMs;
+    return sealToken(keys, { token, tenant: '', resource: 'page', holder: 'h', expiresAtMs });
+  };
+  const outbox = outboxes()([region]);
+  const refused = [{ error: { message: expect.stringContaining('the seal does not hold') } }];
+  expect(await outbox.purge(seal(7, -1), '/page')).toMatchObject(refused);
+  expect(await outbox.repeat()).toMatchObject(refused);
+  expect(await outbox.repeat()).toMatchObject(refused);
+  const renewed: string[] = [];
+  const renew = async (path: string): Promise<string> => {
+    renewed.push(path);
+    return seal(9, 60_000);
+  };
+  expect(await outbox.repeat({ renew })).toEqual([]);
+  // The origin has no content of the later holder, so the floor must not rise to its token.
+  expect(await agent.floor('/page')).toBe(7);
+  expect(await outbox.repeat({ renew })).toEqual([]);
+  expect(renewed).toEqual(['page']);
+});
+
+it('an outbox keeps an unconfirmed purge that it has sent with a new grant', async () => {
+  const [first, second] = [generateSealKey('first'), generateSealKey('second')];
+  const seal = (key: typeof first, token: number): string => {
+    const expiresAtMs = Date.now() + 60_000;
+    const grant = { token, tenant: '', resource: 'page', holder: 'h', expiresAtMs };
+    return sealToken(sealKeySet([key]), grant);
+  };
+  const keys = sealKeySet([first, second]);
+  const east = await startRegion('east', [0], { keys: sealKeySet([second]), required: true });
+  const west = await startRegion('west', [Infinity], { keys, required: true });
+  const open = outboxes();
+  const options = { wait: 300, renew: async () => seal(second, 9) };
+  await open([east.region, west.region]).purge(seal(first, 5), '/page', { wait: 300 });
+  await open([east.region, west.region]).repeat(options);
+  for (let i = 0; i < 2; i++) {
+    const unconfirmed = await open([west.region]).repeat(options);
+    expect(unconfirmed).toMatchObject([{ region: 'west', error: { code: 'unavailable' } }]);
+  }
+});
+
+it('refuses a purge up to a token above that of its grant', async () => {
+  const { agent } = await startRegion('east', []);
+  const purge = agent.purge({ lock: 'page', token: 7 }, '/page', { floor: 8 });
+  await expect(purge).rejects.toMatchObject({ code: 'invalid-argument' });
+  expect(await agent.floor('/page')).toBe(0);
+});
+
+it('refuses what no agent would accept', async () => {
+  const invalid = { code: 'invalid-argument' };
+  await expect(purgeRegions('é', '/page', [])).rejects.toMatchObject(invalid);
+  await expect(purgeRegions(GRANT, '/a/../page', [])).rejects.toMatchObject(invalid);
+});

@@ -1,0 +1,128 @@
+/** The file guard with witnesses, and the guards that refuse them. */
+import { readFileSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { PassThrough } from 'node:stream';
+import { expect, onTestFinished, test } from 'vitest';
+import { freshDirectory } from '../../../../../test/support/servers/daemon.ts';
+import { turn } from '../../../../../test/support/waiting.ts';
+import { startLocalGroup } from '../../../../../test/support/witnesses.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { connect } from '../../client/client.ts';
+import { guardCache } from '../cache/index.ts';
+import { type FileGuardOptions, type Files, guardFiles } from '../file/index.ts';
+import { guardProxy } from '../http/index.ts';
+import { guardJobs } from '../job.ts';
+import { guardObjects } from '../object/index.ts';
+import { guardPostgres } from '../postgres/index.ts';
+import { guardRedis } from '../redis/index.ts';
+import { guardStream } from '../stream/index.ts';
+
+const write = (files: Files) => files.write('a.txt', 'new');
+
+async function start() {
+  const clock = new ManualClock();
+  const directory = freshDirectory('certified');
+  const group = await startLocalGroup({ clock });
+  const hf = await connect('memory:', { clock, ttl: '10s', log() {} });
+  onTestFinished(async () => {
+    await hf.close();
+    await group[Symbol.asyncDispose]();
+    rmSync(directory, { recursive: true, force: true });
+  });
+  const witnesses = group.open('alice');
+  const open = async (options: Partial<FileGuardOptions> = {}) => {
+    const guard = await guardFiles(directory, { hf, lock: '{name}', witnesses, clock, ...options });
+    onTestFinished(() => guard.close());
+    return guard;
+  };
+  const read = () => readFileSync(join(directory, 'a.txt'), 'utf8');
+  return { clock, directory, group, hf, witnesses, open, read, guard: await open() };
+}
+
+test('withLock certifies, and its handle works across renewals until they fail', async () => {
+  const { guard, clock, group, read } = await start();
+  const passLease = async () => {
+    for (let i = 0; i < 120; i++) {
+      clock.advance(100);
+      await turn();
+    }
+  };
+  const working = guard.withLock('a', async (files) => {
+    await passLease();
+    await write(files);
+    group.network = async () => new Response('', { status: 503 });
+    await passLease();
+    await expect(files.write('a.txt', 'late')).rejects.toMatchObject({ code: 'grant-lost' });
+    await passLease();
+  });
+  await working;
+  expect(read()).toBe('new');
+  await expect(guard.withLock(['a', 'b'], write)).rejects.toMatchObject({ code: 'unsupported' });
+});
+
+test('only the certified grant itself opens the guard', async () => {
+  const { guard, hf, witnesses, open, group } = await start();
+  const refuse = (shown: unknown, code = 'proof-invalid') =>
+    expect(guard.enter(shown as string, write)).rejects.toMatchObject({ code });
+  await hf.lock('a').run((plain) => refuse(plain));
+  const grant = await hf.lock('a', { witnesses }).acquire();
+  const other = await hf.lock('b', { witnesses }).acquire();
+  const { certificate } = grant.certification!;
+  const data = grant.toJSON();
+  for (const shown of [
+    `${grant}`,
+    data,
+    { ...data, seal: certificate },
+    { ...data, certifiedBy: witnesses.authority },
+  ])
+    await refuse(shown);
+  for (const shown of [certificate, grant.token]) await refuse(shown, 'token-invalid');
+  const sign = (bytes: Uint8Array) => other.certification!.sign(bytes);
+  await refuse({ ...data, ensureHeld() {}, certification: { certificate, sign } });
+  await refuse({ ...data, ensureHeld() {}, certification: other.certification }, 'wrong-lock');
+  const revoking = await open({
+    witnesses: group.open(undefined, group.policy.replace(/holder alice.*/, '')),
+  });
+  await expect(revoking.enter(grant, write)).rejects.toMatchObject({ code: 'permission-denied' });
+  await guard.enter(grant, write);
+});
+
+test('a certificate that expires in the middle of a commit changes nothing', async () => {
+  const { open, read } = await start();
+  const clock = new ManualClock();
+  const guard = await open({ clock, onStep: () => clock.advance(11_000) });
+  await expect(guard.withLock('a', write)).rejects.toThrow('expired');
+  expect(read).toThrow('ENOENT');
+});
+
+test('the first certified grant closes a directory to guards without witnesses', async () => {
+  const { guard, open } = await start();
+  const plain = await open({ witnesses: undefined });
+  await plain.withLock('a', async (files) => {
+    await write(files);
+    await guard.withLock('b', () => {});
+    await expect(write(files)).rejects.toThrow('witnesses-all has certified');
+  });
+  await guard.withLock('a', write);
+});
+
+test('all other guards refuse the option', async () => {
+  const { witnesses, directory } = await start();
+  const options = { witnesses, lock: 'a' } as never;
+  const url = 'http://127.0.0.1:1';
+  const client = {} as never;
+  for (const open of [
+    () => guardProxy(url, options),
+    () => guardCache(url, options),
+    () => guardJobs(directory, options),
+    () => guardStream(new PassThrough(), options),
+    () => guardRedis(client, options),
+    () => guardObjects(client, options),
+    () => guardPostgres(client, options),
+  ]) {
+    await expect(open(), `${open}`).rejects.toMatchObject({
+      code: 'unsupported',
+      message: expect.stringContaining('guardHttp'),
+    });
+  }
+});

@@ -1,0 +1,157 @@
+/** Guards of one resource that were opened for different locks, on one store. */
+
+import { execFileSync } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, mkdtempSync, rmSync } from 'node:fs';
+import { type AddressInfo, createConnection } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { PassThrough } from 'node:stream';
+import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { bundled } from '../../../../../scripts/bundled.ts';
+import { guardFiles } from '../file/index.ts';
+import { guardHttp, HttpGuard } from '../http/guard.ts';
+import { guardJobs } from '../job.ts';
+import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
+import { guardStream } from '../stream/guard.ts';
+import type { GuardOptions } from './guard-options.ts';
+
+let root: string;
+const closing: (() => unknown)[] = [];
+beforeEach(() => {
+  root = mkdtempSync(join(tmpdir(), 'holdfast-declared-'));
+  closing.push(() => rmSync(root, { recursive: true, force: true }));
+});
+afterEach(async () => {
+  for (const close of closing.splice(0).reverse()) await close();
+});
+
+/** Acts on the resource "printer" through a guard with these options. */
+type Act = (options: GuardOptions, grant: object) => Promise<unknown>;
+
+const enter = async (guard: HttpGuard, resource: string, grant: object): Promise<void> => {
+  await guard.enter({ headers: { 'holdfast-token': JSON.stringify(grant) } }, async () => {}, {
+    resource,
+  });
+};
+
+/** Each opens the store again for each operation, like a different process. */
+const KINDS: Record<string, () => Act> = {
+  http: () => async (options, grant) => {
+    const marks = FileMarks.open(root);
+    try {
+      await enter(new HttpGuard(marks, options), 'printer', grant);
+    } finally {
+      await marks.close();
+    }
+  },
+  'http, in memory': () => {
+    const marks = new MemoryMarks();
+    return (options, grant) => enter(new HttpGuard(marks, options), 'printer', grant);
+  },
+  stream: () => async (options, grant) => {
+    const guard = await guardStream(new PassThrough(), {
+      marks: root,
+      resource: 'printer',
+      ...options,
+    });
+    try {
+      guard.server.listen(0, '127.0.0.1');
+      await once(guard.server, 'listening');
+      const { port } = guard.server.address() as AddressInfo;
+      const socket = createConnection({ port, host: '127.0.0.1' });
+      socket.write(`holdfast ${JSON.stringify(grant)}\n`);
+      const [answer] = await once(socket, 'data');
+      socket.destroy();
+      if (!String(answer).startsWith('ok')) throw new Error(String(answer));
+    } finally {
+      await guard.close();
+    }
+  },
+  job: () => async (options, grant) => {
+    await using guard = await guardJobs(root, options);
+    await guard.enter(grant as never, (jobs) => jobs.start('printer'));
+  },
+};
+
+function refusesAnotherLock(start: () => Act, hasOneClient = false): void {
+  it('accepts only grants of the lock that was declared first, and names it when it refuses others', async () => {
+    const act = start();
+    await act({ lock: 'office/{name}' }, { lock: 'office/printer', token: 5 });
+    const other = act({}, { lock: 'printer', token: 9 });
+    await expect(other).rejects.toThrow(
+      /protected by the lock "office\/printer", .* opened for the lock "printer": open all guards/,
+    );
+    // The token of the refused grant has not raised the mark.
+    await act({ lock: 'office/{name}' }, { lock: 'office/printer', token: 6 });
+    await act({ lock: 'office/printer' }, { lock: 'office/printer', token: 6 });
+  });
+
+  it('distinguishes a semaphore from a lock of the same name', async () => {
+    const permit = { kind: 'semaphore', lock: 'printer', slot: 1, token: 5 };
+    const lock = { lock: 'printer', token: 7 };
+    const one = start();
+    const first = one({ kind: 'semaphore' }, permit);
+    if (hasOneClient) return await expect(first).rejects.toThrow('a semaphore cannot protect');
+    await first;
+    await one({ kind: 'semaphore' }, { ...permit, slot: 0, token: 6 });
+    await expect(one({}, lock)).rejects.toThrow('protected by the semaphore "printer"');
+  });
+
+  it('does not compare the tokens of two authorities', async () => {
+    const act = start();
+    const show = (authorityName: string) => act({}, { lock: 'printer', token: 5, authorityName });
+    await show('a');
+    await expect(show('b')).rejects.toThrow('their tokens cannot be compared');
+    await show('a');
+  });
+}
+
+describe.each(Object.entries(KINDS))('a guard (%s)', (kind, start) =>
+  refusesAnotherLock(start, kind === 'stream'),
+);
+
+it('locks for many resources with the same name and different kinds are independent', async () => {
+  const marks = new MemoryMarks();
+  const offices = { lock: 'office' };
+  const shared = { ...offices, kind: 'read-write-lock' } as const;
+  await enter(new HttpGuard(marks, offices), 'a', { ...offices, token: 9 });
+  await enter(new HttpGuard(marks, shared), 'b', { ...shared, mode: 'write', token: 5 });
+});
+
+it('a permit is refused if a lock was declared before', async () => {
+  const marks = new MemoryMarks();
+  await enter(new HttpGuard(marks), 'r', { lock: 'r', token: 5 });
+  const permits = new HttpGuard(marks, { kind: 'semaphore' });
+  const permit = { kind: 'semaphore', lock: 'r', slot: 0, token: 9 };
+  await expect(enter(permits, 'r', permit)).rejects.toMatchObject({ code: 'wrong-lock' });
+});
+
+it('a placeholder that no guard knows is refused', async () => {
+  const options = { lock: 'orders/{id}' };
+  expect(() => new HttpGuard(new MemoryMarks(), options)).toThrow('{id} in "orders/{id}"');
+  expect(() => new HttpGuard(new MemoryMarks(), { lock: `orders/\${name}` })).toThrow('not known');
+  await expect(guardFiles(join(root, 'files'), options)).rejects.toThrow('write {name}');
+  expect(existsSync(join(root, 'files'))).toBe(false);
+});
+
+it('a guard of another process is refused, too, if it declares another lock', async () => {
+  const program = `
+    const { guardHttp } = await import(${JSON.stringify(bundled('packages/holdfast/src/guard/http/index.ts'))});
+    const guard = await guardHttp(${JSON.stringify(root)}, { lock: 'theirs' });
+    await guard.enter({ headers: { 'holdfast-token': '5' } }, async () => {}, { resource: 'r' });
+    await guard.close();`;
+  execFileSync(process.execPath, ['--input-type=module', '--eval', program]);
+  const marks = FileMarks.open(root);
+  closing.push(() => marks.close());
+  const ours = enter(new HttpGuard(marks), 'r', { lock: 'r', token: 9 });
+  await expect(ours).rejects.toMatchObject({
+    code: 'wrong-lock',
+    message: expect.stringContaining('the lock "theirs"'),
+  });
+});
+
+it.each([undefined, Promise.resolve()])('a guard refuses %s as the keys for seals', (keys) => {
+  const options = { seal: { keys, required: true } } as never;
+  return expect(guardHttp(root, options)).rejects.toThrow('await fetchSealKeys');
+});

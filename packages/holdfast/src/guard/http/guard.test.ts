@@ -1,0 +1,461 @@
+/** Handlers of the real frameworks that make their changes in `guard.enter`. */
+import { once } from 'node:events';
+import { createWriteStream } from 'node:fs';
+import { mkdtemp, rm } from 'node:fs/promises';
+import { createServer, request as httpRequest, type Server, type ServerResponse } from 'node:http';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { Readable, Transform } from 'node:stream';
+import { pipeline } from 'node:stream/promises';
+import { setTimeout as pause } from 'node:timers/promises';
+import { serve as serveHono } from '@hono/node-server';
+import express, { type ErrorRequestHandler } from 'express';
+import fastify from 'fastify';
+import { Hono } from 'hono';
+import { afterEach, describe, expect, it, vi } from 'vitest';
+import { listening } from '../../../../../test/support/listening.ts';
+import { deferred } from '../../base/deferred.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
+import { MarkTable } from '../marks/mark-table.ts';
+import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
+import { HttpGuard, type RequestHandle } from './guard.ts';
+import { problemOf, refusalOf } from './problems.ts';
+import { guardedService } from './service.ts';
+import { Turnstile } from './turnstile.ts';
+
+const closing: (() => unknown)[] = [];
+afterEach(async () => {
+  for (const close of closing.splice(0)) await close();
+});
+
+const listen = (server: Server): Promise<string> => listening(server, closing);
+
+type Work = (admitted: RequestHandle) => Promise<string>;
+type Start = (guard: HttpGuard, work: Work) => Promise<string>;
+
+const startNode: Start = (guard, work) =>
+  listen(
+    createServer(async (request, response) => {
+      try {
+        response.end(await guard.enter(request, work, { resource: 'r', response }));
+      } catch (error) {
+        const { status, headers, body } = problemOf(error);
+        response.writeHead(status, headers).end(body);
+      }
+    }),
+  );
+
+const startExpress =
+  (onError?: ErrorRequestHandler): Start =>
+  (guard, work) => {
+    const app = express().set('env', 'test');
+    app.put('/', async (request, response) => {
+      response.send(await guard.enter(request, work, { resource: 'r', response }));
+    });
+    if (onError) app.use(onError);
+    return listen(createServer(app));
+  };
+
+const startFastify =
+  (hasProblems: boolean): Start =>
+  async (guard, work) => {
+    const app = fastify();
+    app.put('/', (request, reply) =>
+      guard.enter(request, work, { resource: 'r', response: reply }),
+    );
+    if (hasProblems) {
+      app.setErrorHandler((error, _request, reply) => {
+        if (!HoldfastError.is(error)) throw error;
+        const { status, headers, body } = problemOf(error);
+        reply.code(status).headers(headers).send(body);
+      });
+    }
+    await app.ready();
+    return await listen(app.server);
+  };
+
+const startHono: Start = (guard, work) => {
+  const app = new Hono().put('/', async (c) =>
+    c.text(await guard.enter(c.req.raw, work, { resource: 'r', response: c })),
+  );
+  return listen(serveHono({ fetch: app.fetch, port: 0, hostname: '127.0.0.1' }) as Server);
+};
+
+/** As in the documentation. */
+const PROBLEMS: Readonly<Record<string, Start>> = {
+  'node:http': startNode,
+  Express: startExpress((error, _request, response, next) => {
+    if (!HoldfastError.is(error)) return next(error);
+    const { status, headers, body } = problemOf(error);
+    response.status(status).set(headers).send(body);
+  }),
+  Fastify: startFastify(true),
+  Hono: startHono,
+};
+
+const KINDS: Readonly<Record<string, Start>> = {
+  'node:http': startNode,
+  Express: startExpress(),
+  Fastify: startFastify(false),
+  Hono: startHono,
+};
+
+const put = (url: string, token?: unknown, signal: AbortSignal | null = null): Promise<Response> =>
+  fetch(url, { method: 'PUT', signal, headers: token ? { 'holdfast-token': String(token) } : {} });
+
+const newGuard = (options = {}): HttpGuard => new HttpGuard(new MemoryMarks(), options);
+
+describe.each(Object.entries(KINDS))('a handler of %s', (_kind, start) => {
+  it('gets the result of its work, and a refused client the status', async () => {
+    const url = await start(newGuard(), async ({ token, resource }) => `${resource} ${token}`);
+    const answer = await put(url, '34');
+    expect([answer.status, await answer.text()]).toEqual([200, 'r 34']);
+    expect((await put(url, '33')).status).toBe(409);
+    expect((await put(url)).status).toBe(428);
+    expect((await put(url, '33x')).status).toBe(400);
+    expect((await put(url, '{"lock":"q","token":35}')).status).toBe(403);
+  });
+
+  it('acknowledges a grant to its holder, or tells it the reason of the refusal', async () => {
+    await using service = await guardedService(await start(newGuard(), async () => 'done'));
+    const send = (lock: string, token: number) =>
+      service.enter({ lock, token }, async (fetch) => (await fetch('/', { method: 'PUT' })).text());
+    expect(await send('r', 34)).toBe('done');
+    await expect(send('r', 33)).rejects.toMatchObject({ code: 'stale', outcome: 'rejected' });
+    await expect(send('q', 35)).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
+  });
+
+  it('answers 409 when a newer holder has come, and lets that one in after its work', async () => {
+    const url = await start(newGuard({ drain: 0 }), async ({ token, signal, ensure }) => {
+      if (token !== 33) return 'done';
+      begun.resolve();
+      await once(signal, 'abort');
+      ensure();
+      return 'late';
+    });
+    const begun = deferred<void>();
+    const older = put(url, '33');
+    await begun.promise;
+    expect((await put(url, '34')).status).toBe(200);
+    expect((await older).status).toBe(409);
+  });
+
+  it('goes on working without its client, and the next holder waits', async () => {
+    const [begun, finish] = [deferred<void>(), deferred<void>()];
+    const stored: string[] = [];
+    const url = await start(newGuard({ drain: 0, abortTimeout: 20 }), async ({ token }) => {
+      begun.resolve();
+      if (token === 33) await finish.promise;
+      stored.push(String(token));
+      return 'done';
+    });
+    const client = new AbortController();
+    const older = put(url, '33', client.signal);
+    await begun.promise;
+    client.abort();
+    await expect(older).rejects.toThrow();
+    const refused = await put(url, '34');
+    expect([refused.status, refused.headers.get('retry-after')]).toEqual([503, '1']);
+    finish.resolve();
+    await expect.poll(async () => (await put(url, '34')).status).toBe(200);
+    expect(stored.slice(0, 2)).toEqual(['33', '34']);
+  });
+});
+
+it.each(Object.entries(PROBLEMS))('%s can send the problem document', async (_kind, start) => {
+  const url = await start(newGuard(), async () => 'done');
+  await put(url, '34');
+  const stale = await put(url, '33');
+  expect(stale.headers.get('content-type')).toContain('application/problem+json');
+  const refusal = refusalOf(stale.status, await stale.text());
+  expect(refusal).toMatchObject({ code: 'stale', details: { token: 33, mark: 34 } });
+  const ended = await put(url, '{"lock":"r","token":"35","held":false}');
+  expect(refusalOf(ended.status, await ended.text())).toMatchObject({ code: 'grant-lost' });
+});
+
+it.each(['Express', 'Fastify'])('%s answers other errors as before', async (kind) => {
+  const invalid = Object.assign(new Error('the name is too long'), {
+    status: 422,
+    statusCode: 422,
+  });
+  const url = await PROBLEMS[kind]!(newGuard(), () => Promise.reject(invalid));
+  expect((await put(url, '34')).status).toBe(422);
+});
+
+type Handle = (save: () => Promise<void>, response: ServerResponse) => Promise<unknown>;
+
+/** Starts a change under token 33 that lasts until `finish()`. Its client leaves meanwhile. */
+async function leaveDuring(handle: Handle) {
+  const [begun, finished] = [deferred<void>(), deferred<void>()];
+  const stored: string[] = [];
+  const guard = newGuard();
+  const app = express().set('env', 'test');
+  app.put('/', async (request, response) => {
+    await guard.enter(
+      request,
+      ({ token, ensure }) => {
+        const save = async (): Promise<void> => {
+          begun.resolve();
+          if (token === 33) await finished.promise;
+          ensure();
+          stored.push(String(token));
+        };
+        return handle(save, response);
+      },
+      { resource: 'r' },
+    );
+    response.end();
+  });
+  const url = await listen(createServer(app));
+  const client = new AbortController();
+  const older = put(url, '33', client.signal).then((answer) => answer.text());
+  await begun.promise;
+  client.abort();
+  await expect(older).rejects.toThrow();
+  return { stored, finish: () => finished.resolve(), newer: () => put(url, '34') };
+}
+
+async function* steps(save: () => Promise<void>): AsyncGenerator<string> {
+  yield 'saving';
+  await save();
+  yield 'saved';
+}
+
+const FROM_GENERATOR: [string, Handle] = [
+  'a stream from a generator',
+  (save, response) => pipeline(Readable.from(steps(save)), response),
+];
+/** Since Node.js 22, `pipeline` waits for the generator of a destroyed stream. */
+const AWAITS_GENERATOR = Number.parseInt(process.versions.node, 10) >= 22;
+
+describe('after a client has left during a change', () => {
+  it.each<[string, Handle]>([
+    ['with a callback', (save) => new Promise<void>((done) => void save().then(done))],
+    [
+      'in a loop that writes the answer',
+      async (save, response) => {
+        for await (const line of steps(save)) response.write(line);
+      },
+    ],
+    ['in a generator', (save, response) => pipeline(steps(save), response)],
+    ...(AWAITS_GENERATOR ? [FROM_GENERATOR] : []),
+  ])('the next holder waits for the change: %s', async (_name, handle) => {
+    const { stored, finish, newer } = await leaveDuring(handle);
+    const waiting = newer();
+    await pause(50);
+    expect(stored).toEqual([]);
+    finish();
+    expect((await waiting).status).toBe(200);
+    expect(stored).toEqual(['33', '34']);
+  });
+
+  it.each<[string, Handle]>([
+    ...(AWAITS_GENERATOR ? [] : [FROM_GENERATOR]),
+    [
+      'a stream',
+      (save, response) => {
+        const source = new Readable({ read: () => {} });
+        source.push('saving');
+        save().then(
+          () => source.push(null),
+          (error) => source.destroy(error),
+        );
+        return pipeline(source, response);
+      },
+    ],
+    [
+      'a transform',
+      (save, response) => {
+        const transform = new Transform({
+          transform: (chunk, _encoding, done) => void save().then(() => done(null, chunk), done),
+        });
+        return pipeline(Readable.from(['x']), transform, response);
+      },
+    ],
+  ])('`ensure()` refuses a change that its work no longer awaits: %s', async (_name, handle) => {
+    const { stored, finish, newer } = await leaveDuring(handle);
+    expect((await newer()).status).toBe(200);
+    finish();
+    await pause(50);
+    expect(stored).toEqual(['34']);
+  });
+});
+
+it('an upload that passes the signal on ends when a newer holder comes, although its client is paused', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'holdfast-upload-'));
+  closing.push(() => rm(directory, { recursive: true }));
+  const guard = newGuard({ drain: 20 });
+  const statuses: number[] = [];
+  const server = createServer(async (request, response) => {
+    const file = createWriteStream(join(directory, 'upload'));
+    const upload = guard.enter(request, ({ signal }) => pipeline(request, file, { signal }), {
+      resource: 'r',
+    });
+    const status = await upload.then(
+      () => 200,
+      (error) => problemOf(error).status,
+    );
+    statuses.push(status);
+    response.writeHead(status).end();
+  });
+  const url = await listen(server);
+  const paused = httpRequest(url, { method: 'PUT', headers: { 'holdfast-token': '33' } });
+  paused.on('error', () => {}).write('half');
+  await once(server, 'request');
+  expect((await put(url, '34')).status).toBe(200);
+  expect(statuses).toEqual([409, 200]);
+});
+
+describe('a call of enter', () => {
+  const request = { headers: { 'holdfast-token': '5' } };
+
+  it('says what to write if it would protect nothing', async () => {
+    const run = (...args: unknown[]): Promise<unknown> =>
+      Reflect.apply(HttpGuard.prototype.enter, newGuard(), args);
+    const work = async (): Promise<void> => {};
+    for (const [args, problem] of [
+      [[request], 'expected a function, got undefined: write guard.enter('],
+      [
+        [request, () => {}, { resource: 'r' }],
+        'the function returned no promise: write guard.enter(',
+      ],
+      [[{ raw: request }, work, { resource: 'r' }], 'with Hono, write `c.req.raw`'],
+      [[request, work, { resource: 'releases/undefined' }], 'a route parameter is missing'],
+      [[request, work, { resource: 'r', rule: 'once' }], "rule: expected 'reusable'"],
+      [[request, work, { resource: 'r', single: true }], 'there is no option "single"'],
+    ] as const) {
+      await expect(run(...args)).rejects.toMatchObject({
+        code: 'invalid-argument',
+        message: expect.stringContaining(problem),
+      });
+    }
+  });
+
+  it('with the rule "single-use" runs once for each token', async () => {
+    const guard = newGuard();
+    const buy = () =>
+      guard.enter(request, async () => 'sold', { resource: 'tickets', rule: 'single-use' });
+    expect(await buy()).toBe('sold');
+    await expect(buy()).rejects.toMatchObject({ code: 'stale', status: 409 });
+  });
+
+  it('adds no name to a large file of marks that a client may have invented', async () => {
+    const root = await mkdtemp(join(tmpdir(), 'holdfast-marks-'));
+    const marks = FileMarks.open(root);
+    closing.push(() => marks.close().then(() => rm(root, { recursive: true })));
+    const keys = sealKeySet([generateSealKey('k')]);
+    const guard = new HttpGuard(marks, { seal: { keys } });
+    const run = (token: string, name: string): Promise<string> =>
+      guard.enter({ headers: { 'holdfast-token': token } }, async () => 'done', { resource: name });
+    await run('1', 'known');
+    const size = vi.spyOn(MarkTable.prototype, 'sizeBytes', 'get').mockReturnValue(2 ** 28);
+    closing.push(() => size.mockRestore());
+    const refused = { code: 'resource-exhausted', status: 503, outcome: 'rejected' };
+    await expect(run('1', 'new')).rejects.toMatchObject(refused);
+    expect(await marks.mark('new')).toEqual({ token: 0 });
+    expect(await run('2', 'known')).toBe('done');
+    const claims = { tenant: '', resource: 'new', holder: 'h', expiresAtMs: Date.now() + 60_000 };
+    expect(await run(sealToken(keys, { ...claims, token: 1 }), 'new')).toBe('done');
+  });
+
+  it('tells no client to repeat work that may have been done', async () => {
+    const guard = newGuard();
+    const within = newGuard({ drain: 0, abortTimeout: 0 });
+    const finish = deferred<void>();
+    const older = within.enter({ headers: { 'holdfast-token': '4' } }, () => finish.promise, {
+      resource: 'q',
+    });
+    const failures: [string, () => Promise<unknown>][] = [
+      [
+        'unknown',
+        () => Promise.reject(new HoldfastError('unavailable', 'a', { outcome: 'unknown' })),
+      ],
+      ['rejected', () => Promise.reject(new HoldfastError('conflict', 'a'))],
+      ['refused within', () => within.enter(request, async () => {}, { resource: 'q' })],
+    ];
+    for (const [name, work] of failures) {
+      const error = await guard.enter(request, work, { resource: 'r' }).catch((thrown) => thrown);
+      expect(error, name).not.toHaveProperty('status');
+      const { status, headers, body } = problemOf(error);
+      expect([status, headers['retry-after']], name).toEqual([500, undefined]);
+      expect(JSON.parse(body), name).toMatchObject({ status: 500, outcome: 'unknown' });
+    }
+    const refused = await within
+      .enter(request, async () => {}, { resource: 'q' })
+      .catch((thrown) => thrown);
+    expect(problemOf(refused)).toMatchObject({ status: 503, headers: { 'retry-after': '1' } });
+    finish.resolve();
+    await older;
+  });
+
+  it('says that the outcome is unknown when it refuses a step after work has begun', async () => {
+    const guard = newGuard({ drain: 0 });
+    const marks = new MemoryMarks();
+    const other = new HttpGuard(marks);
+    await other.enter({ headers: { 'holdfast-token': '9' } }, async () => {}, { resource: 'q' });
+    const newer = { headers: { 'holdfast-token': '6' } };
+    const steps: [string, (admitted: RequestHandle) => Promise<unknown>][] = [
+      ['another guard', () => other.enter(request, async () => {}, { resource: 'q' })],
+      ['a guard without HTTP', () => new Turnstile(marks).enter({ lock: 'q', token: 5 }, 'q')],
+      [
+        'ensure()',
+        async ({ signal, ensure }) => {
+          void guard.enter(newer, async () => {}, { resource: 'r' });
+          await once(signal, 'abort');
+          ensure();
+        },
+      ],
+    ];
+    for (const [name, step] of steps) {
+      const error = await guard.enter(request, step, { resource: 'r' }).catch((thrown) => thrown);
+      const refused = { code: 'stale', outcome: 'unknown' };
+      expect(error, name).toMatchObject(refused);
+      const { status, body } = problemOf(error);
+      expect(refusalOf(status, body), name).toMatchObject(refused);
+    }
+    const late = await guard
+      .enter(request, async () => {}, { resource: 'r' })
+      .catch((thrown) => thrown);
+    expect(refusalOf(409, problemOf(late).body)).toMatchObject({ outcome: 'rejected' });
+  });
+
+  it('aborts the other steps when one has failed, before newer holders enter', async () => {
+    const guard = newGuard();
+    const stored: string[] = [];
+    const broken = new Error('broken');
+    const late = deferred<void>();
+    const work = async ({ signal }: RequestHandle): Promise<void> => {
+      const save = async (): Promise<void> => {
+        await late.promise;
+        signal.throwIfAborted();
+        stored.push('5');
+      };
+      await Promise.all([save(), Promise.reject(broken)]);
+    };
+    await expect(guard.enter(request, work, { resource: 'r' })).rejects.toBe(broken);
+    await guard.enter({ headers: { 'holdfast-token': '6' } }, async () => stored.push('6'), {
+      resource: 'r',
+    });
+    late.resolve();
+    await pause(0);
+    expect(stored).toEqual(['6']);
+  });
+
+  it('leaves the signal to a stream that it has returned', async () => {
+    const { signal } = await newGuard().enter(request, async (admitted) => admitted, {
+      resource: 'r',
+    });
+    expect(signal.aborted).toBe(false);
+  });
+
+  it('throws the errors of its work, and lets newer holders in', async () => {
+    const guard = newGuard({ drain: 60_000 });
+    const broken = new Error('broken');
+    await expect(
+      guard.enter(request, () => Promise.reject(broken), { resource: 'r' }),
+    ).rejects.toBe(broken);
+    const newer = new Request('http://a', { headers: { 'Holdfast-Token': '6' } });
+    expect(await guard.enter(newer, async ({ token }) => token, { resource: 'r' })).toBe(6);
+  });
+});

@@ -1,0 +1,92 @@
+/** Requests that a client sends on one connection without waiting for the answers before theirs. */
+import { once } from 'node:events';
+import { createServer, type Server } from 'node:http';
+import { connect, type Socket } from 'node:net';
+import { text } from 'node:stream/consumers';
+import { setTimeout as pause } from 'node:timers/promises';
+import { afterEach, expect, it } from 'vitest';
+import { listening } from '../../../../../test/support/listening.ts';
+import { deferred } from '../../base/deferred.ts';
+import { CacheAgent } from '../cache/agent.ts';
+import { MemoryMarks } from '../marks/mark-store.ts';
+import { proxyServer } from './proxy.ts';
+import { Turnstile } from './turnstile.ts';
+
+const closing: (() => unknown)[] = [];
+afterEach(async () => {
+  for (const close of closing.splice(0).reverse()) await close();
+});
+
+const listen = (server: Server): Promise<string> => listening(server, closing);
+
+function send(url: string, ...lines: string[]): Socket {
+  const socket = connect(Number(new URL(url).port), '127.0.0.1');
+  socket.on('error', () => {});
+  closing.push(() => socket.destroy());
+  socket.write(lines.join('\r\n'));
+  return socket;
+}
+
+const post = async (url: string, token: string): Promise<number> =>
+  (await fetch(url, { method: 'POST', headers: { 'holdfast-token': token } })).status;
+
+const guard = (): Turnstile => new Turnstile(new MemoryMarks(), { drain: 50, abortTimeout: 1_000 });
+
+it('a client that leaves with a request in the queue keeps no newer token out', async () => {
+  const begun = deferred<void>();
+  // Answers only the newer token.
+  const service = createServer((request, response) => {
+    begun.resolve();
+    if (request.headers['holdfast-token'] === '34') response.end('done');
+  });
+  const upstream = await listen(service);
+  const url = await listen(proxyServer(guard(), { upstream, forwardToken: true }));
+  const head = ['Host: a', 'Holdfast-Token: 33', 'Content-Length: 0', '', ''];
+  const client = send(url, 'GET / HTTP/1.1', 'Host: a', '', 'POST / HTTP/1.1', ...head);
+  await begun.promise;
+  await pause(50);
+  client.destroy();
+  expect(await post(url, '34')).toBe(200);
+});
+
+it('the proxy refuses an upgrade only after the answers before it', async () => {
+  const begun = deferred<() => void>();
+  const service = createServer((_request, response) => {
+    begun.resolve(() => response.end('done'));
+  });
+  const upstream = await listen(service);
+  const url = await listen(proxyServer(guard(), { upstream }));
+  const upgrade = ['Host: a', 'Connection: Upgrade', 'Upgrade: websocket', '', ''];
+  const client = send(url, 'GET / HTTP/1.1', 'Host: a', '', 'GET / HTTP/1.1', ...upgrade);
+  const answers = text(client);
+  const finish = await begun.promise;
+  await pause(50);
+  finish();
+  expect((await answers).match(/HTTP\/1.1 \d+/g)).toEqual(['HTTP/1.1 200', 'HTTP/1.1 501']);
+});
+
+// By default Node.js itself refuses an unknown `Expect` or a missing `Host`, and queues these refusals without a limit.
+it.each(['Host: a', 'Host: a\r\nExpect: x', 'A: b'])(
+  'a client that sends requests with %j without end loses its connection',
+  async (headers) => {
+    const upstream = await listen(createServer(() => {}));
+    const url = await listen(proxyServer(guard(), { upstream }));
+    const first = 'GET / HTTP/1.1\r\nHost: a\r\n\r\n';
+    const client = send(url, first, `GET / HTTP/1.1\r\n${headers}\r\n\r\n`.repeat(101));
+    await once(client, 'close');
+  },
+);
+
+it('a cache that leaves with requests in the queue leaves no connection to the origin', async () => {
+  const begun = deferred<void>();
+  const origin = createServer(() => begun.resolve());
+  const agent = new CacheAgent(new MemoryMarks(), { origin: await listen(origin), caches: [] });
+  const url = await listen(createServer((request, response) => agent.serve(request, response)));
+  const client = send(url, 'GET / HTTP/1.1\r\nHost: a\r\n\r\n'.repeat(2));
+  await begun.promise;
+  await pause(50);
+  client.destroy();
+  const open = (): Promise<number> =>
+    new Promise((resolve) => origin.getConnections((_error, count) => resolve(count)));
+  await expect.poll(open).toBe(0);
+});

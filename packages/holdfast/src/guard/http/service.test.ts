@@ -1,0 +1,279 @@
+/** A holder's `fetch` against a handler and a proxy, through the public interface. */
+import { createServer, type IncomingMessage, type RequestListener } from 'node:http';
+import { text } from 'node:stream/consumers';
+import { setTimeout as pause } from 'node:timers/promises';
+import { afterEach, describe, expect, it } from 'vitest';
+import { listening } from '../../../../../test/support/listening.ts';
+import { freshDirectory } from '../../../../../test/support/servers/daemon.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { deferred } from '../../base/deferred.ts';
+import { connect } from '../../index.ts';
+import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
+import {
+  type GuardProxyOptions,
+  guardedService,
+  guardHttp,
+  guardProxy,
+  type HttpGuardOptions,
+  problemOf,
+} from './index.ts';
+
+const closing: (() => unknown)[] = [];
+afterEach(async () => {
+  for (const close of closing.splice(0).reverse()) await close();
+});
+
+type Handler = (request: IncomingMessage) => Promise<string>;
+
+const serve = (listener: RequestListener) => listening(createServer(listener), closing);
+const held = (token: number, lock = 'list') => ({ lock, token });
+const read = async (send: typeof fetch) => (await send('/list')).text();
+const write = (body: string) => (send: typeof fetch) => send('/list', { method: 'PUT', body });
+
+/** Stores one text. */
+function storage(beforeWrite?: () => unknown): Handler {
+  let stored = '';
+  return async (request) => {
+    if (request.method !== 'PUT') return stored;
+    const body = await text(request);
+    await beforeWrite?.();
+    stored = body;
+    return '';
+  };
+}
+
+async function inHandler(handle: Handler, options?: HttpGuardOptions): Promise<string> {
+  const guard = await guardHttp(freshDirectory('marks'), options);
+  closing.push(() => guard.close());
+  return await serve(async (request, response) => {
+    try {
+      const options = { resource: request.url!.slice(1), response, publicReads: true };
+      response.end(await guard.enter(request, () => handle(request), options));
+    } catch (error) {
+      const { status, headers, body } = problemOf(error);
+      response.writeHead(status, headers).end(body);
+    }
+  });
+}
+
+async function behindProxy(handle: Handler, options?: Partial<GuardProxyOptions>): Promise<string> {
+  const upstream = await serve(async (request, response) => response.end(await handle(request)));
+  const proxy = await guardProxy(upstream, {
+    marks: freshDirectory('marks'),
+    routes: [{ methods: ['PUT'], path: /^\/(\w+)$/, resource: (match) => match[1]! }],
+    ...options,
+  });
+  closing.push(() => proxy.close());
+  return await listening(proxy.server, closing);
+}
+
+describe.each<[string, typeof inHandler]>([
+  ['a handler', inHandler],
+  ['a proxy', behindProxy],
+  [
+    'a proxy that reuses connections',
+    (handle, more) => behindProxy(handle, { ...more, reuseConnections: true }),
+  ],
+])('%s', (_name, start) => {
+  it.each([
+    ['refuses a stale write between the read and the write of the next holder', true, 'stale'],
+    ['control: loses that write if the next holder reads without its grant', false, 'acknowledged'],
+  ])('%s', async (_name, isFenced, outcome) => {
+    const url = await start(storage());
+    const plain: typeof fetch = (path) => fetch(url + path);
+    await using hf = await connect('memory:');
+    await using service = await guardedService(url, { hf });
+    // As text, the grant does not learn of its end.
+    const old = await service.withLock('list', async (send, grant) => ({
+      list: await read(send),
+      grant: String(grant),
+    }));
+    await service.withLock('list', async (send) => {
+      const list = await read(isFenced ? send : plain);
+      const late = service.enter(old.grant, write(`${old.list}A`));
+      expect(
+        await late.then(
+          () => 'acknowledged',
+          ({ code }) => code,
+        ),
+      ).toBe(outcome);
+      await write(`${list}B`)(send);
+    });
+    expect(await read(plain)).toBe('B');
+  });
+
+  it('lets a read wait for a write of the previous holder that has begun', async () => {
+    const begun = deferred<void>();
+    const slow = storage(() => {
+      begun.resolve();
+      return pause(100);
+    });
+    const service = await guardedService(await start(slow));
+    const older = service.enter(held(1), write('A'));
+    await begun.promise;
+    expect(await service.enter({ lock: ['a', 'list'], token: 2 }, read)).toBe('A');
+    await older;
+  });
+
+  it('fences a read with a bare number', async () => {
+    const url = await start(storage());
+    const { headers } = await fetch(`${url}/list`, { headers: { 'holdfast-token': '2' } });
+    expect(headers.get('holdfast-fenced')).toBe('2');
+    await expect((await guardedService(url)).enter(held(1), write('A'))).rejects.toThrow('stale');
+  });
+
+  it('reports each refusal once, and pins one authority for all resources', async () => {
+    const refused: string[] = [];
+    const [begun, finish] = [deferred<void>(), deferred<void>()];
+    const hanging = storage(() => {
+      begun.resolve();
+      return finish.promise;
+    });
+    const url = await start(hanging, {
+      drain: '1ms',
+      abortTimeout: '1ms',
+      onRefuse: ({ error }) => refused.push(error.code),
+    });
+    const put = async (path: string, grant?: object) => {
+      const headers = { 'holdfast-token': JSON.stringify(grant) ?? '' };
+      const { status } = await fetch(url + path, { method: 'PUT', headers });
+      return [status, ...refused.splice(0)];
+    };
+    const older = put('/list', { ...held(2), authorityName: 'A' });
+    await begun.promise;
+    expect(await put('/list')).toEqual([428, 'token-invalid']);
+    expect(await put('/a//b', held(2))).toEqual([400, 'invalid-argument']);
+    expect(await put('/list', held(1))).toEqual([409, 'stale']);
+    expect(await put('/new', { ...held(9, 'new'), authorityName: 'B' })).toEqual([
+      403,
+      'wrong-lock',
+    ]);
+    // The first of the two is the abort of the hanging request.
+    expect(await put('/list', held(3))).toEqual([503, 'stale', 'conflict']);
+    finish.resolve();
+    await older.catch(() => {});
+  });
+
+  it('refuses a token whose mark it has forgotten', async () => {
+    const clock = new ManualClock();
+    const service = await guardedService(await start(storage(), { clock, forgetAfter: '1d' }));
+    await service.enter(held(5), write('A'));
+    clock.advance(3 * 86_400_000);
+    await service.enter(held(6, 'other'), (send) => send('/other'));
+    await expect(service.enter(held(4), write('B'))).rejects.toMatchObject({ code: 'too-old' });
+    expect(await service.enter(held(7), read)).toBe('A');
+  });
+
+  it('gets a sealed token from a holder with the option `sealed`', async () => {
+    const keys = sealKeySet([generateSealKey('k')]);
+    const url = await start(storage(), { seal: { keys, required: true } });
+    const claims = { tenant: '', resource: 'list', holder: 'h', expiresAtMs: Date.now() + 60_000 };
+    const seal = sealToken(keys, { ...claims, token: 3 });
+    const grant = { ...held(3), ensureHeld: () => {}, sealedToken: async () => ({ seal }) };
+    const plain = await guardedService(url);
+    await expect(plain.enter(grant, read)).rejects.toMatchObject({ code: 'token-unsealed' });
+    await (await guardedService(url, { sealed: true })).enter(grant, write('A'));
+    expect(await plain.enter(seal, read)).toBe('A');
+  });
+});
+
+it('a read on any path of a proxy fences, and leaves a single-use token unused', async () => {
+  const routes = [{ path: /^\/list$/, resource: 'list', rule: 'single-use' }] as const;
+  const service = await guardedService(await behindProxy(storage(), { routes }));
+  await service.enter(held(2), (send) => send('/search?q=milk'));
+  await expect(service.enter(held(1), write('A'))).rejects.toThrow('stale');
+  await service.enter(held(2), write('B'));
+  await expect(service.enter(held(2), write('B'))).rejects.toThrow('only once');
+});
+
+it('a proxy with `reuseConnections` sends uploads over one connection', async () => {
+  const sockets = new Set();
+  const echo: Handler = (request) => {
+    sockets.add(request.socket);
+    return text(request);
+  };
+  const service = await guardedService(await behindProxy(echo, { reuseConnections: true }));
+  for (const body of ['a', 'b'.repeat(200_000), '', 'c']) {
+    expect(await (await service.enter(held(1), write(body))).text()).toBe(body);
+  }
+  expect(sockets.size).toBe(1);
+});
+
+describe("a holder's fetch", () => {
+  it.each([
+    ['without an acknowledgement', 200, {}, 'unsupported'],
+    ['for another token', 200, { 'holdfast-fenced': '1' }, 'unsupported'],
+    ['that redirects', 307, { 'holdfast-fenced': '2', location: '/' }, 'unsupported'],
+    ['of a gateway', 502, {}, 'unavailable'],
+  ])('throws on an answer %s', async (_name, status, headers, code) => {
+    const url = await serve((_request, response) => response.writeHead(status, headers).end());
+    const sent = (await guardedService(url)).enter(held(2), write('A'));
+    await expect(sent).rejects.toMatchObject({ code, outcome: 'unknown' });
+  });
+
+  it('sends nothing to another origin, for another lock, or after the end of its work or grant', async () => {
+    const refused: string[] = [];
+    await using hf = await connect('memory:');
+    const service = await guardedService('http://127.0.0.1:1', {
+      hf,
+      onRefuse: ({ error }) => refused.push(error.code),
+    });
+    const released = async (send: typeof fetch, grant: AsyncDisposable) => {
+      await grant[Symbol.asyncDispose]();
+      await write('A')(send);
+    };
+    for (const [code, call] of Object.entries({
+      'invalid-argument': () => service.enter(held(1), (send) => send('//127.0.0.1:2/list')),
+      'wrong-lock': () => service.enter(held(1), read, { lock: 'other' }),
+      closed: () => service.enter(held(1), (send) => send).then(write('A')),
+      'grant-lost': () => service.withLock('list', released),
+    })) {
+      const outcome = code === 'grant-lost' ? 'unknown' : 'rejected';
+      await expect(call()).rejects.toMatchObject({ code, outcome });
+    }
+    expect(refused).toEqual(['wrong-lock', 'grant-lost']);
+  });
+
+  it.each([
+    ['rejected', read],
+    ['unknown', write('A')],
+  ])('has the outcome %s after a refusal, by what the work did before', async (outcome, first) => {
+    const service = await guardedService(await inHandler(storage()));
+    const work = service.enter(held(1), async (send) => {
+      await first(send);
+      await service.enter(held(2), read);
+      await write('B')(send);
+    });
+    await expect(work).rejects.toMatchObject({ code: 'stale', outcome });
+  });
+
+  it('has an unknown outcome when the work notices a loss after a write', async () => {
+    await using hf = await connect('memory:');
+    const service = await guardedService(await inHandler(storage()), { hf });
+    const work = service.withLock('list', async (send, grant) => {
+      await write('A')(send);
+      await grant.release();
+      grant.ensureHeld();
+    });
+    await expect(work).rejects.toMatchObject({ code: 'grant-lost', outcome: 'unknown' });
+  });
+
+  it('compares only the name of the lock, not its kind', async () => {
+    const service = await guardedService('http://127.0.0.1:1');
+    const grant = { ...held(5), kind: 'read-write-lock', mode: 'write' } as const;
+    expect(await service.enter(grant, () => 'ran', { lock: 'list' })).toBe('ran');
+  });
+
+  it('ends with the signal of the call or of the request, and when the guard closes', async () => {
+    const service = await guardedService(await serve(() => {}));
+    const signal = AbortSignal.timeout(20);
+    const calls = [
+      service.enter(held(1), read, { signal }),
+      service.enter(held(1), (send) => send('/', { signal })),
+      service.enter(held(1), read),
+    ].map((call) => call.catch(({ code }) => code));
+    await calls[0];
+    await service.close();
+    expect(await Promise.all(calls)).toEqual(['deadline-exceeded', 'deadline-exceeded', 'closed']);
+  });
+});

@@ -1,0 +1,379 @@
+/** The HTTP guard with witnesses, against an adversary that sees every request. */
+import { execFile } from 'node:child_process';
+import { rmSync, writeFileSync } from 'node:fs';
+import { createServer, type RequestListener } from 'node:http';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { getRequestListener } from '@hono/node-server';
+import express from 'express';
+import fastify from 'fastify';
+import { Hono } from 'hono';
+import { afterEach, expect, test } from 'vitest';
+import { listening } from '../../../../../test/support/listening.ts';
+import { freshDirectory } from '../../../../../test/support/servers/daemon.ts';
+import { eventually, turn } from '../../../../../test/support/waiting.ts';
+import { startLocalGroup } from '../../../../../test/support/witnesses.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { deferred } from '../../base/deferred.ts';
+import { connect } from '../../client/client.ts';
+import {
+  guardedService,
+  guardHttp,
+  type HttpGuard,
+  type HttpGuardOptions,
+  problemOf,
+  type RequestHandle,
+} from './index.ts';
+import { signRequest } from './signatures.ts';
+
+const ORIGIN = 'https://shop.example';
+const INVALID = 'proof-invalid rejected';
+const REPEATED = 'proof-invalid unknown';
+const EXPIRED = 'grant-lost rejected';
+
+const closing: (() => unknown)[] = [];
+afterEach(async () => {
+  for (const close of closing.splice(0).reverse()) await close();
+});
+
+const echo = async ({ body }: RequestHandle) => `${body}`;
+
+/** Returns the body that the work got, or the refusal. */
+function send(guard: HttpGuard, request: Request, resource = 'a'): Promise<string> {
+  return guard
+    .enter(request.clone(), echo, { resource })
+    .catch((error) => `${error.code} ${error.outcome}`);
+}
+
+function alter(
+  request: Request,
+  {
+    url = request.url,
+    headers,
+    ...init
+  }: Omit<RequestInit, 'headers'> & { url?: string; headers?: Record<string, string> },
+): Request {
+  return new Request(url, {
+    method: 'PUT',
+    body: 'paid',
+    ...init,
+    headers: { ...Object.fromEntries(request.headers), ...headers },
+  });
+}
+
+async function start({ isThreshold = false } = {}) {
+  const [clock, guardClock] = [new ManualClock(), new ManualClock()];
+  const marks = freshDirectory('signatures');
+  const group = await startLocalGroup({ clock, isThreshold });
+  const hf = await connect('memory:', { clock, ttl: '30s', log() {} });
+  closing.push(
+    () => rmSync(marks, { recursive: true, force: true }),
+    () => group[Symbol.asyncDispose](),
+    () => hf.close(),
+  );
+  const open = async (options: HttpGuardOptions = {}) => {
+    const guard = await guardHttp(marks, {
+      witnesses: group.open(),
+      origin: ORIGIN,
+      clock: guardClock,
+      ...options,
+    });
+    closing.push(() => guard.close());
+    return guard;
+  };
+  const acquire = (holder: 'alice' | 'bob', lock = 'a') => {
+    clock.advance(1);
+    return hf.lock(lock, { witnesses: group.open(holder) }).acquire();
+  };
+  const grant = await acquire('alice');
+  const sign = (certification = grant.certification!) =>
+    signRequest(
+      new Request(`${ORIGIN}/a?n=1`, {
+        method: 'PUT',
+        body: 'paid',
+        headers: { 'x-amount': '1', accept: 'a/b' },
+      }),
+      certification,
+    );
+  return { clock, guardClock, marks, group, hf, open, acquire, grant, sign, guard: await open() };
+}
+
+test.each([false, true])(
+  'a signed request passes once, also after a restart (threshold form: %s)',
+  async (isThreshold) => {
+    const { guard, open, sign } = await start({ isThreshold });
+    const [first, second] = [await sign(), await sign()];
+    expect([await send(guard, second), await send(guard, second)]).toEqual(['paid', REPEATED]);
+    await guard.close();
+    const restarted = await open();
+    expect([await send(restarted, second), await send(restarted, first)]).toEqual([
+      REPEATED,
+      'paid',
+    ]);
+  },
+  30_000,
+);
+
+test('no grant, number, certificate or signature by another key opens the guard', async () => {
+  const { guard, grant, sign, acquire } = await start();
+  const { certificate } = grant.certification!;
+  for (const text of ['', `${grant}`, `${grant.token}`, certificate]) {
+    expect(await send(guard, new Request(ORIGIN, { headers: { 'holdfast-token': text } }))).toBe(
+      INVALID,
+    );
+  }
+  const other = (await acquire('bob', 'b')).certification!;
+  expect(
+    await send(guard, await sign({ ...other, certificate, sign: (bytes) => other.sign(bytes) })),
+  ).toBe(INVALID);
+  expect(await send(guard, await sign(other))).toBe('wrong-lock rejected');
+  expect(await send(guard, await sign(other), 'b')).toBe('paid');
+});
+
+test('an altered or redirected request is refused, and does not use up its number', async () => {
+  const { guard, open, sign } = await start();
+  const request = await sign();
+  const input = request.headers.get('signature-input')!;
+  const renumbered = input.replace('nonce="1"', 'nonce="2"');
+  const changes = [
+    { method: 'DELETE' },
+    { body: 'unpaid' },
+    { body: null },
+    { url: `${ORIGIN}/b?n=1` },
+    { url: `${ORIGIN}/a?n=2` },
+    ...[
+      'x-amount',
+      'accept',
+      'content-type',
+      'content-digest',
+      'content-encoding',
+      'x-added',
+      'signature',
+      'holdfast-token',
+    ].map((name) => ({ headers: { [name]: '2' } })),
+    ...[renumbered, `${input}, b${renumbered}`, 'sig=(', 'sig=1'].map((text) => ({
+      headers: { 'signature-input': text },
+    })),
+  ];
+  for (const change of changes)
+    expect(await send(guard, alter(request, change)), JSON.stringify(change)).toBe(INVALID);
+  expect(await send(await open({ origin: 'https://other.example' }), request)).toBe(INVALID);
+  expect(
+    await send(
+      await open({ unsignedHeaders: ['X-Added'] }),
+      alter(request, { headers: { 'x-added': '2' } }),
+    ),
+  ).toBe('paid');
+});
+
+test('a replay is refused after a renewal, at another resource, and after the next holder', async () => {
+  const { open, sign, clock, grant, acquire } = await start();
+  const guard = await open({ lock: 'a' });
+  const [request, withheld] = [await sign(), await sign()];
+  expect(await send(guard, request)).toBe('paid');
+  clock.advance(11_000);
+  await eventually(
+    () => grant.certification!.certificate !== request.headers.get('holdfast-token'),
+    'the renewal',
+  );
+  expect(await send(guard, await sign())).toBe('paid');
+  expect([await send(guard, request), await send(guard, request, 'b')]).toEqual([
+    REPEATED,
+    REPEATED,
+  ]);
+  await grant.release();
+  expect(await send(guard, await sign((await acquire('bob')).certification))).toBe('paid');
+  for (const late of [request, withheld]) expect(await send(guard, late)).toBe('stale rejected');
+});
+
+test('a replay is refused after its mark was forgotten', async () => {
+  const { open, sign, guardClock, acquire } = await start();
+  const guard = await open({ forgetAfter: '1s' });
+  const request = await sign();
+  expect(await send(guard, request)).toBe('paid');
+  guardClock.advance(5_000);
+  expect(await send(guard, await sign((await acquire('bob', 'b')).certification), 'b')).toBe(
+    'paid',
+  );
+  expect(await send(guard, request)).toBe('too-old rejected');
+});
+
+test('parallel requests pass in any order, each once in two processes', async () => {
+  const { sign, marks, group } = await start();
+  const requests = await Promise.all(Array.from({ length: 30 }, () => sign()));
+  const all = requests.map(({ headers }) => Object.fromEntries(headers)).reverse();
+  writeFileSync(join(marks, 'policy'), group.policy);
+  const script = `
+    import { ManualClock } from './src/base/clock.ts';
+    import { guardHttp } from './src/guard/http/guard.ts';
+    import { openWitnesses } from './src/witness/group.ts';
+    const [marks, all] = JSON.parse(process.argv[1]);
+    const witnesses = await openWitnesses(marks + '/policy');
+    const guard = await guardHttp(marks, { witnesses, origin: '${ORIGIN}', clock: new ManualClock() });
+    const send = (headers, i) =>
+      guard.enter({ method: 'PUT', url: '/a?n=1', body: 'paid', headers }, async () => console.log(i), { resource: 'a' });
+    await Promise.allSettled([...all.map(send), ...all.map(send)]);
+    await guard.close();`;
+  const run = () =>
+    promisify(execFile)(
+      process.execPath,
+      [
+        '--import',
+        './scripts/typescript.mjs',
+        '--input-type=module',
+        '-e',
+        script,
+        JSON.stringify([marks, all]),
+      ],
+      { timeout: 50_000, env: { ...process.env, FORCE_COLOR: '0' } },
+    );
+  const passed = (await Promise.all([run(), run()])).flatMap(
+    ({ stdout }) => stdout.match(/\d+/g) ?? [],
+  );
+  expect(passed.sort()).toEqual(Object.keys(all).sort());
+}, 60_000);
+
+test('the expiry counts before and during an upload', async () => {
+  const { guard, sign, guardClock } = await start();
+  const request = await sign();
+  const stalled = send(guard, alter(request, { body: new ReadableStream(), duplex: 'half' }));
+  await turn();
+  guardClock.advance(31_000);
+  expect([await stalled, await send(guard, request)]).toEqual([EXPIRED, EXPIRED]);
+});
+
+test('a request that waits for an earlier holder has used its number, and no longer expires', async () => {
+  const { open, sign, guardClock, grant, acquire } = await start();
+  const guard = await open({ drain: '1m' });
+  const [begun, finish] = [deferred<void>(), deferred<void>()];
+  closing.push(finish.resolve);
+  const earlier = guard.enter(
+    await sign(),
+    () => {
+      begun.resolve();
+      return finish.promise;
+    },
+    { resource: 'a' },
+  );
+  await begun.promise;
+  await grant.release();
+  const request = await sign((await acquire('bob')).certification);
+  const copies = [send(guard, request), send(guard, request)];
+  expect(await Promise.race(copies)).toBe(REPEATED);
+  guardClock.advance(31_000);
+  finish.resolve();
+  await earlier;
+  expect((await Promise.all(copies)).sort()).toEqual(['paid', REPEATED]);
+});
+
+test('a revoked holder is refused, and the refusal is reported', async () => {
+  const { open, sign, group } = await start();
+  const reported: string[] = [];
+  const witnesses = group.open(undefined, group.policy.replace(/holder alice.*/, ''));
+  const guard = await open({ witnesses, onRefuse: ({ error }) => reported.push(error.code) });
+  expect(await send(guard, await sign())).toBe('permission-denied rejected');
+  expect(reported).toEqual(['permission-denied']);
+});
+
+test('a guard without witnesses admits replays, but nothing once its marks were used with them', async () => {
+  const { guard, open, sign, grant } = await start();
+  const plain = await open({ witnesses: undefined, origin: undefined });
+  const show = (text: unknown) =>
+    plain.enter({ method: 'PUT', headers: { 'holdfast-token': `${text}` } }, async () => 'done', {
+      resource: 'a',
+    });
+  expect([await show(grant), await show(grant)]).toEqual(['done', 'done']);
+  expect(await send(guard, await sign())).toBe('paid');
+  for (const text of [grant, grant.token + 1])
+    await expect(show(text)).rejects.toThrow('witnesses-all has certified');
+});
+
+test('unsafe options are refused', async () => {
+  const { open, group, grant } = await start();
+  const witnesses = group.open('alice');
+  await expect(open({ origin: undefined })).rejects.toThrow('origin');
+  await expect(open({ witnesses: undefined })).rejects.toThrow('need the option');
+  await expect(open({ kind: 'semaphore' })).rejects.toThrow('plain locks');
+  await expect(guardedService('http://127.0.0.1.example', { witnesses })).rejects.toThrow('https');
+  const service = await guardedService(ORIGIN, { witnesses });
+  await expect(service.enter(`${grant}`, () => {})).rejects.toThrow('not its text');
+});
+
+type Framework = (guard: HttpGuard) => Promise<RequestListener>;
+const resource = 'b';
+const inExpress =
+  (...parsers: express.RequestHandler[]): Framework =>
+  async (guard) =>
+    express().use('/shop', ...parsers, async (request, response) => {
+      response.send(await guard.enter(request, echo, { resource, response }));
+    });
+const FRAMEWORKS: Record<string, Framework> = {
+  'node:http': async (guard) => async (request, response) => {
+    try {
+      response.end(await guard.enter(request, echo, { resource, response }));
+    } catch (error) {
+      const { status, headers, body } = problemOf(error);
+      response.writeHead(status, headers).end(body);
+    }
+  },
+  Express: inExpress(),
+  'Express with a raw parser': inExpress(express.raw({ type: '*/*', limit: '1mb' })),
+  Fastify: async (guard) => {
+    const app = fastify();
+    app.addContentTypeParser('application/json', { parseAs: 'buffer' }, (_, body, done) =>
+      done(null, body),
+    );
+    await app
+      .all('/*', (request, response) => guard.enter(request, echo, { resource, response }))
+      .ready();
+    return app.routing;
+  },
+  Hono: async (guard) => {
+    const app = new Hono().all('*', async (c) =>
+      c.text(await guard.enter(c.req.raw, echo, { resource, response: c })),
+    );
+    return getRequestListener(app.fetch);
+  },
+};
+const JSON_PUT = {
+  method: 'PUT',
+  body: '{ "a": "ü" }',
+  headers: { 'content-type': 'application/json' },
+};
+
+async function serve(framework: Framework) {
+  const { open, hf, group } = await start();
+  const server = createServer();
+  const origin = await listening(server, closing);
+  server.on('request', await framework(await open({ origin, bodyBytesMax: 100 })));
+  const forward = (request: Request, init: RequestInit) =>
+    fetch(request.url.endsWith('altered') ? alter(request, { body: '{}' }) : request, init);
+  return await guardedService(origin, { hf, witnesses: group.open('bob'), fetch: forward });
+}
+
+test.each(Object.entries(FRAMEWORKS))(
+  '%s: the work gets only a signed body within the limit',
+  async (_, framework) => {
+    await (await serve(framework)).withLock(resource, async (fetch) => {
+      await expect(fetch('/shop/altered', JSON_PUT)).rejects.toMatchObject({
+        code: 'proof-invalid',
+        outcome: 'unknown',
+      });
+      await expect(
+        fetch('/shop/b', { ...JSON_PUT, body: '1'.repeat(300_000) }),
+      ).rejects.toMatchObject({ code: 'request-too-large' });
+      const inits = [{}, { method: 'DELETE' }, { method: 'POST', body: 'text' }, JSON_PUT];
+      const texts = await Promise.all(
+        inits.map(async (init) => (await fetch('/shop/ü b?c=d e#f', init)).text()),
+      );
+      expect(texts).toEqual(['', '', 'text', JSON_PUT.body]);
+    });
+  },
+);
+
+test('a body that a parser has consumed is refused with advice', async () => {
+  const service = await serve(inExpress(express.json()));
+  await expect(service.withLock(resource, (fetch) => fetch('/shop/b', JSON_PUT))).rejects.toThrow(
+    'use no parser',
+  );
+});

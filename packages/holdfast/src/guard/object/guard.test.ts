@@ -1,0 +1,530 @@
+import { setTimeout as pause } from 'node:timers/promises';
+import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { markOf } from '../../../../../test/support/marks.ts';
+import { ObjectServer } from '../../../../../test/support/servers/object-server.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { systemRandom } from '../../base/node/system.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
+import { guardObjects, type ObjectGuard } from './index.ts';
+
+const held = (token: number) => ({ lock: 'r', token });
+
+let server: ObjectServer;
+beforeEach(async () => {
+  server = await ObjectServer.start();
+});
+afterEach(async () => await server.close());
+
+const open = (): Promise<ObjectGuard> => guardObjects({ url: server.url }, { lock: 'r' });
+const text = async (guard: ObjectGuard, name: string): Promise<string | undefined> =>
+  (await guard.peek(name))?.toString();
+const mark = (guard: ObjectGuard, name: string): Promise<number> =>
+  markOf((grant) => guard.enter(grant, (objects) => objects.read(name)));
+
+describe('the object store guard', () => {
+  it('refuses writes and deletes with an older token, also after the content was deleted', async () => {
+    const guard = await open();
+    await guard.enter(held(33), (objects) => objects.write('reports/a', 'one'));
+    await guard.enter({ lock: 'r', token: 34, holder: 'worker-2' }, (objects) =>
+      objects.write('reports/a', 'two'),
+    );
+    await expect(
+      guard.enter(held(33), (objects) => objects.write('reports/a', 'late')),
+    ).rejects.toThrow(/^stale: token 33 < mark 34 \(raised by worker-2 at/);
+    expect(await text(guard, 'reports/a')).toBe('two');
+    await guard.enter(held(34), (objects) => objects.delete('reports/a'));
+    expect(await guard.peek('reports/a')).toBeUndefined();
+    await expect(
+      guard.enter(held(33), (objects) => objects.write('reports/a', 'late')),
+    ).rejects.toMatchObject({
+      code: 'stale',
+    });
+    expect(await mark(guard, 'reports/a')).toBe(34);
+  });
+
+  it('refuses older holders after a read with a grant', async () => {
+    const guard = await open();
+    await guard.enter(held(33), (objects) => objects.write('f', 'one'));
+    expect(await guard.enter(held(34), (objects) => objects.read('f'))).toEqual(Buffer.from('one'));
+    await expect(
+      guard.enter(held(33), (objects) => objects.write('f', 'late')),
+    ).rejects.toMatchObject({ code: 'stale' });
+  });
+
+  it('admits a grant without a write, and then refuses older holders', async () => {
+    const guard = await open();
+    await guard.enter(held(33), (objects) => objects.write('f', 'one'));
+    await guard.enter(held(34), (objects) => objects.read('f'));
+    await expect(
+      guard.enter(held(33), (objects) => objects.write('f', 'late')),
+    ).rejects.toMatchObject({ code: 'stale' });
+    await expect(guard.enter(held(33), (objects) => objects.read('f'))).rejects.toMatchObject({
+      code: 'stale',
+    });
+    expect(await text(guard, 'f')).toBe('one');
+    const once = { rule: 'single-use' } as const;
+    await guard.enter(held(34), (objects) => objects.write('f', 'two', once));
+    await guard.enter(held(34), (objects) => objects.read('f'));
+    await expect(
+      guard.enter(held(34), (objects) => objects.write('f', 'x', once)),
+    ).rejects.toMatchObject({ code: 'stale' });
+    expect(await text(guard, 'f')).toBe('two');
+    // A read also fences a name without content.
+    await guard.enter(held(7), (objects) => objects.read('new'));
+    expect(await guard.peek('new')).toBeUndefined();
+    await guard.enter(held(7), (objects) => objects.write('new', 'x'));
+    await guard.enter(held(8), (objects) => objects.read('new'));
+    expect(await guard.peek('new')).toEqual(Buffer.from('x'));
+    expect(await mark(guard, 'new')).toBe(8);
+    await expect(
+      guard.enter(held(6), (objects) => objects.write('new', 'late')),
+    ).rejects.toMatchObject({ code: 'stale' });
+  });
+
+  it('admits a reader of a read-write lock, which keeps older writers out', async () => {
+    const kind = 'read-write-lock';
+    const guard = await guardObjects({ url: server.url }, { lock: 'r', kind });
+    await guard.enter({ lock: 'r', kind, mode: 'read', token: 8 }, (objects) => objects.read('f'));
+    const pointer = server.objects.get('f');
+    await guard.enter({ lock: 'r', kind, mode: 'read', token: 7 }, (objects) => objects.read('f'));
+    // Otherwise many readers would compete for the pointer.
+    expect(server.objects.get('f')).toBe(pointer);
+    const late = guard.enter({ lock: 'r', kind, mode: 'write', token: 6 }, (objects) =>
+      objects.write('f', 'late'),
+    );
+    await expect(late).rejects.toMatchObject({ code: 'stale' });
+  });
+
+  it('refuses names that lead out of the bucket or to its own objects, and those that stores take for others', async () => {
+    const guard = await open();
+    const before = [...server.objects.keys()];
+    for (const name of [
+      '../other/f',
+      'a/../../f',
+      '..',
+      './f',
+      'a/.',
+      '.holdfast/lock',
+      '',
+      'a/',
+      '/a',
+      'a//b',
+      'a\\',
+      'a\0',
+    ]) {
+      const invalid = { code: 'invalid-argument' };
+      await expect(
+        guard.enter(held(1), (objects) => objects.write(name, 'x')),
+        name,
+      ).rejects.toMatchObject(invalid);
+      await expect(
+        guard.enter(held(1), (objects) => objects.delete(name)),
+        name,
+      ).rejects.toMatchObject(invalid);
+    }
+    expect([...server.objects.keys()]).toEqual(before);
+  });
+
+  it('detects a change even if a former content returns (ABA), because the ETags of pointers never repeat', async () => {
+    const guard = await open();
+    for (const content of ['A', 'B', 'A'])
+      await guard.enter(held(5), (objects) => objects.write('f', content));
+    const tags = server.writes.filter(({ key }) => key === 'f').map(({ etag }) => etag);
+    expect(new Set(tags).size).toBe(3);
+  });
+
+  it('reports a content that was deleted without the guard', async () => {
+    const guard = await open();
+    await guard.enter(held(1), (objects) => objects.write('f', 'one'));
+    const { content } = (await (await fetch(`${server.url}/f`)).json()) as { content: string };
+    await fetch(`${server.url}/${content}`, { method: 'DELETE' });
+    await expect(guard.peek('f')).rejects.toMatchObject({ code: 'corrupt' });
+  });
+
+  it('deletes contents that have been replaced', async () => {
+    const guard = await open();
+    for (let i = 1; i < 5; i++)
+      await guard.enter(held(i), (objects) => objects.write('f', String(i)));
+    await expect(guard.enter(held(1), (objects) => objects.write('f', 'x'))).rejects.toMatchObject({
+      code: 'stale',
+    });
+    expect([...server.objects.keys()]).toHaveLength(3);
+  });
+
+  it('has the content of the highest token after a race, and never an older content after a newer one', async () => {
+    const guard = await open();
+    const tokens = Array.from({ length: 24 }, (_, i) => ((i * 5) % 24) + 1);
+    await Promise.allSettled(
+      tokens.map((token) =>
+        guard.enter(held(token), (objects) => objects.write('f', String(token))),
+      ),
+    );
+    expect(await text(guard, 'f')).toBe('24');
+    const moved = server.writes
+      .filter(({ key, body }) => key === 'f' && body)
+      .map(({ body }) => JSON.parse(String(body)).token);
+    for (let i = 1; i < moved.length; i++) expect(moved[i]! >= moved[i - 1]!).toBe(true);
+  });
+
+  /** A gateway that changes the ETag of the answers that it compresses. */
+  const behindGateway = (
+    etag: string,
+    compresses: (request: Request) => boolean,
+  ): Promise<ObjectGuard> => {
+    const send = async (request: Request): Promise<Response> => {
+      const answer = await fetch(request);
+      if (request.method !== 'GET' || !compresses(request)) return answer;
+      return new Response(answer.body, { status: answer.status, headers: etag ? { etag } : {} });
+    };
+    return guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
+  };
+
+  it.each([
+    ['GET', 503],
+    ['PUT', 429],
+  ])('repeats a %s that a busy store answers with %i', async (method, status) => {
+    let refusals = 0;
+    const send = async (request: Request): Promise<Response> => {
+      const isRefused = request.method === method && request.url.endsWith('/f') && refusals++ < 2;
+      return isRefused ? new Response('', { status }) : await fetch(request);
+    };
+    const guard = await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
+    await guard.enter(held(1), (objects) => objects.write('f', 'one'));
+    expect(await text(guard, 'f')).toBe('one');
+  });
+
+  it('does not take a busy answer for the refusal of a wrong tag when it tests the store', async () => {
+    const send = async (request: Request): Promise<Response> =>
+      request.headers.get('if-match') === '"0"'
+        ? new Response('', { status: 429 })
+        : fetch(request);
+    const opening = guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
+    await expect(opening).rejects.toMatchObject({ code: 'unavailable' });
+  });
+
+  it('asks gateways not to compress', async () => {
+    const guard = await behindGateway(
+      '',
+      ({ headers }) => headers.get('accept-encoding') !== 'identity',
+    );
+    for (const token of [1, 2])
+      await guard.enter(held(token), (objects) => objects.write('f', String(token)));
+    expect(await text(guard, 'f')).toBe('2');
+  });
+
+  it.each(['', 'W/"1"'])('never replaces a pointer whose ETag is %j', async (etag) => {
+    const guard = await behindGateway(etag, ({ url }) => url.endsWith('/f'));
+    await guard.enter(held(1), (objects) => objects.write('f', 'one'));
+    const unsuitable = { code: 'unsupported', outcome: 'rejected' };
+    await expect(
+      guard.enter(held(2), (objects) => objects.write('f', 'two')),
+    ).rejects.toMatchObject(unsuitable);
+    expect(await text(guard, 'f')).toBe('one');
+    await expect(behindGateway(etag, () => true)).rejects.toMatchObject(unsuitable);
+  });
+
+  it('has more time for a larger content', async () => {
+    const slow = async (request: Request): Promise<Response> => {
+      const { byteLength } = await request.clone().arrayBuffer();
+      if (byteLength > 500_000) await pause(5_100, undefined, { signal: request.signal });
+      return await fetch(request);
+    };
+    const store = { url: server.url, fetch: slow, timeout: 5_000 };
+    const guard = await guardObjects(store, { lock: 'r' });
+    await guard.enter(held(5), (objects) => objects.write('f', 'x'.repeat(1_000_000)));
+  });
+
+  it('writes once when answers are lost or the store asks to repeat', async () => {
+    const guard = await open();
+    server.faults.loseAnswers = 3;
+    server.faults.conflicts = 2;
+    await guard.enter(held(7), (objects) => objects.write('f', 'x', { rule: 'single-use' }));
+    expect(await text(guard, 'f')).toBe('x');
+    const moves = server.writes.filter(({ key }) => key === 'f');
+    expect(moves.length).toBe(1);
+  });
+
+  describe('behind a gateway that answers 404 for a moment', () => {
+    /** Each pattern, in order, fails the next request that has the given method and a matching URL. */
+    const failures: RegExp[] = [];
+    const openBehindGateway = (method: string): Promise<ObjectGuard> => {
+      const send = async (request: Request): Promise<Response> => {
+        if (request.method !== method || !failures[0]?.test(request.url)) return fetch(request);
+        failures.shift();
+        return new Response('<Error><Code>NoSuchBucket</Code></Error>', { status: 404 });
+      };
+      return guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
+    };
+
+    it('stores the content and the pointer', async () => {
+      const guard = await openBehindGateway('PUT');
+      await guard.enter(held(5), (objects) => objects.write('f', 'one'));
+      failures.push(/f\/5-/, /f$/);
+      await guard.enter(held(5), (objects) => objects.write('f', 'two'));
+      expect(failures).toEqual([]);
+      expect(await text(guard, 'f')).toBe('two');
+    });
+
+    it('does not report that an object is missing', async () => {
+      const guard = await openBehindGateway('GET');
+      await guard.enter(held(5), (objects) => objects.write('f', 'one'));
+      failures.push(/f$/, /f\/5-/);
+      expect(await text(guard, 'f')).toBe('one');
+      expect(failures).toEqual([]);
+      failures.push(...Array<RegExp>(1_000).fill(/f$/));
+      const error = { code: 'unavailable', message: expect.stringContaining('404 NoSuchBucket') };
+      await expect(guard.peek('f')).rejects.toMatchObject(error);
+      failures.length = 0;
+    });
+  });
+
+  it.each([
+    ['503', 'answered PUT with 503', 13],
+    ['silence', 'did not answer', 2],
+  ])(
+    'gives up after a minute, with the reason, when the store answers writes with %s',
+    async (answer, reason, attempts) => {
+      const clock = new ManualClock();
+      // Every pause ends at once.
+      const wakeAt = (atMs: number, wake: () => void): (() => void) => {
+        const cancel = clock.wakeAt(atMs, wake);
+        setImmediate(() => clock.advanceTo(atMs));
+        return cancel;
+      };
+      const quick = {
+        now: () => clock.now(),
+        wall: () => clock.wall(),
+        uptime: () => clock.uptime(),
+        wakeAt,
+      };
+      let writes: number | undefined;
+      const send = async (request: Request): Promise<Response> => {
+        if (writes === undefined || request.method !== 'PUT') return await fetch(request);
+        writes++;
+        if (answer === '503') return new Response('', { status: 503 });
+        clock.advance(30_000);
+        throw new Error('no answer');
+      };
+      const store = { url: server.url, fetch: send };
+      // Without jitter, the pauses have their full length.
+      const random = { ...systemRandom, next: () => 0 };
+      const guard = await guardObjects(store, { lock: 'r', clock: quick, random });
+      for (const [work, outcome] of [
+        [() => guard.enter(held(5), (objects) => objects.write('f', 'x')), 'rejected'],
+        [() => guard.enter(held(5), (objects) => objects.read('f')), 'unknown'],
+      ] as const) {
+        writes = 0;
+        const message = expect.stringContaining(reason);
+        await expect(work()).rejects.toMatchObject({ code: 'unavailable', message, outcome });
+        expect(writes).toBe(attempts);
+      }
+    },
+  );
+
+  it.each(['a failing read', 'a newer holder', 'a late request'])(
+    'keeps the content that a lost answer may have stored, after %s',
+    async (trouble) => {
+      const newer = await open();
+      let isOn = false;
+      let isOver = false;
+      let late: Promise<unknown> | undefined;
+      const send = async (request: Request): Promise<Response> => {
+        const isPointer = request.url.endsWith('/f');
+        if (isOver && trouble === 'a failing read' && isPointer && request.method === 'GET') {
+          return new Response('', { status: 503 });
+        }
+        if (!isOn || !isPointer || request.method !== 'PUT') return await fetch(request);
+        isOn = false;
+        isOver = true;
+        const again = request.clone();
+        if (trouble === 'a late request') {
+          late = new Promise((resolve) => setTimeout(resolve, 50)).then(() => fetch(again));
+          throw new Error('no answer');
+        }
+        await fetch(request);
+        if (trouble !== 'a newer holder') return new Response('', { status: 500 });
+        // The transport retries the request without the guard's knowledge.
+        await newer.enter(held(9), (objects) => objects.read('f'));
+        return await fetch(again);
+      };
+      const guard = await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
+      await guard.enter(held(5), (objects) => objects.write('f', 'old'));
+      isOn = true;
+      const ensureHeld = (): void => {
+        if (isOver && trouble === 'a late request') throw new HoldfastError('grant-lost', 'lost');
+      };
+      const outcome = await guard
+        .enter({ ...held(5), ensureHeld }, (objects) => objects.write('f', 'new'))
+        .then(
+          () => 'done',
+          (error) => error.outcome,
+        );
+      expect(outcome).toBe(trouble === 'a newer holder' ? 'done' : 'unknown');
+      await late;
+      expect(await text(newer, 'f')).toBe('new');
+    },
+  );
+
+  describe('behind a proxy that repeats a write after it was applied', () => {
+    /** What other writers do between the two requests. */
+    let meanwhile: (() => Promise<void>) | undefined;
+    const openBehindProxy = async (): Promise<ObjectGuard> => {
+      const send = async (request: Request): Promise<Response> => {
+        const others = meanwhile;
+        if (!others || request.method !== 'PUT' || !request.url.endsWith('/f')) {
+          return await fetch(request);
+        }
+        meanwhile = undefined;
+        const again = request.clone();
+        await fetch(request);
+        await others();
+        return await fetch(again);
+      };
+      return await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
+    };
+
+    it('keeps the newer content when another write has replaced it meanwhile', async () => {
+      const [guard, other] = [await openBehindProxy(), await open()];
+      for (const [i, token] of [5, 5, 9].entries()) {
+        meanwhile = () => other.enter(held(token), (objects) => objects.write('f', `newer ${i}`));
+        await guard.enter(held(5), (objects) => objects.write('f', 'older'));
+        expect(await text(guard, 'f')).toBe(`newer ${i}`);
+      }
+      // The lock, the pointer and the newest content.
+      expect([...server.objects.keys()]).toHaveLength(3);
+    });
+
+    it('reports an unknown outcome after more other writes than a pointer remembers', async () => {
+      const [guard, other] = [await openBehindProxy(), await open()];
+      meanwhile = async () => {
+        for (let i = 0; i < 65; i++) await other.enter(held(6 + i), (objects) => objects.read('f'));
+      };
+      const unknown = { code: 'conflict', outcome: 'unknown' };
+      await expect(
+        guard.enter(held(5), (objects) => objects.write('f', 'mine')),
+      ).rejects.toMatchObject(unknown);
+      expect(await text(guard, 'f')).toBe('mine');
+    });
+  });
+
+  it('refuses stores that ignore conditions, all or one of them', async () => {
+    server.faults.ignoreConditions = true;
+    await expect(open()).rejects.toMatchObject({ code: 'unsupported' });
+    server.faults.ignoreConditions = false;
+    server.faults.ignoreIfMatch = true;
+    await expect(open()).rejects.toThrow('If-Match');
+  });
+
+  it('refuses a store that checks a condition before it writes, and not in one step', async () => {
+    server.faults.writeDelayMs = 20;
+    await expect(open()).rejects.toThrow('concurrent writes');
+    expect([...server.objects.keys()]).toEqual([]);
+  });
+
+  it.each([
+    ['it accepted If-Match for an object that does not exist', '0', 200],
+    ['it refused a new object', '1', 412],
+    ['it ignores If-None-Match', '2', 200],
+    ['it ignores If-Match', '3', 200],
+    ['it refused the right tag', '4', 412],
+    ['an old tag still matches', '5', 200],
+    // The store confirms the write, and still has the content before it.
+    ['reads are not exact', '4', 200],
+  ])('refuses a store of which only this is wrong: %s', async (why, digit, status) => {
+    const send = async (request: Request): Promise<Response> => {
+      const body = await request.clone().text();
+      if (body === digit.repeat(4_096)) return new Response('', { status });
+      return body === '5'.repeat(4_096) ? new Response('', { status: 412 }) : await fetch(request);
+    };
+    const opening = guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
+    const unsuitable = { code: 'unsupported', message: expect.stringContaining(why) };
+    await expect(opening).rejects.toMatchObject(unsuitable);
+    expect([...server.objects.keys()]).toEqual([]);
+  });
+
+  it('stores bytes unchanged, and refuses data that is neither text nor bytes', async () => {
+    const guard = await open();
+    const parsed = guard.enter(held(9), (objects) => objects.write('f', { paid: true } as never));
+    await expect(parsed).rejects.toMatchObject({ code: 'invalid-argument' });
+    expect(await mark(guard, 'f')).toBe(0);
+    await guard.enter(held(5), (objects) =>
+      objects.write('f', Uint8Array.of(1, 0xff, 0, 2).subarray(1, 3)),
+    );
+    expect(await guard.peek('f')).toEqual(Buffer.of(0xff, 0));
+  });
+
+  it('needs no right to delete, and does not repeat a write that the store forbids', async () => {
+    let forbidden = 0;
+    const send = async (request: Request): Promise<Response> => {
+      const isForbidden = request.method === 'PUT' && request.url.includes('/secret/');
+      if (isForbidden) forbidden++;
+      const isAllowed = !isForbidden && request.method !== 'DELETE';
+      return isAllowed ? await fetch(request) : new Response('', { status: 403 });
+    };
+    const guard = await guardObjects({ url: server.url, fetch: send }, { lock: 'r' });
+    for (const content of ['one', 'two'])
+      await guard.enter(held(5), (objects) => objects.write('f', content));
+    expect(await text(guard, 'f')).toBe('two');
+    await expect(guard.enter(held(5), (objects) => objects.write('secret', 'x'))).rejects.toThrow(
+      'answered PUT with 403',
+    );
+    expect(forbidden).toBe(1);
+  });
+
+  it('pins one authority for all names', async () => {
+    const write = async (authorityName: string, name: string) =>
+      (await open()).enter({ ...held(5), authorityName }, (objects) => objects.write(name, 'x'));
+    await write('real', 'old');
+    await expect(write('other', 'new')).rejects.toMatchObject({ code: 'wrong-lock' });
+    await write('real', 'new');
+  });
+
+  it('refuses to be opened for a semaphore', async () => {
+    const options = { lock: 'r', kind: 'semaphore' as 'lock' };
+    await expect(guardObjects({ url: server.url }, options)).rejects.toThrow('use a lock');
+  });
+
+  it('refuses a name whose object was not written by a guard', async () => {
+    const guard = await open();
+    await fetch(`${server.url}/plain`, { method: 'PUT', body: 'mine' });
+    await expect(
+      guard.enter(held(1), (objects) => objects.write('plain', 'x')),
+    ).rejects.toMatchObject({
+      code: 'unsupported',
+    });
+  });
+
+  it('refuses another lock for an object, also with another prefix or address', async () => {
+    const url = server.url;
+    const first = await guardObjects({ url }, { lock: 'a/{name}' });
+    await first.enter({ lock: 'a/eu/f', token: 5 }, (objects) => objects.write('eu/f', 'first'));
+    const prefixed = await guardObjects({ url }, { lock: 'b/{name}', prefix: '.b/' });
+    const below = await guardObjects({ url: `${url}/eu` }, { lock: '{name}' });
+    for (const late of [
+      prefixed.enter({ lock: 'b/eu/f', token: 6 }, (objects) => objects.write('eu/f', 'second')),
+      below.enter({ lock: 'f', token: 6 }, (objects) => objects.write('f', 'third')),
+    ]) {
+      await expect(late).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
+    }
+    expect(await text(first, 'eu/f')).toBe('first');
+  });
+
+  it('refuses an invented token of 2^52 if seals are required, and still admits real ones', async () => {
+    const keys = sealKeySet([generateSealKey('k')]);
+    const guard = await guardObjects(
+      { url: server.url },
+      { lock: 'r', seal: { keys, required: true } },
+    );
+    await expect(
+      guard.enter(held(2 ** 52), (objects) => objects.write('f', 'x')),
+    ).rejects.toMatchObject({
+      code: 'token-unsealed',
+    });
+    const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
+    await guard.enter(sealToken(keys, { ...claims, token: 3 }), (objects) =>
+      objects.write('f', 'sealed'),
+    );
+    expect(await text(guard, 'f')).toBe('sealed');
+  });
+});

@@ -1,0 +1,41 @@
+/** A client that the guard cannot rely on is refused when the guard opens. */
+import type pg from 'pg';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { openPool } from '../../../../../../test/support/orms/database.ts';
+import { hasPostgres, usePostgres } from '../../../../../../test/support/postgres-engine.ts';
+import { guardPostgres } from '../index.ts';
+
+type Send = (text: string) => Promise<unknown>;
+
+const UNSUPPORTED = { code: 'unsupported' };
+
+it('refuses a client that only has the members of a known one', async () => {
+  const entityManager = { begin: async () => {}, commit: async () => {} };
+  await expect(guardPostgres(entityManager)).rejects.toMatchObject(UNSUPPORTED);
+  const idle = { $connect() {}, $transaction: async () => {}, $extends: () => idle };
+  await expect(guardPostgres(idle)).rejects.toThrow('has not run the transaction');
+});
+
+describe.skipIf(!hasPostgres)('a faulty client', () => {
+  const { servers } = usePostgres();
+
+  it.each<[string, (text: string, send: Send) => Promise<unknown>]>([
+    ['do not share a transaction', (text, send) => send(text.replace(/^begin; (?=select)/, ''))],
+    ['does not commit and roll back', (text, send) => send(text.replace(/^commit/, 'rollback'))],
+    ['does not commit and roll back', (text, send) => send(text.replace(/^rollback/, 'commit'))],
+    [
+      'does not report',
+      (text, send) => send(text).catch(() => Promise.reject(new TypeError('no'))),
+    ],
+  ])('is refused with "%s"', async (message, fault) => {
+    const [healthy, faulty] = [openPool(servers.direct.url), openPool(servers.direct.url)];
+    onTestFinished(() => healthy.end().then(() => faulty.end()));
+    await guardPostgres(healthy);
+    faulty.on('connect', (client: pg.PoolClient) => {
+      const send: Send = client.query.bind(client);
+      Object.assign(client, { query: (text: string) => fault(text, send) });
+    });
+    const refusal = { ...UNSUPPORTED, message: expect.stringContaining(message) };
+    await expect(guardPostgres(faulty)).rejects.toMatchObject(refusal);
+  });
+});

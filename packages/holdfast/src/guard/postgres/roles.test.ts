@@ -1,0 +1,233 @@
+/** The rights of roles on the objects of the guard. */
+import { execFileSync } from 'node:child_process';
+import pg from 'pg';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { locate } from '../../../../../scripts/packages.mjs';
+import { ORMS } from '../../../../../test/support/orms/clients.ts';
+import { asRole, openPool, prepareShop } from '../../../../../test/support/orms/database.ts';
+import { installed } from '../../../../../test/support/servers/daemon.ts';
+import { MAIN } from '../../../../../test/support/servers/holdfast.ts';
+import {
+  PLANT_OPERATORS,
+  type Postgres,
+  postgresCommands,
+  startPostgres,
+} from '../../../../../test/support/servers/postgres.ts';
+import { connect } from '../../client/client.ts';
+import { guardPostgres, protectTable } from './index.ts';
+import { installSql } from './sql/schema.ts';
+
+const lacking = !installed(...postgresCommands);
+
+describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)', () => {
+  let server: Postgres;
+  let pool: pg.Pool;
+  let migrator: pg.Pool;
+  let app: pg.Pool;
+
+  beforeAll(async () => {
+    server = await startPostgres();
+    pool = new pg.Pool({ connectionString: server.url, max: 2 });
+    migrator = await prepareShop(server);
+    app = openPool(asRole(server.url, 'app'), { max: 1 });
+    await pool.query('create role stranger login');
+  });
+
+  afterAll(async () => {
+    await Promise.all([pool?.end(), migrator?.end(), app?.end()]);
+    await server?.stop();
+  });
+
+  it('the owner installs into a prepared schema with each client, and the application is told to', async () => {
+    await pool.query('create database prepared');
+    const url = server.url.replace(/postgres$/, 'prepared');
+    const [admin, application] = [openPool(url), openPool(asRole(url, 'app'))];
+    onTestFinished(async () => void (await Promise.all([admin.end(), application.end()])));
+    const refused = { code: 'permission-denied', message: expect.stringContaining('holdfast sql') };
+    await expect(guardPostgres(application)).rejects.toMatchObject(refused);
+    const migration = installSql({ owner: 'migrator', apps: ['app'] });
+    await admin.query(migration);
+    for (const open of Object.values(ORMS)) {
+      await admin.query(
+        'drop schema holdfast_guard cascade; create schema holdfast_guard authorization migrator',
+      );
+      const { client, raw, close } = await open(asRole(url, 'migrator'), 1);
+      onTestFinished(async () => void (await close()));
+      await guardPostgres(client);
+      await expect(guardPostgres(application)).rejects.toMatchObject(refused);
+      await raw(client, migration);
+      await guardPostgres(application);
+    }
+  });
+
+  it('`holdfast sql` lets the application take locks, whether or not the owner has connected before', async () => {
+    const print = () =>
+      String(execFileSync(process.execPath, [MAIN, 'sql', '--owner', 'migrator', '--app', 'app']));
+    const migration = print();
+    expect(print()).toBe(migration);
+    const identities = new Set<string>();
+    for (const name of ['fresh', 'also_fresh', 'connected']) {
+      await pool.query(`create database ${name} owner migrator`);
+      const url = server.url.replace(/postgres$/, name);
+      await using _owner =
+        name === 'connected' ? await connect(asRole(url, 'migrator')) : undefined;
+      // Knex takes a question mark for a parameter.
+      const { client, raw, close } = await ORMS.Knex!(asRole(url, 'migrator'), 1);
+      const application = openPool(asRole(url, 'app'));
+      onTestFinished(async () => void (await Promise.all([close(), application.end()])));
+      await raw(client, migration);
+      await raw(client, migration);
+      await using hf = await connect(asRole(url, 'app'));
+      const db = await guardPostgres(application, { hf });
+      const { rows } = await db.withLock('a', (tx) =>
+        tx.query('select authority from holdfast.meta'),
+      );
+      identities.add(rows[0].authority);
+    }
+    expect(identities.size).toBe(3);
+  }, 60_000);
+
+  it('a table is protected step by step, and still takes inserts and migrations', async () => {
+    const protection = {
+      lock: 'sales/{id}',
+      on: ['update', 'delete'],
+      bypassRoles: ['migrator'],
+    } as const;
+    const change = `update sales set customer = 'bob'`;
+    await migrator.query(`create table seats as select '1' as id; alter table seats add primary key (id);
+      alter table sales add foreign key (seat) references seats on delete cascade; grant delete on seats to app`);
+    await protectTable(migrator, 'sales', { ...protection, mode: 'report' });
+    await app.query(`insert into sales (seat) values ('1')`);
+    const warning = expect.stringMatching(/^WARNING: +holdfast would refuse: .* 'sales\/1'/);
+    expect(await server.psql(`set role app; ${change}`)).toMatchObject({
+      code: 0,
+      stderr: warning,
+    });
+
+    await protectTable(migrator, 'sales', protection);
+    for (const text of [change, 'delete from sales', 'delete from seats']) {
+      await expect(app.query(text), text).rejects.toMatchObject({ code: 'HF002' });
+    }
+    const db = await guardPostgres(app, { lock: 'sales/1' });
+    await db.enter({ lock: 'sales/1', token: 5 }, (tx) => tx.query(change));
+    await app.query(`insert into sales (seat) values ('1')`);
+    await migrator.query(`${change}; truncate sales`);
+    const weaker = protectTable(app, 'sales', { ...protection, bypassRoles: ['app'] });
+    await expect(weaker).rejects.toMatchObject({ code: 'permission-denied' });
+    await protectTable(migrator, 'sales', { ...protection, on: ['insert'] });
+    await expect(app.query('insert into sales default values')).rejects.toThrow('is protected');
+    for (const wrong of [
+      { on: [] },
+      { on: ['select'] },
+      { mode: 'warn' },
+      { bypassRoles: ['x'] },
+    ]) {
+      const protecting = protectTable(migrator, 'sales', { ...protection, ...wrong } as never);
+      await expect(protecting).rejects.toMatchObject({ code: 'invalid-argument' });
+    }
+  });
+
+  it('a role cannot run code with the rights of the guard by means of an operator', async () => {
+    await pool.query('create database planted');
+    const connectionString = server.url.replace(/postgres$/, 'planted');
+    // One connection, so that all statements are in one session.
+    const planted = new pg.Pool({ connectionString, max: 1 });
+    try {
+      await planted.query(PLANT_OPERATORS);
+      await planted.query('begin');
+      await planted.query(installSql({ apps: ['stranger'] }));
+      // The transaction of the caller keeps its search path.
+      await planted.query('create table seat (id int primary key); commit');
+      const guard = await guardPostgres(planted);
+      await protectTable(planted, 'public.seat', { lock: 'seats/{id}' });
+      await guard.enter({ lock: 'seats/1', token: 1, ensureHeld() {} }, async (tx) => {
+        await tx.query('insert into seat values (1)');
+      });
+      expect((await planted.query('select from seat')).rowCount).toBe(1);
+    } finally {
+      await planted.end();
+    }
+  });
+
+  it('only the role with exactly the given name may show grants', async () => {
+    await pool.query('create role "Sales"; create role sales; create role "a@b.c"');
+    await pool.query(installSql({ apps: ['Sales', 'a@b.c'] }));
+    const { rows } = await pool.query(`select rolname as name from pg_roles
+      where rolname ~* 'sales|@' and has_function_privilege(oid, 'holdfast_guard.admit'::regproc, 'execute') order by 1`);
+    expect(rows).toEqual([{ name: 'Sales' }, { name: 'a@b.c' }]);
+    const missing = pool.query(installSql({ apps: ['public'] }));
+    await expect(missing).rejects.toThrow('does not exist');
+  });
+
+  it('open fails while the trigger of a partition is disabled', async () => {
+    await pool.query(`create table parted (id int) partition by list (id);
+      create table part partition of parted default`);
+    onTestFinished(async () => void (await pool.query('drop table parted')));
+    await protectTable(pool, 'parted', { lock: 'parted/{id}' });
+    await pool.query('alter table part disable trigger holdfast_guard');
+    await expect(guardPostgres(pool)).rejects.toThrow('disabled');
+    await protectTable(pool, 'parted', { lock: 'parted/{id}' });
+    await guardPostgres(pool);
+  });
+
+  it('install repairs the rights after a restore without privileges', async () => {
+    await pool.query('create database restored');
+    const url = server.url.replace(/postgres$/, 'restored');
+    const dump = ['--no-acl', '--no-owner', '--schema=holdfast_guard', server.url];
+    execFileSync(locate('psql')!, [url], { input: execFileSync(locate('pg_dump')!, dump) });
+    const owner = new pg.Pool({ connectionString: url });
+    const other = new pg.Pool({ connectionString: url.replace('postgres@', 'stranger@') });
+    const grant = { lock: 'restored', token: 1 };
+    try {
+      await expect(guardPostgres(other)).rejects.toThrow('rights differ');
+      await guardPostgres(owner);
+      const write = async () => await (await guardPostgres(other)).fence(grant);
+      await expect(write()).rejects.toMatchObject({ code: 'permission-denied' });
+      await owner.query(installSql({ apps: ['stranger'] }));
+      await write();
+    } finally {
+      await Promise.all([owner.end(), other.end()]);
+    }
+  });
+
+  it('default privileges give no rights on the objects of the guard, also after a restore', async () => {
+    await pool.query('create database generous');
+    await pool.query('create role holder');
+    const url = server.url.replace(/postgres$/, 'generous');
+    const owner = new pg.Pool({ connectionString: url });
+    const other = new pg.Pool({ connectionString: url.replace('postgres@', 'stranger@') });
+    const overload = `create function holdfast_guard.tables_of(oid) returns int language sql as 'select 1'`;
+    const expectNoRights = async (): Promise<void> => {
+      await guardPostgres(owner);
+      const admit = `select holdfast_guard.admit('a', 1)`;
+      for (const sql of [overload, admit, 'update holdfast_guard.mark set mark = 0']) {
+        await expect(other.query(sql), sql).rejects.toMatchObject({ code: '42501' });
+      }
+      const { rows } = await owner.query(
+        `select has_function_privilege('holder', 'holdfast_guard.admit'::regproc, 'execute') as may`,
+      );
+      expect(rows).toEqual([{ may: true }]);
+    };
+    try {
+      for (const kind of ['schemas', 'tables', 'functions']) {
+        await owner.query(`alter default privileges grant all on ${kind} to stranger`);
+      }
+      await owner.query(installSql({ apps: ['holder'] }));
+      await expectNoRights();
+      const dump = execFileSync(locate('pg_dump')!, ['--clean', '--schema=holdfast_guard', url]);
+      const changes = [
+        () => execFileSync(locate('psql')!, [url], { input: dump }),
+        () => owner.query('grant update (mark) on holdfast_guard.mark to stranger'),
+        () => owner.query('revoke usage on schema holdfast_guard from public'),
+      ];
+      for (const change of changes) {
+        await change();
+        await expect(guardPostgres(other)).rejects.toThrow('holdfast sql');
+        await owner.query(installSql());
+        await expectNoRights();
+      }
+    } finally {
+      await Promise.all([owner.end(), other.end()]);
+    }
+  });
+});

@@ -1,0 +1,610 @@
+/** `withLock` in ordinary code: slow work, nested calls, full pools and lost locks, with each client. */
+import { once } from 'node:events';
+import { setTimeout as pause } from 'node:timers/promises';
+import type pg from 'pg';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { ORMS, type Orm } from '../../../../../test/support/orms/clients.ts';
+import { customersOf, openPool } from '../../../../../test/support/orms/database.ts';
+import { hasPostgres, startClient } from '../../../../../test/support/postgres-engine.ts';
+import { type Postgres, startPostgres } from '../../../../../test/support/servers/postgres.ts';
+import { deferred } from '../../base/deferred.ts';
+import { type Client, connect } from '../../client/client.ts';
+import {
+  guardPostgres,
+  type PostgresClient,
+  type PostgresGuard,
+  type PostgresGuardOptions,
+  protectTable,
+} from './index.ts';
+
+const DEADLOCK = { code: 'deadlock' };
+let server: Postgres;
+let admin: pg.Pool;
+let hf: Client;
+
+beforeAll(async () => {
+  if (!hasPostgres) return;
+  server = await startPostgres();
+  admin = openPool(server.url);
+  hf = await connect(server.url, { log: () => {} });
+  await admin.query('create table sales (id serial primary key, seat text, customer text)');
+});
+
+afterAll(async () => {
+  await hf?.close();
+  await admin?.end();
+  await server?.stop();
+});
+
+beforeEach(async () => void (await admin.query('delete from sales')));
+
+const customers = () => customersOf(admin, '1');
+const insert = (tx: Pick<pg.Pool, 'query'>, customer = 'ann') =>
+  tx.query(`insert into sales (seat, customer) values ('1', $1)`, [customer]);
+const insertAnn = (tx: pg.PoolClient) => insert(tx);
+
+async function openGuard<C extends PostgresClient>(client: C, options?: PostgresGuardOptions) {
+  const db = await guardPostgres(client, options);
+  onTestFinished(() => db.close());
+  return db;
+}
+
+/** The guard of another process: it shares neither pool nor client with the others. */
+async function openProcess({ max = 10, ...options }: PostgresGuardOptions & { max?: number } = {}) {
+  const pool = openPool(server.url, { max });
+  onTestFinished(() => pool.end());
+  const own = await startClient(server.url);
+  return { pool, hf: own, db: await openGuard(pool, { hf: own, ...options }) };
+}
+
+async function countStatements(text: string): Promise<number> {
+  const running = `select from pg_stat_activity where state = 'active' and query = $1`;
+  return (await admin.query(running, [text])).rowCount!;
+}
+
+/** `onWait` needs the queue, so a call with it always takes a lease. */
+const WAYS = { 'a transaction lock': {}, 'a lease': { onWait: () => {} } };
+
+describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (name, open) => {
+  let orm: Orm;
+  let db: PostgresGuard<unknown>;
+  const sell = (tx: unknown, customer = 'ann') => orm.sell(tx, { seat: '1', customer });
+
+  beforeAll(async () => {
+    orm = await open(server.url, 3);
+    db = await guardPostgres(orm.client, { hf, idleTimeout: '1s', poolSize: 3 });
+  });
+  afterAll(() => orm.close());
+
+  it('holds a free name with the transaction alone', async () => {
+    const { lastToken } = await hf.engine.status();
+    await db.withLock('free', (tx) => sell(tx));
+    expect(await customers()).toEqual(['ann']);
+    expect((await hf.engine.status()).lastToken).toBe(lastToken);
+  });
+
+  it('keeps the lock and the transaction while the work awaits a slow service', async () => {
+    const { db: other } = await openProcess();
+    let next: Promise<unknown> | undefined;
+    await db.withLock('slow', async (tx) => {
+      next = other.withLock('slow', (own) => insert(own, 'bob'));
+      await pause(1_600);
+      await sell(tx);
+    });
+    await next;
+    expect(await customers()).toEqual(['ann', 'bob']);
+  });
+
+  it('cancels the running statement at the time limit', async () => {
+    const sleep = 'select pg_sleep(50)::text';
+    const hung = db.withLock('hung', (tx) => sell(tx).then(() => orm.raw(tx, sleep)), {
+      timeLimit: '300ms',
+    });
+    await expect(hung).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'unknown' });
+    await db.withLock('hung', (tx) => sell(tx, 'bob'), { wait: '5s' });
+    expect(await customers()).toEqual(['bob']);
+  });
+
+  it('commits the work of a second lock together with that of the first, or neither', async () => {
+    const transfer = (fail: boolean) =>
+      db.withLock('from', async (tx) => {
+        await sell(tx, 'debit');
+        await db.withLock('to', (same) => sell(same, 'credit'), { within: tx });
+        expect(await hf.lock('to').tryAcquire()).toBeUndefined();
+        if (fail) throw new Error('no');
+      });
+    await expect(transfer(true)).rejects.toThrow(/^no$/);
+    expect(await customers()).toEqual([]);
+    await transfer(false);
+    expect(await customers()).toEqual(['debit', 'credit']);
+  });
+
+  it('refuses a nested call of the same name at once, also below another lock', async () => {
+    const nested = db.withLock('a', async (tx) => {
+      await sell(tx, 'debit');
+      await db.withLock('b', () => db.withLock('a', (inner) => sell(inner, 'credit')));
+    });
+    await expect(nested).rejects.toMatchObject(DEADLOCK);
+    expect(await customers()).toEqual([]);
+  });
+
+  it('fences a transaction that the application has begun', async () => {
+    const sellWith = (grant: string, customer: string) =>
+      orm.transact(async (tx) => {
+        await db.fence(grant, { within: tx, lock: 'own' });
+        await sell(tx, customer);
+      });
+    const stale = await hf.lock('own').run(String);
+    await hf.lock('own').run((grant) => sellWith(String(grant), 'new'));
+    await expect(sellWith(stale, 'old')).rejects.toMatchObject({ code: 'stale' });
+    expect(await customers()).toEqual(['new']);
+  });
+
+  it(
+    name === 'Kysely' ? 'asks for `hf`' : 'needs no `hf`, also for a name that a lease holds',
+    async () => {
+      const alone = await openGuard(orm.client);
+      if (name === 'Kysely')
+        return await expect(alone.withLock('alone', (tx) => sell(tx))).rejects.toThrow('{ hf }');
+      const grant = await hf.lock('alone').acquire();
+      const waiting = alone.withLock('alone', (tx) => sell(tx));
+      await expect.poll(async () => (await hf.lock('alone').inspect()).waiters).toHaveLength(1);
+      await insert(admin, 'lease').then(grant.release);
+      await waiting;
+      await alone.schedule(`alone ${name}`, '0 0 1 1 *', (tx) => sell(tx, 'tick')).run();
+      expect(await customers()).toEqual(['lease', 'ann', 'tick']);
+    },
+  );
+});
+
+describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, way) => {
+  it('outlasts `idleTimeout` while it awaits', async () => {
+    const { db } = await openProcess({ idleTimeout: '1s' });
+    await db.withLock('a', (tx) => pause(1_600).then(() => insert(tx)), way);
+    expect(await customers()).toEqual(['ann']);
+  });
+
+  it('keeps the lock after a failed statement, and after its signal, until it settles', async () => {
+    const { db } = await openProcess();
+    const controller = new AbortController();
+    const stopped = db.withLock(
+      'a',
+      async (tx, { signal }) => {
+        await tx.query('select 1 / 0').catch(() => {});
+        controller.abort();
+        expect(signal.aborted).toBe(true);
+        await pause(300);
+        expect(await hf.lock('a').tryAcquire()).toBeUndefined();
+      },
+      { ...way, signal: controller.signal },
+    );
+    await expect(stopped).rejects.toMatchObject({ code: 'cancelled', outcome: 'unknown' });
+  });
+
+  it('settles after its work when the connection is lost, with an unknown outcome', async () => {
+    const { db } = await openProcess();
+    let hasEnded = false;
+    const lost = db.withLock(
+      'a',
+      async (tx, { signal }) => {
+        await tx.query('select pg_terminate_backend(pg_backend_pid())').catch(() => {});
+        await pause(300);
+        hasEnded = signal.aborted;
+      },
+      way,
+    );
+    await expect(lost).rejects.toMatchObject({ code: 'unavailable', outcome: 'unknown' });
+    expect(hasEnded).toBe(true);
+  });
+
+  it('ends at its time limit, and frees lock and connection, although it hangs', async () => {
+    const { db } = await openProcess({ max: 1 });
+    let late!: () => Promise<unknown>;
+    const hang = (tx: pg.PoolClient) => new Promise(() => (late = () => insert(tx, 'late')));
+    const hung = db.withLock('a', hang, { ...way, timeLimit: '200ms' });
+    await expect(hung).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'unknown' });
+    await db.withLock(
+      'a',
+      (tx) =>
+        expect(late())
+          .rejects.toThrow()
+          .then(() => insert(tx)),
+      { wait: '5s' },
+    );
+    expect(await customers()).toEqual(['ann']);
+  });
+
+  it('sends no statement after its lock was broken, and does not hold up the next holder', async () => {
+    const [{ db }, { db: next }] = await Promise.all([openProcess(), openProcess()]);
+    const hasBegun = deferred<void>();
+    const loop = async (tx: pg.PoolClient): Promise<void> => {
+      hasBegun.resolve();
+      for (;;) await tx.query('select pg_sleep(0.02)');
+    };
+    const broken = expect(db.withLock('a', loop, way)).rejects.toMatchObject({
+      outcome: 'unknown',
+    });
+    await hasBegun.promise;
+    expect(await hf.lock('a').forceRelease({ reason: 'test' })).toBe(true);
+    await next.withLock('a', insertAnn, { wait: '5s' });
+    await broken;
+  });
+
+  it('does not hold up the next holder when its process dies during a long statement', async () => {
+    const [{ db, pool }, { db: next }] = await Promise.all([openProcess(), openProcess()]);
+    const sleep = 'select pg_sleep(51)';
+    const die = async (tx: pg.PoolClient): Promise<void> => {
+      const running = tx.query(sleep).catch(() => {});
+      await expect.poll(() => countStatements(sleep)).toBe(1);
+      // A dead process cancels nothing.
+      pool.connect = () => Promise.reject(new Error('dead'));
+      (tx as unknown as pg.Client).connection.stream.destroy();
+      await running;
+    };
+    await expect(db.withLock('a', die, way)).rejects.toThrow();
+    await next.withLock('a', insertAnn, { wait: '5s' });
+  });
+
+  it('lets a task wait that it has only started', async () => {
+    const { db } = await openProcess();
+    let started: Promise<unknown> | undefined;
+    const start = async (tx: pg.PoolClient): Promise<void> => {
+      started = db.withLock('a', (own) => insert(own, 'task'), way);
+      await pause(300);
+      await insert(tx);
+    };
+    await db.withLock('a', start, way);
+    await started;
+    expect(await customers()).toEqual(['ann', 'task']);
+  });
+
+  it('ends one of two transfers that wait for each other, and commits no half', async () => {
+    const { db } = await openProcess();
+    const transfer = (from: string, to: string) =>
+      db.withLock(
+        from,
+        async (tx) => {
+          await insert(tx, `debit ${from}`).then(() => pause(200));
+          await db.withLock(to, (inner) => insert(inner, `credit ${to}`), way);
+        },
+        way,
+      );
+    const outcomes = await Promise.allSettled([transfer('a', 'b'), transfer('b', 'a')]);
+    expect(outcomes.filter(({ status }) => status === 'rejected')).toMatchObject([
+      { reason: DEADLOCK },
+    ]);
+    expect((await customers()).join()).toMatch(/^debit (a,credit b|b,credit a)$/);
+  });
+
+  it('refuses a nested call for which a pool of one has no connection', async () => {
+    const { db } = await openProcess({ max: 1 });
+    const nested = db.withLock('a', () => db.withLock('b', insertAnn, way), way);
+    await expect(nested).rejects.toMatchObject({
+      ...DEADLOCK,
+      message: expect.stringContaining('within'),
+    });
+  });
+
+  it('does not block a full pool by querying it, or by nested calls', async () => {
+    const { db, pool } = await openProcess({ max: 3 });
+    const all = (work: (at: number) => Promise<unknown>) =>
+      Promise.all(
+        Array.from({ length: 8 }, (_, at) =>
+          db.withLock(`n/${at}`, () => pause(50).then(() => work(at)), way),
+        ),
+      );
+    await all(() => insert(pool));
+    await all((at) => db.withLock(`inner/${at}`, insertAnn, way));
+    await all(() => db.withLock('shared', insertAnn, way));
+    expect(await customers()).toHaveLength(24);
+  });
+
+  it('ends calls that nest so deeply that the pool is used up, and lets the others finish', async () => {
+    const { db } = await openProcess({ max: 4 });
+    const nest = (at: number, depth: number): Promise<unknown> =>
+      db.withLock(
+        `${depth}/${at}`,
+        () => pause(50).then(() => depth > 1 && nest(at, depth - 1)),
+        way,
+      );
+    const outcomes = await Promise.all(
+      [1, 2, 3, 4].map((at) =>
+        nest(at, 3).then(
+          () => 'done',
+          ({ code }) => code,
+        ),
+      ),
+    );
+    expect(new Set(outcomes)).toEqual(new Set(['done', 'deadlock']));
+  }, 20_000);
+
+  it('ends a nested transaction that waits for a row of the enclosing one', async () => {
+    const { db } = await openProcess({ idleTimeout: '1s', max: 2 });
+    await insert(admin);
+    const update = (tx: pg.PoolClient) => tx.query(`update sales set customer = 'bob'`);
+    const nested = db.withLock(
+      'a',
+      (tx) => update(tx).then(() => db.withLock('b', update, way)),
+      way,
+    );
+    await expect(nested).rejects.toMatchObject({ code: '55P03' });
+  });
+
+  it('gives up after `wait`, behind this or another process', async () => {
+    const [{ db }, { db: other }] = await Promise.all([openProcess(), openProcess()]);
+    const mayEnd = deferred<void>();
+    const hasBegun = deferred<void>();
+    const holding = db.withLock(
+      'a',
+      () => Promise.resolve(hasBegun.resolve()).then(() => mayEnd.promise),
+      way,
+    );
+    await hasBegun.promise;
+    for (const guard of [db, other]) {
+      for (const wait of [0, '50ms', '400ms']) {
+        const late = guard.withLock('a', insertAnn, { wait });
+        await expect(late, `${wait}`).rejects.toMatchObject({
+          code: 'not-acquired',
+          outcome: 'rejected',
+        });
+      }
+    }
+    mayEnd.resolve();
+    await holding;
+  });
+
+  it('may write to a table that its lock protects, and to no other', async () => {
+    const { db } = await openProcess();
+    await admin.query('drop table if exists seat; create table seat (id text)');
+    await protectTable(admin, 'seat', { lock: 'seat/{id}' });
+    const sit = (id: string) => (tx: pg.PoolClient) =>
+      tx.query('insert into seat values ($1)', [id]);
+    await db.withLock(
+      'seat/1',
+      (tx) => sit('1')(tx).then(() => db.withLock('seat/2', sit('2'), { within: tx })),
+      way,
+    );
+    await expect(db.withLock('seat/1', sit('2'), way)).rejects.toMatchObject({
+      code: 'wrong-lock',
+    });
+    await expect(admin.query('delete from seat')).rejects.toMatchObject({ code: 'HF002' });
+  });
+});
+
+describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
+  it('lets calls of one name take turns, also for the name of the transaction', async () => {
+    const { db } = await openProcess();
+    const append = async (tx: pg.PoolClient) =>
+      insert(tx, `${(await tx.query('select from sales')).rowCount}`);
+    for (const name of ['a', 'b'])
+      await db.withLock('a', (within) =>
+        Promise.all([1, 2].map(() => db.withLock(name, append, { within }))),
+      );
+    expect(await customers()).toEqual(['0', '1', '2', '3']);
+  });
+
+  it('prevents the commit if its work fails or is not awaited, but not if it is not free', async () => {
+    const { db } = await openProcess();
+    const half = (tx: pg.PoolClient) =>
+      insert(tx, 'half').then(() => Promise.reject(new Error('no')));
+    const caught = db.withLock('a', (within) => db.withLock('b', half, { within }).catch(() => {}));
+    await expect(caught).rejects.toThrow('cannot commit');
+    const forgotten = db.withLock(
+      'a',
+      (within) => void db.withLock('b', insertAnn, { within }).catch(() => {}),
+    );
+    await expect(forgotten).rejects.toThrow('await it');
+    await using _ = await hf.lock('b').acquire();
+    await db.withLock('a', async (within) => {
+      await expect(db.withLock('b', half, { within, wait: '100ms' })).rejects.toMatchObject({
+        code: 'not-acquired',
+      });
+      await insert(within);
+    });
+    expect(await customers()).toEqual(['ann']);
+  });
+
+  it('waits for a lease, and keeps its own until the transaction has ended', async () => {
+    const { db } = await openProcess();
+    const grant = await hf.lock('b').acquire();
+    void pause(300).then(grant.release);
+    await db.withLock('a', async (within) => {
+      await db.withLock('b', insertAnn, { within });
+      await db.withLock('b', insertAnn, { within });
+      expect((await hf.lock('b').inspect()).holder?.token).toBeGreaterThan(grant.token);
+    });
+    expect((await hf.lock('b').inspect()).holders).toEqual([]);
+    expect(await customers()).toHaveLength(2);
+  });
+
+  it('is kept after an error of its work', async () => {
+    const { db } = await openProcess();
+    const isFree = async () => (await hf.lock('b').tryRun(() => {})).ran;
+    let wasFree: boolean | undefined;
+    const failing = db.withLock('a', async (within) => {
+      const fail = async (): Promise<void> => {
+        await within.query('select 1 / 0').catch(() => {});
+        wasFree = await isFree();
+      };
+      await db.withLock('b', fail, { within });
+    });
+    await expect(failing).rejects.toThrow('rolled the transaction back');
+    expect(wasFree).toBe(false);
+  });
+
+  it('prevents the commit if a rollback to an earlier savepoint has released it', async () => {
+    const { db } = await openProcess();
+    const careless = db.withLock('a', async (within) => {
+      await within.query('savepoint s');
+      await db.withLock('b', (tx) => tx.query('rollback to s').then(() => insert(tx)), { within });
+    });
+    await expect(careless).rejects.toThrow('has released "b"');
+    const again = db.withLock('a', async (within) => {
+      await within.query('savepoint s');
+      await db.withLock('b', insertAnn, { within });
+      await within.query('rollback to s');
+      await db.withLock('b', () => insert(admin, 'without the lock'), { within });
+    });
+    await expect(again).rejects.toThrow('has released "b"');
+    expect(await customers()).toEqual([]);
+  });
+
+  it('is still held after the work has changed its role', async () => {
+    const { db } = await openProcess();
+    await db.withLock('a', (within) =>
+      db.withLock('b', insertAnn, { within }).then(() => within.query('set local role pg_monitor')),
+    );
+    expect(await customers()).toEqual(['ann']);
+  });
+
+  it('commits no half of a call that the work of `enter` has not awaited', async () => {
+    const { db, hf: own } = await openProcess();
+    const transfer = (tx: pg.PoolClient) =>
+      insert(tx, 'debit')
+        .then(() => pause(300))
+        .then(() => insert(tx, 'credit'));
+    const forgetful = (within: pg.PoolClient) =>
+      pause(150, void db.withLock('b', transfer, { within }).catch(() => {}));
+    await expect(own.lock('a').run((grant) => db.enter(grant, forgetful))).rejects.toThrow(
+      'await it',
+    );
+    expect(await customers()).toEqual([]);
+  });
+
+  it('takes no further locks in the server when it is joined again', async () => {
+    const { db } = await openProcess();
+    const count = 'select from pg_locks where pid = pg_backend_pid()';
+    await db.withLock('a', async (within) => {
+      for (let at = 0; at < 100; at++) await db.withLock('b', insertAnn, { within });
+      expect((await within.query(count)).rowCount).toBeLessThan(50);
+    });
+  });
+
+  it('ends one of two processes that wait for each other', async () => {
+    const transfer = async (
+      { db }: Awaited<ReturnType<typeof openProcess>>,
+      from: string,
+      to: string,
+    ) =>
+      db.withLock(from, async (within) => {
+        await insert(within, 'debit').then(() => pause(300));
+        await db.withLock(to, (tx) => insert(tx, 'credit'), { within });
+      });
+    const [one, other] = await Promise.all([openProcess(), openProcess()]);
+    const outcomes = await Promise.allSettled([transfer(one, 'a', 'b'), transfer(other, 'b', 'a')]);
+    expect(outcomes.filter(({ status }) => status === 'rejected')).toMatchObject([
+      { reason: DEADLOCK },
+    ]);
+    expect(await customers()).toEqual(['debit', 'credit']);
+  });
+
+  it('is refused above `read committed`, in a foreign transaction, and beyond 100 names', async () => {
+    const [{ db }, { db: strict }] = await Promise.all([
+      openProcess(),
+      openProcess({ isolation: 'serializable' }),
+    ]);
+    await expect(
+      strict.withLock('a', (within) => strict.withLock('b', insertAnn, { within })),
+    ).rejects.toThrow('all locks at once');
+    await expect(
+      strict.withLock('a', (within) => db.withLock('b', insertAnn, { within })),
+    ).rejects.toThrow('fence(grant');
+    const many = db.withLock('a', async (within) => {
+      for (let at = 0; at <= 100; at++) await db.withLock(`row/${at}`, () => {}, { within });
+    });
+    await expect(many).rejects.toMatchObject({ code: 'resource-exhausted' });
+  });
+});
+
+describe.skipIf(!hasPostgres)('honest mistakes', () => {
+  it('`fence` refuses a function that does not run its statement', async () => {
+    const { db, pool } = await openProcess();
+    const tx = await pool.connect();
+    onTestFinished(() => tx.release(true));
+    await tx.query('begin');
+    await hf.lock('a').run(async (grant) => {
+      await expect(db.fence(grant, { within: (sql) => ({ sql }) })).rejects.toThrow('must run');
+      await db.fence(grant, { within: (sql) => tx.query(sql) });
+    });
+  });
+
+  it('silent work, which may be waiting for itself through the pool, is named in the log', async () => {
+    const pool = openPool(server.url);
+    onTestFinished(() => pool.end());
+    const controller = new AbortController();
+    const own = await startClient(server.url, { log: (_, message) => controller.abort(message) });
+    const db = await openGuard(pool, { hf: own, idleTimeout: '1s' });
+    await db.withLock('a', () => once(controller.signal, 'abort'));
+    expect(controller.signal.reason).toContain('in place of tx');
+  });
+});
+
+describe.skipIf(!hasPostgres)('the next holder', () => {
+  it('ends the backend of a holder that has lost its lease, whatever that does', async () => {
+    const [{ db }, { db: next }] = await Promise.all([openProcess(), openProcess()]);
+    const sleep = 'select pg_sleep(52)';
+    // A grant in text form never notices its loss, like that of a paused process.
+    const grant = await hf.lock('a').acquire();
+    const stale = db
+      .enter(String(grant), (tx) => tx.query(sleep), { lock: 'a' })
+      .catch((error) => error);
+    await expect.poll(() => countStatements(sleep)).toBe(1);
+    await grant.release();
+    await next.withLock('a', insertAnn, { wait: '5s' });
+    expect(await stale).toMatchObject({ code: 'unavailable' });
+  });
+
+  it('ends that backend with a short `wait`, too, but not for the grant of another engine', async () => {
+    const [{ db, pool }, { db: next }] = await Promise.all([openProcess(), openProcess()]);
+    const paused = await pool.connect();
+    onTestFinished(() => paused.release(true));
+    await paused.query('begin');
+    await hf.lock('a').run(async (grant) => {
+      await db.fence(grant, { within: paused });
+      const foreign = { lock: 'a', token: grant.token + 1, authorityName: 'other' };
+      await expect(next.fence(foreign, { wait: '300ms' })).rejects.toThrow();
+      await paused.query('select 1');
+    });
+    await next.withLock('a', insertAnn, { wait: '900ms' });
+  });
+
+  it('gets a connection for its lease while all other transactions wait for locks', async () => {
+    const [one, other] = await Promise.all([openProcess({ max: 3 }), openProcess({ max: 3 })]);
+    // In separate processes, neither could see who holds the lock that it waits for.
+    const run = async ({ db, hf: own }: typeof one, mine: string, theirs: string) => {
+      const grant = await own.lock(mine).acquire();
+      await pause(200);
+      const outers = [1, 2].map((at) =>
+        db.withLock(`${mine}/${at}`, () => db.withLock(theirs, insertAnn)),
+      );
+      await pause(300);
+      await db.enter(grant, insertAnn, { wait: '8s' }).finally(grant.release);
+      await Promise.all(outers);
+    };
+    await Promise.all([run(one, 'x', 'y'), run(other, 'y', 'x')]);
+  });
+
+  it('is the next tick after one that has run past its time limit', async () => {
+    const { db } = await openProcess();
+    let runs = 0;
+    const job = (tx: pg.PoolClient) =>
+      ++runs === 1 ? tx.query('select pg_sleep(53)') : insert(tx);
+    const schedule = db.schedule('runaway', '0 0 1 1 *', job, { timeLimit: '1s' });
+    await expect(schedule.run({ wait: '8s' })).rejects.toMatchObject({ code: 'job-failed' });
+    await schedule.run({ wait: '8s' });
+    expect(await customers()).toEqual(['ann']);
+  });
+
+  it('is not a parallel call of the same grant', async () => {
+    const [{ db }, { db: other }] = await Promise.all([
+      openProcess({ idleTimeout: '1s' }),
+      openProcess(),
+    ]);
+    await hf.lock('a').run(async (grant) => {
+      const slow = db.enter(grant, (tx) => pause(1_600).then(() => insert(tx)));
+      await pause(100);
+      await Promise.all([slow, db.enter(grant, insert), other.enter(grant, insert)]);
+    });
+    expect(await customers()).toHaveLength(3);
+  });
+});

@@ -1,0 +1,24 @@
+/** A guard in the Redis that also keeps the locks. */
+import { Redis } from 'ioredis';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { installed } from '../../../../../test/support/servers/daemon.ts';
+import { startRedis } from '../../../../../test/support/servers/redis.ts';
+import { connect } from '../../client/client.ts';
+import { guardRedis } from './guard.ts';
+
+test.skipIf(!installed('redis-server'))(
+  'the guard warns once if the locks are in Redis',
+  async () => {
+    await using server = await startRedis();
+    await using elsewhere = await connect('memory:');
+    await using hf = await connect(server.url);
+    const client = new Redis(server.url);
+    onTestFinished(() => client.disconnect());
+    using warn = vi.spyOn(process, 'emitWarning').mockReturnValue();
+    await guardRedis(client, { hf: elsewhere });
+    expect(warn).not.toHaveBeenCalled();
+    await guardRedis(client, { hf });
+    await guardRedis(client, { hf });
+    expect(warn).toHaveBeenCalledOnce();
+  },
+);

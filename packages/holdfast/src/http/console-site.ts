@@ -1,0 +1,25 @@
+/** The console with the laboratory beside it, as the commands serve them. */
+import { HoldfastError } from '../model/errors.ts';
+import { routeConsole, secure, serveFile } from './console.ts';
+import type { ConsoleSource } from './console-api.ts';
+import type { Handler } from './node-handler.ts';
+
+const LAB_FILES = ['', 'lab.js', 'worker.js', 'lab.css', 'icon.svg'];
+
+/** `path` has a slash at both ends. */
+export function consoleSite(path: string, source: ConsoleSource): Handler {
+  return secure(async (request) => {
+    const { pathname } = new URL(request.url);
+    if (pathname === path)
+      return await routeConsole(request, {
+        ...source,
+        about: { ...source.about, hasLaboratory: true },
+      });
+    const location = `${pathname}/`;
+    if (location === path || location === `${path}lab/`)
+      return new Response(`this page is at ${location}\n`, { status: 302, headers: { location } });
+    const file = LAB_FILES.find((name) => pathname === `${path}lab/${name}`);
+    if (file === undefined) throw new HoldfastError('not-found', `the console is at ${path}`);
+    return await serveFile(request, `lab/${file || 'index.html'}`);
+  });
+}

@@ -1,0 +1,113 @@
+/**
+ * The console for any engine, as a function from a request to its response. It refuses the requests of other sites. The
+ * caller decides who may use it, and checks the host name.
+ */
+
+import type { Client } from '../client/client.ts';
+import { type ErrorCode, HoldfastError, invalidArgument } from '../model/errors.ts';
+import { checkOptions } from '../model/options.ts';
+import { type ConsoleSource, serveApi } from './console-api.ts';
+import { CONSOLE_HEADER } from './console-protocol.ts';
+import type { Handler } from './node-handler.ts';
+
+export interface ConsoleOptions {
+  /** Whether a request may break locks, and run, pause, resume and back-fill schedules. Default: false. */
+  readonly allowActions?: boolean | ((request: Request) => boolean | Promise<boolean>) | undefined;
+  /** Shown on every page, such as the name of the database. Default: the kind of engine. */
+  readonly label?: string | undefined;
+}
+
+const ASSETS = ['index.html', 'console.js', 'console.css', 'icon.svg'];
+const TYPES: Readonly<Record<string, string>> = {
+  html: 'text/html',
+  js: 'text/javascript',
+  css: 'text/css',
+  svg: 'image/svg+xml',
+};
+
+/** Other sites cannot frame the console, and it loads nothing from other origins. */
+const SECURITY_HEADERS = {
+  'content-security-policy':
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+  // Compression would hold back the lines of a stream.
+  'cache-control': 'no-store, no-transform',
+  'referrer-policy': 'no-referrer',
+  'x-content-type-options': 'nosniff',
+};
+
+const STATUSES: Partial<Record<ErrorCode, number>> = {
+  'invalid-argument': 400,
+  'request-too-large': 400,
+  unauthenticated: 401,
+  'permission-denied': 403,
+  'not-found': 404,
+  conflict: 409,
+  internal: 500,
+};
+
+/**
+ * Serves the console for the namespace of `hf`. All its requests go to the address of the page, so it works under any
+ * path. It has no login: mount it behind that of your application. The handler never rejects.
+ */
+export function consoleHandler(hf: Client, options: ConsoleOptions = {}): Handler {
+  if (!hf?.context)
+    throw invalidArgument('consoleHandler: expected the client of `await connect(…)`');
+  checkOptions(options, { allowActions: true, label: 'string' });
+  const { allowActions = false, label = hf.engine.properties.name } = options;
+  if (!['boolean', 'function'].includes(typeof allowActions))
+    throw invalidArgument('allowActions: expected a boolean or a function');
+  const source: ConsoleSource = {
+    clientFor: () => hf,
+    about: { isServer: false, label },
+    mayChange: (_, request) =>
+      typeof allowActions === 'function' ? allowActions(request) : allowActions,
+  };
+  return secure((request) => routeConsole(request, source));
+}
+
+/** Turns errors into answers, and adds the security headers. */
+export function secure(route: Handler): Handler {
+  return async (request) => {
+    const response = await route(request).catch(toProblem);
+    for (const [name, value] of Object.entries(SECURITY_HEADERS)) response.headers.set(name, value);
+    return response;
+  };
+}
+
+export async function routeConsole(request: Request, source: ConsoleSource): Promise<Response> {
+  const { api, asset = 'index.html' } = Object.fromEntries(new URL(request.url).searchParams);
+  if (api !== undefined) {
+    refuseOtherSites(request);
+    return await serveApi(api, request, source);
+  }
+  if (!ASSETS.includes(asset)) throw new HoldfastError('not-found', 'the console has no such file');
+  return await serveFile(request, asset);
+}
+
+export async function serveFile({ method }: Request, file: string): Promise<Response> {
+  if (method !== 'GET' && method !== 'HEAD')
+    return new Response('Method Not Allowed\n', { status: 405, headers: { allow: 'GET' } });
+  const { readAsset } = await import('./console-assets.ts');
+  const type = `${TYPES[file.split('.').at(-1)!]}; charset=utf-8`;
+  return new Response(await readAsset(file), { headers: { 'content-type': type } });
+}
+
+/** The second check holds even if a proxy in front allows every preflight. */
+function refuseOtherSites({ headers }: Request): void {
+  if (
+    headers.has(CONSOLE_HEADER) &&
+    (headers.get('sec-fetch-site') ?? 'same-origin') === 'same-origin'
+  )
+    return;
+  throw new HoldfastError('permission-denied', "only the console's own page may send this request");
+}
+
+/** Problem details, as in RFC 9457. The text of an internal error may contain paths of this machine. */
+function toProblem(error: unknown): Response {
+  const { code, message } = HoldfastError.from(error);
+  const status = STATUSES[code] ?? 503;
+  const detail = code === 'internal' ? 'internal error' : message;
+  const headers = { 'content-type': 'application/problem+json' };
+  return Response.json({ type: `urn:holdfast:${code}`, status, detail }, { status, headers });
+}

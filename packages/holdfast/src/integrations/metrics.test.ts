@@ -1,0 +1,194 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
+import { Registry } from 'prom-client';
+import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { advanceManualClock } from '../../../../test/suites/recipes/manual-time.ts';
+import { eventually, turn } from '../../../../test/support/waiting.ts';
+import { ManualClock } from '../base/clock.ts';
+import { deferred } from '../base/deferred.ts';
+import { type Client, connect } from '../client/client.ts';
+import type { AcquireResult, HoldEnd } from '../client/report/instrumentation.ts';
+import type { Tick } from '../client/schedule/tick.ts';
+import type { Engine } from '../engine/contract.ts';
+import { openMemoryEngine } from '../engine/memory.ts';
+import { guardFiles } from '../guard/file/index.ts';
+import { HoldfastError } from '../model/errors.ts';
+import { faultyEngine } from '../testing/faults.ts';
+import { failWith, onMethod } from '../testing/verdicts.ts';
+import { type HoldfastMetrics, holdfastMetrics } from './metrics.ts';
+
+const held = (token: number) => ({ lock: 'r', token });
+
+let engine: Engine;
+let metrics: HoldfastMetrics;
+let registry: Registry;
+let hf: Client;
+
+beforeEach(async () => {
+  engine = openMemoryEngine();
+  registry = new Registry();
+  metrics = holdfastMetrics(registry);
+  hf = await connect(engine, { observer: metrics.observer });
+});
+
+afterEach(async () => {
+  await hf.close();
+  await engine.close();
+});
+
+async function value(series: string): Promise<number> {
+  const line = (await registry.metrics()).split('\n').find((text) => text.startsWith(`${series} `));
+  if (line === undefined) throw new Error(`${series} is not there`);
+  return Number(line.slice(series.length + 1));
+}
+
+test('a client counts acquires, waiters and holds, without the names of locks', async () => {
+  const grant = await hf.lock('like-no-other').acquire();
+  expect(await hf.lock('like-no-other').tryAcquire()).toBeUndefined();
+  const waiting = hf.lock('like-no-other').acquire();
+  expect(await value('holdfast_waiters')).toBe(1);
+  expect(await value('holdfast_hold_seconds_count')).toBe(0);
+  await pause(40);
+  await grant.release();
+  await (await waiting).release();
+  expect(await value('holdfast_waiters')).toBe(0);
+  expect(await value('holdfast_acquire_total{result="acquired"}')).toBe(2);
+  expect(await value('holdfast_acquire_total{result="busy"}')).toBe(1);
+  expect(await value('holdfast_acquire_wait_seconds_count')).toBe(3);
+  expect(await value('holdfast_acquire_wait_seconds_sum')).toBeGreaterThan(0.03);
+  expect(await value('holdfast_hold_seconds_count')).toBe(2);
+  expect(await value('holdfast_lost_total')).toBe(0);
+  expect(await registry.metrics()).not.toContain('like-no-other');
+});
+
+test('a lost grant is counted', async () => {
+  const { session } = await hf.lock('a').acquire();
+  await engine.end(session.id);
+  await eventually(async () => (await value('holdfast_lost_total')) === 1, 'the loss to be seen');
+  expect(await value('holdfast_hold_seconds_count')).toBe(1);
+});
+
+test('a client reports its schedules and their ticks', async () => {
+  const of = (labels: string): string => `{schedule="billing",${labels}}`;
+  expect(await registry.metrics()).not.toMatch(/^holdfast_scheduler_up/m);
+  const billing = hf.schedule('billing', '0 2 1 1 *', () => {});
+  const isUp = async () => (await registry.metrics()).includes('holdfast_scheduler_up 1');
+  await eventually(isUp, 'the first schedule');
+  await billing.run();
+  const done = `holdfast_schedule_ticks_total${of('result="done"')}`;
+  await eventually(async () => (await registry.metrics()).includes(`${done} 1`), 'the tick');
+  expect(await value(`holdfast_schedule_ticks_total${of('result="failed"')}`)).toBe(0);
+  expect(await value('holdfast_schedule_late_seconds_count')).toBe(1);
+  const [lastDone, next] = await Promise.all(
+    ['last_success', 'next'].map((name) =>
+      value(`holdfast_schedule_${name}_timestamp_seconds{schedule="billing"}`),
+    ),
+  );
+  expect(next! - lastDone!).toBeGreaterThan(0);
+  await hf.schedules.pause('billing');
+  const paused = `holdfast_schedule_state${of('state="paused"')}`;
+  await eventually(async () => (await value(paused)) === 1, 'the pause');
+  expect(await value(`holdfast_schedule_state${of('state="waiting"')}`)).toBe(0);
+  await hf.close();
+  expect(await registry.metrics()).not.toContain('billing');
+});
+
+test('ticks that were taken over from lost processes are counted', async () => {
+  const faulty = faultyEngine(engine);
+  const other = await connect(faulty);
+  const started = deferred<Tick>();
+  const billing = other.schedule('billing', '0 2 1 1 *', async (tick) => {
+    started.resolve(tick);
+    await new Promise<void>((resolve) => tick.grant.onEnd(resolve));
+  });
+  const running = billing.run();
+  const { grant } = await started.promise;
+  hf.schedule('billing', '0 2 1 1 *', () => {});
+  await eventually(
+    async () => (await registry.metrics()).includes('state="running"} 1'),
+    'the schedule',
+  );
+  const takeovers = 'holdfast_schedule_takeovers_total{schedule="billing"}';
+  expect(await value(takeovers)).toBe(0);
+  // With a new session, the lost process could take its own tick again.
+  faulty.inject(onMethod('open', failWith('unavailable')));
+  await engine.end(grant.session.id);
+  await running;
+  expect(await value(takeovers)).toBe(1);
+  await other.close();
+});
+
+test('a scheduler that cannot reach the authority is reported, also if no tick is due', async () => {
+  hf.schedule('billing', '0 2 1 1 *', () => {});
+  const isUp = async () => (await value('holdfast_scheduler_up')) === 1;
+  await eventually(isUp, 'the first schedule');
+  const { session } = await hf.lock('a').acquire();
+  const refusing = vi
+    .spyOn(engine, 'open')
+    .mockRejectedValue(new HoldfastError('unavailable', 'of the test'));
+  await engine.end(session.id);
+  await eventually(async () => !(await isUp()), 'the loss');
+  refusing.mockRestore();
+  await eventually(isUp, 'another session');
+});
+
+test('a guard counts what it admits and refuses', async () => {
+  const path = mkdtempSync(join(tmpdir(), 'holdfast-metrics-'));
+  const guard = await guardFiles(path, { lock: 'r', ...metrics.guard });
+  await guard.enter(held(34), (dir) => dir.write('a', 'new'));
+  await guard.enter(held(33), (dir) => dir.write('a', 'old')).catch(() => {});
+  await guard.enter('nonsense', (dir) => dir.write('a', 'x')).catch(() => {});
+  expect(await value('holdfast_guard_admitted_total{guard="file"}')).toBe(1);
+  expect(await value('holdfast_guard_rejected_total{guard="file"}')).toBe(2);
+  await guard.close();
+  rmSync(path, { recursive: true, force: true });
+});
+
+test('an observer receives each acquire and each hold, and its errors are ignored', async () => {
+  const events: (AcquireResult | HoldEnd)[] = [];
+  const own = await connect(engine, {
+    observer: {
+      onAcquireStart: () => {
+        throw new Error('of the hook');
+      },
+      onAcquireEnd: (event) => events.push(event),
+      onHoldEnd: (event) => events.push(event),
+    },
+  });
+  const token = await own.lock('a').run((grant) => grant.token);
+  expect(events).toMatchObject([
+    { recipe: 'lock', name: 'a', result: 'acquired', token },
+    { recipe: 'lock', name: 'a', reason: 'released', token },
+  ]);
+  await own.close();
+});
+
+test('stats count the live sessions and the grants held on them', async () => {
+  expect(hf.stats()).toEqual({ sessions: 0, grants: 0 });
+  const grant = await hf.lock('a').acquire();
+  const both = await hf.locks(['b', 'c']).acquire();
+  expect(hf.stats()).toEqual({ sessions: 1, grants: 2 });
+  await grant.release();
+  await both.release();
+  expect(hf.stats()).toEqual({ sessions: 1, grants: 0 });
+  await hf.close();
+  expect(hf.stats()).toEqual({ sessions: 0, grants: 0 });
+});
+
+test('a renewal counts as late if less than a third of the TTL was left', async () => {
+  const clock = new ManualClock();
+  const advance = (ms: number) => advanceManualClock(clock)(ms, turn, () => true);
+  await using inner = openMemoryEngine({ clock });
+  const faulty = faultyEngine(inner, { clock });
+  await using client = await connect(faulty, { clock, ttl: '30s', observer: metrics.observer });
+  const grant = await client.lock('x').acquire();
+  await advance(10_000);
+  expect(await value('holdfast_renew_late_total')).toBe(0);
+  const outage = faulty.inject(onMethod('renew', failWith('unavailable')));
+  await advance(20_000);
+  outage.uninstall();
+  await advance(8_000);
+  expect([grant.held, await value('holdfast_renew_late_total')]).toEqual([true, 1]);
+});

@@ -1,0 +1,105 @@
+/** Runs the example of docs/guides/frameworks.md in two applications of NestJS. */
+import { readFileSync } from 'node:fs';
+import * as common from '@nestjs/common';
+import { NestFactory } from '@nestjs/core';
+import * as nestSchedule from '@nestjs/schedule';
+import { transformSync } from 'esbuild';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { eventually } from '../../../../test/support/waiting.ts';
+import { Client, connect } from '../client/client.ts';
+import { openMemoryEngine } from '../engine/memory.ts';
+import * as nestjs from './nestjs.ts';
+
+const [, EXAMPLE = ''] =
+  /```ts\n([^`]*'holdfast\/nestjs'.*?)```/s.exec(
+    readFileSync('docs/guides/frameworks.md', 'utf8'),
+  ) ?? [];
+
+let engine: Awaited<ReturnType<typeof openMemoryEngine>>;
+let apps: common.INestApplicationContext[];
+/** What `sendReport` was called with. */
+let sent: unknown[];
+
+beforeEach(async () => {
+  engine = openMemoryEngine();
+  [apps, sent] = [[], []];
+});
+
+afterEach(async () => {
+  for (const app of apps) await app.close();
+  await engine.close();
+});
+
+/** Starts an instance of the application. Its schedule has a tick in each second. */
+async function start(example: string): Promise<common.INestApplicationContext> {
+  const { code } = transformSync(example.replace('0 3 * * *', '* * * * * *'), {
+    loader: 'ts',
+    format: 'cjs',
+    tsconfigRaw: { compilerOptions: { experimentalDecorators: true } },
+  });
+  const modules: Readonly<Record<string, unknown>> = {
+    '@nestjs/common': common,
+    '@nestjs/schedule': nestSchedule,
+    holdfast: { connect: () => connect(engine) },
+    'holdfast/nestjs': nestjs,
+  };
+  const module = { exports: {} as { AppModule: common.Type } };
+  const run = new Function('require', 'module', 'sendReport', code);
+  run(
+    (name: string) => modules[name],
+    module,
+    (id: unknown) => sent.push(id),
+  );
+  const app = await NestFactory.createApplicationContext(module.exports.AppModule, {
+    logger: false,
+    abortOnError: false,
+  });
+  apps.push(app);
+  return app;
+}
+
+test('a method runs once per tick for all instances, and ends with its application', async () => {
+  const [first] = [await start(EXAMPLE), await start(EXAMPLE)];
+  await eventually(() => sent.length >= 2, 'two ticks', 20_000);
+  expect(new Set(sent).size).toBe(sent.length);
+  expect(sent[0]).toMatch(/^report\/\d{4}-.*Z$/);
+  const client = first.get(Client);
+  await first.close();
+  await expect(client.lock('a').acquire()).rejects.toMatchObject({ code: 'closed' });
+  const before = sent.length;
+  await eventually(() => sent.length > before, 'a tick of the other instance', 20_000);
+});
+
+test('control: with the decorator of @nestjs/schedule, each instance runs each tick', async () => {
+  const theirs = EXAMPLE.replace(
+    "{ Cron, HoldfastModule } from 'holdfast/nestjs'",
+    "{ Cron, ScheduleModule } from '@nestjs/schedule'",
+  )
+    .replace(/HoldfastModule\.forRootAsync\(.*\)(?=\])/, 'ScheduleModule.forRoot()')
+    .replace('tick.id', 'Math.round(Date.now() / 1_000)');
+  await start(theirs);
+  await start(theirs);
+  await eventually(() => new Set(sent).size < sent.length, 'a tick that ran twice', 20_000);
+});
+
+test('a schedule without a name is refused, and a disabled one does not run', async () => {
+  expect(() => nestjs.Cron('0 3 * * *', {} as nestjs.CronOptions)).toThrow(/expected a name/);
+  const app = await start(EXAMPLE.replace("name: 'report'", "name: 'report', disabled: true"));
+  expect(await app.get(Client).schedules.list()).toEqual([]);
+});
+
+test('a class can replace the schedule that it inherits', async () => {
+  const changed = EXAMPLE.replace(
+    '@Module',
+    "@Injectable() class Own extends Reports {\n@Cron('0 4 * * *', { name: 'own' }) async send() {}\n}\n@Module",
+  ).replace('providers: [Reports]', 'providers: [Own]');
+  const app = await start(changed);
+  const names = async () => (await app.get(Client).schedules.list()).map(({ name }) => name);
+  await eventually(async () => (await names()).length > 0, 'the schedule');
+  expect(await names()).toEqual(['own']);
+});
+
+test('a provider that exists only during a request is refused', async () => {
+  const changed = EXAMPLE.replace('@Injectable()', '@Injectable({ scope: 2 })');
+  await expect(start(changed)).rejects.toThrow(/Reports .* only during a request/);
+});

@@ -1,0 +1,483 @@
+import { setTimeout as pause } from 'node:timers/promises';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
+import { Redis } from 'ioredis';
+import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
+import { realRedlock } from '../../../../../test/support/real-redlock.ts';
+import { installed } from '../../../../../test/support/servers/daemon.ts';
+import { startProxy } from '../../../../../test/support/servers/proxy.ts';
+import { startRedis } from '../../../../../test/support/servers/redis.ts';
+import { eventually } from '../../../../../test/support/waiting.ts';
+import { connect } from '../../client/client.ts';
+import { guardRedis } from '../../guard/redis/index.ts';
+import * as adapter from './index.ts';
+
+const { Redlock } = adapter;
+const LONG_MS = 60_000;
+const TRY = { retryCount: 0 };
+const WAIT = { retryCount: -1, retryDelay: 20 };
+const FAILED = { name: 'ExecutionError' };
+const DAY_MS = 86_400_000;
+
+async function countScripts(client: Redis): Promise<number> {
+  return Number(/evalsha:calls=(\d+)/.exec(await client.info('commandstats'))![1]);
+}
+
+describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () => {
+  let server: Awaited<ReturnType<typeof startRedis>>;
+  const clients: Redis[] = [];
+  /** Each client has names of its own. */
+  const newClient = (port = server.port, keyPrefix = `${clients.length}:`): Redis => {
+    clients.push(new Redis({ host: '127.0.0.1', port, keyPrefix }).on('error', () => {}));
+    return clients.at(-1)!;
+  };
+  beforeAll(async () => {
+    server = await startRedis();
+  });
+  afterAll(async () => {
+    for (const client of clients) client.disconnect();
+    await server.stop();
+  });
+
+  describe.each([
+    ['redlock', realRedlock, {}],
+    ['the adapter', adapter, {}],
+    ['the adapter in a change-over', adapter, { changeOver: true }],
+  ])('%s', (_, library, options) => {
+    const create = (client = newClient()) => new library.default([client], { ...TRY, ...options });
+
+    test('a taken lock is refused with the errors of redlock, and is released once', async () => {
+      const redlock = create();
+      const emitted: Error[] = [];
+      redlock.on('error', (error) => emitted.push(error));
+      const lock = await redlock.acquire(['/a/'], LONG_MS);
+      expect(lock).toBeInstanceOf(library.Lock);
+      expect(lock.expiration).toBeGreaterThan(Date.now());
+      expect(lock.expiration).toBeLessThanOrEqual(Date.now() + LONG_MS * 0.99);
+      const error = await redlock.acquire(['/a/'], LONG_MS).catch((thrown) => thrown);
+      expect(error).toBeInstanceOf(library.ExecutionError);
+      expect(emitted[0]).toBeInstanceOf(library.ResourceLockedError);
+      expect([...(await error.attempts[0]).votesAgainst.values()]).toEqual([emitted[0]]);
+      await lock.release();
+      const next = await redlock.acquire(['/a/'], LONG_MS);
+      await expect(lock.release()).rejects.toMatchObject(FAILED);
+      await next.release();
+    });
+
+    test('a wait that ends leaves none of its resources taken', async () => {
+      const redlock = create();
+      await redlock.acquire(['b'], LONG_MS);
+      await expect(redlock.acquire(['a', 'b'], LONG_MS, { retryCount: 1 })).rejects.toMatchObject(
+        FAILED,
+      );
+      await redlock.acquire(['a', 'a'], LONG_MS);
+    });
+
+    test('a call that waits for several resources keeps none, so nested locks go on', async () => {
+      const redlock = create();
+      const order = await redlock.acquire(['order'], LONG_MS);
+      const both = redlock.acquire(['order', 'stock'], LONG_MS, WAIT);
+      await pause(200);
+      const stock = await redlock.acquire(['stock'], LONG_MS, { retryCount: 10, retryDelay: 50 });
+      await Promise.all([stock.release(), order.release()]);
+      const extended = await (await both).extend(LONG_MS);
+      await expect(redlock.acquire(['stock'], LONG_MS)).rejects.toMatchObject(FAILED);
+      await extended.release();
+      await redlock.acquire(['order', 'stock'], LONG_MS);
+    });
+
+    test('a release that is not awaited comes before the next call, and before `quit`', async () => {
+      const client = newClient();
+      const redlock = create(client);
+      let lock = await redlock.acquire(['a'], LONG_MS);
+      for (let round = 0; round < 4; round++) {
+        await (await redlock.acquire(['loads the scripts'], LONG_MS)).release();
+        await pause(300);
+        lock.release().catch(() => {});
+        lock = await redlock.acquire(['a'], LONG_MS);
+      }
+      await pause(300);
+      await Promise.all([lock.release(), redlock.quit()]);
+      await create(newClient(server.port, client.options.keyPrefix)).acquire(['a'], LONG_MS);
+    });
+
+    test('errors have the messages of redlock, and an attempt for each retry', async () => {
+      const redlock = create();
+      const lock = await redlock.acquire(['a'], LONG_MS);
+      expect(lock.attempts).toHaveLength(1);
+      const error = await redlock
+        .acquire(['a'], LONG_MS, { retryCount: 3, retryDelay: 20 })
+        .catch((thrown) => thrown);
+      expect(error.message).toBe(
+        'The operation was unable to achieve a quorum during its retry window.',
+      );
+      expect(error.attempts).toHaveLength(4);
+      expect([...(await error.attempts[3]).votesAgainst.values()]).toMatchObject([
+        { message: 'The operation was applied to: 0 of the 1 requested resources.' },
+      ]);
+      await lock.release();
+      await expect(lock.extend(LONG_MS)).rejects.toThrow('Cannot extend an already-expired lock.');
+      await expect(redlock.acquire(['a'], 1.5)).rejects.toThrow(
+        'Duration must be an integer value in milliseconds.',
+      );
+    });
+
+    test('a duration may be thousands of years, or a millisecond', async () => {
+      const redlock = create();
+      const durationMs = Math.floor(Number.MAX_SAFE_INTEGER / 10);
+      const lock = await (await redlock.acquire(['a'], durationMs)).extend(3 * durationMs);
+      expect(lock.expiration).toBeGreaterThan(2 * durationMs);
+      await expect(redlock.acquire(['a'], LONG_MS)).rejects.toMatchObject(FAILED);
+      await lock.release();
+      await redlock.acquire(['a'], 1);
+    });
+
+    test('a lock expires while its process lives', async () => {
+      const redlock = create();
+      const lock = await redlock.acquire(['a'], 700);
+      await redlock.acquire(['a'], LONG_MS, WAIT);
+      expect(Date.now()).toBeGreaterThan(lock.expiration);
+      await expect(lock.extend(LONG_MS)).rejects.toMatchObject(FAILED);
+      await expect(lock.release()).rejects.toMatchObject(FAILED);
+      await expect(redlock.acquire(['a'], LONG_MS)).rejects.toMatchObject(FAILED);
+    });
+
+    test('an extension replaces the lock, and makes it longer or shorter', async () => {
+      const redlock = create();
+      const first = await redlock.acquire(['a'], 1_000);
+      const second = await first.extend(LONG_MS);
+      expect([first.expiration, second.value, second.token]).toEqual([0, first.value, first.token]);
+      await expect(first.extend(LONG_MS)).rejects.toMatchObject(FAILED);
+      await pause(1_100);
+      await expect(redlock.acquire(['a'], LONG_MS)).rejects.toMatchObject(FAILED);
+      await second.extend(700);
+      await redlock.acquire(['a'], LONG_MS, WAIT);
+    });
+
+    test('`using` renews, and releases after a result and after an error', async () => {
+      const redlock = create();
+      const signal = await redlock.using(['a'], 1_200, async (given) => {
+        await pause(1_400);
+        await expect(redlock.acquire(['a'], LONG_MS)).rejects.toMatchObject(FAILED);
+        return given;
+      });
+      expect(signal.aborted).toBe(false);
+      await expect(redlock.using(['a'], LONG_MS, {}, () => Promise.reject('own'))).rejects.toBe(
+        'own',
+      );
+      await redlock.acquire(['a'], LONG_MS);
+    });
+
+    test('after a flush, `using` aborts and a release fails', async () => {
+      await using own = await startRedis();
+      const client = newClient(own.port);
+      const redlock = create(client);
+      const lock = await redlock.acquire(['b'], LONG_MS);
+      let seen: Error | undefined;
+      const running = redlock.using(['a'], 1_000, async (signal) => {
+        await client.flushall();
+        await eventually(() => signal.aborted, 'the abort');
+        seen = signal.error;
+      });
+      await expect(running).rejects.toMatchObject(FAILED);
+      expect(seen).toMatchObject(FAILED);
+      await expect(lock.release()).rejects.toMatchObject(FAILED);
+    });
+
+    test('wrong durations, and calls after `quit`, are refused', async () => {
+      const redlock = create();
+      await expect(redlock.acquire(['a'], 1.5)).rejects.toThrow('integer');
+      await expect(redlock.using(['a'], 550, async () => {})).rejects.toThrow(
+        'automaticExtensionThreshold',
+      );
+      await redlock.quit();
+      await expect(redlock.acquire(['a'], LONG_MS)).rejects.toMatchObject(FAILED);
+    });
+  });
+
+  test('redlock and the adapter exclude each other only in a change-over', async () => {
+    const client = newClient();
+    const old = new realRedlock.default([client], TRY);
+    const ours = new Redlock([client], { ...TRY, changeOver: true });
+    const first = await old.acquire(['b'], LONG_MS);
+    await expect(ours.acquire(['a', 'b'], LONG_MS)).rejects.toMatchObject(FAILED);
+    expect(await client.exists('a')).toBe(0);
+    await (await new Redlock([client], TRY).acquire(['b'], LONG_MS)).release();
+    await first.extend(200);
+    const second = await (await ours.acquire(['b'], 2_000, WAIT)).extend(LONG_MS);
+    expect(await client.pttl('b')).toBeGreaterThan(2_000);
+    await expect(old.acquire(['b'], LONG_MS)).rejects.toMatchObject(FAILED);
+    await client.del('b');
+    const third = await old.acquire(['b'], LONG_MS);
+    await expect(second.extend(LONG_MS)).rejects.toMatchObject(FAILED);
+    await expect(second.release()).rejects.toMatchObject(FAILED);
+    await third.release();
+  });
+
+  test('a waiter keeps its place in the queue of `hf.lock` for longer than its TTL', async () => {
+    await using hf = await connect(newClient(server.port, 'queue:'));
+    const first = await hf.lock('a').acquire();
+    const second = new Redlock([newClient(server.port, 'queue:')]).acquire(['a'], 700, WAIT);
+    await pause(2_000);
+    const third = hf.lock('a').acquire();
+    await pause(1_500);
+    await first.release();
+    expect((await second).token).toBeLessThan((await third).token);
+  });
+
+  test('a guard accepts locks and signals, and refuses an earlier holder', async () => {
+    const client = newClient(server.port, '');
+    const redlock = new Redlock([client]);
+    const guard = await guardRedis(client);
+    const lock = await redlock.acquire(['guarded'], LONG_MS);
+    const text = String(lock);
+    await guard.fence(lock);
+    await guard.enter(text, () => {}, { lock: 'guarded' });
+    await lock.release();
+    await redlock.using(['guarded', 'other'], LONG_MS, (signal) => guard.enter(signal, () => {}));
+    await expect(guard.enter(lock, () => {})).rejects.toMatchObject({ code: 'grant-lost' });
+    await expect(guard.enter(text, () => {}, { lock: 'guarded' })).rejects.toMatchObject({
+      code: 'stale',
+    });
+  });
+
+  test('the signal of a holder that is cut off aborts before the next one begins', async () => {
+    await using proxy = await startProxy(server.port);
+    const cutOff = new Redlock([newClient(proxy.port, 'cut:')], { changeOver: true });
+    const running = cutOff.using(['a'], 1_000, async (signal) => {
+      proxy.target = undefined;
+      proxy.silence();
+      await new Redlock([newClient(server.port, 'cut:')]).acquire(['a'], LONG_MS, WAIT);
+      expect(signal.aborted).toBe(true);
+    });
+    await expect(running).rejects.toMatchObject(FAILED);
+  });
+
+  test('in a change-over, the adapter asks for a taken key no more often than redlock', async () => {
+    await new realRedlock.default([newClient(server.port, 'fair:')]).acquire(['a'], LONG_MS);
+    const client = newClient(server.port, 'fair:');
+    const requests = vi.spyOn(client, 'eval');
+    const redlock = new Redlock([client], { changeOver: true, retryCount: 4, retryJitter: 0 });
+    await expect(redlock.acquire(['a'], LONG_MS)).rejects.toMatchObject(FAILED);
+    // Five attempts and the clean-up.
+    expect(requests.mock.calls.length).toBeLessThanOrEqual(6);
+  });
+
+  test.sequential('an extension overtakes a burst of calls, and waiters hold up no other lock', async () => {
+    const redlock = new Redlock([newClient()], WAIT);
+    const lock = await redlock.acquire(['held'], LONG_MS);
+    const waiters = Array.from({ length: 40 }, () =>
+      redlock.using(['held'], LONG_MS, async () => {}),
+    );
+    let taken = 0;
+    const burst = Array.from({ length: 5_000 }, (_, i) =>
+      redlock.acquire([`burst/${i}`], LONG_MS).then(() => taken++),
+    );
+    await burst[0];
+    const extended = await lock.extend(LONG_MS);
+    expect(taken).toBeLessThan(4_000);
+    await Promise.all(burst);
+    await extended.release();
+    await Promise.all(waiters);
+  });
+
+  test.sequential('a burst of free locks against a distant Redis does not fail', async () => {
+    await using proxy = await startProxy(server.port, { delayMs: 15 });
+    const redlock = new Redlock([newClient(proxy.port)]);
+    await Promise.all(Array.from({ length: 3_000 }, (_, i) => redlock.acquire([`${i}`], LONG_MS)));
+  });
+
+  test('several resources get their turn while others queue for one of them', async () => {
+    const redlock = new Redlock([newClient()], WAIT);
+    let isOver = false;
+    const workers = Array.from({ length: 4 }, async () => {
+      while (!isOver) await redlock.using(['a'], LONG_MS, () => pause(30));
+    });
+    await pause(100);
+    const both = await redlock.acquire(['a', 'b'], LONG_MS, { retryCount: 250 });
+    await expect(redlock.acquire(['b'], LONG_MS, TRY)).rejects.toMatchObject(FAILED);
+    isOver = true;
+    await Promise.all([both.release(), ...workers]);
+  }, 20_000);
+
+  test('several resources leave the queues again for a nested lock', async () => {
+    const redlock = new Redlock([newClient()], WAIT);
+    const outer = await redlock.acquire(['a'], LONG_MS);
+    const next = redlock.using(['a'], LONG_MS, async () => {});
+    await pause(100);
+    const both = redlock.using(['a', 'b'], LONG_MS, async () => {});
+    await pause(200);
+    await redlock.using(['b'], LONG_MS, { retryCount: 250 }, async () => {});
+    await Promise.all([outer.release(), next, both]);
+  }, 20_000);
+
+  test('a change-over survives a moment in which the client refuses commands', async () => {
+    const client = newClient();
+    const redlock = new Redlock([client], { changeOver: true });
+    const failOnce = () =>
+      vi.spyOn(client, 'eval').mockRejectedValueOnce(new Error("Stream isn't writeable"));
+    failOnce();
+    const lock = await redlock.acquire(['a'], LONG_MS);
+    failOnce();
+    const extended = await lock.extend(LONG_MS);
+    failOnce();
+    await extended.release();
+  });
+
+  test('a Redis that evicts is not reported as another holder', async () => {
+    await using cache = await startRedis();
+    await cache.command('CONFIG', 'SET', 'maxmemory', '100mb');
+    await cache.command('CONFIG', 'SET', 'maxmemory-policy', 'allkeys-lru');
+    await expect(new Redlock([newClient(cache.port)]).acquire(['a'], LONG_MS)).rejects.toThrow(
+      'set the policy to noeviction',
+    );
+  });
+
+  test.sequential('a blocked event loop is not blamed on Redis', async () => {
+    const lock = await new Redlock([newClient()]).acquire(['a'], LONG_MS);
+    const extending = lock.extend(LONG_MS);
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5_200);
+    await (await extending).release();
+  }, 20_000);
+
+  test('a call fails when Redis stays silent, and the next one succeeds', async () => {
+    await using proxy = await startProxy(server.port);
+    const redlock = new Redlock([newClient(proxy.port)], TRY);
+    await redlock.acquire(['a'], LONG_MS);
+    proxy.target = undefined;
+    proxy.silence();
+    await expect(redlock.acquire(['b'], LONG_MS)).rejects.toMatchObject({
+      cause: { code: 'unavailable' },
+    });
+    proxy.target = server.port;
+    proxy.cut();
+    await redlock.acquire(['b'], LONG_MS, WAIT);
+  }, 20_000);
+
+  test.sequential('an unreleased lock stays neither in the heap nor in a session of its own', async () => {
+    setFlagsFromString('--expose-gc');
+    const redlock = new Redlock([newClient()]);
+    const sessions = new Set<unknown>();
+    const take = async (_: unknown, i: number) => {
+      const first = await redlock.acquire([`${i}`], DAY_MS);
+      const lock = i % 2 ? await first.extend(DAY_MS) : first;
+      sessions.add(lock.toJSON().sessionId);
+      return new WeakRef(lock.lease);
+    };
+    const leases = await Promise.all(Array.from({ length: 100 }, take));
+    await pause(10);
+    runInNewContext('gc')();
+    expect(leases.filter((lease) => lease.deref())).toHaveLength(0);
+    expect(sessions.size).toBe(1);
+  });
+
+  test('a lock that joins a session late still lasts for its duration', async () => {
+    const redlock = new Redlock([newClient()], WAIT);
+    const check = async (_: unknown, i: number) => {
+      await pause(i * 7);
+      const beganMs = performance.now();
+      await redlock.acquire([`${i}`], 900);
+      await redlock.acquire([`${i}`], LONG_MS);
+      expect(performance.now() - beganMs).toBeGreaterThanOrEqual(900);
+    };
+    await redlock.acquire(['connect'], LONG_MS);
+    await Promise.all(Array.from({ length: 12 }, check));
+  });
+
+  test('a free lock takes two calls, a contended one few, and released locks leave no session', async () => {
+    await using own = await startRedis();
+    const client = newClient(own.port, '');
+    const redlock = new Redlock([client], WAIT);
+    const cycle = async (count: number) => {
+      for (let i = 0; i < count; i++) await (await redlock.acquire(['a'], DAY_MS)).release();
+    };
+    await cycle(1);
+    const before = await countScripts(client);
+    await cycle(100);
+    const between = await countScripts(client);
+    expect(between - before).toBeLessThan(220);
+    await Promise.all([cycle(25), cycle(25), cycle(25), cycle(25)]);
+    expect((await countScripts(client)) - between).toBeLessThan(400);
+    await redlock.quit();
+    const fields = await newClient(own.port, '').hkeys('{holdfast}:data');
+    expect(fields.filter((field) => /^[scq]/.test(field))).toEqual([]);
+  });
+
+  test('a broken lock can be neither released nor extended, and its neighbour can', async () => {
+    const client = newClient();
+    const redlock = new Redlock([client]);
+    await using hf = await connect(client);
+    const lists = [['a'], ['b'], ['c'], ['d', 'e']];
+    const [a, b, c, d] = await Promise.all(lists.map((list) => redlock.acquire(list, LONG_MS)));
+    for (const name of 'abe') await hf.lock(name).forceRelease({ reason: 'test' });
+    await expect(a!.release()).rejects.toMatchObject(FAILED);
+    await expect(b!.extend(LONG_MS)).rejects.toMatchObject(FAILED);
+    await expect(d!.release()).rejects.toMatchObject(FAILED);
+    await (await c!.extend(LONG_MS)).release();
+    expect((await hf.engine.queues({ prefix: '', limit: 9 })).items).toEqual([]);
+  });
+
+  test('in a new history a release fails, but frees its lock and not the neighbour', async () => {
+    const client = newClient();
+    const redlock = new Redlock([client]);
+    await using hf = await connect(client);
+    const [a] = await Promise.all(['a', 'b'].map((name) => redlock.acquire([name], LONG_MS)));
+    await hf.engine.beginHistory({ after: (await hf.engine.status()).history, above: 0 });
+    await expect(a!.release()).rejects.toMatchObject(FAILED);
+    expect((await hf.engine.queues({ prefix: '', limit: 9 })).items).toMatchObject([{ name: 'b' }]);
+  });
+
+  test('a lock can be extended and released while Redis is full', async () => {
+    await using own = await startRedis();
+    const lock = await new Redlock([newClient(own.port)]).acquire(['a'], LONG_MS);
+    await own.command('CONFIG', 'SET', 'maxmemory', '1');
+    await (await lock.extend(LONG_MS)).release();
+  });
+
+  test('the keyPrefix separates locks, and is not a part of their names', async () => {
+    const take = (prefix: string) =>
+      new Redlock([newClient(server.port, prefix)], TRY).acquire(['a'], LONG_MS);
+    expect((await take('staging:')).lock).toBe('a');
+    await take('production:');
+    await expect(take('staging:')).rejects.toMatchObject(FAILED);
+    await using hf = await connect(newClient(server.port, 'staging:'));
+    expect(await hf.lock('a').tryAcquire()).toBeUndefined();
+  });
+
+  test('the pause after a loss is not reported as another holder', async () => {
+    const redlock = new Redlock([newClient(server.port, '')], { engine: { prefix: 'lost' } });
+    await redlock.acquire(['a'], LONG_MS);
+    await server.command('DEL', '{lost}:data');
+    for (const retryCount of [0, 1]) {
+      await expect(redlock.acquire(['b'], LONG_MS, { retryCount })).rejects.toMatchObject({
+        cause: { code: 'unavailable' },
+      });
+    }
+  });
+
+  test('the pause after a loss covers the duration of an extension', async () => {
+    const redlock = new Redlock([newClient(server.port, '')], {
+      ...TRY,
+      engine: { prefix: 'long' },
+    });
+    await (await redlock.acquire(['a'], 500)).extend(LONG_MS);
+    await server.command('DEL', '{long}:data');
+    await expect(redlock.acquire(['a'], 500)).rejects.toMatchObject(FAILED);
+    await pause(700);
+    await expect(redlock.acquire(['a'], 500)).rejects.toMatchObject(FAILED);
+  });
+
+  test('the database that a client has selected counts', async () => {
+    const client = newClient(server.port, '');
+    client.on('ready', () => client.select(3));
+    await new Redlock([client]).acquire(['selected'], LONG_MS);
+    await using hf = await connect(`${server.url}/3`);
+    expect(await hf.lock('selected').tryAcquire()).toBeUndefined();
+  });
+
+  test('several servers and a mistyped option are refused', () => {
+    expect(() => new Redlock([newClient(), newClient()])).toThrow('independent Redis servers');
+    expect(() => new Redlock([])).toThrow('at least one redis client');
+    expect(() => new Redlock([newClient()], { changeover: true } as object)).toThrow('no option');
+  });
+});

@@ -1,0 +1,121 @@
+/**
+ * **Unstable.** What `@holdfast/etcd` needs of the library beyond its public interface. Any release may change these names,
+ * which is why that package asks for exactly its own version of the library. Do not import them elsewhere.
+ */
+export {
+  abortable,
+  type Ending,
+  endOf,
+  type LinkedAbort,
+  linkAbort,
+  onAbort,
+} from './base/abort.ts';
+export { allocate, copyBytes, writeBytes } from './base/allocate.ts';
+export { backOff } from './base/backoff.ts';
+export {
+  type Bytes,
+  binaryString,
+  compareBytes,
+  concatBytes,
+  decodeBase64,
+  EMPTY,
+  equalBytes,
+  escapedLength,
+  fromBinaryString,
+  getInt64,
+  getUint32,
+  getUint48,
+  printable,
+  putInt64,
+  putUint32,
+  putUint48,
+  startsWith,
+  text,
+  toHex,
+  utf8,
+} from './base/bytes.ts';
+export { crc32c } from './base/checksum.ts';
+export { abortAfter, inBackground, sleep, waitAtMost } from './base/clock.ts';
+export { IN_ORDER, type QueueKey, RoundRobin } from './base/collections/round-robin.ts';
+export { SerialQueue } from './base/collections/serial-queue.ts';
+export { type Deferred, deferred } from './base/deferred.ts';
+export { CLIENT_CERTIFICATE_ADVICE, clientTls, tlsAdvice } from './base/node/client-tls.ts';
+export { collectors, type Labels, type Reading, SECONDS_BUCKETS } from './base/node/collectors.ts';
+export { generateEd25519 } from './base/node/ed25519.ts';
+export { httpsGet } from './base/node/https-get.ts';
+export { removeDeadSocket } from './base/node/local-socket.ts';
+export { refProcess, systemClock, systemRandom, unrefProcess } from './base/node/system.ts';
+export { SharedReads } from './base/shared-reads.ts';
+export { compareText, parseObject } from './base/text.ts';
+export { withoutCredentials } from './base/url.ts';
+export { hostAndPort } from './cli/address.ts';
+export { Command } from './cli/command.ts';
+export type { EtcdCommandLine } from './cli/etcd-package.ts';
+export { duration, flagOf, JSON_OPTION, oneOf, wholeNumber } from './cli/options.ts';
+export { waitForStopSignal } from './cli/signals.ts';
+export { databaseOf, isDirectory, serverUrl } from './cli/stores.ts';
+export { type CertificateFiles, tlsFrom } from './cli/tls-files.ts';
+export {
+  type Batch,
+  type ClaimId,
+  type ClaimOperation,
+  type HistoryRequest,
+  type Hold,
+  isTransient,
+  type Notice,
+  type OnRetry,
+  type OpenedSession,
+  type Operation,
+  type Page,
+  type PrefixQuery,
+  type Properties,
+  type Query,
+  type RecordUpdate,
+  type Result,
+  type SessionId,
+  type SessionRequest,
+  type Status,
+  sessionEnded,
+  type WriteOperation,
+} from './engine/contract.ts';
+export { Mailbox } from './engine/mailbox.ts';
+export type { DemoButtons } from './http/console-api.ts';
+export { CONSOLE_HEADER } from './http/console-protocol.ts';
+export { consoleSite } from './http/console-site.ts';
+export { toProblem } from './http/locks/problems.ts';
+export { ConcurrencyLimit, cancelledBy } from './model/concurrency-limit.ts';
+export { parseDuration } from './model/duration.ts';
+export { abortError, engineClosed, invalidArgument, withOutcome } from './model/errors.ts';
+export { AUTHORITY_NAME_LENGTH_MAX } from './model/grant.ts';
+export {
+  checkRaise,
+  ERA_MAX,
+  eraByClock,
+  REVISION_MAX,
+  revisionAfterLoss,
+  revisionByClock,
+} from './model/new-history.ts';
+export { checkOptions, type OptionNames } from './model/options.ts';
+export {
+  isKeyId,
+  NAME_LENGTH_MAX,
+  SEAL_LIFE_MS_MAX,
+  type Sealer,
+  writeSeal,
+} from './model/seal.ts';
+export { SEAL_KEYS_PATH, writeSealKeys } from './model/seal-keys.ts';
+export { tokenAt } from './model/token.ts';
+export { VERSION } from './model/version.ts';
+export { type BackupEntry, backupTooSlow, encodeBackup, readEntries } from './storage/backup.ts';
+export { pathOf } from './storage/directory-url.ts';
+export type { DirectoryOptions } from './storage/file/directory.ts';
+export { NO_RECORD, readEraFile } from './storage/file/era-file.ts';
+export { ownedElsewhere, storageFailed } from './storage/file/errors.ts';
+export type { Format, KnownHistory } from './storage/file/format.ts';
+export { type OpenedStore, openStore, type StoreTestOptions } from './storage/file/open-store.ts';
+export type { OwnershipOptions } from './storage/file/take-directory.ts';
+export { defaultQuotaBytes, parseQuota } from './storage/quota.ts';
+export { storeStoppedError } from './storage/stopped.ts';
+export { OrderedTable } from './storage/table/ordered-table.ts';
+export { KEY_BYTES_MAX } from './storage/table/record-heap.ts';
+export type { Snapshot, Store, Table, TableReader } from './storage/table.ts';

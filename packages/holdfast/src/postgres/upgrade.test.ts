@@ -1,0 +1,290 @@
+/** The migrator, with a small schema of its own and with the three real ones. */
+import { execFileSync } from 'node:child_process';
+import { readdirSync } from 'node:fs';
+import pg from 'pg';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { locate } from '../../../../scripts/packages.mjs';
+import {
+  hasPostgres,
+  openSession,
+  ROUTES,
+  startClient,
+  usePostgres,
+} from '../../../../test/support/postgres-engine.ts';
+import { MAIN } from '../../../../test/support/servers/holdfast.ts';
+import { eventually, within } from '../../../../test/support/waiting.ts';
+import { systemClock } from '../base/node/system.ts';
+import { withConnection } from '../cli/migrate/database.ts';
+import { takeOver } from '../cli/migrate/mark.ts';
+import { SOURCES as MIGRATION_SOURCES } from '../cli/migrate/sql/gen/sources.ts';
+import { open } from '../engine/postgres/open.ts';
+import { engineSchema, grantsSql } from '../engine/postgres/schema.ts';
+import { guardPostgres } from '../guard/postgres/index.ts';
+import { GUARD_SCHEMA } from '../guard/postgres/sql/schema.ts';
+import { type Schema, stepsSql, versionSql, withRetriesSql } from './steps.ts';
+import { compareVersion } from './upgrade.ts';
+
+const ENGINE = engineSchema('holdfast');
+const MIGRATION: Schema = { name: 'holdfast_migration', steps: Object.values(MIGRATION_SOURCES) };
+const TOY: Schema = {
+  name: 'toy',
+  steps: [
+    `create table toy.a (x int); create table toy.b (x int);
+     create function toy.f(x int default 1) returns int language sql as 'select x';
+     create procedure toy.p(inout x int) language sql as 'select x';`,
+  ],
+};
+const TOO_NEW = { code: 'unsupported', message: expect.stringContaining('upgrade the package') };
+
+const withStep = (schema: Schema, step: string): Schema => ({
+  ...schema,
+  steps: [...schema.steps, step],
+});
+/** The schema of a release that lacked the last step. */
+const earlier = (schema: Schema): Schema => ({ ...schema, steps: schema.steps.slice(0, -1) });
+const printSql = (...args: string[]): string =>
+  String(execFileSync(process.execPath, [MAIN, 'sql', ...args]));
+
+test.each(['engine/postgres', 'guard/postgres', 'cli/migrate'])(
+  'the steps of %s are numbered from 1, without a gap',
+  (folder) => {
+    const files = readdirSync(`src/${folder}/sql`).filter((name) => name.endsWith('.sql'));
+    const numbers = files.map((_, at) => `${String(at + 1).padStart(3, '0')}-`);
+    expect(files.sort().map((name) => name.slice(0, 4))).toEqual(numbers);
+  },
+);
+
+describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
+  const { servers, sql } = usePostgres();
+  let databases = 0;
+
+  async function createDatabase(route: (typeof ROUTES)[number] = 'direct') {
+    const name = `db${++databases}`;
+    await sql(`create database ${name}`);
+    const url = servers[route].url.replace(/postgres$/, name);
+    const urlOf = (role: string): string => url.replace('postgres@', `${role}@`);
+    const poolOf = (role: string): pg.Pool => {
+      const pool = new pg.Pool({ connectionString: urlOf(role) });
+      onTestFinished(() => pool.end());
+      return pool;
+    };
+    const pool = poolOf('postgres');
+    const value = async (text: string) =>
+      (await pool.query({ text, rowMode: 'array' })).rows[0]![0];
+    return {
+      name,
+      url,
+      urlOf,
+      pool,
+      poolOf,
+      value,
+      ageOf: async (schema: Schema) =>
+        compareVersion(schema, await value(`select ${versionSql(schema.name)}`)),
+      /** Begins a transaction that stays open. */
+      async begin(statements: string): Promise<pg.Client> {
+        const client = new pg.Client(url);
+        onTestFinished(() => client.end());
+        await client.connect();
+        await client.query(`begin; ${statements}`);
+        return client;
+      },
+      waitForLockWait: () =>
+        eventually(
+          () => value('select exists (select from pg_locks where not granted)'),
+          'a wait for a lock',
+        ),
+    };
+  }
+
+  async function useLock(url: string, pool: pg.Pool): Promise<number> {
+    const hf = await startClient(url);
+    const db = await guardPostgres(pool, { hf });
+    const token = await hf.lock('a').run((grant) => db.enter(grant, () => grant.token));
+    await hf.close();
+    return token;
+  }
+
+  const migrate = (url: string, token: number) =>
+    withConnection({ url, hasSessionProxy: false }, ({ client }) =>
+      takeOver(client, { token, sessionId: 's', authorityName: 'a' }),
+    );
+  const dump = (url: string, option: string) => execFileSync(locate('pg_dump')!, [option, url]);
+  const load = (url: string, input: Buffer) =>
+    execFileSync(locate('psql')!, ['-X', '-v', 'ON_ERROR_STOP=1', url], { input, stdio: 'pipe' });
+
+  test.each(ROUTES)('processes that open together apply a missing step once: %s', async (route) => {
+    const { url, pool, ageOf } = await createDatabase(route);
+    for (const schema of [ENGINE, GUARD_SCHEMA]) await pool.query(stepsSql(earlier(schema)));
+    await Promise.all([1, 2, 3, 4].flatMap(() => [startClient(url), guardPostgres(pool)]));
+    expect([await ageOf(ENGINE), await ageOf(GUARD_SCHEMA)]).toEqual(['same', 'same']);
+  });
+
+  test('concurrent runs apply each step once, also from an old snapshot', async () => {
+    const { pool, value, begin } = await createDatabase();
+    await pool.query(stepsSql(TOY));
+    const next = withStep(TOY, 'insert into toy.a values (1); select pg_sleep(0.1);');
+    const late = await begin('set transaction isolation level repeatable read; select 1');
+    await Promise.all([1, 2, 3].map(() => pool.query(withRetriesSql(stepsSql(next)))));
+    await late.query(`${stepsSql(next)}; commit`);
+    expect(await value('select count(*)::int from toy.a')).toBe(1);
+  });
+
+  test('a step that fails leaves the schema as it was', async () => {
+    const { pool, ageOf, value } = await createDatabase();
+    await pool.query(stepsSql(TOY));
+    const next = withStep(withStep(TOY, 'create table toy.c ();'), 'select 1 / 0;');
+    await expect(pool.query(stepsSql(next))).rejects.toThrow('division by zero');
+    expect([await ageOf(TOY), await value(`select to_regclass('toy.c')`)]).toEqual(['same', null]);
+  });
+
+  test('a step that waits for a table lets other statements pass, and gives way in a deadlock', async () => {
+    const { pool, ageOf, begin, waitForLockWait } = await createDatabase();
+    await pool.query(stepsSql(TOY));
+    const next = withStep(TOY, 'alter table toy.a add y int; alter table toy.b add y int;');
+    const long = await begin('select from toy.b');
+    const upgrade = pool.query(withRetriesSql(stepsSql(next)));
+    await waitForLockWait();
+    await within(pool.query('select from toy.a, toy.b'), 'a statement behind the step', 2_000);
+    await waitForLockWait();
+    await long.query('select from toy.a; commit');
+    await upgrade;
+    expect(await ageOf(next)).toBe('same');
+  });
+
+  test.each([
+    ['engine', ENGINE, (url: string) => startClient(url)],
+    ['guard', GUARD_SCHEMA, (_: string, pool: pg.Pool) => guardPostgres(pool)],
+  ])('the %s repeats a blocked upgrade, and at last says why', async (_, schema, start) => {
+    const { url, pool, begin, ageOf, waitForLockWait } = await createDatabase();
+    await pool.query(stepsSql(earlier(schema)));
+    const other = await begin(stepsSql(earlier(schema)));
+    const givingUp = start(url, pool).catch((error: unknown) => error);
+    await waitForLockWait();
+    const now = systemClock.now.bind(systemClock);
+    const later = vi.spyOn(systemClock, 'now').mockImplementation(() => now() + 31_000);
+    onTestFinished(() => later.mockRestore());
+    expect(await givingUp).toMatchObject({
+      code: 'deadline-exceeded',
+      message: expect.stringContaining('pg_stat_activity'),
+    });
+    later.mockRestore();
+    const opening = start(url, pool);
+    await waitForLockWait();
+    await other.query('select pg_sleep(0.5); commit');
+    await opening;
+    expect(await ageOf(schema)).toBe('same');
+  });
+
+  test('a role that may not upgrade is told what to run, and the owner stays the owner', async () => {
+    const { name, pool, urlOf, poolOf, value } = await createDatabase();
+    await sql(`create role keeper; create role app login; alter database ${name} owner to keeper`);
+    for (const schema of [ENGINE, GUARD_SCHEMA])
+      await pool.query(stepsSql(earlier(schema), { ownerSql: `'keeper'` }));
+    await pool.query(`${grantsSql('holdfast', 'app')}
+      alter default privileges for role keeper revoke execute on functions from public`);
+    const advice = { code: 'permission-denied', message: expect.stringContaining('holdfast sql') };
+    await expect(open(urlOf('app'))).rejects.toMatchObject(advice);
+    await expect(guardPostgres(poolOf('app'))).rejects.toMatchObject(advice);
+
+    // A superuser's process upgrades the engine. The role keeps all that it needs, without being named.
+    await pool.query('revoke execute on all routines in schema holdfast from app, public');
+    await startClient(urlOf('postgres'));
+    await openSession((await startClient(urlOf('app'))).engine);
+    await pool.query(printSql('--app', 'app'));
+    await useLock(urlOf('app'), poolOf('app'));
+    const owners = `select string_agg(distinct proowner::regrole::text, ',') from pg_proc
+      where pronamespace::regnamespace::text like 'holdfast%'`;
+    expect(await value(owners)).toBe('keeper');
+  });
+
+  test('`holdfast sql --schema` upgrades an engine in another schema', async () => {
+    const { pool, ageOf } = await createDatabase();
+    await pool.query(stepsSql(earlier(engineSchema('locks'))));
+    await pool.query(printSql('--schema', 'locks'));
+    expect(await ageOf(engineSchema('locks'))).toBe('same');
+  });
+
+  test('a newer schema is used as it is, with the rights that the newer version has set', async () => {
+    const { url, pool, value, ageOf } = await createDatabase();
+    await useLock(url, pool);
+    const schemas = [ENGINE, GUARD_SCHEMA, MIGRATION];
+    for (const schema of schemas) {
+      const step = `create function ${schema.name}.added() returns int language sql as 'select 1';`;
+      await pool.query(stepsSql(withStep(schema, step)));
+    }
+    await useLock(url, pool);
+    await migrate(url, 1);
+    await pool.query(printSql());
+    for (const schema of schemas) expect(await ageOf(schema)).toBe('newer');
+    const mayCall = `select has_function_privilege('public', 'holdfast_guard.added()', 'execute')`;
+    expect(await value(mayCall)).toBe(true);
+  });
+
+  test('an unknown breaking step is refused, also behind a compatible one', async () => {
+    const { url, pool } = await createDatabase();
+    for (const schema of [ENGINE, GUARD_SCHEMA, MIGRATION])
+      await pool.query(stepsSql(withStep(withStep(schema, '-- Breaking:\nselect;'), 'select;')));
+    await expect(open(url)).rejects.toMatchObject(TOO_NEW);
+    await expect(guardPostgres(pool)).rejects.toMatchObject(TOO_NEW);
+    await expect(migrate(url, 1)).rejects.toMatchObject(TOO_NEW);
+    await expect(pool.query(printSql())).rejects.toThrow('upgrade the package');
+  });
+
+  test('a breaking step waits for running transactions, and retires only the routines that it names', async () => {
+    const { pool, value, begin, ageOf } = await createDatabase();
+    await pool.query(stepsSql(TOY));
+    const create = `create function toy.g() returns int language sql as 'select 2';`;
+    const next = withStep(TOY, `-- Breaking: f, p\n${create}`);
+    const running = await begin('select toy.f() from toy.b');
+    await expect(pool.query(stepsSql(next))).rejects.toMatchObject({ code: '55P03' });
+    await running.query('commit');
+    const misspelled = stepsSql(withStep(TOY, `-- Breaking: h\n${create}`));
+    await expect(pool.query(misspelled)).rejects.toThrow('unknown routine h');
+    await pool.query(stepsSql(next));
+    for (const text of ['select toy.f()', 'call toy.p(1)'])
+      await expect(running.query(text)).rejects.toThrow('upgrade the package');
+    expect([await value('select toy.g()'), await ageOf(next)]).toEqual([2, 'same']);
+  });
+
+  test('a schema-only dump gives a working database with an engine of its own', async () => {
+    const [source, copy] = [await createDatabase(), await createDatabase()];
+    await useLock(source.url, source.pool);
+    await migrate(source.url, 1);
+    load(copy.url, dump(source.url, '--schema-only'));
+    await Promise.all([1, 2, 3].map(() => useLock(copy.url, copy.pool)));
+    await migrate(copy.url, 1);
+    await copy.pool.query(printSql());
+    const authority = 'select authority from holdfast.meta';
+    expect(await copy.value(authority)).not.toBe(await source.value(authority));
+  });
+
+  test('a data-only dump loads after the migrations', async () => {
+    const [source, copy] = [await createDatabase(), await createDatabase()];
+    const before = await useLock(source.url, source.pool);
+    await copy.pool.query(printSql());
+    load(copy.url, dump(source.url, '--data-only'));
+    expect(await useLock(copy.url, copy.pool)).toBeGreaterThan(before);
+    const authority = 'select authority from holdfast.meta';
+    expect(await copy.value(authority)).toBe(await source.value(authority));
+  });
+
+  test('the engine gets no new name while a restore is under way', async () => {
+    const { url, pool, value, begin } = await createDatabase();
+    await using engine = await open(url);
+    const expectNoName = async (): Promise<void> => {
+      await expect(openSession(engine)).rejects.toMatchObject({ code: 'unavailable' });
+      expect(await value('select count(*)::int from holdfast.meta')).toBe(0);
+    };
+    const restore = await begin('insert into holdfast.stripe (id, last) values (1, 1)');
+    await expectNoName();
+    await restore.query('commit');
+    await expectNoName();
+    // A parallel restore finishes each table by itself.
+    await pool.query(
+      'delete from holdfast.stripe; alter table holdfast.meta drop constraint meta_pkey',
+    );
+    await expectNoName();
+    await pool.query('alter table holdfast.meta add primary key (is_only)');
+    await openSession(engine);
+  });
+});

@@ -1,0 +1,10 @@
+import { readFileSync } from 'node:fs';
+import { expect, test } from 'vitest';
+import { embeddedModules } from '../../../scripts/embed.mjs';
+
+test('the generated modules have the text of their source files (npm run generate)', () => {
+  const modules = [...embeddedModules()];
+  expect(modules).not.toEqual([]);
+  const outdated = modules.filter(([path, text]) => readFileSync(path, 'utf8') !== text);
+  expect(outdated.map(([path]) => path)).toEqual([]);
+});

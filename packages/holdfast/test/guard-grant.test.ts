@@ -1,0 +1,367 @@
+import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterEach, beforeEach, describe, expect, it, test, vi } from 'vitest';
+import { markOf } from '../../../test/support/marks.ts';
+import { ObjectServer } from '../../../test/support/servers/object-server.ts';
+import { ManualClock } from '../src/base/clock.ts';
+import { type Client, connect } from '../src/client/client.ts';
+import { type FileGuard, guardFiles } from '../src/guard/file/index.ts';
+import { HttpGuard } from '../src/guard/http/guard.ts';
+import { guardHttp } from '../src/guard/http/index.ts';
+import type { RefusalEvent } from '../src/guard/index.ts';
+import { MemoryMarks } from '../src/guard/marks/mark-store.ts';
+import { guardObjects } from '../src/guard/object/index.ts';
+
+let root: string;
+let client: Client;
+beforeEach(async () => {
+  root = mkdtempSync(join(tmpdir(), 'holdfast-grant-'));
+  client = await connect('memory:');
+  // `markOf` cannot tell the first token from no mark.
+  await client.lock('first').run(() => {});
+});
+afterEach(async () => {
+  await client.close();
+  rmSync(root, { recursive: true, force: true });
+});
+
+const orders = (): Promise<FileGuard> => guardFiles(root, { lock: 'orders/{name}' });
+
+describe('a grant at a guard', () => {
+  it('is refused after a write under a later grant, also in its text form', async () => {
+    await using directory = await orders();
+    const first = await client.lock('orders/42').acquire();
+    const texts = [String(first), JSON.stringify(first)];
+    for (const text of texts) await directory.enter(text, (dir) => dir.write('42.json', 'one'));
+    await first.release();
+    const second = await client.lock('orders/42').acquire();
+    await directory.enter(second, (dir) => dir.write('42.json', 'two'));
+    for (const text of texts) {
+      await expect(
+        directory.enter(text, (dir) => dir.write('42.json', 'late')),
+      ).rejects.toMatchObject({
+        code: 'stale',
+        details: { token: first.token, mark: second.token },
+      });
+    }
+  });
+
+  it('may be that of a tick, also as text, and a tick can be logged', async () => {
+    await using directory = await guardFiles(root, { lock: 'billing' });
+    const billing = client.schedule('billing', '0 2 1 * *', async (tick) => {
+      const shown = [tick, String(tick), JSON.stringify(tick)];
+      for (const one of shown) await directory.enter(one, (dir) => dir.write('bills', 'text'));
+      return tick;
+    });
+    const { result = '', token } = await billing.run();
+    expect(JSON.parse(result)).toMatchObject({ name: 'billing', attempt: 1, token });
+  });
+
+  it('is refused at all resources of its lock after another process has resumed it', async () => {
+    await using directory = await guardFiles(root, { lock: 'orders' });
+    const first = await client.lock('orders').acquire();
+    const sent = String(first);
+    await directory.enter(sent, (dir) => dir.write('1.json', 'one'));
+    const text = await first.detach();
+    await directory.enter(text, (dir) => dir.write('1.json', 'by its text'));
+    const second = await client.resume(text);
+    await directory.enter(second, (dir) => dir.write('1.json', 'two'));
+    const stale = { code: 'stale', message: expect.stringContaining('has resumed this grant') };
+    for (const earlier of [sent, text]) {
+      await expect(
+        directory.enter(earlier, (dir) => dir.write('1.json', 'late')),
+      ).rejects.toMatchObject(stale);
+      await expect(
+        directory.enter(earlier, (dir) => dir.write('2.json', 'late')),
+      ).rejects.toMatchObject(stale);
+    }
+    await directory.enter(second, (objects) => objects.write('2.json', 'two'));
+  });
+
+  it('of one lock does not affect the holder of another, whichever was granted first', async () => {
+    await using single = await guardFiles(join(root, 'single'), { lock: 'all' });
+    await using directory = await orders();
+    const older = await client.lock('orders/42').acquire();
+    const newer = await client.lock('orders/43').acquire();
+    await directory.enter(newer, (dir) => dir.write('43.json', 'new'));
+    await directory.enter(older, (dir) => dir.write('42.json', 'old'));
+    expect(await markOf(directory.fence, { lock: 'orders/42' })).toBe(older.token);
+    // Control: if one lock protects both files, the older token is stale.
+    await single.enter({ lock: 'all', token: newer.token }, (dir) => dir.write('43.json', 'new'));
+    const stale = single.enter({ lock: 'all', token: older.token }, (dir) =>
+      dir.write('42.json', 'old'),
+    );
+    await expect(stale).rejects.toMatchObject({ code: 'stale' });
+  });
+
+  it('of another lock is refused with the name of the required lock', async () => {
+    await using directory = await orders();
+    const grant = await client.lock('orders/43').acquire();
+    await expect(directory.enter(grant, (dir) => dir.write('42.json', 'x'))).rejects.toMatchObject({
+      code: 'wrong-lock',
+      message: expect.stringContaining('"orders/42"'),
+    });
+    const permit = await client.semaphore('orders/42', 1).acquire();
+    await expect(directory.enter(permit, (dir) => dir.write('42.json', 'x'))).rejects.toMatchObject(
+      {
+        code: 'wrong-lock',
+      },
+    );
+  });
+
+  it('is refused after its release, for example after a forgotten await', async () => {
+    await using directory = await orders();
+    let late: Promise<void> | undefined;
+    await client.lock('orders/42').run((grant) => {
+      late = directory.enter(grant, (dir) => dir.write('42.json', 'late'));
+      late.catch(() => {});
+    });
+    await expect(late).rejects.toMatchObject({ code: 'grant-lost' });
+    const grant = await client.lock('orders/42').acquire();
+    await grant.release();
+    for (const text of [String(grant), JSON.stringify({ grant })]) {
+      const written = directory.enter(text, (dir) => dir.write('42.json', 'late'));
+      await expect(written).rejects.toMatchObject({ code: 'grant-lost' });
+    }
+    expect(existsSync(join(root, '42.json'))).toBe(false);
+  });
+
+  it('names its lock with the namespace of its client', async () => {
+    await using shop = await connect(client.engine, { namespace: 'shop/' });
+    await using directory = await guardFiles(root, { lock: 'shop/örders/{name}' });
+    const grant = await shop.lock('örders/ä').acquire();
+    expect(String(grant)).toMatch(/^[ -~]+$/);
+    await directory.enter(String(grant), (dir) => dir.write('ä.json', 'x'));
+  });
+
+  it('of several locks can write the files of all of them in one commit', async () => {
+    await using directory = await orders();
+    const both = await client.locks(['orders/1', 'orders/2']).acquire();
+    const changes = (['1.json', '2.json'] as const).map(
+      (path) => ({ type: 'write', path, data: 'x' }) as const,
+    );
+    await directory.enter(both, (dir) => dir.commit(changes));
+    expect(await markOf(directory.fence, { lock: 'orders/2' })).toBe(both.token);
+    const one = { lock: 'orders/1', token: both.token };
+    await expect(directory.enter(one, (dir) => dir.commit(changes))).rejects.toMatchObject({
+      code: 'wrong-lock',
+    });
+  });
+
+  it('for reading can read, excludes older writers, and cannot write', async () => {
+    const lock = client.readWriteLock('report');
+    const options = { lock: 'report', kind: 'read-write-lock' } as const;
+    await using directory = await guardFiles(root, options);
+    const writer = await lock.acquire('write');
+    await directory.enter(writer, (dir) => dir.write('f', 'x'));
+    const late = String(writer);
+    await writer.release();
+    const [one, two] = [await lock.acquire('read'), await lock.acquire('read')];
+    for (const reader of [two, one])
+      expect(String(await directory.enter(reader, (dir) => dir.read('f')))).toBe('x');
+    await expect(directory.enter(one, (dir) => dir.write('f', 'y'))).rejects.toThrow('for reading');
+    const { kind, token } = one;
+    for (const mode of [undefined, 'Read'] as never[]) {
+      const unclear = directory.enter({ lock: 'report', kind, mode, token }, (dir) =>
+        dir.write('f', 'y'),
+      );
+      await expect(unclear).rejects.toMatchObject({ code: 'token-invalid' });
+    }
+    const http = new HttpGuard(new MemoryMarks(), options);
+    const request = { headers: { 'holdfast-token': String(token) } };
+    await expect(http.enter(request, async () => {}, { resource: 'report' })).rejects.toThrow(
+      'needs its mode',
+    );
+    await expect(directory.enter(late, (dir) => dir.write('f', 'y'))).rejects.toMatchObject({
+      code: 'stale',
+    });
+  });
+
+  it('of a semaphore is compared only with others of the same slot', async () => {
+    await using directory = await guardFiles(root, { lock: 'seats', kind: 'semaphore' });
+    const seats = client.semaphore('seats', 2);
+    const [one, two] = [await seats.acquire(), await seats.acquire()];
+    for (const permit of [two, one])
+      await directory.enter(permit, (dir) => dir.write(`${permit.slot}`, 'x'));
+    const late = String(one);
+    await one.release();
+    const next = await seats.acquire();
+    await directory.enter(next, (dir) => dir.write(`${next.slot}`, 'y'));
+    await expect(directory.enter(late, (dir) => dir.write('0', 'z'))).rejects.toMatchObject({
+      code: 'stale',
+    });
+  });
+
+  it('of another authority is refused if both authorities are known', async () => {
+    await using directory = await orders();
+    const show = (authorityName: string) => ({ lock: 'orders/42', token: 5, authorityName });
+    await directory.enter(show('a'), (dir) => dir.write('42.json', 'x'));
+    await expect(
+      directory.enter(show('b'), (dir) => dir.write('42.json', 'y')),
+    ).rejects.toMatchObject({
+      code: 'wrong-lock',
+    });
+  });
+
+  it('that is fresh and still refused advances the tokens, so that the next grant passes the mark', async () => {
+    const marks: number[] = [];
+    await using directory = await guardFiles(root, {
+      lock: 'file',
+      onRefuse: ({ mark }) => marks.push(mark!),
+    });
+    // A token of the authority from before it was restored from an old backup.
+    await directory.enter({ lock: 'file', token: 900_000 }, (dir) =>
+      dir.write('f', 'before the restore'),
+    );
+    const grant = await client.lock('file').acquire();
+    await expect(directory.enter(grant, (dir) => dir.write('f', 'x'))).rejects.toMatchObject({
+      code: 'stale',
+    });
+    expect(marks).toEqual([900_000]);
+    expect(await client.reportStale(marks[0]!, { trusted: true })).toMatchObject({ raised: true });
+    await grant.release();
+    const next = await client.lock('file').acquire();
+    await directory.enter(next, (dir) => dir.write('f', 'after'));
+    expect(readFileSync(join(root, 'f'), 'utf8')).toBe('after');
+  });
+});
+
+describe('withLock', () => {
+  const open = (more = {}) => guardFiles(root, { hf: client, lock: '{name}', ...more });
+
+  it('gives a handle that fails after the work has ended', async () => {
+    await using files = await open();
+    const dir = await files.withLock('a', (handle) => handle);
+    await expect(dir.write('a', 'x')).rejects.toMatchObject({ code: 'closed' });
+    await expect(dir.read('a')).rejects.toMatchObject({ code: 'closed' });
+  });
+
+  it.each([
+    [false, 'rejected'],
+    [true, 'unknown'],
+  ])('`enter` reports a refusal (after a write: %s) as %s', async (hasWritten, outcome) => {
+    await using files = await open();
+    const late = files.enter({ lock: 'a', token: 1 }, async (dir) => {
+      if (hasWritten) await dir.write('a', 'first');
+      await files.fence({ lock: 'a', token: 2 });
+      await dir.write('a', 'late');
+    });
+    await expect(late).rejects.toMatchObject({ code: 'stale', outcome });
+  });
+
+  it('reports a refusal before the work as rejected', async () => {
+    await using files = await open();
+    await files.fence({ lock: 'a', token: 2 ** 52 });
+    await expect(files.withLock('a', () => {})).rejects.toMatchObject({
+      code: 'stale',
+      outcome: 'rejected',
+    });
+  });
+
+  it('passes every refusal once to onRefuse and to the client, with its token', async () => {
+    const events: RefusalEvent[] = [];
+    const reported = vi.spyOn(client, 'reportRefusal');
+    await using files = await open({ onRefuse: (event: RefusalEvent) => events.push(event) });
+    const token = await files.withLock('a', async (dir, grant) => {
+      await dir.write('b', 'x').catch(() => {});
+      await files.fence({ lock: 'b', token: grant.token, authorityName: 'other' }).catch(() => {});
+      await grant.release();
+      await dir.write('a', 'x').catch(() => {});
+      await files.fence(grant).catch(() => {});
+      return grant.token;
+    });
+    const codes = ['wrong-lock', 'wrong-lock', 'grant-lost', 'grant-lost'];
+    expect(events).toMatchObject(codes.map((code) => ({ token, error: { code } })));
+    expect(reported.mock.calls.flat()).toEqual(events);
+  });
+
+  it('has an unknown outcome when it is refused after a write through another guard', async () => {
+    await using files = await guardFiles(join(root, 'state'), { hf: client, lock: 'a' });
+    await using ledger = await guardFiles(join(root, 'ledger'), { lock: 'a' });
+    const work = files.withLock('a', async (dir, grant) => {
+      await ledger.enter(grant, (other) => other.append('log', 'paid'));
+      await files.enter({ lock: 'a', token: grant.token + 1 }, () => {});
+      await dir.write('state', 'paid');
+    });
+    await expect(work).rejects.toMatchObject({ code: 'stale', outcome: 'unknown' });
+  });
+
+  it.each(['read-write-lock', 'semaphore'] as const)('advises `enter` for a %s', async (kind) => {
+    await using files = await open({ kind });
+    await expect(files.withLock('a', () => {})).rejects.toThrow('call enter(grant, work)');
+  });
+
+  it('acquires again when the marks were forgotten while it waited', async () => {
+    const clock = new ManualClock({ wallMs: Date.now() });
+    const codes: string[] = [];
+    await using files = await open({
+      clock,
+      forgetAfter: '1s',
+      onRefuse: ({ error }: RefusalEvent) => codes.push(error.code),
+    });
+    const holder = await client.lock('a').acquire();
+    const waiter = files.withLock('a', (_, { token }) => token);
+    await files.withLock('b', () => {});
+    const forgotten = await files.withLock('b', (_, { token }) => token);
+    clock.advance(2_000);
+    await files.withLock('c', () => {});
+    await holder.release();
+    expect(await waiter).toBeGreaterThan(forgotten);
+    expect(codes).toEqual(['too-old']);
+  });
+});
+
+test('`forgetAfter` of one guard spares the leader at another, also for new resources', async () => {
+  const clock = new ManualClock({ wallMs: Date.now() });
+  await using forgetful = await guardHttp(root, { clock, forgetAfter: '1s' });
+  await using config = await guardHttp(root, { clock, lock: 'leader' });
+  const put = (guard: typeof config, token: number, resource: string) =>
+    guard
+      .enter({ method: 'PUT', headers: { 'holdfast-token': `${token}` } }, async () => 'ok', {
+        resource,
+      })
+      .catch(({ code }) => code);
+  await put(config, 5, 'old');
+  await put(forgetful, 10, 'orders/1');
+  clock.advance(2_000);
+  await put(forgetful, 11, 'orders/2');
+  expect(await put(forgetful, 9, 'orders/1')).toBe('too-old');
+  for (const resource of ['old', 'new']) {
+    expect(await put(config, 4, resource)).toBe('stale');
+    expect(await put(config, 5, resource)).toBe('ok');
+  }
+});
+
+describe('a guard that is opened with another lock than before', () => {
+  it('is refused, for files and for objects', async () => {
+    await (await orders()).close();
+    await (await orders()).close();
+    for (const options of [{ lock: 'orders' }, { lock: 'orders/{name}', kind: 'semaphore' }]) {
+      await expect(guardFiles(root, options as { lock: string })).rejects.toMatchObject({
+        code: 'invalid-argument',
+        message: expect.stringContaining('"orders/{name}"'),
+      });
+    }
+    await expect(guardFiles(root, {} as never)).rejects.toThrow('say which lock');
+    const server = await ObjectServer.start();
+    try {
+      const store = { url: server.url };
+      await guardObjects(store, { lock: 'reports/{name}' });
+      await guardObjects(store, { lock: 'reports/{name}' });
+      await expect(guardObjects(store, { lock: 'x' })).rejects.toThrow('"reports/{name}"');
+    } finally {
+      await server.close();
+    }
+  });
+});
+
+test('an HTTP guard accepts the text form of a grant, and refuses a grant of another lock', async () => {
+  const guard = new HttpGuard(new MemoryMarks());
+  const grant = await client.lock('orders/42').acquire();
+  const request = { headers: { 'holdfast-token': String(grant) } };
+  const work = async (): Promise<string> => 'done';
+  expect(await guard.enter(request, work, { resource: 'orders/42' })).toBe('done');
+  const refused = guard.enter(request, work, { resource: 'orders/43' });
+  await expect(refused).rejects.toMatchObject({ code: 'wrong-lock' });
+});

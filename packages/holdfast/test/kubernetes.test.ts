@@ -1,0 +1,217 @@
+/** `holdfast/kubernetes` on a real API server, with the rights of the Role that we ship. */
+import { execFile } from 'node:child_process';
+import { rmSync } from 'node:fs';
+import { setTimeout as pause } from 'node:timers/promises';
+import { promisify } from 'node:util';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { freshDirectory, installed } from '../../../test/support/servers/daemon.ts';
+import { MAIN } from '../../../test/support/servers/holdfast.ts';
+import { type Cluster, LEASES, startKubernetes } from '../../../test/support/servers/kubernetes.ts';
+import { eventually } from '../../../test/support/waiting.ts';
+import { systemClock } from '../src/base/node/system.ts';
+import { guardFiles } from '../src/guard/file/index.ts';
+import { LeaseApi } from '../src/integrations/kubernetes/api.ts';
+import { Candidate } from '../src/integrations/kubernetes/candidate.ts';
+import { parseClusterUrl } from '../src/integrations/kubernetes/connect.ts';
+import {
+  connectKubernetes,
+  type KubernetesClient,
+  type KubernetesOptions,
+} from '../src/integrations/kubernetes/index.ts';
+import { type Lease, toObjectName } from '../src/integrations/kubernetes/lease.ts';
+
+const UNSUPPORTED = { code: 'unsupported' };
+
+test('a URL names the namespace and the options', () => {
+  expect(parseClusterUrl('kubernetes://')).toEqual({ tokenOffset: 0 });
+  expect(parseClusterUrl('kubernetes://a/?tokenOffset=1e14&authority=b')).toEqual({
+    namespace: 'a',
+    tokenOffset: 1e14,
+    authority: 'b',
+  });
+  expect(() => parseClusterUrl('kubernetes://a?offset=1')).toThrow('no option "offset"');
+});
+
+describe.skipIf(!installed('kube-apiserver')).concurrent('Leases (needs kube-apiserver)', () => {
+  let cluster: Cluster;
+  const clients: KubernetesClient[] = [];
+  beforeAll(async () => {
+    cluster = await startKubernetes();
+  });
+  afterAll(async () => {
+    await Promise.all(clients.map((client) => client.close()));
+    await cluster?.stop();
+  });
+
+  async function open(options: KubernetesOptions = {}): Promise<KubernetesClient> {
+    const client = await connectKubernetes({
+      kubeConfig: cluster.loadConfig(),
+      ttl: '5s',
+      log: () => {},
+      ...options,
+    });
+    clients.push(client);
+    return client;
+  }
+  const read = (name: string) => cluster.call('GET', `${LEASES}/${toObjectName(name)}`);
+
+  test('a try replaces a crashed holder, and does not believe its clock', async () => {
+    const lock = (await open()).lock('crashed');
+    const spec = {
+      holderIdentity: 'go',
+      leaseDurationSeconds: 1,
+      renewTime: '2001-01-01T00:00:00.000000Z',
+    };
+    await cluster.call('POST', LEASES, { metadata: { name: 'crashed' }, spec });
+    expect(await lock.tryAcquire()).toBeUndefined();
+    await pause(6_100);
+    expect(await lock.tryRun(() => {})).toMatchObject({ ran: true });
+    expect((await read('crashed')).spec.holderIdentity).toBe('');
+  });
+
+  test('a deletion ends only its own grant, and a candidate waits for that', async () => {
+    const hf = await open();
+    const other = await hf.lock('kept').acquire();
+    const first = await hf.election('deleted').campaign();
+    const next = (await open()).election('deleted').campaign();
+    await eventually(
+      async () => Number((await read('deleted')).metadata.resourceVersion) > first.token,
+      'a renewal',
+    );
+    await cluster.call('DELETE', `${LEASES}/deleted`);
+    expect((await next).token).toBeGreaterThan(first.token);
+    expect(first.signal.reason).toMatchObject({ details: { reason: 'broken' } });
+    expect(other.held).toBe(true);
+  });
+
+  test('the commands run under a Lease, and refuse what it cannot do', async () => {
+    const env = {
+      ...process.env,
+      KUBECONFIG: cluster.configPath,
+      HOLDFAST_URL: 'kubernetes://shop?tokenOffset=1e14',
+    };
+    const run = (...args: string[]) =>
+      promisify(execFile)(process.execPath, [MAIN, ...args, '--', 'printenv', 'HOLDFAST_TOKEN'], {
+        env,
+        timeout: 40_000,
+      });
+    for (const command of ['run', 'lead']) {
+      expect(Number((await run(command, 'command')).stdout)).toBeGreaterThan(1e14);
+    }
+    expect((await read('command')).spec.holderIdentity).toBe('');
+    await expect(run('run', 'command', '--shared')).rejects.toThrow('support only elections');
+  });
+
+  test('contenders take turns with rising tokens, and leave no Lease', async () => {
+    const [a, b] = [await open(), await open()];
+    const tokens: number[] = [];
+    const contend = (hf: KubernetesClient) =>
+      hf.lock('orders/42').run(async ({ token }) => {
+        tokens.push(token);
+        await pause(100);
+        expect(tokens.at(-1)).toBe(token);
+      });
+    await Promise.all([a, a, a, b, b, b].map(contend));
+    expect(tokens).toEqual([...new Set(tokens)].sort((x, y) => x - y));
+    await expect(read('orders/42')).rejects.toThrow(/^404/);
+  });
+
+  test('different names have different Leases, which close releases', async () => {
+    const hf = await open();
+    const names = ['a/b', 'a-b', 'A/b', 'ü', '-', 'a..b', 'x'.repeat(300), ...'0123456789'];
+    await Promise.all(names.map((name) => hf.lock(name).acquire({ wait: '20s' })));
+    await hf.close();
+    await expect(read('ü')).rejects.toThrow(/^404/);
+  });
+
+  test('others see the leader, which an annotation does not depose', async () => {
+    const leadership = await (await open({ holder: 'ada', ttl: '1m' }))
+      .election('seen')
+      .campaign({ value: 'a' });
+    const { token } = leadership;
+    expect((await read('seen')).metadata.resourceVersion).toBe(String(token));
+    const election = (await open()).election('seen');
+    const leaders = election.observe();
+    expect((await leaders.next()).value).toEqual({ holder: 'ada', value: 'a', token });
+    await cluster.call('PATCH', `${LEASES}/seen`, { metadata: { annotations: { team: 'x' } } });
+    await leadership.proclaim('b');
+    expect(await election.leader()).toEqual({ holder: 'ada', value: 'b', token });
+    await expect(election.campaign({ wait: '2s' })).rejects.toMatchObject({ code: 'not-acquired' });
+    await leadership.resign();
+    expect(await leaders.next()).toEqual({ done: false, value: undefined });
+    expect((await read('seen')).metadata.annotations).toEqual({ team: 'x' });
+  });
+
+  test('a guard takes locks, and refuses a holder whose release then changes nothing', async ({
+    onTestFinished,
+  }) => {
+    const hf = await open({ ttl: '1m' });
+    const directory = freshDirectory('leases');
+    onTestFinished(() => rmSync(directory, { recursive: true }));
+    await using files = await guardFiles(directory, { hf, lock: 'data' });
+    const old = await hf.lock('data').acquire();
+    await cluster.call('DELETE', `${LEASES}/data`);
+    await files.withLock('data', (dir) => dir.write('a', 'new'));
+    await expect(files.enter(old, (dir) => dir.write('a', 'old'))).rejects.toMatchObject({
+      code: 'stale',
+    });
+    const grant = await hf.lock('data').acquire();
+    await old.release();
+    expect((await read('data')).metadata.resourceVersion).toBe(String(grant.token));
+    await expect(files.withLock(['a', 'b'], () => {})).rejects.toMatchObject(UNSUPPORTED);
+    await expect(grant.detach()).rejects.toMatchObject(UNSUPPORTED);
+  });
+
+  test('a candidate goes on after lost answers', async () => {
+    let saves = 0;
+    class LossyApi extends LeaseApi {
+      override async save(lease: Lease, signal: AbortSignal): Promise<Lease | undefined> {
+        const saved = await super.save(lease, signal);
+        if (saved && saves++ % 2 === 0) throw new Error('lost');
+        return saved;
+      }
+    }
+    const context = {
+      api: new LossyApi(cluster.loadConfig(), 'shop'),
+      clock: systemClock,
+      tokenOffset: 0,
+    };
+    const create = (identity: string) =>
+      new Candidate(context, 'lossy', { identity, holder: 'a', ttlMs: 60_000 });
+    const [first, second, signal] = [create('1'), create('2'), AbortSignal.timeout(30_000)];
+    await expect(first.tryAcquire(signal)).rejects.toThrow('lost');
+    expect(await first.tryAcquire(signal)).toBe(
+      Number((await read('lossy')).metadata.resourceVersion),
+    );
+    await expect(first.renew(signal)).rejects.toThrow('lost');
+    expect(await first.renew(signal)).toBe(true);
+    await first.release(signal);
+    await expect(second.tryAcquire(signal)).rejects.toThrow('lost');
+    await second.release(signal);
+    await expect(read('lossy')).rejects.toThrow(/^404/);
+  });
+
+  test('missing rights are named', async () => {
+    const openAs = async (name: string, from: string, to: string) =>
+      open({
+        kubeConfig: cluster.loadConfig(
+          await cluster.addAccount(name, (yaml) => yaml.replace(from, to)),
+        ),
+      });
+    await expect(openAs('reader', ', update, delete', '')).rejects.toThrow(
+      'may not update, delete leases.coordination.k8s.io in the namespace "shop"',
+    );
+    const hf = await openAs('narrow', '[leases]', '[leases]\n    resourceNames: [allowed]');
+    await expect(hf.lock('other').acquire()).rejects.toMatchObject({
+      code: 'permission-denied',
+      message: expect.stringContaining('may not get leases'),
+    });
+  });
+
+  test('a version that is too large is no token, and leaves no Lease', async () => {
+    const hf = await open({ tokenOffset: Number.MAX_SAFE_INTEGER });
+    await expect(hf.lock('large').acquire()).rejects.toMatchObject(UNSUPPORTED);
+    await hf.close();
+    await expect(read('large')).rejects.toThrow(/^404/);
+  });
+});

@@ -1,0 +1,165 @@
+/** Calls that take a lock while another grant is held. Only the option `within` connects them. */
+import { once } from 'node:events';
+import type { AddressInfo } from 'node:net';
+import express from 'express';
+import pg from 'pg';
+import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
+import { freshDirectory, installed } from '../../../test/support/servers/daemon.ts';
+import { postgresCommands, startPostgres } from '../../../test/support/servers/postgres.ts';
+import { ManualClock } from '../src/base/clock.ts';
+import { deferred } from '../src/base/deferred.ts';
+import { type Client, connect } from '../src/client/client.ts';
+import type { Grant } from '../src/client/grant.ts';
+import { guardFiles } from '../src/guard/file/index.ts';
+import { faultyEngine } from '../src/testing/index.ts';
+
+const LOST = { code: 'grant-lost' };
+const DEADLOCK = { code: 'deadlock' };
+let clock: ManualClock;
+let hf: Client;
+let other: Client;
+
+beforeEach(async () => {
+  clock = new ManualClock();
+  other = await connect('memory:', { log: () => {} });
+  hf = await connect(faultyEngine(other.engine), { clock, log: () => {} });
+  onTestFinished(() => hf.close().then(() => other.close()));
+});
+
+test.each([
+  { isWithin: true, balance: '150' },
+  { isWithin: false, balance: '101' },
+])(
+  'a paused holder that locks again to write leaves $balance (within: $isWithin)',
+  async ({ isWithin, balance }) => {
+    await using files = await guardFiles(freshDirectory('nested'), { hf: other, lock: 'account' });
+    const save = (client: Client, value: number, options = {}) =>
+      client
+        .lock('account')
+        .run((grant) => files.enter(grant, (dir) => dir.write('balance', `${value}`)), options);
+    await save(other, 100);
+    const deposit = hf.lock('account').run(async (within) => {
+      const read = Number(await files.enter(within, (dir) => dir.read('balance')));
+      clock.skip(60_000);
+      await other.engine.end(within.session.id);
+      await save(other, 150);
+      await save(hf, read + 1, isWithin ? { within } : {});
+    });
+    await expect(deposit).rejects.toMatchObject(LOST);
+    expect(String(await files.withLock('account', (dir) => dir.read('balance')))).toBe(balance);
+  },
+);
+
+test('there is no re-entrant lock', () => {
+  expect(() => hf.lock('a', { reentrant: true } as never)).toThrow('reentrant');
+});
+
+test.each<[string, (within?: Grant) => Promise<Grant>]>([
+  ['lock', (within) => hf.lock('x').acquire({ within })],
+  ['lock of two clients', (within) => (within ? other : hf).lock('x').acquire({ within })],
+  ['multi-lock', (within) => hf.locks([within ? 'v' : 'w', 'x']).acquire({ within })],
+  [
+    'read-write lock',
+    (within) => hf.readWriteLock('x').acquire(within ? 'write' : 'read', { within }),
+  ],
+  ['semaphore', (within) => hf.semaphore('x', 1).acquire({ within })],
+  ['election', (within) => hf.election('x').campaign({ within })],
+])('a %s does not wait for itself, also through a chain', async (_, acquire) => {
+  const within = await acquire();
+  await expect(acquire(within)).rejects.toMatchObject(DEADLOCK);
+  await expect(hf.lock('between').run(acquire, { within })).rejects.toMatchObject(DEADLOCK);
+});
+
+test('a resumed grant does not wait for itself', async () => {
+  for (const lock of [hf.lock('x'), hf.semaphore('s', 1)]) {
+    const within = await hf.resume(await (await lock.acquire()).detach());
+    await expect(lock.acquire({ within })).rejects.toMatchObject(DEADLOCK);
+    expect(await lock.tryAcquire({ within })).toBeUndefined();
+  }
+});
+
+test.each([
+  ['its session is lost', () => clock.advance(60_000)],
+  ['it is released by force', () => other.lock('outer').forceRelease({ reason: 'a test' })],
+])('the wait within a grant ends when %s', async (_, lose) => {
+  await other.lock('inner').acquire();
+  const within = await hf.lock('outer').acquire();
+  const work = vi.fn();
+  await expect(hf.lock('inner').run(work, { within, onWait: lose })).rejects.toMatchObject(LOST);
+  await expect(hf.election('e').lead(work, { within })).rejects.toMatchObject(LOST);
+  expect(work).not.toHaveBeenCalled();
+});
+
+test('the inner grant ends at the deadline of the outer one, and its lock is free after the work', async () => {
+  const within = await hf.lock('outer').acquire();
+  const lock = other.lock('inner');
+  let seen: unknown;
+  const work = async (inner: Grant): Promise<void> => {
+    clock.skip(60_000);
+    seen = [inner.lossReason, inner.signal.aborted, await lock.tryAcquire()];
+  };
+  await expect(lock.run(work, { within })).rejects.toMatchObject(LOST);
+  expect(seen).toEqual(['outer-ended', true, undefined]);
+  expect(await lock.tryAcquire()).toBeDefined();
+});
+
+test.skipIf(!installed(...postgresCommands))(
+  'a request of Express waits, although pg calls it back in the async context of the holder',
+  async () => {
+    const database = await startPostgres();
+    const pool = new pg.Pool({ connectionString: database.url, max: 1 });
+    onTestFinished(() => pool.end().then(() => database.stop()));
+    const [connected, waiting] = [deferred<void>(), deferred<void>()];
+    const lock = other.lock('a');
+    const app = express();
+    app.get('/first', async (_request, response) => {
+      await lock.run(async () => {
+        // The pool opens its connection here, under the lock.
+        await pool.query('select 1');
+        connected.resolve();
+        await waiting.promise;
+      });
+      response.send('done');
+    });
+    app.use((_request, _response, next) => pool.query('select 1', () => next()));
+    app.get('/second', async (_request, response) => {
+      response.send(
+        await lock.run(() => 'done', { onWait: () => waiting.resolve() }).catch(String),
+      );
+      waiting.resolve();
+    });
+    const server = app.listen(0, '127.0.0.1');
+    onTestFinished(() => server.close().closeAllConnections());
+    await once(server, 'listening');
+    const { port } = server.address() as AddressInfo;
+    const get = async (path: string) => (await fetch(`http://127.0.0.1:${port}/${path}`)).text();
+    const answers = [get('first'), connected.promise.then(() => get('second'))];
+    expect(await Promise.all(answers)).toEqual(['done', 'done']);
+  },
+);
+
+test('several locks do not wait for one of them if the enclosing grant holds another', async () => {
+  const within = await hf.lock('b').acquire();
+  await other.lock('a').acquire();
+  await expect(hf.locks(['a', 'b']).acquire({ within })).rejects.toMatchObject(DEADLOCK);
+});
+
+test('the signal of the enclosing work aborts the inner work', async () => {
+  const caller = new AbortController();
+  const inner = ({ signal }: Grant): unknown => {
+    caller.abort('stop');
+    return signal.reason;
+  };
+  const outer = (within: Grant) => hf.lock('inner').run(inner, { within });
+  expect(await hf.lock('outer').run(outer, { signal: caller.signal })).toBe('stop');
+});
+
+test('an inner lock keeps its session from being closed as idle until it is released', async () => {
+  const within = await hf.lock('outer').acquire();
+  const inner = await hf.lock('inner').acquire({ within, ttl: '1m' });
+  await within.release();
+  for (let i = 2; i < 12; i++) await hf.lock('x').run(() => {}, { ttl: `${i}m` });
+  expect(await other.lock('inner').tryAcquire()).toBeUndefined();
+  await inner.release();
+  expect(hf.stats().grants).toBe(0);
+});

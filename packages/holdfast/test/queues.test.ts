@@ -1,0 +1,176 @@
+/** Runs the code of docs/guides/queues.md with the real queues, and starts each job a second time while it still runs. */
+import { readFileSync } from 'node:fs';
+import { Queue, Worker } from 'bullmq';
+import { transformSync } from 'esbuild';
+import pg from 'pg';
+import { PgBoss } from 'pg-boss';
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { installed } from '../../../test/support/servers/daemon.ts';
+import {
+  type Postgres,
+  postgresCommands,
+  startPostgres,
+} from '../../../test/support/servers/postgres.ts';
+import { type Redis, startRedis } from '../../../test/support/servers/redis.ts';
+import { within } from '../../../test/support/waiting.ts';
+import { deferred } from '../src/base/deferred.ts';
+import { connect } from '../src/client/client.ts';
+import { guardPostgres } from '../src/guard/postgres/index.ts';
+
+const PAGE = readFileSync('docs/guides/queues.md', 'utf8');
+const [PROGRAM, BULLMQ, PG_BOSS] = [...PAGE.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code!);
+/** The tests bring their own slow work, and their own jobs. */
+const COMMON = PROGRAM!.replace(/^(const sumUp|await Promise\.all).*$/gm, '');
+
+const ONCE = /function once.*?\n}\n/s;
+/** BullMQ reports the results of workers that have lost their job. */
+const QUIET = { error: () => {} };
+const PACKAGES = { connect, guardPostgres, pg, Queue, Worker, PgBoss };
+
+/** The page → with settings by which a job starts again after a second, although its worker is alive. */
+const CHANGES = {
+  '), { connection })':
+    '), { connection, concurrency: 2, lockDuration: 1_000, stalledInterval: 200, skipLockRenewal: true })',
+  "'bills', ([job])": "'bills', { localConcurrency: 2, pollingIntervalSeconds: 0.5 }, ([job])",
+  "{ order: '43' }": "{ order: '43' }, { expireInSeconds: 1, retryLimit: 3, retryDelay: 0 }",
+  'async function bill(':
+    'const bill = (order) => attempt(order).finally(finished);\nasync function attempt(',
+};
+
+interface Program {
+  readonly bill: (order: string) => Promise<void>;
+  /** Ends what the code has opened. */
+  readonly end: () => Promise<void>;
+}
+
+async function run(code: string, scope: Readonly<Record<string, unknown>>): Promise<Program> {
+  const { code: body } = transformSync(code.replaceAll(/^import .*$/gm, ''), { loader: 'ts' });
+  const AsyncFunction = (async () => {}).constructor as FunctionConstructor;
+  const end = `return { bill, end };
+  async function end() {
+    if (typeof worker !== 'undefined') await Promise.all([worker.close(true), queue.close()]);
+    if (typeof boss !== 'undefined') await boss.stop({ graceful: false });
+    await hf.close();
+    await pool.end();
+  }`;
+  const program = new AsyncFunction(...Object.keys(scope), `${body}\n${end}`);
+  return (await program(...Object.values(scope))) as Program;
+}
+
+const isInstalled = installed(...postgresCommands, 'redis-server');
+
+describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL and Redis)', () => {
+  let postgres: Postgres;
+  let redis: Redis;
+
+  beforeAll(async () => {
+    [postgres, redis] = await Promise.all([startPostgres(), startRedis()]);
+  });
+  afterAll(async () => {
+    await Promise.all([postgres?.stop(), redis?.stop()]);
+  });
+
+  beforeEach(async () => {
+    await postgres.psql(`drop table if exists bills, stock;
+      create table bills (id text, total int);
+      create table stock (pieces int);
+      insert into stock values (9)`);
+  });
+
+  /** The numbers of bills, and of pieces that were taken from the stock. */
+  async function countEffects(): Promise<number[]> {
+    const count = 'select (select count(*) from bills), 9 - pieces from stock';
+    return (await postgres.psql(count)).stdout.split('|').map(Number);
+  }
+
+  /** Runs a job of a queue twice at the same time. */
+  async function runQueue(code: string): Promise<void> {
+    const [second, both] = [deferred<void>(), deferred<void>()];
+    let [started, ended] = [0, 0];
+    /** The first attempt goes on when the second one has ended. */
+    const sumUp = async (): Promise<number> => {
+      if (++started === 1) await second.promise;
+      return 100;
+    };
+    const finished = (): void => (++ended === 1 ? second : both).resolve();
+    const places = {
+      'process.env.DATABASE_URL': `'${postgres.url}'`,
+      'port: 6379': `port: ${redis.port}`,
+    };
+    let changed = code;
+    for (const [from, to] of Object.entries({ ...CHANGES, ...places })) {
+      changed = changed.replace(from, to);
+    }
+    const program = await run(changed, { ...PACKAGES, console: QUIET, sumUp, finished });
+    try {
+      await within(both.promise, 'both attempts', 40_000);
+    } finally {
+      await program.end();
+    }
+  }
+
+  /**
+   * Runs the job in two programs. The first one loses its lock in the first step, notices nothing, and goes on after the
+   * second one. Returns what became of it.
+   */
+  async function pauseWithinStep(common: string): Promise<unknown> {
+    const code = common.replace('process.env.DATABASE_URL', `'${postgres.url}'`);
+    const [paused, resumed] = [deferred<void>(), deferred<void>()];
+    const pause = async (step: string): Promise<void> => {
+      const other = await connect(postgres.url);
+      await other.lock(step).forceRelease({ reason: 'paused' });
+      await other.close();
+      paused.resolve();
+      await resumed.promise;
+    };
+    const sumUp = (): number => 100;
+    const first = await run(code, { ...PACKAGES, pause, sumUp });
+    const second = await run(code, { ...PACKAGES, pause: async () => {}, sumUp });
+    const late = first.bill('44').then(
+      () => 'done',
+      (error) => error,
+    );
+    try {
+      await within(paused.promise, 'the first step');
+      await second.bill('44');
+      resumed.resolve();
+      return await late;
+    } finally {
+      await Promise.all([first.end(), second.end()]);
+    }
+  }
+
+  test.each([
+    ['BullMQ', BULLMQ!],
+    ['pg-boss', PG_BOSS!],
+  ])('%s: its steps take effect once', async (_, code) => {
+    await runQueue(COMMON + code);
+    expect(await countEffects()).toEqual([1, 1]);
+  });
+
+  test('control: without `once` they take effect twice', async () => {
+    const unguarded = 'const once = (step, work) => work(pool);\n';
+    const common = COMMON.replace(ONCE, unguarded);
+    await runQueue(common + BULLMQ!);
+    expect(await countEffects()).toEqual([2, 2]);
+  });
+
+  test('a worker that was paused within a step has no second effect', async () => {
+    const paused = COMMON.replace('{ hf }', "{ hf, idleTimeout: '1s' }").replace(
+      '(step, work,',
+      '(step, (tx) => pause(step).then(() => work(tx)),',
+    );
+    await pauseWithinStep(paused);
+    expect(await countEffects()).toEqual([1, 1]);
+  });
+
+  test('control: with the lock alone, its late write has an effect', async () => {
+    const locked = `const once = (step, work) =>
+      hf.lock(step).run(async () => {
+        await pause(step);
+        await work(pool);
+      });\n`;
+    await pauseWithinStep(COMMON.replace(ONCE, locked));
+    expect((await countEffects())[0]).toBe(2);
+  });
+});

@@ -1,0 +1,165 @@
+/** The watchdog in a real process whose event loop is blocked. */
+
+import { spawn } from 'node:child_process';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { beforeAll, describe, expect, test } from 'vitest';
+import { bundled } from '../../../scripts/bundled.ts';
+
+/** All cases run in one process, because starting one takes seconds. The last case ends it. */
+const PROGRAM = `
+  const { connect } = await import(${JSON.stringify(bundled('packages/holdfast/src/client/client.ts'))});
+  const block = (ms) => { const end = Date.now() + ms; while (Date.now() < end); };
+
+  const plain = await connect('memory:', { ttl: '500ms' });
+  const unwatched = await plain.lock('a').acquire();
+  block(1_500);
+  try { unwatched.ensureHeld(); } catch (error) { console.log('without:', error.details.reason); }
+  await plain.close();
+
+  const hf = await connect('memory:', { ttl: '500ms', watchdog: true });
+  await (await hf.lock('a').acquire()).release();
+  block(1_500);
+  console.log('survived without a grant');
+
+  // The timers of a session do not keep the process alive.
+  setInterval(() => {}, 1_000);
+  const lost = await hf.lock('a').acquire();
+  await hf.engine.end(lost.session.id);
+  await new Promise((resolve) => lost.signal.addEventListener('abort', resolve));
+  await new Promise((resolve) => setTimeout(resolve, 1_000));
+  console.log('survived a lost grant');
+
+  await hf.lock('a').acquire();
+  block(20_000);
+  console.log('survived with a grant');
+  process.exit(0);
+`;
+
+interface Result {
+  readonly signal: NodeJS.Signals | null;
+  readonly output: string;
+}
+
+function run(program: string, nodeOptions = ''): Promise<Result> {
+  const args = ['--input-type=module', '--eval', program];
+  const env = { ...process.env, NODE_OPTIONS: nodeOptions };
+  const child = spawn(process.execPath, args, { env, stdio: ['ignore', 'pipe', 'pipe'] });
+  let output = '';
+  for (const stream of [child.stdout, child.stderr]) {
+    stream.on('data', (chunk) => {
+      output += String(chunk);
+    });
+  }
+  const deadline = setTimeout(() => child.kill('SIGTERM'), 60_000);
+  return new Promise((done) =>
+    child.once('close', (_code, signal) => {
+      clearTimeout(deadline);
+      done({ signal, output });
+    }),
+  );
+}
+
+/**
+ * Holds a lock for this time, with a running event loop. `change` changes the clocks that the thread of the watchdog
+ * reads, at least once in a second.
+ */
+async function holdWithClocks(ms: number, change: string): Promise<Result> {
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-watchdog-'));
+  const file = join(directory, 'clocks.cjs');
+  const clocks = `
+    const os = require('node:os');
+    const { uptime } = os;
+    const { now } = Date;
+    let readings = 0;
+    if (!require('node:worker_threads').isMainThread) { ${change} }`;
+  const program = `
+    const { connect } = await import(${JSON.stringify(bundled('packages/holdfast/src/client/client.ts'))});
+    const hf = await connect('memory:', { ttl: 60_000, watchdog: true });
+    await hf.lock('a').acquire();
+    await new Promise((resolve) => setTimeout(resolve, ${ms}));
+    console.log('survived');
+    process.exit(0);`;
+  writeFileSync(file, clocks);
+  try {
+    return await run(program, `--require ${file}`);
+  } finally {
+    rmSync(directory, { recursive: true });
+  }
+}
+
+describe('the watchdog', () => {
+  test('leaves a process alone whose uptime comes from changing sources', async () => {
+    const { output } = await holdWithClocks(
+      2_500,
+      'os.uptime = () => uptime() + (++readings % 2) * 1e5;',
+    );
+    expect(output).toContain('survived');
+  });
+
+  test('counts the time that the machine sleeps', async () => {
+    const { signal, output } = await holdWithClocks(
+      30_000,
+      `os.uptime = () => uptime() + (++readings > 1 ? 1e5 : 0);
+      Date.now = () => now() + (readings > 1 ? 1e8 : 0);`,
+    );
+    expect([signal, output.includes('survived')]).toEqual(['SIGKILL', false]);
+  });
+
+  const runWithClient = (options: string, steps: string): Promise<Result> =>
+    run(`
+      const { connect } = await import(${JSON.stringify(bundled('packages/holdfast/src/client/client.ts'))});
+      const block = (ms) => { const end = Date.now() + ms; while (Date.now() < end); };
+      const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+      const hf = await connect('memory:', { watchdog: true, ...${options} });
+      ${steps}
+      process.exit(0);`);
+
+  test('leaves a process alone that only has a schedule', async () => {
+    const steps = `hf.schedule('nightly', '0 2 1 1 *', () => {});
+      while ((await hf.group('holdfast.schedulers').members()).length === 0) await pause(10);
+      await pause(50); block(1_500); console.log('survived');`;
+    expect((await runWithClient(`{ ttl: '500ms' }`, steps)).output).toContain('survived');
+  });
+
+  test('leaves a busy process most of the drift margin to end its session', async () => {
+    const steps = `const { session } = await hf.lock('a').acquire();
+      block(session.remainingMs + 200); await pause(1_000); console.log('survived');`;
+    expect((await runWithClient('{ ttl: 2_000, drift: 0.4 }', steps)).output).toContain('survived');
+  });
+
+  test('has one thread for all sessions, which watches the earliest deadline', async () => {
+    const steps = `let threads = 0;
+      process.on('worker', () => threads++);
+      for (const ttl of [60_000, 1_000, 70_000]) await hf.lock('a' + ttl).acquire({ ttl });
+      await (await hf.lock('b').acquire()).release();
+      console.log('threads:', threads); await pause(10); block(20_000);`;
+    const { signal, output } = await runWithClient('{}', steps);
+    expect([signal, output]).toEqual(['SIGKILL', expect.stringContaining('threads: 1')]);
+  });
+
+  let result: Result;
+
+  beforeAll(async () => {
+    result = await run(PROGRAM);
+  });
+
+  test('control: without it a blocked process survives, and only its next check fails', () => {
+    expect(result.output).toContain('without: suspended');
+  });
+
+  test('leaves a process alone that holds nothing', () => {
+    expect(result.output).toContain('survived without a grant');
+  });
+
+  test('leaves a process alone whose grant was lost and whose event loop runs', () => {
+    expect(result.output).toContain('survived a lost grant');
+  });
+
+  test('ends a process that stands still past its deadline while it holds something', () => {
+    expect(result.signal).toBe('SIGKILL');
+    expect(result.output).not.toContain('survived with a grant');
+    expect(result.output).toMatch(/the watchdog ends process \d+\. Its event loop was blocked/);
+  });
+});

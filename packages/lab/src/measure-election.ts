@@ -1,0 +1,132 @@
+/** Measures what an election costs while no further member fails. */
+import { type Random, seededRandom } from '../../holdfast/src/base/random.ts';
+import { bully } from './algorithms/bully.ts';
+import { changRoberts } from './algorithms/chang-roberts.ts';
+import { termAndVote } from './algorithms/term-and-vote.ts';
+import { type Algorithm, allMembers } from './machine.ts';
+import { type MeasuredCost, mean, meanError } from './measure.ts';
+import type { Cost, Group } from './theory/costs.ts';
+import {
+  BEST_RING,
+  bullyCost,
+  type ElectionCost,
+  MEAN_RING,
+  TERM_AND_VOTE,
+  WORST_RING,
+} from './theory/elections.ts';
+import { constant } from './world/laws.ts';
+import { links } from './world/network.ts';
+import { World } from './world/world.ts';
+
+export interface Election {
+  readonly algorithm: string;
+  readonly situation: string;
+  readonly theory: ElectionCost;
+  make(members: number, random: Random): Algorithm;
+  /** The members that notice that there is no leader. */
+  requesters(members: number): readonly number[];
+  readonly hasCrashed?: boolean;
+  /** Over how many runs the costs are averaged. */
+  readonly runs?: number;
+}
+
+/** Longer than a round trip. */
+const ANSWER_MS = 100;
+
+const ring = {
+  algorithm: 'Chang-Roberts',
+  requesters: (members: number) => allMembers({ members }),
+};
+
+export const ELECTIONS: readonly Election[] = [
+  {
+    algorithm: 'Bully',
+    situation: 'the highest member has crashed',
+    theory: bullyCost(ANSWER_MS),
+    make: () => bully({ answerWithinMs: ANSWER_MS }),
+    requesters: () => [0],
+    hasCrashed: true,
+  },
+  {
+    ...ring,
+    situation: 'all start, ascending ring',
+    theory: BEST_RING,
+    make: (members) => changRoberts(allMembers({ members })),
+  },
+  {
+    ...ring,
+    situation: 'all start, descending ring',
+    theory: WORST_RING,
+    make: (members) => changRoberts(allMembers({ members }).reverse()),
+  },
+  {
+    ...ring,
+    situation: 'all start, random ring',
+    theory: MEAN_RING,
+    make: (members, random) => changRoberts(shuffle(allMembers({ members }), random)),
+    runs: 500,
+  },
+  {
+    algorithm: 'Term and vote',
+    situation: 'one candidate',
+    theory: TERM_AND_VOTE,
+    // So long that no two members become candidates at the same time.
+    make: () => termAndVote({ timeoutMs: 1e6, heartbeatEveryMs: 1e5 }),
+    requesters: () => [],
+  },
+];
+
+export function measureElection(election: Election, group: Group): MeasuredCost {
+  const runs = Array.from({ length: election.runs ?? 1 }, (_, i) =>
+    runElection(election, group, i + 1),
+  );
+  const summarize = (by: (values: readonly number[]) => number): Cost => ({
+    messages: by(runs.map(({ messages }) => messages)),
+    transmissions: by(runs.map(({ transmissions }) => transmissions)),
+    delayMs: by(runs.map(({ delayMs }) => delayMs)),
+  });
+  return { ...summarize(mean), errors: summarize(meanError) };
+}
+
+function runElection(election: Election, group: Group, seed: number): Cost {
+  const { members, delayMs, writeMs } = group;
+  let startMs: number | undefined;
+  let electedMs = 0;
+  const world = new World(
+    {
+      algorithm: election.make(members, seededRandom(seed)),
+      members,
+      medium: links({ delayMs: constant(delayMs) }),
+      workload: {
+        requests: 'each-member',
+        requesters: election.requesters(members),
+        requestsEach: 1,
+        thinkMs: constant(1),
+        holdMs: constant(Number.POSITIVE_INFINITY),
+      },
+      writeMs,
+      seed,
+      ...(election.hasCrashed && { faults: [{ atMs: 0, type: 'crash', member: members - 1 }] }),
+    },
+    {
+      group({ type, atMs }) {
+        if (type === 'request') startMs ??= atMs;
+        else if (type === 'enter') electedMs = atMs;
+      },
+      detail({ type, atMs }) {
+        if (type === 'timer') startMs ??= atMs;
+      },
+    },
+  );
+  while (world.entries === 0 && world.step());
+  // The result reaches all members.
+  const endMs = world.nowMs + 2 * members * delayMs;
+  while (world.nextMs <= endMs) world.step();
+  const { messages, transmissions } = world.traffic;
+  return { messages, transmissions, delayMs: electedMs - startMs! };
+}
+
+function shuffle(items: readonly number[], random: Random): number[] {
+  const keys = items.map(() => random.next());
+  return items.toSorted((a, b) => keys[a]! - keys[b]!);
+}

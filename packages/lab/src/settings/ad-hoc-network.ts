@@ -1,0 +1,69 @@
+/** Phones that walk about, join and leave while a token circulates. A seed gives ring and tree the same walks and absences. */
+import { seededRandom } from '../../../holdfast/src/base/random.ts';
+import { mobileToken, RING, type Topology, TREE } from '../algorithms/mobile-token.ts';
+import { constant, uniform } from '../world/laws.ts';
+import { links } from '../world/network.ts';
+import { randomWalks } from '../world/places.ts';
+import { randomFaults } from '../world/random-faults.ts';
+import type { Scenario } from '../world/scenario.ts';
+import { type Choice, meanWaitMs, type Setting } from './setting.ts';
+
+const members = 16;
+const sideMetres = 100;
+export const CHURN_MS = 60_000;
+
+/** The last phone joins late. Others leave without notice, perhaps with the token, and come back. */
+export function churn(topology: Topology, seed: number): Scenario {
+  const places = randomWalks({ members, sideMetres, metresPerSecond: 2, seed });
+  return {
+    algorithm: mobileToken(topology, { answerWithinMs: 100, roundMs: 2_000 }),
+    members,
+    medium: links({ delayMs: constant(20) }),
+    area: { places, sideMetres, rangeMetres: 45 },
+    workload: { requests: 'each-member', thinkMs: uniform(0, 4_000), holdMs: constant(80) },
+    resource: { delayMs: constant(1), checksTokens: true },
+    faults: [
+      { atMs: 0, type: 'crash', member: members - 1 },
+      { atMs: 5_000, type: 'restart', member: members - 1, memory: 'kept' },
+      ...randomFaults(
+        { kinds: ['crash'], members, untilMs: CHURN_MS, count: 6 },
+        seededRandom(seed),
+      ),
+    ],
+    seed,
+  };
+}
+
+function circulate(name: string, topology: Topology): Choice {
+  return {
+    name,
+    scenario: (seed) => churn(topology, seed),
+    untilMs: CHURN_MS,
+    isTraced: true,
+    runs: 10,
+    predictions: [
+      {
+        what: 'new links in a minute',
+        unit: 'count',
+        measure: ({ trace }) =>
+          trace.filter((event) => event.type === 'send' && event.message.type === 'ACCEPT').length,
+      },
+      { what: 'mean wait for the token', unit: 'ms', measure: meanWaitMs },
+      {
+        what: 'late writes accepted',
+        unit: 'count',
+        theory: 0,
+        isLimit: true,
+        measure: ({ exclusion }) => exclusion.staleEffects.length,
+      },
+    ],
+  };
+}
+
+export const adHocNetwork: Setting = {
+  name: 'ad-hoc-network',
+  title: 'Phones in an ad-hoc network',
+  statement:
+    'Phones walk about, join and leave while a token circulates. A tree replaces a broken link with one new link, but the token travels each link twice. A ring has the shorter way, but needs more new links to close again.',
+  choices: [circulate('Tree', TREE), circulate('Ring', RING)],
+};

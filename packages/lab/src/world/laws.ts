@@ -1,0 +1,20 @@
+/** How long something takes in a simulated world: a fixed time, or one drawn from a distribution. */
+import type { Random } from '../../../holdfast/src/base/random.ts';
+
+export type Law = (random: Random) => number;
+
+export const constant =
+  (ms: number): Law =>
+  () =>
+    ms;
+
+export const uniform =
+  (fromMs: number, toMs: number): Law =>
+  (random) =>
+    fromMs + (toMs - fromMs) * random.next();
+
+/** At least `leastMs`, and `meanMs` more on average. */
+export const exponential =
+  (meanMs: number, leastMs = 0): Law =>
+  (random) =>
+    leastMs - meanMs * Math.log(1 - random.next());

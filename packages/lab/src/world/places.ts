@@ -1,0 +1,71 @@
+/** Members that are somewhere and move: delays that follow from their distance, and links that exist only within a range. */
+import { seededRandom } from '../../../holdfast/src/base/random.ts';
+import type { Link } from '../machine.ts';
+import type { Delay } from './network.ts';
+
+/** In metres. */
+type Place = readonly [x: number, y: number];
+
+/** Where a member is at a time. */
+export type Places = (member: number, nowMs: number) => Place;
+
+const LIGHT_METRES_PER_MS = 299_792.458;
+
+function distance([x, y]: Place, [otherX, otherY]: Place): number {
+  return Math.hypot(x - otherX, y - otherY);
+}
+
+/** The time of light from the sender to the place that the receiver has now. */
+export function lightTime(places: Places): Delay {
+  return (_, { from, to }, nowMs) =>
+    distance(places(from, nowMs), places(to, nowMs)) / LIGHT_METRES_PER_MS;
+}
+
+/** A square in which members move. Messages between members that are out of range are lost. */
+export interface Area {
+  readonly places: Places;
+  readonly sideMetres: number;
+  readonly rangeMetres: number;
+}
+
+export function isInRange({ places, rangeMetres }: Area, [from, to]: Link, nowMs: number): boolean {
+  return distance(places(from, nowMs), places(to, nowMs)) <= rangeMetres;
+}
+
+export interface Walks {
+  readonly members: number;
+  /** The side of the square in which members move. */
+  readonly sideMetres: number;
+  readonly metresPerSecond: number;
+  readonly seed: number;
+}
+
+interface Leg {
+  readonly from: Place;
+  readonly to: Place;
+  readonly startMs: number;
+  readonly endMs: number;
+}
+
+/** Every member walks to random places, one after the other (the random waypoint model). */
+export function randomWalks({ members, sideMetres, metresPerSecond, seed }: Walks): Places {
+  const random = seededRandom(seed);
+  const walks = Array.from({ length: members }, () => {
+    const own = random.fork();
+    const anywhere = (): Place => [own.next() * sideMetres, own.next() * sideMetres];
+    const legFrom = (from: Place, startMs: number): Leg => {
+      const to = anywhere();
+      return { from, to, startMs, endMs: startMs + (distance(from, to) / metresPerSecond) * 1_000 };
+    };
+    return { legs: [legFrom(anywhere(), 0)], legFrom };
+  });
+  return (member, nowMs) => {
+    const { legs, legFrom } = walks[member]!;
+    for (let last = legs.at(-1)!; last.endMs < nowMs; last = legs.at(-1)!) {
+      legs.push(legFrom(last.to, last.endMs));
+    }
+    const { from, to, startMs, endMs } = legs.findLast((leg) => leg.startMs <= nowMs)!;
+    const part = (nowMs - startMs) / (endMs - startMs);
+    return [from[0] + (to[0] - from[0]) * part, from[1] + (to[1] - from[1]) * part];
+  };
+}

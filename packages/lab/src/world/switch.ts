@@ -1,0 +1,86 @@
+/**
+ * A store-and-forward switch of Ethernet. A message waits at the receiver's port behind frames of other traffic, unless the
+ * switch sends messages of the group first. It never interrupts a frame that it has begun to send.
+ */
+import type { Random } from '../../../holdfast/src/base/random.ts';
+import { exponential } from './laws.ts';
+import { LOST, type Medium } from './network.ts';
+
+export interface Switch {
+  readonly gigabitsPerSecond: number;
+  readonly discipline: 'fifo' | 'strict-priority';
+  /** How many frames can wait at a port. Further ones are lost. */
+  readonly queueFrames: number;
+  /** Other traffic at each port: which part of the time it needs, and the size of its frames without headers. */
+  readonly background: { readonly load: number; readonly bytes: number };
+}
+
+/** Header and checksum, the least size of a frame, preamble and gap. */
+export function frameMs({ gigabitsPerSecond }: Switch, bytes: number): number {
+  return ((Math.max(bytes + 18, 64) + 20) * 8) / (gigabitsPerSecond * 1e6);
+}
+
+export function switched(options: Switch): Medium {
+  return (members, random) => {
+    const ports = Array.from({ length: members }, () => new Port(options, random.fork()));
+    return { arrivalMs: ({ to, bytes }, nowMs) => ports[to]!.send(bytes, nowMs) };
+  };
+}
+
+class Port {
+  readonly #options: Switch;
+  readonly #random: Random;
+  readonly #backgroundMs: number;
+  /** When the next frame of other traffic arrives. */
+  #nextMs = 0;
+  /** When the frame that is being sent ends. */
+  #freeMs = 0;
+  /** The durations of the frames that wait. */
+  readonly #waiting: number[] = [];
+
+  constructor(options: Switch, random: Random) {
+    this.#options = options;
+    this.#random = random;
+    this.#backgroundMs = frameMs(options, options.background.bytes);
+    this.#nextMs = this.#pauseMs();
+  }
+
+  /** Returns when the message has arrived. */
+  send(bytes: number, nowMs: number): number {
+    const { discipline, queueFrames } = this.#options;
+    const durationMs = frameMs(this.#options, bytes);
+    this.#advance(nowMs);
+    if (discipline === 'strict-priority') {
+      this.#freeMs += durationMs;
+      return this.#freeMs;
+    }
+    if (this.#waiting.length >= queueFrames) return LOST;
+    const aheadMs = this.#waiting.reduce((sum, ms) => sum + ms, this.#freeMs);
+    this.#waiting.push(durationMs);
+    return aheadMs + durationMs;
+  }
+
+  #advance(toMs: number): void {
+    while (true) {
+      if (this.#waiting.length > 0 && this.#freeMs <= Math.min(this.#nextMs, toMs)) {
+        this.#freeMs += this.#waiting.shift()!;
+      } else if (this.#nextMs <= toMs) {
+        this.#addBackground(this.#nextMs);
+        this.#nextMs += this.#pauseMs();
+      } else break;
+    }
+    this.#freeMs = Math.max(this.#freeMs, toMs);
+  }
+
+  #addBackground(atMs: number): void {
+    if (this.#freeMs <= atMs) this.#freeMs = atMs + this.#backgroundMs;
+    else if (this.#waiting.length < this.#options.queueFrames) {
+      this.#waiting.push(this.#backgroundMs);
+    }
+  }
+
+  #pauseMs(): number {
+    const { load } = this.#options.background;
+    return load > 0 ? exponential(this.#backgroundMs / load)(this.#random) : LOST;
+  }
+}

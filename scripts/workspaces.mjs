@@ -1,0 +1,26 @@
+/** The two packages that are published, and their entry points. Paths are given from the root of the repository. */
+import { readFileSync } from 'node:fs';
+import { fileURLToPath } from 'node:url';
+
+/** Benchmarks run a copy of this file in `.cache/bench`. */
+const ROOT = fileURLToPath(new URL('..', import.meta.url)).replace(/\.cache.(bench.)?$/, '');
+
+function readPackage(folder) {
+  const manifest = JSON.parse(readFileSync(`${ROOT}${folder}/package.json`, 'utf8'));
+  const entryPoints = Object.entries(manifest.exports)
+    .filter(([, target]) => target.types)
+    .map(([path, target]) => ({
+      name: manifest.name + path.slice(1),
+      source: folder + target['holdfast/source'].slice(1),
+      types: folder + target.types.slice(1),
+    }));
+  return { folder, manifest, entryPoints };
+}
+
+export const LIBRARY = readPackage('packages/holdfast');
+export const ETCD = readPackage('packages/etcd');
+export const PUBLISHED = [LIBRARY, ETCD];
+
+export const ENTRY_POINTS = PUBLISHED.flatMap(({ entryPoints }) => entryPoints);
+/** What users may import. Each package has one more entry point, which only the other package imports. */
+export const PUBLIC_ENTRY_POINTS = ENTRY_POINTS.filter(({ name }) => !name.endsWith('/internal'));

@@ -1,0 +1,405 @@
+/** Runs the commands as processes, with arguments, exit codes and signals. */
+
+import { type ChildProcess, type ChildProcessByStdio, spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { createServer } from 'node:http';
+import { type AddressInfo, connect, createServer as createTcpServer } from 'node:net';
+import { networkInterfaces, tmpdir } from 'node:os';
+import { join } from 'node:path';
+import type { Readable } from 'node:stream';
+import { pathToFileURL } from 'node:url';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { openKv } from '../../../packages/etcd/src/kv/open.ts';
+import { AuthService } from '../../../packages/etcd/src/wire/messages/methods.ts';
+import { GrpcClient } from '../../../packages/etcd/src/wire/net/client/grpc-client.ts';
+import { text, utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { connect as connectTo } from '../../../packages/holdfast/src/client/client.ts';
+import { VERSION } from '../../../packages/holdfast/src/model/version.ts';
+import { MAIN } from '../../support/servers/holdfast.ts';
+import { eventually } from '../../support/waiting.ts';
+
+// Processes start slowly on a busy machine.
+vi.setConfig({ testTimeout: 180_000 });
+
+const hasIPv6 = networkInterfaces().lo?.some(({ family }) => family === 'IPv6') ?? false;
+/** A terminal with non-blocking reads, as pyserial leaves it. It echoes a request between control characters. */
+const SERIAL_DEVICE = `
+import os, pty, subprocess, time
+device, port = pty.openpty()
+subprocess.run(['stty', '-icanon', 'min', '0', 'time', '0'], stdin=port)
+print(os.ttyname(port))
+request = b''
+while not request.endswith(b'.'): request += os.read(device, 100)
+os.write(device, bytes([4, 3]) + request + bytes([13]))
+time.sleep(180)
+`;
+let directory = '';
+let children: ChildProcess[] = [];
+
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'holdfast-cli-'));
+});
+
+afterEach(() => {
+  for (const child of children) child.kill('SIGKILL');
+  children = [];
+  rmSync(directory, { recursive: true, force: true });
+});
+
+interface Ran {
+  readonly code: number | null;
+  readonly out: string;
+}
+
+interface Started {
+  readonly child: ChildProcess;
+  readonly done: Promise<Ran>;
+  /** Waits until the output matches the pattern. */
+  said(pattern: RegExp): Promise<RegExpExecArray>;
+}
+
+function start(...args: string[]): Started {
+  return follow(spawn(process.execPath, [MAIN, ...args], { stdio: ['ignore', 'pipe', 'pipe'] }));
+}
+
+function follow(child: ChildProcessByStdio<null, Readable, Readable>): Started {
+  children.push(child);
+  let out = '';
+  const listeners = new Set<() => void>();
+  const hear = (chunk: Buffer): void => {
+    out += chunk.toString();
+    for (const listener of listeners) listener();
+  };
+  child.stdout.on('data', hear);
+  child.stderr.on('data', hear);
+  const done = new Promise<Ran>((resolve) => child.once('close', (code) => resolve({ code, out })));
+  const said = (pattern: RegExp): Promise<RegExpExecArray> =>
+    new Promise((resolve, reject) => {
+      const look = (): void => {
+        const found = pattern.exec(out);
+        if (found) resolve(found);
+      };
+      listeners.add(look);
+      look();
+      void done.then(() => reject(new Error(`it ended without saying ${pattern}:\n${out}`)));
+    });
+  return { child, done, said };
+}
+
+const data = (): string => `file:${join(directory, 'data')}`;
+
+test.each(['--help', '-h'])(
+  'a command with %s shows how to use it, and does not run',
+  async (flag) => {
+    const { code, out } = await start('serve', flag).done;
+    expect(code).toBe(0);
+    expect(out).toContain('--listen');
+  },
+);
+
+test.each(['--version', '-v'])('%s prints the version of the package', async (flag) => {
+  expect(await start(flag).done).toEqual({ code: 0, out: `${VERSION}\n` });
+});
+
+test('without arguments it shows the commands, and starts no server', async () => {
+  const { code, out } = await start().done;
+  expect(code).toBe(0);
+  expect(out).toMatch(/Everyday commands:\n {2}run .*More commands:.*Servers +serve, /s);
+});
+
+describe('holdfast backup, restore and verify', () => {
+  test('a backup of a running server is restored, and verified', async () => {
+    const server = start('serve', '--engine', data(), '--listen', '127.0.0.1:0');
+    const [, port] = await server.said(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
+    const put = { key: btoa('k'), value: btoa('v') };
+    await fetch(`http://127.0.0.1:${port}/v3/kv/put`, {
+      method: 'POST',
+      body: JSON.stringify(put),
+    });
+    const file = join(directory, 'backup');
+    const saved = await start('backup', file, '--from', `etcd://127.0.0.1:${port}`).done;
+    expect(saved.code).toBe(0);
+    const target = join(directory, 'my copy');
+    const restored = await start('restore', file, pathToFileURL(target).href).done;
+    expect(restored).toMatchObject({
+      code: 0,
+      out: expect.stringMatching(/3 records, revision \d{14}/),
+    });
+    expect((await start('verify', target).done).out).toContain('sound');
+    expect((await start('verify', join(directory, 'nothing')).done).code).toBe(69);
+  });
+});
+
+test.skipIf(process.platform !== 'linux')(
+  'idle connections leave file descriptors for the store',
+  async () => {
+    const command = [MAIN, 'serve', '--engine', data(), '--listen', '127.0.0.1:0'];
+    const limited = ['-c', 'ulimit -n 200; exec "$0" "$@"', process.execPath, ...command];
+    const server = follow(spawn('sh', limited, { stdio: ['ignore', 'pipe', 'pipe'] }));
+    const [, port] = await server.said(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
+    const hf = await connectTo(`etcd://127.0.0.1:${port}`);
+    const idle = Array.from({ length: 250 }, () => connect(Number(port), '127.0.0.1'));
+    await Promise.all(idle.map((socket) => once(socket, 'connect')));
+    for (const socket of idle) socket.on('error', () => {}).resume();
+    // The kernel completes a connection before the server accepts it. Only a full server closes some.
+    await eventually(
+      () => idle.filter((socket) => socket.destroyed).length >= 50,
+      'closed connections',
+    );
+    await hf.lock('x').run(() => {});
+    const open = readdirSync(`/proc/${server.child.pid}/fd`).length;
+    expect(open).toBeGreaterThan(100);
+    expect(open).toBeLessThan(190);
+    for (const socket of idle) socket.destroy();
+    await hf.close();
+  },
+);
+
+test('a tenant can be counted, exported, imported under another name, and deleted', async () => {
+  const server = start('serve', '--engine', 'memory:', '--listen', '127.0.0.1:0');
+  const [, port] = await server.said(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
+  const root = new GrpcClient({ port: Number(port) });
+  const password = 'a-secret-4711';
+  const everything = { key: utf8('\0'), rangeEnd: utf8('\0') };
+  await root.unary(AuthService.RoleAdd, { name: 'all' });
+  const perm = { permType: 2, ...everything };
+  await root.unary(AuthService.RoleGrantPermission, { name: 'all', perm });
+  for (const name of ['root', 'acme/admin', 'copy/admin']) {
+    await root.unary(AuthService.UserAdd, { name, password });
+    await root.unary(AuthService.UserGrantRole, {
+      user: name,
+      role: name === 'root' ? 'root' : 'all',
+    });
+  }
+  await root.unary(AuthService.AuthEnable, {});
+  root.destroy();
+  const urlOf = (tenant: string): string =>
+    `etcd://${tenant}%2Fadmin:${password}@127.0.0.1:${port}`;
+  // The machine may be busy.
+  const patience = { callTimeout: 120_000 };
+  const acme = await connectTo(urlOf('acme'), { wait: '2m', engine: patience });
+  await acme.cell('config').compareAndSet(0, 'kept');
+  await acme.close();
+  const copied = { code: 0, out: expect.stringContaining('copied') };
+  const refused = await start('copy', urlOf('acme'), data()).done;
+  expect(refused).toMatchObject({ code: 64, out: expect.stringContaining('HOLDFAST_PASSWORD') });
+  const nameOf = (tenant: string): string => urlOf(tenant).replace(`:${password}`, '');
+  vi.stubEnv('HOLDFAST_PASSWORD', password);
+  expect(await start('copy', nameOf('acme'), data()).done).toMatchObject(copied);
+  // The server's tokens must be above those of the copy.
+  const { out } = await start('copy', data(), nameOf('copy')).done;
+  const advice = /advance --above \d+/.exec(out)![0].split(' ');
+  expect((await start(...advice, '--url', `etcd://root@127.0.0.1:${port}`).done).code).toBe(0);
+  expect(await start('copy', data(), nameOf('copy')).done).toMatchObject(copied);
+  vi.unstubAllEnvs();
+  const values: string[] = [];
+  for (const tenant of ['acme', 'copy']) {
+    const engine = await openKv(urlOf(tenant), patience);
+    const range = { key: everything.key, end: everything.rangeEnd };
+    if (tenant === 'acme') await engine.txn({ success: [{ type: 'delete', ...range }] });
+    const { kvs } = await engine.range(range);
+    expect((await engine.range({ ...range, countOnly: true })).count).toBe(kvs.length);
+    values.push(...kvs.filter(({ key }) => text(key) === 'config').map(({ value }) => text(value)));
+    await engine.close();
+  }
+  expect(values).toEqual(['kept']);
+});
+
+test('holdfast cron serves metrics of its schedules', async () => {
+  const options = ['--metrics', '127.0.0.1:0', '--url', join(directory, 'locks')];
+  const program = start('cron', '0 2 1 1 *', '--name', 'billing', ...options, '--', 'true');
+  const [, page] = await program.said(/metrics on (127\.0\.0\.1:\d+)/);
+  const metrics = async (): Promise<string> => (await fetch(`http://${page}/metrics`)).text();
+  const waiting = 'holdfast_schedule_state{schedule="billing",state="waiting"} 1';
+  await eventually(async () => (await metrics()).includes(waiting), 'the schedule');
+  program.child.kill('SIGTERM');
+  expect(await program.done).toMatchObject({ code: 0 });
+});
+
+describe('holdfast guard', () => {
+  test('in front of a service, refuses a stale token and admits a newer one', async () => {
+    const service = createServer((_request, response) => response.end('done'));
+    await new Promise<void>((resolve) => service.listen(0, '127.0.0.1', resolve));
+    const upstream = `http://127.0.0.1:${(service.address() as AddressInfo).port}`;
+    const marks = join(directory, 'marks');
+    const places = ['--upstream', upstream, '--marks', marks, '--metrics', '127.0.0.1:0'];
+    const guard = start('guard', 'http', ...places);
+    const [, place] = await guard.said(/marks in (.+), which is new/);
+    expect(place).toBe(marks);
+    const [, page] = await guard.said(/metrics on (127\.0\.0\.1:\d+)/);
+    const [, port] = await guard.said(/guarding on 127\.0\.0\.1:(\d+)/);
+    const post = async (token: string): Promise<number> => {
+      const headers = { 'holdfast-token': token };
+      return (await fetch(`http://127.0.0.1:${port}/x`, { method: 'POST', headers })).status;
+    };
+    const metrics = async (): Promise<string> => (await fetch(`http://${page}/metrics`)).text();
+    expect(await metrics()).toMatch(/^holdfast_guard_rejected_total\{guard="http"\} 0$/m);
+    expect([await post('34'), await post('33'), await post('35')]).toEqual([200, 409, 200]);
+    expect(await metrics()).toMatch(/^holdfast_guard_rejected_total\{guard="http"\} 1$/m);
+    expect(await metrics()).toMatch(/^holdfast_guard_admitted_total\{guard="http"\} 2$/m);
+    service.close();
+    service.closeAllConnections();
+  });
+
+  test('in front of a service, ends at a signal while clients read event streams', async () => {
+    const service = createServer((_request, response) => response.write('event'));
+    await new Promise<void>((resolve) => service.listen(0, '127.0.0.1', resolve));
+    const upstream = `http://127.0.0.1:${(service.address() as AddressInfo).port}`;
+    const places = ['--upstream', upstream, '--marks', join(directory, 'm'), '--grace', '0s'];
+    const guard = start('guard', 'http', ...places, '--metrics', '127.0.0.1:0');
+    const [, page] = await guard.said(/metrics on 127\.0\.0\.1:(\d+)/);
+    const [, port] = await guard.said(/guarding on 127\.0\.0\.1:(\d+)/);
+    const idle = connect(Number(page), '127.0.0.1').on('error', () => {});
+    await once(idle, 'connect');
+    for (const method of ['GET', 'POST']) {
+      const client = connect(Number(port), '127.0.0.1').on('error', () => {});
+      client.write(`${method} / HTTP/1.1\r\nHost: a\r\nHoldfast-Token: 5\r\n\r\n`);
+      expect(String(await once(client, 'data'))).toContain('200 OK');
+    }
+    guard.child.kill('SIGTERM');
+    expect((await guard.done).code).toBe(0);
+    service.close();
+    service.closeAllConnections();
+  });
+
+  test('in front of a device, accepts connections, and reports a missing device', async () => {
+    const device = createTcpServer();
+    await new Promise<void>((resolve) => device.listen(0, '127.0.0.1', resolve));
+    const place = `tcp:127.0.0.1:${(device.address() as AddressInfo).port}`;
+    const guard = start('guard', 'device', '--device', place, '--marks', join(directory, 'm'));
+    const [, port] = await guard.said(/guarding on 127\.0\.0\.1:(\d+)/);
+    await new Promise<void>((resolve) => {
+      const socket = connect(Number(port), '127.0.0.1', () => {
+        socket.destroy();
+        resolve();
+      });
+    });
+    const missing = await start(
+      'guard',
+      'device',
+      '--device',
+      '/dev/nothing',
+      '--marks',
+      join(directory, 'm2'),
+    ).done;
+    expect(missing).toMatchObject({
+      code: 69,
+      out: expect.stringContaining('cannot open the device'),
+    });
+    guard.child.kill('SIGTERM');
+    device.close();
+  });
+
+  test.skipIf(!hasIPv6)('before a service: it listens on an IPv6 address', async () => {
+    const places = ['--upstream', 'http://[::1]:1', '--marks', join(directory, 'm')];
+    const guard = start('guard', 'http', ...places, '--listen', '[::1]:0');
+    const [, where] = await guard.said(/guarding on (\[::1\]:\d+)/);
+    expect((await fetch(`http://${where}`)).status).toBe(502);
+    guard.child.kill('SIGTERM');
+    expect((await guard.done).code).toBe(0);
+  });
+
+  test.skipIf(process.platform === 'win32')('it ends if its port is in use', async () => {
+    await using busy = createTcpServer().listen(0, '127.0.0.1');
+    await once(busy, 'listening');
+    const address = `127.0.0.1:${(busy.address() as AddressInfo).port}`;
+    for (const guarded of [
+      ['device', '--device', '/dev/null'],
+      ['http', '--upstream', 'http://127.0.0.1:1', '--metrics', '127.0.0.1:0'],
+    ]) {
+      const marks = join(directory, `marks-${guarded[0]}`);
+      const { done } = start('guard', ...guarded, '--marks', marks, '--listen', address);
+      const out = expect.stringContaining(`cannot listen on ${address}`);
+      expect(await done).toMatchObject({ code: 69, out });
+    }
+  });
+
+  test.skipIf(spawnSync('python3', ['-c', 'import pty']).status !== 0)(
+    'before a serial port: bytes pass unchanged, and it ends when the port is unplugged',
+    async () => {
+      const terminal = follow(
+        spawn('python3', ['-uc', SERIAL_DEVICE], { stdio: ['ignore', 'pipe', 'pipe'] }),
+      );
+      const [place] = await terminal.said(/\/dev\/\S+(?=\n)/);
+      const guard = start('guard', 'device', '--device', place, '--marks', join(directory, 'm'));
+      const [, port] = await guard.said(/guarding on 127\.0\.0\.1:(\d+)/);
+      const client = connect(Number(port), '127.0.0.1').on('error', () => {});
+      let answers = '';
+      client.on('data', (bytes) => {
+        answers += bytes;
+      });
+      client.write('holdfast 5\na\nb.');
+      await eventually(() => answers.endsWith('\x04\x03a\nb.\r'), 'the answer of the device');
+      terminal.child.kill('SIGKILL');
+      expect(await guard.done).toMatchObject({
+        code: 69,
+        out: expect.stringContaining('was closed'),
+      });
+    },
+  );
+
+  test.skipIf(!existsSync('/dev/full'))(
+    'before a device: a write that fails is not confirmed',
+    async () => {
+      const guard = start(
+        'guard',
+        'device',
+        '--device',
+        '/dev/full',
+        '--marks',
+        join(directory, 'm'),
+      );
+      const [, port] = await guard.said(/guarding on 127\.0\.0\.1:(\d+)/);
+      const client = connect(Number(port), '127.0.0.1').on('error', () => {});
+      let answers = '';
+      client.on('data', (bytes) => {
+        answers += Buffer.from(bytes).toString().replaceAll('\0', '');
+      });
+      client.end('holdfast 5\nx');
+      await new Promise((resolve) => client.once('close', resolve));
+      expect(answers).not.toContain('done');
+      expect(await guard.done).toMatchObject({ code: 69, out: expect.stringContaining('ENOSPC') });
+    },
+  );
+
+  test('before a device: it ends when the device closes', async () => {
+    const device = createTcpServer((socket) => socket.end());
+    await new Promise<void>((resolve) => device.listen(0, '127.0.0.1', resolve));
+    const place = `tcp:127.0.0.1:${(device.address() as AddressInfo).port}`;
+    const guard = start('guard', 'device', '--device', place, '--marks', join(directory, 'm'));
+    const out = expect.stringContaining(`the device at ${place} was closed`);
+    expect(await guard.done).toMatchObject({ code: 69, out });
+    device.close();
+  });
+
+  test.skipIf(process.platform !== 'linux')(
+    'before a device: a signal ends it, also while it reads and a client is connected',
+    async () => {
+      const place = '/dev/ptmx';
+      const guard = start('guard', 'device', '--device', place, '--marks', join(directory, 'm'));
+      const [, port] = await guard.said(/guarding on 127\.0\.0\.1:(\d+)/);
+      const client = connect(Number(port), '127.0.0.1').on('error', () => {});
+      client.write('holdfast 5\n');
+      await once(client, 'data');
+      guard.child.kill('SIGTERM');
+      expect((await guard.done).code).toBe(0);
+    },
+  );
+});
+
+test('a missing store is neither copied nor created', async () => {
+  const missing = join(directory, 'lvie');
+  const copied = await start('copy', missing, data()).done;
+  expect(copied).toMatchObject({ code: 69, out: expect.stringContaining('there is no store at') });
+  expect((await start('adopt', missing, 'abc').done).code).toBe(69);
+  expect((await start('restore', missing, join(directory, 'new')).done).code).toBe(64);
+  expect(existsSync(missing)).toBe(false);
+});
+
+test('an unknown command is refused, help lists the commands', async () => {
+  expect((await start('bogus').done).code).toBe(64);
+  expect((await start('--help').done).out).toMatch(
+    /Everyday commands:\n {2}run .*More commands:.*Servers +serve, /s,
+  );
+});

@@ -1,0 +1,86 @@
+/** Checks the options and the output of the commands that save, restore, copy and adopt stores. */
+import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
+import { openFileKv } from '../../../packages/etcd/src/kv/file/kv.ts';
+import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { EXIT } from '../../../packages/holdfast/src/cli/exit-codes.ts';
+import { command as adopt } from '../../../packages/holdfast/src/cli/store/adopt.ts';
+import { command as backup } from '../../../packages/holdfast/src/cli/store/backup.ts';
+import { command as copy } from '../../../packages/holdfast/src/cli/store/copy.ts';
+import { command as restore } from '../../../packages/holdfast/src/cli/store/restore.ts';
+import { command as verify } from '../../../packages/holdfast/src/cli/store/verify.ts';
+import { revisionByClock } from '../../../packages/holdfast/src/model/new-history.ts';
+import { failed, printed, runCommand, serveMemory } from '../../support/commands.ts';
+
+const AHEAD = 2 ** 47;
+const NAME = '5f0c93b1a4e7d260';
+
+function temporaryDirectory(): string {
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-store-'));
+  onTestFinished(() => rmSync(directory, { recursive: true, force: true }));
+  return directory;
+}
+
+async function put(engine: Kv, key: string): Promise<void> {
+  await engine.txn({ success: [{ type: 'put', key: utf8(key), value: utf8('v') }] });
+}
+
+test('a backup of a directory is restored above the token of --above', async () => {
+  const home = temporaryDirectory();
+  const [store, file, target] = [join(home, 'store'), join(home, 'backup'), join(home, 'new')];
+  const engine = await openFileKv(store);
+  await put(engine, 'a');
+  await engine.close();
+  const saved = await runCommand(backup, [file, '--from', store, '--json']);
+  expect(JSON.parse(saved.out)).toEqual({ file, bytes: statSync(file).size });
+  const restored = await runCommand(restore, [file, target, '--above', String(AHEAD), '--json']);
+  const any = expect.any(Number);
+  expect(JSON.parse(restored.out)).toEqual({ records: any, revision: any });
+  const verified = await runCommand(verify, [target, '--json']);
+  expect(JSON.parse(verified.out).revision).toBeGreaterThan(AHEAD);
+});
+
+test('copy writes into a store with keys only with --into-non-empty', async () => {
+  const [from, to] = [await serveMemory(), await serveMemory()];
+  await put(from.engine, 'a');
+  await put(to.engine, 'b');
+  const count = async (): Promise<number> => (await to.engine.range({ key: utf8('a') })).count;
+  expect((await runCommand(copy, [from.url, to.url])).code).not.toBe(0);
+  expect(await count()).toBe(0);
+  const copied = await runCommand(copy, [from.url, to.url, '--into-non-empty', '--json']);
+  expect(copied).toEqual(printed('{"keys":1,"leases":0}\n'));
+  expect(await count()).toBe(1);
+});
+
+test('adopt raises the tokens to the clock, or to --above', async () => {
+  const [first, second] = [await serveMemory(), await serveMemory()];
+  const byClock = revisionByClock(Date.now());
+  const { out } = await runCommand(adopt, [first.url, NAME]);
+  expect(out).toContain(`is now the authority ${NAME}`);
+  expect((await first.engine.status()).header.revision).toBeGreaterThan(byClock);
+  const adopted = await runCommand(adopt, [second.url, NAME, `--above=${AHEAD}`, '--json']);
+  expect(adopted).toEqual(printed(`{"authority":"${NAME}","above":${AHEAD}}\n`));
+});
+
+test('verify of a file asks for a policy', async () => {
+  const proof = join(temporaryDirectory(), 'proof');
+  writeFileSync(proof, '');
+  expect(await runCommand(verify, [proof])).toEqual(failed(EXIT.usage, 'with --policy FILE'));
+});
+
+test.each([
+  ["'1.5' is invalid. It takes a whole number", adopt, ['./no-store', NAME, '--above=1.5']],
+  ["missing required argument 'authority'", adopt, ['./no-store']],
+  ['is not the name of an authority', adopt, ['./no-store', 'two words']],
+  ['is not the name of an authority', adopt, ['./no-store', 'x'.repeat(65)]],
+  ['too many arguments', adopt, ['./no-store', NAME, 'more']],
+  ["missing required argument 'to'", copy, ['./no-store']],
+  ['too many arguments', copy, ['./no-store', './no-other', 'more']],
+  ["missing required argument 'directory'", restore, ['./no-file']],
+  ['--content has no effect without --policy', verify, ['./no-file', '--content=x']],
+])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
+  expect(await runCommand(command, args)).toEqual(failed(EXIT.usage, text));
+});
