@@ -19,6 +19,7 @@ const ENTRY_POINTS: Readonly<Record<string, string>> = {
   './http': 'HTTP handlers to mount in your own server',
   './witness': 'Grants that several witnesses sign',
   './offline': 'Coordination for machines that are often offline',
+  './engine': 'The contract of an engine, to write your own',
   './testing': 'An engine in memory, faults and clocks for your tests',
   '@holdfast/etcd': 'The engine for etcd, for programs that are bundled',
   './copy': 'Copies the data of one engine to another',

@@ -9,7 +9,16 @@
  * Control: the same tests must pass without a fault.
  */
 import { spawnSync } from 'node:child_process';
-import { chmodSync, cpSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  chmodSync,
+  cpSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { join, relative } from 'node:path';
 import { type Random, seededRandom } from '../../packages/holdfast/src/base/random.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
@@ -37,7 +46,8 @@ async function run(context: Context): Promise<Report> {
   const copy = join(scratch, 'copy');
   for (const name of trackedFiles('.')) cpSync(name, join(copy, name), { recursive: true });
   linkModules(copy);
-  const folder = typeof options.folder === 'string' ? options.folder : 'packages/holdfast/src,packages/etcd/src';
+  const folder =
+    typeof options.folder === 'string' ? options.folder : 'packages/holdfast/src,packages/etcd/src';
   const mutations = choose(folder, wanted, seededRandom(seed));
   const count = mutations.length;
   const tree = readTree();
@@ -68,7 +78,10 @@ async function run(context: Context): Promise<Report> {
 function linkModules(copy: string): void {
   mkdirSync(join(copy, 'node_modules'));
   for (const name of readdirSync('node_modules')) {
-    const [from, to] = [join(process.cwd(), 'node_modules', name), join(copy, 'node_modules', name)];
+    const [from, to] = [
+      join(process.cwd(), 'node_modules', name),
+      join(copy, 'node_modules', name),
+    ];
     if (/^@?holdfast$/.test(name)) cpSync(from, to, { recursive: true, verbatimSymlinks: true });
     else symlinkSync(from, to);
   }

@@ -50,14 +50,17 @@ test.each(FORMATS)('a command in a bundle of format %s needs the package beside 
   const run = bundled(directory, format, JOB);
   expect(run().stderr).toContain('install it beside your bundle');
   mkdirSync(join(directory, 'node_modules'));
-  symlinkSync(join(import.meta.dirname, '../../packages/holdfast'), join(directory, 'node_modules/holdfast'));
+  symlinkSync(
+    join(import.meta.dirname, '../../packages/holdfast'),
+    join(directory, 'node_modules/holdfast'),
+  );
   expect(run()).toMatchObject({ status: 0, stderr: '' });
 });
 
 test('a minified bundle loads `pg` from beside it, or says that it is missing there', () => {
   const directory = freshDirectory('bundle');
   const open = JSON.stringify(
-    join(import.meta.dirname, '../../packages/holdfast/src/engine/postgres/driver.ts'),
+    join(import.meta.dirname, '../../packages/holdfast/src/postgres/driver.ts'),
   );
   const program = `import { loadPg } from ${open};
     console.log(await loadPg().then(({ Pool }) => typeof Pool, String));`;

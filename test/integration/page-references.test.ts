@@ -1,5 +1,5 @@
 /** Checks that the code names real pages, and that the guarantees name real experiments and count their exceptions. */
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
 import { listFiles } from '../../scripts/markdown.ts';
 
@@ -20,7 +20,8 @@ test('the guarantees have as many exceptions as they say', () => {
 });
 
 test('every page that a message or comment names exists', () => {
-  const named = readdirSync('packages').map((name) => `packages/${name}/src`)
+  const named = readdirSync('packages')
+    .map((name) => `packages/${name}/src`)
     .flatMap(listFiles)
     .flatMap(
       (path) => readFileSync(path, 'utf8').match(/(?<![\w/])docs\/[\w/-]+(\.(md|json))?/g) ?? [],

@@ -2,9 +2,10 @@
  * Reads the TypeScript files of the repository for the architecture tests: their text, their code
  * without comments, and their imports. It needs no compiler and takes milliseconds.
  */
-import { LIBRARY } from '../../scripts/workspaces.mjs';
+
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
+import { LIBRARY } from '../../scripts/workspaces.mjs';
 
 const FOLDERS = ['packages', 'test', 'scripts', 'bench', 'examples'] as const;
 
@@ -79,7 +80,10 @@ export function importedFromLibrary(file: SourceFile, tree: SourceTree): string[
 export function namedImports({ code }: SourceFile): { name: string; from: string }[] {
   return [...code.matchAll(/^(?:import|export) (?:type )?\{([^}]*)\} from '(.*)'/gm)].flatMap(
     ([, list, from]) =>
-      (list!.replace(/\btype | as \w+/g, '').match(/\w+/g) ?? []).map((name) => ({ name, from: from! })),
+      (list!.replace(/\btype | as \w+/g, '').match(/\w+/g) ?? []).map((name) => ({
+        name,
+        from: from!,
+      })),
   );
 }
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { withStore } from '../../../../test/suites/conformance/test-store.ts';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { tokenAt } from '../../../holdfast/src/model/token.ts';
+import { withStore } from '../../../holdfast/src/testing/engine/test-store.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
 import { leaseHex } from '../kv/model/lease.ts';
 import { prefixRange } from '../kv/model/range.ts';

@@ -2,7 +2,9 @@
  * Reads claims. Other locks and any other data may share their prefix. So a long range is first read without values, and
  * then only the values of claims are fetched.
  */
-import { type Bytes, type Hold, text, utf8 } from 'holdfast/internal';
+
+import type { Hold } from 'holdfast/engine';
+import { type Bytes, text, utf8 } from 'holdfast/internal';
 import { type KeyRange, keyAfter } from '../kv/model/range.ts';
 import type { Header, KeyValue, RangeRequest, Revision } from '../kv/model/transaction.ts';
 import { parseClaim, type StoredClaim, toClaim } from './claim.ts';

@@ -7,10 +7,8 @@ import {
   type PrefixQuery,
   type Query,
   type RecordUpdate,
-  text,
-  tokenAt,
-  utf8,
-} from 'holdfast/internal';
+} from 'holdfast/engine';
+import { text, tokenAt, utf8 } from 'holdfast/internal';
 import { type KeyRange, keyAfter, prefixRange } from '../kv/model/range.ts';
 import type { Header, KeyValue } from '../kv/model/transaction.ts';
 import { parseClaim } from './claim.ts';

@@ -1,7 +1,8 @@
 /** The key-value store as the adapter uses it. Its eras are the histories of the contract. */
 
 import { type ErrorCode, HoldfastError } from 'holdfast';
-import { abortable, engineClosed, isTransient, linkAbort } from 'holdfast/internal';
+import { isTransient } from 'holdfast/engine';
+import { abortable, engineClosed, linkAbort } from 'holdfast/internal';
 import type { Kv, TxnOptions } from '../kv/contract.ts';
 import type {
   Header,

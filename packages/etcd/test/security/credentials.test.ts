@@ -213,7 +213,9 @@ describe('names of hosts', () => {
   test('host verification never uses reverse DNS: nothing in the source asks for it', () => {
     const root = join(import.meta.dirname, '../../..');
     const files = readdirSync(root, { recursive: true, encoding: 'utf8' });
-    const sources = files.filter((file) => /^\w+\/src\/.*\.ts$/.test(file) && !file.endsWith('.test.ts'));
+    const sources = files.filter(
+      (file) => /^\w+\/src\/.*\.ts$/.test(file) && !file.endsWith('.test.ts'),
+    );
     expect(sources.length).toBeGreaterThan(100);
     for (const file of sources) {
       const source = readFileSync(join(root, file), 'utf8');

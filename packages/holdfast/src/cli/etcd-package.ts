@@ -26,7 +26,10 @@ interface ServerStores {
     to: string,
     options: CopyOptions,
   ): Promise<{ keys: number; leases: number }>;
-  rotateSealKeys(url: string, options: { readonly discard: boolean }): Promise<{ keyId: string; published: readonly string[] }>;
+  rotateSealKeys(
+    url: string,
+    options: { readonly discard: boolean },
+  ): Promise<{ keyId: string; published: readonly string[] }>;
   backUp(url: string): AsyncIterable<Uint8Array>;
   readHealth(url: string): Promise<{ version: string; isCorrupt: boolean; isAlmostFull: boolean }>;
   /** Resolves with `undefined` if the server does not tell its time. */

@@ -2,7 +2,9 @@
  * Finds the claims that a session has lost while it lives. A forced release leaves a note, which the session watches for.
  * Other programs just delete a key, so each renewal also checks the keys.
  */
-import { parseObject, sessionEnded, text } from 'holdfast/internal';
+
+import { sessionEnded } from 'holdfast/engine';
+import { parseObject, text } from 'holdfast/internal';
 import { prefixRange } from '../../kv/model/range.ts';
 import type { Compare, KeyValue, Revision } from '../../kv/model/transaction.ts';
 import { noteKey } from '../keys.ts';

@@ -1,11 +1,6 @@
 /** The operations `claim` and `release`. The token of a claim is the revision that creates its keys. */
-import {
-  type ClaimId,
-  type ClaimOperation,
-  type Result,
-  sessionEnded,
-  utf8,
-} from 'holdfast/internal';
+import { type ClaimId, type ClaimOperation, type Result, sessionEnded } from 'holdfast/engine';
+import { utf8 } from 'holdfast/internal';
 import type { Compare, PlainOperation } from '../../kv/model/transaction.ts';
 import { encodeDescription } from '../claim.ts';
 import { queueRange } from '../keys.ts';

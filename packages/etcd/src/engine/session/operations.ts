@@ -1,15 +1,8 @@
 /** Translates the operations of the contract into steps of transactions. Claims and releases are in `join.ts`. */
 
 import { HoldfastError } from 'holdfast';
-import {
-  type ClaimId,
-  crc32c,
-  type Hold,
-  type Operation,
-  type Result,
-  utf8,
-  type WriteOperation,
-} from 'holdfast/internal';
+import type { ClaimId, Hold, Operation, Result, WriteOperation } from 'holdfast/engine';
+import { crc32c, utf8 } from 'holdfast/internal';
 import type { Compare, PlainOperation } from '../../kv/model/transaction.ts';
 import {
   createdAt,

@@ -4,16 +4,14 @@ import { type Clock, HoldfastError, type Identity, type Mode, type Random } from
 import {
   type Batch,
   type Hold,
-  linkAbort,
   Mailbox,
   type Notice,
   type Result,
   type SessionId,
   type SessionRequest,
   sessionEnded,
-  waitAtMost,
-  withOutcome,
-} from 'holdfast/internal';
+} from 'holdfast/engine';
+import { linkAbort, waitAtMost, withOutcome } from 'holdfast/internal';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 import { attachesLease } from '../../kv/model/txn-contents.ts';
 import type { Description } from '../claim.ts';

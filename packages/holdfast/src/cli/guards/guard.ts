@@ -7,6 +7,7 @@ import { resolve as resolvePath } from 'node:path';
 import { unescape as decode } from 'node:querystring';
 import { InvalidArgumentError } from 'commander';
 import { toPath } from '../../base/node/directories.ts';
+import { guardBranches } from '../../guard/git/install.ts';
 import type { SealRule } from '../../guard/grants/guard-options.ts';
 import { guardProxy, type HttpRoute } from '../../guard/http/index.ts';
 import { isPlain } from '../../guard/http/target.ts';
@@ -18,7 +19,6 @@ import { Command } from '../command.ts';
 import { listenAt, openMetrics } from '../metrics-server.ts';
 import { checkOptionDependencies, duration, oneOf, repeated } from '../options.ts';
 import { openDevice } from './device.ts';
-import { guardBranches } from './git-guard.ts';
 import { globPattern } from './glob.ts';
 import { sealKeysFrom } from './seal-keys.ts';
 
@@ -86,7 +86,15 @@ command
   .verb('git', 'branches of the repository in this directory change only under their lock')
   .argument('<branches...>')
   .option('--lock <name>', 'the lock (default: the name of the branch)')
-  .handle(({ branches, lock }) => guardBranches(branches, lock === undefined ? {} : { lock }));
+  .handle(async ({ branches, lock }) => {
+    const locks = guardBranches(branches, process.argv[1]!, lock === undefined ? {} : { lock });
+    for (const [branch, name] of locks) {
+      console.log(
+        `${branch} accepts commits under the lock "${name}": holdfast run ${name} -- git …`,
+      );
+    }
+    return 0;
+  });
 
 const SIGNALS = ['SIGTERM', 'SIGINT'];
 

@@ -11,8 +11,8 @@ import { parseSecretKey } from '../../witness/note.ts';
 import { type Policy, parsePolicy } from '../../witness/policy.ts';
 import { keeperServer } from '../../witness/server.ts';
 import { Command } from '../command.ts';
+import { readFile } from '../files/read-file.ts';
 import { listenAt } from '../metrics-server.ts';
-import { readFile } from '../read-file.ts';
 import { waitForStopSignal } from '../signals.ts';
 
 export const command = new Command(

@@ -7,10 +7,10 @@ import { invalidArgument } from '../../model/errors.ts';
 import { parsePolicy } from '../../witness/policy.ts';
 import { witnessServer } from '../../witness/server.ts';
 import { Witness } from '../../witness/witness.ts';
+import { readFile } from '../files/read-file.ts';
+import { tlsFrom } from '../files/tls-files.ts';
 import { listenAt } from '../metrics-server.ts';
-import { readFile } from '../read-file.ts';
 import { waitForStopSignal } from '../signals.ts';
-import { tlsFrom } from '../tls-files.ts';
 
 interface RunOptions {
   readonly directories: readonly string[];
