@@ -1,7 +1,7 @@
 /** The fixture of the conformance suite for `memory:`. */
-import { ManualClock } from '../../../src/base/clock.ts';
-import { MemoryTables, openOnTables } from '../../../src/engine/memory.ts';
-import type { EngineFixture } from '../../../src/testing/engine/fixture.ts';
+import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
+import { MemoryTables, openOnTables } from '../../../packages/holdfast/src/engine/memory.ts';
+import type { EngineFixture } from '../../../packages/holdfast/src/testing/engine/fixture.ts';
 
 export async function openMemory(): Promise<EngineFixture> {
   const clock = new ManualClock();
