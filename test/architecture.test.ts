@@ -77,7 +77,9 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   etcd: ['*'],
   'etcd/cli': ['*'],
   'etcd/base': ['base'],
-  'etcd/engine': [...ENGINE, ...KV],
+  'etcd/engine/data': [...ENGINE, ...KV],
+  'etcd/engine/session': [...ENGINE, ...KV, 'etcd/engine/data'],
+  'etcd/engine': [...ENGINE, ...KV, 'etcd/engine/data', 'etcd/engine/session'],
   'etcd/kv/model': ['base', 'etcd/base', 'model'],
   'etcd/kv/contract.ts': ['base', 'etcd/base', 'model', 'etcd/kv/model'],
   'etcd/kv/mvcc': ['base', 'etcd/base', 'model', 'etcd/kv/model', 'etcd/kv/contract.ts', 'storage'],
@@ -91,7 +93,15 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   ],
   'etcd/wire': ['base', 'etcd/base', 'model', 'etcd/kv/model'],
   'etcd/wire/net': [...COMMON, 'etcd/base', 'etcd/wire'],
-  'etcd/server': [...KV, 'client', 'etcd/engine', 'http', 'etcd/wire', 'etcd/wire/net'],
+  'etcd/server': [
+    ...KV,
+    'client',
+    'etcd/engine',
+    'etcd/engine/data',
+    'http',
+    'etcd/wire',
+    'etcd/wire/net',
+  ],
 
   // Also used by jobs of schedules.
   'cli/run': CLIENT,
@@ -217,12 +227,6 @@ const PART_OF: Readonly<Record<string, string>> = {
   'packages/etcd/src/wire/http2/receiver.ts': './connection.ts',
   'packages/etcd/src/wire/http2/stream.ts': './connection.ts',
   'packages/etcd/src/wire/net/server/send-in-parts.ts': './grpc-server-call.ts',
-  'packages/etcd/src/engine/session/batch.ts': './session.ts',
-  'packages/etcd/src/engine/session/ended-claims.ts': './session.ts',
-  'packages/etcd/src/engine/session/join.ts': './session.ts',
-  'packages/etcd/src/engine/session/operations.ts': './session.ts',
-  'packages/etcd/src/engine/session/sequence.ts': './session.ts',
-  'packages/etcd/src/engine/session/turn.ts': './session.ts',
 };
 
 /** This file contains the banned patterns. */

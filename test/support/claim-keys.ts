@@ -1,6 +1,6 @@
 /** Finds what the etcd engine has stored for a grant. */
 
-import { readHolder } from '../../packages/etcd/src/engine/read-claims.ts';
+import { readHolder } from '../../packages/etcd/src/engine/data/read-claims.ts';
 import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
 import type { KeyValue } from '../../packages/etcd/src/kv/model/transaction.ts';
 import type { Grant } from '../../packages/holdfast/src/client/grant.ts';

@@ -1,7 +1,7 @@
 /** Finds the tenures of a name in the changes of its keys on a server. */
 
-import { parseClaim } from '../../etcd/src/engine/claim.ts';
-import { findQueues } from '../../etcd/src/engine/queues.ts';
+import { parseClaim } from '../../etcd/src/engine/data/claim.ts';
+import { findQueues } from '../../etcd/src/engine/data/queues.ts';
 import type { Header, KeyValue } from '../../etcd/src/kv/model/transaction.ts';
 import { text } from '../../holdfast/src/base/bytes.ts';
 import type { Claim } from '../../holdfast/src/engine/contract.ts';

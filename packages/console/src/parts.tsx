@@ -2,7 +2,7 @@
 import { signal, useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
-import { parseSessionId } from '../../etcd/src/engine/keys.ts';
+import { parseSessionId } from '../../etcd/src/engine/data/keys.ts';
 import type { LeaseId } from '../../etcd/src/kv/model/transaction.ts';
 import type { Claim } from '../../holdfast/src/engine/contract.ts';
 import { about, isServer, read } from './api.ts';

@@ -1,6 +1,6 @@
 /** The leases page: all leases, and one lease with its keys. */
 import type { JSX } from 'preact';
-import { parseSessionId } from '../../../etcd/src/engine/keys.ts';
+import { parseSessionId } from '../../../etcd/src/engine/data/keys.ts';
 import { leaseHex } from '../../../etcd/src/kv/model/lease.ts';
 import type { LeaseId } from '../../../etcd/src/kv/model/transaction.ts';
 import { LeaseService } from '../../../etcd/src/wire/messages/methods.ts';

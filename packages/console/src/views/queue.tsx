@@ -2,7 +2,7 @@
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect, useMemo } from 'preact/hooks';
-import { parseSessionId, queueRange } from '../../../etcd/src/engine/keys.ts';
+import { parseSessionId, queueRange } from '../../../etcd/src/engine/data/keys.ts';
 import {
   claimantName,
   displayName,

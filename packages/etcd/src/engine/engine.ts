@@ -1,6 +1,6 @@
 /**
  * The engine for etcd and Holdfast servers: an adapter from the contract to keys, leases and watches. A session is a lease,
- * a queue is the keys below its name (`keys.ts`), a token is a revision, and a history is an era.
+ * a queue is the keys below its name (`data/keys.ts`), a token is a revision, and a history is an era.
  */
 
 import {
@@ -41,12 +41,13 @@ import {
 import { advanceFrom } from '../kv/advance.ts';
 import { readOrCreateAuthorityName, writeAuthorityName } from '../kv/authority-name.ts';
 import type { Kv } from '../kv/contract.ts';
-import { formatSessionId, parseSessionId } from './keys.ts';
-import { readHolder } from './read-claims.ts';
-import { followHolders, followRecords, historyOf, readQueues, readRecords } from './reads.ts';
+import { formatSessionId, parseSessionId } from './data/keys.ts';
+import { readHolder } from './data/read-claims.ts';
+import { followHolders, followRecords, historyOf, readQueues, readRecords } from './data/reads.ts';
+import { ignore, read, Store } from './data/store.ts';
 import { batchLength } from './session/batch.ts';
+import { SessionRunner } from './session/runner.ts';
 import { Session, type Time } from './session/session.ts';
-import { ignore, read, Store } from './store.ts';
 
 export interface EtcdEngineOptions {
   readonly clock?: Clock | undefined;
@@ -68,7 +69,7 @@ class EtcdEngine implements Engine {
   readonly properties: Properties = { name: 'etcd', isDurable: true, batchLength };
   readonly #store: Store;
   readonly #time: Time;
-  readonly #sessions = new Map<SessionId, Session>();
+  readonly #sessions = new Map<SessionId, SessionRunner>();
   #sweepAtSize = SWEEP_SESSIONS_MIN;
 
   constructor(store: Store, time: Time) {
@@ -91,7 +92,9 @@ class EtcdEngine implements Engine {
     if (sessions.size >= this.#sweepAtSize) void this.#sweep();
     sessions.set(
       id,
-      new Session({ ...request, id, lease, ttlMs, header, store, time: this.#time, sessions }),
+      new SessionRunner(
+        new Session({ ...request, id, lease, ttlMs, header, store, time: this.#time, sessions }),
+      ),
     );
     return { id, ttlMs, authority, history: historyOf(header) };
   }
@@ -100,7 +103,7 @@ class EtcdEngine implements Engine {
     const store = this.#store;
     store.signal.throwIfAborted();
     const { lease, era } = parseSessionId(id);
-    if (lease === 0n) return this.#session(id).ensureLive();
+    if (lease === 0n) return this.#runner(id).session.ensureLive();
     const renewal =
       era < store.era
         ? undefined
@@ -115,16 +118,16 @@ class EtcdEngine implements Engine {
     const { lease } = parseSessionId(id);
     if (lease !== 0n)
       await this.#store.kv.revokeLease(lease, { signal }).catch(ignore('lease-not-found'));
-    this.#sessions.get(id)?.lose();
+    this.#sessions.get(id)?.session.lose();
   }
 
   async apply(batch: Batch, signal?: AbortSignal): Promise<readonly Result[]> {
     if (signal?.aborted) throw abortError(signal, 'rejected');
-    return await this.#session(batch.session).apply(batch, signal);
+    return await this.#runner(batch.session).apply(batch, signal);
   }
 
   async *notices(id: SessionId, signal: AbortSignal): AsyncIterable<readonly Notice[]> {
-    yield* untilAborted(this.#session(id).notices(signal), signal);
+    yield* untilAborted(this.#runner(id).notices(signal), signal);
   }
 
   queues(query: Query, signal?: AbortSignal): Promise<Page<Queue>> {
@@ -172,7 +175,7 @@ class EtcdEngine implements Engine {
         `"${name}": etcd cannot seal tokens; use a Holdfast server`,
       );
     const key =
-      this.#sessions.get(id)?.findHeld(hold)?.key ??
+      this.#sessions.get(id)?.session.findHeld(hold)?.key ??
       (await readHolder(this.#store.reader(signal), hold))?.kv.key;
     const request = key && { key, token, lease: parseSessionId(id).lease };
     const sealed =
@@ -182,7 +185,7 @@ class EtcdEngine implements Engine {
   }
 
   close(): Promise<void> {
-    for (const session of this.#sessions.values()) session.lose(engineClosed());
+    for (const { session } of this.#sessions.values()) session.lose(engineClosed());
     return this.#store.close();
   }
 
@@ -190,11 +193,11 @@ class EtcdEngine implements Engine {
     return this.close();
   }
 
-  #session(id: SessionId): Session {
+  #runner(id: SessionId): SessionRunner {
     this.#store.signal.throwIfAborted();
-    const session = this.#sessions.get(id);
-    if (!session) throw sessionEnded(id);
-    return session;
+    const runner = this.#sessions.get(id);
+    if (!runner) throw sessionEnded(id);
+    return runner;
   }
 
   /** Undefined if the user may not read the name, or if a full store has none yet. */
@@ -207,7 +210,7 @@ class EtcdEngine implements Engine {
   /** Forgets sessions that have expired, or that another process has ended, such as those of detached locks. */
   async #sweep(): Promise<void> {
     this.#sweepAtSize = 2 * this.#sessions.size;
-    for (const session of [...this.#sessions.values()]) {
+    for (const { session } of [...this.#sessions.values()]) {
       await this.#store.kv.leaseInfo(session.lease).catch((error) => {
         if (HoldfastError.is(error, 'lease-not-found')) session.lose();
       });

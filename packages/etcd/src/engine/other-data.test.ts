@@ -7,8 +7,8 @@ import { Client } from '../../../holdfast/src/client/client.ts';
 import type { Kv } from '../kv/contract.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
 import type { KeyValue, OperationResult } from '../kv/model/transaction.ts';
+import { parseSessionId } from './data/keys.ts';
 import { etcdEngine } from './engine.ts';
-import { parseSessionId } from './keys.ts';
 
 /** Counts the bytes of the values that it returns. */
 class CountingEngine extends KvWrapper {

@@ -6,7 +6,7 @@
 import { HoldfastError } from 'holdfast';
 import type { Result } from 'holdfast/engine';
 import { abortError, onAbort, withOutcome } from 'holdfast/internal';
-import { asTransient, mayPass } from '../store.ts';
+import { asTransient, mayPass } from '../data/store.ts';
 
 interface Caller {
   readonly signal: AbortSignal | undefined;

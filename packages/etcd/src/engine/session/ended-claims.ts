@@ -7,8 +7,8 @@ import { sessionEnded } from 'holdfast/engine';
 import { parseObject, text } from 'holdfast/internal';
 import { prefixRange } from '../../kv/model/range.ts';
 import type { Compare, KeyValue, Revision } from '../../kv/model/transaction.ts';
-import { noteKey } from '../keys.ts';
-import { foundIn, inChunks, read, type Txn } from '../store.ts';
+import { noteKey } from '../data/keys.ts';
+import { foundIn, inChunks, read, type Txn } from '../data/store.ts';
 import { hasEnded, type Place } from './own-claims.ts';
 import type { Session } from './session.ts';
 

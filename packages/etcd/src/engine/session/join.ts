@@ -2,10 +2,10 @@
 import { type ClaimId, type ClaimOperation, type Result, sessionEnded } from 'holdfast/engine';
 import { utf8 } from 'holdfast/internal';
 import type { Compare, PlainOperation } from '../../kv/model/transaction.ts';
-import { encodeDescription } from '../claim.ts';
-import { queueRange } from '../keys.ts';
-import { isFree } from '../queues.ts';
-import { readQueue } from '../read-claims.ts';
+import { encodeDescription } from '../data/claim.ts';
+import { queueRange } from '../data/keys.ts';
+import { isFree } from '../data/queues.ts';
+import { readQueue } from '../data/read-claims.ts';
 import { hasEnded, type Place } from './own-claims.ts';
 import { isFatal, type Outcome, type Plan } from './sequence.ts';
 import type { Session } from './session.ts';

@@ -11,10 +11,10 @@ import {
   parseClaim,
   type StoredClaim,
   unchanged,
-} from '../claim.ts';
-import { candidateKey, formatSessionId, noteKey } from '../keys.ts';
-import { lacksSlot } from '../queues.ts';
-import { readHolder, readQueue } from '../read-claims.ts';
+} from '../data/claim.ts';
+import { candidateKey, formatSessionId, noteKey } from '../data/keys.ts';
+import { lacksSlot } from '../data/queues.ts';
+import { readHolder, readQueue } from '../data/read-claims.ts';
 import { planClaim, planRelease } from './join.ts';
 import type { End, Place } from './own-claims.ts';
 import type { Plan, Step } from './sequence.ts';

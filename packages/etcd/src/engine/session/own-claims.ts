@@ -3,8 +3,8 @@
 import type { ClaimId, Mailbox, Notice } from 'holdfast/engine';
 import { type Bytes, utf8 } from 'holdfast/internal';
 import type { LeaseId, Revision } from '../../kv/model/transaction.ts';
-import type { Description } from '../claim.ts';
-import { candidateKey, claimKey } from '../keys.ts';
+import type { Description } from '../data/claim.ts';
+import { candidateKey, claimKey } from '../data/keys.ts';
 
 /** A claim in one of its queues. */
 export interface Place {

@@ -10,6 +10,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
+import type { SessionId } from 'holdfast/engine';
 import { type Result, sessionEnded } from 'holdfast/engine';
 import { type Bytes, EMPTY, equalBytes, utf8 } from 'holdfast/internal';
 import type { Capabilities } from '../../kv/contract.ts';
@@ -29,9 +30,10 @@ import type {
   TxnResult,
 } from '../../kv/model/transaction.ts';
 import { countBytes } from '../../kv/model/txn-contents.ts';
-import { sessionKey } from '../keys.ts';
-import { type Found, foundIn, ignore, read } from '../store.ts';
-import type { Session } from './session.ts';
+import { sessionKey } from '../data/keys.ts';
+import type { Store, Txn } from '../data/store.ts';
+import { type Found, foundIn, ignore, read } from '../data/store.ts';
+import type { BatchRun } from './batch-run.ts';
 
 /** The atomic part of a transaction that belongs to one operation. */
 export interface Step {
@@ -82,16 +84,27 @@ export class TxnSize {
   }
 }
 
+/** The part of a session through which its sequence reaches the store. */
+interface Sender {
+  readonly id: SessionId;
+  readonly lease: LeaseId;
+  readonly namespace: string;
+  readonly store: Store;
+  readonly run: BatchRun;
+  readonly read: Txn;
+  readonly write: Txn;
+}
+
 export class Sequence {
   readonly key: Bytes;
-  readonly #session: Session;
+  readonly #session: Sender;
   readonly #lease: LeaseId;
   readonly #readBack: RangeOperation;
   #version = 0;
   /** Tells transactions apart that were made for the same version, because a full store could not raise it. */
   #serial = 0;
 
-  constructor(session: Session) {
+  constructor(session: Sender) {
     this.key = sessionKey(session.namespace, session.lease, 'sequence');
     this.#session = session;
     this.#lease = session.lease;

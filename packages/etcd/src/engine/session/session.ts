@@ -1,24 +1,13 @@
 /** A session in the process that opened it: a lease, the progress of its last batch, and its claims. */
 
 import { type Clock, HoldfastError, type Identity, type Mode, type Random } from 'holdfast';
-import {
-  type Batch,
-  type Hold,
-  Mailbox,
-  type Notice,
-  type Result,
-  type SessionId,
-  type SessionRequest,
-  sessionEnded,
-} from 'holdfast/engine';
-import { linkAbort, waitAtMost, withOutcome } from 'holdfast/internal';
+import { type Hold, type SessionId, type SessionRequest, sessionEnded } from 'holdfast/engine';
+import { waitAtMost, withOutcome } from 'holdfast/internal';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 import { attachesLease } from '../../kv/model/txn-contents.ts';
-import type { Description } from '../claim.ts';
-import { asTransient, ignore, type Store, type Txn } from '../store.ts';
-import { applyBatch } from './batch.ts';
+import type { Description } from '../data/claim.ts';
+import { asTransient, type Store, type Txn } from '../data/store.ts';
 import { BatchRun } from './batch-run.ts';
-import { detectEndedClaims, readNotes, watchNotes } from './ended-claims.ts';
 import { OwnClaims, type Place } from './own-claims.ts';
 import { Sequence } from './sequence.ts';
 
@@ -35,7 +24,7 @@ export interface SessionInit extends SessionRequest {
   readonly store: Store;
   readonly time: Time;
   /** The live sessions of the engine. A session removes itself. */
-  readonly sessions: Map<SessionId, Session>;
+  readonly sessions: Map<SessionId, { readonly session: Session }>;
 }
 
 /** A request outside of a batch is given up after this time. */
@@ -52,13 +41,10 @@ export class Session {
   readonly time: Time;
   readonly claims: OwnClaims;
   readonly sequence: Sequence;
-  /** That of the last batch. */
+  /** The progress of the last batch. */
   run: BatchRun = new BatchRun();
-  readonly #sessions: Map<SessionId, Session>;
+  readonly #sessions: Map<SessionId, { readonly session: Session }>;
   readonly #answerMsMax: number;
-  #number = 0;
-  #isApplying = false;
-  #isChecking = false;
   #lost: HoldfastError | undefined;
 
   constructor(init: SessionInit) {
@@ -90,47 +76,6 @@ export class Session {
     return answer;
   };
 
-  async apply(
-    { number, operations }: Batch,
-    signal: AbortSignal | undefined,
-  ): Promise<readonly Result[]> {
-    if (number === this.#number && number > 0) {
-      if (!this.#isApplying) await this.#ensureLease(signal);
-      if (number === this.#number) return await this.run.join(signal);
-    }
-    if (number !== this.#number + 1 || this.#isApplying) throw sessionEnded(this.id);
-    this.#number = number;
-    this.run = new BatchRun();
-    const results = this.run.join(signal);
-    void this.#applyAll(operations);
-    return await results;
-  }
-
-  async *notices(signal: AbortSignal): AsyncGenerator<readonly Notice[]> {
-    const mailbox = new Mailbox<Notice>();
-    const watching = linkAbort(signal);
-    this.claims.followers.add(mailbox);
-    try {
-      this.ensureLive();
-      for (const { notice } of this.claims.places) if (notice) mailbox.add(notice);
-      this.#followNotes(watching.signal).catch((error) => mailbox.fail(this.#explain(error)));
-      do yield mailbox.take();
-      while (await mailbox.wait(signal));
-    } finally {
-      this.claims.followers.delete(mailbox);
-      watching.unlink();
-      watching.controller.abort();
-    }
-  }
-
-  /** Never fails: the next renewal checks again. */
-  async checkClaims(): Promise<void> {
-    if (this.#isChecking) return;
-    this.#isChecking = true;
-    await detectEndedClaims(this).catch(() => {});
-    this.#isChecking = false;
-  }
-
   describe(mode: Mode, value: string | undefined): Description {
     const {
       by: { holder, host, pid },
@@ -158,7 +103,7 @@ export class Session {
 
   /** Another session of the same engine. */
   sibling(id: SessionId): Session | undefined {
-    return this.#sessions.get(id);
+    return this.#sessions.get(id)?.session;
   }
 
   ensureLive(): void {
@@ -168,41 +113,17 @@ export class Session {
 
   /** Stops all work for the session. Its lease stays, so that its holders stop first. */
   lose(error: unknown = sessionEnded(this.id)): void {
-    this.#lost ??= withOutcome(this.#explain(error), 'rejected');
+    this.#lost ??= withOutcome(this.explain(error), 'rejected');
     this.#sessions.delete(this.id);
     this.run.pause(this.#lost);
     for (const { waiting } of this.claims.places) waiting?.abort();
     for (const mailbox of this.claims.followers) mailbox.fail(this.#lost);
   }
 
-  async #applyAll(operations: Batch['operations']): Promise<void> {
-    const { run } = this;
-    this.#isApplying = true;
-    try {
-      const results = await applyBatch(this, operations);
-      // Only a write shows that the lease still exists.
-      if (!run.mayHaveWritten) await run.send((signal) => this.#ensureLease(signal), 'read');
-      this.#isApplying = false;
-      run.finish(results);
-    } catch (error) {
-      this.lose(error);
-    }
-  }
-
-  async #followNotes(signal: AbortSignal): Promise<void> {
-    if (this.lease === 0n) return;
-    if (!this.sequence.hasBegun) await this.#ensureLease(signal);
-    // The claims of a user without this permission are refused, with a better message.
-    const revision = await readNotes(this, this.sendOnce).catch(ignore('permission-denied'));
-    if (revision !== undefined) await watchNotes(this, revision, signal);
-  }
-
-  async #ensureLease(signal: AbortSignal | undefined): Promise<void> {
-    if (this.lease === 0n) return;
-    const found = await this.store.kv
-      .leaseInfo(this.lease, { signal })
-      .catch(ignore('lease-not-found'));
-    if (found?.header.era !== this.era) throw sessionEnded(this.id);
+  /** Returns the error that the client should get for a failure of the store. */
+  explain(error: unknown): HoldfastError {
+    const hasEnded = this.store.era > this.era || HoldfastError.is(error, 'lease-not-found');
+    return hasEnded ? sessionEnded(this.id) : HoldfastError.from(asTransient(error));
   }
 
   async #txn(request: TxnRequest, signal?: AbortSignal): Promise<TxnResult> {
@@ -215,10 +136,5 @@ export class Session {
     });
     if (answer.header.era !== this.era) throw withOutcome(sessionEnded(this.id), 'unknown');
     return answer;
-  }
-
-  #explain(error: unknown): HoldfastError {
-    const hasEnded = this.store.era > this.era || HoldfastError.is(error, 'lease-not-found');
-    return hasEnded ? sessionEnded(this.id) : HoldfastError.from(asTransient(error));
   }
 }

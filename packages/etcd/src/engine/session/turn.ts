@@ -19,11 +19,24 @@ import type {
   RangeOperation,
   Revision,
 } from '../../kv/model/transaction.ts';
-import { createdAt, encodeDescription, parseClaim, type StoredClaim, unchanged } from '../claim.ts';
-import { queueRange } from '../keys.ts';
-import { countHolders, findClaims, findHolders, freeSlots, isFree, lacksSlot } from '../queues.ts';
-import { readQueue } from '../read-claims.ts';
-import { type Found, inChunks, mayPass, read, type Txn } from '../store.ts';
+import {
+  createdAt,
+  encodeDescription,
+  parseClaim,
+  type StoredClaim,
+  unchanged,
+} from '../data/claim.ts';
+import { queueRange } from '../data/keys.ts';
+import {
+  countHolders,
+  findClaims,
+  findHolders,
+  freeSlots,
+  isFree,
+  lacksSlot,
+} from '../data/queues.ts';
+import { readQueue } from '../data/read-claims.ts';
+import { type Found, inChunks, mayPass, read, type Txn } from '../data/store.ts';
 import { explainLoss } from './ended-claims.ts';
 import type { Place } from './own-claims.ts';
 import type { Session } from './session.ts';

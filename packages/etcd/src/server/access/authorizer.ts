@@ -7,7 +7,7 @@
 import { HoldfastError } from 'holdfast';
 import { type Bytes, compareBytes } from 'holdfast/internal';
 import { IdMap } from '../../base/id-map.ts';
-import { parseSessionKey } from '../../engine/keys.ts';
+import { parseSessionKey } from '../../engine/data/keys.ts';
 import { AUTHORITY_KEY } from '../../kv/model/own-keys.ts';
 import {
   contains,

@@ -17,8 +17,8 @@ import {
   tokenAt,
   utf8,
 } from 'holdfast/internal';
-import { parseClaimKey } from '../../engine/keys.ts';
-import { readOneClaim } from '../../engine/read-claims.ts';
+import { parseClaimKey } from '../../engine/data/keys.ts';
+import { readOneClaim } from '../../engine/data/read-claims.ts';
 import { leaseHex } from '../../kv/model/lease.ts';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 import type { Backend } from '../backend.ts';

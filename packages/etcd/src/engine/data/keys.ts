@@ -12,9 +12,9 @@
 
 import type { SessionId } from 'holdfast/engine';
 import { type Bytes, binaryString, utf8 } from 'holdfast/internal';
-import { leaseHex } from '../kv/model/lease.ts';
-import { type KeyRange, prefixRange } from '../kv/model/range.ts';
-import type { LeaseId } from '../kv/model/transaction.ts';
+import { leaseHex } from '../../kv/model/lease.ts';
+import { type KeyRange, prefixRange } from '../../kv/model/range.ts';
+import type { LeaseId } from '../../kv/model/transaction.ts';
 
 const CLAIM_PART = /^([0-9a-f]{1,16})(?:-(c?)\d+)?$/;
 const SESSION_KEY = /^(.*?)\.holdfast\/session\/([1-9a-f][0-9a-f]{0,15})\//s;

@@ -3,7 +3,7 @@
 import { type ErrorCode, HoldfastError } from 'holdfast';
 import { isTransient } from 'holdfast/engine';
 import { abortable, engineClosed, linkAbort } from 'holdfast/internal';
-import type { Kv, TxnOptions } from '../kv/contract.ts';
+import type { Kv, TxnOptions } from '../../kv/contract.ts';
 import type {
   Header,
   KeyValue,
@@ -11,8 +11,8 @@ import type {
   RangeRequest,
   TxnRequest,
   TxnResult,
-} from '../kv/model/transaction.ts';
-import type { WatchBatch, WatchRequest } from '../kv/model/watch/watch.ts';
+} from '../../kv/model/transaction.ts';
+import type { WatchBatch, WatchRequest } from '../../kv/model/watch/watch.ts';
 
 /** Sends a transaction. The caller decides about time limits and retries. */
 export type Txn = (request: TxnRequest) => Promise<TxnResult>;

@@ -5,7 +5,7 @@
 
 import type { Claim, Identity, Mode } from 'holdfast';
 import { type Bytes, parseObject, startsWith, text, utf8 } from 'holdfast/internal';
-import type { Compare, Header, KeyValue, Revision } from '../kv/model/transaction.ts';
+import type { Compare, Header, KeyValue, Revision } from '../../kv/model/transaction.ts';
 import { type ClaimKey, formatSessionId, parseClaimKey } from './keys.ts';
 
 export interface Description extends Partial<Identity> {

@@ -5,8 +5,8 @@
 
 import type { Hold } from 'holdfast/engine';
 import { type Bytes, text, utf8 } from 'holdfast/internal';
-import { type KeyRange, keyAfter } from '../kv/model/range.ts';
-import type { Header, KeyValue, RangeRequest, Revision } from '../kv/model/transaction.ts';
+import { type KeyRange, keyAfter } from '../../kv/model/range.ts';
+import type { Header, KeyValue, RangeRequest, Revision } from '../../kv/model/transaction.ts';
 import { parseClaim, type StoredClaim, toClaim } from './claim.ts';
 import { candidateKey, parseClaimKey, queueRange } from './keys.ts';
 import { describeCandidates, findClaims, findHolders } from './queues.ts';

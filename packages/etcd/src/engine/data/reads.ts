@@ -9,8 +9,8 @@ import {
   type RecordUpdate,
 } from 'holdfast/engine';
 import { text, tokenAt, utf8 } from 'holdfast/internal';
-import { type KeyRange, keyAfter, prefixRange } from '../kv/model/range.ts';
-import type { Header, KeyValue } from '../kv/model/transaction.ts';
+import { type KeyRange, keyAfter, prefixRange } from '../../kv/model/range.ts';
+import type { Header, KeyValue } from '../../kv/model/transaction.ts';
 import { parseClaim } from './claim.ts';
 import { isInternalKey, parseClaimKey, parseSessionId, queueRange } from './keys.ts';
 import { toQueues } from './queues.ts';

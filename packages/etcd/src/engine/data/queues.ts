@@ -3,7 +3,7 @@
 import type { Mode, Queue } from 'holdfast';
 import { compareText } from 'holdfast/engine';
 import { text } from 'holdfast/internal';
-import type { Header, KeyValue } from '../kv/model/transaction.ts';
+import type { Header, KeyValue } from '../../kv/model/transaction.ts';
 import { describeCandidate, parseClaim, type StoredClaim, toClaim } from './claim.ts';
 import { candidateKey } from './keys.ts';
 

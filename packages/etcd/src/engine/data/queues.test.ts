@@ -1,8 +1,8 @@
 /** Which keys are claims, and which claims hold their name. */
 
 import { expect, test } from 'vitest';
-import { utf8 } from '../../../holdfast/src/base/bytes.ts';
-import type { KeyValue } from '../kv/model/transaction.ts';
+import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
+import type { KeyValue } from '../../kv/model/transaction.ts';
 import { type Description, encodeDescription, parseClaim } from './claim.ts';
 import { findQueues } from './queues.ts';
 
