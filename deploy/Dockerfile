@@ -11,7 +11,7 @@ FROM node:22-bookworm-slim
 COPY --from=build /opt/holdfast /opt/holdfast
 RUN install -d -o 1000 -g 1000 /var/lib/holdfast
 ENV PATH=/opt/holdfast/bin:$PATH
-ENV HOLDFAST_ENGINE=/var/lib/holdfast/store
+ENV HOLDFAST_STORE=/var/lib/holdfast/store
 ENV HOLDFAST_LISTEN=0.0.0.0:2379
 ENV HOLDFAST_METRICS_LISTEN=0.0.0.0:9090
 ENV HOLDFAST_CERT=/etc/holdfast/server/tls.crt

@@ -37,14 +37,14 @@ export function lockCycle(client: Client): Cycle {
 }
 
 /** The two transactions of the lock recipe: claim a free key on a lease, and delete it. */
-export async function transactionCycle(engine: Kv): Promise<Cycle> {
-  const { id } = await engine.grantLease({ ttlMs: 3_600_000 });
+export async function transactionCycle(kv: Kv): Promise<Cycle> {
+  const { id } = await kv.grantLease({ ttlMs: 3_600_000 });
   return async (worker) => {
     const key = utf8(`bare/${worker}`);
-    await engine.txn({
+    await kv.txn({
       compare: [{ key, target: 'create', result: '=', value: 0 }],
       success: [{ type: 'put', key, lease: id }],
     });
-    await engine.txn({ success: [{ type: 'delete', key }] });
+    await kv.txn({ success: [{ type: 'delete', key }] });
   };
 }

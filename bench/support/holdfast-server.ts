@@ -29,7 +29,7 @@ export async function startHoldfast(
     [
       'packages/holdfast/dist/cli/main.js',
       'serve',
-      '--engine',
+      '--store',
       `file:${directory}`,
       '--listen',
       `127.0.0.1:${port}`,

@@ -134,7 +134,7 @@ function pickBit(random: Random, file: Buffer): number {
 
 /**
  * Makes the files of a store in use: history, leases, deletions, large and blank values, a
- * checkpoint, and the journals of two successive owners. They are copied before the engine closes,
+ * checkpoint, and the journals of two successive owners. They are copied before the store closes,
  * so nothing is flushed.
  */
 async function makeStore(path: string, copy: string, random: Random): Promise<void> {
@@ -157,12 +157,12 @@ function hasCheckpoint(path: string): boolean {
   return readdirSync(path).some((name) => name.startsWith('checkpoint'));
 }
 
-async function change(engine: FileKv, lease: bigint, random: Random): Promise<void> {
+async function change(kv: FileKv, lease: bigint, random: Random): Promise<void> {
   const key = utf8(`key/${random.integer(0, 80)}`);
   const value = random.bytes(random.chance(0.03) ? 12_000 : random.integer(0, 200));
   const attached = random.chance(0.2) ? { lease } : {};
   const isDeleted = random.chance(0.15);
-  await engine.txn({
+  await kv.txn({
     success: [isDeleted ? { type: 'delete', key } : { type: 'put', key, value, ...attached }],
   });
 }

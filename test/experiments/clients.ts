@@ -40,7 +40,7 @@ async function run(context: Context): Promise<Report> {
     const theirs = await runScript(context, script, etcd.port);
     const stopped = theirs.find((line) => line.startsWith(STOPPED));
     if (stopped !== undefined) throw new Error(`${script}.py against etcd ${stopped}`);
-    const own = await runScript(context, script, await ours(context, (engine) => engine));
+    const own = await runScript(context, script, await ours(context, (kv) => kv));
     const mutant = await runScript(context, script, await ours(context, withoutPrevKv));
     for (const [i, line] of theirs.entries()) {
       if (line === own[i]) equal++;
@@ -59,12 +59,12 @@ async function run(context: Context): Promise<Report> {
   };
 }
 
-async function ours(context: Context, mutate: (engine: Kv) => Kv): Promise<number> {
-  const engine = await openMemoryKv({ retainRevisions: 0 });
-  const server = await serve({ engine: mutate(engine), listen: { port: 0 }, name: 'm0' });
+async function ours(context: Context, mutate: (kv: Kv) => Kv): Promise<number> {
+  const kv = await openMemoryKv({ retainRevisions: 0 });
+  const server = await serve({ kv: mutate(kv), listen: { port: 0 }, name: 'm0' });
   context.cleanup(async () => {
     await server.close();
-    await engine.close();
+    await kv.close();
   });
   return server.port;
 }

@@ -56,7 +56,7 @@ export const experiment: Experiment = {
 async function run(context: Context): Promise<Report> {
   const requests = context.long ? 20_000 : 5_000;
   const steps = generate(seededRandom(context.seed), requests);
-  const result = await compare(context, steps, (engine) => engine);
+  const result = await compare(context, steps, (kv) => kv);
   for (const difference of result.differences.slice(0, 10)) {
     context.log(`${difference.step}\n  etcd: ${difference.etcd}\n  ours: ${difference.ours}`);
   }
@@ -77,12 +77,12 @@ async function run(context: Context): Promise<Report> {
 async function compare(
   context: Context,
   steps: readonly Step[],
-  mutate: (engine: Kv) => Kv,
+  mutate: (kv: Kv) => Kv,
 ): Promise<{ differences: Difference[]; stricter: number; events: number; errors: number }> {
   const etcd = await startEtcd();
   context.cleanup(() => etcd.stop());
-  const engine = mutate(await openMemoryKv({ retainRevisions: 0 }));
-  const server = await serve({ engine, listen: { port: 0 } });
+  const kv = mutate(await openMemoryKv({ retainRevisions: 0 }));
+  const server = await serve({ kv, listen: { port: 0 } });
   context.cleanup(() => server.close());
   const [theirs, ours] = [Number(new URL(etcd.url).port), server.port].map(
     (port) => new GrpcClient({ port, deadlineMs: 10_000 }),
@@ -290,16 +290,16 @@ function compareOf(random: Random, at: number): object {
 
 // ─── control ───────────────────────────────────────────────────────────────────────────────────
 
-/** An engine that reports a version one too high for every replaced key. */
-function miscountVersions(engine: Kv): Kv {
+/** A store that reports a version one too high for every replaced key. */
+function miscountVersions(kv: Kv): Kv {
   const mutate = (result: OperationResult): OperationResult =>
     result.type === 'put' && result.prevKv
       ? { ...result, prevKv: { ...result.prevKv, version: result.prevKv.version + 1 } }
       : result;
   return {
-    ...engine,
+    ...kv,
     txn: async (request, call) => {
-      const answered = await engine.txn(request, call);
+      const answered = await kv.txn(request, call);
       return { ...answered, results: answered.results.map(mutate) };
     },
   };

@@ -65,7 +65,7 @@ interface Setup {
   readonly servers: Etcd[];
   readonly members: Members;
   readonly workers: WorkerPool;
-  readonly engine: Kv;
+  readonly kv: Kv;
   readonly probe: Probe;
   readonly consumers: readonly Consumer[];
   readonly from: number;
@@ -83,13 +83,13 @@ async function prepare(context: Context): Promise<Setup> {
   const members = new Members(cluster.urls);
   context.cleanup(() => members.close());
   const openClient = async (): Promise<Kv> => {
-    const engine = await openKv(url);
-    context.cleanup(() => engine.close());
-    return engine;
+    const kv = await openKv(url);
+    context.cleanup(() => kv.close());
+    return kv;
   };
-  const engine = await openClient();
-  const from = (await engine.status()).header.revision + 1;
-  const consumers = [new Consumer(engine, from), new Consumer(await openClient(), from)];
+  const kv = await openClient();
+  const from = (await kv.status()).header.revision + 1;
+  const consumers = [new Consumer(kv, from), new Consumer(await openClient(), from)];
   const workers = new WorkerPool();
   context.cleanup(() => workers.end());
   await workers.start('etcd', CLIENTS);
@@ -97,7 +97,7 @@ async function prepare(context: Context): Promise<Setup> {
   const probe = new Probe(await openClient());
   context.cleanup(() => probe.stop());
   const backMs = { writes: [], locks: [] };
-  return { context, network, servers, members, workers, engine, probe, consumers, from, backMs };
+  return { context, network, servers, members, workers, kv, probe, consumers, from, backMs };
 }
 
 /** Injects a fault and returns how to undo it. */
@@ -201,19 +201,19 @@ async function nextLockAt(workers: WorkerPool, acknowledgedBefore: number): Prom
  * `etcdctl` provides the expected history.
  */
 async function verify(setup: Setup, rounds: number): Promise<Report> {
-  const { workers, engine, probe, servers, consumers, from, backMs } = setup;
+  const { workers, kv, probe, servers, consumers, from, backMs } = setup;
   const { tally, lost } = workers;
   const found = new Map<string, number>();
   let revision = 0;
   for (const prefix of KEYS) {
-    const { kvs, header } = await engine.range(prefixRange(utf8(prefix)));
+    const { kvs, header } = await kv.range(prefixRange(utf8(prefix)));
     for (const kv of kvs) found.set(text(kv.key), kv.version);
     revision = Math.max(revision, header.revision);
   }
   const acknowledged = [...tally.acknowledged, ...probe.acknowledged];
   const missing = acknowledged.filter((key) => !found.has(key)).length;
   const duplicates = [...found.values()].filter((version) => version !== 1).length;
-  const last = Math.max(...(await lastRevisions(engine)));
+  const last = Math.max(...(await lastRevisions(kv)));
   const expected = await readHistory(servers[0]!.url, from, last);
   let faultyWatches = 0;
   for (const consumer of consumers) {
@@ -261,10 +261,10 @@ async function verify(setup: Setup, rounds: number): Promise<Report> {
 }
 
 /** The revision of the last change under each prefix. No watch reports anything later. */
-async function lastRevisions(engine: Kv): Promise<number[]> {
+async function lastRevisions(kv: Kv): Promise<number[]> {
   const found = await Promise.all(
     KEYS.map((prefix) =>
-      engine.range({
+      kv.range({
         ...prefixRange(utf8(prefix)),
         sortTarget: 'mod',
         sortOrder: 'descend',

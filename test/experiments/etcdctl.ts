@@ -29,7 +29,7 @@ interface Difference {
 
 async function run(context: Context): Promise<Report> {
   const steps = STEPS.filter((step) => context.long || !step.long);
-  const differences = await compare(context, steps, (engine) => engine);
+  const differences = await compare(context, steps, (kv) => kv);
   const explained = explanations();
   const unexplained = differences.filter(({ command }) => !explained.has(command));
   for (const { command, etcd, ours } of differences) {
@@ -52,15 +52,15 @@ async function run(context: Context): Promise<Report> {
 async function compare(
   context: Context,
   steps: readonly Step[],
-  mutate: (engine: Kv) => Kv,
+  mutate: (kv: Kv) => Kv,
 ): Promise<Difference[]> {
   const etcd = await startEtcd();
   context.cleanup(() => etcd.stop());
-  const engine = await openMemoryKv({ retainRevisions: 0 });
-  const server = await serve({ engine: mutate(engine), listen: { port: 0 }, name: 'm0' });
+  const kv = await openMemoryKv({ retainRevisions: 0 });
+  const server = await serve({ kv: mutate(kv), listen: { port: 0 }, name: 'm0' });
   context.cleanup(async () => {
     await server.close();
-    await engine.close();
+    await kv.close();
   });
   const reference = new EtcdctlClient(etcd.url, context.scratch, 'etcd');
   const own = new EtcdctlClient(server.url, context.scratch, 'own');

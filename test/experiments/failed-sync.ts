@@ -40,13 +40,13 @@ async function run(context: Context): Promise<Report> {
   for (const syncThread of SYNC_THREADS) {
     const disk = new ThinDisk(context);
     const path = join(disk.mounted, 'store');
-    const engine = await openFileKv(path, { syncThread });
-    await put(engine, 'before');
+    const store = await openFileKv(path, { syncThread });
+    await put(store, 'before');
     disk.exhaust();
-    const failure = await put(engine, 'after', LARGE_BYTES).catch(HoldfastError.from);
+    const failure = await put(store, 'after', LARGE_BYTES).catch(HoldfastError.from);
     if (HoldfastError.is(failure, 'storage-failed')) results['syncs that failed']++;
     disk.relieve();
-    await engine.close();
+    await store.close();
 
     syncNewestSegment(path);
     const shown = await readKey(path);
@@ -64,9 +64,9 @@ async function run(context: Context): Promise<Report> {
   return { ok: isRight && broke, results, control: { ...control, broke } };
 }
 
-async function put(engine: FileKv, word: string, bytes = 100): Promise<void> {
+async function put(kv: FileKv, word: string, bytes = 100): Promise<void> {
   const value = utf8(word.padEnd(bytes, '.'));
-  await engine.txn({ success: [{ type: 'put', key: KEY, value }] });
+  await kv.txn({ success: [{ type: 'put', key: KEY, value }] });
 }
 
 function wordOf(value: Uint8Array): string {

@@ -202,10 +202,10 @@ class Trial {
       const store = await openSubject('locks', this.#path);
       return new Set((await store.history().finally(store.close)).keys());
     }
-    const engine = await openFileKv(this.#path, { quotaBytes: 0 });
+    const kv = await openFileKv(this.#path, { quotaBytes: 0 });
     const end = Uint8Array.of(0);
-    const { kvs } = await engine.range({ key: Uint8Array.of(0), end, keysOnly: true });
-    await engine.close();
+    const { kvs } = await kv.range({ key: Uint8Array.of(0), end, keysOnly: true });
+    await kv.close();
     const names = kvs.map(({ key }) => binaryString(key)).filter((name) => name.startsWith('key/'));
     return new Set(names.map((name) => Number(name.slice('key/'.length))));
   }

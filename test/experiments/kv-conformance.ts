@@ -2,7 +2,7 @@
  * Checks every rule of etcd's data model on the stores of the server, with the named cases and with
  * random histories against the model.
  *
- * The control is a list of engines with one known bug each. Both the cases and the histories must
+ * The control is a list of stores with one known bug each. Both the cases and the histories must
  * catch every bug.
  */
 import type { Context, Experiment, Results } from '../../scripts/experiment.ts';
@@ -18,7 +18,7 @@ import {
 import { MUTANTS, type Mutant } from './kv-conformance/mutants.ts';
 
 const MEMORY_SKIP: readonly Skip[] = [
-  { reason: 'a memory engine ends with its process', needs: ['reopen'] },
+  { reason: 'a memory store ends with its process', needs: ['reopen'] },
 ];
 const LENGTH = 100;
 /** Histories a mutant may survive before it counts as missed. */
@@ -28,13 +28,13 @@ export const experiment: Experiment = {
   about: 'the key-value store: named cases and random histories, against stores with known bugs',
   async run(context) {
     const histories = Number(context.options.histories ?? (context.long ? 2_000 : 100));
-    const engines: readonly [string, OpenKvFixture, readonly Skip[]][] = [
+    const stores: readonly [string, OpenKvFixture, readonly Skip[]][] = [
       ['memory', openMemory, MEMORY_SKIP],
       ['file', openFileIn(context.scratch), []],
     ];
     const results: Record<string, number | string | boolean> = {};
     let ok = true;
-    for (const [name, open, skip] of engines) {
+    for (const [name, open, skip] of stores) {
       const failed = await failedCases(open, skip, context);
       const options = { open, histories, length: LENGTH, seed: context.seed };
       const comparison = await compareWithModel(options);
@@ -117,6 +117,6 @@ async function catchingCase(open: OpenKvFixture): Promise<string | undefined> {
 function mutated(mutant: Mutant): OpenKvFixture {
   return async (options) => {
     const fixture = await openMemory(options);
-    return { ...fixture, engine: mutant.wrap(fixture.engine), patienceMs: 200 };
+    return { ...fixture, kv: mutant.wrap(fixture.kv), patienceMs: 200 };
   };
 }

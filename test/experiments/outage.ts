@@ -128,7 +128,7 @@ async function interruptServer(
   violate: (what: string) => void,
 ) {
   const port = await freePort();
-  const args = ['--engine', `file:${join(scratch, how)}`, '--listen', String(port)];
+  const args = ['--store', `file:${join(scratch, how)}`, '--listen', String(port)];
   let server = await serving(args);
   cleanup(() => server.child.kill('SIGKILL'));
   const opened = async (holder: string): Promise<Client> => {

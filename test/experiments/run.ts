@@ -47,7 +47,7 @@ interface Round {
 async function run(context: Context): Promise<Report> {
   const { scratch, long, cleanup, log } = context;
   const rounds = long ? 200 : 10;
-  const server = await serving(['--engine', join(scratch, 'server')]);
+  const server = await serving(['--store', join(scratch, 'server')]);
   cleanup(() => server.child.kill('SIGKILL'));
   const url = `etcd://127.0.0.1:${server.port}`;
   const control = await begin(context, 'control', url, startWithoutSupervisor);

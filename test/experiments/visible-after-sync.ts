@@ -30,7 +30,7 @@ async function run(context: Context): Promise<Report> {
   const results: Record<string, number> = {};
   let early = 0;
   for (const [call, kind] of DELAYS) {
-    const { acknowledgedMs, readMs, watchedMs } = measure(context, 'engine', call, kind);
+    const { acknowledgedMs, readMs, watchedMs } = measure(context, 'store', call, kind);
     const first = Math.min(acknowledgedMs, readMs, watchedMs ?? Number.POSITIVE_INFINITY);
     results[`${call} ${kind}: acknowledged after, ms`] = Math.round(acknowledgedMs);
     results[`${call} ${kind}: read after, ms`] = Math.round(readMs);

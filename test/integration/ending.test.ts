@@ -105,7 +105,7 @@ interface Started {
 }
 
 async function startHoldfast(): Promise<Started> {
-  const server = await serve({ engine: await openKv('memory:'), listen: { port: 0 } });
+  const server = await serve({ kv: await openKv('memory:'), listen: { port: 0 } });
   return { url: `etcd://127.0.0.1:${server.port}`, stop: () => server.close() };
 }
 

@@ -48,9 +48,9 @@ async function open(url: string): Promise<Engine> {
   return engine;
 }
 
-async function serveOn(engine: Kv): Promise<string> {
-  const server = await serve({ engine, listen: { port: 0 } });
-  onTestFinished(() => server.close().then(() => engine.close()));
+async function serveOn(kv: Kv): Promise<string> {
+  const server = await serve({ kv, listen: { port: 0 } });
+  onTestFinished(() => server.close().then(() => kv.close()));
   return `etcd://127.0.0.1:${server.port}`;
 }
 

@@ -81,7 +81,7 @@ beforeAll(async () => {
     chmodSync(join(home, name), 0o755);
   }
   await (await connect(join(home, 'locks'))).close();
-  server = await serving(['--engine', 'memory:']);
+  server = await serving(['--store', 'memory:']);
   program = await connect(`etcd://127.0.0.1:${server.port}`, { log: () => {} });
   program.schedule('billing', '0 0 1 1 *', () => {});
   const isStored = async (): Promise<boolean> => (await program.schedules.list()).length > 0;

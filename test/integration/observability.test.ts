@@ -110,8 +110,8 @@ let serverSeries: Rendered;
 let clientSeries: Rendered;
 
 beforeAll(async () => {
-  const engine = await openMemoryKv();
-  server = await serve({ engine, listen: { port: 0 } });
+  const kv = await openMemoryKv();
+  server = await serve({ kv, listen: { port: 0 } });
   client = new GrpcClient({ port: server.port });
   await client.unary(KVService.Put, { key: utf8('a') });
   await client.unary(KVService.Range, { key: utf8('') }).catch(() => {});
@@ -124,7 +124,7 @@ beforeAll(async () => {
   serverSeries = rendered(await (await fetch(`${server.url}/metrics`)).text());
   const registry = new Registry();
   const metrics = holdfastMetrics(registry);
-  hf = await connect(etcdEngine(engine), { observer: metrics.observer });
+  hf = await connect(etcdEngine(kv), { observer: metrics.observer });
   findingMetrics(registry, hf);
   await hf.schedule('billing', '0 2 1 1 *', () => {}).run();
   const hasRun = async () =>

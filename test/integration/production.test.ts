@@ -78,18 +78,18 @@ interface Served {
 
 async function startServer(clock?: Clock): Promise<Served> {
   const path = join(directory, 'data');
-  const running: { readonly engine: FileKv; readonly server: RunningServer }[] = [];
+  const running: { readonly kv: FileKv; readonly server: RunningServer }[] = [];
   onTestFinished(async () => {
-    for (const { engine, server } of running) {
+    for (const { kv, server } of running) {
       await server.close();
-      await engine.close();
+      await kv.close();
     }
   });
   const open = async (unresponsiveSocket?: string): Promise<number> => {
     const options = { ...(clock && { clock }), role: 'shared' as const, unresponsiveSocket };
-    const engine = await openFileKv(path, options);
-    const server = await serve({ engine, listen: { port: 0 } });
-    running.push({ engine, server });
+    const kv = await openFileKv(path, options);
+    const server = await serve({ kv, listen: { port: 0 } });
+    running.push({ kv, server });
     return server.port;
   };
   const proxy = await startProxy(await open());
@@ -97,7 +97,7 @@ async function startServer(clock?: Clock): Promise<Served> {
   const restart = async (): Promise<void> => {
     proxy.target = undefined;
     proxy.cut();
-    proxy.target = await open(running.at(-1)!.engine.socket.name);
+    proxy.target = await open(running.at(-1)!.kv.socket.name);
   };
   return { url: `etcd://127.0.0.1:${proxy.port}`, restart };
 }
@@ -132,7 +132,7 @@ describe('an outage that is shorter than the TTL', () => {
 });
 
 test('a process that starts before its server connects when the server is there', async () => {
-  const server = await serve({ engine: await openMemoryKv(), listen: { port: 0 } });
+  const server = await serve({ kv: await openMemoryKv(), listen: { port: 0 } });
   onTestFinished(() => server.close());
   const proxy = await startProxy(server.port);
   onTestFinished(() => proxy.close());
@@ -152,7 +152,7 @@ test('a program without a log is warned when another store answers', async () =>
   onTestFinished(() => warn.mockRestore());
   const warnings = (): string => warn.mock.calls.join('\n');
   const start = async (): Promise<RunningServer> => {
-    const server = await serve({ engine: await openMemoryKv(), listen: { port: 0 } });
+    const server = await serve({ kv: await openMemoryKv(), listen: { port: 0 } });
     onTestFinished(() => server.close());
     return server;
   };

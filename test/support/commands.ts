@@ -69,7 +69,7 @@ export async function runCommand(
 
 export interface MemoryServer {
   readonly url: string;
-  readonly engine: Kv;
+  readonly kv: Kv;
   /** Runs a command with the `--url` of this server. */
   run(command: Command, ...args: string[]): Promise<Output>;
   connectAs(holder: string): Promise<Client>;
@@ -77,25 +77,25 @@ export interface MemoryServer {
 
 /** The server and its clients end with the test. */
 export async function serveMemory(): Promise<MemoryServer> {
-  const engine = await openKv('memory:');
+  const kv = await openKv('memory:');
   // Without a compaction, each `status` of a client waits half a second for the report of one.
   const key = utf8('compacted');
-  await engine.txn({ success: [{ type: 'put', key, value: key }] });
-  await engine.compact((await engine.txn({ success: [{ type: 'delete', key }] })).header.revision);
-  const server = await serve({ engine, listen: { port: 0 } });
+  await kv.txn({ success: [{ type: 'put', key, value: key }] });
+  await kv.compact((await kv.txn({ success: [{ type: 'delete', key }] })).header.revision);
+  const server = await serve({ kv, listen: { port: 0 } });
   const clients: Client[] = [];
   onTestFinished(async () => {
     await Promise.all(clients.map((client) => client.close()));
     await server.close();
-    await engine.close();
+    await kv.close();
   });
   const url = `etcd://127.0.0.1:${server.port}`;
   return {
     url,
-    engine,
+    kv,
     run: (command, ...args) => runCommand(command, [...args, '--url', url]),
     async connectAs(holder) {
-      const client = await connect(etcdEngine(engine), { holder, ttl: '10m', log: () => {} });
+      const client = await connect(etcdEngine(kv), { holder, ttl: '10m', log: () => {} });
       clients.push(client);
       return client;
     },

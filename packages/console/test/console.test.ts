@@ -56,7 +56,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
 
   beforeEach(async () => {
     fixture = await ServerFixture.open();
-    hf = await connect(etcdEngine(fixture.engine), { holder: 'api-7' });
+    hf = await connect(etcdEngine(fixture.kv), { holder: 'api-7' });
     errors = [];
     expectedErrors = undefined;
   });
@@ -186,11 +186,11 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('ten thousand locks show as about thirty rows, and / finds one', async () => {
-    const { id } = await fixture.engine.grantLease({ ttlMs: 600_000 });
+    const { id } = await fixture.kv.grantLease({ ttlMs: 600_000 });
     for (let from = 0; from < 10_000; from += 100) {
       const keys = Array.from({ length: 100 }, (_, i) => `seats/${from + i}/${id.toString(16)}`);
       const put = (key: string) => ({ type: 'put' as const, key: utf8(key), value: utf8('') });
-      await fixture.engine.txn({ success: keys.map((key) => ({ ...put(key), lease: id })) });
+      await fixture.kv.txn({ success: keys.map((key) => ({ ...put(key), lease: id })) });
     }
     const page = await open('#/locks');
     await page.getByText('10,000 shown').waitFor();
@@ -204,7 +204,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('says when there are more locks than it lists, and still shows each on its page', async () => {
-    const { id: lease } = await fixture.engine.grantLease({ ttlMs: 600_000 });
+    const { id: lease } = await fixture.kv.grantLease({ ttlMs: 600_000 });
     const puts = (from: number) =>
       Array.from({ length: 100 }, (_, i) => utf8(`a/${from + i}/${lease.toString(16)}`));
     for (let from = 0; from < 21_100; from += 100) {
@@ -214,10 +214,10 @@ describe.skipIf(!installed('chromium'))('the console', () => {
         value: utf8(''),
         lease,
       }));
-      await fixture.engine.txn({ success });
+      await fixture.kv.txn({ success });
     }
     await hf.lock('z').acquire();
-    const other = await connect(etcdEngine(fixture.engine), { holder: 'api-8' });
+    const other = await connect(etcdEngine(fixture.kv), { holder: 'api-8' });
     const page = await open();
     await page.getByText(/only the first \d+ locks/).waitFor();
     await page.getByText('The state is not fully known').waitFor();
@@ -233,10 +233,10 @@ describe.skipIf(!installed('chromium'))('the console', () => {
 
   test('a holder whose claim is older than the compacted history is still shown', async () => {
     await hf.lock('printer').acquire();
-    const { revision } = await fixture.engine.status().then(({ header }) => header);
+    const { revision } = await fixture.kv.status().then(({ header }) => header);
     await hf.cell('x').compareAndSet(0, 'x');
-    await fixture.engine.compact(revision + 1);
-    const other = await connect(etcdEngine(fixture.engine), { holder: 'api-8' });
+    await fixture.kv.compact(revision + 1);
+    const other = await connect(etcdEngine(fixture.kv), { holder: 'api-8' });
     const page = await open('#/queue/printer');
     await page.locator('.tenure.held').waitFor();
     const waiting = other.lock('printer').acquire();
@@ -343,7 +343,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   test('a user without write permission sees a schedule without buttons', async () => {
-    const shop = await connect(etcdEngine(fixture.engine), { namespace: 'a/', holder: 'api-8' });
+    const shop = await connect(etcdEngine(fixture.kv), { namespace: 'a/', holder: 'api-8' });
     await shop.schedule('billing', '0 2 1 * *', () => {}).run();
     await fixture.withAccessControl();
     const root = await fixture.as('root');
@@ -516,7 +516,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       tls: { cert: readFileSync(cert), key: readFileSync(key) },
     });
     rmSync(directory, { recursive: true });
-    const other = await connect(etcdEngine(fixture.engine), { holder: 'api-8' });
+    const other = await connect(etcdEngine(fixture.kv), { holder: 'api-8' });
     const page = await open('', { ignoreHTTPSErrors: true });
     await page.getByText('No lock is held now').waitFor();
     await other.lock('orders/42').acquire();
@@ -544,11 +544,11 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await page.locator('.connection.failed').waitFor();
     await page.locator('.claim', { hasText: 'api-7' }).waitFor();
     await hf.close();
-    await fixture.engine.close();
+    await fixture.kv.close();
     fixture = await ServerFixture.open({ listen: { port } });
     await page.locator('.connection.live').waitFor();
     await page.locator('.claim').waitFor({ state: 'detached' });
-    const other = await connect(etcdEngine(fixture.engine), { holder: 'api-8' });
+    const other = await connect(etcdEngine(fixture.kv), { holder: 'api-8' });
     await other.lock('printer').acquire();
     await page.locator('.tenure.held title', { hasText: 'api-8' }).waitFor({ state: 'attached' });
     await other.close();

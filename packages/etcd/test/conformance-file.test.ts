@@ -1,5 +1,5 @@
 /**
- * Runs the conformance suite on the file engine, which is closed and reopened where a case requires
+ * Runs the conformance suite on the file store, which is closed and reopened where a case requires
  * it.
  */
 import { mkdtempSync, rmSync } from 'node:fs';

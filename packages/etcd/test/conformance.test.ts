@@ -1,4 +1,4 @@
-/** Runs the conformance suite on the memory engine. The other engines have their own files. */
+/** Runs the conformance suite on the memory store. The other stores have their own files. */
 import { describe, it } from 'vitest';
 import { runConformance } from '../../../test/suites/kv/conformance/run.ts';
 import { openMemory } from '../../../test/suites/kv/fixtures.ts';
@@ -8,6 +8,6 @@ runConformance(
   {
     name: 'memory',
     open: openMemory,
-    skip: [{ reason: 'a memory engine ends with its process', needs: ['reopen'] }],
+    skip: [{ reason: 'a memory store ends with its process', needs: ['reopen'] }],
   },
 );

@@ -40,8 +40,8 @@ test.skipIf(!installed('etcd'))('a backup of etcd is refused', async () => {
 
 test('a backup that cannot be read back does not replace the last one', async () => {
   await using fixture = await ServerFixture.open();
-  const whole = fixture.engine.operator.backup();
-  fixture.engine.operator.backup = async function* () {
+  const whole = fixture.kv.operator.backup();
+  fixture.kv.operator.backup = async function* () {
     for await (const chunk of whole) yield chunk.subarray(0, 40);
   };
   await expectNoBackup(fixture.server.port, 'incomplete');
@@ -55,7 +55,7 @@ test('a copy through a server that hides users or tenants is refused, but a tena
     await source.txn({ success: [{ type: 'put', key: utf8('a') }] });
     return (await copy(source, target)).keys;
   };
-  const advice = 'copy from its --engine';
+  const advice = 'copy from its --store';
   await expect(copyAs(`root:${PASSWORDS.root}@`)).rejects.toThrow(advice);
   const root = await fixture.as('root');
   await root.unary(AuthService.UserAdd, { name: 'acme/x', password: 'pw' });
@@ -63,9 +63,9 @@ test('a copy through a server that hides users or tenants is refused, but a tena
   expect(await copyAs('acme%2Fx:pw@')).toBe(1);
 
   // The advice works.
-  await using engine = await openMemoryKv();
-  await copy(fixture.engine, engine);
-  await using moved = await ServerFixture.open({ engine });
+  await using kv = await openMemoryKv();
+  await copy(fixture.kv, kv);
+  await using moved = await ServerFixture.open({ kv });
   const { users } = await (await moved.as('root')).unary(AuthService.UserList, {});
   expect(users).toEqual(['acme/x', 'ann', 'eve', 'root']);
 

@@ -46,10 +46,10 @@ beforeAll(async () => {
     }
     await root.unary(AuthService.UserGrantRole, { user: name, role: name });
   }
-  const { synchronous: _synchronous, ...remote } = fixture.engine;
+  const { synchronous: _synchronous, ...remote } = fixture.kv;
   const leaseInfo: Kv['leaseInfo'] = (id, { keys = false } = {}) =>
-    fixture.engine.leaseInfo(id, { keys });
-  other = await serve({ engine: { ...remote, leaseInfo }, listen: { port: 0 } });
+    fixture.kv.leaseInfo(id, { keys });
+  other = await serve({ kv: { ...remote, leaseInfo }, listen: { port: 0 } });
 });
 
 afterAll(async () => {
@@ -76,25 +76,25 @@ async function outcomeOf(answer: Promise<unknown>): Promise<string> {
   );
 }
 
-const put = (engine: Kv, key: Uint8Array, lease?: LeaseId): Promise<unknown> =>
-  engine.txn({ success: [{ type: 'put', key, ...(lease && { lease }) }] });
+const put = (kv: Kv, key: Uint8Array, lease?: LeaseId): Promise<unknown> =>
+  kv.txn({ success: [{ type: 'put', key, ...(lease && { lease }) }] });
 
 /** What a user can do to a lease whose id it knows. */
-const USES: Readonly<Record<string, (engine: Kv, lease: LeaseId) => Promise<unknown>>> = {
-  'write a session key': (engine, lease) => put(engine, sessionKey(lease, '0')),
-  'write a note of a forced release': (engine, lease) =>
-    put(engine, sessionKey(lease, 'broken/7/8'), lease),
-  'read the session keys': (engine, lease) => engine.range(prefixRange(sessionKey(lease, ''))),
-  'watch the session keys': async (engine, lease) => {
-    await using watch = engine.watch(prefixRange(sessionKey(lease, '')));
+const USES: Readonly<Record<string, (kv: Kv, lease: LeaseId) => Promise<unknown>>> = {
+  'write a session key': (kv, lease) => put(kv, sessionKey(lease, '0')),
+  'write a note of a forced release': (kv, lease) =>
+    put(kv, sessionKey(lease, 'broken/7/8'), lease),
+  'read the session keys': (kv, lease) => kv.range(prefixRange(sessionKey(lease, ''))),
+  'watch the session keys': async (kv, lease) => {
+    await using watch = kv.watch(prefixRange(sessionKey(lease, '')));
     await watch.created;
   },
-  'attach a key': (engine, lease) =>
-    Promise.any(['orders/1', 'reports/1'].map((key) => put(engine, utf8(key), lease))).catch(
+  'attach a key': (kv, lease) =>
+    Promise.any(['orders/1', 'reports/1'].map((key) => put(kv, utf8(key), lease))).catch(
       ({ errors }: AggregateError) => Promise.reject(errors[0]),
     ),
-  'renew it': (engine, lease) => engine.keepAlive(lease),
-  'revoke it': (engine, lease) => engine.revokeLease(lease),
+  'renew it': (kv, lease) => kv.keepAlive(lease),
+  'revoke it': (kv, lease) => kv.revokeLease(lease),
 };
 
 describe.each(['the same server', 'another server'])('on %s', (where) => {
@@ -150,10 +150,10 @@ test.each(['leaver', 'acme/leaver'])(
       await root.unary(AuthService.UserGrantRole, { user: name, role: 'owner' });
     };
     const leaseOf = async (user: string): Promise<LeaseId> => {
-      const engine = await as(user);
-      return (await engine.grantLease({ ttlMs: 1e12 })).id;
+      const kv = await as(user);
+      return (await kv.grantLease({ ttlMs: 1e12 })).id;
     };
-    const exists = (id: LeaseId): Promise<string> => outcomeOf(fixture.engine.leaseInfo(id));
+    const exists = (id: LeaseId): Promise<string> => outcomeOf(fixture.kv.leaseInfo(id));
     await add();
     const [own, foreign] = [await leaseOf(name), await leaseOf('owner')];
     await expect(add()).rejects.toThrow('already exists');
@@ -163,9 +163,9 @@ test.each(['leaver', 'acme/leaver'])(
 
     // As if the server had stopped before it revoked the lease.
     const leftoverLease = async (): Promise<LeaseId> => {
-      const { id } = await fixture.engine.grantLease({ ttlMs: 1e12 });
+      const { id } = await fixture.kv.grantLease({ ttlMs: 1e12 });
       const record = { key: utf8(`\0lease/${leaseHex(id)}`), value: utf8(name), lease: id };
-      await fixture.engine.txn({ success: [{ type: 'put', ...record }] });
+      await fixture.kv.txn({ success: [{ type: 'put', ...record }] });
       return id;
     };
     const beforeRetry = await leftoverLease();
@@ -178,27 +178,27 @@ test.each(['leaver', 'acme/leaver'])(
 );
 
 test('a user without write permission gets no lease, so that it cannot fill the store with them', async () => {
-  const engine = await as('reader');
-  expect(await outcomeOf(engine.grantLease({ ttlMs: 60_000 }))).toBe('permission denied');
+  const kv = await as('reader');
+  expect(await outcomeOf(kv.grantLease({ ttlMs: 60_000 }))).toBe('permission denied');
 });
 
 test('a user without write permission cannot revoke an empty lease that has no owner', async () => {
-  const engine = await as('owner');
-  const { id } = await engine.grantLease({ id: 78n, ttlMs: 60_000 });
+  const kv = await as('owner');
+  const { id } = await kv.grantLease({ id: 78n, ttlMs: 60_000 });
   expect(await outcomeOf((await as('reader')).revokeLease(id))).toBe('permission denied');
-  expect(await outcomeOf(engine.revokeLease(id))).toBe('done');
+  expect(await outcomeOf(kv.revokeLease(id))).toBe('done');
 });
 
 test('a user cannot write session keys of its own lease where it has no write permission', async () => {
-  const engine = await as('owner');
-  const { id } = await engine.grantLease({ ttlMs: 60_000 });
+  const kv = await as('owner');
+  const { id } = await kv.grantLease({ ttlMs: 60_000 });
   const elsewhere = utf8(`reports/${text(sessionKey(id, '0'))}`);
-  expect(await outcomeOf(put(engine, elsewhere, id))).toBe('permission denied');
+  expect(await outcomeOf(put(kv, elsewhere, id))).toBe('permission denied');
 });
 
 test('a client learns from its session keys that its lease has ended, also from a server that did not know it', async () => {
   const { id } = await (await as('owner')).grantLease({ ttlMs: 60_000 });
-  await fixture.engine.revokeLease(id);
-  const engine = await as('owner', other);
-  expect(await outcomeOf(put(engine, sessionKey(id, '0'), id))).toBe('lease not found');
+  await fixture.kv.revokeLease(id);
+  const kv = await as('owner', other);
+  expect(await outcomeOf(put(kv, sessionKey(id, '0'), id))).toBe('lease not found');
 });

@@ -1,5 +1,5 @@
 /**
- * Compares engines with the model on random histories. This is the short form of `npm run prove --
+ * Compares stores with the model on random histories. This is the short form of `npm run prove --
  * conformance`.
  */
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -14,14 +14,14 @@ import { compareWithModel, describeComparison } from '../../../test/suites/kv/ra
 const seed = Date.now() % 2 ** 31;
 
 describe('random histories', () => {
-  it('on the memory engine agree with the model', async () => {
+  it('on the memory store agree with the model', async () => {
     const options = { open: openMemory, histories: 60, length: 100, seed };
     const comparison = await compareWithModel(options);
     expect(comparison.agreed, describeComparison(comparison)).toBe(true);
     expect([comparison.histories, comparison.steps]).toEqual([60, 6_000]);
   });
 
-  it('on the file engine, closed and reopened on the way, agree with the model', async () => {
+  it('on the file store, closed and reopened on the way, agree with the model', async () => {
     const folder = await mkdtemp(join(tmpdir(), 'holdfast-histories-'));
     try {
       const options = { open: openFileIn(folder), histories: 10, length: 100, seed };
@@ -36,7 +36,7 @@ describe('random histories', () => {
     const mutant = MUTANTS.find(({ bug }) => bug === 'deletes the keys of a lease one by one')!;
     const open: OpenKvFixture = async (options) => {
       const fixture = await openMemory(options);
-      return { ...fixture, engine: mutant.wrap(fixture.engine), patienceMs: 200 };
+      return { ...fixture, kv: mutant.wrap(fixture.kv), patienceMs: 200 };
     };
     const options = { open, histories: 300, length: 30, seed: 2 };
     const found = await compareWithModel(options);

@@ -106,10 +106,10 @@ it('a holder notices that its key was deleted, also if it may not read another k
   await using holder = await connectAs('lock');
   const grant = await holder.lock(NAME).acquire();
   const { signal } = grant;
-  const { key, lease } = await storedClaim(fixture.engine, grant);
+  const { key, lease } = await storedClaim(fixture.kv, grant);
   const ended = once(signal, 'abort');
   const other = { key: utf8('secret'), value: utf8(''), lease };
-  await fixture.engine.txn({
+  await fixture.kv.txn({
     success: [
       { type: 'put', ...other },
       { type: 'delete', key },

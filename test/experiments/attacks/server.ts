@@ -16,9 +16,7 @@ const DESCRIPTORS = 512;
 
 const { store, quotaBytes, ...options } = JSON.parse(process.argv[2]!) as ServerSettings;
 execFileSync('prlimit', [`--pid=${process.pid}`, `--nofile=${DESCRIPTORS}:${DESCRIPTORS}`]);
-const engine = await (store.startsWith('etcd:')
-  ? openKv(store)
-  : openFileKv(store, { quotaBytes }));
-const server = await serve({ engine, listen: { port: 0 }, ...options });
+const kv = await (store.startsWith('etcd:') ? openKv(store) : openFileKv(store, { quotaBytes }));
+const server = await serve({ kv, listen: { port: 0 }, ...options });
 process.on('disconnect', () => process.exit());
 process.send?.(server.port);

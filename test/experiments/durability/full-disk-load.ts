@@ -55,9 +55,9 @@ function report(line: string): void {
 }
 
 /** Returns false if the store refuses the put for lack of space. */
-async function put(engine: FileKv, key: Uint8Array, value: Uint8Array): Promise<boolean> {
+async function put(kv: FileKv, key: Uint8Array, value: Uint8Array): Promise<boolean> {
   try {
-    await engine.txn({ success: [{ type: 'put', key, value }] });
+    await kv.txn({ success: [{ type: 'put', key, value }] });
     return true;
   } catch (error) {
     if (HoldfastError.is(error, 'no-space')) return false;
@@ -66,9 +66,9 @@ async function put(engine: FileKv, key: Uint8Array, value: Uint8Array): Promise<
 }
 
 /** Returns false if the store was faster. On a full disk it removes old history by itself. */
-async function compact(engine: FileKv, revision: number): Promise<boolean> {
+async function compact(kv: FileKv, revision: number): Promise<boolean> {
   try {
-    await engine.compact(revision);
+    await kv.compact(revision);
     return true;
   } catch (error) {
     if (HoldfastError.is(error, 'compacted')) return false;
@@ -76,15 +76,15 @@ async function compact(engine: FileKv, revision: number): Promise<boolean> {
   }
 }
 
-async function fill(engine: FileKv, from: number): Promise<Counts> {
-  const lease = await engine.grantLease({ ttlMs: LEASE_TTL_MS });
-  for (let i = 0; i < 100; i++) await engine.grantLease({ ttlMs: LEASE_TTL_MS });
-  await engine.txn({
+async function fill(kv: FileKv, from: number): Promise<Counts> {
+  const lease = await kv.grantLease({ ttlMs: LEASE_TTL_MS });
+  for (let i = 0; i < 100; i++) await kv.grantLease({ ttlMs: LEASE_TTL_MS });
+  await kv.txn({
     success: [{ type: 'put', key: utf8('held'), value: VALUE, lease: lease.id }],
   });
   let next = from;
   const worker = async (): Promise<void> => {
-    for (let index = next++; await put(engine, fullDiskKey(index), VALUE); index = next++) {
+    for (let index = next++; await put(kv, fullDiskKey(index), VALUE); index = next++) {
       report(`p ${index}`);
     }
   };
@@ -92,22 +92,22 @@ async function fill(engine: FileKv, from: number): Promise<Counts> {
   return { next };
 }
 
-async function work(engine: FileKv, { from, to, forMs, goal }: Work): Promise<Counts> {
+async function work(kv: FileKv, { from, to, forMs, goal }: Work): Promise<Counts> {
   const counts = { deletes: 0, renewals: 0, revokes: 0, compactions: 0, refusals: 0, alarms: 0 };
   const endMs = performance.now() + forMs;
-  const leases = await engine.operator.leases();
+  const leases = await kv.operator.leases();
   let hasReachedGoal = false;
   const isOver = (): boolean => hasReachedGoal || performance.now() > endMs;
   const deletes = async (): Promise<void> => {
     for (let index = from; index < to && !isOver(); index++) {
-      await engine.txn({ success: [{ type: 'delete', key: fullDiskKey(index) }] });
+      await kv.txn({ success: [{ type: 'delete', key: fullDiskKey(index) }] });
       report(`d ${index}`);
       counts.deletes++;
     }
   };
   const renewals = async (): Promise<void> => {
     for (let i = 0; !isOver(); i++) {
-      await engine.keepAlive(leases[i % (leases.length - 1)]!);
+      await kv.keepAlive(leases[i % (leases.length - 1)]!);
       counts.renewals++;
       // They need no disk, so without a pause they would take all processor time.
       await pause(1);
@@ -115,73 +115,73 @@ async function work(engine: FileKv, { from, to, forMs, goal }: Work): Promise<Co
   };
   const others = async (): Promise<void> => {
     if (leases.length > 5) {
-      await engine.revokeLease(leases.at(-1)!);
+      await kv.revokeLease(leases.at(-1)!);
       counts.revokes++;
     }
     while (!isOver()) {
-      if (!(await put(engine, utf8('refused'), VALUE))) counts.refusals++;
+      if (!(await put(kv, utf8('refused'), VALUE))) counts.refusals++;
       // Each change of an alarm is a small batch in the journal. Many of them fill one segment
       // after another.
-      await engine.operator.arm('corrupt');
-      await engine.operator.disarm('corrupt');
+      await kv.operator.arm('corrupt');
+      await kv.operator.disarm('corrupt');
       counts.alarms += 2;
       hasReachedGoal =
         goal !== undefined &&
         counts.deletes >= goal.deletes &&
         segmentsIn(directory).at(-1)!.number >= goal.segment;
       if (counts.alarms % 500 !== 0) continue;
-      const { header, compactRevision } = await engine.status();
+      const { header, compactRevision } = await kv.status();
       if (header.revision <= compactRevision + 1) continue;
-      if (await compact(engine, compactRevision + 1)) counts.compactions++;
+      if (await compact(kv, compactRevision + 1)) counts.compactions++;
     }
   };
   await Promise.all([deletes(), renewals(), others()]);
   return counts;
 }
 
-async function putLarge(engine: FileKv): Promise<Counts> {
+async function putLarge(kv: FileKv): Promise<Counts> {
   let accepted = 0;
   // New keys each time: the space of former versions is used again.
   for (let isFull = false, round = 0; !isFull; round++) {
     const keys = Array.from({ length: 8 }, (_, i) => utf8(`large/${round}/${i}`));
-    const answers = await Promise.all(keys.map((key) => put(engine, key, LARGE)));
+    const answers = await Promise.all(keys.map((key) => put(kv, key, LARGE)));
     accepted += answers.filter((one) => one).length;
     isFull = answers.includes(false);
   }
   const large = { key: utf8('large/'), end: utf8('large0') };
-  const { header } = await engine.txn({ success: [{ type: 'delete', ...large }] });
-  await engine.compact(header.revision, { physical: true });
-  await engine.operator.disarm('no-space');
+  const { header } = await kv.txn({ success: [{ type: 'delete', ...large }] });
+  await kv.compact(header.revision, { physical: true });
+  await kv.operator.disarm('no-space');
   return { accepted };
 }
 
-async function recover(engine: FileKv, from: number, count: number): Promise<Counts> {
+async function recover(kv: FileKv, from: number, count: number): Promise<Counts> {
   // A file system may release the space of removed files with a delay.
   const endMs = performance.now() + RECOVERY_MS;
-  const { header } = await engine.status();
-  await engine.compact(header.revision, { physical: true });
-  do await engine.operator.disarm('no-space');
-  while (!(await put(engine, utf8('refused'), VALUE)) && performance.now() < endMs);
+  const { header } = await kv.status();
+  await kv.compact(header.revision, { physical: true });
+  do await kv.operator.disarm('no-space');
+  while (!(await put(kv, utf8('refused'), VALUE)) && performance.now() < endMs);
   let accepted = 0;
   for (let index = from; index < from + count; index++) {
-    if (!(await put(engine, fullDiskKey(index), VALUE))) continue;
+    if (!(await put(kv, fullDiskKey(index), VALUE))) continue;
     report(`p ${index}`);
     accepted++;
   }
   return { accepted };
 }
 
-async function execute(engine: FileKv, command: Command): Promise<Counts> {
-  if (command.do === 'fill') return fill(engine, command.from);
-  if (command.do === 'work') return work(engine, command);
-  if (command.do === 'put-large') return putLarge(engine);
-  if (command.do === 'recover') return recover(engine, command.from, command.count);
-  await engine.close();
+async function execute(kv: FileKv, command: Command): Promise<Counts> {
+  if (command.do === 'fill') return fill(kv, command.from);
+  if (command.do === 'work') return work(kv, command);
+  if (command.do === 'put-large') return putLarge(kv);
+  if (command.do === 'recover') return recover(kv, command.from, command.count);
+  await kv.close();
   return {};
 }
 
 async function run(): Promise<void> {
-  const engine = await openFileKv(directory, {
+  const kv = await openFileKv(directory, {
     quotaBytes: 0,
     retainRevisions: 0,
     retainBytes: 0,
@@ -190,7 +190,7 @@ async function run(): Promise<void> {
   });
   report('done {}');
   for await (const line of createInterface({ input: process.stdin })) {
-    const counts = await execute(engine, JSON.parse(line) as Command);
+    const counts = await execute(kv, JSON.parse(line) as Command);
     report(`done ${JSON.stringify(counts)}`);
   }
 }

@@ -35,22 +35,22 @@ async function pollUntil(startMs: number, look: () => boolean | Promise<boolean>
   return performance.now() - startMs;
 }
 
-async function onEngine(): Promise<VisibilityTimes> {
-  const engine = await openFileKv(path!, OPTIONS);
+async function onStore(): Promise<VisibilityTimes> {
+  const kv = await openFileKv(path!, OPTIONS);
   // The first write reserves disk space, which takes a while.
-  await engine.txn({ success: [{ type: 'put', key: utf8('first'), value: utf8('v') }] });
-  const watch = engine.watch({ key: KEY });
+  await kv.txn({ success: [{ type: 'put', key: utf8('first'), value: utf8('v') }] });
+  const watch = kv.watch({ key: KEY });
   await watch.created;
   const startMs = performance.now();
   const watched = (async () => {
     for await (const _ of watch) return performance.now() - startMs;
     return Number.NaN;
   })();
-  const read = pollUntil(startMs, async () => (await engine.range({ key: KEY })).kvs.length > 0);
-  await engine.txn({ success: [{ type: 'put', key: KEY, value: utf8('v') }] });
+  const read = pollUntil(startMs, async () => (await kv.range({ key: KEY })).kvs.length > 0);
+  await kv.txn({ success: [{ type: 'put', key: KEY, value: utf8('v') }] });
   const acknowledgedMs = performance.now() - startMs;
   const seen = { acknowledgedMs, readMs: await read, watchedMs: await watched };
-  await engine.close();
+  await kv.close();
   return seen;
 }
 
@@ -75,4 +75,4 @@ async function onMemory(): Promise<VisibilityTimes> {
   return seen;
 }
 
-writeSync(1, `${JSON.stringify(mode === 'careless' ? await onMemory() : await onEngine())}\n`);
+writeSync(1, `${JSON.stringify(mode === 'careless' ? await onMemory() : await onStore())}\n`);

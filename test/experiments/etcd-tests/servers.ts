@@ -91,7 +91,7 @@ export class Servers {
   async #start(request: StartRequest): Promise<string> {
     const { directory, quotaBytes, requestBytes, operations, progressMs } = request;
     mkdirSync(directory, { recursive: true });
-    const engine = await openFileKv(join(directory, 'data'), {
+    const kv = await openFileKv(join(directory, 'data'), {
       ...(quotaBytes > 0 && { quotaBytes }),
       ...(requestBytes > 0 && { requestBytesMax: requestBytes }),
       ...(operations > 0 && { operationsMax: operations }),
@@ -104,7 +104,7 @@ export class Servers {
     const path = join(directory, 'socket');
     rmSync(path, { force: true });
     const server = await serve({
-      engine,
+      kv,
       listen: { path },
       name: request.name,
       advertise: [request.advertise],
@@ -113,7 +113,7 @@ export class Servers {
     });
     this.#running.set(directory, async () => {
       await server.drain(0);
-      await engine.close();
+      await kv.close();
     });
     return path;
   }

@@ -13,9 +13,9 @@ export class Consumer {
   #close: () => Promise<void> = async () => {};
   readonly #done: Promise<void>;
 
-  constructor(engine: Kv, from: number) {
+  constructor(kv: Kv, from: number) {
     this.#next = from;
-    this.#done = this.#run(engine);
+    this.#done = this.#run(kv);
     // `stop` reports the error. Until then it must not end the process as an unhandled rejection.
     this.#done.catch(() => {});
   }
@@ -30,9 +30,9 @@ export class Consumer {
     await this.#done;
   }
 
-  async #run(engine: Kv): Promise<void> {
+  async #run(kv: Kv): Promise<void> {
     while (!this.#stopped) {
-      const watch = engine.watch({ ...prefixRange(utf8('')), startRevision: this.#next });
+      const watch = kv.watch({ ...prefixRange(utf8('')), startRevision: this.#next });
       watch.created.catch(() => {});
       this.#close = () => watch.close();
       try {
@@ -43,7 +43,7 @@ export class Consumer {
           this.#next = header.revision + 1;
         }
       } catch (error) {
-        // If the experiment fails elsewhere, it closes its engines first.
+        // If the experiment fails elsewhere, it closes its stores first.
         if (HoldfastError.is(error, 'closed')) return;
         if (!HoldfastError.is(error, 'unavailable')) throw error;
         this.resumes++;

@@ -14,8 +14,8 @@ export class Probe {
   #stopped = false;
   readonly #done: Promise<void>;
 
-  constructor(engine: Kv) {
-    this.#done = this.#run(engine);
+  constructor(kv: Kv) {
+    this.#done = this.#run(kv);
   }
 
   /**
@@ -37,12 +37,12 @@ export class Probe {
     await this.#done;
   }
 
-  async #run(engine: Kv): Promise<void> {
+  async #run(kv: Kv): Promise<void> {
     for (let i = 0; !this.#stopped; i++) {
       const key = `probe/${i}`;
       const beganAt = performance.now();
       try {
-        await engine.txn({ success: [{ type: 'put', key: utf8(key) }] });
+        await kv.txn({ success: [{ type: 'put', key: utf8(key) }] });
         this.acknowledged.push(key);
         this.#last = { beganAt, answeredAt: performance.now() };
       } catch (error) {

@@ -2,16 +2,16 @@ import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
 import type { OperationResult } from '../../../packages/etcd/src/kv/model/transaction.ts';
 
 /**
- * An engine that omits the previous value from the results of puts. A control for comparisons with
+ * A store that omits the previous value from the results of puts. A control for comparisons with
  * etcd.
  */
-export function withoutPrevKv(engine: Kv): Kv {
+export function withoutPrevKv(kv: Kv): Kv {
   const mutate = (result: OperationResult): OperationResult =>
     result.type === 'put' ? { ...result, prevKv: undefined } : result;
   return {
-    ...engine,
+    ...kv,
     txn: async (request, call) => {
-      const answered = await engine.txn(request, call);
+      const answered = await kv.txn(request, call);
       return { ...answered, results: answered.results.map(mutate) };
     },
   };

@@ -1,5 +1,5 @@
 /**
- * Engines with one known bug each. Most are bugs that etcd really had. A conformance suite that
+ * Stores with one known bug each. Most are bugs that etcd really had. A conformance suite that
  * passes one of them would miss the real bug too.
  */
 
@@ -31,34 +31,28 @@ export interface Mutant {
   readonly bug: string;
   /** The issue that reported the bug in another project. */
   readonly seen?: string;
-  wrap(engine: Kv): Kv;
+  wrap(kv: Kv): Kv;
 }
 
 /** Makes a mutant that changes the batches of watches. `alter` is called once for each watch. */
 function watchMutant(
-  alter: (
-    request: WatchRequest,
-    engine: WatchAlterer,
-  ) => (batch: WatchBatch) => readonly WatchBatch[],
-): (engine: Kv) => Kv {
-  return (engine) => new WatchAlterer(engine, alter);
+  alter: (request: WatchRequest, kv: WatchAlterer) => (batch: WatchBatch) => readonly WatchBatch[],
+): (kv: Kv) => Kv {
+  return (kv) => new WatchAlterer(kv, alter);
 }
 
 /** Alters watches, and tracks the revisions that the mutants need. */
 class WatchAlterer extends KvWrapper {
   readonly #alter: (
     request: WatchRequest,
-    engine: WatchAlterer,
+    kv: WatchAlterer,
   ) => (batch: WatchBatch) => readonly WatchBatch[];
   revision = 0;
   compactRevision = 0;
 
   constructor(
     inner: Kv,
-    alter: (
-      request: WatchRequest,
-      engine: WatchAlterer,
-    ) => (b: WatchBatch) => readonly WatchBatch[],
+    alter: (request: WatchRequest, kv: WatchAlterer) => (b: WatchBatch) => readonly WatchBatch[],
   ) {
     super(inner);
     this.#alter = alter;
@@ -296,7 +290,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     bug: 'delivers old events to a watch that starts at a future revision',
     seen: 'etcd-io/etcd#20221',
-    wrap: (engine) => new IgnoresFutureStart(engine, () => (batch) => [batch]),
+    wrap: (kv) => new IgnoresFutureStart(kv, () => (batch) => [batch]),
   },
   {
     bug: 'leaves out the deletes of the compact revision',
@@ -331,64 +325,64 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     bug: 'ignores the filters of a watch while catching up',
-    wrap: (engine) => {
-      const loose = new WatchAlterer(engine, () => (batch) => [batch]);
+    wrap: (kv) => {
+      const loose = new WatchAlterer(kv, () => (batch) => [batch]);
       loose.watch = (request, options) =>
-        engine.watch({ ...request, ...(request.startRevision && { noDelete: false }) }, options);
+        kv.watch({ ...request, ...(request.startRevision && { noDelete: false }) }, options);
       return loose;
     },
   },
   {
     bug: 'refuses a read at the compact revision itself',
     seen: 'etcd-io/etcd#19179',
-    wrap: (engine) => new CompactRevisionUnreadable(engine),
+    wrap: (kv) => new CompactRevisionUnreadable(kv),
   },
   {
     bug: 'deletes the keys of a lease one by one',
-    wrap: (engine) => new RevokesKeyByKey(engine),
+    wrap: (kv) => new RevokesKeyByKey(kv),
   },
   {
     bug: 'does not reset the version of a deleted key',
-    wrap: (engine) => new KeepsVersionAfterDelete(engine),
+    wrap: (kv) => new KeepsVersionAfterDelete(kv),
   },
   {
     bug: 'renews an expired lease',
     seen: 'etcd-io/etcd#20590',
-    wrap: (engine) => new RenewsExpiredLeases(engine),
+    wrap: (kv) => new RenewsExpiredLeases(kv),
   },
   {
     bug: 'renews a lease when its TTL is queried',
-    wrap: (engine) => new LeaseInfoRenews(engine),
+    wrap: (kv) => new LeaseInfoRenews(kv),
   },
   {
     bug: 'accepts a put with an unknown lease and drops the lease',
     seen: 'etcd-io/etcd#14239',
-    wrap: (engine) => new IgnoresUnknownLeases(engine),
+    wrap: (kv) => new IgnoresUnknownLeases(kv),
   },
   {
     bug: 'counts only the keys within the limit',
-    wrap: (engine) => new CountsAfterLimit(engine),
+    wrap: (kv) => new CountsAfterLimit(kv),
   },
   {
     bug: 'sorts after applying the limit',
-    wrap: (engine) => new SortsAfterLimit(engine),
+    wrap: (kv) => new SortsAfterLimit(kv),
   },
   {
     bug: 'loses an acknowledged write',
     seen: 'etcd-io/etcd#14370',
-    wrap: (engine) => new LosesWrites(engine),
+    wrap: (kv) => new LosesWrites(kv),
   },
   {
     bug: 'answers a read from the past',
     seen: 'etcd-io/etcd#20418',
-    wrap: (engine) => new StaleReads(engine),
+    wrap: (kv) => new StaleReads(kv),
   },
   {
     bug: 'commits a nested transaction separately',
-    wrap: (engine) => new SplitsNestedTxns(engine),
+    wrap: (kv) => new SplitsNestedTxns(kv),
   },
   {
     bug: 'evaluates nested comparisons after the writes of the transaction',
-    wrap: (engine) => new ComparesAfterWrites(engine),
+    wrap: (kv) => new ComparesAfterWrites(kv),
   },
 ];

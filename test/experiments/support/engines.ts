@@ -215,7 +215,7 @@ async function startServer({ scratch, cleanup }: Context): Promise<RunningEngine
   const { serving } = await import('../../support/servers/holdfast.ts');
   const port = await freePort();
   const args = [
-    '--engine',
+    '--store',
     `file:${await mkdtemp(join(scratch, 'server-'))}`,
     '--listen',
     String(port),

@@ -110,7 +110,7 @@ test('without arguments it shows the commands, and starts no server', async () =
 
 describe('holdfast backup, restore and verify', () => {
   test('a backup of a running server is restored, and verified', async () => {
-    const server = start('serve', '--engine', data(), '--listen', '127.0.0.1:0');
+    const server = start('serve', '--store', data(), '--listen', '127.0.0.1:0');
     const [, port] = await server.said(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
     const put = { key: btoa('k'), value: btoa('v') };
     await fetch(`http://127.0.0.1:${port}/v3/kv/put`, {
@@ -134,7 +134,7 @@ describe('holdfast backup, restore and verify', () => {
 test.skipIf(process.platform !== 'linux')(
   'idle connections leave file descriptors for the store',
   async () => {
-    const command = [MAIN, 'serve', '--engine', data(), '--listen', '127.0.0.1:0'];
+    const command = [MAIN, 'serve', '--store', data(), '--listen', '127.0.0.1:0'];
     const limited = ['-c', 'ulimit -n 200; exec "$0" "$@"', process.execPath, ...command];
     const server = follow(spawn('sh', limited, { stdio: ['ignore', 'pipe', 'pipe'] }));
     const [, port] = await server.said(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
@@ -157,7 +157,7 @@ test.skipIf(process.platform !== 'linux')(
 );
 
 test('a tenant can be counted, exported, imported under another name, and deleted', async () => {
-  const server = start('serve', '--engine', 'memory:', '--listen', '127.0.0.1:0');
+  const server = start('serve', '--store', 'memory:', '--listen', '127.0.0.1:0');
   const [, port] = await server.said(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
   const root = new GrpcClient({ port: Number(port) });
   const password = 'a-secret-4711';
@@ -195,13 +195,13 @@ test('a tenant can be counted, exported, imported under another name, and delete
   vi.unstubAllEnvs();
   const values: string[] = [];
   for (const tenant of ['acme', 'copy']) {
-    const engine = await openKv(urlOf(tenant), patience);
+    const kv = await openKv(urlOf(tenant), patience);
     const range = { key: everything.key, end: everything.rangeEnd };
-    if (tenant === 'acme') await engine.txn({ success: [{ type: 'delete', ...range }] });
-    const { kvs } = await engine.range(range);
-    expect((await engine.range({ ...range, countOnly: true })).count).toBe(kvs.length);
+    if (tenant === 'acme') await kv.txn({ success: [{ type: 'delete', ...range }] });
+    const { kvs } = await kv.range(range);
+    expect((await kv.range({ ...range, countOnly: true })).count).toBe(kvs.length);
     values.push(...kvs.filter(({ key }) => text(key) === 'config').map(({ value }) => text(value)));
-    await engine.close();
+    await kv.close();
   }
   expect(values).toEqual(['kept']);
 });

@@ -24,16 +24,16 @@ function temporaryDirectory(): string {
   return directory;
 }
 
-async function put(engine: Kv, key: string): Promise<void> {
-  await engine.txn({ success: [{ type: 'put', key: utf8(key), value: utf8('v') }] });
+async function put(kv: Kv, key: string): Promise<void> {
+  await kv.txn({ success: [{ type: 'put', key: utf8(key), value: utf8('v') }] });
 }
 
 test('a backup of a directory is restored above the token of --above', async () => {
   const home = temporaryDirectory();
   const [store, file, target] = [join(home, 'store'), join(home, 'backup'), join(home, 'new')];
-  const engine = await openFileKv(store);
-  await put(engine, 'a');
-  await engine.close();
+  const kv = await openFileKv(store);
+  await put(kv, 'a');
+  await kv.close();
   const saved = await runCommand(backup, [file, '--from', store, '--json']);
   expect(JSON.parse(saved.out)).toEqual({ file, bytes: statSync(file).size });
   const restored = await runCommand(restore, [file, target, '--above', String(AHEAD), '--json']);
@@ -45,9 +45,9 @@ test('a backup of a directory is restored above the token of --above', async () 
 
 test('copy writes into a store with keys only with --into-non-empty', async () => {
   const [from, to] = [await serveMemory(), await serveMemory()];
-  await put(from.engine, 'a');
-  await put(to.engine, 'b');
-  const count = async (): Promise<number> => (await to.engine.range({ key: utf8('a') })).count;
+  await put(from.kv, 'a');
+  await put(to.kv, 'b');
+  const count = async (): Promise<number> => (await to.kv.range({ key: utf8('a') })).count;
   expect((await runCommand(copy, [from.url, to.url])).code).not.toBe(0);
   expect(await count()).toBe(0);
   const copied = await runCommand(copy, [from.url, to.url, '--into-non-empty', '--json']);
@@ -60,7 +60,7 @@ test('adopt raises the tokens to the clock, or to --above', async () => {
   const byClock = revisionByClock(Date.now());
   const { out } = await runCommand(adopt, [first.url, NAME]);
   expect(out).toContain(`is now the authority ${NAME}`);
-  expect((await first.engine.status()).header.revision).toBeGreaterThan(byClock);
+  expect((await first.kv.status()).header.revision).toBeGreaterThan(byClock);
   const adopted = await runCommand(adopt, [second.url, NAME, `--above=${AHEAD}`, '--json']);
   expect(adopted).toEqual(printed(`{"authority":"${NAME}","above":${AHEAD}}\n`));
 });

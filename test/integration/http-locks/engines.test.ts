@@ -41,8 +41,8 @@ function startDirectory(): Promise<string[]> {
 }
 
 async function startServers(): Promise<string[]> {
-  const { engine, server } = own(await ServerFixture.open());
-  const second = own(await serve({ engine, listen: { port: 0 } }));
+  const { kv, server } = own(await ServerFixture.open());
+  const second = own(await serve({ kv, listen: { port: 0 } }));
   return [
     `etcd://127.0.0.1:${server.port}`,
     ...[server, second].map(({ port }) => `http://127.0.0.1:${port}`),

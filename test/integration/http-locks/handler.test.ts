@@ -181,7 +181,7 @@ test.each(['own', 'shared'])(
     // Like a proxy, `fetch` reuses these connections for any user.
     if (connections === 'shared')
       await Promise.all(Array.from({ length: count + 10 }, () => bob.inspect(name)));
-    const grantLease = vi.spyOn(fixture.engine, 'grantLease');
+    const grantLease = vi.spyOn(fixture.kv, 'grantLease');
     const held = await bob.acquire({ name, ttlMs });
     const lease = await grantLease.mock.results[0]!.value;
     const turns = holdTurns();
@@ -189,9 +189,9 @@ test.each(['own', 'shared'])(
       bob.acquire({ name: `orders/many/${i}`, ttlMs }),
     );
     await eventually(() => turns.requested === count, 'the acquires');
-    const keepAlive = fixture.engine.keepAlive.bind(fixture.engine);
+    const keepAlive = fixture.kv.keepAlive.bind(fixture.kv);
     const renewedAtTurn = deferred<number>();
-    vi.spyOn(fixture.engine, 'keepAlive').mockImplementation((...args) => {
+    vi.spyOn(fixture.kv, 'keepAlive').mockImplementation((...args) => {
       if (args[0] === lease.id) renewedAtTurn.resolve(turns.served);
       return keepAlive(...args);
     });
@@ -294,5 +294,5 @@ test('a server that shuts down ends its waits, and removes their claims', async 
   await untilWaiter(api);
   await fixture.server.drain(500);
   expect(await waiting).toMatchObject({ status: 503 });
-  expect(await fixture.engine.operator!.leases()).toHaveLength(1);
+  expect(await fixture.kv.operator!.leases()).toHaveLength(1);
 });

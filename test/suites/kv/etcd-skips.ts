@@ -1,6 +1,6 @@
 /** Conformance cases that a real etcd cannot pass, with the reason. */
 
-/** The shape that the conformance suite reads; engines do not import it. */
+/** The shape that the conformance suite reads; stores do not import it. */
 export type EtcdSkip = { readonly reason: string } & (
   | { readonly needs: readonly ('clock' | 'quota' | 'operator')[] }
   | { readonly cases: readonly string[] }

@@ -29,14 +29,14 @@ const lost = { code: 'unavailable', outcome: 'unknown' };
 
 let clock: ManualClock;
 let inner: Kv;
-let engine: FaultyKv;
+let kv: FaultyKv;
 
 beforeEach(async () => {
   clock = new ManualClock();
   inner = await openMemoryKv({ clock, random: seededRandom(1) });
-  engine = faultyKv(inner, { clock, random: seededRandom(2) });
+  kv = faultyKv(inner, { clock, random: seededRandom(2) });
 });
-afterEach(() => engine.close());
+afterEach(() => kv.close());
 
 /** The actual content of the store, read without faults. */
 async function stored(): Promise<[value: string | undefined, version: number]> {
@@ -46,52 +46,52 @@ async function stored(): Promise<[value: string | undefined, version: number]> {
 
 describe('verdicts', () => {
   it('passes on every call without rules', async () => {
-    await engine.txn(put('1'));
-    const lease = await engine.grantLease({ ttlMs: 60_000 });
-    await engine.keepAlive(lease.id);
-    expect((await engine.leaseInfo(lease.id)).id).toBe(lease.id);
-    await engine.revokeLease(lease.id);
-    await engine.raiseEra(1);
-    await engine.compact((await engine.status()).header.revision);
-    expect((await engine.range({ key })).count).toBe(1);
-    expect([engine.calls(), engine.calls('txn')]).toEqual([9, 1]);
+    await kv.txn(put('1'));
+    const lease = await kv.grantLease({ ttlMs: 60_000 });
+    await kv.keepAlive(lease.id);
+    expect((await kv.leaseInfo(lease.id)).id).toBe(lease.id);
+    await kv.revokeLease(lease.id);
+    await kv.raiseEra(1);
+    await kv.compact((await kv.status()).header.revision);
+    expect((await kv.range({ key })).count).toBe(1);
+    expect([kv.calls(), kv.calls('txn')]).toEqual([9, 1]);
   });
 
   it('a dropped request is not executed, and its outcome is unknown', async () => {
-    engine.inject(onMethod('txn', dropRequest()));
-    await expect(engine.txn(put('1'))).rejects.toMatchObject(lost);
+    kv.inject(onMethod('txn', dropRequest()));
+    await expect(kv.txn(put('1'))).rejects.toMatchObject(lost);
     expect(await stored()).toEqual([undefined, 0]);
   });
 
   it('a request whose answer is dropped is executed, and its outcome is unknown', async () => {
-    engine.inject(onMethod('txn', dropAnswer()));
-    await expect(engine.txn(put('1'))).rejects.toMatchObject(lost);
+    kv.inject(onMethod('txn', dropAnswer()));
+    await expect(kv.txn(put('1'))).rejects.toMatchObject(lost);
     expect(await stored()).toEqual(['1', 1]);
   });
 
   it('a duplicate is executed twice, and the caller gets one of the answers', async () => {
-    const first = engine.inject(onMethod('txn', duplicate('first')));
-    expect((await engine.txn(put('1'))).results).toEqual([{ type: 'put', prevKv: undefined }]);
+    const first = kv.inject(onMethod('txn', duplicate('first')));
+    expect((await kv.txn(put('1'))).results).toEqual([{ type: 'put', prevKv: undefined }]);
     expect(await stored()).toEqual(['1', 2]);
     first.uninstall();
-    engine.inject(onMethod('txn', duplicate()));
-    const [second] = (await engine.txn(put('2'))).results;
+    kv.inject(onMethod('txn', duplicate()));
+    const [second] = (await kv.txn(put('2'))).results;
     expect(second).toMatchObject({ prevKv: { version: 3 } });
     expect(await stored()).toEqual(['2', 4]);
   });
 
   it('delays requests and answers', async () => {
-    using guard = engine.inject(onMethod('txn', delay(100)));
-    const late = engine.txn(put('1'));
+    using guard = kv.inject(onMethod('txn', delay(100)));
+    const late = kv.txn(put('1'));
     await turn();
     expect(await stored()).toEqual([undefined, 0]);
     clock.advance(100);
     await late;
     expect([await stored(), guard.hits]).toEqual([['1', 1], 1]);
     guard.uninstall();
-    engine.inject(onMethod('txn', delayAnswer(100)));
+    kv.inject(onMethod('txn', delayAnswer(100)));
     let answered = false;
-    const slow = engine.txn(put('2')).then(() => {
+    const slow = kv.txn(put('2')).then(() => {
       answered = true;
     });
     await turn();
@@ -101,9 +101,9 @@ describe('verdicts', () => {
   });
 
   it('reports a loss after a delay, and an abort ends this delay', async () => {
-    engine.inject(onMethod('txn', dropAnswer(1_000)));
+    kv.inject(onMethod('txn', dropAnswer(1_000)));
     const controller = new AbortController();
-    const work = engine.txn(put('1'), { signal: controller.signal });
+    const work = kv.txn(put('1'), { signal: controller.signal });
     await turn();
     controller.abort();
     await expect(work).rejects.toMatchObject({ code: 'cancelled', outcome: 'unknown' });
@@ -111,15 +111,15 @@ describe('verdicts', () => {
   });
 
   it('failWith fails with the given code, and the request is not executed', async () => {
-    engine.inject(onMethod('txn', failWith('no-space')));
+    kv.inject(onMethod('txn', failWith('no-space')));
     const refused = { code: 'no-space', outcome: 'rejected' };
-    await expect(engine.txn(put('1'))).rejects.toMatchObject(refused);
+    await expect(kv.txn(put('1'))).rejects.toMatchObject(refused);
     expect(await stored()).toEqual([undefined, 0]);
   });
 
   it('a delayed refusal is still a refusal', async () => {
-    engine.inject(onMethod('keepAlive', delayAnswer(5)));
-    const renewal = engine.keepAlive(7n);
+    kv.inject(onMethod('keepAlive', delayAnswer(5)));
+    const renewal = kv.keepAlive(7n);
     await turn();
     clock.advance(5);
     await expect(renewal).rejects.toMatchObject({ code: 'lease-not-found' });
@@ -128,23 +128,23 @@ describe('verdicts', () => {
 
 describe('rules', () => {
   it('the first verdict other than pass applies, and a guard removes its rule', async () => {
-    const drop = engine.inject(onMethod('txn', dropRequest()));
-    engine.inject(onMethod('txn', failWith('no-space')));
-    await expect(engine.txn(put('1'))).rejects.toMatchObject({ code: 'unavailable' });
+    const drop = kv.inject(onMethod('txn', dropRequest()));
+    kv.inject(onMethod('txn', failWith('no-space')));
+    await expect(kv.txn(put('1'))).rejects.toMatchObject({ code: 'unavailable' });
     drop.uninstall();
     drop.uninstall();
-    await expect(engine.txn(put('1'))).rejects.toMatchObject({ code: 'no-space' });
+    await expect(kv.txn(put('1'))).rejects.toMatchObject({ code: 'no-space' });
     expect(drop.hits).toBe(1);
   });
 
   it('can select the nth call of a method, or the nth call in total', async () => {
-    engine.inject(onMethod('txn', dropAnswer(), 2));
-    engine.inject(onCall(4, dropRequest()));
-    await engine.txn(put('1'));
-    await engine.range({ key });
-    await expect(engine.txn(put('2'))).rejects.toMatchObject(lost);
-    await expect(engine.range({ key })).rejects.toMatchObject(lost);
-    await engine.txn(put('3'));
+    kv.inject(onMethod('txn', dropAnswer(), 2));
+    kv.inject(onCall(4, dropRequest()));
+    await kv.txn(put('1'));
+    await kv.range({ key });
+    await expect(kv.txn(put('2'))).rejects.toMatchObject(lost);
+    await expect(kv.range({ key })).rejects.toMatchObject(lost);
+    await kv.txn(put('3'));
     expect(await stored()).toEqual(['3', 3]);
   });
 
@@ -170,59 +170,59 @@ describe('rules', () => {
 describe('partitions, watches and leases', () => {
   it('a partition loses requests and breaks watches until it is healed', async () => {
     const request = { key };
-    const follower = new WatchRecorder(engine.watch(request), request);
+    const follower = new WatchRecorder(kv.watch(request), request);
     await follower.created();
     {
-      using _partition = engine.partition();
-      await expect(engine.txn(put('1'))).rejects.toMatchObject(lost);
+      using _partition = kv.partition();
+      await expect(kv.txn(put('1'))).rejects.toMatchObject(lost);
       expect(await follower.failure()).toMatchObject({ code: 'unavailable' });
-      const another = new WatchRecorder(engine.watch(request), request);
+      const another = new WatchRecorder(kv.watch(request), request);
       expect(await another.failure()).toMatchObject({ code: 'unavailable' });
       expect(await stored()).toEqual([undefined, 0]);
     }
-    await engine.txn(put('2'));
+    await kv.txn(put('2'));
     expect(await stored()).toEqual(['2', 1]);
   });
 
   it('a partition can lose only the answers', async () => {
-    using partition = engine.partition({ lose: 'answers' });
-    await expect(engine.txn(put('1'))).rejects.toMatchObject(lost);
+    using partition = kv.partition({ lose: 'answers' });
+    await expect(kv.txn(put('1'))).rejects.toMatchObject(lost);
     expect(await stored()).toEqual(['1', 1]);
     expect(partition.hits).toBe(1);
   });
 
   it('loses an answer that is on its way when the partition begins', async () => {
-    engine.inject(onMethod('txn', delayAnswer(100)));
-    const work = engine.txn(put('1'));
+    kv.inject(onMethod('txn', delayAnswer(100)));
+    const work = kv.txn(put('1'));
     await turn();
-    using _partition = engine.partition();
+    using _partition = kv.partition();
     clock.advance(100);
     await expect(work).rejects.toMatchObject(lost);
   });
 
   it('a new watch can resume from the revision of a broken one', async () => {
     const request = { key };
-    const follower = new WatchRecorder(engine.watch(request), request);
+    const follower = new WatchRecorder(kv.watch(request), request);
     await follower.created();
-    const { header } = await engine.txn(put('1'));
+    const { header } = await kv.txn(put('1'));
     await follower.take(1);
-    engine.cutWatches();
+    kv.cutWatches();
     expect(await follower.failure()).toMatchObject({ code: 'unavailable' });
-    await engine.txn(put('2'));
+    await kv.txn(put('2'));
     const resumed = { key, startRevision: header.revision + 1 };
-    const next = new WatchRecorder(engine.watch(resumed), resumed);
+    const next = new WatchRecorder(kv.watch(resumed), resumed);
     const [event] = await next.take(1);
     expect(text(event!.kv.value)).toBe('2');
     await next.close();
   });
 
   it('expires leases on demand, together with their keys', async () => {
-    const { id } = await engine.grantLease({ ttlMs: 60_000 });
-    await engine.txn({ success: [{ type: 'put', key, lease: id }] });
-    await engine.expireLeases();
+    const { id } = await kv.grantLease({ ttlMs: 60_000 });
+    await kv.txn({ success: [{ type: 'put', key, lease: id }] });
+    await kv.expireLeases();
     expect(await stored()).toEqual([undefined, 0]);
-    await expect(engine.keepAlive(id)).rejects.toMatchObject({ code: 'lease-not-found' });
-    await engine.expireLease(id);
+    await expect(kv.keepAlive(id)).rejects.toMatchObject({ code: 'lease-not-found' });
+    await kv.expireLease(id);
   });
 });
 
@@ -235,7 +235,7 @@ describe('a paused holder', () => {
     await follower.created();
     holder.pause();
     const late = held.txn({ success: [{ type: 'delete', key }] });
-    await engine.txn(put('other'));
+    await kv.txn(put('other'));
     await turn();
     expect([await stored(), follower.events.length]).toEqual([['other', 1], 0]);
     holder.resume();
@@ -245,7 +245,7 @@ describe('a paused holder', () => {
     await follower.close();
   });
 
-  it('does not block calls after its engine was closed', async () => {
+  it('does not block calls after its store was closed', async () => {
     const holder = new PausableClock(clock);
     const held = faultyKv(inner, { clock, holder });
     holder.pause();

@@ -35,8 +35,8 @@ import { FaultyWatch } from './faulty-watch.ts';
 import { KvWrapper } from './kv-wrapper.ts';
 import type { Call, KvMethod, Requests, Rule } from './verdicts.ts';
 
-export function faultyKv(engine: Kv, options: FaultOptions<Call> = {}): FaultyKv {
-  return new FaultyKv(engine, options);
+export function faultyKv(kv: Kv, options: FaultOptions<Call> = {}): FaultyKv {
+  return new FaultyKv(kv, options);
 }
 
 export class FaultyKv extends KvWrapper {
@@ -44,8 +44,8 @@ export class FaultyKv extends KvWrapper {
   readonly #watches = new Set<FaultyWatch>();
   readonly #leases = new Set<LeaseId>();
 
-  constructor(engine: Kv, options: FaultOptions<Call> = {}) {
-    super(engine);
+  constructor(kv: Kv, options: FaultOptions<Call> = {}) {
+    super(kv);
     this.#injector = new Injector<Message<Requests>>(options);
   }
 
@@ -56,7 +56,7 @@ export class FaultyKv extends KvWrapper {
     return this.#injector.inject(rule);
   }
 
-  /** Separates the caller from the engine until the fault is uninstalled. Running watches break. */
+  /** Separates the caller from the store until the fault is uninstalled. Running watches break. */
   partition(options: PartitionOptions = {}): InstalledFault {
     const fault = this.#injector.partition(options);
     this.cutWatches();
@@ -74,7 +74,7 @@ export class FaultyKv extends KvWrapper {
     await this.inner.revokeLease(id).catch(ignoreGone);
   }
 
-  /** Ends all leases that were granted through this engine. */
+  /** Ends all leases that were granted through this store. */
   async expireLeases(): Promise<void> {
     for (const id of [...this.#leases]) await this.expireLease(id);
   }

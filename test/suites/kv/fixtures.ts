@@ -1,4 +1,4 @@
-/** Opens engines for single tests, with a clock that the test controls. */
+/** Opens stores for single tests, with a clock that the test controls. */
 import { randomUUID } from 'node:crypto';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -13,8 +13,8 @@ const PREFIX = utf8('test/');
 
 export const openMemory: OpenKvFixture = async ({ quotaBytes = 0 }) => {
   const clock = new ManualClock();
-  const engine = await openMemoryKv({ clock, random: seededRandom(1), quotaBytes });
-  return { engine, clock, prefix: PREFIX, dispose: () => engine.close() };
+  const kv = await openMemoryKv({ clock, random: seededRandom(1), quotaBytes });
+  return { kv, clock, prefix: PREFIX, dispose: () => kv.close() };
 };
 
 /** Opens stores in `folder`. Each is removed at the end of its test. */
@@ -24,18 +24,18 @@ export function openFileIn(folder: string): OpenKvFixture {
     // Before 2020 revisions go on one by one when a store is opened again: see docs/adr/0135.
     const clock = new ManualClock({ wallMs: 0 });
     const options = { clock, random: seededRandom(1), quotaBytes };
-    let engine = await openFileKv(path, options);
+    let kv = await openFileKv(path, options);
     return {
-      engine,
+      kv,
       clock,
       prefix: PREFIX,
       reopen: async () => {
-        await engine.close();
-        engine = await openFileKv(path, options);
-        return engine;
+        await kv.close();
+        kv = await openFileKv(path, options);
+        return kv;
       },
       dispose: async () => {
-        await engine.close();
+        await kv.close();
         await rm(path, { recursive: true, force: true });
       },
     };

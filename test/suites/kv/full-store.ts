@@ -9,10 +9,10 @@ import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
  * The next write of a key that contains `part` fills the store. That write is applied. If it contains a put, it still
  * fails with `no-space`, like all later puts. Returns a function that makes room again.
  */
-export function fillAtNextWrite(engine: Kv, part: string): () => void {
-  const txn = engine.txn.bind(engine);
+export function fillAtNextWrite(kv: Kv, part: string): () => void {
+  const txn = kv.txn.bind(kv);
   let isFull = false;
-  engine.txn = async (request, options) => {
+  kv.txn = async (request, options) => {
     if (!isFull || !mayPut(request)) {
       const answer = await txn(request, options);
       isFull ||= someOperation(
@@ -24,6 +24,6 @@ export function fillAtNextWrite(engine: Kv, part: string): () => void {
     throw new HoldfastError('no-space', 'the store is full', { outcome: 'unknown' });
   };
   return () => {
-    engine.txn = txn;
+    kv.txn = txn;
   };
 }

@@ -1,5 +1,5 @@
 /**
- * Runs one history on an engine and on the reference model, and throws at the first difference.
+ * Runs one history on a store and on the reference model, and throws at the first difference.
  *
  * Time passes only as the history says, plus one millisecond after each step. So no two leases
  * expire at the same moment, and their order is defined.
@@ -34,7 +34,7 @@ interface OpenWatch {
 const LONG_TTL_MS = 3_600_000;
 
 export async function runHistory(fixture: Fixture, steps: readonly Step[]): Promise<void> {
-  const { header } = await fixture.engine.range({ key: fixture.prefix });
+  const { header } = await fixture.kv.range({ key: fixture.prefix });
   const run = new HistoryRun(fixture, header.revision);
   try {
     for (const [index, step] of steps.entries()) {
@@ -57,12 +57,12 @@ class HistoryRun {
   readonly #resolve: Resolver;
   readonly #patienceMs: number;
   readonly #watches: OpenWatch[] = [];
-  #engine: Kv;
+  #kv: Kv;
 
   constructor(fixture: Fixture, revision: Revision) {
     this.#fixture = fixture;
-    this.#engine = fixture.engine;
-    const { operationsMax } = fixture.engine.capabilities;
+    this.#kv = fixture.kv;
+    const { operationsMax } = fixture.kv.capabilities;
     this.#model = new Model({ revision, operationsMax });
     this.#resolve = new Resolver(fixture.prefix, this.#model);
     this.#patienceMs = fixture.patienceMs ?? PATIENCE_MS;
@@ -82,7 +82,7 @@ class HistoryRun {
 
   async dispose(): Promise<void> {
     for (const { follower } of this.#watches) await follower.close();
-    for (const id of this.#resolve.leases) await this.#engine.revokeLease(id).catch(() => {});
+    for (const id of this.#resolve.leases) await this.#kv.revokeLease(id).catch(() => {});
   }
 
   async #perform(step: Step): Promise<void> {
@@ -120,7 +120,7 @@ class HistoryRun {
 
   async #range(request: RangeRequest & { type: 'range' }): Promise<void> {
     const [actual, expected] = await this.#compare(
-      () => this.#engine.range(request),
+      () => this.#kv.range(request),
       () => this.#model.range(request),
     );
     if (!actual || !expected) return;
@@ -130,7 +130,7 @@ class HistoryRun {
 
   async #txn(request: TxnRequest): Promise<void> {
     const [actual, expected] = await this.#compare(
-      () => this.#engine.txn(request),
+      () => this.#kv.txn(request),
       () => this.#model.txn(request),
     );
     if (!actual || !expected) return;
@@ -141,11 +141,11 @@ class HistoryRun {
   }
 
   /**
-   * The engine chooses the order of concurrent puts. The model applies them in the order of their
+   * The store chooses the order of concurrent puts. The model applies them in the order of their
    * revisions.
    */
   async #burst(puts: readonly Operation[]): Promise<void> {
-    const ends = await Promise.allSettled(puts.map((put) => this.#engine.txn({ success: [put] })));
+    const ends = await Promise.allSettled(puts.map((put) => this.#kv.txn({ success: [put] })));
     const answered = ends.flatMap((end, i) =>
       end.status === 'fulfilled' ? [{ put: puts[i]!, answer: end.value }] : [],
     );
@@ -169,7 +169,7 @@ class HistoryRun {
     const id = reuseLastId ? this.#resolve.leases.at(-1) : undefined;
     const wanted = this.#fixture.clock ? ttlMs : LONG_TTL_MS;
     const [grant] = await this.#compare(
-      () => this.#engine.grantLease(id === undefined ? { ttlMs: wanted } : { ttlMs: wanted, id }),
+      () => this.#kv.grantLease(id === undefined ? { ttlMs: wanted } : { ttlMs: wanted, id }),
       (answer) => {
         if (!answer && id === undefined) throw new Refusal();
         this.#model.grant(answer?.id ?? id ?? 0n, answer?.ttlMs ?? wanted, this.#now);
@@ -184,7 +184,7 @@ class HistoryRun {
 
   async #keepAlive(id: bigint): Promise<void> {
     const [renewal, ttlMs] = await this.#compare(
-      () => this.#engine.keepAlive(id),
+      () => this.#kv.keepAlive(id),
       () => this.#model.keepAlive(id, this.#now),
     );
     if (renewal) expectEqual([renewal.id, renewal.ttlMs], [id, ttlMs], 'the renewal');
@@ -192,7 +192,7 @@ class HistoryRun {
 
   async #revoke(id: bigint): Promise<void> {
     const [header] = await this.#compare(
-      () => this.#engine.revokeLease(id),
+      () => this.#kv.revokeLease(id),
       () => this.#model.revoke(id),
     );
     if (header) this.#expectRevision(header.revision);
@@ -200,7 +200,7 @@ class HistoryRun {
 
   async #leaseInfo(id: bigint): Promise<void> {
     const [info, lease] = await this.#compare(
-      () => this.#engine.leaseInfo(id, { keys: true }),
+      () => this.#kv.leaseInfo(id, { keys: true }),
       () => this.#model.leases.find((one) => one.id === id) ?? refuse(),
     );
     if (!info || !lease) return;
@@ -212,7 +212,7 @@ class HistoryRun {
   }
 
   /**
-   * Advances time from one lease expiry to the next, so that the engine ends them in a defined
+   * Advances time from one lease expiry to the next, so that the store ends them in a defined
    * order.
    */
   async #advance(ms: number): Promise<void> {
@@ -232,15 +232,15 @@ class HistoryRun {
   async #waitForExpiry(id: bigint): Promise<void> {
     const gone = async (): Promise<boolean> => {
       this.#fixture.clock?.advance(0);
-      const { header } = await this.#engine.range(this.#resolve.everything());
+      const { header } = await this.#kv.range(this.#resolve.everything());
       if (header.revision < this.#model.revision) return false;
-      return this.#engine.leaseInfo(id).then(
+      return this.#kv.leaseInfo(id).then(
         () => false,
         (error: unknown) => HoldfastError.is(error, 'lease-not-found'),
       );
     };
     await eventually(gone, `lease ${id.toString(16)} to end`, this.#patienceMs);
-    const { header } = await this.#engine.range(this.#resolve.everything());
+    const { header } = await this.#kv.range(this.#resolve.everything());
     this.#expectRevision(header.revision);
   }
 
@@ -249,7 +249,7 @@ class HistoryRun {
     const startRevision = back === undefined ? 0 : this.#resolve.revision(back);
     const range = this.#resolve.range(step);
     const request: WatchRequest = { ...range, startRevision, prevKv, noPut, noDelete };
-    const follower = new WatchRecorder(this.#engine.watch(request), request, this.#patienceMs);
+    const follower = new WatchRecorder(this.#kv.watch(request), request, this.#patienceMs);
     const start = startRevision || this.#model.revision + 1;
     if (this.#isEmpty(request)) {
       expectEqual((await follower.failure()).code, 'invalid-argument', 'an empty watch');
@@ -314,7 +314,7 @@ class HistoryRun {
     await this.#checkWatches();
     const revision = this.#resolve.revision(back);
     const [header] = await this.#compare(
-      () => this.#engine.compact(revision, { physical }),
+      () => this.#kv.compact(revision, { physical }),
       () => this.#model.compact(revision),
     );
     if (header) this.#expectRevision(header.revision);
@@ -325,7 +325,7 @@ class HistoryRun {
     if (!this.#fixture.reopen) return;
     await this.#checkWatches();
     for (const { follower } of this.#watches.splice(0)) await follower.close();
-    this.#engine = await this.#fixture.reopen();
+    this.#kv = await this.#fixture.reopen();
     for (const { id } of [...this.#model.leases]) {
       await this.#keepAlive(id);
       this.#fixture.clock?.advance(1);
@@ -376,7 +376,7 @@ class HistoryRun {
     return [...shown, ...this.#model.state(revision > 0 ? revision : this.#model.revision)];
   }
 
-  /** Returns the answers of the engine and the model, or neither if both refuse the request for the same reason. */
+  /** Returns the answers of the store and the model, or neither if both refuse the request for the same reason. */
   async #compare<A, E>(
     ask: () => Promise<A>,
     expect: (answer: A | undefined) => E,
@@ -400,7 +400,7 @@ class HistoryRun {
     }
     throw 'error' in actual
       ? actual.error
-      : new Error('the engine returned neither answer nor error');
+      : new Error('the store returned neither answer nor error');
   }
 }
 

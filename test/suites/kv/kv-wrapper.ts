@@ -1,5 +1,5 @@
 /**
- * An engine that passes all calls on to another one. Subclasses override the calls that they
+ * A store that passes all calls on to another one. Subclasses override the calls that they
  * change.
  */
 import type {
@@ -38,7 +38,7 @@ export class KvWrapper implements Kv {
     return this.inner.capabilities;
   }
 
-  // Undefined if the inner engine has none, so that callers can check for it.
+  // Undefined if the inner store has none, so that callers can check for it.
   get operator(): Operator {
     return this.inner.operator as Operator;
   }

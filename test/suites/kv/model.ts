@@ -1,7 +1,7 @@
 /**
- * A reference model of the engine contract, deliberately simple. It keeps one list of all changes
+ * A reference model of the kv contract, deliberately simple. It keeps one list of all changes
  * and answers every request by reading it from the start. Nothing is indexed, cached or removed, so
- * the model is slow and obviously correct. Engines are compared with it on random histories.
+ * the model is slow and obviously correct. Stores are compared with it on random histories.
  *
  * Where the contract allows several results, so does the model: `Refusal` carries every valid reason, and
  * `acceptsRange` accepts any order of pairs that tie on the sort target.
@@ -36,7 +36,7 @@ import {
 import type { ErrorCode } from '../../../packages/holdfast/src/model/errors.ts';
 import type { Change } from './validators.ts';
 
-/** Thrown when the request must be refused. An engine may use any of the codes. */
+/** Thrown when the request must be refused. A store may use any of the codes. */
 export class Refusal extends Error {
   readonly codes: readonly ErrorCode[];
 

@@ -1,5 +1,5 @@
 /**
- * Compares an engine with the reference model on random histories.
+ * Compares a store with the reference model on random histories.
  *
  * A failing history is shrunk to a short one, and reported with its seed. This is the only shipped file
  * that uses fast-check, an optional peer dependency of the package.
@@ -39,7 +39,7 @@ export interface ModelComparison {
   readonly histories: number;
   readonly steps: number;
   readonly seed: number;
-  /** The shortest failing history that was found, and how the engine differed from the model. */
+  /** The shortest failing history that was found, and how the store differed from the model. */
   readonly counterexample?: { readonly steps: readonly Step[]; readonly difference: string };
 }
 

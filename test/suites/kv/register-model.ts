@@ -1,5 +1,5 @@
 /**
- * A model of an engine's keys as registers, for the linearizability checker. Its operations are
+ * A model of a store's keys as registers, for the linearizability checker. Its operations are
  * read, write, delete, and write if the key has a given revision. Each key is checked separately.
  */
 import type { SequentialModel } from '../../../packages/holdfast/src/testing/engine/linearizable.ts';

@@ -2,7 +2,7 @@
  * The rules of a watch as small pure functions. Each one compares the request and the received
  * batches with a replay of all changes, and returns a description of the violation, or undefined.
  *
- * The validators need only the recorded batches. So they apply to every engine, also across
+ * The validators need only the recorded batches. So they apply to every store, also across
  * restarts and faults.
  */
 

@@ -26,7 +26,7 @@ export {
   type Verdict,
 } from '../../../packages/holdfast/src/testing/verdicts.ts';
 
-/** The methods of an engine, and what each is called with. */
+/** The methods of a store, and what each is called with. */
 export interface Requests {
   readonly range: RangeRequest;
   readonly txn: TxnRequest;

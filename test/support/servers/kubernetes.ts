@@ -52,7 +52,7 @@ export class Cluster {
       join(this.#directory, 'tokens.csv'),
       `${this.#adminToken},admin,1,system:masters\n`,
     );
-    if (!etcdPort) this.#store = await serving(['--engine', join(this.#directory, randomUUID())]);
+    if (!etcdPort) this.#store = await serving(['--store', join(this.#directory, randomUUID())]);
     this.#storePort = etcdPort ?? this.#store!.port;
     await this.startApiServer();
     await this.call('POST', '/api/v1/namespaces', { metadata: { name: 'shop' } });

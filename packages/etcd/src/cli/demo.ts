@@ -46,14 +46,14 @@ command
   .handle((values) => runWorker(values.name, values));
 
 async function runDemo(listen: string | undefined): Promise<number> {
-  const engine = await openKv('memory:');
-  const open = (holder: string) => connect(etcdEngine(engine), { holder, log: () => {} });
+  const kv = await openKv('memory:');
+  const open = (holder: string) => connect(etcdEngine(kv), { holder, log: () => {} });
   const [dee, eve] = [await open('dee'), await open('eve')];
   const demoButtons = new Map([
     ['Pause a holder', (): Promise<string> => pauseHolder(dee, workers)],
     ['Cause a deadlock', () => causeDeadlock(dee, eve)],
   ]);
-  const server = await serve({ engine, listen: listenOn(listen), demoButtons });
+  const server = await serve({ kv, listen: listenOn(listen), demoButtons });
   const printer = mkdtempSync(join(tmpdir(), 'holdfast-demo-'));
   const workers = WORKERS.map((name) =>
     startWorker(name, server.url.replace('http', 'etcd'), printer),
@@ -65,7 +65,7 @@ async function runDemo(listen: string | undefined): Promise<number> {
   await waitForStopSignal();
   await Promise.all([dee.close(), eve.close(), ...workers.map(kill)]);
   await server.drain(1_000);
-  await engine.close();
+  await kv.close();
   rmSync(printer, { recursive: true, force: true });
   return 0;
 }

@@ -55,7 +55,7 @@ async function connectTo(port: number, stop?: () => Promise<void>): Promise<Engi
 
 async function onServer(): Promise<EngineFixture> {
   const kv = await openMemoryKv();
-  const server = await serve({ engine: kv, listen: { port: 0 } });
+  const server = await serve({ kv, listen: { port: 0 } });
   return await connectTo(server.port, () => server.close().then(() => kv.close()));
 }
 

@@ -202,7 +202,7 @@ class EtcdEngine implements Engine {
 
   /** Undefined if the user may not read the name, or if a full store has none yet. */
   #readAuthority(): Promise<string | undefined> {
-    return readOrCreateAuthorityName({ engine: this.#store.kv, random: this.#time.random })
+    return readOrCreateAuthorityName({ kv: this.#store.kv, random: this.#time.random })
       .catch(ignore('permission-denied'))
       .catch(ignore('no-space'));
   }

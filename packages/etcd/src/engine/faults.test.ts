@@ -65,11 +65,11 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     let struck = 0;
     const work = async (n: number): Promise<void> => {
       const inner = await open(urlOf(server));
-      const engine = faultyKv(inner, { random: seededRandom(seed + n) });
+      const kv = faultyKv(inner, { random: seededRandom(seed + n) });
       const guards = [dropRequest(20), dropAnswer(20), duplicate(), delayAnswer(30)].map(
-        (verdict) => engine.inject(sometimes(0.05, verdict)),
+        (verdict) => kv.inject(sometimes(0.05, verdict)),
       );
-      const client = new Client(etcdEngine(engine), { ttl: 10_000, random: systemRandom });
+      const client = new Client(etcdEngine(kv), { ttl: 10_000, random: systemRandom });
       for (let turn = 0; turn < TURNS; turn++) {
         await client.lock('bad-network').run(async ({ token }) => {
           most = Math.max(most, ++inside);

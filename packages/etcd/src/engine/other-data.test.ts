@@ -11,7 +11,7 @@ import { parseSessionId } from './data/keys.ts';
 import { etcdEngine } from './engine.ts';
 
 /** Counts the bytes of the values that it returns. */
-class CountingEngine extends KvWrapper {
+class CountingKv extends KvWrapper {
   bytes = 0;
   /** As etcd 3.7 does. */
   hidesLeasesOfKeys = false;
@@ -41,35 +41,35 @@ class CountingEngine extends KvWrapper {
 }
 
 async function setUp() {
-  const engine = new CountingEngine(await openMemoryKv());
+  const kv = new CountingKv(await openMemoryKv());
   const connect = (holder: string): Client => {
-    const client = new Client(etcdEngine(engine), { holder });
+    const client = new Client(etcdEngine(kv), { holder });
     onTestFinished(() => client.close());
     return client;
   };
-  onTestFinished(() => engine.close());
-  return { engine, connect };
+  onTestFinished(() => kv.close());
+  return { kv, connect };
 }
 
 it('data with a lease is no claim, and no force releases it', async () => {
-  const { engine, connect } = await setUp();
+  const { kv, connect } = await setUp();
   const other = connect('b');
-  const { id: lease } = await engine.grantLease({ ttlMs: 60_000 });
+  const { id: lease } = await kv.grantLease({ ttlMs: 60_000 });
   const key = 'services/api-1';
-  await engine.txn({ success: [{ type: 'put', key: utf8(key), lease }] });
+  await kv.txn({ success: [{ type: 'put', key: utf8(key), lease }] });
   const lock = other.lock('services');
   expect((await lock.inspect()).holder).toBeUndefined();
   expect(await other.election('services').leader()).toBeUndefined();
   expect(await lock.forceRelease({ reason: 'test' })).toBe(false);
   await lock.run(() => {}, { wait: 0 });
-  expect((await engine.range({ key: utf8(key) })).count).toBe(1);
+  expect((await kv.range({ key: utf8(key) })).count).toBe(1);
 });
 
 it('a holder can store data with its lease below the name of its lock', async () => {
-  const { engine, connect } = await setUp();
+  const { kv, connect } = await setUp();
   const [hf, other] = [connect('a'), connect('b')];
   await hf.lock('orders/42').run(async ({ session }) => {
-    await engine.txn({
+    await kv.txn({
       success: [
         { type: 'put', key: utf8('orders/42/status'), lease: parseSessionId(session.id).lease },
       ],
@@ -79,26 +79,26 @@ it('a holder can store data with its lease below the name of its lock', async ()
 });
 
 it('the values of other data are not read', async () => {
-  const { engine, connect } = await setUp();
+  const { kv, connect } = await setUp();
   const value = new Uint8Array(1_000);
   for (let i = 0; i < 50; i++) {
     const put = (_: unknown, j: number) =>
       ({ type: 'put', key: utf8(`orders/${i}x${j}`), value }) as const;
-    await engine.txn({ success: Array.from({ length: 100 }, put) });
+    await kv.txn({ success: Array.from({ length: 100 }, put) });
   }
   const [hf, other] = [connect('a'), connect('b')];
-  engine.bytes = 0;
+  kv.bytes = 0;
   const grant = await hf.lock('orders').acquire();
   const waiting = other.lock('orders').acquire();
   await expect.poll(async () => (await hf.lock('orders').inspect()).waiters.length).toBe(1);
   await grant.release();
   await (await waiting).release();
-  expect(engine.bytes).toBeLessThan(1_000_000);
+  expect(kv.bytes).toBeLessThan(1_000_000);
 });
 
 it('a long queue is found on an engine that shows no leases with keysOnly', async () => {
-  const { engine, connect } = await setUp();
-  engine.hidesLeasesOfKeys = true;
+  const { kv, connect } = await setUp();
+  kv.hidesLeasesOfKeys = true;
   const [hf, other] = [connect('a'), connect('b')];
   const { token } = await hf.lock('orders').acquire();
   for (let i = 0; i < 70; i++) await hf.lock(`orders/${i}`).acquire();
@@ -107,22 +107,22 @@ it('a long queue is found on an engine that shows no leases with keysOnly', asyn
 });
 
 it('the values of data whose keys look like claims are not read', async () => {
-  const { engine, connect } = await setUp();
+  const { kv, connect } = await setUp();
   const value = new Uint8Array(1_000);
   for (let i = 0; i < 1_000; i++) {
-    await engine.txn({ success: [{ type: 'put', key: utf8(`orders/${i}`), value }] });
+    await kv.txn({ success: [{ type: 'put', key: utf8(`orders/${i}`), value }] });
   }
-  engine.bytes = 0;
+  kv.bytes = 0;
   expect((await connect('a').lock('orders').inspect()).holder).toBeUndefined();
-  expect(engine.bytes).toBeLessThan(200_000);
+  expect(kv.bytes).toBeLessThan(200_000);
 });
 
 it('a try succeeds above more keys than a comparison may visit', async () => {
-  const { engine, connect } = await setUp();
+  const { kv, connect } = await setUp();
   for (let i = 0; i < 110; i++) {
     const put = (_: unknown, j: number) =>
       ({ type: 'put', key: utf8(`orders/${i}x${j}`) }) as const;
-    await engine.txn({ success: Array.from({ length: 100 }, put) });
+    await kv.txn({ success: Array.from({ length: 100 }, put) });
   }
   expect(await connect('a').lock('orders').tryAcquire()).toBeDefined();
   expect(await connect('b').lock('orders').tryAcquire()).toBeUndefined();

@@ -8,8 +8,8 @@ import { etcdEngine } from '../engine/engine.ts';
 import { openMemoryKv } from './memory/kv.ts';
 
 it('a client that may not read the name gets grants without it, and a warning', async () => {
-  await using engine = await openMemoryKv();
-  const refusing = Object.assign(new KvWrapper(engine), {
+  await using kv = await openMemoryKv();
+  const refusing = Object.assign(new KvWrapper(kv), {
     authorityName: () => Promise.reject(new HoldfastError('permission-denied', 'refused')),
   });
   const warnings: string[] = [];

@@ -16,18 +16,18 @@ const READ: RangeOperation = { type: 'range', key: AUTHORITY_KEY };
 
 /** Creates the name if the store has none. */
 export async function readOrCreateAuthorityName({
-  engine,
+  kv,
   random,
 }: {
-  readonly engine: Kv;
+  readonly kv: Kv;
   readonly random: Random;
 }): Promise<string> {
-  const known = await engine.authorityName?.();
+  const known = await kv.authorityName?.();
   if (known) return known;
-  const { kvs } = await engine.range(READ);
+  const { kvs } = await kv.range(READ);
   if (kvs[0]) return text(kvs[0].value);
   const name = toHex(random.bytes(8));
-  const { succeeded, results } = await engine.txn({
+  const { succeeded, results } = await kv.txn({
     compare: [{ key: AUTHORITY_KEY, target: 'create', result: '=', value: 0 }],
     success: [{ type: 'put', key: AUTHORITY_KEY, value: utf8(name) }],
     failure: [READ],
@@ -37,6 +37,6 @@ export async function readOrCreateAuthorityName({
   return stored ? text(stored.value) : name;
 }
 
-export async function writeAuthorityName(engine: Kv, name: string): Promise<void> {
-  await engine.txn({ success: [{ type: 'put', key: AUTHORITY_KEY, value: utf8(name) }] });
+export async function writeAuthorityName(kv: Kv, name: string): Promise<void> {
+  await kv.txn({ success: [{ type: 'put', key: AUTHORITY_KEY, value: utf8(name) }] });
 }

@@ -45,12 +45,12 @@ export interface CallOptions {
   readonly signal?: AbortSignal | undefined;
   /**
    * Refuses a write by throwing. An embedded kv calls it in the commit, immediately before it evaluates the
-   * write, so that nothing can change in between. Other engines ignore it.
+   * write, so that nothing can change in between. Other stores ignore it.
    */
   readonly authorize?: ((leases?: LeaseKeys) => void) | undefined;
   /**
    * An embedded kv refuses the call with `TOO_COSTLY`, and changes nothing, if it would read or replace more data
-   * than it can in a fraction of a millisecond. Other engines ignore this.
+   * than it can in a fraction of a millisecond. Other stores ignore this.
    */
   readonly onlyIfCheap?: boolean | undefined;
 }
@@ -147,7 +147,7 @@ export interface Kv extends AsyncDisposable {
   /** Ends all watches with `closed` and releases all resources. Idempotent. */
   close(): Promise<void>;
 
-  /** Synchronous operations; only in engines that have their data in this process. */
+  /** Synchronous operations; only in stores that have their data in this process. */
   readonly synchronous?: SynchronousKv;
 
   /** Signs tokens for guards; only on Holdfast servers. */

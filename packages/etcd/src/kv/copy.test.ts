@@ -17,8 +17,8 @@ import type { PutOperation } from './model/transaction.ts';
 const everything = prefixRange(utf8(''));
 
 /** Keys in the order of their creation, with what a copy keeps. */
-async function contents(engine: Kv): Promise<unknown> {
-  const { kvs } = await engine.range({ ...everything, sortTarget: 'create' });
+async function contents(kv: Kv): Promise<unknown> {
+  const { kvs } = await kv.range({ ...everything, sortTarget: 'create' });
   return kvs.map(({ key, value, lease }) => [text(key), text(value), lease]);
 }
 
@@ -159,7 +159,7 @@ describe('copy', () => {
       expect(await copy(from!, to!)).toMatchObject({ keys: 1, target: { era: 5 } });
       const newcomer = await openEtcd(`etcd://127.0.0.1:${servers[1]!.port}`);
       expect((await newcomer.status()).header.era).toBe(5);
-      await Promise.all([from!, to!, newcomer].map((engine) => engine.close()));
+      await Promise.all([from!, to!, newcomer].map((kv) => kv.close()));
       await Promise.all(servers.map((server) => server.stop()));
     },
   );
@@ -168,8 +168,8 @@ describe('copy', () => {
     const memory = await openMemoryKv();
     const stores = [memory, ...(await Promise.all([1, 2, 3].map(() => openMemoryKv())))];
     const clients: Client[] = [];
-    const queue = async (engine: Kv, holder: string): Promise<Client> => {
-      const client = await connect(etcdEngine(engine), { holder, ttl: 60_000 });
+    const queue = async (kv: Kv, holder: string): Promise<Client> => {
+      const client = await connect(etcdEngine(kv), { holder, ttl: 60_000 });
       clients.push(client);
       return client;
     };

@@ -1,5 +1,5 @@
 /**
- * Copies all data from one engine to another. The queue of each lock keeps its order, and all later tokens
+ * Copies all data from one store to another. The queue of each lock keeps its order, and all later tokens
  * are above all earlier ones.
  *
  * Keys are written in the order of their creation, which is the order of the queues. Leases keep their ids and start
@@ -80,13 +80,13 @@ function isUserData(kv: KeyValue): boolean {
 
 /** All keys at one revision. */
 async function readAll(
-  engine: Kv,
+  kv: Kv,
   revision: Revision,
   signal: AbortSignal | undefined,
 ): Promise<KeyValue[]> {
   const kvs: KeyValue[] = [];
   for (let key: Bytes | undefined = ZERO; key; ) {
-    const page = await engine.range({ key, end: ZERO, revision, limit: PAGE }, { signal });
+    const page = await kv.range({ key, end: ZERO, revision, limit: PAGE }, { signal });
     for (const kv of page.kvs) if (isContent(kv)) kvs.push(kv);
     const last: KeyValue | undefined = page.kvs[page.kvs.length - 1];
     key = page.more && last ? keyAfter(last.key) : undefined;

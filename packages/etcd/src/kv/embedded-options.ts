@@ -1,4 +1,4 @@
-/** The options of all embedded engines, and their defaults. */
+/** The options of all embedded stores, and their defaults. */
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Clock, Duration, Random } from 'holdfast';

@@ -15,12 +15,12 @@ const REFUSAL = 'user name is empty';
 /** Length of the first part of a request that never ends. */
 const PART = 100_000;
 
-let engine: Kv;
+let kv: Kv;
 let server: RunningServer;
 
 beforeAll(async () => {
-  engine = await openMemoryKv();
-  server = await serve({ engine, listen: { port: 0 } });
+  kv = await openMemoryKv();
+  server = await serve({ kv, listen: { port: 0 } });
   const client = new GrpcClient({ port: server.port });
   await client.unary(AuthService.UserAdd, ROOT);
   await client.unary(AuthService.UserGrantRole, { user: 'root', role: 'root' });
@@ -30,7 +30,7 @@ beforeAll(async () => {
 
 afterAll(async () => {
   await server.close();
-  await engine.close();
+  await kv.close();
 });
 
 test.each(['KV/Put', 'Watch/Watch'])(

@@ -1,5 +1,5 @@
 /**
- * Whether the server accepts calls. It does not after a shutdown has begun, and while it has lost its engine.
+ * Whether the server accepts calls. It does not after a shutdown has begun, and while it has lost its store.
  *
  * In both cases long-lived calls (watches, renewal streams, lock queues, observers) end with a status that makes clients
  * reconnect to another server. Clients lose nothing: a watch resumes after the last revision that it received, and a
@@ -9,11 +9,11 @@ import { abortable, type LinkedAbort, linkAbort } from 'holdfast/internal';
 import { rpcError } from '../wire/messages/status.ts';
 
 /** etcd's error for a member without a quorum. Clients know that the call had no effect, and try another server. */
-export const ENGINE_LOST: Error = rpcError('noLeader');
+export const STORE_LOST: Error = rpcError('noLeader');
 
 export class Availability {
   readonly #shutdown = new AbortController();
-  /** Aborted while the engine is lost. */
+  /** Aborted while the store is lost. */
   #outage = new AbortController();
   #isLeaving = false;
   readonly #listeners = new Set<() => void>();
@@ -23,14 +23,14 @@ export class Availability {
     return this.#shutdown.signal;
   }
 
-  get hasEngine(): boolean {
+  get hasStore(): boolean {
     return !this.#outage.signal.aborted;
   }
 
   /** Why load balancers should send no clients. Undefined if the server is ready. */
   get unreadyReason(): string | undefined {
     if (this.#isLeaving) return 'server is shutting down';
-    return this.hasEngine ? undefined : 'server has lost its engine';
+    return this.hasStore ? undefined : 'server has lost its store';
   }
 
   /** Calls `listener` when `unreadyReason` changes. Returns a function that removes it. */
@@ -39,15 +39,15 @@ export class Availability {
     return () => this.#listeners.delete(listener);
   }
 
-  requireEngine(): void {
-    if (!this.hasEngine) throw ENGINE_LOST;
+  requireStore(): void {
+    if (!this.hasStore) throw STORE_LOST;
   }
 
   /** Returns whether this is a change. During a shutdown nothing changes any more. */
-  setHasEngine(hasEngine: boolean): boolean {
-    if (hasEngine === this.hasEngine || this.shutdown.aborted) return false;
-    if (hasEngine) this.#outage = new AbortController();
-    else this.#outage.abort(ENGINE_LOST);
+  setHasStore(hasStore: boolean): boolean {
+    if (hasStore === this.hasStore || this.shutdown.aborted) return false;
+    if (hasStore) this.#outage = new AbortController();
+    else this.#outage.abort(STORE_LOST);
     for (const listener of this.#listeners) listener();
     return true;
   }

@@ -1,6 +1,6 @@
 /**
- * Holds what all services of a server share: the engine, access control and tenants. `txn` and
- * `authorizedView` authorize a request and confine it to the keys of its tenant. `view` only confines it, and `engine`
+ * Holds what all services of a server share: the store, access control and tenants. `txn` and
+ * `authorizedView` authorize a request and confine it to the keys of its tenant. `view` only confines it, and `kv`
  * does neither.
  */
 
@@ -16,7 +16,7 @@ import {
 import { readOrCreateAuthorityName } from '../kv/authority-name.ts';
 import type { CallOptions, Kv, LeaseKeys, SynchronousKv } from '../kv/contract.ts';
 import { type LeaseInfo, randomLeaseId } from '../kv/model/lease.ts';
-import { explainServerAsEngine } from '../kv/model/server-engine.ts';
+import { explainServerAsStore } from '../kv/model/server-loop.ts';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../kv/model/transaction.ts';
 import { headerToWire, type Identity as WireIdentity } from '../wire/messages/convert.ts';
 import { rpcError } from '../wire/messages/status.ts';
@@ -49,7 +49,7 @@ const ACCESS_KEY: Bytes = utf8('\0auth');
 
 /** The options of a server that concern its services. */
 export interface ServiceOptions {
-  readonly engine: Kv;
+  readonly kv: Kv;
   readonly tenantLimits?: TenantLimits | undefined;
   /** Minimum length of new passwords. @default 1 */
   readonly passwordLengthMin?: number | undefined;
@@ -75,7 +75,7 @@ export interface BackendOptions extends ServiceOptions {
   readonly needsAccessControl?: boolean;
 }
 
-/** The engine methods that services may call directly. Calls that may read a lot of data go through `KvCalls`. */
+/** The store methods that services may call directly. Calls that may read a lot of data go through `KvCalls`. */
 export type ServiceKv = Omit<Kv, 'range' | 'txn' | 'synchronous' | 'operator' | 'leaseInfo'> & {
   readonly synchronous?: Omit<SynchronousKv, 'range'>;
   leaseInfo(id: LeaseId, options?: CallOptions): Promise<LeaseInfo>;
@@ -84,9 +84,9 @@ export type ServiceKv = Omit<Kv, 'range' | 'txn' | 'synchronous' | 'operator' | 
 type AuthorizedKv = ScheduledKv & Pick<Kv, 'grantLease' | 'revokeLease'>;
 
 export class Backend {
-  /** The type hides the engine, so that services cannot bypass `KvCalls`. */
-  readonly options: Omit<BackendOptions, 'engine'>;
-  readonly #engine: Kv;
+  /** The type hides the store, so that services cannot bypass `KvCalls`. */
+  readonly options: Omit<BackendOptions, 'kv'>;
+  readonly #kv: Kv;
   readonly access: AccessStore;
   readonly authorizer: Authorizer;
   readonly tenants: Tenants;
@@ -101,26 +101,26 @@ export class Backend {
   readonly adminLog: AdminLog;
   readonly memberIdentity: WireIdentity;
   readonly clientMemory: ClientMemoryBudget;
-  readonly engineCalls: KvCalls;
+  readonly kvCalls: KvCalls;
   readonly availability: Availability = new Availability();
   readonly accessMonitor: AccessMonitor;
   /** The header with the highest era and revision sent so far. Responses without a header of their own use its era. */
   highestHeader: Header = { revision: 0, era: 0 };
 
   static async open(options: BackendOptions): Promise<Backend> {
-    await options.engine.range({ key: ACCESS_KEY, keysOnly: true }).catch(explainServerAsEngine);
-    const access = await AccessStore.open(options.engine, ACCESS_KEY);
-    const status = await options.engine.status();
+    await options.kv.range({ key: ACCESS_KEY, keysOnly: true }).catch(explainServerAsStore);
+    const access = await AccessStore.open(options.kv, ACCESS_KEY);
+    const status = await options.kv.status();
     const { clusterId, memberId, term } = status;
     return new Backend(options, access, { clusterId, memberId, term: Number(term) });
   }
 
   private constructor(options: BackendOptions, access: AccessStore, memberIdentity: WireIdentity) {
     this.options = options;
-    this.#engine = options.engine;
+    this.#kv = options.kv;
     this.access = access;
     this.memberIdentity = memberIdentity;
-    this.leaseOwners = new LeaseOwners(options.engine);
+    this.leaseOwners = new LeaseOwners(options.kv);
     this.authorizer = new Authorizer(
       () => access.state,
       (lease) => this.leaseOwners.known(lease),
@@ -129,29 +129,29 @@ export class Backend {
     this.scheduler = new Scheduler(options.clock);
     this.logins = new LoginThrottle(options.clock);
     this.passwords = new PasswordHasher(options.passwordCost);
-    const { engine, clock, log = () => {} } = options;
+    const { kv, clock, log = () => {} } = options;
     this.accessMonitor = new AccessMonitor({ access, availability: this.availability, clock, log });
-    const checked = engine.synchronous ? engine : checkedKv(engine, access, this.accessMonitor);
+    const checked = kv.synchronous ? kv : checkedKv(kv, access, this.accessMonitor);
     this.tenants = new Tenants(checked, options.clock, options.tenantLimits);
-    this.userLeases = new UserLeases(options.engine);
+    this.userLeases = new UserLeases(options.kv);
     // A change of permissions is acknowledged only after the writes that were authorized before it have finished.
     access.onChange(() => this.tenants.writes.settled());
     this.admission = new Admission({
-      engine,
+      kv,
       clock,
       scheduler: this.scheduler,
       valueBytesMax: this.clientMemory.bytesMax,
     });
     this.leaseAccess = new LeaseAccess({
-      engine,
+      kv,
       access,
       authorizer: this.authorizer,
       owners: this.leaseOwners,
       admission: this.admission,
       view: (call) => this.#view(call),
     });
-    this.engineCalls = new KvCalls({
-      engine,
+    this.kvCalls = new KvCalls({
+      kv,
       admission: this.admission,
       tenants: this.tenants,
       authorizer: this.authorizer,
@@ -160,22 +160,22 @@ export class Backend {
     });
     this.adminLog = new AdminLog(log, clock, this.authorizer);
     this.sealKeys = new SealKeys({
-      engine,
+      kv,
       clock,
       onRotate: (keyId) => log('info', 'a new key signs sealed tokens', { keyId }),
     });
   }
 
-  get engine(): ServiceKv {
-    return this.#engine;
+  get kv(): ServiceKv {
+    return this.#kv;
   }
 
   /** Reads one key, to find out whether the store can be read. */
   async tryRead(): Promise<void> {
-    await this.#engine.range({ key: HEALTH_KEY });
+    await this.#kv.range({ key: HEALTH_KEY });
   }
 
-  /** The engine as this caller sees it. Services authorize the request before they use it. */
+  /** The store as this caller sees it. Services authorize the request before they use it. */
   view(call: Pick<Call, 'identity'>): ServiceKv {
     return this.#view(call);
   }
@@ -185,7 +185,7 @@ export class Backend {
   }
 
   /**
-   * Authorizes a delayed or long-lived request again. `view` is the engine that the request uses. When access control
+   * Authorizes a delayed or long-lived request again. `view` is the store that the request uses. When access control
    * is turned on or off, a tenant's users get another view, and the request must not continue with the old one.
    */
   authorizeAgain(
@@ -209,8 +209,8 @@ export class Backend {
   }
 
   /**
-   * Authorizes a request, and returns the caller's view of the engine. Permissions may change while a write waits, so
-   * the view checks them again when the write starts. An embedded engine also checks them at the commit,
+   * Authorizes a request, and returns the caller's view of the store. Permissions may change while a write waits, so
+   * the view checks them again when the write starts. An embedded store also checks them at the commit,
    * together with write access to every key that is attached to `leases`.
    */
   authorizedView(
@@ -236,8 +236,8 @@ export class Backend {
       return { ...options, authorize: bothChecks };
     };
     return {
-      ...this.engineCalls.engine(call),
-      txn: (request, options) => this.engineCalls.txn(view, request, call, withRecheck(options)),
+      ...this.kvCalls.kv(call),
+      txn: (request, options) => this.kvCalls.txn(view, request, call, withRecheck(options)),
       grantLease: async (request, options) => {
         const { user } = call.identity;
         // The lease belongs to no user until `leaseOwners.add` ends. A random id keeps others from using it until then.
@@ -253,15 +253,15 @@ export class Backend {
 
   /** The name of the caller's authority. Each tenant has its own, because two tenants may use the same lock name. */
   authorityName(call: Call): Promise<string> {
-    const engine = this.#view(call);
+    const kv = this.#view(call);
     return this.admission.cheap(call, () =>
-      readOrCreateAuthorityName({ engine, random: systemRandom }),
+      readOrCreateAuthorityName({ kv, random: systemRandom }),
     );
   }
 
   /**
    * Authorizes a long-lived call. The signal aborts when the call ends, when its permission is
-   * revoked, and when `view` would return another engine. Call `unlink` in `finally`.
+   * revoked, and when `view` would return another store. Call `unlink` in `finally`.
    */
   authorizeUntilRevoked(call: Call, requirements: readonly Requirement[]): LinkedAbort {
     this.authorizer.authorize(call.identity, requirements);
@@ -283,7 +283,7 @@ export class Backend {
     };
   }
 
-  /** Does not close the engine, which belongs to the caller of `open`. */
+  /** Does not close the store, which belongs to the caller of `open`. */
   async close(): Promise<void> {
     this.accessMonitor.stop();
     await this.passwords.close();
@@ -313,14 +313,14 @@ export class Backend {
     const authorize = (): void => {
       throwIfLeft(call);
       if (this.authorizer.isAccessControlOff) return;
-      const { requirements } = requiredAccess(request, this.engine.capabilities.operationsMax);
+      const { requirements } = requiredAccess(request, this.kv.capabilities.operationsMax);
       this.authorizeAgain(call, view, requirements);
     };
-    return this.engineCalls.txn(view, request, call, { authorize });
+    return this.kvCalls.txn(view, request, call, { authorize });
   }
 
   async #authorizedTxn(request: TxnRequest, call: Call): Promise<TxnResult> {
-    const { operationsMax } = this.engine.capabilities;
+    const { operationsMax } = this.kv.capabilities;
     const { requirements, leases } = requiredAccess(request, operationsMax);
     await this.leaseAccess.loadLeaseOwners(call, requirements);
     const view = this.authorizedView(call, requirements, leases);

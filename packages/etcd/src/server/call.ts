@@ -6,7 +6,7 @@ import type { Identity } from './access/authorizer.ts';
 /** The context of one request: its caller, its connection, and the signal that ends it. */
 export interface Call {
   readonly identity: Identity;
-  /** Ends waits when the call ends. A write that has been sent to the engine is not cancelled. */
+  /** Ends waits when the call ends. A write that has been sent to the store is not cancelled. */
   readonly signal: AbortSignal;
   /** If false, `signal` has not aborted. Cheaper to check than `signal`, which is created lazily. */
   readonly isOver?: boolean;

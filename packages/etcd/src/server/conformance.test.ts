@@ -1,4 +1,4 @@
-/** Runs the conformance suite of engines through our own client and server. */
+/** Runs the conformance suite of stores through our own client and server. */
 import { describe, it } from 'vitest';
 import { runConformance } from '../../../../test/suites/kv/conformance/run.ts';
 import type { OpenKvFixture } from '../../../../test/suites/kv/conformance/suite.ts';
@@ -10,20 +10,20 @@ import { serve } from './serve.ts';
 
 const openThroughServer: OpenKvFixture = async ({ quotaBytes = 0 }) => {
   const behind = await openMemoryKv({ random: seededRandom(1), quotaBytes });
-  const server = await serve({ engine: behind, listen: { port: 0 } });
+  const server = await serve({ kv: behind, listen: { port: 0 } });
   const url = `etcd://127.0.0.1:${server.port}`;
-  let engine = await open(url);
+  let kv = await open(url);
   return {
-    engine,
+    kv,
     prefix: utf8('test/'),
     patienceMs: 10_000,
     reopen: async () => {
-      await engine.close();
-      engine = await open(url);
-      return engine;
+      await kv.close();
+      kv = await open(url);
+      return kv;
     },
     dispose: async () => {
-      await engine.close();
+      await kv.close();
       await server.close();
       await behind.close();
     },
@@ -33,7 +33,7 @@ const openThroughServer: OpenKvFixture = async ({ quotaBytes = 0 }) => {
 runConformance(
   { describe, it },
   {
-    name: 'our server through the etcd engine',
+    name: 'our server through our client',
     open: openThroughServer,
     skip: [
       { reason: 'time is the server’s own clock', needs: ['clock'] },

@@ -33,22 +33,22 @@ const STOPPED = { code: UNAVAILABLE, message: 'etcdserver: server stopped' };
 const LEASES = [7n, 8n];
 const NAME = utf8('line');
 
-let engine: Kv;
+let kv: Kv;
 const servers: RunningServer[] = [];
 const clients: GrpcClient[] = [];
 
 beforeEach(async () => {
-  engine = await openMemoryKv();
+  kv = await openMemoryKv();
 });
 
 afterEach(async () => {
   for (const client of clients.splice(0)) client.destroy();
   for (const server of servers.splice(0)) await server.close();
-  await engine.close();
+  await kv.close();
 });
 
 async function serving(options: Partial<Parameters<typeof serve>[0]> = {}): Promise<RunningServer> {
-  const server = await serve({ engine, listen: { port: 0 }, ...options });
+  const server = await serve({ kv, listen: { port: 0 }, ...options });
   servers.push(server);
   return server;
 }
@@ -92,7 +92,7 @@ function statusOfUnary(call: Promise<unknown>): Promise<unknown> {
 }
 
 /** Blocks transactions until `held` is resolved. */
-class HeldEngine extends KvWrapper {
+class HeldKv extends KvWrapper {
   readonly held = deferred<void>();
   waiting = 0;
   holding = false;
@@ -130,8 +130,8 @@ test('a server serves for the delay after it has reported that it is not ready',
 
 describe('a drain', () => {
   test('ends waiting calls at its start, so that clients reconnect, and finishes short calls', async () => {
-    const behind = new HeldEngine(engine);
-    const server = await serving({ engine: behind, clock: new ManualClock() });
+    const behind = new HeldKv(kv);
+    const server = await serving({ kv: behind, clock: new ManualClock() });
     const client = clientOf(server);
     for (const ID of LEASES) await client.unary(LeaseService.LeaseGrant, { ID, TTL: 600 });
     await client.unary(LockService.Lock, { name: NAME, lease: LEASES[0]! });
@@ -147,7 +147,7 @@ describe('a drain', () => {
       statusOfUnary(client.unary(ElectionService.Campaign, { ...second, value: utf8('v') })),
     ];
     await eventually(
-      async () => (await engine.range({ key: utf8('line/'), end: utf8('line0') })).count === 2,
+      async () => (await kv.range({ key: utf8('line/'), end: utf8('line0') })).count === 2,
       'the waiters to stand in line',
     );
     behind.holding = true;
@@ -171,7 +171,7 @@ describe('a drain', () => {
     behind.held.resolve();
     expect((await put).header!.revision).toBeGreaterThan(0);
     await within(drained, 'the server to close');
-    expect(text((await engine.range({ key: utf8('a') })).kvs[0]!.value)).toBe('finished');
+    expect(text((await kv.range({ key: utf8('a') })).kvs[0]!.value)).toBe('finished');
   });
 
   test('keeps the place of a waiter in line, for a call with the same lease on another server', async () => {
@@ -183,14 +183,14 @@ describe('a drain', () => {
       clientOf(first).unary(LockService.Lock, { name: NAME, lease: LEASES[1]! }),
     );
     const line = { key: utf8('line/'), end: utf8('line0') };
-    await eventually(async () => (await engine.range(line)).count === 2, 'two in line');
-    const before = (await engine.range(line)).kvs.map((kv) => kv.createRevision);
+    await eventually(async () => (await kv.range(line)).count === 2, 'two in line');
+    const before = (await kv.range(line)).kvs.map((kv) => kv.createRevision);
     await first.drain(60_000);
     expect(await waiting).toEqual(STOPPED);
     const again = holder.unary(LockService.Lock, { name: NAME, lease: LEASES[1]! });
     await holder.unary(LockService.Unlock, { key: held.key });
     const { key } = await within(again, 'the turn of the waiter');
-    const { kvs } = await engine.range({ key });
+    const { kvs } = await kv.range({ key });
     expect(kvs[0]!.createRevision).toBe(Math.max(...before));
   });
 
@@ -214,8 +214,8 @@ describe('a drain', () => {
 
   test('aborts a call only after the grace period', async () => {
     const clock = new ManualClock();
-    const behind = new HeldEngine(engine);
-    const server = await serving({ engine: behind, clock });
+    const behind = new HeldKv(kv);
+    const server = await serving({ kv: behind, clock });
     behind.holding = true;
     const put = statusOfUnary(clientOf(server).unary(KVService.Put, { key: utf8('a') }));
     await eventually(() => behind.waiting > 0, 'the write to be under way');
@@ -248,7 +248,7 @@ async function restartUnderLoad(
   const written: number[] = [];
   const write = async (): Promise<void> => {
     const value = utf8(String(written.length));
-    await engine.txn({ success: [{ type: 'put', key: utf8('a/x'), value }] });
+    await kv.txn({ success: [{ type: 'put', key: utf8('a/x'), value }] });
     written.push(written.length);
   };
   /** Makes sure that the watch is connected before each restart. */
@@ -314,7 +314,7 @@ describe('a watch across restarts', () => {
       };
       void forever();
       await eventually(async () => {
-        await engine.txn({ success: [{ type: 'put', key: utf8('a/0'), value: utf8('-1') }] });
+        await kv.txn({ success: [{ type: 'put', key: utf8('a/0'), value: utf8('-1') }] });
         return seen.length > 0;
       }, 'the first event');
       return {
@@ -352,7 +352,7 @@ async function etcdctlWatch(
     [...output.matchAll(/^PUT\na\/x\n(\d+)$/gm)].map(([, value]) => Number(value));
   const first = utf8('a/first');
   await eventually(async () => {
-    await engine.txn({ success: [{ type: 'put', key: first, value: utf8('1') }] });
+    await kv.txn({ success: [{ type: 'put', key: first, value: utf8('1') }] });
     return output.includes('a/first');
   }, 'etcdctl to watch');
   return {

@@ -3,7 +3,7 @@
 import type { Socket } from 'node:net';
 import type { Clock } from 'holdfast';
 import type { QueueKey } from 'holdfast/internal';
-import { NOT_AN_ENGINE, SERVER_HEADER } from '../kv/model/server-engine.ts';
+import { NOT_A_STORE, SERVER_HEADER } from '../kv/model/server-loop.ts';
 import { FAILED_PRECONDITION, plainRpcError } from '../wire/messages/status.ts';
 import { setRenewing } from '../wire/net/limits/client-group.ts';
 import { GrpcServer, type ServerCall, type UnaryCall } from '../wire/net/server/grpc-server.ts';
@@ -18,8 +18,8 @@ export interface GrpcOptions {
   readonly clock: Clock;
   readonly messageBytesMax: number;
   readonly operationsMax: number;
-  /** The engine is remote, and may by mistake be this server. */
-  readonly hasRemoteEngine: boolean;
+  /** The store is remote, and may by mistake be this server. */
+  readonly hasRemoteStore: boolean;
   readonly onFault: (error: unknown) => void;
   readonly onStreamStart: (path: string) => void;
   readonly onCallEnd: (path: string, code: number, seconds: number) => void;
@@ -32,9 +32,9 @@ export interface GrpcOptions {
 const FIELDS_PER_OPERATION = 256;
 
 export function grpcServer(options: GrpcOptions): GrpcServer {
-  const { handlers, callers, clock, hasRemoteEngine } = options;
+  const { handlers, callers, clock, hasRemoteStore } = options;
   const createCall = (call: ServerCall): GrpcCall => {
-    if (hasRemoteEngine) refuseServers(call);
+    if (hasRemoteStore) refuseServers(call);
     return new GrpcCall(call, callers);
   };
   const verify = (call: ServerCall): Promise<void> | undefined =>
@@ -111,7 +111,7 @@ class GrpcCredentials implements Credentials {
 
 function refuseServers(call: ServerCall): void {
   if (call.header(SERVER_HEADER) === undefined) return;
-  throw plainRpcError(FAILED_PRECONDITION, NOT_AN_ENGINE, 'unsupported');
+  throw plainRpcError(FAILED_PRECONDITION, NOT_A_STORE, 'unsupported');
 }
 
 /** Uses getters, so that a signal and a connection are created only for calls that need them. */

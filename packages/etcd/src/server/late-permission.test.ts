@@ -28,18 +28,18 @@ const REQUESTS = [
 ] as const;
 
 let clock: ManualClock;
-let engine: EmbeddedKv;
+let kv: EmbeddedKv;
 let backend: Backend;
 
 beforeEach(async () => {
   clock = new ManualClock();
-  engine = await openMemoryKv({ clock });
+  kv = await openMemoryKv({ clock });
   const options = {
     name: 'test',
     clientUrls: () => [],
-    tokens: new StoredAuthTokens(engine, clock),
+    tokens: new StoredAuthTokens(kv, clock),
   };
-  backend = await Backend.open({ engine, clock, ...options });
+  backend = await Backend.open({ kv, clock, ...options });
   await backend.access.change((before) => {
     let state = before;
     for (const name of ['root', 'acme/eve']) {
@@ -51,7 +51,7 @@ beforeEach(async () => {
 
 afterEach(async () => {
   await backend.close();
-  await engine.close();
+  await kv.close();
 });
 
 async function send(user: string, method: Method, request: object): Promise<unknown> {
@@ -91,12 +91,12 @@ test.each(REQUESTS)(
     await turn();
     expect(ended).toEqual([]);
     await backend.access.change((state) => users.deleteUser(state, 'acme/eve'));
-    const { revision } = (await engine.status()).header;
+    const { revision } = (await kv.status()).header;
     free();
     await response;
     expect(ended).toEqual([expect.stringContaining('invalid auth token')]);
-    expect((await engine.status()).header.revision).toBe(revision);
-    expect(await engine.operator!.leases()).toEqual([]);
+    expect((await kv.status()).header.revision).toBe(revision);
+    expect(await kv.operator!.leases()).toEqual([]);
   },
 );
 
@@ -116,11 +116,11 @@ test.each(CLAIMS)(
     const answer = send('acme/eve', method, { name: KEY, lease });
     await turn();
     await backend.access.change((state) => users.revokeRole(state, 'acme/eve', 'root'));
-    const { revision } = (await engine.status()).header;
+    const { revision } = (await kv.status()).header;
     free();
     await expect(answer).rejects.toThrow('permission denied');
-    const { kvs } = await engine.range({ key: Uint8Array.of(0), end: Uint8Array.of(0) });
+    const { kvs } = await kv.range({ key: Uint8Array.of(0), end: Uint8Array.of(0) });
     expect(kvs.filter((kv) => text(kv.key).includes('/k/k/'))).toEqual([]);
-    if (lease !== 0n) expect((await engine.status()).header.revision).toBe(revision);
+    if (lease !== 0n) expect((await kv.status()).header.revision).toBe(revision);
   },
 );

@@ -15,29 +15,29 @@ import { services } from './services/index.ts';
 const LEASE = 7n;
 const USERS = ['ann', 'tom', 'acme/ann', 'acme/eve'];
 
-let engine: EmbeddedKv;
+let kv: EmbeddedKv;
 let backend: Backend;
-/** Number of keys that the engine returned for each check. */
+/** Number of keys that the store returned for each check. */
 let listed: number[];
 let duringCheck: () => Promise<void>;
-/** Whether the engine ignores `firstIn` and returns every key of the lease. */
+/** Whether the store ignores `firstIn` and returns every key of the lease. */
 let listsAll: boolean;
 
 beforeEach(async () => {
   const clock = new ManualClock();
-  engine = await openMemoryKv({ clock });
+  kv = await openMemoryKv({ clock });
   listed = [];
   duringCheck = async () => {};
   listsAll = false;
   const leaseInfo = async (id: bigint, request?: LeaseKeysRequest): Promise<LeaseInfo> => {
-    const info = await engine.leaseInfo(id, listsAll ? { keys: true } : request);
+    const info = await kv.leaseInfo(id, listsAll ? { keys: true } : request);
     listed.push(info.keys?.length ?? 0);
     await duringCheck();
     return info;
   };
-  const tokens = new StoredAuthTokens(engine, clock);
+  const tokens = new StoredAuthTokens(kv, clock);
   const options = { name: 'test', clientUrls: () => [], tokens };
-  backend = await Backend.open({ engine: { ...engine, leaseInfo }, clock, ...options });
+  backend = await Backend.open({ kv: { ...kv, leaseInfo }, clock, ...options });
   await backend.access.change((before) => {
     let state = users.grantRole(users.addUser(before, { name: 'root' }), 'root', 'root');
     for (const name of USERS) {
@@ -55,7 +55,7 @@ beforeEach(async () => {
 
 afterEach(async () => {
   await backend.close();
-  await engine.close();
+  await kv.close();
 });
 
 function callOf(user: string): Call {
@@ -130,8 +130,8 @@ test('for a user without a tenant, the lease of a tenant does not exist', async 
   await expect(attach('ann', 'ann/a1')).rejects.toMatchObject({ code: 'lease-not-found' });
 });
 
-test('concurrent requests share the list of keys from a remote engine', async () => {
-  Reflect.deleteProperty(backend.engine, 'synchronous');
+test('concurrent requests share the list of keys from a remote store', async () => {
+  Reflect.deleteProperty(backend.kv, 'synchronous');
   await grant('ann');
   await attach('ann', 'ann/a1', 'ann/c1');
   listed.length = 0;
@@ -159,9 +159,9 @@ test.each([
   await grant(owner);
   attachDuringCheck(owner, `${owner}/a1`);
   await expect(revoke(other)).rejects.toThrow('permission denied');
-  expect((await engine.leaseInfo(LEASE, { keys: true })).keys).not.toEqual([]);
+  expect((await kv.leaseInfo(LEASE, { keys: true })).keys).not.toEqual([]);
   await revoke(owner);
-  await expect(engine.leaseInfo(LEASE)).rejects.toMatchObject({ code: 'lease-not-found' });
+  await expect(kv.leaseInfo(LEASE)).rejects.toMatchObject({ code: 'lease-not-found' });
 });
 
 test('two users cannot attach keys to a lease at the same time', async () => {
@@ -178,7 +178,7 @@ describe.each(['this process', 'another process', 'another machine'])(
   (place) => {
     beforeEach(() => {
       listsAll = place !== 'this process';
-      if (place === 'another machine') Reflect.deleteProperty(backend.engine, 'synchronous');
+      if (place === 'another machine') Reflect.deleteProperty(backend.kv, 'synchronous');
     });
 
     test.each([
@@ -198,7 +198,7 @@ describe.each(['this process', 'another process', 'another machine'])(
         await expect(attachTo(lease, 'ann', 'ann/a2')).rejects.toThrow('permission denied');
         await expect(listKeys('ann', lease)).rejects.toThrow('permission denied');
         await expect(revoke('ann', lease)).rejects.toThrow('permission denied');
-        expect((await engine.range({ key: utf8(SECRET) })).kvs).toHaveLength(1);
+        expect((await kv.range({ key: utf8(SECRET) })).kvs).toHaveLength(1);
       },
     );
   },

@@ -10,8 +10,8 @@ import { openFileKv } from '../kv/file/kv.ts';
 import { PRIVATE_KEYS } from '../kv/model/own-keys.ts';
 
 /** The stored records of private keys as text. */
-async function privateRecords(engine: Kv): Promise<string[]> {
-  const results = await Promise.all(PRIVATE_KEYS.map((key) => engine.range({ key })));
+async function privateRecords(kv: Kv): Promise<string[]> {
+  const results = await Promise.all(PRIVATE_KEYS.map((key) => kv.range({ key })));
   return results.flatMap(({ kvs }) => kvs.map(({ value }) => text(value)));
 }
 
@@ -27,7 +27,7 @@ test('a snapshot holds no private keys, neither present nor former, and can be r
   const keys: string[] = [];
   for (let i = 0; i < 2; i++) {
     await fixture.server.backend.sealKeys.rotate(true);
-    keys.push(...(await privateRecords(fixture.engine)));
+    keys.push(...(await privateRecords(fixture.kv)));
   }
   expect(new Set(keys).size).toBe(3);
   const backup = await snapshot(fixture);
@@ -36,11 +36,11 @@ test('a snapshot holds no private keys, neither present nor former, and can be r
   const directory = await mkdtemp(join(tmpdir(), 'holdfast-'));
   try {
     await restore([backup], directory);
-    await using engine = await openFileKv(directory);
-    expect(await privateRecords(engine)).toEqual([]);
+    await using kv = await openFileKv(directory);
+    expect(await privateRecords(kv)).toEqual([]);
     const users = { key: utf8('\0auth') };
-    expect((await engine.range(users)).kvs[0]?.value).toEqual(
-      (await fixture.engine.range(users)).kvs[0]!.value,
+    expect((await kv.range(users)).kvs[0]?.value).toEqual(
+      (await fixture.kv.range(users)).kvs[0]!.value,
     );
   } finally {
     await rm(directory, { recursive: true });

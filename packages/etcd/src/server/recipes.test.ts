@@ -27,7 +27,7 @@ interface Served {
 }
 
 async function served(behind: Kv): Promise<Served & { readonly port: number }> {
-  const server = await serve({ engine: behind, listen: { port: 0 } });
+  const server = await serve({ kv: behind, listen: { port: 0 } });
   const stop = async (): Promise<void> => {
     await server.close();
     await behind.close();

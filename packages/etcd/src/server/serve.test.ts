@@ -21,7 +21,7 @@ function unavailable(message: string): object {
 test('a port in use is named in the error, with the remedy', async () => {
   await using fixture = await ServerFixture.open();
   const { port } = fixture.server;
-  const error = await serve({ engine: fixture.engine, listen: { port } }).catch((e: unknown) => e);
+  const error = await serve({ kv: fixture.kv, listen: { port } }).catch((e: unknown) => e);
   expect(error).toMatchObject(unavailable(`127.0.0.1:${port} is in use by another program`));
   expect(error).toMatchObject(unavailable('choose another port with --listen'));
 });
@@ -30,7 +30,7 @@ test.runIf(hasUnixSockets)('a file at the path of the socket is reported and kep
   await using fixture = await ServerFixture.open();
   const path = await makeSocketPath();
   await writeFile(path, 'data');
-  await expect(serve({ engine: fixture.engine, listen: { path } })).rejects.toMatchObject(
+  await expect(serve({ kv: fixture.kv, listen: { path } })).rejects.toMatchObject(
     unavailable(`${path} is the socket of a running program, or another file`),
   );
   expect(await readFile(path, 'utf8')).toBe('data');
@@ -39,7 +39,7 @@ test.runIf(hasUnixSockets)('a file at the path of the socket is reported and kep
 test.runIf(hasUnixSockets)('other errors of listening name the address', async () => {
   await using fixture = await ServerFixture.open();
   const path = join(await makeSocketPath(), 's');
-  await expect(serve({ engine: fixture.engine, listen: { path } })).rejects.toMatchObject(
+  await expect(serve({ kv: fixture.kv, listen: { path } })).rejects.toMatchObject(
     unavailable(`cannot listen on ${path}: `),
   );
 });
@@ -47,7 +47,7 @@ test.runIf(hasUnixSockets)('other errors of listening name the address', async (
 test.runIf(hasUnixSockets)('a server that cannot listen for probes frees its address', async () => {
   await using fixture = await ServerFixture.open();
   const { port } = fixture.server;
-  const options = { engine: fixture.engine, listen: { path: await makeSocketPath() } };
+  const options = { kv: fixture.kv, listen: { path: await makeSocketPath() } };
   await expect(serve({ ...options, probes: { port } })).rejects.toMatchObject(
     unavailable(`cannot listen for probes on 127.0.0.1:${port}: `),
   );

@@ -1,7 +1,7 @@
 /**
- * Runs a server: gRPC and plain HTTP on one port, with any engine.
+ * Runs a server: gRPC and plain HTTP on one port, with any store.
  *
- *   const server = await serve({ engine, listen: { port: 2379 } });
+ *   const server = await serve({ kv, listen: { port: 2379 } });
  *   server.port; await server.drain(5_000);
  */
 
@@ -65,7 +65,7 @@ export interface ServeOptions extends ServiceOptions {
 
 const LOOPBACK = '127.0.0.1';
 const DEFAULT_PORT = 2379;
-/** Room in a message beside the keys and values that the engine allows, as in etcd. */
+/** Room in a message beside the keys and values that the store allows, as in etcd. */
 const MESSAGE_OVERHEAD_BYTES = 2 ** 19;
 const CLOSE_GRACE_MS = 5_000;
 
@@ -90,8 +90,8 @@ export interface RunningServer extends AsyncDisposable {
 }
 
 export async function serve(options: ServeOptions): Promise<RunningServer> {
-  const { engine, name = 'default', clock = systemClock } = options;
-  const tokens = options.tokens ?? new StoredAuthTokens(engine, clock);
+  const { kv, name = 'default', clock = systemClock } = options;
+  const tokens = options.tokens ?? new StoredAuthTokens(kv, clock);
   const clientUrls = (): readonly string[] => options.advertise ?? [running.url];
   const needsAccessControl = isExposed(options);
   const about = { name, clock, tokens, clientUrls, needsAccessControl };
@@ -206,7 +206,7 @@ class Running implements RunningServer {
   async start(): Promise<void> {
     const options = this.#options;
     const handlers = traced(services(this.backend), options.tracer);
-    const { requestBytesMax, operationsMax } = options.engine.capabilities;
+    const { requestBytesMax, operationsMax } = options.kv.capabilities;
     const messageBytesMax = options.messageBytesMax ?? requestBytesMax + MESSAGE_OVERHEAD_BYTES;
     const onFault = (error: unknown): void => this.#fault(error);
     const endpoints = this.#createEndpoints(handlers, messageBytesMax);
@@ -220,7 +220,7 @@ class Running implements RunningServer {
       clock: this.#clock,
       messageBytesMax,
       operationsMax,
-      hasRemoteEngine: options.engine.capabilities.name === 'etcd',
+      hasRemoteStore: options.kv.capabilities.name === 'etcd',
       onFault,
       onStreamStart: (path) => calls.streamStarted(path),
       onCallEnd: (path, code, took) => calls.ended(path, code, took),
@@ -242,7 +242,7 @@ class Running implements RunningServer {
       grpc.stop();
       stopMeasuring();
     };
-    this.backend.accessMonitor.start({ isRemote: !options.engine.synchronous });
+    this.backend.accessMonitor.start({ isRemote: !options.kv.synchronous });
     if (options.certificateUsers && this.backend.authorizer.isAccessControlOff) {
       this.#log(
         'warn',
@@ -252,7 +252,7 @@ class Running implements RunningServer {
     this.#log('info', 'serving', {
       version: VERSION,
       url: this.url,
-      engine: options.engine.capabilities.name,
+      store: options.kv.capabilities.name,
     });
   }
 
@@ -355,7 +355,7 @@ class Running implements RunningServer {
       budget: this.backend.clientMemory,
       scheduler: this.backend.scheduler,
       messageBytesMax,
-      operationsMax: this.#options.engine.capabilities.operationsMax,
+      operationsMax: this.#options.kv.capabilities.operationsMax,
       refuseCertificateUsers: () =>
         this.#options.certificateUsers === true && !this.backend.authorizer.isAccessControlOff,
       onFault: (error) => this.#fault(error),

@@ -44,7 +44,7 @@ describe.skipIf(!installed('openssl') || !installed('etcd'))('client certificate
     authority.issue('/CN=localhost');
     const [cert, key, ca] = [at('c2.pem'), at('c2.key'), at('ca.pem')];
     server = await serving([
-      '--engine',
+      '--store',
       at('data'),
       '--cert',
       cert,
@@ -71,7 +71,7 @@ describe.skipIf(!installed('openssl') || !installed('etcd'))('client certificate
     await succeeds('put', 'theme', 'dark', '--url', urlOf(server));
     await succeeds('backup', at('backup'), '--from', urlOf(server));
     await succeeds('copy', urlOf(server), urlOf(etcd));
-    const gateway = await serving(['--engine', urlOf(etcd)]);
+    const gateway = await serving(['--store', urlOf(etcd)]);
     onTestFinished(() => void gateway.child.kill('SIGKILL'));
     await succeeds('get', 'theme', '--url', `etcd://127.0.0.1:${gateway.port}`);
     await using hf = await connect(urlOf(etcd));

@@ -69,7 +69,7 @@ describe('a transaction', () => {
 describe('a transaction of many ranges', () => {
   let memory: EmbeddedKv;
   let fixture: ServerFixture;
-  /** Transactions that reached the engine. */
+  /** Transactions that reached the store. */
   let begun: number;
   /** Those that waited for their turn. */
   let waited: number;
@@ -81,7 +81,7 @@ describe('a transaction of many ranges', () => {
       else waited++;
       return memory.txn(request, call);
     };
-    fixture = await (await ServerFixture.open({ engine: { ...memory, txn } })).withAccessControl();
+    fixture = await (await ServerFixture.open({ kv: { ...memory, txn } })).withAccessControl();
     [begun, waited] = [0, 0];
   });
 
@@ -127,7 +127,7 @@ test('of thousands of small requests on one stream, few are handled in one turn 
     clock.skip(0.05);
     most = Math.max(most, ++inThisTurn);
   };
-  const engine = {
+  const kv = {
     ...memory,
     keepAlive: (lease: bigint) => {
       count();
@@ -147,7 +147,7 @@ test('of thousands of small requests on one stream, few are handled in one turn 
     if (!isOver) setImmediate(turn);
   };
   turn();
-  const server = await serve({ engine, clock, listen: { port: 0 } });
+  const server = await serve({ kv, clock, listen: { port: 0 } });
   const client = new GrpcClient({ port: server.port });
   try {
     const stream = client.stream(LeaseService.LeaseKeepAlive, {

@@ -76,8 +76,8 @@ let eve: GrpcClient;
 
 beforeAll(async () => {
   fixture = await ServerFixture.open();
-  const { id } = await fixture.engine.grantLease({ id: LEASE, ttlMs: 600_000 });
-  await fixture.engine.txn({
+  const { id } = await fixture.kv.grantLease({ id: LEASE, ttlMs: 600_000 });
+  await fixture.kv.txn({
     success: [{ type: 'put', key, value: utf8('kept-secret'), lease: id }],
   });
   await fixture.withAccessControl();
@@ -141,8 +141,8 @@ describe('every method of every service descriptor denies the unauthenticated ca
 
   test('nothing that was denied had an effect', async () => {
     expect(await fixture.values('a')).toEqual(['kept-secret']);
-    expect((await fixture.engine.status()).alarms).toEqual([]);
-    expect((await fixture.engine.leaseInfo(LEASE)).id).toBe(LEASE);
+    expect((await fixture.kv.status()).alarms).toEqual([]);
+    expect((await fixture.kv.leaseInfo(LEASE)).id).toBe(LEASE);
   });
 });
 

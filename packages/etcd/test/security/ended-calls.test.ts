@@ -9,8 +9,7 @@ import { encodeFramed } from '../../src/wire/messages/codec.ts';
 import { AuthService, ElectionService, WatchService } from '../../src/wire/messages/methods.ts';
 import { refusedCall, refusedJson, ServerFixture } from './server-fixture.ts';
 
-const watchesOf = ({ engine }: ServerFixture): number | undefined =>
-  engine.metrics?.read()?.watches;
+const watchesOf = ({ kv }: ServerFixture): number | undefined => kv.metrics?.read()?.watches;
 
 test('a truncated message ends the handler of a stream', async () => {
   await using fixture = await ServerFixture.open();
@@ -36,7 +35,7 @@ test('a request behind a response that ends the connection is not carried out', 
   );
   await once(socket, 'close');
   await pause(50);
-  expect((await fixture.engine.range({ key: utf8('a') })).count).toBe(0);
+  expect((await fixture.kv.range({ key: utf8('a') })).count).toBe(0);
 });
 
 test('a request of a stream cannot decode into a long list', async () => {

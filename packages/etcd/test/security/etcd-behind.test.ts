@@ -35,14 +35,12 @@ function untilEnd<T extends AsyncDisposable>(resource: T): T {
   return resource;
 }
 
-async function engineAt(port: number): Promise<Kv> {
+async function kvAt(port: number): Promise<Kv> {
   return untilEnd(await openKv(`etcd://127.0.0.1:${port}`));
 }
 
 async function serverAt(port: number, options: Partial<ServeOptions> = {}): Promise<ServerFixture> {
-  return untilEnd(
-    await ServerFixture.open({ ...options, engine: options.engine ?? (await engineAt(port)) }),
-  );
+  return untilEnd(await ServerFixture.open({ ...options, kv: options.kv ?? (await kvAt(port)) }));
 }
 
 /** A connection to etcd that can be cut. */
@@ -101,13 +99,12 @@ describe.skipIf(!installed('etcd'))('a server that loses its etcd', { timeout: 6
     // Each call has its own server, which learns of the deletion through nothing else: its clock stands still, and its
     // watch of the users reports nothing, as when that watch is resumed last.
     const annAtNewServer = async (): Promise<GrpcClient> => {
-      const engine = await engineAt(link.port);
-      const watch = engine.watch.bind(engine);
-      engine.watch = (range, call) =>
-        watch(range.key[0] === 0 ? { key: utf8('quiet') } : range, call);
-      return (
-        await serverAt(link.port, { engine, clock: new ManualClock({ wallMs: Date.now() }) })
-      ).as('ann');
+      const kv = await kvAt(link.port);
+      const watch = kv.watch.bind(kv);
+      kv.watch = (range, call) => watch(range.key[0] === 0 ? { key: utf8('quiet') } : range, call);
+      return (await serverAt(link.port, { kv, clock: new ManualClock({ wallMs: Date.now() }) })).as(
+        'ann',
+      );
     };
     const clients = await Promise.all(calls.map(annAtNewServer));
     const watch = await record(await annAtNewServer(), WatchService.Watch, watched);
@@ -169,7 +166,7 @@ describe.skipIf(!installed('etcd'))('a server that loses its etcd', { timeout: 6
     if (lost === 'connection') link.cut();
     for (const member of members.slice(1)) await member.kill();
     await eventually(() => streams.every(({ end }) => end), 'the streams to end');
-    const resumable = { code: UNAVAILABLE, message: 'the server has lost its engine' };
+    const resumable = { code: UNAVAILABLE, message: 'the server has lost its store' };
     expect(streams.map(({ end }) => end)).toEqual([NO_LEADER, resumable, NO_LEADER]);
     expect(await probe(fixture)).toEqual([200, 503, 503, 2]);
     expect(await refusedCall(client, KV.Range, { key, serializable: true })).toEqual(NO_LEADER);
@@ -177,10 +174,10 @@ describe.skipIf(!installed('etcd'))('a server that loses its etcd', { timeout: 6
     expect((await fixture.json('/v3/kv/put', '{"key":"YQ=="}')).status).toBe(503);
     link.mend();
     if (members[1]) untilEnd(await members[1].restart());
-    await eventually(() => count(fixture, 'the engine is back') === 1, 'the recovery');
+    await eventually(() => count(fixture, 'the store is back') === 1, 'the recovery');
     await client.unary(KV.Put, { key });
     expect(await probe(fixture)).toEqual([200, 200, 200, 1]);
-    expect(count(fixture, 'the engine is lost')).toBe(1);
+    expect(count(fixture, 'the store is lost')).toBe(1);
   });
 
   test('makes an observer move on to the next server', async () => {
@@ -213,7 +210,7 @@ test('an idle server does not poll an embedded store', async () => {
   const clock = new ManualClock();
   await using fixture = await ServerFixture.open({ clock });
   await fixture.client().unary(KV.Put, { key });
-  const range = vi.spyOn(fixture.engine, 'range');
+  const range = vi.spyOn(fixture.kv, 'range');
   clock.advance(10_000);
   await turn();
   expect(range).not.toHaveBeenCalled();

@@ -29,7 +29,7 @@ beforeEach(async () => {
     await store.txn({ success: [{ type: 'put', key: utf8(`big/${i}`), value }] });
   }
   answer = deferred();
-  const engine: Kv = {
+  const kv: Kv = {
     ...store,
     txn: async (request, options) => {
       const result = await store.txn(request, options);
@@ -38,7 +38,7 @@ beforeEach(async () => {
     },
   };
   server = await serve({
-    engine,
+    kv,
     listen: { port: 0 },
     clientMemoryBytesMax: 16 * MIB,
   });

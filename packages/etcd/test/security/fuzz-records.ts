@@ -180,18 +180,18 @@ interface SampleStore {
  */
 async function makeStore(path: string): Promise<SampleStore> {
   const random = seededRandom(20_261);
-  const engine = await openFileKv(path);
-  const { id: lease } = await engine.grantLease({ ttlMs: 3_600_000 });
+  const kv = await openFileKv(path);
+  const { id: lease } = await kv.grantLease({ ttlMs: 3_600_000 });
   for (let i = 0; i < 150; i++) {
     const key = utf8(`key/${random.integer(0, 40)}`);
     const value = random.bytes(random.chance(0.05) ? 9_000 : random.integer(0, 120));
     const put = { type: 'put', key, value, ...(random.chance(0.2) ? { lease } : {}) } as const;
-    await engine.txn({ success: [random.chance(0.2) ? { type: 'delete', key } : put] });
+    await kv.txn({ success: [random.chance(0.2) ? { type: 'delete', key } : put] });
   }
-  await engine.compact(20, { physical: true });
+  await kv.compact(20, { physical: true });
   const chunks: Bytes[] = [];
-  for await (const chunk of engine.operator.backup()) chunks.push(chunk.slice());
-  await engine.close();
+  for await (const chunk of kv.operator.backup()) chunks.push(chunk.slice());
+  await kv.close();
   const batches: Bytes[] = [];
   await recovery.recover(path, recovery.startWithoutJournal(TERM, START), (changes) => {
     if (changes.length > 0) batches.push(changes.slice());

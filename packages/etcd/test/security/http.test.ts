@@ -161,8 +161,8 @@ describe('connections', () => {
 
   test('a connection that does not finish its handshake is closed', async () => {
     const clock = new ManualClock();
-    const engine = await openMemoryKv({ clock });
-    const server = await serve({ engine, clock, listen: { port: 0 } });
+    const kv = await openMemoryKv({ clock });
+    const server = await serve({ kv, clock, listen: { port: 0 } });
     const said = ['', 'PRI * HT', Buffer.from(PREFACE), 'GE'];
     const sockets = await Promise.all(
       said.map(async (text) => {
@@ -189,7 +189,7 @@ describe('connections', () => {
     expect(await over).toEqual(['closed', 'closed', 'closed']);
     sockets[3]!.destroy();
     await server.close();
-    await engine.close();
+    await kv.close();
   });
 
   test('a client that resets streams at once is bounded, and others are served', async () => {
@@ -260,7 +260,7 @@ describe('open addresses', () => {
   test('no configuration falls back to plain text in silence: an open address is refused', async () => {
     await using plain = await ServerFixture.open();
     for (const host of ['0.0.0.0', '::']) {
-      const started = serve({ engine: plain.engine, listen: { host, port: 0 } });
+      const started = serve({ kv: plain.kv, listen: { host, port: 0 } });
       await expect(started).rejects.toMatchObject({ code: 'invalid-argument' });
     }
   });

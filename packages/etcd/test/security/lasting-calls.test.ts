@@ -70,7 +70,7 @@ test.each([
 });
 
 test('nobody can observe an election whose name is longer than a key', async () => {
-  const name = new Uint8Array(fixture.engine.capabilities.keyBytesMax).fill(0x61);
+  const name = new Uint8Array(fixture.kv.capabilities.keyBytesMax).fill(0x61);
   const refused = await refusedCall(fixture.client(), ElectionService.Observe, { name });
   expect(refused).toMatchObject({
     code: INVALID_ARGUMENT,

@@ -9,17 +9,17 @@ import { ServerFixture } from './server-fixture.ts';
 test.each([1, 3_000])(
   'a forbidden key that is attached after the check is not shown behind %i others',
   async (count) => {
-    await using engine = await openMemoryKv();
-    const { id } = await engine.grantLease({ ttlMs: 60_000 });
+    await using kv = await openMemoryKv();
+    const { id } = await kv.grantLease({ ttlMs: 60_000 });
     const attach = (key: string) =>
-      engine.txn({ success: [{ type: 'put', key: utf8(key), lease: id }] });
+      kv.txn({ success: [{ type: 'put', key: utf8(key), lease: id }] });
     let beforeList = async (): Promise<unknown> => undefined;
     const leaseInfo: Kv['leaseInfo'] = async (lease, options) => {
       if (options?.onlyIfCheap) await beforeList();
-      return await engine.leaseInfo(lease, options);
+      return await kv.leaseInfo(lease, options);
     };
     await using fixture = await (
-      await ServerFixture.open({ engine: { ...engine, leaseInfo } })
+      await ServerFixture.open({ kv: { ...kv, leaseInfo } })
     ).withAccessControl();
     const ann = await fixture.as('ann');
     const list = () => ann.unary(LeaseService.LeaseTimeToLive, { ID: id, keys: true });

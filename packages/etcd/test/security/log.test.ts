@@ -29,7 +29,7 @@ test.each([KVService.RangeStream, ElectionService.Observe, HealthService.Watch])
   },
 );
 
-class BrokenEngine extends KvWrapper {
+class BrokenKv extends KvWrapper {
   override txn(): Promise<TxnResult> {
     return Promise.reject(new TypeError('a bug'));
   }
@@ -37,17 +37,17 @@ class BrokenEngine extends KvWrapper {
 
 test('of many internal errors, one is logged in a second, with the number of the others', async () => {
   const clock = new ManualClock();
-  const engine = await openMemoryKv();
+  const kv = await openMemoryKv();
   const logged: unknown[] = [];
   const server = await serve({
-    engine: new BrokenEngine(engine),
+    kv: new BrokenKv(kv),
     listen: { port: 0 },
     clock,
     log: (level, _message, details) => level === 'error' && logged.push(details),
   });
   const client = new GrpcClient({ port: server.port });
   cleanups.push(
-    () => engine.close(),
+    () => kv.close(),
     () => server.close(),
     () => client.destroy(),
   );

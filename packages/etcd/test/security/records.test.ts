@@ -39,21 +39,21 @@ const CRAFTED = [
 describe('records', () => {
   test('a crafted record is refused without a crash: a server does not start on one', async () => {
     for (const record of CRAFTED) {
-      const engine = await openMemoryKv();
-      await engine.txn({ success: [{ type: 'put', key: ACCESS_KEY, value: utf8(record) }] });
-      await expect(serve({ engine, listen: { port: 0 } })).rejects.toMatchObject({
+      const kv = await openMemoryKv();
+      await kv.txn({ success: [{ type: 'put', key: ACCESS_KEY, value: utf8(record) }] });
+      await expect(serve({ kv, listen: { port: 0 } })).rejects.toMatchObject({
         code: 'corrupt',
       });
-      await engine.close();
+      await kv.close();
     }
   });
 
   test('a crafted record is refused without a crash: a running server refuses calls until it is repaired', async () => {
     await using fixture = await (await ServerFixture.open()).withAccessControl();
     const before = fixture.server.backend.access.state;
-    const { value } = (await fixture.engine.range({ key: ACCESS_KEY })).kvs[0]!;
+    const { value } = (await fixture.kv.range({ key: ACCESS_KEY })).kvs[0]!;
     for (const record of CRAFTED) {
-      await fixture.engine.txn({
+      await fixture.kv.txn({
         success: [{ type: 'put', key: ACCESS_KEY, value: utf8(record) }],
       });
     }
@@ -64,7 +64,7 @@ describe('records', () => {
         .catch(String);
     expect(await ask()).toContain('no leader');
     expect(fixture.logged.join()).toContain('the record of users and roles is damaged');
-    await fixture.engine.txn({ success: [{ type: 'put', key: ACCESS_KEY, value }] });
+    await fixture.kv.txn({ success: [{ type: 'put', key: ACCESS_KEY, value }] });
     await expect.poll(ask, { timeout: 20_000 }).toContain('user name is empty');
     expect(fixture.server.backend.access.state).toBe(before);
   });
@@ -75,11 +75,11 @@ describe('records', () => {
       const value = Uint8Array.from({ length: random.integer(0, 60) }, () =>
         random.integer(0, 256),
       );
-      const engine = await openMemoryKv();
-      await engine.txn({ success: [{ type: 'put', key: ACCESS_KEY, value }] });
-      const started = await serve({ engine, listen: { port: 0 } }).catch((error: unknown) => error);
+      const kv = await openMemoryKv();
+      await kv.txn({ success: [{ type: 'put', key: ACCESS_KEY, value }] });
+      const started = await serve({ kv, listen: { port: 0 } }).catch((error: unknown) => error);
       expect(HoldfastError.is(started, 'corrupt')).toBe(true);
-      await engine.close();
+      await kv.close();
     }
   });
 
@@ -96,7 +96,7 @@ describe('records', () => {
     expect((await client.unary(KVService.Range, everything)).kvs).toEqual([]);
     await client.unary(KVService.DeleteRange, everything);
     expect(fixture.server.backend.access.state.roles.has('x')).toBe(true);
-    expect((await fixture.engine.range({ key: ACCESS_KEY })).kvs).toHaveLength(1);
+    expect((await fixture.kv.range({ key: ACCESS_KEY })).kvs).toHaveLength(1);
   });
 });
 
@@ -111,14 +111,14 @@ describe('directories', () => {
     chmodSync(path, modes.directoryMode);
     const umask = process.umask(0);
     try {
-      const engine = await openFileKv(path, { checkpointEveryBytes: 1 });
-      await engine.txn({ success: [{ type: 'put', key: utf8('a'), value: utf8('b') }] });
+      const kv = await openFileKv(path, { checkpointEveryBytes: 1 });
+      await kv.txn({ success: [{ type: 'put', key: utf8('a'), value: utf8('b') }] });
       const files = readdirSync(path).filter((name) => !name.startsWith('owner-'));
       expect(files.length).toBeGreaterThan(3);
       for (const name of files) {
         expect([name, statSync(join(path, name)).mode & 0o777]).toEqual([name, modes.fileMode]);
       }
-      await engine.close();
+      await kv.close();
     } finally {
       process.umask(umask);
     }

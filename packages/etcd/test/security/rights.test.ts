@@ -395,8 +395,8 @@ describe('watches', () => {
 });
 
 test('a user that has filled the store can be stopped', async () => {
-  await using engine = await openMemoryKv({ quotaBytes: 2 ** 21 });
-  await using full = await (await ServerFixture.open({ engine })).withAccessControl();
+  await using kv = await openMemoryKv({ quotaBytes: 2 ** 21 });
+  await using full = await (await ServerFixture.open({ kv })).withAccessControl();
   const [root, user] = [await full.as('root'), await full.as('ann')];
   const value = new Uint8Array(2 ** 20);
   const fill = async (): Promise<string | undefined> => {

@@ -11,21 +11,21 @@ import { type RunningServer, serve } from '../../src/server/serve.ts';
 
 describe.skipIf(!installed('etcd'))('before an etcd', () => {
   let etcd: Etcd;
-  const engines: Kv[] = [];
+  const stores: Kv[] = [];
   const servers: RunningServer[] = [];
 
   beforeAll(async () => {
     etcd = await startEtcd();
     for (let at = 0; at < 2; at++) {
-      const engine = await openKv(`etcd://127.0.0.1:${etcd.port}`);
-      engines.push(engine);
-      servers.push(await serve({ engine, listen: { port: 0 } }));
+      const kv = await openKv(`etcd://127.0.0.1:${etcd.port}`);
+      stores.push(kv);
+      servers.push(await serve({ kv, listen: { port: 0 } }));
     }
   });
 
   afterAll(async () => {
     for (const server of servers) await server.close();
-    for (const engine of engines) await engine.close();
+    for (const kv of stores) await kv.close();
     await etcd?.stop();
   });
 

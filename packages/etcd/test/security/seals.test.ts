@@ -161,7 +161,7 @@ describe('a guard that requires seals', () => {
     expect(await service.send(secondSeal, 'second')).toBe(200);
     expect(await service.send(firstSeal, 'first, late')).toBe(409);
     await second.release();
-    await fixture.engine.raiseEra(1);
+    await fixture.kv.raiseEra(1);
     const third = await hf.lock(RESOURCE).acquire();
     expect(third.token).toBeGreaterThan(second.token);
     // The new era has new keys, and the guard may fetch them again.
@@ -287,7 +287,7 @@ describe('the server seals only what is true', () => {
   test('not a claim that is gone, of another lease, under another token, or no claim at all', async () => {
     const hf = await client();
     const grant = await hf.lock(RESOURCE).acquire();
-    const { key, token, lease } = await storedClaim(fixture.engine, grant);
+    const { key, token, lease } = await storedClaim(fixture.kv, grant);
     const { sealer } = await kvAs();
     const ask = (request: object): Promise<string> =>
       code(sealer!.seal({ key, lease, token, ...request }));
@@ -389,7 +389,7 @@ describe('with access control', () => {
     const grant = await (await as('ann')).lock(RESOURCE).acquire();
     const { holder } = await grant.sealedToken();
     expect(holder).toBe(`ann, lease ${grant.session.id}`);
-    const { key, token, lease } = await storedClaim(fixture.engine, grant);
+    const { key, token, lease } = await storedClaim(fixture.kv, grant);
     const eve = await sealerAs('eve');
     expect(await code(eve.seal({ key, lease, token }))).toBe('permission-denied');
     await asRoot(AuthService.RoleAdd, { name: 'reader' });
@@ -403,7 +403,7 @@ describe('with access control', () => {
   test('a guard that requires seals refuses a user who may write the lock, but does not hold it', async () => {
     await asRoot(AuthService.UserGrantRole, { user: 'eve', role: 'ab' });
     const grant = await (await as('ann')).lock(RESOURCE).acquire();
-    const { key, token, lease: own } = await storedClaim(fixture.engine, grant);
+    const { key, token, lease: own } = await storedClaim(fixture.kv, grant);
     for (const name of ['eve', 'root'] as const) {
       const other = await sealerAs(name);
       for (const lease of [0n, own]) {
@@ -474,7 +474,7 @@ describe('the public keys', () => {
     const everything = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
     expect((await root.unary(KVService.Range, everything)).kvs).toEqual([]);
     const record = utf8('\0seal');
-    expect((await fixture.engine.range({ key: record })).kvs).toHaveLength(1);
+    expect((await fixture.kv.range({ key: record })).kvs).toHaveLength(1);
     for (const method of [KVService.Put, KVService.Range, KVService.DeleteRange]) {
       expect(await code(root.unary(method as typeof KVService.Put, { key: record }))).toBe(
         'invalid-argument',
@@ -485,9 +485,9 @@ describe('the public keys', () => {
     expect(await (await fetch(address() + SEAL_KEYS_PATH)).text()).toBe(before);
   });
 
-  test('are the same from all servers on one engine', async () => {
+  test('are the same from all servers on one store', async () => {
     const servers = await Promise.all(
-      [1, 2, 3].map(() => serve({ engine: fixture.engine, listen: { port: 0 } })),
+      [1, 2, 3].map(() => serve({ kv: fixture.kv, listen: { port: 0 } })),
     );
     const documents = await Promise.all(
       servers.map(async ({ port }) => {
@@ -501,14 +501,14 @@ describe('the public keys', () => {
 
 describe('an authority that cannot seal', () => {
   test('fails with the code unsupported', async () => {
-    const engine = await openMemoryKv();
-    const hf = await connect(etcdEngine(engine));
+    const kv = await openMemoryKv();
+    const hf = await connect(etcdEngine(kv));
     const grant = await hf.lock(RESOURCE).acquire();
     await expect(grant.sealedToken()).rejects.toMatchObject({
       code: 'unsupported',
       message: expect.stringContaining('use a Holdfast server'),
     });
     await hf.close();
-    await engine.close();
+    await kv.close();
   });
 });

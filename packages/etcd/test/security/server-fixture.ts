@@ -34,7 +34,7 @@ export interface Denial {
 }
 
 export class ServerFixture implements AsyncDisposable {
-  readonly engine: EmbeddedKv;
+  readonly kv: EmbeddedKv;
   readonly server: RunningServer;
   readonly logged: string[];
   readonly #clients: GrpcClient[] = [];
@@ -44,16 +44,16 @@ export class ServerFixture implements AsyncDisposable {
     return await ServerFixture.#serve(await openMemoryKv(), options);
   }
 
-  static async #serve(engine: EmbeddedKv, options: Partial<ServeOptions>): Promise<ServerFixture> {
+  static async #serve(kv: EmbeddedKv, options: Partial<ServeOptions>): Promise<ServerFixture> {
     const logged: string[] = [];
     const log: ServeOptions['log'] = (...line) => void logged.push(JSON.stringify(line));
     const fast = { passwordCost: 2 };
-    const server = await serve({ engine, listen: { port: 0 }, log, ...fast, ...options });
-    return new ServerFixture(engine, server, logged);
+    const server = await serve({ kv, listen: { port: 0 }, log, ...fast, ...options });
+    return new ServerFixture(kv, server, logged);
   }
 
-  private constructor(engine: EmbeddedKv, server: RunningServer, logged: string[]) {
-    this.engine = engine;
+  private constructor(kv: EmbeddedKv, server: RunningServer, logged: string[]) {
+    this.kv = kv;
     this.server = server;
     this.logged = logged;
   }
@@ -69,12 +69,12 @@ export class ServerFixture implements AsyncDisposable {
    * first one in a process hashes the passwords, which takes most of the time.
    */
   static async openWithAccessControl(options: Partial<ServeOptions> = {}): Promise<ServerFixture> {
-    const engine = await openMemoryKv();
+    const kv = await openMemoryKv();
     accessKeys ??= await makeAccessKeys();
-    await engine.txn({
+    await kv.txn({
       success: accessKeys.map(({ key, value }) => ({ type: 'put', key, value })),
     });
-    return await ServerFixture.#serve(engine, options);
+    return await ServerFixture.#serve(kv, options);
   }
 
   /** Creates the users and enables access control. */
@@ -116,7 +116,7 @@ export class ServerFixture implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     for (const client of this.#clients) client.destroy();
     await this.server.close();
-    await this.engine.close();
+    await this.kv.close();
   }
 }
 
@@ -126,7 +126,7 @@ let accessKeys: readonly KeyValue[] | undefined;
 
 async function makeAccessKeys(): Promise<readonly KeyValue[]> {
   await using fixture = await (await ServerFixture.open()).withAccessControl();
-  return (await fixture.engine.range(prefixRange(ACCESS_KEY))).kvs;
+  return (await fixture.kv.range(prefixRange(ACCESS_KEY))).kvs;
 }
 
 /** Makes a call over gRPC. Returns the error if it was refused, or undefined. */

@@ -165,7 +165,7 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     authority.revoke(lost.cert);
     const at = (name: string): string => join(authority.directory, name);
     const run = await serving([
-      ...['--engine', 'memory:', '--cert', at('c1.pem'), '--key', at('c1.key')],
+      ...['--store', 'memory:', '--cert', at('c1.pem'), '--key', at('c1.key')],
       ...['--client-ca', at('ca.pem'), '--client-crl', at('list.der')],
       ...['--ciphers', 'ECDHE-ECDSA-AES256-GCM-SHA384'],
     ]);
@@ -420,14 +420,14 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
   });
 
   test('the log names the certificate of a client that left during its forced release', async () => {
-    const engine = await openMemoryKv();
+    const kv = await openMemoryKv();
     const left = deferred<void>();
-    const txn: typeof engine.txn = async (request, options) => {
-      const result = await engine.txn(request, options);
+    const txn: typeof kv.txn = async (request, options) => {
+      const result = await kv.txn(request, options);
       if (request.success?.some(({ type }) => type === 'delete')) await left.promise;
       return result;
     };
-    await using fixture = await ServerFixture.open({ tls: mutual(), engine: { ...engine, txn } });
+    await using fixture = await ServerFixture.open({ tls: mutual(), kv: { ...kv, txn } });
     const client = fixture.client({ tls: trusting(ann) });
     const { ID: lease } = await client.unary(LeaseService.LeaseGrant, { TTL: 600 });
     const key = utf8('lock/a');
@@ -439,7 +439,7 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     };
     const success = [{ requestDeleteRange: { key } }, { requestPut: note }];
     client.unary(KVService.Txn, { success }).catch(() => {});
-    await expect.poll(async () => (await engine.range({ key })).kvs.length).toBe(0);
+    await expect.poll(async () => (await kv.range({ key })).kvs.length).toBe(0);
     client.destroy();
     await expect.poll(() => fixture.server.metrics!.render()).toContain('holdfast_connections 0');
     left.resolve();
@@ -513,9 +513,9 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     await using plain = await ServerFixture.open();
     const url = (port: number): string => `etcds://127.0.0.1:${port}`;
     const options = { tls: trusting(), callTimeout: 2_000, attemptTimeout: 500, failFast: true };
-    const engine = await openKv(url(secure.server.port), options);
-    await engine.range({ key: utf8('a') });
-    await engine.close();
+    const kv = await openKv(url(secure.server.port), options);
+    await kv.range({ key: utf8('a') });
+    await kv.close();
     // A second endpoint without TLS is not used in plain text. It counts as unavailable.
     const both = openKv(`${url(plain.server.port)},127.0.0.1:${plain.server.port}`, options);
     await expect(both).rejects.toMatchObject({ code: 'unavailable' });

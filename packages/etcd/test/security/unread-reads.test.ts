@@ -25,11 +25,11 @@ afterEach(async () => {
   for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
 });
 
-/** Opens an engine that counts long reads when they start. */
+/** Opens a store that counts long reads when they start. */
 async function counting(
   prefix: string,
   isElsewhere: boolean,
-): Promise<{ engine: Kv; begun: () => number }> {
+): Promise<{ kv: Kv; begun: () => number }> {
   const memory = await openMemoryKv();
   cleanups.push(() => memory.close());
   for (let at = 0; at < KEYS; at += 100) {
@@ -41,7 +41,7 @@ async function counting(
   }
   let begun = 0;
   const { synchronous, ...slow } = memory;
-  const engine: Kv = {
+  const kv: Kv = {
     ...slow,
     ...(isElsewhere ? {} : { synchronous }),
     range: (request, call) => {
@@ -53,7 +53,7 @@ async function counting(
       return memory.txn(request, call);
     },
   };
-  return { engine, begun: () => begun };
+  return { kv, begun: () => begun };
 }
 
 /** Enables access control and returns the token of a tenant's user. */
@@ -89,11 +89,11 @@ test.each([
   { who: 'a user', method: KVService.Txn },
   { who: 'a tenant', method: KVService.Range, isTenant: true },
   { who: 'a tenant', method: KVService.Txn, isTenant: true },
-  { who: 'a user of an engine elsewhere', method: KVService.Range, isElsewhere: true },
-  { who: 'a user of an engine elsewhere', method: KVService.Txn, isElsewhere: true },
+  { who: 'a user of a store elsewhere', method: KVService.Range, isElsewhere: true },
+  { who: 'a user of a store elsewhere', method: KVService.Txn, isElsewhere: true },
 ])('unread answers of $method.name to $who', async ({ method, isTenant, isElsewhere }) => {
-  const { engine, begun } = await counting(isTenant ? '\0t/acme/k/' : 'k/', isElsewhere === true);
-  const server = await serve({ engine, listen: { port: 0 } });
+  const { kv, begun } = await counting(isTenant ? '\0t/acme/k/' : 'k/', isElsewhere === true);
+  const server = await serve({ kv, listen: { port: 0 } });
   cleanups.push(() => server.close());
   const token = isTenant ? await tenantToken(server) : '';
   const session = connectHttp2(server.url, { settings: { initialWindowSize: 0 } });

@@ -137,7 +137,7 @@ describe('the memory of watches', () => {
   });
 });
 
-/** An engine whose watches are created only when `standing` resolves. */
+/** A store whose watches are created only when `standing` resolves. */
 class SlowToWatch extends KvWrapper {
   readonly mayCreate = deferred<void>();
   asked = 0;
@@ -162,21 +162,21 @@ class SlowToWatch extends KvWrapper {
 }
 
 test('a permission that ends while a watch is being created refuses it', async () => {
-  const engine = new SlowToWatch(await openMemoryKv());
-  fixture = await (await ServerFixture.open({ engine })).withAccessControl();
+  const kv = new SlowToWatch(await openMemoryKv());
+  fixture = await (await ServerFixture.open({ kv })).withAccessControl();
   const stream = (await fixture.as('ann')).stream(WatchService.Watch);
   stream.send({ createRequest: { key: utf8('a') } });
-  await eventually(() => engine.asked === 1, 'the watch');
+  await eventually(() => kv.asked === 1, 'the watch');
   const root = await fixture.as('root');
   await root.unary(AuthService.UserRevokeRole, { name: 'ann', role: 'ab' });
-  engine.mayCreate.resolve();
+  kv.mayCreate.resolve();
   for await (const answer of stream.responses()) {
     expect(answer).toMatchObject({ watchId: -1, created: true, canceled: true });
     expect(answer.cancelReason).toMatch(/permission denied/);
     break;
   }
-  expect(engine.closed).toBe(1);
-  await engine.close();
+  expect(kv.closed).toBe(1);
+  await kv.close();
 });
 
 test('a tenant that watched the public keys while access control was off sees none of them later', async () => {

@@ -16,11 +16,11 @@ function program(): string {
   return `
     import { closeSync, openSync } from 'node:fs';
     const { openFileKv } = await import(${JSON.stringify(bundled('packages/etcd/src/kv/file/kv.ts'))});
-    const engine = await openFileKv(${JSON.stringify(path)}, { requestBytesMax: 2 ** 16 });
+    const store = await openFileKv(${JSON.stringify(path)}, { requestBytesMax: 2 ** 16 });
     const put = async (i) => {
       const key = new TextEncoder().encode('k' + i);
       try {
-        await engine.txn({ success: [{ type: 'put', key, value: new Uint8Array(60_000) }] });
+        await store.txn({ success: [{ type: 'put', key, value: new Uint8Array(60_000) }] });
         return 'written';
       } catch (error) {
         return error.code;
@@ -36,7 +36,7 @@ function program(): string {
     files.forEach(closeSync);
     let after = 'no-space';
     while (after === 'no-space') after = await put(0);
-    await engine.close();
+    await store.close();
     console.log(JSON.stringify({ during: [...during], after }));`;
 }
 

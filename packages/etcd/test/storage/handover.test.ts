@@ -28,9 +28,9 @@ afterEach(() => {
   rmSync(directory, { recursive: true, force: true });
 });
 
-async function put(engine: FileKv, name: string, bytes = 1): Promise<void> {
+async function put(kv: FileKv, name: string, bytes = 1): Promise<void> {
   const value = new Uint8Array(bytes);
-  await engine.txn({ success: [{ type: 'put', key: utf8(name), value }] });
+  await kv.txn({ success: [{ type: 'put', key: utf8(name), value }] });
 }
 
 test('an owner that closes a large store ends its checkpoint early and writes no other', async () => {

@@ -19,13 +19,13 @@ beforeEach(() => {
 afterEach(() => rmSync(path, { recursive: true }));
 
 test('several large requests at once find room in a new store, and small ones beside them', async () => {
-  const engine = await openFileKv(path);
+  const kv = await openFileKv(path);
   const put = (key: string, bytes: number): Promise<unknown> =>
-    engine.txn({ success: [{ type: 'put', key: utf8(key), value: new Uint8Array(bytes) }] });
+    kv.txn({ success: [{ type: 'put', key: utf8(key), value: new Uint8Array(bytes) }] });
   const all = [1, 2, 3, 4].map((i) => put(`large/${i}`, 1_400_000));
-  await Promise.all([...all, put('small', 1), engine.grantLease({ ttlMs: 1_000 })]);
-  expect(await engine.range({ key: utf8('large/1') })).toMatchObject({ count: 1 });
-  await engine.close();
+  await Promise.all([...all, put('small', 1), kv.grantLease({ ttlMs: 1_000 })]);
+  expect(await kv.range({ key: utf8('large/1') })).toMatchObject({ count: 1 });
+  await kv.close();
 });
 
 test('a table that has become small gives its disk space back', async () => {
@@ -45,28 +45,28 @@ test('a table that has become small gives its disk space back', async () => {
 });
 
 test('writes wait for no checkpoint, also when the table outgrows its disk space meanwhile', async () => {
-  const engine = await openFileKv(path, { checkpointEveryBytes: 2 ** 20, retainRevisions: 1 });
+  const kv = await openFileKv(path, { checkpointEveryBytes: 2 ** 20, retainRevisions: 1 });
   const ended = deferred<void>();
   const write = vi.spyOn(Checkpoints.prototype, 'write').mockReturnValueOnce(ended.promise);
   try {
     const value = new Uint8Array(2 ** 20);
     for (let i = 0; i < 30; i++) {
-      await engine.txn({ success: [{ type: 'put', key: utf8(`large/${i}`), value }] });
+      await kv.txn({ success: [{ type: 'put', key: utf8(`large/${i}`), value }] });
     }
     expect(write).toHaveBeenCalledOnce();
   } finally {
     ended.reject(new Error('EIO'));
     write.mockRestore();
-    await engine.close();
+    await kv.close();
   }
 });
 
 test('a checkpoint is behind when the journal has grown by more than its share', async () => {
-  const engine = await openFileKv(path, { checkpointEveryBytes: 2 ** 20 });
+  const kv = await openFileKv(path, { checkpointEveryBytes: 2 ** 20 });
   const ended = deferred<void>();
   const write = vi.spyOn(Checkpoints.prototype, 'write').mockReturnValueOnce(ended.promise);
   const put = (bytes: number): Promise<unknown> =>
-    engine.txn({ success: [{ type: 'put', key: utf8('large'), value: new Uint8Array(bytes) }] });
+    kv.txn({ success: [{ type: 'put', key: utf8('large'), value: new Uint8Array(bytes) }] });
   try {
     while (write.mock.calls.length === 0) await put(2 ** 20);
     const pace = write.mock.calls[0]![2]!;
@@ -77,15 +77,15 @@ test('a checkpoint is behind when the journal has grown by more than its share',
   } finally {
     ended.reject(new Error('EIO'));
     write.mockRestore();
-    await engine.close();
+    await kv.close();
   }
 });
 
 test('an owner that writes little leaves the checkpoint as it is', async () => {
   const write = async (key: string, bytes: number): Promise<void> => {
-    const engine = await openFileKv(path);
-    await engine.txn({ success: [{ type: 'put', key: utf8(key), value: new Uint8Array(bytes) }] });
-    await engine.close();
+    const kv = await openFileKv(path);
+    await kv.txn({ success: [{ type: 'put', key: utf8(key), value: new Uint8Array(bytes) }] });
+    await kv.close();
   };
   await write('large', 100_000);
   const before = checkpointsIn(path);

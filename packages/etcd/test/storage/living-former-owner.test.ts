@@ -54,8 +54,8 @@ beforeEach(() => {
 afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
 async function openShared(): Promise<{ socket: string; close: () => Promise<void> }> {
-  const engine = await openFileKv(directory, { role: 'shared' });
-  return { socket: engine.socket.name, close: () => engine.close() };
+  const kv = await openFileKv(directory, { role: 'shared' });
+  return { socket: kv.socket.name, close: () => kv.close() };
 }
 
 function failsOnce(error: Error): void {

@@ -15,24 +15,24 @@ beforeEach(() => {
 afterEach(() => rmSync(path, { recursive: true }));
 
 test('a full store that is overwritten during checkpoints takes little more than its quota', async () => {
-  const engine = await openFileKv(path, {
+  const kv = await openFileKv(path, {
     quotaBytes: QUOTA_BYTES,
     retainBytes: MIB,
     checkpointEveryBytes: MIB,
   });
   const value = new Uint8Array(100_000).fill(1);
   const put = (key: number): Promise<unknown> =>
-    engine.txn({ success: [{ type: 'put', key: utf8(`${key}`), value }] });
+    kv.txn({ success: [{ type: 'put', key: utf8(`${key}`), value }] });
   for (let key = 0; key < 120; key++) await put(key);
   let most = 0;
   const overwrite = async (first: number): Promise<void> => {
     for (let key = first; key < first + 30; key++) {
       await put(key % 120);
-      most = Math.max(most, (await engine.status()).sizeInUseBytes);
+      most = Math.max(most, (await kv.status()).sizeInUseBytes);
     }
   };
   await Promise.all([0, 30, 60, 90].map(overwrite));
-  await engine.close();
+  await kv.close();
   // Usually 1.2 times the quota. If commits did not wait for checkpoints, it would be 2.4 times.
   expect(most).toBeLessThan((1 + 5 / 16) * QUOTA_BYTES + 4 * MIB);
 });

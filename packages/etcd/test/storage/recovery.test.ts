@@ -63,14 +63,14 @@ afterEach(() => {
   rmSync(directory, { recursive: true, force: true });
 });
 
-async function put(engine: FileKv, name: string): Promise<void> {
-  await engine.txn({ success: [{ type: 'put', key: utf8(name), value: utf8('v') }] });
+async function put(kv: FileKv, name: string): Promise<void> {
+  await kv.txn({ success: [{ type: 'put', key: utf8(name), value: utf8('v') }] });
 }
 
 async function countKeys(): Promise<number> {
-  const engine = await openFileKv(directory);
-  const { count } = await engine.range({ key: utf8('k'), end: utf8('l'), countOnly: true });
-  await engine.close();
+  const kv = await openFileKv(directory);
+  const { count } = await kv.range({ key: utf8('k'), end: utf8('l'), countOnly: true });
+  await kv.close();
   return count;
 }
 
@@ -83,18 +83,18 @@ async function writeCheckpointBeforeSegment(): Promise<void> {
 }
 
 test('a crash between a checkpoint on a full disk and the segment behind it', async () => {
-  const engine = await openFileKv(directory);
-  for (let i = 0; i < 3; i++) await put(engine, `k${i}`);
-  await engine.close();
+  const kv = await openFileKv(directory);
+  for (let i = 0; i < 3; i++) await put(kv, `k${i}`);
+  await kv.close();
   await writeCheckpointBeforeSegment();
   expect(await countKeys()).toBe(3);
   expect(await countKeys()).toBe(3);
 });
 
 test('the same where the segment before is gone, too', async () => {
-  const engine = await openFileKv(directory);
-  await put(engine, 'k');
-  await engine.close();
+  const kv = await openFileKv(directory);
+  await put(kv, 'k');
+  await kv.close();
   await writeCheckpointBeforeSegment();
   rmSync(join(directory, segmentFile(segmentsIn(directory).at(-1)!)));
   expect(await countKeys()).toBe(1);
@@ -148,22 +148,22 @@ test('an owner whose socket was deleted by hand damages nothing that its success
 });
 
 test('a disk failure during a write does not prevent the store from closing', async () => {
-  const engine = await openFileKv(directory, { syncThread: 'pool' });
-  await put(engine, 'k');
+  const kv = await openFileKv(directory, { syncThread: 'pool' });
+  await put(kv, 'k');
   vi.spyOn(Ownership.prototype, 'ensureOwned').mockImplementation(() => {
     throw new Error('EIO');
   });
-  await expect(put(engine, 'k2')).rejects.toMatchObject({ outcome: 'unknown' });
-  await engine.close();
+  await expect(put(kv, 'k2')).rejects.toMatchObject({ outcome: 'unknown' });
+  await kv.close();
 });
 
 test('an older copy of the data beside the present file "era" is refused, again and again', async () => {
-  const engine = await openFileKv(directory, { checkpointEveryBytes: 2 ** 30 });
-  await put(engine, 'k1');
+  const kv = await openFileKv(directory, { checkpointEveryBytes: 2 ** 30 });
+  await put(kv, 'k1');
   const older = segmentsIn(directory).map((name) => join(directory, segmentFile(name)));
   const contents = older.map((path) => readFileSync(path));
-  await put(engine, 'k2');
-  await engine.close();
+  await put(kv, 'k2');
+  await kv.close();
   for (const [i, path] of older.entries()) writeFileSync(path, contents[i]!);
   const message = expect.stringContaining('come from an older copy');
   for (let start = 0; start < 3; start++) {
@@ -172,13 +172,13 @@ test('an older copy of the data beside the present file "era" is refused, again 
 });
 
 test('progress is recorded within a second, in case of a crash', async () => {
-  const engine = await openFileKv(directory);
-  await put(engine, 'k');
+  const kv = await openFileKv(directory);
+  await put(kv, 'k');
   const { position } = await loadStore(directory, SERVER_FORMAT);
   const noted = (): number => readEraFile(directory)!.sequence;
   expect(noted()).toBeLessThan(position.sequence);
   await vi.waitFor(() => expect(noted()).toBe(position.sequence), 5_000);
-  await engine.close();
+  await kv.close();
 });
 
 test('a former owner that was stopped while it wrote "era" undoes nothing', () => {
@@ -254,15 +254,15 @@ test('closing a journal waits until the segment of the next owner is reserved', 
 });
 
 test('a segment that is older than the checkpoint behind it is refused', async () => {
-  const engine = await openFileKv(directory, { checkpointEveryBytes: 2 ** 30 });
-  await put(engine, 'k1');
+  const kv = await openFileKv(directory, { checkpointEveryBytes: 2 ** 30 });
+  await put(kv, 'k1');
   const segment = join(directory, segmentFile(segmentsIn(directory).at(-1)!));
   const older = readFileSync(segment);
-  await put(engine, 'k2');
+  await put(kv, 'k2');
   const { table, position } = await loadStore(directory, SERVER_FORMAT);
   const mark = { position, segment: segmentsIn(directory).at(-1)! };
   await new Checkpoints(directory, owning(1), async () => true).write(table, mark);
-  await engine.close();
+  await kv.close();
   writeFileSync(segment, older);
   await expect(openFileKv(directory)).rejects.toMatchObject({ code: 'corrupt' });
 });
@@ -285,9 +285,9 @@ describe('a lease that is not renewed', () => {
   }
 
   async function hold(clock: Machine): Promise<() => Promise<boolean>> {
-    const engine = await openFileKv(directory, { clock });
-    const { id } = await engine.grantLease({ ttlMs: TTL_MS });
-    await engine.close();
+    const kv = await openFileKv(directory, { clock });
+    const { id } = await kv.grantLease({ ttlMs: TTL_MS });
+    await kv.close();
     return async () => {
       const next = await openFileKv(directory, { clock });
       const isAlive = next.leaseInfo(id).then(
@@ -345,9 +345,9 @@ describe('a lease that is not renewed', () => {
     const { id } = await first.grantLease({ ttlMs: TTL_MS });
     await first.close();
     for (let i = 0; i < 3; i++) {
-      const engine = await openFileKv(directory, { clock });
-      await engine.keepAlive(id);
-      await engine.close();
+      const kv = await openFileKv(directory, { clock });
+      await kv.keepAlive(id);
+      await kv.close();
       clock.advance(TTL_MS - 1);
     }
     const last = await openFileKv(directory, { clock });
@@ -366,10 +366,10 @@ test('one backup that is restored on two machines grants no token twice', async 
   const grantAfterRestore = async (machine: string): Promise<Token> => {
     const path = join(directory, machine);
     await restore(backup, path, { clock });
-    const engine = await openFileKv(path, { clock });
-    await put(engine, 'lock');
-    const { header } = await engine.range({ key: utf8('lock') });
-    await engine.close();
+    const kv = await openFileKv(path, { clock });
+    await put(kv, 'lock');
+    const { header } = await kv.range({ key: utf8('lock') });
+    await kv.close();
     return tokenAt(header, header.revision);
   };
   const first = await grantAfterRestore('first');
@@ -404,19 +404,19 @@ describe('a copy without the file "era" repeats no token', () => {
   }
 
   async function grant(path: string): Promise<Token> {
-    const engine = await openFileKv(path);
-    await put(engine, 'lock');
-    const { revision } = (await engine.status()).header;
-    await engine.close();
+    const kv = await openFileKv(path);
+    await put(kv, 'lock');
+    const { revision } = (await kv.status()).header;
+    await kv.close();
     return revision;
   }
 
   async function makeBackup(): Promise<Uint8Array[]> {
-    const engine = await openFileKv(join(directory, 'first'));
-    await put(engine, 'k');
+    const kv = await openFileKv(join(directory, 'first'));
+    await put(kv, 'k');
     const backup: Uint8Array[] = [];
-    for await (const chunk of engine.operator.backup()) backup.push(chunk.slice());
-    await engine.close();
+    for await (const chunk of kv.operator.backup()) backup.push(chunk.slice());
+    await kv.close();
     return backup;
   }
 
@@ -432,20 +432,20 @@ describe('a copy without the file "era" repeats no token', () => {
     expect(await grant(copy)).toBeGreaterThan(last);
   });
 
-  test('and its new era follows from the clock of the engine', async () => {
+  test('and its new era follows from the clock of the store', async () => {
     const { copy } = await makeCopy(await makeBackup());
     const wallMs = Date.UTC(2040, 0, 1);
-    const engine = await openFileKv(copy, { clock: new ManualClock({ wallMs }) });
-    const { era } = (await engine.status()).header;
-    await engine.close();
+    const kv = await openFileKv(copy, { clock: new ManualClock({ wallMs }) });
+    const { era } = (await kv.status()).header;
+    await kv.close();
     expect(era).toBe(eraByClock(wallMs));
   });
 });
 
 test('a fault in the middle of a change leaves nothing of it on the disk', async () => {
-  const engine = await openFileKv(directory);
-  await put(engine, 'k');
-  await engine.close();
+  const kv = await openFileKv(directory);
+  await put(kv, 'k');
+  await kv.close();
   const { store, socket } = await openStore(directory, { ...SIZES, format: SERVER_FORMAT });
   const half = store.commit((table) => {
     table.put(utf8('half'), utf8('v'));
@@ -459,42 +459,42 @@ test('a fault in the middle of a change leaves nothing of it on the disk', async
 });
 
 test('a store whose journal was deleted stops', async () => {
-  const engine = await openFileKv(directory);
-  await put(engine, 'k');
+  const kv = await openFileKv(directory);
+  await put(kv, 'k');
   rmSync(join(directory, segmentFile(segmentsIn(directory).at(-1)!)));
   await expect(
-    eventually(() => put(engine, 'more').then(() => false), 'an error'),
+    eventually(() => put(kv, 'more').then(() => false), 'an error'),
   ).rejects.toMatchObject({
     code: 'storage-failed',
     message: expect.stringContaining('deleted, moved or replaced'),
   });
-  await engine.close().catch(() => {});
+  await kv.close().catch(() => {});
 });
 
 test('a store whose directory can no longer be reached stops, and does not end its process', async () => {
-  const engine = await openFileKv(directory);
-  await put(engine, 'k');
+  const kv = await openFileKv(directory);
+  await put(kv, 'k');
   const moved = `${directory}-moved`;
   renameSync(directory, moved);
   // A path through this link fails with another error than a missing file.
   symlinkSync(directory, directory);
   try {
-    await expect(put(engine, 'k')).rejects.toMatchObject({ code: 'storage-failed' });
+    await expect(put(kv, 'k')).rejects.toMatchObject({ code: 'storage-failed' });
   } finally {
     rmSync(directory);
     renameSync(moved, directory);
-    await engine.close().catch(() => {});
+    await kv.close().catch(() => {});
   }
 });
 
 test('owners that end right after their start do not fill the disk', async () => {
-  const engines = [await openFileKv(directory, { role: 'shared' })];
-  await put(engines[0]!, 'k');
+  const stores = [await openFileKv(directory, { role: 'shared' })];
+  await put(stores[0]!, 'k');
   for (let i = 0; i < 20; i++) {
-    const unresponsiveSocket = engines.at(-1)!.socket.name;
-    engines.push(await openFileKv(directory, { role: 'shared', unresponsiveSocket }));
+    const unresponsiveSocket = stores.at(-1)!.socket.name;
+    stores.push(await openFileKv(directory, { role: 'shared', unresponsiveSocket }));
   }
   expect(segmentsIn(directory).length).toBeLessThanOrEqual(8);
-  for (const engine of engines) await engine.close().catch(() => {});
+  for (const kv of stores) await kv.close().catch(() => {});
   expect(await countKeys()).toBe(1);
 });

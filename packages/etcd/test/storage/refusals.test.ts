@@ -53,9 +53,9 @@ beforeEach(() => {
 
 afterEach(() => rmSync(scratch, { recursive: true, force: true }));
 
-async function put(engine: FileKv, name: string, bytes = 1): Promise<void> {
+async function put(kv: FileKv, name: string, bytes = 1): Promise<void> {
   const value = new Uint8Array(bytes).fill(1);
-  await engine.txn({ success: [{ type: 'put', key: utf8(name), value }] });
+  await kv.txn({ success: [{ type: 'put', key: utf8(name), value }] });
 }
 
 /** Creates a store that needs its checkpoint and the journals of two owners to load. */
@@ -236,11 +236,11 @@ describe('a file that is', () => {
     for (let round = 0; round < 3; round++) {
       // Opens the store twice, to check that its grants survive reopening.
       for (let opening = 0; opening < 2; opening++) {
-        const engine = await openFileKv(path, SIZES);
-        for (let i = 0; i < 20; i++) await put(engine, `third/${i}`, 100);
-        const { revision } = (await engine.status()).header;
+        const kv = await openFileKv(path, SIZES);
+        for (let i = 0; i < 20; i++) await put(kv, `third/${i}`, 100);
+        const { revision } = (await kv.status()).header;
         seen.push(revision);
-        await engine.close();
+        await kv.close();
       }
       rmSync(path, { recursive: true });
       cpSync(copy, path, { recursive: true, preserveTimestamps: true, verbatimSymlinks: true });
@@ -253,10 +253,10 @@ describe('a file that is', () => {
     const copy = join(scratch, 'copy');
     cpSync(path, copy, { recursive: true, preserveTimestamps: true, verbatimSymlinks: true });
     const revisionAfterPut = async (): Promise<number> => {
-      const engine = await openFileKv(path, SIZES);
-      await put(engine, 'lock', 100);
-      const { revision } = (await engine.status()).header;
-      await engine.close();
+      const kv = await openFileKv(path, SIZES);
+      await put(kv, 'lock', 100);
+      const { revision } = (await kv.status()).header;
+      await kv.close();
       return revision;
     };
     const lost = await revisionAfterPut();
@@ -287,9 +287,9 @@ describe('a file that is', () => {
   test('older than the others', async () => {
     const copy = join(scratch, 'copy');
     cpSync(path, copy, { recursive: true, verbatimSymlinks: true });
-    const engine = await openFileKv(path, SIZES);
-    for (let i = 0; i < 50; i++) await put(engine, `third/${i}`, 100);
-    await engine.close();
+    const kv = await openFileKv(path, SIZES);
+    for (let i = 0; i < 50; i++) await put(kv, `third/${i}`, 100);
+    await kv.close();
     const era = readFileSync(join(path, 'era'));
     rmSync(path, { recursive: true });
     renameSync(copy, path);
@@ -301,10 +301,10 @@ describe('a file that is', () => {
   });
 
   test('damaged does not keep a backup from being restored', async () => {
-    const engine = await openFileKv(path);
+    const kv = await openFileKv(path);
     const backup: Uint8Array[] = [];
-    for await (const chunk of engine.operator.backup()) backup.push(chunk.slice());
-    await engine.close();
+    for await (const chunk of kv.operator.backup()) backup.push(chunk.slice());
+    await kv.close();
     flip(newestCheckpoint(), 2_000);
     flip(newestSegment(), 20);
     await restore(backup, path);
@@ -316,9 +316,9 @@ describe('a file that is', () => {
 });
 
 test('a store beyond its quota of memory', async () => {
-  const engine = await openFileKv(path, { quotaBytes: 0 });
-  for (let i = 0; i < 36; i++) await put(engine, `large/${i}`, 2 ** 20);
-  await engine.close();
+  const kv = await openFileKv(path, { quotaBytes: 0 });
+  for (let i = 0; i < 36; i++) await put(kv, `large/${i}`, 2 ** 20);
+  await kv.close();
   const message = /holds \d+ MiB, and its quota is 1 MiB.*raise quotaBytes/;
   await expectRefusal({ code: 'no-space', message }, { quotaBytes: 2 ** 20 });
 });
@@ -326,13 +326,13 @@ test('a store beyond its quota of memory', async () => {
 test('a store opens again after requests that change many large values with few bytes', async () => {
   const quotaBytes = 18_000_000;
   const keys = Array.from({ length: 11 }, (_, i) => utf8(`large/${i}`));
-  const engine = await openFileKv(path, { quotaBytes, requestBytesMax: 2 ** 24 });
+  const kv = await openFileKv(path, { quotaBytes, requestBytesMax: 2 ** 24 });
   for (const key of keys) {
-    await engine.txn({ success: [{ type: 'put', key, value: new Uint8Array(1_500_000) }] });
+    await kv.txn({ success: [{ type: 'put', key, value: new Uint8Array(1_500_000) }] });
   }
   const touch = keys.map((key) => ({ type: 'put', key, ignoreValue: true }) as const);
-  for (let i = 0; i < 4; i++) await engine.txn({ success: touch });
-  await engine.close();
+  for (let i = 0; i < 4; i++) await kv.txn({ success: touch });
+  await kv.close();
   const again = await openFileKv(path, { quotaBytes });
   expect((await again.range({ key: keys[0]!, end: utf8('large0') })).count).toBe(11);
   await again.close();
@@ -475,9 +475,9 @@ test('a checkpoint of the former directory does not replace a store that was res
 });
 
 async function backupOf(directory: string): Promise<Uint8Array[]> {
-  await using engine = await openFileKv(directory, SIZES);
+  await using kv = await openFileKv(directory, SIZES);
   const parts: Uint8Array[] = [];
-  for await (const part of engine.operator.backup()) parts.push(part.slice());
+  for await (const part of kv.operator.backup()) parts.push(part.slice());
   return parts;
 }
 
@@ -490,18 +490,18 @@ test('the copy of a store without writes can be loaded again directly after its 
 });
 
 test('a call that has recorded an era is not reported as rejected', async () => {
-  await using engine = await openFileKv(path, SIZES);
+  await using kv = await openFileKv(path, SIZES);
   const caller = new AbortController();
-  const raising = engine.raiseEra(9, { signal: caller.signal });
+  const raising = kv.raiseEra(9, { signal: caller.signal });
   caller.abort();
   await expect(raising).rejects.toMatchObject({ outcome: 'unknown' });
 });
 
 test('an era that cannot be recorded is not used', async () => {
-  await using engine = await openFileKv(path, SIZES);
+  await using kv = await openFileKv(path, SIZES);
   const record = readFileSync(join(path, 'era'));
   writeFileSync(join(path, 'era'), 'damaged');
-  await expect(engine.raiseEra(9)).rejects.toMatchObject({ outcome: 'rejected' });
+  await expect(kv.raiseEra(9)).rejects.toMatchObject({ outcome: 'rejected' });
   writeFileSync(join(path, 'era'), record);
-  expect((await engine.status()).header.era).toBe(0);
+  expect((await kv.status()).header.era).toBe(0);
 });

@@ -83,8 +83,8 @@ test('a restore may reach the last era, and changes nothing if it would use up e
 
 test('tokens rise when a snapshot from before a restore is written into the same files', async () => {
   const grant = async (): Promise<{ token: number; era: number }> => {
-    await using engine = await openFileKv(path);
-    const { header } = await engine.txn({ success: [{ type: 'put', key: Uint8Array.of(1) }] });
+    await using kv = await openFileKv(path);
+    const { header } = await kv.txn({ success: [{ type: 'put', key: Uint8Array.of(1) }] });
     return { token: header.revision, era: header.era };
   };
   await grant();

@@ -43,9 +43,9 @@ test('after an interrupted restore, the era does not pass that of the next resto
   onTestFinished(() => rmSync(path, { recursive: true, force: true }));
   await (await openFileKv(path)).close();
   raiseEraFile(path, readEraFile(path)!.term, { era: 5 });
-  const engine = await openFileKv(path);
-  expect((await engine.status()).header.era).toBe(5);
-  await engine.close();
+  const kv = await openFileKv(path);
+  expect((await kv.status()).header.era).toBe(5);
+  await kv.close();
 });
 
 test('tokens rise after a second restore, although the clock was ahead in between', async () => {
@@ -89,10 +89,10 @@ test('a restored lease has its whole TTL, because its holder may have renewed it
 test('a store acknowledges nothing after a copy has taken the place of its directory', async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
   onTestFinished(() => rmSync(root, { recursive: true, force: true }));
-  const engine = await openFileKv(join(root, 'a'));
-  const put = () => engine.txn({ success: [{ type: 'put', key: utf8('k'), value: utf8('v') }] });
+  const kv = await openFileKv(join(root, 'a'));
+  const put = () => kv.txn({ success: [{ type: 'put', key: utf8('k'), value: utf8('v') }] });
   await put();
   execSync('mv a b && cp -a b a', { cwd: root });
   await expect(put()).rejects.toMatchObject({ code: 'storage-failed' });
-  await engine.close().catch(() => {});
+  await kv.close().catch(() => {});
 });

@@ -32,18 +32,18 @@ function failSyncIn(name: string): void {
 }
 
 test('a sync that fails between two segments stops the store, and nothing acknowledged is lost', async () => {
-  const engine = await openFileKv(directory, { syncThread: 'main' });
+  const kv = await openFileKv(directory, { syncThread: 'main' });
   failSyncIn('makeRoom');
   let acknowledged = 0;
   const value = new Uint8Array(60_000);
   const filling = async (): Promise<void> => {
     for (; acknowledged < 500; acknowledged++) {
-      await engine.txn({ success: [{ type: 'put', key: utf8(`k${acknowledged}`), value }] });
+      await kv.txn({ success: [{ type: 'put', key: utf8(`k${acknowledged}`), value }] });
     }
   };
   await expect(filling()).rejects.toMatchObject({ code: 'storage-failed' });
   expect(acknowledged).toBeGreaterThan(5);
-  await engine.close();
+  await kv.close();
   const again = await openFileKv(directory);
   const { count } = await again.range({ key: utf8('k'), end: utf8('l'), countOnly: true });
   expect(count).toBeGreaterThanOrEqual(acknowledged);
@@ -51,15 +51,15 @@ test('a sync that fails between two segments stops the store, and nothing acknow
 });
 
 test('all calls after a failed sync get the same advice', async () => {
-  const engine = await openFileKv(directory, { syncThread: 'main' });
-  const put = () => engine.txn({ success: [{ type: 'put', key: utf8('k') }] });
+  const kv = await openFileKv(directory, { syncThread: 'main' });
+  const put = () => kv.txn({ success: [{ type: 'put', key: utf8('k') }] });
   failSyncIn('syncOnMain');
   const message =
     'a write to the disk failed (no space left on device). No acknowledged change is lost. ' +
     'Check the disk; if calls still fail after that, open the store again';
   await expect(put()).rejects.toMatchObject({ message, outcome: 'unknown' });
   await expect(put()).rejects.toMatchObject({ message, outcome: 'rejected' });
-  await engine.close();
+  await kv.close();
 });
 
 test('reads and writes of a former owner get the same error', async () => {

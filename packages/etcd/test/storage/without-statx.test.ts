@@ -12,10 +12,10 @@ test.skipIf(!locate('strace'))('without `statx`, a store does not take itself fo
   const program = `
     import { openFileKv } from ${JSON.stringify(bundled('packages/etcd/src/kv/file/kv.ts'))};
     for (let start = 0; start < 2; start++) {
-      const engine = await openFileKv(${JSON.stringify(path)});
-      const { header } = await engine.txn({ success: [{ type: 'put', key: Uint8Array.of(1) }] });
+      const store = await openFileKv(${JSON.stringify(path)});
+      const { header } = await store.txn({ success: [{ type: 'put', key: Uint8Array.of(1) }] });
       console.log(header.era);
-      await engine.close();
+      await store.close();
     }`;
   const fault = ['-f', '--seccomp-bpf', '-e', 'trace=statx', '-e', 'inject=statx:error=ENOSYS'];
   const node = [process.execPath, '--input-type=module', '-e', program];

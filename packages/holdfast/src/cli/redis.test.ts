@@ -155,7 +155,7 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
   });
 
   test('serve and backup refuse it with advice', async () => {
-    await waitForOutput(start('serve', '--engine', url), /Redis needs no server/);
+    await waitForOutput(start('serve', '--store', url), /Redis needs no server/);
     expect(await run('backup', join(temporaryDirectory(), 'file'))).toEqual(
       failed(EXIT.usage, 'holdfast copy'),
     );

@@ -72,8 +72,8 @@ it('a path and its URL name the same store', async () => {
 it('connects to a server on a socket', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-socket-'));
   const path = join(directory, 'hf.sock');
-  await using engine = await openMemoryKv();
-  const server = await serve({ engine, listen: { path } });
+  await using kv = await openMemoryKv();
+  const server = await serve({ kv, listen: { path } });
   try {
     await using hf = await connect(`etcd+unix:${path}`);
     expect(await hf.lock('a').run(({ held }) => held)).toBe(true);

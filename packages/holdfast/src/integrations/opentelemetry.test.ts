@@ -40,7 +40,7 @@ afterEach(async () => {
 
 async function serving(traced: boolean): Promise<RunningServer> {
   const server = await serve({
-    engine: await openMemoryKv(),
+    kv: await openMemoryKv(),
     listen: { port: 0 },
     ...(traced ? { tracer } : {}),
   });

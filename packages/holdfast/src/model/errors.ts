@@ -47,7 +47,7 @@ export const ERROR_CODES = {
 /** The errors of etcd's data model: for the server, and for programs that use keys and leases directly. */
 export const KEY_VALUE_ERROR_CODES = {
   'key-empty': 'A key must have at least one byte.',
-  'key-too-large': 'The key is longer than this engine stores.',
+  'key-too-large': 'The key is longer than this store allows.',
   'value-provided': 'A put that keeps the present value must not have a value.',
   'lease-provided': 'A put that keeps the present lease must not have a lease.',
   'key-not-found': 'A put that keeps the value or lease needs a key that exists.',

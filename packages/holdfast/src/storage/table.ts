@@ -55,7 +55,7 @@ export interface Table extends TableReader {
   snapshot(): Snapshot;
 }
 
-/** A table with atomic, durable commits. Each embedded engine has its own implementation. */
+/** A table with atomic, durable commits. Each embedded store has its own implementation. */
 export interface Store {
   /** The table with all durable commits, and nothing else. */
   readonly committed: TableReader;

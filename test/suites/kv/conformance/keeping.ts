@@ -34,7 +34,7 @@ const COMPACTION = [
       await store.put('a', '1');
       await store.put('a', '2');
       await store.put('a', '3');
-      await store.engine.compact(base + 2);
+      await store.kv.compact(base + 2);
       const error = await expectError(store.range({ revision: base + 1 }), 'compacted', 'rejected');
       expectEqual(error.details.compactRevision, base + 2);
       expectEqual((await store.get('a', { revision: base + 2 }))?.value, '2');
@@ -56,7 +56,7 @@ const COMPACTION = [
       await store.remove('again');
       await store.put('again', '2');
       await store.put('kept', 'new');
-      await store.engine.compact(base + 5, { physical: true });
+      await store.kv.compact(base + 5, { physical: true });
       const names = (revision: number) => store.names({ revision });
       expectEqual(await names(base + 5), ['kept']);
       expectEqual((await store.get('kept', { revision: base + 5 }))?.value, 'old');
@@ -73,7 +73,7 @@ const COMPACTION = [
       for (let i = 0; i < 20; i++) await store.put(`k${i % 3}`, String(i));
       await store.remove('k1');
       const before = await store.range();
-      const header = await store.engine.compact(before.header.revision, { physical: true });
+      const header = await store.kv.compact(before.header.revision, { physical: true });
       expectEqual(header.revision, before.header.revision);
       expectEqual(await store.range(), before);
     },
@@ -84,9 +84,9 @@ const COMPACTION = [
     run: async (store: TestStore) => {
       const base = await store.put('a', '1');
       await store.put('a', '2');
-      await store.engine.compact(base + 1);
+      await store.kv.compact(base + 1);
       for (const revision of [base + 1, base]) {
-        await expectError(store.engine.compact(revision), 'compacted', 'rejected');
+        await expectError(store.kv.compact(revision), 'compacted', 'rejected');
       }
     },
   },
@@ -95,8 +95,8 @@ const COMPACTION = [
     needs: compaction,
     run: async (store: TestStore) => {
       const now = await store.put('a', '1');
-      await expectError(store.engine.compact(now + 1), 'future-revision', 'rejected');
-      await store.engine.compact(now);
+      await expectError(store.kv.compact(now + 1), 'future-revision', 'rejected');
+      await store.kv.compact(now);
     },
   },
   {
@@ -106,7 +106,7 @@ const COMPACTION = [
       for (let round = 0; round < 20; round++) {
         for (let i = 0; i < 10; i++) await store.put(`k${i}`, `${round}`);
         const now = await store.remove(['k3', 'k6']);
-        await store.engine.compact(now, { physical: round % 2 === 0 });
+        await store.kv.compact(now, { physical: round % 2 === 0 });
         expectEqual((await store.names({ revision: now })).length, 7);
       }
       expectEqual(await store.names(), ['k0', 'k1', 'k2', 'k6', 'k7', 'k8', 'k9']);
@@ -117,8 +117,8 @@ const COMPACTION = [
     needs: compaction,
     run: async (store: TestStore) => {
       const now = await store.put('a', '1');
-      await store.engine.compact(now);
-      expectEqual((await store.engine.status()).compactRevision, now);
+      await store.kv.compact(now);
+      expectEqual((await store.kv.status()).compactRevision, now);
     },
   },
 ];
@@ -146,12 +146,12 @@ const QUOTA = [
       const lease = await store.grantLong();
       const puts = await fill(store);
       expectTrue(puts > 10, `the store took ${puts} puts before it was full`);
-      expectTrue((await store.engine.status()).alarms.includes('no-space'), 'the alarm stands');
+      expectTrue((await store.kv.status()).alarms.includes('no-space'), 'the alarm stands');
       await expectError(store.put('more', 'x'), 'no-space', 'rejected');
-      await expectError(store.engine.grantLease({ ttlMs: 60_000 }), 'no-space', 'rejected');
+      await expectError(store.kv.grantLease({ ttlMs: 60_000 }), 'no-space', 'rejected');
       const txn = store.txn({ compare: [store.missing('m')], success: [store.putOp('m', 'x')] });
       await expectError(txn, 'no-space', 'rejected');
-      await store.engine.keepAlive(lease.id);
+      await store.kv.keepAlive(lease.id);
     },
   },
   {
@@ -163,10 +163,10 @@ const QUOTA = [
       await store.put('leased', 'x', { lease: lease.id });
       await fill(store);
       expectEqual((await store.get('leased'))?.version, 1);
-      await store.engine.revokeLease(lease.id);
+      await store.kv.revokeLease(lease.id);
       expectEqual(await store.get('leased'), undefined);
       const now = await store.remove(['fill', 'film']);
-      await store.engine.compact(now, { physical: true });
+      await store.kv.compact(now, { physical: true });
       expectEqual(await store.names(), []);
     },
   },
@@ -177,10 +177,10 @@ const QUOTA = [
     run: async (store: TestStore) => {
       await fill(store);
       const now = await store.remove(['fill', 'film']);
-      await store.engine.compact(now, { physical: true });
-      // Some engines clear the alarm themselves, others need an operator.
-      await store.engine.operator!.disarm('no-space');
-      expectEqual((await store.engine.status()).alarms, []);
+      await store.kv.compact(now, { physical: true });
+      // Some stores clear the alarm themselves, others need an operator.
+      await store.kv.operator!.disarm('no-space');
+      expectEqual((await store.kv.status()).alarms, []);
       await store.put('more', 'x');
       expectEqual(await store.names(), ['more']);
     },
@@ -190,10 +190,10 @@ const QUOTA = [
     needs: ['operator'] as readonly KvFeature[],
     run: async (store: TestStore) => {
       await store.put('a', '1');
-      await store.engine.operator!.arm('no-space');
+      await store.kv.operator!.arm('no-space');
       await expectError(store.put('a', '2'), 'no-space', 'rejected');
       await store.run(store.deleteOp('a'));
-      await store.engine.operator!.disarm('no-space');
+      await store.kv.operator!.disarm('no-space');
       await store.put('a', '3');
     },
   },
@@ -203,7 +203,7 @@ const LIMITS = [
   {
     name: 'a transaction with operationsMax operations succeeds, and one with more is refused',
     run: async (store: TestStore) => {
-      const { operationsMax } = store.engine.capabilities;
+      const { operationsMax } = store.kv.capabilities;
       const puts = (count: number) =>
         Array.from({ length: count }, (_, i) => store.putOp(`k${i}`, ''));
       const compares = (count: number) =>
@@ -227,7 +227,7 @@ const LIMITS = [
   {
     name: 'the operations of a nested transaction and of the list around it count together',
     run: async (store: TestStore) => {
-      const { operationsMax } = store.engine.capabilities;
+      const { operationsMax } = store.kv.capabilities;
       const reads = (count: number): Operation[] =>
         Array.from({ length: count }, () => store.rangeOp('a', { countOnly: true }));
       const nest = (outer: number, inner: number) =>
@@ -242,12 +242,12 @@ const LIMITS = [
   {
     name: 'a key of keyBytesMax bytes is stored and one byte more is refused',
     run: async (store: TestStore) => {
-      const max = Math.min(store.engine.capabilities.keyBytesMax, 60 * 1_024);
+      const max = Math.min(store.kv.capabilities.keyBytesMax, 60 * 1_024);
       const room = max - store.prefix.length;
       const longest = store.key(new Uint8Array(room).fill(97));
       await store.run({ type: 'put', key: longest, value: Uint8Array.of(1) });
       expectEqual((await store.range({}, { key: longest })).kvs[0]?.value, Uint8Array.of(1));
-      if (max < store.engine.capabilities.keyBytesMax) return;
+      if (max < store.kv.capabilities.keyBytesMax) return;
       const longer = concatBytes(longest, Uint8Array.of(97));
       const put = store.run({ type: 'put', key: longer, value: Uint8Array.of(1) });
       await expectError(put, ['key-too-large', 'request-too-large'], 'rejected');
@@ -257,7 +257,7 @@ const LIMITS = [
   {
     name: 'a request larger than requestBytesMax is refused and one well below it is stored',
     run: async (store: TestStore) => {
-      const { requestBytesMax } = store.engine.capabilities;
+      const { requestBytesMax } = store.kv.capabilities;
       if (requestBytesMax > 64 * 1_024 * 1_024) return;
       await store.put('large', new Uint8Array(requestBytesMax - 4_096));
       const { kvs } = await store.range();
@@ -278,12 +278,12 @@ const ABORT = [
     run: async (store: TestStore) => {
       const before = await store.put('a', '1');
       const signal = AbortSignal.abort();
-      const { engine } = store;
-      const put = engine.txn({ success: [store.putOp('a', '2')] }, { signal });
+      const { kv } = store;
+      const put = kv.txn({ success: [store.putOp('a', '2')] }, { signal });
       await expectError(put, 'cancelled', 'rejected');
-      await expectError(engine.range(store.everything, { signal }), 'cancelled', 'rejected');
-      await expectError(engine.grantLease({ ttlMs: 60_000 }, { signal }), 'cancelled', 'rejected');
-      await expectError(engine.status({ signal }), 'cancelled', 'rejected');
+      await expectError(kv.range(store.everything, { signal }), 'cancelled', 'rejected');
+      await expectError(kv.grantLease({ ttlMs: 60_000 }, { signal }), 'cancelled', 'rejected');
+      await expectError(kv.status({ signal }), 'cancelled', 'rejected');
       expectEqual([await store.revision(), (await store.get('a'))?.value], [before, '1']);
     },
   },
@@ -293,7 +293,7 @@ const ABORT = [
       for (let i = 0; i < 20; i++) {
         const controller = new AbortController();
         const request = { success: [store.putOp(`a${i}`, 'x'), store.putOp(`b${i}`, 'x')] };
-        const work = store.engine.txn(request, { signal: controller.signal });
+        const work = store.kv.txn(request, { signal: controller.signal });
         if (i % 3 > 0) await Promise.resolve();
         if (i % 3 > 1) await store.range();
         controller.abort();
@@ -314,7 +314,7 @@ const ABORT = [
     name: 'a call that is aborted with a HoldfastError fails with this error',
     run: async (store: TestStore) => {
       const reason = new HoldfastError('deadline-exceeded', 'enough');
-      const work = store.engine.range(store.everything, { signal: AbortSignal.abort(reason) });
+      const work = store.kv.range(store.everything, { signal: AbortSignal.abort(reason) });
       await expectError(work, 'deadline-exceeded');
     },
   },
@@ -325,14 +325,14 @@ const STATUS = [
     name: 'every response has the newest revision and the era',
     run: async (store: TestStore) => {
       const { header } = await store.run(store.putOp('a', '1'));
-      const status = await store.engine.status();
+      const status = await store.kv.status();
       const lease = await store.grantLong();
       const headers = [
         (await store.range()).header,
         status.header,
         lease.header,
-        (await store.engine.keepAlive(lease.id)).header,
-        (await store.engine.leaseInfo(lease.id)).header,
+        (await store.kv.keepAlive(lease.id)).header,
+        (await store.kv.leaseInfo(lease.id)).header,
       ];
       for (const other of headers) expectEqual(other, header);
     },
@@ -340,9 +340,9 @@ const STATUS = [
   {
     name: 'the status has the same cluster id before and after a write',
     run: async (store: TestStore) => {
-      const one = await store.engine.status();
+      const one = await store.kv.status();
       await store.put('a', '1');
-      const two = await store.engine.status();
+      const two = await store.kv.status();
       expectEqual(one.clusterId, two.clusterId);
       expectTrue(two.header.revision === one.header.revision + 1, 'the revision has risen by one');
       expectTrue(two.sizeBytes > 0 && two.version.length > 0, 'size and version are told');
@@ -354,10 +354,10 @@ const STATUS = [
     needs: ['era'] as readonly KvFeature[],
     run: async (store: TestStore) => {
       const { header } = await store.range();
-      const raised = await store.engine.raiseEra(header.era + 3);
+      const raised = await store.kv.raiseEra(header.era + 3);
       expectEqual(raised.era, header.era + 3);
-      expectEqual((await store.engine.raiseEra(header.era + 1)).era, header.era + 3);
-      expectEqual((await store.engine.raiseEra(0)).era, header.era + 3);
+      expectEqual((await store.kv.raiseEra(header.era + 1)).era, header.era + 3);
+      expectEqual((await store.kv.raiseEra(0)).era, header.era + 3);
       const after = await store.run(store.putOp('a', '1'));
       expectEqual(after.header.era, header.era + 3);
       expectTrue(after.header.revision > header.revision, 'revisions go on rising');
@@ -367,15 +367,11 @@ const STATUS = [
     name: 'raiseEra raises tokens above a given one, and never lowers them',
     needs: ['era'] as readonly KvFeature[],
     run: async (store: TestStore) => {
-      const raised = await store.engine.raiseEra((await store.range()).header.era + 1);
+      const raised = await store.kv.raiseEra((await store.range()).header.era + 1);
       const above = tokenAt(raised, raised.revision) + 2 ** 30;
-      await store.engine.raiseEra(raised.era, { above });
-      await store.engine.raiseEra(raised.era + 2, { above: 1 });
-      await expectError(
-        store.engine.raiseEra(1, { above: 2 ** 48 }),
-        ['invalid-argument'],
-        'rejected',
-      );
+      await store.kv.raiseEra(raised.era, { above });
+      await store.kv.raiseEra(raised.era + 2, { above: 1 });
+      await expectError(store.kv.raiseEra(1, { above: 2 ** 48 }), ['invalid-argument'], 'rejected');
       const { header } = await store.run(store.putOp('a', '1'));
       expectTrue(tokenAt(header, header.revision) > above, 'the next token is above it');
     },
@@ -386,7 +382,7 @@ const STATUS = [
     run: async (store: TestStore) => {
       const { header } = await store.range();
       for (const era of [2 ** 15, -1, 1.5]) {
-        await expectError(store.engine.raiseEra(era), ['invalid-argument'], 'rejected');
+        await expectError(store.kv.raiseEra(era), ['invalid-argument'], 'rejected');
       }
       expectEqual((await store.range()).header.era, header.era);
     },
@@ -396,7 +392,7 @@ const STATUS = [
     needs: ['era'] as readonly KvFeature[],
     run: async (store: TestStore) => {
       const follower = await store.watch();
-      const { era } = await store.engine.raiseEra((await store.range()).header.era + 1);
+      const { era } = await store.kv.raiseEra((await store.range()).header.era + 1);
       await store.put('a', '1');
       await follower.take(1);
       expectEqual(follower.batches.at(-1)?.header.era, era);
@@ -416,14 +412,14 @@ const RESTART = [
       await store.put('a', '2');
       await store.put('b', '1');
       await store.remove('b');
-      await store.engine.raiseEra(2);
+      await store.kv.raiseEra(2);
       const before = await store.range();
       const past = await store.range({ revision: base + 3 });
-      const identity = (await store.engine.status()).clusterId;
+      const identity = (await store.kv.status()).clusterId;
       await store.reopen();
       expectEqual(await store.range(), before);
       expectEqual((await store.range({ revision: base + 3 })).kvs, past.kvs);
-      expectEqual((await store.engine.status()).clusterId, identity);
+      expectEqual((await store.kv.status()).clusterId, identity);
       expectEqual(await store.put('a', '3'), base + 5);
       expectEqual((await store.get('a'))?.version, 3);
     },
@@ -450,9 +446,9 @@ const RESTART = [
     run: async (store: TestStore) => {
       const base = await store.revision();
       for (let i = 0; i < 5; i++) await store.put('a', String(i));
-      await store.engine.compact(base + 4);
+      await store.kv.compact(base + 4);
       await store.reopen();
-      expectEqual((await store.engine.status()).compactRevision, base + 4);
+      expectEqual((await store.kv.status()).compactRevision, base + 4);
       await expectError(store.range({ revision: base + 3 }), 'compacted');
       expectEqual((await store.get('a', { revision: base + 4 }))?.value, '3');
     },
@@ -461,49 +457,49 @@ const RESTART = [
     name: 'a restart keeps an alarm',
     needs: ['reopen', 'operator'] as readonly KvFeature[],
     run: async (store: TestStore) => {
-      await store.engine.operator!.arm('no-space');
+      await store.kv.operator!.arm('no-space');
       await store.reopen();
-      expectEqual((await store.engine.status()).alarms, ['no-space']);
+      expectEqual((await store.kv.status()).alarms, ['no-space']);
       await expectError(store.put('a', '1'), 'no-space');
-      await store.engine.operator!.disarm('no-space');
+      await store.kv.operator!.disarm('no-space');
     },
   },
 ];
 
 const CLOSE = [
   {
-    name: 'closing an engine ends its watches with closed',
+    name: 'closing a store ends its watches with closed',
     run: async (store: TestStore) => {
       const follower = await store.watch();
       await store.put('a', '1');
       await follower.take(1);
-      await store.engine.close();
+      await store.kv.close();
       expectHoldfastError(await follower.failure(), 'closed');
     },
   },
   {
-    name: 'a closed engine refuses every request with closed, and closing twice is no error',
+    name: 'a closed store refuses every request with closed, and closing twice is no error',
     run: async (store: TestStore) => {
-      const { engine } = store;
-      await engine.close();
-      await engine.close();
-      await expectError(engine.range(store.everything), 'closed', 'rejected');
+      const { kv } = store;
+      await kv.close();
+      await kv.close();
+      await expectError(kv.range(store.everything), 'closed', 'rejected');
       await expectError(store.run(store.putOp('a', '1')), 'closed', 'rejected');
-      await expectError(engine.grantLease({ ttlMs: 60_000 }), 'closed', 'rejected');
-      await expectError(engine.keepAlive(1n), 'closed', 'rejected');
-      await expectError(engine.revokeLease(1n), 'closed', 'rejected');
-      await expectError(engine.leaseInfo(1n), 'closed', 'rejected');
-      await expectError(engine.compact(1), 'closed', 'rejected');
-      await expectError(engine.status(), 'closed', 'rejected');
+      await expectError(kv.grantLease({ ttlMs: 60_000 }), 'closed', 'rejected');
+      await expectError(kv.keepAlive(1n), 'closed', 'rejected');
+      await expectError(kv.revokeLease(1n), 'closed', 'rejected');
+      await expectError(kv.leaseInfo(1n), 'closed', 'rejected');
+      await expectError(kv.compact(1), 'closed', 'rejected');
+      await expectError(kv.status(), 'closed', 'rejected');
       const follower = store.startWatch();
       expectHoldfastError(await follower.failure(), 'closed');
     },
   },
   {
-    name: 'writes in progress when an engine closes succeed or fail, and never wait for ever',
+    name: 'writes in progress when a store closes succeed or fail, and never wait for ever',
     run: async (store: TestStore) => {
       const writes = Array.from({ length: 20 }, (_, i) => store.put(`k${i}`, 'x'));
-      const closed = store.engine.close();
+      const closed = store.kv.close();
       const ends = await Promise.allSettled(writes);
       await closed;
       for (const end of ends) {

@@ -16,7 +16,7 @@ function freshId(store: TestStore): LeaseId {
 }
 
 async function alive(store: TestStore, id: LeaseId): Promise<boolean> {
-  return store.engine.leaseInfo(id).then(
+  return store.kv.leaseInfo(id).then(
     () => true,
     (error: unknown) => {
       if (HoldfastError.is(error, 'lease-not-found')) return false;
@@ -50,8 +50,8 @@ const LIFE = [
     run: async (store: TestStore) => {
       const before = await store.put('a', '1');
       const { id, header } = await store.grantLong();
-      const renewal = await store.engine.keepAlive(id);
-      const revoked = await store.engine.revokeLease(id);
+      const renewal = await store.kv.keepAlive(id);
+      const revoked = await store.kv.revokeLease(id);
       const seen = [header.revision, renewal.header.revision, revoked.revision];
       expectEqual(seen, [before, before, before]);
     },
@@ -61,8 +61,8 @@ const LIFE = [
     run: async (store: TestStore) => {
       const id = freshId(store);
       expectEqual((await store.grant(60_000, id)).id, id);
-      await expectError(store.engine.grantLease({ id, ttlMs: 60_000 }), 'lease-exists', 'rejected');
-      await store.engine.revokeLease(id);
+      await expectError(store.kv.grantLease({ id, ttlMs: 60_000 }), 'lease-exists', 'rejected');
+      await store.kv.revokeLease(id);
       expectEqual((await store.grant(60_000, id)).id, id);
     },
   },
@@ -70,12 +70,12 @@ const LIFE = [
     name: 'a negative or too large id is refused',
     run: async (store: TestStore) => {
       for (const id of [-1n, -(2n ** 63n), 2n ** 63n]) {
-        const grant = store.engine.grantLease({ id, ttlMs: 60_000 });
+        const grant = store.kv.grantLease({ id, ttlMs: 60_000 });
         await expectError(grant, 'invalid-argument', 'rejected');
       }
-      await expectError(store.engine.keepAlive(-1n), ['lease-not-found', 'invalid-argument']);
-      await expectError(store.engine.revokeLease(-1n), ['lease-not-found', 'invalid-argument']);
-      await expectError(store.engine.leaseInfo(-1n), ['lease-not-found', 'invalid-argument']);
+      await expectError(store.kv.keepAlive(-1n), ['lease-not-found', 'invalid-argument']);
+      await expectError(store.kv.revokeLease(-1n), ['lease-not-found', 'invalid-argument']);
+      await expectError(store.kv.leaseInfo(-1n), ['lease-not-found', 'invalid-argument']);
       const put = store.run(store.putOp('a', '1', { lease: -1n }));
       await expectError(put, ['lease-not-found', 'invalid-argument'], 'rejected');
     },
@@ -83,7 +83,7 @@ const LIFE = [
   {
     name: 'a TTL below the minimum is raised to it, zero and negative ones included',
     run: async (store: TestStore) => {
-      const { leaseTtlMsMin } = store.engine.capabilities;
+      const { leaseTtlMsMin } = store.kv.capabilities;
       for (const ttlMs of [leaseTtlMsMin - 1, 1, 0, -5]) {
         expectEqual(
           (await store.grant(ttlMs)).ttlMs,
@@ -94,9 +94,9 @@ const LIFE = [
     },
   },
   {
-    name: 'a TTL is rounded up to the step of the engine',
+    name: 'a TTL is rounded up to the step of the store',
     run: async (store: TestStore) => {
-      const { leaseTtlMsStep } = store.engine.capabilities;
+      const { leaseTtlMsStep } = store.kv.capabilities;
       const { ttlMs } = await store.grant(60_000 + 1);
       expectEqual(ttlMs, Math.ceil(60_001 / leaseTtlMsStep) * leaseTtlMsStep);
     },
@@ -104,7 +104,7 @@ const LIFE = [
   {
     name: 'a TTL beyond the limit is refused',
     run: async (store: TestStore) => {
-      const grant = store.engine.grantLease({ ttlMs: LEASE_TTL_MS_MAX + 1_000 });
+      const grant = store.kv.grantLease({ ttlMs: LEASE_TTL_MS_MAX + 1_000 });
       await expectError(grant, 'lease-ttl-too-large', 'rejected');
     },
   },
@@ -112,9 +112,9 @@ const LIFE = [
     name: 'requests with an unknown lease are refused with lease-not-found',
     run: async (store: TestStore) => {
       const id = freshId(store);
-      await expectError(store.engine.keepAlive(id), 'lease-not-found', 'rejected');
-      await expectError(store.engine.revokeLease(id), 'lease-not-found', 'rejected');
-      await expectError(store.engine.leaseInfo(id), 'lease-not-found', 'rejected');
+      await expectError(store.kv.keepAlive(id), 'lease-not-found', 'rejected');
+      await expectError(store.kv.revokeLease(id), 'lease-not-found', 'rejected');
+      await expectError(store.kv.leaseInfo(id), 'lease-not-found', 'rejected');
       const put = store.run(store.putOp('a', '1', { lease: id }));
       await expectError(put, 'lease-not-found', 'rejected');
     },
@@ -124,7 +124,7 @@ const LIFE = [
     run: async (store: TestStore) => {
       const { id, ttlMs } = await store.grantLong();
       for (const name of ['c', 'a', 'b']) await store.put(name, '', { lease: id });
-      const info = await store.engine.leaseInfo(id, { keys: true });
+      const info = await store.kv.leaseInfo(id, { keys: true });
       expectEqual([info.id, info.grantedTtlMs], [id, ttlMs]);
       const left = info.remainingTtlMs;
       expectTrue(left > ttlMs - 60_000 && left <= ttlMs, `${left} ms of ${ttlMs} are left`);
@@ -132,7 +132,7 @@ const LIFE = [
         (info.keys ?? []).map((key) => store.name(key)),
         ['a', 'b', 'c'],
       );
-      expectEqual((await store.engine.leaseInfo(id)).keys, undefined);
+      expectEqual((await store.kv.leaseInfo(id)).keys, undefined);
     },
   },
   {
@@ -141,7 +141,7 @@ const LIFE = [
       const { id } = await store.grantLong();
       await store.put('a', '1', { lease: id });
       const before = await store.revision();
-      const ends = await Promise.allSettled([1, 2, 3].map(() => store.engine.revokeLease(id)));
+      const ends = await Promise.allSettled([1, 2, 3].map(() => store.kv.revokeLease(id)));
       expectEqual(ends.filter((end) => end.status === 'fulfilled').length, 1);
       for (const end of ends) {
         if (end.status === 'rejected') {
@@ -161,13 +161,13 @@ const KEYS = [
       for (const name of ['c', 'a', 'd', 'b']) await store.put(name, name, { lease: id });
       const base = await store.put('other', 'stays');
       const follower = await store.watch({ startRevision: base + 1 });
-      const { revision } = await store.engine.revokeLease(id);
+      const { revision } = await store.kv.revokeLease(id);
       expectEqual(revision, base + 1);
       const events = await follower.take(4);
       const expected = ['delete a @1', 'delete b @1', 'delete c @1', 'delete d @1'];
       expectEqual(store.describe(events, base), expected);
       expectEqual(await store.names(), ['other']);
-      await expectError(store.engine.keepAlive(id), 'lease-not-found');
+      await expectError(store.kv.keepAlive(id), 'lease-not-found');
     },
   },
   {
@@ -178,10 +178,10 @@ const KEYS = [
       await store.put('a', '1', { lease: old.id });
       await store.put('a', '2', { lease: next.id });
       const before = await store.revision();
-      expectEqual((await store.engine.revokeLease(old.id)).revision, before);
+      expectEqual((await store.kv.revokeLease(old.id)).revision, before);
       expectEqual((await store.get('a'))?.value, '2');
-      expectEqual((await store.engine.leaseInfo(next.id, { keys: true })).keys?.length, 1);
-      await store.engine.revokeLease(next.id);
+      expectEqual((await store.kv.leaseInfo(next.id, { keys: true })).keys?.length, 1);
+      await store.kv.revokeLease(next.id);
       expectEqual(await store.get('a'), undefined);
     },
   },
@@ -191,8 +191,8 @@ const KEYS = [
       const { id } = await store.grantLong();
       await store.put('a', '1', { lease: id });
       await store.put('a', '2');
-      expectEqual((await store.engine.leaseInfo(id, { keys: true })).keys, []);
-      await store.engine.revokeLease(id);
+      expectEqual((await store.kv.leaseInfo(id, { keys: true })).keys, []);
+      await store.kv.revokeLease(id);
       expectEqual([(await store.get('a'))?.value, (await store.get('a'))?.lease], ['2', 0n]);
     },
   },
@@ -202,7 +202,7 @@ const KEYS = [
       const { id } = await store.grantLong();
       await store.put('a', '1', { lease: id });
       await store.put('a', '2', { lease: id });
-      const { keys } = await store.engine.leaseInfo(id, { keys: true });
+      const { keys } = await store.kv.leaseInfo(id, { keys: true });
       expectEqual(
         keys?.map((key) => store.name(key)),
         ['a'],
@@ -215,9 +215,9 @@ const KEYS = [
       const { id } = await store.grantLong();
       await store.put('a', '1', { lease: id });
       await store.remove('a');
-      expectEqual((await store.engine.leaseInfo(id, { keys: true })).keys, []);
+      expectEqual((await store.kv.leaseInfo(id, { keys: true })).keys, []);
       await store.put('a', '2');
-      await store.engine.revokeLease(id);
+      await store.kv.revokeLease(id);
       expectEqual((await store.get('a'))?.value, '2');
     },
   },
@@ -242,7 +242,7 @@ const KEYS = [
       };
       await store.txn(request);
       await store.txn(request);
-      const { keys } = await store.engine.leaseInfo(id, { keys: true });
+      const { keys } = await store.kv.leaseInfo(id, { keys: true });
       expectEqual(
         keys?.map((key) => store.name(key)),
         ['a'],
@@ -263,8 +263,8 @@ const TIME = [
       await store.passUntil(gone, ttlMs + EXPIRY_LATE_MS, 'the keys are gone');
       const events = await follower.take(2);
       expectEqual(store.describe(events, base), ['delete a @2', 'delete b @2']);
-      await expectError(store.engine.keepAlive(id), 'lease-not-found');
-      await expectError(store.engine.leaseInfo(id), 'lease-not-found');
+      await expectError(store.kv.keepAlive(id), 'lease-not-found');
+      await expectError(store.kv.leaseInfo(id), 'lease-not-found');
       const put = store.run(store.putOp('late', '', { lease: id }));
       await expectError(put, 'lease-not-found', 'rejected');
     },
@@ -289,7 +289,7 @@ const TIME = [
       await store.put('a', '1', { lease: id });
       for (let round = 0; round < 3; round++) {
         await store.advance(ttlMs * 0.6);
-        const renewal = await store.engine.keepAlive(id);
+        const renewal = await store.kv.keepAlive(id);
         expectEqual([renewal.id, renewal.ttlMs], [id, ttlMs]);
       }
       expectEqual((await store.get('a'))?.version, 1);
@@ -302,14 +302,14 @@ const TIME = [
     run: async (store: TestStore) => {
       const { id, ttlMs } = await store.grant();
       await store.advance(ttlMs * 0.6);
-      const { remainingTtlMs } = await store.engine.leaseInfo(id);
-      const step = store.engine.capabilities.leaseTtlMsStep;
+      const { remainingTtlMs } = await store.kv.leaseInfo(id);
+      const step = store.kv.capabilities.leaseTtlMsStep;
       expectTrue(
         remainingTtlMs >= 0 && remainingTtlMs <= ttlMs * 0.4 + step,
         `${remainingTtlMs} of ${ttlMs} ms are left`,
       );
-      await store.engine.keepAlive(id);
-      const again = await store.engine.leaseInfo(id);
+      await store.kv.keepAlive(id);
+      const again = await store.kv.leaseInfo(id);
       expectTrue(
         again.remainingTtlMs > ttlMs - step - 1_000,
         `${again.remainingTtlMs} ms are left`,
@@ -374,10 +374,10 @@ const RESTART = [
       const { id, ttlMs } = await store.grantLong();
       await store.put('a', '1', { lease: id });
       await store.reopen();
-      const info = await store.engine.leaseInfo(id, { keys: true });
+      const info = await store.kv.leaseInfo(id, { keys: true });
       expectEqual([info.grantedTtlMs, info.keys?.map((key) => store.name(key))], [ttlMs, ['a']]);
-      expectEqual((await store.engine.keepAlive(id)).ttlMs, ttlMs);
-      await store.engine.revokeLease(id);
+      expectEqual((await store.kv.keepAlive(id)).ttlMs, ttlMs);
+      await store.kv.revokeLease(id);
       expectEqual(await store.get('a'), undefined);
     },
   },
@@ -389,7 +389,7 @@ const RESTART = [
       await store.put('a', '1', { lease: id });
       await store.advance(ttlMs * 0.9);
       await store.reopen();
-      const { remainingTtlMs } = await store.engine.leaseInfo(id);
+      const { remainingTtlMs } = await store.kv.leaseInfo(id);
       expectTrue(remainingTtlMs <= ttlMs, `${remainingTtlMs} of ${ttlMs} ms are left`);
       const gone = async () => (await store.get('a')) === undefined;
       await store.passUntil(gone, ttlMs + EXPIRY_LATE_MS, 'the key is gone');
@@ -416,7 +416,7 @@ const RESTART = [
     run: async (store: TestStore) => {
       const { id, ttlMs } = await store.grant(60_000);
       await store.advance(ttlMs * 0.3);
-      await store.engine.keepAlive(id);
+      await store.kv.keepAlive(id);
       await store.reopen();
       await store.advance(ttlMs * 0.4);
       expectTrue(await alive(store, id), 'the lease lives 0.4 TTL after its renewal');
@@ -428,9 +428,9 @@ const RESTART = [
     run: async (store: TestStore) => {
       const { id } = await store.grantLong();
       await store.put('a', '1', { lease: id });
-      await store.engine.revokeLease(id);
+      await store.kv.revokeLease(id);
       await store.reopen();
-      await expectError(store.engine.leaseInfo(id), 'lease-not-found');
+      await expectError(store.kv.leaseInfo(id), 'lease-not-found');
       expectEqual(await store.get('a'), undefined);
     },
   },

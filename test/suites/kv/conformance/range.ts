@@ -119,7 +119,7 @@ const FORMS = [
     name: 'an empty key is refused in a range, a put, a delete and a compare',
     run: async (store: TestStore) => {
       const key = new Uint8Array(0);
-      await expectError(store.engine.range({ key }), 'key-empty', 'rejected');
+      await expectError(store.kv.range({ key }), 'key-empty', 'rejected');
       await expectError(store.run({ type: 'put', key }), 'key-empty', 'rejected');
       await expectError(store.run({ type: 'delete', key }), 'key-empty', 'rejected');
       await expectError(store.run({ type: 'range', key }), 'key-empty', 'rejected');

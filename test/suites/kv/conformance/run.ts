@@ -22,9 +22,9 @@ export interface Framework {
 }
 
 export interface ConformanceOptions {
-  /** The name of the engine in the report. */
+  /** The name of the store in the report. */
   readonly name: string;
-  /** Opens an empty engine for one case, or a new prefix on a shared engine. */
+  /** Opens an empty store for one case, or a new prefix on a shared store. */
   readonly open: OpenKvFixture;
   readonly skip?: readonly Skip[];
 }
@@ -33,7 +33,7 @@ export function runConformance(framework: Framework, options: ConformanceOptions
   const cases = conformanceCases();
   const skip = options.skip ?? [];
   refuseStaleSkips(skip, cases);
-  framework.describe(`${options.name} keeps the engine contract`, () => {
+  framework.describe(`${options.name} keeps the kv contract`, () => {
     for (const [name, members] of grouped(cases)) {
       framework.describe(name, () => {
         for (const one of members) register(framework, one, options.open, skip);
@@ -42,7 +42,7 @@ export function runConformance(framework: Framework, options: ConformanceOptions
   });
 }
 
-/** Runs one case on a new engine. Throws if the case fails. */
+/** Runs one case on a new store. Throws if the case fails. */
 export async function runCase(one: ConformanceCase, open: OpenKvFixture): Promise<void> {
   const fixture = await open(one.options ?? {});
   const store = new TestStore(fixture);
@@ -79,7 +79,7 @@ function requireFeature(fixture: Fixture, need: KvFeature): void {
   const lacking =
     (need === 'clock' && !fixture.clock) ||
     (need === 'reopen' && !fixture.reopen) ||
-    (need === 'operator' && !fixture.engine.operator);
+    (need === 'operator' && !fixture.kv.operator);
   if (lacking) {
     fail(`this case needs "${need}", which the fixture does not have; skip it with a reason`);
   }

@@ -1,25 +1,25 @@
 /**
  * The types of the conformance suite.
  *
- * A case has a name, which states a rule of the engine contract, and a function that throws if the
- * rule is violated. Cases depend neither on a test framework nor on a particular engine. Each case
+ * A case has a name, which states a rule of the kv contract, and a function that throws if the
+ * rule is violated. Cases depend neither on a test framework nor on a particular store. Each case
  * uses only keys with its own prefix, and only relative revisions. So the suite can also run on a
  * real server that already has data.
  */
 
 import type { Fixture, TestStore } from './test-store.ts';
 
-/** Abilities that a case needs in addition to the engine contract. */
+/** Abilities that a case needs in addition to the kv contract. */
 export type KvFeature =
   /** A manual clock. Lease cases that do not require it wait in real time if the fixture has none. */
   | 'clock'
-  /** The engine can be closed and opened again with the same data. */
+  /** The store can be closed and opened again with the same data. */
   | 'reopen'
   /** The case can choose the space quota. */
   | 'quota'
   /** The case may compact the store, which is not possible on a shared one. */
   | 'compaction'
-  /** The engine has an `operator`. */
+  /** The store has an `operator`. */
   | 'operator'
   /** The case may raise the era. */
   | 'era';

@@ -1,5 +1,5 @@
 /**
- * The engine for a conformance case, with short methods for keys below the case's prefix. At the
+ * The store for a conformance case, with short methods for keys below the case's prefix. At the
  * end of the case it closes all watches and revokes all leases. Time passes by the manual clock or
  * in real time.
  */
@@ -36,18 +36,18 @@ import { eventually, turn } from '../../../support/waiting.ts';
 import { WatchRecorder } from '../watch-recorder.ts';
 import { fail } from './expect.ts';
 
-/** An engine opened for one case. */
+/** A store opened for one case. */
 export interface Fixture {
-  readonly engine: Kv;
-  /** The engine's clock, if it is a manual one. */
+  readonly kv: Kv;
+  /** The store's clock, if it is a manual one. */
   readonly clock?: ManualClock | undefined;
   /** The prefix of all keys of the case. */
   readonly prefix: Uint8Array;
   /** How long the case waits, in real time, for something that must happen. */
   readonly patienceMs?: number;
-  /** Closes the engine and opens a new one with the same data. */
+  /** Closes the store and opens a new one with the same data. */
   reopen?(): Promise<Kv>;
-  /** Closes the engine and removes its data. */
+  /** Closes the store and removes its data. */
   dispose(): Promise<void>;
 }
 
@@ -75,17 +75,17 @@ export class TestStore {
   readonly #fixture: Fixture;
   readonly #followers: WatchRecorder[] = [];
   readonly #leases = new Set<LeaseId>();
-  #engine: Kv;
+  #kv: Kv;
 
   constructor(fixture: Fixture) {
     this.#fixture = fixture;
-    this.#engine = fixture.engine;
+    this.#kv = fixture.kv;
     this.clock = fixture.clock;
     this.prefix = fixture.prefix;
   }
 
-  get engine(): Kv {
-    return this.#engine;
+  get kv(): Kv {
+    return this.#kv;
   }
 
   // Keys and ranges
@@ -136,11 +136,11 @@ export class TestStore {
   // Requests
 
   txn(request: TxnRequest): Promise<TxnResult> {
-    return this.engine.txn(request);
+    return this.kv.txn(request);
   }
 
   run(...success: Operation[]): Promise<TxnResult> {
-    return this.engine.txn({ success });
+    return this.kv.txn({ success });
   }
 
   /** Puts one key and returns the revision. */
@@ -159,7 +159,7 @@ export class TestStore {
   }
 
   async get(name: string, options: Partial<RangeRequest> = {}): Promise<PlainKv | undefined> {
-    const { kvs } = await this.engine.range({ key: this.key(name), ...options });
+    const { kvs } = await this.kv.range({ key: this.key(name), ...options });
     return kvs[0] && this.plain(kvs[0]);
   }
 
@@ -168,7 +168,7 @@ export class TestStore {
     options: Partial<RangeRequest> = {},
     where: KeyRange = this.everything,
   ): Promise<RangeResult> {
-    return this.engine.range({ ...where, ...options });
+    return this.kv.range({ ...where, ...options });
   }
 
   /** The names of the keys in a range, in the order of the answer. */
@@ -212,7 +212,7 @@ export class TestStore {
     where: KeyRange = this.everything,
   ): WatchRecorder {
     const request = { ...where, ...options };
-    const watch = this.engine.watch(request);
+    const watch = this.kv.watch(request);
     const follower = new WatchRecorder(watch, request, this.#fixture.patienceMs);
     this.#followers.push(follower);
     return follower;
@@ -233,7 +233,7 @@ export class TestStore {
 
   /** A short TTL that is still long enough for a case. */
   get ttlMs(): number {
-    return Math.max(this.engine.capabilities.leaseTtlMsMin, this.clock ? 5_000 : 0);
+    return Math.max(this.kv.capabilities.leaseTtlMsMin, this.clock ? 5_000 : 0);
   }
 
   /** Grants a lease that does not expire during the case. */
@@ -242,7 +242,7 @@ export class TestStore {
   }
 
   async grant(ttlMs: number = this.ttlMs, id?: LeaseId): Promise<LeaseGrant> {
-    const grant = await this.engine.grantLease(id === undefined ? { ttlMs } : { ttlMs, id });
+    const grant = await this.kv.grantLease(id === undefined ? { ttlMs } : { ttlMs, id });
     this.#leases.add(grant.id);
     return grant;
   }
@@ -269,14 +269,14 @@ export class TestStore {
   // Lifecycle
 
   async reopen(): Promise<Kv> {
-    if (!this.#fixture.reopen) fail('this fixture cannot reopen its engine');
-    this.#engine = await this.#fixture.reopen();
-    return this.#engine;
+    if (!this.#fixture.reopen) fail('this fixture cannot reopen its store');
+    this.#kv = await this.#fixture.reopen();
+    return this.#kv;
   }
 
   async dispose(): Promise<void> {
     for (const follower of this.#followers) await follower.close().catch(() => {});
-    for (const id of this.#leases) await this.engine.revokeLease(id).catch(() => {});
+    for (const id of this.#leases) await this.kv.revokeLease(id).catch(() => {});
     await this.#fixture.dispose();
   }
 }

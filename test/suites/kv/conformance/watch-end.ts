@@ -22,7 +22,7 @@ const SLOW = [
     name: 'a reader that falls far behind gets all events in order, or an error with the revision to resume from',
     run: async (store: TestStore) => {
       const base = await store.revision();
-      const watch = store.engine.watch({ ...store.everything, startRevision: base + 1 });
+      const watch = store.kv.watch({ ...store.everything, startRevision: base + 1 });
       await within(watch.created, 'the watch to be created');
       for (let i = 0; i < MANY; i++) await store.put('big', LARGE);
       const last = await store.put('last', '');
@@ -52,7 +52,7 @@ const SLOW = [
   {
     name: 'a slow reader delays neither other readers nor writers',
     run: async (store: TestStore) => {
-      await using slow = store.engine.watch(store.everything);
+      await using slow = store.kv.watch(store.everything);
       await within(slow.created, 'the watch to be created');
       const quick = await store.watch();
       for (let i = 0; i < MANY; i++) await store.put('big', LARGE);
@@ -68,7 +68,7 @@ const COMPACTION = [
     run: async (store: TestStore) => {
       const base = await store.revision();
       for (let i = 1; i <= 5; i++) await store.put('a', String(i));
-      await store.engine.compact(base + 4);
+      await store.kv.compact(base + 4);
       for (const startRevision of [base + 1, base + 3]) {
         const follower = store.startWatch({ startRevision });
         const error = expectHoldfastError(await follower.failure(), 'compacted');
@@ -83,7 +83,7 @@ const COMPACTION = [
     run: async (store: TestStore) => {
       const base = await store.revision();
       for (let i = 1; i <= 4; i++) await store.put('a', String(i));
-      await store.engine.compact(base + 3, { physical: true });
+      await store.kv.compact(base + 3, { physical: true });
       const follower = await store.watch({ startRevision: base + 3 });
       expectEqual(store.describe(await follower.take(2), base), ['put a=3 @3', 'put a=4 @4']);
     },
@@ -97,7 +97,7 @@ const COMPACTION = [
       await store.put('b', '1');
       await store.remove(['a', 'c']);
       await store.put('c', '1');
-      await store.engine.compact(base + 3, { physical: true });
+      await store.kv.compact(base + 3, { physical: true });
       const follower = await store.watch({ startRevision: base + 3, prevKv: true });
       const events = await follower.take(3);
       expectEqual(store.describe(events, base), ['delete a @3', 'delete b @3', 'put c=1 @4']);
@@ -113,7 +113,7 @@ const COMPACTION = [
       await store.put('b', '1');
       await store.put('a', '2');
       await store.remove('a');
-      await store.engine.compact(base + 3, { physical: true });
+      await store.kv.compact(base + 3, { physical: true });
       const follower = await store.watch({ startRevision: base + 3 });
       const expected = ['put b=1 @3', 'put a=2 @4', 'delete a @5'];
       expectEqual(store.describe(await follower.take(3), base), expected);
@@ -128,7 +128,7 @@ const COMPACTION = [
       for (let i = 1; i <= 10; i++) {
         await store.put('a', String(i));
         await follower.take(i);
-        await store.engine.compact(base + i, { physical: true });
+        await store.kv.compact(base + i, { physical: true });
       }
       await store.remove('a');
       const events = await follower.take(11);
@@ -144,11 +144,11 @@ const COMPACTION = [
       for (let round = 0; round < 60; round++) {
         await store.run(...names.map((name) => store.putOp(name, String(round))));
       }
-      await using watch = store.engine.watch({ ...store.everything, startRevision: base + 1 });
+      await using watch = store.kv.watch({ ...store.everything, startRevision: base + 1 });
       const batches = watch[Symbol.asyncIterator]();
       const first = await within(batches.next(), 'the first batch');
       expectEqual(first.value.events[0].kv.modRevision, base + 1);
-      await store.engine.compact(base + 60, { physical: true });
+      await store.kv.compact(base + 60, { physical: true });
       let told: Revision = first.value.events.at(-1).kv.modRevision;
       try {
         while (told < base + 60) {
@@ -181,7 +181,7 @@ const END = [
   {
     name: 'a closed watch gets no more events, and closing twice is no error',
     run: async (store: TestStore) => {
-      const watch = store.engine.watch(store.everything);
+      const watch = store.kv.watch(store.everything);
       await within(watch.created, 'the watch to be created');
       await watch.close();
       await watch.close();
@@ -194,7 +194,7 @@ const END = [
   {
     name: 'leaving the loop closes the watch',
     run: async (store: TestStore) => {
-      const watch = store.engine.watch(store.everything);
+      const watch = store.kv.watch(store.everything);
       await within(watch.created, 'the watch to be created');
       await store.put('a', '1');
       for await (const batch of watch) if (batch.events.length > 0) break;
@@ -206,7 +206,7 @@ const END = [
     name: 'aborting the signal of a watch ends it with cancelled',
     run: async (store: TestStore) => {
       const controller = new AbortController();
-      const watch = store.engine.watch(store.everything, { signal: controller.signal });
+      const watch = store.kv.watch(store.everything, { signal: controller.signal });
       await within(watch.created, 'the watch to be created');
       const next = watch[Symbol.asyncIterator]().next();
       controller.abort();
@@ -223,7 +223,7 @@ const END = [
   {
     name: 'a watch whose signal is already aborted is refused with cancelled',
     run: async (store: TestStore) => {
-      const watch = store.engine.watch(store.everything, { signal: AbortSignal.abort() });
+      const watch = store.kv.watch(store.everything, { signal: AbortSignal.abort() });
       const next = watch[Symbol.asyncIterator]().next();
       const reason = await next.then(
         () => undefined,
@@ -235,7 +235,7 @@ const END = [
   {
     name: 'a refused watch causes no unhandled rejection if `created` is not awaited',
     run: async (store: TestStore) => {
-      const watch = store.engine.watch(store.where(['b', 'a']));
+      const watch = store.kv.watch(store.where(['b', 'a']));
       await within(watch.close(), 'the refused watch to close');
       await store.put('a', '1');
     },

@@ -44,7 +44,7 @@ const START = [
     run: async (store: TestStore) => {
       const base = await store.put('a', '1');
       const request = store.everything;
-      await using watch = store.engine.watch(request);
+      await using watch = store.kv.watch(request);
       expectEqual((await within(watch.created, 'the watch to be created')).revision, base);
     },
   },
@@ -303,7 +303,7 @@ const EVENTS = [
       const follower = store.startWatch({ startRevision: base + 1 });
       const [one, two] = await writes;
       const three = await store.put('a', '3');
-      // The engine chooses the order of the two concurrent writes.
+      // The store chooses the order of the two concurrent writes.
       const expected = [`put a=1 @${one - base}`, `put a=2 @${two - base}`];
       if (two < one) expected.reverse();
       expected.push(`put a=3 @${three - base}`);

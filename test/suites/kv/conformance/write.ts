@@ -85,7 +85,7 @@ const PUTS = [
       await store.put('a', '1', { lease: lease.id });
       await store.put('a', '2', { ignoreLease: true });
       expectEqual([(await store.get('a'))?.value, (await store.get('a'))?.lease], ['2', lease.id]);
-      await store.engine.revokeLease(lease.id);
+      await store.kv.revokeLease(lease.id);
       expectEqual(await store.get('a'), undefined);
     },
   },

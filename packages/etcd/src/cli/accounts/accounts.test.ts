@@ -64,7 +64,7 @@ async function manageUsers(place: string, rights: readonly string[] = []): Promi
 }
 
 test('users and roles of a server are managed, and its tenants', async () => {
-  const server = await serving(['--engine', 'memory:']);
+  const server = await serving(['--store', 'memory:']);
   try {
     const place = `127.0.0.1:${server.port}`;
     await manageUsers(place);

@@ -56,14 +56,14 @@ async function runVerb(
     const message = `only a server has users: name one with --url, such as ${DEFAULT_URL}`;
     throw new HoldfastError('unsupported', message);
   }
-  await using engine = await openServer({
+  await using kv = await openServer({
     ...parseEtcdUrl(url),
     callTimeout: SERVER_MS_MAX,
   });
-  if (verb.needsTenants && !engine.sealer) {
+  if (verb.needsTenants && !kv.sealer) {
     throw new HoldfastError('unsupported', 'etcd has no tenants: name a Holdfast server');
   }
-  const result = await verb.run(engine.unary, args, values.prefix ?? false);
+  const result = await verb.run(kv.unary, args, values.prefix ?? false);
   const lines = Array.isArray(result) ? result : [];
   if (values.json) console.log(JSON.stringify(lines));
   else for (const line of lines) console.log(Object.values(line).flat().join(' '));

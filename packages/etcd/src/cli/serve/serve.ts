@@ -37,11 +37,11 @@ export const command = new Command('serve')
   .description(`serve the etcd v3 protocol
 
   holdfast serve                                    on 127.0.0.1:2379, data in ./holdfast-data
-  holdfast serve --engine etcd://a:2379,b:2379      as a gateway to a cluster
+  holdfast serve --store etcd://a:2379,b:2379      as a gateway to a cluster
   holdfast serve --listen 0.0.0.0:2379 --cert server.pem --key server.key
 
 Each option can also be an environment variable: --client-ca is HOLDFAST_CLIENT_CA.`)
-  .option('--engine <url>', 'a directory, memory: or etcd://…', './holdfast-data')
+  .option('--store <url>', 'a directory, memory: or etcd://…', './holdfast-data')
   .option('--listen <host:port>', 'or unix:PATH (default: 127.0.0.1:2379)')
   .option('--advertise <urls>', 'the URLs that member lists show to clients, as http://HOST:PORT')
   .option('--name <name>', 'the name of this member (default: "default")')
@@ -125,23 +125,23 @@ async function serveUntilSignal(settings: Values): Promise<number> {
   const lines = logger();
   lines.threshold = settings.logLevel;
   const { log } = lines;
-  const url = settings.engine;
+  const url = settings.store;
   refuseDatabase(url);
   const tracer = await tracerOfProcess(log);
   const graceMs = parseDuration(settings.grace, '--grace');
   const delayMs = parseDuration(settings.drainDelay, '--drain-delay');
   const options = serverOptions(settings);
   const stored = storeOptions(url, settings);
-  const engine = await openKv(url, {
+  const kv = await openKv(url, {
     ...stored,
     ...(isEtcd(url) && { isForServer: true }),
     ...(tracer && { tracer }),
   });
   let server: RunningServer;
   try {
-    server = await serve({ ...options, engine, tracer, log });
+    server = await serve({ ...options, kv, tracer, log });
   } catch (error) {
-    await engine.close();
+    await kv.close();
     throw error;
   }
   const stopFollowing = followCertificates(settings, options.tls, systemClock, {
@@ -153,17 +153,17 @@ async function serveUntilSignal(settings: Values): Promise<number> {
     console.error(welcome(server.url, server.backend.authorizer.isAccessControlOff));
   }
   await waitForStopSignal();
-  if (graceMs > 0) await waitAtMost(systemClock, PREPARE_CLOSE_MS, engine.prepareClose?.());
+  if (graceMs > 0) await waitAtMost(systemClock, PREPARE_CLOSE_MS, kv.prepareClose?.());
   await server.drain(graceMs, delayMs);
   stopFollowing();
-  await engine.close();
+  await kv.close();
   log('info', 'stopped');
   // If the reader of the log is paused, a normal exit would wait for it.
   if (!(await lines.flushed(FLUSH_MS))) process.exit(0);
   return 0;
 }
 
-function serverOptions(settings: Values): Omit<ServeOptions, 'engine'> {
+function serverOptions(settings: Values): Omit<ServeOptions, 'kv'> {
   const probes = settings.metricsListen;
   return {
     listen: listenOn(settings.listen),
@@ -234,7 +234,7 @@ function refuseDatabase(url: string): void {
   const database = databaseOf(url);
   if (!database) return;
   throw invalidArgument(
-    `${database} needs no server: pass its URL to connect() or as --url, and see its locks with holdfast console URL. For clients of etcd, give --engine a directory or etcd://…`,
+    `${database} needs no server: pass its URL to connect() or as --url, and see its locks with holdfast console URL. For clients of etcd, give --store a directory or etcd://…`,
   );
 }
 
@@ -245,7 +245,7 @@ function storeOptions(url: string, settings: Values): Record<string, unknown> {
     if (value === undefined) continue;
     if (needsOwnStore && isEtcd(url)) {
       throw invalidArgument(
-        `${flagOf(name)} cannot be set here: set it at the store that --engine names`,
+        `${flagOf(name)} cannot be set here: set it at the store that --store names`,
       );
     }
     options[option] = value;

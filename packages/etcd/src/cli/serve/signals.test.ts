@@ -37,7 +37,7 @@ afterEach(() => {
 });
 
 async function started(...args: readonly string[]): Promise<Serving> {
-  const run = await serving(['--engine', 'memory:', ...args]);
+  const run = await serving(['--store', 'memory:', ...args]);
   children.push(run.child);
   return run;
 }
@@ -162,7 +162,7 @@ async function connectOnce(port: number): Promise<void> {
 async function serveWithFullLog(log: number) {
   const port = await freePort();
   const listen = ['--listen', String(port), '--log-level', 'debug'];
-  const run = holdfast(['serve', '--engine', 'memory:', ...listen], log);
+  const run = holdfast(['serve', '--store', 'memory:', ...listen], log);
   children.push(run.child);
   const client = clientOf(port);
   await eventually(

@@ -20,14 +20,14 @@ async function stopped(run: Serving): Promise<string> {
 }
 
 test('a server that is started with an SDK records spans', async () => {
-  const run = await serving(['--engine', 'memory:'], ['--import', PRELOAD]);
+  const run = await serving(['--store', 'memory:'], ['--import', PRELOAD]);
   await ask(run);
   await waitForOutput(run, /span etcdserverpb\.KV\/Range/);
   expect(await stopped(run)).toContain('tracing with OpenTelemetry');
 });
 
 test('control: a server without an SDK records none', async () => {
-  const run = await serving(['--engine', 'memory:']);
+  const run = await serving(['--store', 'memory:']);
   await ask(run);
   expect(await stopped(run)).not.toMatch(/span |OpenTelemetry/);
 });

@@ -19,22 +19,22 @@ import type { EtcdOptions } from './config.ts';
 import { open } from './open.ts';
 
 async function opened(url: string, options: EtcdOptions = {}): Promise<Kv> {
-  const engine = await open(url, options);
-  onTestFinished(() => engine.close());
-  return engine;
+  const kv = await open(url, options);
+  onTestFinished(() => kv.close());
+  return kv;
 }
 
-function put(engine: Kv, name: string): Promise<unknown> {
-  return engine.txn({ success: [{ type: 'put', key: utf8(name) }] });
+function put(kv: Kv, name: string): Promise<unknown> {
+  return kv.txn({ success: [{ type: 'put', key: utf8(name) }] });
 }
 
 describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', () => {
   it('an endpoint that refuses connections is skipped', async () => {
     const server = await startEtcd();
     onTestFinished(() => server.stop());
-    const engine = await opened(`etcd://127.0.0.1:${await freePort()},127.0.0.1:${server.port}`);
-    await put(engine, 'x');
-    expect((await engine.range({ key: utf8('x') })).count).toBe(1);
+    const kv = await opened(`etcd://127.0.0.1:${await freePort()},127.0.0.1:${server.port}`);
+    await put(kv, 'x');
+    expect((await kv.range({ key: utf8('x') })).count).toBe(1);
   });
 
   it('a server without TLS is reported as such, and not as a timeout', async () => {
@@ -50,15 +50,15 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     onTestFinished(() => cluster.stop());
     const [stalled] = cluster.members;
     const url = `etcd://${cluster.urls.map((one) => new URL(one).host).join(',')}`;
-    const engine = await opened(url, { attemptTimeout: 500 });
-    const watch = engine.watch({ key: utf8('seen') });
+    const kv = await opened(url, { attemptTimeout: 500 });
+    const watch = kv.watch({ key: utf8('seen') });
     await watch.created;
-    await put(engine, 'x');
+    await put(kv, 'x');
     onTestFinished(() => stalled!.signal('SIGCONT'));
     await stalled!.stopProcess();
     const from = performance.now();
     // A read may be retried at another member, even if the stalled member was the leader.
-    await engine.range({ key: utf8('x') });
+    await kv.range({ key: utf8('x') });
     const other = await opened(`etcd://${new URL(cluster.urls[1]!).host}`);
     await put(other, 'seen');
     const step = await watch[Symbol.asyncIterator]().next();
@@ -73,16 +73,16 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     onTestFinished(() => server.stop());
     const proxy = await startProxy(server.port);
     onTestFinished(() => proxy.close());
-    const engine = await opened(`etcd://127.0.0.1:${proxy.port}`, { attemptTimeout: 500 });
+    const kv = await opened(`etcd://127.0.0.1:${proxy.port}`, { attemptTimeout: 500 });
     const direct = await opened(`etcd://127.0.0.1:${server.port}`);
-    const watch = engine.watch({ key: utf8('seen') });
+    const watch = kv.watch({ key: utf8('seen') });
     await watch.created;
-    const { id } = await engine.grantLease({ ttlMs: 60_000 });
+    const { id } = await kv.grantLease({ ttlMs: 60_000 });
     proxy.silence();
-    await expect(engine.keepAlive(id)).rejects.toMatchObject({ outcome: 'unknown' });
+    await expect(kv.keepAlive(id)).rejects.toMatchObject({ outcome: 'unknown' });
     const from = performance.now();
-    await engine.keepAlive(id);
-    await put(engine, 'x');
+    await kv.keepAlive(id);
+    await put(kv, 'x');
     await put(direct, 'seen');
     expect((await watch[Symbol.asyncIterator]().next()).done).toBe(false);
     // Shorter than the time after which a silent connection is pinged.
@@ -94,10 +94,10 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     onTestFinished(() => server.stop());
     const proxy = await startProxy(server.port);
     onTestFinished(() => proxy.close());
-    const engine = await opened(`etcd://127.0.0.1:${proxy.port}`, { attemptTimeout: 600_000 });
-    const { id } = await engine.grantLease({ ttlMs: 3_000 });
+    const kv = await opened(`etcd://127.0.0.1:${proxy.port}`, { attemptTimeout: 600_000 });
+    const { id } = await kv.grantLease({ ttlMs: 3_000 });
     proxy.silence();
-    await expect(engine.keepAlive(id)).rejects.toMatchObject({ code: 'unavailable' });
+    await expect(kv.keepAlive(id)).rejects.toMatchObject({ code: 'unavailable' });
   });
 
   it('every call obeys its signal while the server is silent', async () => {
@@ -106,7 +106,7 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     const proxy = await startProxy(server.port);
     onTestFinished(() => proxy.close());
     const at = `127.0.0.1:${proxy.port}`;
-    const engine = await opened(`etcd://${at}`);
+    const kv = await opened(`etcd://${at}`);
     proxy.silence();
     const deaf = createServer(() => {}).listen(0, '127.0.0.1');
     onTestFinished(() => void deaf.close());
@@ -116,10 +116,10 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     const { signal } = aborting;
     const key = utf8('x');
     const running = [
-      engine.txn({ success: [{ type: 'put', key }] }, { signal }),
-      engine.range({ key }, { signal }),
-      engine.keepAlive(1n, { signal }),
-      engine.raiseEra(1, { signal }),
+      kv.txn({ success: [{ type: 'put', key }] }, { signal }),
+      kv.range({ key }, { signal }),
+      kv.keepAlive(1n, { signal }),
+      kv.raiseEra(1, { signal }),
       open(`etcd://127.0.0.1:${port}`, { signal }),
       open(`etcd://user:secret@127.0.0.1:${port}`, { signal }),
     ];
@@ -127,7 +127,7 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     aborting.abort();
     const errors = await Promise.all(running.map((call) => call.catch((error: unknown) => error)));
     for (const error of errors) expect(error).toMatchObject({ code: 'cancelled' });
-    await engine.close();
+    await kv.close();
     expect(performance.now() - from).toBeLessThan(500);
   });
 
@@ -135,7 +135,7 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     const cluster = await startEtcdCluster();
     onTestFinished(() => cluster.stop());
     const url = `etcd://${cluster.urls.map((one) => new URL(one).host).join(',')}`;
-    const engine = await opened(url, { attemptTimeout: 300 });
+    const kv = await opened(url, { attemptTimeout: 300 });
     // All members are stalled, so a retry at another member would be visible in the final state.
     const goOn = (): void => {
       for (const member of cluster.members) member.signal('SIGCONT');
@@ -143,11 +143,11 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     onTestFinished(goOn);
     await Promise.all(cluster.members.map((member) => member.stopProcess()));
     const begun = performance.now();
-    await expect(put(engine, 'once')).rejects.toMatchObject({ outcome: 'unknown' });
+    await expect(put(kv, 'once')).rejects.toMatchObject({ outcome: 'unknown' });
     expect(performance.now() - begun).toBeLessThan(5_000);
     goOn();
     for (const one of cluster.urls) await put(await opened(`etcd://${new URL(one).host}`), 'after');
-    const found = await engine.range({ key: utf8('once') });
+    const found = await kv.range({ key: utf8('once') });
     expect(found.kvs[0]?.version ?? 1).toBe(1);
   });
 
@@ -161,8 +161,8 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     const early = await opened(`etcd://root:secret@${at}`);
     ctl('auth', 'enable');
     await put(early, 'opened before access control was turned on');
-    const engine = await opened(`etcd://root:secret@${at}`);
-    await put(engine, 'x');
+    const kv = await opened(`etcd://root:secret@${at}`);
+    await put(kv, 'x');
     await expect(open(`etcd://root:wrong@${at}`)).rejects.toMatchObject({
       code: 'unauthenticated',
     });
@@ -170,9 +170,9 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     // etcd keeps simple tokens in memory only.
     const again = await server.restart();
     onTestFinished(() => again.stop());
-    const read = await Promise.all([1, 2, 3].map(() => engine.range({ key: utf8('x') })));
+    const read = await Promise.all([1, 2, 3].map(() => kv.range({ key: utf8('x') })));
     expect(read.map(({ count }) => count)).toEqual([1, 1, 1]);
-    await put(engine, 'y');
+    await put(kv, 'y');
   });
 
   it('with TLS client certificates, only known clients are admitted', async () => {
@@ -180,8 +180,8 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     const server = await startEtcd({ scheme: 'https', args });
     onTestFinished(() => server.stop());
     const url = `etcds://127.0.0.1:${server.port}`;
-    const engine = await opened(url, { tls });
-    await put(engine, 'x');
+    const kv = await opened(url, { tls });
+    await put(kv, 'x');
     const quick = { callTimeout: 1_000 };
     await expect(open(url, { ...quick, tls: { ca: tls.ca } })).rejects.toThrow();
     await expect(open(url, { ...quick, tls: { cert: tls.cert, key: tls.key } })).rejects.toThrow();

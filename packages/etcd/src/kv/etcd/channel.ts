@@ -18,7 +18,7 @@ import {
   type StreamClientCall,
 } from '../../wire/net/client/grpc-client.ts';
 import { LAST_TOKEN_HEADER } from '../model/login-header.ts';
-import { NOT_AN_ENGINE, SERVER_HEADER } from '../model/server-engine.ts';
+import { NOT_A_STORE, SERVER_HEADER } from '../model/server-loop.ts';
 import type { Endpoint, EtcdConfig } from './config.ts';
 
 type RequestOf<M extends Method> = M['request'] extends MessageType<infer _T, infer I> ? I : never;
@@ -99,7 +99,7 @@ export class Channel {
           continue;
         }
         // Another endpoint may be an etcd.
-        if (failure.message === NOT_AN_ENGINE) this.replace(connection);
+        if (failure.message === NOT_A_STORE) this.replace(connection);
         if (!isMemberFault(failure) || this.#closed || this.#config.failFast) throw failure;
         this.replace(connection);
         const again = failure.outcome === 'rejected' || options.effect === 'read';

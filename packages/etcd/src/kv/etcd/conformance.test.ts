@@ -31,17 +31,17 @@ let cases = 0;
 /** All cases share one cluster, with the data of earlier cases, as clients do in production. */
 function openOn(url: () => string): OpenKvFixture {
   return async (): Promise<Fixture> => {
-    let engine: Kv = await open(url());
+    let kv: Kv = await open(url());
     return {
-      engine,
+      kv,
       prefix: utf8(`case-${++cases}/`),
       patienceMs: 10_000,
       reopen: async () => {
-        await engine.close();
-        engine = await open(url());
-        return engine;
+        await kv.close();
+        kv = await open(url());
+        return kv;
       },
-      dispose: () => engine.close(),
+      dispose: () => kv.close(),
     };
   };
 }
@@ -77,7 +77,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     { describe, it },
     { name: 'etcd', open: openOn(() => urlOf([single])), skip: CONFORMANCE_SKIPS },
   );
-  describe('etcd, three members, keeps the engine contract', () => {
+  describe('etcd, three members, keeps the kv contract', () => {
     for (const one of conformanceCases()) {
       const left = skipReason(one, CONFORMANCE_SKIPS) !== undefined || !onThree(one);
       if (!left) it(`${one.group}: ${one.name}`, () => runCase(one, onCluster));

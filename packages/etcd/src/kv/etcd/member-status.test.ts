@@ -38,10 +38,10 @@ test.skipIf(!installed('etcd'))(
   async () => {
     await using etcd = await startEtcd();
     await using direct = await open(`etcd://127.0.0.1:${etcd.port}`);
-    await using engine = await open(`etcd://127.0.0.1:${await withoutMaintenance(etcd.url)}`);
-    const { header } = await engine.txn({ success: [{ type: 'put', key: utf8('a') }] });
+    await using kv = await open(`etcd://127.0.0.1:${await withoutMaintenance(etcd.url)}`);
+    const { header } = await kv.txn({ success: [{ type: 'put', key: utf8('a') }] });
     const { clusterId } = await direct.status();
-    expect(await engine.status()).toMatchObject({
+    expect(await kv.status()).toMatchObject({
       header,
       clusterId,
       version: 'unknown',

@@ -1,6 +1,6 @@
 /**
  * Leases. A lease has a time to live, and its keys are deleted when it ends; this is how a lock expires. The embedded
- * engines decide that in `mvcc/lease-manager.ts`.
+ * stores decide that in `mvcc/lease-manager.ts`.
  */
 
 import type { Random } from 'holdfast';

@@ -107,7 +107,7 @@ export type Operation = PlainOperation | NestedTransaction;
 export type CompareResult = '=' | '!=' | '<' | '>';
 
 /**
- * A condition on a key, or on every key of a range. Embedded engines refuse a transaction that writes if it has to
+ * A condition on a key, or on every key of a range. Embedded stores refuse a transaction that writes if it has to
  * visit more than 10,000 keys of ranges, because all other writes wait meanwhile.
  */
 export type Compare = KeyRange & { readonly result: CompareResult } & (

@@ -42,40 +42,39 @@ function slowClock(): Clock {
 
 async function open(clock: Clock, store = new MemoryStore()): Promise<LocalKv> {
   const options = embeddedOptions({ clock }, 1_000);
-  const engine = await LocalKv.open({ ...options, store, term: 1n });
-  await engine.grantLease({ id: LEASE, ttlMs: 1e9 });
+  const kv = await LocalKv.open({ ...options, store, term: 1n });
+  await kv.grantLease({ id: LEASE, ttlMs: 1e9 });
   for (let i = 0; i < REVISIONS; i++) {
     const keys = Array.from({ length: 100 }, (_, k) => utf8(`k${i}/${k}`));
-    await engine.txn({ success: keys.map((key) => ({ type: 'put', key, lease: LEASE })) });
+    await kv.txn({ success: keys.map((key) => ({ type: 'put', key, lease: LEASE })) });
   }
-  return engine;
+  return kv;
 }
 
 const few = (revision: number) => ({ key: utf8('n'), end: utf8('o'), limit: 1, revision });
-const REQUESTS: Readonly<Record<string, (engine: LocalKv, revision: number) => Promise<unknown>>> =
-  {
-    'ranges at earlier revisions': (engine, revision) => engine.range(few(revision)),
-    'single keys at earlier revisions': (engine, revision) => engine.range({ ...NONE, revision }),
-    'transactions that read them': (engine, revision) =>
-      engine.txn({ success: [{ type: 'range', ...few(revision) }] }),
-    'checksums of earlier revisions': (engine, revision) => engine.hash(revision),
-  };
+const REQUESTS: Readonly<Record<string, (kv: LocalKv, revision: number) => Promise<unknown>>> = {
+  'ranges at earlier revisions': (kv, revision) => kv.range(few(revision)),
+  'single keys at earlier revisions': (kv, revision) => kv.range({ ...NONE, revision }),
+  'transactions that read them': (kv, revision) =>
+    kv.txn({ success: [{ type: 'range', ...few(revision) }] }),
+  'checksums of earlier revisions': (kv, revision) => kv.hash(revision),
+};
 
 test.each(Object.keys(REQUESTS))('%s take only a few snapshots at a time', async (name) => {
   const store = new CountingStore();
-  const engine = await open(slowClock(), store);
+  const kv = await open(slowClock(), store);
   const revisions = Array.from({ length: 20 }, (_, i) => 2 + i);
-  await Promise.all(revisions.map((revision) => REQUESTS[name]!(engine, revision)));
+  await Promise.all(revisions.map((revision) => REQUESTS[name]!(kv, revision)));
   expect(store.heldMost).toBeLessThan(8);
-  await engine.close();
+  await kv.close();
 });
 
 test('a request that is given up while it waits ends at once', async () => {
-  const engine = await open(new ManualClock());
+  const kv = await open(new ManualClock());
   const giveUp = new AbortController();
   const ended: string[] = [];
   const reads = [2, 3, 4].map((revision, i) =>
-    engine.range(few(revision), i === 2 ? giveUp : {}).then(
+    kv.range(few(revision), i === 2 ? giveUp : {}).then(
       () => ended.push('answered'),
       ({ code }) => ended.push(code),
     ),
@@ -83,13 +82,13 @@ test('a request that is given up while it waits ends at once', async () => {
   giveUp.abort();
   await Promise.all(reads);
   expect(ended).toEqual(['cancelled', 'answered', 'answered']);
-  await engine.close();
+  await kv.close();
 });
 
-test('what still waits when the engine is closed is refused', async () => {
-  const engine = await open(new ManualClock());
-  const reads = [2, 3, 4, 5].map((revision) => engine.hash(revision));
+test('what still waits when the store is closed is refused', async () => {
+  const kv = await open(new ManualClock());
+  const reads = [2, 3, 4, 5].map((revision) => kv.hash(revision));
   const ended = Promise.allSettled(reads);
-  await engine.close();
+  await kv.close();
   expect((await ended).at(-1)).toMatchObject({ status: 'rejected', reason: { code: 'closed' } });
 });

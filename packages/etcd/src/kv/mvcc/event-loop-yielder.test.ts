@@ -7,27 +7,27 @@ import { openMemoryKv } from '../memory/kv.ts';
 
 const key = utf8('k');
 const LEASE = 7n;
-const CALLS: Readonly<Record<string, (engine: Kv) => Promise<unknown>>> = {
-  reads: (engine) => engine.range({ key }),
-  'read-only transactions': (engine) => engine.txn({ success: [{ type: 'range', key }] }),
-  writes: (engine) => engine.txn({ success: [{ type: 'put', key }] }),
-  renewals: (engine) => engine.keepAlive(LEASE),
-  'questions about a lease': (engine) => engine.leaseInfo(LEASE),
-  'questions about the status': (engine) => engine.status(),
+const CALLS: Readonly<Record<string, (kv: Kv) => Promise<unknown>>> = {
+  reads: (kv) => kv.range({ key }),
+  'read-only transactions': (kv) => kv.txn({ success: [{ type: 'range', key }] }),
+  writes: (kv) => kv.txn({ success: [{ type: 'put', key }] }),
+  renewals: (kv) => kv.keepAlive(LEASE),
+  'questions about a lease': (kv) => kv.leaseInfo(LEASE),
+  'questions about the status': (kv) => kv.status(),
 };
 
 test.each(Object.entries(CALLS))('%s in a loop do not stop the event loop', async (_, call) => {
   const clock = new ManualClock();
-  const engine = await openMemoryKv({ clock });
-  await engine.grantLease({ id: LEASE, ttlMs: 60_000 });
+  const kv = await openMemoryKv({ clock });
+  await kv.grantLease({ id: LEASE, ttlMs: 60_000 });
   let hasRun = false;
   setImmediate(() => {
     hasRun = true;
   });
   for (let calls = 0; calls < 1_000 && !hasRun; calls++) {
     clock.advanceTo(clock.now() + 1);
-    await call(engine);
+    await call(kv);
   }
   expect(hasRun).toBe(true);
-  await engine.close();
+  await kv.close();
 });

@@ -20,27 +20,27 @@ import { Committer } from './write/committer.ts';
 const TTL_MS = 2_000;
 
 let clock: ManualClock;
-let engine: Kv;
+let kv: Kv;
 
 beforeEach(async () => {
   clock = new ManualClock();
-  engine = await openMemoryKv({ clock });
+  kv = await openMemoryKv({ clock });
 });
 
-afterEach(() => engine.close());
+afterEach(() => kv.close());
 
 async function grant(): Promise<LeaseId> {
-  return (await engine.grantLease({ ttlMs: TTL_MS })).id;
+  return (await kv.grantLease({ ttlMs: TTL_MS })).id;
 }
 
 /** Waits until the running commits have ended. */
 async function settled(): Promise<void> {
-  await engine.txn({ success: [{ type: 'put', key: Uint8Array.of(1) }] });
+  await kv.txn({ success: [{ type: 'put', key: Uint8Array.of(1) }] });
 }
 
 async function living(): Promise<LeaseId[]> {
   await settled();
-  return [...(await engine.operator!.leases())];
+  return [...(await kv.operator!.leases())];
 }
 
 describe('after a pause of the authority', () => {
@@ -50,7 +50,7 @@ describe('after a pause of the authority', () => {
     clock.skip(10 * TTL_MS);
     clock.advance(0);
     expect((await living()).length).toBe(2);
-    await engine.keepAlive(renewed);
+    await kv.keepAlive(renewed);
     clock.advance(1_000);
     expect(await living()).toEqual([renewed]);
     clock.advance(TTL_MS);
@@ -60,7 +60,7 @@ describe('after a pause of the authority', () => {
   it('a renewal counts also if it is read before anything else', async () => {
     const renewed = await grant();
     clock.skip(10 * TTL_MS);
-    await engine.keepAlive(renewed);
+    await kv.keepAlive(renewed);
     clock.advance(TTL_MS - 1);
     expect(await living()).toEqual([renewed]);
   });
@@ -96,7 +96,7 @@ it('many leases that end together do not look like a pause', async () => {
     await settled();
     await settled();
     clock.advance(0);
-    const now = (await engine.operator!.leases()).length;
+    const now = (await kv.operator!.leases()).length;
     expect(now).toBeLessThan(left);
     left = now;
   }
@@ -108,13 +108,13 @@ it('a lease with many keys ends completely although the caller of its revocation
   const keys = Array.from({ length: 10_100 }, (_, i) => utf8(`k/${i}`));
   for (let i = 0; i < keys.length; i += 100) {
     const puts = keys.slice(i, i + 100).map((key) => ({ type: 'put', key, lease: id }) as const);
-    await engine.txn({ success: puts });
+    await kv.txn({ success: puts });
   }
   const caller = new AbortController();
   const call = { signal: caller.signal, authorize: () => caller.abort() };
-  await expect(engine.revokeLease(id, call)).rejects.toMatchObject({ outcome: 'unknown' });
+  await expect(kv.revokeLease(id, call)).rejects.toMatchObject({ outcome: 'unknown' });
   expect(await living()).toEqual([]);
-  expect((await engine.range({ key: utf8('k/'), end: utf8('k0') })).count).toBe(0);
+  expect((await kv.range({ key: utf8('k/'), end: utf8('k0') })).count).toBe(0);
 });
 
 /** A leaseManager on a store whose committed records can be read. */
@@ -160,15 +160,15 @@ it('a renewal that is acknowledged is what a restart would give, whatever falls 
 
 it('an id that is granted again right after its lease was revoked, twice, keeps the new lease', async () => {
   const id = 77n;
-  await engine.grantLease({ id, ttlMs: TTL_MS });
-  const first = engine.revokeLease(id);
-  const second = engine.revokeLease(id);
+  await kv.grantLease({ id, ttlMs: TTL_MS });
+  const first = kv.revokeLease(id);
+  const second = kv.revokeLease(id);
   await expect(second).rejects.toMatchObject({ code: 'lease-not-found' });
   await first;
-  await engine.grantLease({ id, ttlMs: TTL_MS });
+  await kv.grantLease({ id, ttlMs: TTL_MS });
   expect(await living()).toEqual([id]);
   await settled();
-  await engine.keepAlive(id);
+  await kv.keepAlive(id);
   clock.advance(TTL_MS - 1);
   expect(await living()).toEqual([id]);
 });

@@ -1,5 +1,5 @@
 /**
- * Implements the kv contract on a `Store`. All embedded engines use this.
+ * Implements the kv contract on a `Store`. All embedded stores use this.
  *
  * Writes go through the group commit in `write/committer.ts`. Most renewals change only memory. Reads take data and
  * revision from the same view of the committed table, so they are consistent and see durable data only.

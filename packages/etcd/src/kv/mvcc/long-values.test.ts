@@ -28,12 +28,12 @@ test.each<[string, TxnRequest]>([
     { success: [{ type: 'range', key: KEYS[0]!, keysOnly: true, revision: 2 }] },
   ],
 ])('%s copy no long value', async (_, request) => {
-  await using engine = await openMemoryKv();
-  for (const key of KEYS) await engine.txn({ success: [{ type: 'put', key, value: VALUE }] });
+  await using kv = await openMemoryKv();
+  for (const key of KEYS) await kv.txn({ success: [{ type: 'put', key, value: VALUE }] });
   using value = vi.spyOn(RecordHeap.prototype, 'value');
 
-  expect((await engine.txn(request)).succeeded).toBe(true);
-  await engine.range({ key: KEYS[0]!, countOnly: true });
+  expect((await kv.txn(request)).succeeded).toBe(true);
+  await kv.range({ key: KEYS[0]!, countOnly: true });
 
   const isLongCopy = ([, borrow]: unknown[], i: number): boolean =>
     !borrow && value.mock.results[i]!.value.length >= VALUE.length;

@@ -85,22 +85,22 @@ async function longestPause(work: () => Promise<unknown>): Promise<number> {
   return longestMs;
 }
 
-const WORK: Readonly<Record<string, (engine: LocalKv) => Promise<unknown>>> = {
-  'a checksum': (engine) => engine.hash(),
-  'a checksum of an earlier revision': (engine) => engine.hash(2),
-  'the first keys by value': (engine) =>
-    engine.range({ ...ALL, sortTarget: 'value', sortOrder: 'descend', limit: 50 }),
-  'a filter that few keys pass': (engine) => engine.range({ ...ALL, minModRevision: 59_900 }),
-  'a page at an earlier revision': (engine) => engine.range({ ...ALL, revision: 3, limit: 50 }),
-  'a comparison with every key': (engine) =>
-    engine.txn({
+const WORK: Readonly<Record<string, (kv: LocalKv) => Promise<unknown>>> = {
+  'a checksum': (kv) => kv.hash(),
+  'a checksum of an earlier revision': (kv) => kv.hash(2),
+  'the first keys by value': (kv) =>
+    kv.range({ ...ALL, sortTarget: 'value', sortOrder: 'descend', limit: 50 }),
+  'a filter that few keys pass': (kv) => kv.range({ ...ALL, minModRevision: 59_900 }),
+  'a page at an earlier revision': (kv) => kv.range({ ...ALL, revision: 3, limit: 50 }),
+  'a comparison with every key': (kv) =>
+    kv.txn({
       compare: [{ ...ALL, target: 'version', result: '>', value: 0 }],
       success: [{ type: 'range', ...ALL, countOnly: true }],
     }),
-  'watches that come back late': (engine) =>
+  'watches that come back late': (kv) =>
     Promise.all(
       Array.from({ length: 100 }, async (_, i) => {
-        const watch = engine.watch({ key: utf8(`quiet${i}`), startRevision: 2 });
+        const watch = kv.watch({ key: utf8(`quiet${i}`), startRevision: 2 });
         watch.requestProgress();
         await watch[Symbol.asyncIterator]().next();
         await watch.close();
@@ -112,51 +112,50 @@ describe('the event loop has its turns during', () => {
   test.each(Object.keys(WORK))('%s', async (name) => {
     const pauses: number[] = [];
     for (let run = 0; run < 3 && !(Math.min(...pauses) < PAUSE_MS_MAX); run++) {
-      const engine = await open();
-      pauses.push(await longestPause(() => WORK[name]!(engine)));
+      const kv = await open();
+      pauses.push(await longestPause(() => WORK[name]!(kv)));
     }
     expect(Math.min(...pauses)).toBeLessThan(PAUSE_MS_MAX);
   });
 
   test('a commit that matches many watches of long ranges', async () => {
-    await using engine = await openMemoryKv();
+    await using kv = await openMemoryKv();
     const key = (end: string): Uint8Array => utf8('k'.repeat(60_000) + end);
     const watches = Array.from({ length: 300 }, (_, i) =>
-      engine.watch({ key: key(`a${i}`), end: key('z') })[Symbol.asyncIterator](),
+      kv.watch({ key: key(`a${i}`), end: key('z') })[Symbol.asyncIterator](),
     );
     const success = Array.from(
       { length: 20 },
       (_, i) => ({ type: 'put', key: key(`m${i}`) }) as const,
     );
-    const commit = () =>
-      Promise.all([...watches.map((one) => one.next()), engine.txn({ success })]);
+    const commit = () => Promise.all([...watches.map((one) => one.next()), kv.txn({ success })]);
     const before = process.cpuUsage();
     const pauseMs = await longestPause(commit);
     const { user, system } = process.cpuUsage(before);
     expect(pauseMs / ((user + system) / 1_000)).toBeLessThan(0.6);
   });
 
-  test('none of it, if the engine did not yield', async () => {
-    const engine = await open(() => Promise.resolve());
-    expect(await longestPause(() => WORK['a checksum']!(engine))).toBeGreaterThan(PAUSE_MS_MAX);
+  test('none of it, if the store did not yield', async () => {
+    const kv = await open(() => Promise.resolve());
+    expect(await longestPause(() => WORK['a checksum']!(kv))).toBeGreaterThan(PAUSE_MS_MAX);
   });
 });
 
 test('a page costs what it holds, and so is answered at once, whatever the range holds', async () => {
-  const engine = await open();
+  const kv = await open();
   const page = { ...ALL, limit: 1_000 };
   const pageBackwards = { ...page, sortOrder: 'descend' as const };
   for (const request of [{ ...ALL, countOnly: true }, page, pageBackwards]) {
-    expect(engine.rangeSync(request)?.count).toBe(KEYS);
+    expect(kv.rangeSync(request)?.count).toBe(KEYS);
     // The reads of one turn of the event loop share its time.
     await nextTurn();
   }
-  expect(engine.rangeSync(ALL)).toBeUndefined();
+  expect(kv.rangeSync(ALL)).toBeUndefined();
   // The first page at an earlier revision causes the rollback, which the others reuse.
-  expect(engine.rangeSync({ ...page, revision: 4 })).toBeUndefined();
-  await engine.range({ ...page, revision: 4 });
+  expect(kv.rangeSync({ ...page, revision: 4 })).toBeUndefined();
+  await kv.range({ ...page, revision: 4 });
   for (const request of [page, pageBackwards]) {
     await nextTurn();
-    expect(engine.rangeSync({ ...request, revision: 4 })?.count).toBe(KEYS);
+    expect(kv.rangeSync({ ...request, revision: 4 })?.count).toBe(KEYS);
   }
 });

@@ -197,29 +197,29 @@ it.each([
   ['a put that copies a value', { type: 'put', key: utf8('k/0'), ignoreValue: true }],
   ['a long read', { type: 'range', key: utf8('k/'), end: utf8('k0') }],
 ] as const)('%s is too costly for onlyIfCheap, and changes nothing', async (_, operation) => {
-  const engine = await openMemoryKv({ clock: new ManualClock() });
+  const kv = await openMemoryKv({ clock: new ManualClock() });
   const store = (key: string, bytes: number) =>
-    engine.txn(
+    kv.txn(
       { success: [{ type: 'put', key: utf8(key), value: new Uint8Array(bytes) }] },
       { onlyIfCheap: true },
     );
   for (let i = 0; i < 20; i++) await store(`k/${i}`, 20_000);
   const { header } = await store('long', 300_000);
   const request = { success: [operation] };
-  await expect(engine.txn(request, { onlyIfCheap: true })).rejects.toBe(TOO_COSTLY);
-  expect((await engine.status()).header).toEqual(header);
-  await engine.txn(request);
-  await engine.close();
+  await expect(kv.txn(request, { onlyIfCheap: true })).rejects.toBe(TOO_COSTLY);
+  expect((await kv.status()).header).toEqual(header);
+  await kv.txn(request);
+  await kv.close();
 });
 
 it('values that puts keep count toward the size of their request', async () => {
-  const engine = await openMemoryKv({ requestBytesMax: 10_000 });
+  const kv = await openMemoryKv({ requestBytesMax: 10_000 });
   const puts = times(2, put);
-  for (const one of puts) await engine.txn({ success: [{ ...one, value: new Uint8Array(9_000) }] });
+  for (const one of puts) await kv.txn({ success: [{ ...one, value: new Uint8Array(9_000) }] });
   const keep = puts.map((one) => ({ ...one, ignoreValue: true }));
-  await expect(engine.txn({ success: keep })).rejects.toThrow('in several requests');
-  for (const one of keep) await engine.txn({ success: [one] });
-  await engine.close();
+  await expect(kv.txn({ success: keep })).rejects.toThrow('in several requests');
+  for (const one of keep) await kv.txn({ success: [one] });
+  await kv.close();
 });
 
 it('a lease with many keys ends in several revisions', () => {
@@ -247,10 +247,10 @@ it.each([
   ['a compared value', { compare: [{ key: utf8('k'), target: 'value', result: '=', value: 'v' }] }],
   ['a compared number', { compare: [{ key: utf8('k'), target: 'mod', result: '=', value: '5' }] }],
 ])('%s of a wrong type is refused, and the store goes on', async (_what, request) => {
-  const engine = await openMemoryKv();
+  const kv = await openMemoryKv();
   const put = { success: [{ type: 'put' as const, key: utf8('other') }] };
-  const wrong = engine.txn({ ...put, ...request } as TxnRequest);
+  const wrong = kv.txn({ ...put, ...request } as TxnRequest);
   await expect(wrong).rejects.toMatchObject({ code: 'invalid-argument' });
-  await engine.txn(put);
-  await engine.close();
+  await kv.txn(put);
+  await kv.close();
 });

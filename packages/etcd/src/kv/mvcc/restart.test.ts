@@ -10,7 +10,7 @@ import { LocalKv } from './local-kv.ts';
 
 const RETAINED = 8;
 const clock = new ManualClock();
-let engine: LocalKv;
+let kv: LocalKv;
 /** The newest revision before the restart. */
 let last: Revision;
 
@@ -20,7 +20,7 @@ function open(store: MemoryStore): Promise<LocalKv> {
 }
 
 async function put(value: string): Promise<Revision> {
-  const { header } = await engine.txn({
+  const { header } = await kv.txn({
     success: [{ type: 'put', key: utf8('k'), value: utf8(value) }],
   });
   return header.revision;
@@ -28,16 +28,16 @@ async function put(value: string): Promise<Revision> {
 
 beforeEach(async () => {
   const store = new MemoryStore();
-  engine = await open(store);
+  kv = await open(store);
   for (const value of ['1', '2', '3', '4']) last = await put(value);
-  engine = await open(store);
+  kv = await open(store);
 });
 
-afterEach(() => engine.close());
+afterEach(() => kv.close());
 
 test('the first write goes on from the clock, and a read alone changes nothing', async () => {
   expect(last).toBe(5);
-  expect((await engine.range({ key: utf8('k') })).header.revision).toBe(last);
+  expect((await kv.range({ key: utf8('k') })).header.revision).toBe(last);
   const next = await put('5');
   expect(next).toBe(revisionByClock(clock.wall()) + 1);
   expect(await put('6')).toBe(next + 1);
@@ -47,14 +47,14 @@ test('as much history is kept as without the restart', async () => {
   const revisions = [2, 3, 4, 5];
   // The log may exceed `RETAINED` by two revisions before the oldest are removed.
   for (let i = 0; i < RETAINED - 1; i++) revisions.push(await put('later'));
-  const oldest = async (): Promise<Revision> => (await engine.status()).compactRevision;
+  const oldest = async (): Promise<Revision> => (await kv.status()).compactRevision;
   await expect.poll(oldest).toBe(revisions.at(-RETAINED - 1));
 });
 
 test('a watch resumes without an error, and is behind by what it has not seen', async () => {
-  const watch = engine.watch({ key: utf8('k'), startRevision: last });
+  const watch = kv.watch({ key: utf8('k'), startRevision: last });
   const next = await put('5');
-  expect(engine.metrics().watchLagRevisions).toBe(2);
+  expect(kv.metrics().watchLagRevisions).toBe(2);
   const seen: Revision[] = [];
   for await (const { events } of watch) {
     seen.push(...events.map(({ kv }) => kv.modRevision));
@@ -64,7 +64,7 @@ test('a watch resumes without an error, and is behind by what it has not seen', 
 });
 
 test('a watch that has seen everything before the restart gets the next event', async () => {
-  const watch = engine.watch({ key: utf8('k'), startRevision: last + 1 });
+  const watch = kv.watch({ key: utf8('k'), startRevision: last + 1 });
   const next = await put('5');
   const { value } = await watch[Symbol.asyncIterator]().next();
   expect(value.events).toMatchObject([{ kv: { modRevision: next } }]);
@@ -72,13 +72,13 @@ test('a watch that has seen everything before the restart gets the next event', 
 
 test('a watch of a lost history ends, before the first write and after it', async () => {
   for (let round = 0; round < 2; round++) {
-    const lost = engine.watch({ key: utf8('k'), startRevision: last + 2 });
+    const lost = kv.watch({ key: utf8('k'), startRevision: last + 2 });
     const failure = await lost[Symbol.asyncIterator]()
       .next()
       .catch((error) => error);
     expect(failure).toMatchObject({ code: 'compacted' });
     const { compactRevision: startRevision } = failure.details;
-    const next = engine.watch({ key: utf8('k'), startRevision });
+    const next = kv.watch({ key: utf8('k'), startRevision });
     const written = await put(String(round));
     const { value } = await next[Symbol.asyncIterator]().next();
     expect(value.header.revision).toBe(written);
@@ -91,11 +91,11 @@ test('the quota holds although the history has many gaps', async () => {
   for (let start = 0; start < 100; start++) {
     clock.advance(60_000);
     const options = embeddedOptions({ clock, quotaBytes }, 1_000);
-    engine = await LocalKv.open({ ...options, store, term: 1n });
+    kv = await LocalKv.open({ ...options, store, term: 1n });
     await put('small');
   }
   for (let i = 0; i < 30; i++) await put('x'.repeat(100_000));
-  expect((await engine.status()).sizeInUseBytes).toBeLessThan(1.5 * quotaBytes);
+  expect((await kv.status()).sizeInUseBytes).toBeLessThan(1.5 * quotaBytes);
 });
 
 const HOUR_MS = 3_600_000;

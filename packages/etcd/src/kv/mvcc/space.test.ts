@@ -31,26 +31,26 @@ class DiskStore extends MemoryStore {
 }
 
 let store: DiskStore;
-let engine: LocalKv;
+let kv: LocalKv;
 
 async function open(options: EmbeddedOptions = {}): Promise<void> {
   store = new DiskStore();
   const complete = embeddedOptions({ clock: new ManualClock(), ...options }, 1_000);
-  engine = await LocalKv.open({ ...complete, store, term: 1n });
+  kv = await LocalKv.open({ ...complete, store, term: 1n });
 }
 
-afterEach(() => engine.close());
+afterEach(() => kv.close());
 
 async function put(key: string, bytes: number, lease: LeaseId = 0n): Promise<void> {
   const value = new Uint8Array(bytes);
-  await engine.txn({ success: [{ type: 'put', key: utf8(key), value, lease }] });
+  await kv.txn({ success: [{ type: 'put', key: utf8(key), value, lease }] });
 }
 
 describe('history', () => {
   test('of one large busy key never fills the quota', async () => {
     await open({ quotaBytes: 8 * MIB, retainBytes: 0 });
     for (let i = 0; i < 500; i++) await put('busy', 100_000);
-    expect((await engine.status()).alarms).toEqual([]);
+    expect((await kv.status()).alarms).toEqual([]);
     expect(logBytes(store.committed)).toBeLessThan(9 * MIB);
   });
 
@@ -63,23 +63,23 @@ describe('history', () => {
       })(),
     ).rejects.toMatchObject({ code: 'no-space' });
     expect(puts).toBeGreaterThanOrEqual(Math.floor((8 * MIB) / 107_000));
-    expect((await engine.status()).alarms).toEqual(['no-space']);
+    expect((await kv.status()).alarms).toEqual(['no-space']);
   });
 
   test('is kept up to retainBytes; a watch that needs more is told where to start', async () => {
     await open({ retainBytes: 4 * MIB });
     await put('busy', 1);
-    const watch = engine.watch({ key: utf8('busy'), startRevision: 2 });
+    const watch = kv.watch({ key: utf8('busy'), startRevision: 2 });
     for (let i = 0; i < 300; i++) {
       await put('busy', 50_000);
       expect(logBytes(store.committed)).toBeLessThan(5 * MIB);
     }
-    const { compactRevision, header } = await engine.status();
+    const { compactRevision, header } = await kv.status();
     expect(header.revision - compactRevision).toBeGreaterThan(20);
     const failure = await watch[Symbol.asyncIterator]().next().catch(HoldfastError.from);
     expect(failure).toMatchObject({ code: 'compacted' });
     const startRevision = (failure as HoldfastError).details.compactRevision as number;
-    const resumed = engine.watch({ key: utf8('busy'), startRevision });
+    const resumed = kv.watch({ key: utf8('busy'), startRevision });
     const { value } = await resumed[Symbol.asyncIterator]().next();
     expect(value.events[0].kv.modRevision).toBe(startRevision);
   });
@@ -93,24 +93,24 @@ test('a server can still write its own records when clients have filled the quot
   const full = { code: 'no-space' };
   await expect(fill('k/')).rejects.toMatchObject(full);
   await put('\0auth', 1_000);
-  expect((await engine.status()).alarms).toEqual(['no-space']);
+  expect((await kv.status()).alarms).toEqual(['no-space']);
   await expect(put('k/more', 1)).rejects.toMatchObject(full);
   await expect(put('\0t/acme/k/more', 1)).rejects.toMatchObject(full);
   const mixed = ['\0auth', 'k/more'].map((key) => ({ type: 'put' as const, key: utf8(key) }));
-  await expect(engine.txn({ success: mixed })).rejects.toMatchObject(full);
+  await expect(kv.txn({ success: mixed })).rejects.toMatchObject(full);
   await expect(fill('\0own/')).rejects.toMatchObject(full);
-  expect((await engine.status()).sizeBytes).toBeLessThan(32 * MIB);
+  expect((await kv.status()).sizeBytes).toBeLessThan(32 * MIB);
 });
 
 test('leases fill the quota with the memory that they take', async () => {
   await open({ quotaBytes: MIB });
   let granted = 0;
   const grantAll = async (): Promise<void> => {
-    for (; granted < 10_000; granted++) await engine.grantLease({ ttlMs: 60_000 });
+    for (; granted < 10_000; granted++) await kv.grantLease({ ttlMs: 60_000 });
   };
   await expect(grantAll()).rejects.toMatchObject({ code: 'no-space' });
   expect(granted).toBeLessThan(MIB / 320);
-  expect((await engine.status()).sizeInUseBytes).toBeGreaterThan(MIB);
+  expect((await kv.status()).sizeInUseBytes).toBeGreaterThan(MIB);
 });
 
 describe('on a full disk', () => {
@@ -118,21 +118,21 @@ describe('on a full disk', () => {
     await open();
     const key = utf8('k');
     for (let i = 0; i < 10; i++) await put('k', 0);
-    expect((await engine.range({ key, revision: 2 })).count).toBe(1);
+    expect((await kv.range({ key, revision: 2 })).count).toBe(1);
     store.isDiskReserveLow = true;
     await put('k', 0);
-    await expect(engine.range({ key, revision: 2 })).rejects.toMatchObject({ code: 'compacted' });
-    expect((await engine.range({ key })).count).toBe(1);
+    await expect(kv.range({ key, revision: 2 })).rejects.toMatchObject({ code: 'compacted' });
+    expect((await kv.range({ key })).count).toBe(1);
   });
 
   test.each(['delete', 'revocation'])('a %s removes the oldest history, too', async (kind) => {
     await open();
-    const { id } = await engine.grantLease({ ttlMs: 60_000 });
+    const { id } = await kv.grantLease({ ttlMs: 60_000 });
     for (let i = 0; i < 10; i++) await put('k/1', 0, id);
     store.isDiskReserveLow = true;
-    if (kind === 'delete') await engine.txn({ success: [{ type: 'delete', ...LINE }] });
-    else await engine.revokeLease(id);
-    const old = engine.range({ ...LINE, revision: 2 });
+    if (kind === 'delete') await kv.txn({ success: [{ type: 'delete', ...LINE }] });
+    else await kv.revokeLease(id);
+    const old = kv.range({ ...LINE, revision: 2 });
     await expect(old).rejects.toMatchObject({ code: 'compacted' });
   });
 
@@ -140,7 +140,7 @@ describe('on a full disk', () => {
     await open();
     for (let i = 0; i < 10; i++) await put('k', 0);
     store.isDiskReserveLow = true;
-    await engine.compact((await engine.status()).header.revision);
+    await kv.compact((await kv.status()).header.revision);
   });
 
   test('the values of a large delete do not stay in the history', async () => {
@@ -148,39 +148,39 @@ describe('on a full disk', () => {
     for (let i = 0; i < 5; i++) await put(`k/${i}`, MIB);
     store.isDiskReserveLow = true;
     store.isDiskFull = true;
-    await engine.txn({ success: [{ type: 'delete', ...LINE }] });
+    await kv.txn({ success: [{ type: 'delete', ...LINE }] });
     await expect(put('more', 1)).rejects.toMatchObject({ code: 'no-space' });
     expect(logBytes(store.committed)).toBe(0);
-    const { header } = await engine.status();
+    const { header } = await kv.status();
     await expect(put('more', 1)).rejects.toMatchObject({ code: 'no-space' });
-    expect((await engine.status()).header).toEqual(header);
+    expect((await kv.status()).header).toEqual(header);
   });
 
   test('puts and grants are refused, and everything that makes room goes on', async () => {
     await open();
-    const { id } = await engine.grantLease({ ttlMs: 60_000 });
+    const { id } = await kv.grantLease({ ttlMs: 60_000 });
     await put('l', 10_000, id);
     await put('k/1', 10_000);
     store.isDiskFull = true;
     await expect(put('more', 1)).rejects.toMatchObject({ code: 'no-space' });
-    await expect(engine.grantLease({ ttlMs: 1_000 })).rejects.toMatchObject({ code: 'no-space' });
-    await engine.keepAlive(id);
-    await engine.txn({ success: [{ type: 'delete', ...LINE }] });
-    await engine.revokeLease(id);
-    expect((await engine.range({ key: utf8('a'), end: utf8('z') })).count).toBe(0);
+    await expect(kv.grantLease({ ttlMs: 1_000 })).rejects.toMatchObject({ code: 'no-space' });
+    await kv.keepAlive(id);
+    await kv.txn({ success: [{ type: 'delete', ...LINE }] });
+    await kv.revokeLease(id);
+    expect((await kv.range({ key: utf8('a'), end: utf8('z') })).count).toBe(0);
   });
 
   test('the alarm ends with the first put that finds room, unless an operator armed it', async () => {
     await open();
     store.isDiskFull = true;
     await expect(put('a', 1)).rejects.toMatchObject({ code: 'no-space' });
-    expect((await engine.status()).alarms).toEqual(['no-space']);
+    expect((await kv.status()).alarms).toEqual(['no-space']);
     store.isDiskFull = false;
     await put('a', 1);
-    expect((await engine.status()).alarms).toEqual([]);
-    await engine.setAlarm('no-space', true);
+    expect((await kv.status()).alarms).toEqual([]);
+    await kv.setAlarm('no-space', true);
     await expect(put('a', 1)).rejects.toMatchObject({ code: 'no-space' });
-    await engine.setAlarm('no-space', false);
+    await kv.setAlarm('no-space', false);
     await put('a', 1);
   });
 });
@@ -188,7 +188,7 @@ describe('on a full disk', () => {
 test('a backup that is not read ends before the changes since its beginning fill the memory', async () => {
   await open({ quotaBytes: 4 * MIB });
   await put('busy', 100_000);
-  const backup = engine.backup()[Symbol.asyncIterator]();
+  const backup = kv.backup()[Symbol.asyncIterator]();
   await backup.next();
   for (let i = 0; i < 300; i++) await put('busy', 100_000);
   expect(store.size().inUseBytes).toBeLessThan(12 * MIB);
@@ -198,25 +198,25 @@ test('a backup that is not read ends before the changes since its beginning fill
 test('after a failed commit the durable data stay readable, and nothing else goes on', async () => {
   await open();
   await put('a', 1);
-  const { id } = await engine.grantLease({ ttlMs: 60_000 });
+  const { id } = await kv.grantLease({ ttlMs: 60_000 });
   const failed = { code: 'storage-failed' };
-  const watch = engine.watch({ key: utf8('a') });
+  const watch = kv.watch({ key: utf8('a') });
   const watchFails = expect(watch[Symbol.asyncIterator]().next()).rejects.toMatchObject(failed);
   store.isBroken = true;
   await expect(put('b', 1)).rejects.toMatchObject({ code: 'storage-failed', outcome: 'unknown' });
   await watchFails;
   await expect(put('b', 1)).rejects.toMatchObject({ ...failed, outcome: 'rejected' });
-  await expect(engine.keepAlive(id)).rejects.toMatchObject(failed);
-  expect(() => engine.keepAliveSync(id)).toThrow();
-  await expect(engine.watch({ key: utf8('a') }).created).rejects.toMatchObject(failed);
+  await expect(kv.keepAlive(id)).rejects.toMatchObject(failed);
+  expect(() => kv.keepAliveSync(id)).toThrow();
+  await expect(kv.watch({ key: utf8('a') }).created).rejects.toMatchObject(failed);
   // Health checks of the server use this.
-  await expect(engine.status()).rejects.toMatchObject(failed);
+  await expect(kv.status()).rejects.toMatchObject(failed);
   const all = { key: utf8('a'), end: utf8('z') };
-  expect((await engine.range(all)).count).toBe(1);
-  expect(engine.rangeSync(all)?.count).toBe(1);
-  expect((await engine.range({ ...all, revision: 1 })).count).toBe(0);
-  expect((await engine.txn({ success: [{ type: 'range', ...all }] })).results).toMatchObject([
+  expect((await kv.range(all)).count).toBe(1);
+  expect(kv.rangeSync(all)?.count).toBe(1);
+  expect((await kv.range({ ...all, revision: 1 })).count).toBe(0);
+  expect((await kv.txn({ success: [{ type: 'range', ...all }] })).results).toMatchObject([
     { count: 1 },
   ]);
-  expect((await engine.hash()).revision).toBe(2);
+  expect((await kv.hash()).revision).toBe(2);
 });

@@ -14,11 +14,11 @@ import type { Steps } from './steps.ts';
 const ALL = { key: utf8('k/'), end: utf8('k0') };
 const READS = 100;
 
-/** An engine with 100 keys, for which each reading of the clock takes 0.1 ms. */
-async function open(): Promise<{ engine: LocalKv; endTurn: () => Promise<void> }> {
+/** A store with 100 keys, for which each reading of the clock takes 0.1 ms. */
+async function open(): Promise<{ kv: LocalKv; endTurn: () => Promise<void> }> {
   let nowMs = 0;
   let endTurn = (): void => {};
-  const engine = await LocalKv.open({
+  const kv = await LocalKv.open({
     ...embeddedOptions({ clock: { ...systemClock, now: () => (nowMs += 0.1) } }, 1_000),
     store: new MemoryStore(),
     term: 1n,
@@ -32,12 +32,12 @@ async function open(): Promise<{ engine: LocalKv; endTurn: () => Promise<void> }
       }),
   });
   const keys = Array.from({ length: 100 }, (_, i) => utf8(`k/${i}`));
-  await engine.txn({ success: keys.map((key) => ({ type: 'put', key, lease: 0n })) });
+  await kv.txn({ success: keys.map((key) => ({ type: 'put', key, lease: 0n })) });
   const end = async (): Promise<void> => {
     endTurn();
     await nextTurn();
   };
-  return { engine, endTurn: end };
+  return { kv, endTurn: end };
 }
 
 const READ_TXN: TxnRequest = {
@@ -46,13 +46,13 @@ const READ_TXN: TxnRequest = {
 };
 
 describe('the event loop runs between many short reads:', () => {
-  test.each<[string, (engine: LocalKv) => Promise<unknown>]>([
-    ['ranges', (engine) => engine.range(ALL)],
-    ['transactions that only read', (engine) => engine.txn(READ_TXN)],
+  test.each<[string, (kv: LocalKv) => Promise<unknown>]>([
+    ['ranges', (kv) => kv.range(ALL)],
+    ['transactions that only read', (kv) => kv.txn(READ_TXN)],
   ])('%s', async (_name, read) => {
-    const { engine, endTurn } = await open();
+    const { kv, endTurn } = await open();
     let done = 0;
-    const all = Array.from({ length: READS }, () => read(engine).then(() => done++));
+    const all = Array.from({ length: READS }, () => read(kv).then(() => done++));
     await nextTurn();
     expect(done).toBeLessThan(READS / 3);
     while (done < READS) {
@@ -85,10 +85,10 @@ test('a computation whose caller gives up frees what it uses', async () => {
 });
 
 test('counting keys and reading one key are always answered at once', async () => {
-  const { engine } = await open();
-  for (let i = 0; i < READS; i++) void engine.range(ALL);
-  expect(engine.rangeSync({ ...ALL, countOnly: true })?.count).toBe(100);
-  expect(engine.rangeSync({ key: utf8('k/7') })?.kvs).toHaveLength(1);
+  const { kv } = await open();
+  for (let i = 0; i < READS; i++) void kv.range(ALL);
+  expect(kv.rangeSync({ ...ALL, countOnly: true })?.count).toBe(100);
+  expect(kv.rangeSync({ key: utf8('k/7') })?.kvs).toHaveLength(1);
 });
 
 test('the event loop runs between steps that take longer than a slice and its rest', async () => {
@@ -106,13 +106,13 @@ test('the event loop runs between steps that take longer than a slice and its re
 });
 
 test('short reads that wait are dropped when they lose their permission', async () => {
-  const { engine, endTurn } = await open();
+  const { kv, endTurn } = await open();
   let [answered, hasLeft] = [0, false];
   const authorize = (): void => {
     if (hasLeft) throw new HoldfastError('cancelled', 'the client left');
   };
   const flood = Array.from({ length: READS }, () =>
-    engine.txn(READ_TXN, { authorize }).then(() => answered++),
+    kv.txn(READ_TXN, { authorize }).then(() => answered++),
   );
   const settled = trackSettlement(Promise.allSettled(flood));
   await endTurn();

@@ -288,45 +288,45 @@ describe('tokens', () => {
 });
 
 describe('the access store', () => {
-  let engine: EmbeddedKv;
+  let kv: EmbeddedKv;
 
   beforeEach(async () => {
-    engine = await openMemoryKv({ clock: new ManualClock() });
+    kv = await openMemoryKv({ clock: new ManualClock() });
   });
 
-  test('two servers on one engine do not overwrite the changes of each other', async () => {
-    const [a, b] = [await AccessStore.open(engine, KEY), await AccessStore.open(engine, KEY)];
+  test('two servers on one store do not overwrite the changes of each other', async () => {
+    const [a, b] = [await AccessStore.open(kv, KEY), await AccessStore.open(kv, KEY)];
     await a.change((state) => users.addRole(state, 'one'));
     await b.change((state) => users.addRole(state, 'two'));
     await a.reload();
     expect([...a.state.roles.keys()]).toEqual(['one', 'two']);
-    await engine.close();
+    await kv.close();
   });
 
   test('a server that has not read a change of another one still decides by it', async () => {
-    const a = await AccessStore.open(engine, KEY);
+    const a = await AccessStore.open(kv, KEY);
     await a.change(() => withReader());
-    const b = await AccessStore.open(engine, KEY);
+    const b = await AccessStore.open(kv, KEY);
     await b.change(users.disable);
     await a.change(users.enable);
     await b.reload();
     expect(b.state.enabled).toBe(true);
     await b.change((state) => users.addUser(state, { name: 'new' }));
     await a.change((state) => users.deleteUser(state, 'new'));
-    await engine.close();
+    await kv.close();
   });
 
   test('a change reaches the listeners and is read by the next store', async () => {
-    const first = await AccessStore.open(engine, KEY);
+    const first = await AccessStore.open(kv, KEY);
     const revisions: number[] = [];
     first.onChange(async (state) => {
       revisions.push(state.revision);
     });
     await first.change(() => withReader());
     expect(revisions).toEqual([withReader().revision]);
-    const second = await AccessStore.open(engine, KEY);
+    const second = await AccessStore.open(kv, KEY);
     expect(second.state).toEqual(first.state);
-    await engine.close();
+    await kv.close();
   });
 
   test('a user for whom the record has no room is refused with the reason, and others can be deleted', async () => {
@@ -347,14 +347,14 @@ describe('the access store', () => {
     const late = deferred<void>();
     let isLate = false;
     const range: EmbeddedKv['range'] = async (request) => {
-      const answer = await engine.range(request);
+      const answer = await kv.range(request);
       if (isLate) {
         isLate = false;
         await late.promise;
       }
       return answer;
     };
-    const store = await AccessStore.open({ ...engine, range }, KEY);
+    const store = await AccessStore.open({ ...kv, range }, KEY);
     await store.change((state) => users.addRole(state, 'one'));
     isLate = true;
     const reloaded = store.reload();
@@ -362,17 +362,17 @@ describe('the access store', () => {
     late.resolve();
     await reloaded;
     expect([...store.state.roles.keys()]).toEqual(['one', 'two']);
-    await engine.close();
+    await kv.close();
   });
 
   test('notices changes after a restore, although revisions are lower', async () => {
-    let current = engine;
+    let current = kv;
     const range: EmbeddedKv['range'] = (request) => current.range(request);
     const txn: EmbeddedKv['txn'] = (request) => current.txn(request);
-    const store = await AccessStore.open({ ...engine, range, txn }, KEY);
+    const store = await AccessStore.open({ ...kv, range, txn }, KEY);
     for (const name of ['a', 'b', 'c']) await store.change((state) => users.addRole(state, name));
     await store.change(() => withReader());
-    const { kvs } = await engine.range({ key: KEY, end: Uint8Array.of(0) });
+    const { kvs } = await kv.range({ key: KEY, end: Uint8Array.of(0) });
 
     await using restored = await openMemoryKv({ clock: new ManualClock() });
     await restored.txn({ success: kvs.map(({ key, value }) => ({ type: 'put', key, value })) });
@@ -390,6 +390,6 @@ describe('the access store', () => {
     expect(store.state.enabled).toBe(true);
     await store.change((state) => users.addRole(state, 'e'));
     expect((await AccessStore.open(empty, KEY)).state).toEqual(store.state);
-    await engine.close();
+    await kv.close();
   });
 });

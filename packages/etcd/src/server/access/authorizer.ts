@@ -48,7 +48,7 @@ export interface RequiredAccess {
 }
 
 /**
- * Returns the access that a transaction needs, whichever branch runs. Refuses lists that exceed the engine's limit,
+ * Returns the access that a transaction needs, whichever branch runs. Refuses lists that exceed the store's limit,
  * because authorizing them takes time, too. As in etcd, a nested transaction gets the limit minus the longest list of
  * each enclosing transaction. The whole request may name at most `operationsMax` leases.
  */

@@ -1,5 +1,5 @@
 /**
- * Keeps a server from using a remote engine with outdated permissions, even if it has not noticed an outage. A write
+ * Keeps a server from using a remote store with outdated permissions, even if it has not noticed an outage. A write
  * compares the revision of the permissions that authorized it. Data is held back until the permissions are confirmed up
  * to its revision.
  */
@@ -13,8 +13,8 @@ import { overrideKv } from '../override-kv.ts';
 import type { AccessMonitor } from './monitor.ts';
 import type { AccessStore } from './store.ts';
 
-export function checkedKv(engine: Kv, access: AccessStore, monitor: AccessMonitor): Kv {
-  const { operationsMax } = engine.capabilities;
+export function checkedKv(kv: Kv, access: AccessStore, monitor: AccessMonitor): Kv {
+  const { operationsMax } = kv.capabilities;
   const confirmed = async <T extends Pick<TxnResult, 'header'>>(
     result: T,
     call?: CallOptions,
@@ -23,16 +23,16 @@ export function checkedKv(engine: Kv, access: AccessStore, monitor: AccessMonito
     call?.authorize?.();
     return result;
   };
-  return overrideKv(engine, {
-    capabilities: { ...engine.capabilities, operationsMax: operationsMax - 1 },
-    range: async (request, call) => confirmed(await engine.range(request, call), call),
-    watch: (request, call) => heldBack(engine.watch(request, call), monitor, call?.signal),
+  return overrideKv(kv, {
+    capabilities: { ...kv.capabilities, operationsMax: operationsMax - 1 },
+    range: async (request, call) => confirmed(await kv.range(request, call), call),
+    watch: (request, call) => heldBack(kv.watch(request, call), monitor, call?.signal),
     async txn(request, call) {
-      if (!mayWrite(request)) return confirmed(await engine.txn(request, call), call);
+      if (!mayWrite(request)) return confirmed(await kv.txn(request, call), call);
       for (;;) {
         call?.authorize?.();
         const guarded = onlyIf(access.unchanged, request, operationsMax);
-        const result = guarded.unwrap(await engine.txn(guarded.request, call));
+        const result = guarded.unwrap(await kv.txn(guarded.request, call));
         if (result) return result;
         await monitor.confirm();
       }

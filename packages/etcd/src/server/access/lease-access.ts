@@ -1,6 +1,6 @@
 /**
  * Authorizes requests that name a lease. The answer depends on the owner of the lease and on its keys, so unlike
- * `Authorizer` this reads from the engine.
+ * `Authorizer` this reads from the store.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { HoldfastError } from 'holdfast';
@@ -34,12 +34,12 @@ const KEYS_PER_TURN = 1_024;
 type LeaseUse = 'show' | 'read' | 'renew' | 'write';
 
 export interface LeaseAccessOptions {
-  readonly engine: Kv;
+  readonly kv: Kv;
   readonly access: AccessStore;
   readonly authorizer: Authorizer;
   readonly owners: LeaseOwners;
   readonly admission: Admission;
-  /** Returns the engine as the caller sees it. */
+  /** Returns the store as the caller sees it. */
   readonly view: (call: Call) => Kv;
 }
 
@@ -57,10 +57,10 @@ export class LeaseAccess {
    * learns that it needs a new session.
    */
   loadLeaseOwners(call: Call, requirements: readonly Requirement[]): Promise<void> | undefined {
-    const { authorizer, engine, admission, view } = this.#options;
+    const { authorizer, kv, admission, view } = this.#options;
     const leases = authorizer.leasesToLookUp(call.identity, requirements);
     if (leases.length === 0) return undefined;
-    if (leases.length > engine.capabilities.operationsMax) throw rpcError('permissionDenied');
+    if (leases.length > kv.capabilities.operationsMax) throw rpcError('permissionDenied');
     return admission.cheap(call, async () => {
       for (const id of leases) {
         await this.#lookUpAndAuthorize(id, 'show', call);
@@ -95,7 +95,7 @@ export class LeaseAccess {
   }
 
   async #lookUpAndAuthorize(id: LeaseId, use: LeaseUse, call: Call): Promise<void> {
-    const { access, authorizer, engine, owners } = this.#options;
+    const { access, authorizer, kv, owners } = this.#options;
     const owner = await owners.find(id, call.identity.user);
     // Access control may have changed during the wait.
     authorizer.requireUser(call.identity);
@@ -114,8 +114,8 @@ export class LeaseAccess {
       // `ranges` was computed from permissions that have changed since, so start again.
       if (access.state !== state) return this.#lookUpAndAuthorize(id, use, call);
       this.#authorizeKeysOf(id, keys, right, call);
-      // A remote engine has returned all keys.
-      ranges = engine.synchronous ? rangesAfterSessionKeys(ranges, keys, round) : [];
+      // A remote store has returned all keys.
+      ranges = kv.synchronous ? rangesAfterSessionKeys(ranges, keys, round) : [];
     }
   }
 
@@ -179,15 +179,15 @@ export class LeaseAccess {
   ): Promise<readonly Bytes[]> {
     const tenant = this.#options.authorizer.tenantOf(call.identity);
     const hasTenant = tenant !== undefined;
-    const engine = hasTenant ? this.#options.view(call) : this.#options.engine;
+    const kv = hasTenant ? this.#options.view(call) : this.#options.kv;
     const wanted: LeaseKeysRequest = { keys: true, firstIn: ranges };
     try {
-      // A remote engine returns all keys of the lease, so concurrent requests share the list.
+      // A remote store returns all keys of the lease, so concurrent requests share the list.
       const { keys = [] } = await (this.#options.admission.isRemote
         ? this.#leaseReads.get(JSON.stringify([String(id), tenant]), () =>
-            engine.leaseInfo(id, { keys: true }),
+            kv.leaseInfo(id, { keys: true }),
           )
-        : engine.leaseInfo(id, wanted));
+        : kv.leaseInfo(id, wanted));
       return keys;
     } catch (error) {
       if (HoldfastError.is(error, 'lease-not-found')) return [];

@@ -7,40 +7,40 @@ import { openMemoryKv } from '../../kv/memory/kv.ts';
 import type { LeaseId } from '../../kv/model/transaction.ts';
 import { LeaseOwners } from './lease-owners.ts';
 
-let engine: EmbeddedKv;
+let kv: EmbeddedKv;
 let owners: LeaseOwners;
 
 beforeEach(async () => {
-  engine = await openMemoryKv({ clock: new ManualClock() });
-  owners = new LeaseOwners(engine);
+  kv = await openMemoryKv({ clock: new ManualClock() });
+  owners = new LeaseOwners(kv);
 });
 
-afterEach(() => engine.close());
+afterEach(() => kv.close());
 
 async function grantTo(user: string): Promise<LeaseId> {
-  const { id } = await engine.grantLease({ ttlMs: 60_000 });
+  const { id } = await kv.grantLease({ ttlMs: 60_000 });
   await owners.add(id, user, {});
   return id;
 }
 
 test('a lease whose owner cannot be recorded is revoked', async () => {
   const error = new HoldfastError('permission-denied', 'the user was deleted');
-  engine.txn = () => Promise.reject(error);
+  kv.txn = () => Promise.reject(error);
   await expect(grantTo('ann')).rejects.toBe(error);
-  await eventually(async () => (await engine.operator.leases()).length === 0, 'the revocation');
+  await eventually(async () => (await kv.operator.leases()).length === 0, 'the revocation');
 });
 
 test('all leases of a user are revoked, also beyond the first page, and no others', async () => {
   const other = await grantTo('anne');
   await Promise.all(Array.from({ length: 300 }, () => grantTo('ann')));
   await owners.revokeAll('ann');
-  expect(await engine.operator.leases()).toEqual([other]);
+  expect(await kv.operator.leases()).toEqual([other]);
 });
 
 test('revoking the leases of a user fails unless each lease has ended', async () => {
   await grantTo('ann');
-  engine.revokeLease = () => Promise.reject(new HoldfastError('unavailable', 'no leader'));
+  kv.revokeLease = () => Promise.reject(new HoldfastError('unavailable', 'no leader'));
   await expect(owners.revokeAll('ann')).rejects.toMatchObject({ code: 'unavailable' });
-  engine.revokeLease = () => Promise.reject(new HoldfastError('lease-not-found', 'expired'));
+  kv.revokeLease = () => Promise.reject(new HoldfastError('lease-not-found', 'expired'));
   await expect(owners.revokeAll('ann')).resolves.toBeUndefined();
 });

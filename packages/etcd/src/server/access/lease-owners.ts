@@ -26,12 +26,12 @@ const RECORDS = utf8('\0lease/');
 const NAME_DECODER = new TextDecoder('utf-8', { ignoreBOM: true });
 
 export class LeaseOwners {
-  readonly #engine: Pick<Kv, 'range' | 'txn' | 'revokeLease'>;
+  readonly #kv: Pick<Kv, 'range' | 'txn' | 'revokeLease'>;
   /** The cache of owners, least recently used first. */
   readonly #known = new IdMap<LeaseId, string>();
 
-  constructor(engine: Pick<Kv, 'range' | 'txn' | 'revokeLease'>) {
-    this.#engine = engine;
+  constructor(kv: Pick<Kv, 'range' | 'txn' | 'revokeLease'>) {
+    this.#kv = kv;
   }
 
   /** Returns the cached owner. Undefined if the lease has none, or if the owner was never looked up or was evicted. */
@@ -48,7 +48,7 @@ export class LeaseOwners {
   async find(id: LeaseId, caller: string | undefined): Promise<string | undefined> {
     const known = this.#known.get(id);
     if (known !== undefined && known === caller) return this.#remember(id, known);
-    const { kvs } = await this.#engine.range({ key: ownerKey(id) });
+    const { kvs } = await this.#kv.range({ key: ownerKey(id) });
     if (kvs[0]) return this.#remember(id, NAME_DECODER.decode(kvs[0].value));
     this.#known.delete(id);
     return undefined;
@@ -58,10 +58,10 @@ export class LeaseOwners {
   async add(id: LeaseId, user: string, call: CallOptions): Promise<void> {
     const record = { type: 'put', key: ownerKey(id), value: utf8(user), lease: id } as const;
     try {
-      await this.#engine.txn({ success: [record] }, call);
+      await this.#kv.txn({ success: [record] }, call);
       this.#remember(id, user);
     } catch (error) {
-      this.#engine.revokeLease(id).catch(() => {});
+      this.#kv.revokeLease(id).catch(() => {});
       throw error;
     }
   }
@@ -73,7 +73,7 @@ export class LeaseOwners {
   async revokeAll(user: string): Promise<void> {
     const records = prefixRange(RECORDS);
     for (let start: Bytes | undefined = records.key; start; ) {
-      const page = await this.#engine.range({ ...records, key: start, limit: RECORDS_PER_PAGE });
+      const page = await this.#kv.range({ ...records, key: start, limit: RECORDS_PER_PAGE });
       const own = page.kvs.filter(({ value }) => NAME_DECODER.decode(value) === user);
       await Promise.all(own.map(({ lease }) => this.#revoke(lease)));
       start = page.more ? keyAfter(page.kvs.at(-1)!.key) : undefined;
@@ -82,7 +82,7 @@ export class LeaseOwners {
 
   async #revoke(id: LeaseId): Promise<void> {
     try {
-      await this.#engine.revokeLease(id);
+      await this.#kv.revokeLease(id);
     } catch (error) {
       if (!HoldfastError.is(error, 'lease-not-found')) throw error;
     }

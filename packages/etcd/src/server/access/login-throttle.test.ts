@@ -354,7 +354,7 @@ describe('a server', () => {
     const clock = new ManualClock({ wallMs: 1_800_000_000_000 });
     await using fixture = await ServerFixture.openWithAccessControl({ clock });
     const user = `ann:${PASSWORDS.ann}`;
-    const engine = await open(`etcd://${user}@127.0.0.1:${fixture.server.port}`, { clock });
+    const kv = await open(`etcd://${user}@127.0.0.1:${fixture.server.port}`, { clock });
     try {
       const token = await fixture.token('ann');
       clock.advance(25 * 3_600_000);
@@ -363,7 +363,7 @@ describe('a server', () => {
         await refusedCall(fixture.client(), AuthService.Authenticate, guess);
       }
       // The pause after the last guess does not end, because the clock stands still.
-      await engine.range({ key: utf8('a') });
+      await kv.range({ key: utf8('a') });
 
       const root = await fixture.as('root');
       await root.unary(AuthService.UserChangePassword, { name: 'ann', password: 'new' });
@@ -379,7 +379,7 @@ describe('a server', () => {
       clock.advance(PAUSE_MS);
       await login;
     } finally {
-      await engine.close();
+      await kv.close();
     }
   });
 });

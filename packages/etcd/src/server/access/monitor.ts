@@ -6,12 +6,12 @@
 import { type Clock, HoldfastError } from 'holdfast';
 import { abortAfter, abortable, inBackground, SharedReads, sleep } from 'holdfast/internal';
 import type { Header } from '../../kv/model/transaction.ts';
-import { type Availability, ENGINE_LOST } from '../availability.ts';
+import { type Availability, STORE_LOST } from '../availability.ts';
 import type { Log } from '../log.ts';
 import type { AccessStore } from './store.ts';
 
 const POLL_MS = 1_000;
-/** Long enough for etcd to elect a leader, or for the engine to move on from a silent member. */
+/** Long enough for etcd to elect a leader, or for the store to move on from a silent member. */
 const CONFIRM_MS = 4_000;
 const NO_ANSWER = new HoldfastError('unavailable', `no answer within ${CONFIRM_MS} ms`);
 
@@ -35,7 +35,7 @@ export class AccessMonitor {
     this.#clock = inBackground(options.clock);
   }
 
-  /** Only a remote engine is polled: its watch stays silent while the connection is lost. */
+  /** Only a remote store is polled: its watch stays silent while the connection is lost. */
   start({ isRemote }: { readonly isRemote: boolean }): void {
     void this.#repeat(() => this.#follow());
     if (isRemote) void this.#repeat(() => this.confirm());
@@ -50,7 +50,7 @@ export class AccessMonitor {
     return this.#reads.get('', () => this.#read());
   }
 
-  /** Like `confirm`, for the changes up to a revision that the engine has reported. */
+  /** Like `confirm`, for the changes up to a revision that the store has reported. */
   async confirmUpTo({ era, revision }: Header): Promise<void> {
     if (era !== this.#confirmed.era || revision > this.#confirmed.revision) await this.confirm();
   }
@@ -60,12 +60,12 @@ export class AccessMonitor {
     const { signal, unlink } = abortAfter(this.#clock, CONFIRM_MS, NO_ANSWER, this.#stop.signal);
     try {
       this.#confirmed = await abortable(access.refresh(signal), signal);
-      if (availability.setHasEngine(true)) log('info', 'the engine is back; serving again');
+      if (availability.setHasStore(true)) log('info', 'the store is back; serving again');
     } catch (error) {
       const reason = HoldfastError.from(error).message;
-      if (availability.setHasEngine(false))
-        log('error', 'the engine is lost; refusing calls', { reason });
-      throw ENGINE_LOST;
+      if (availability.setHasStore(false))
+        log('error', 'the store is lost; refusing calls', { reason });
+      throw STORE_LOST;
     } finally {
       unlink();
     }
@@ -74,7 +74,7 @@ export class AccessMonitor {
   /** Follows the changes that other servers make. */
   async #follow(): Promise<void> {
     const { access, availability } = this.#options;
-    if (!availability.hasEngine) await this.confirm();
+    if (!availability.hasStore) await this.confirm();
     await access.follow(this.#stop.signal).catch(() => this.confirm());
   }
 

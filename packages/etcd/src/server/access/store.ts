@@ -1,6 +1,6 @@
 /**
- * Stores users and roles in one record of the engine, under a key that no client can access.
- * Changes use compare-and-set, and a watch follows them, so that all servers of an engine agree.
+ * Stores users and roles in one record of the store, under a key that no client can access.
+ * Changes use compare-and-set, and a watch follows them, so that all servers of a store agree.
  *
  * A full etcd accepts only deletes. So each user also has a marker, an empty key after the record, and a user whose marker
  * is gone counts as deleted.
@@ -29,7 +29,7 @@ const CHANGE_ATTEMPTS = 16;
 type Listener = (state: AccessState) => Promise<void> | void;
 
 export class AccessStore {
-  readonly #engine: Kv;
+  readonly #kv: Kv;
   readonly #key: Bytes;
   /** Each change replaces this object, so comparing references detects a change. */
   #state: AccessState = NO_ACCESS_CONTROL;
@@ -43,14 +43,14 @@ export class AccessStore {
   readonly #listeners = new Set<Listener>();
   #settled: Promise<void> = Promise.resolve();
 
-  static async open(engine: Kv, key: Bytes): Promise<AccessStore> {
-    const store = new AccessStore(engine, key);
+  static async open(kv: Kv, key: Bytes): Promise<AccessStore> {
+    const store = new AccessStore(kv, key);
     await store.reload();
     return store;
   }
 
-  private constructor(engine: Kv, key: Bytes) {
-    this.#engine = engine;
+  private constructor(kv: Kv, key: Bytes) {
+    this.#kv = kv;
     this.#key = key;
     this.#range = { key, end: concatBytes(key, utf8('0')) };
   }
@@ -104,7 +104,7 @@ export class AccessStore {
           ...(next.enabled && !state.enabled ? [DELETE_TOKEN_KEYS] : []),
         ],
       };
-      const { succeeded, header } = await this.#engine.txn(request).catch(explainSize);
+      const { succeeded, header } = await this.#kv.txn(request).catch(explainSize);
       if (succeeded) {
         // If the state was replaced, a reload has already read this change, and perhaps later ones.
         if (this.#state !== state) return;
@@ -119,14 +119,14 @@ export class AccessStore {
 
   /** Deletes a user without a put, for a store that is full. Returns false if the user has no marker. */
   async deleteMarker(name: string): Promise<boolean> {
-    await this.#engine.txn({ success: [{ type: 'delete', key: this.#markerKey(name) }] });
+    await this.#kv.txn({ success: [{ type: 'delete', key: this.#markerKey(name) }] });
     await this.reload();
     return !this.#state.users.has(name);
   }
 
   /** Markers that do not fit into one transaction are written with later changes. */
   #markersFor({ users }: AccessState): { operations: Operation[]; unmarked: string[] } {
-    const room = Math.max(0, this.#engine.capabilities.operationsMax - 2);
+    const room = Math.max(0, this.#kv.capabilities.operationsMax - 2);
     const added = [...users.keys()].filter((name) => !this.#marked.has(name));
     const deleted = [...this.#marked].filter((name) => !users.has(name));
     const operations = [
@@ -142,10 +142,7 @@ export class AccessStore {
 
   /** Reloads only if the stored keys have changed. Returns the revision up to which `state` has all changes. */
   async refresh(signal: AbortSignal): Promise<Header> {
-    const first = await this.#engine.range(
-      { ...this.#range, limit: 1, keysOnly: true },
-      { signal },
-    );
+    const first = await this.#kv.range({ ...this.#range, limit: 1, keysOnly: true }, { signal });
     if (versionOf(first) !== this.#version) await this.reload();
     return first.header;
   }
@@ -157,14 +154,14 @@ export class AccessStore {
   async reload(): Promise<void> {
     for (;;) {
       const state = this.#state;
-      const stored = await this.#engine.range(this.#range);
+      const stored = await this.#kv.range(this.#range);
       if (this.#state === state) return this.#adoptStored(stored);
     }
   }
 
   /** Follows the changes of other servers until the signal aborts. Throws if the watch fails. */
   async follow(signal: AbortSignal): Promise<void> {
-    await using watch = this.#engine.watch(this.#range, { signal });
+    await using watch = this.#kv.watch(this.#range, { signal });
     await watch.created;
     await this.reload();
     for await (const batch of watch) if (batch.events.length > 0) await this.reload();

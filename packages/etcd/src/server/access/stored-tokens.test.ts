@@ -16,23 +16,23 @@ import { StoredAuthTokens } from './stored-tokens.ts';
 const ANN = { user: 'ann', revision: 3 };
 const HOUR_MS = 3_600_000;
 let clock: ManualClock;
-let engine: EmbeddedKv;
+let kv: EmbeddedKv;
 
 beforeEach(async () => {
   clock = new ManualClock({ wallMs: 1_800_000_000_000 });
-  engine = await openMemoryKv({ clock });
+  kv = await openMemoryKv({ clock });
 });
 
-afterEach(() => engine.close());
+afterEach(() => kv.close());
 
 async function opened(): Promise<StoredAuthTokens> {
-  const tokens = new StoredAuthTokens(engine, clock);
+  const tokens = new StoredAuthTokens(kv, clock);
   await tokens.refresh();
   return tokens;
 }
 
 async function storedKeys(): Promise<Uint8Array | undefined> {
-  return (await engine.range({ key: TOKEN_KEYS_KEY })).kvs[0]?.value;
+  return (await kv.range({ key: TOKEN_KEYS_KEY })).kvs[0]?.value;
 }
 
 test('a token is valid on all servers of a store, also on those that start later', async () => {
@@ -40,7 +40,7 @@ test('a token is valid on all servers of a store, also on those that start later
   const token = await one.issue(ANN);
   expect(await other.check(token)).toEqual(ANN);
   expect(await (await opened()).check(token)).toEqual(ANN);
-  expect(await new StoredAuthTokens(engine, clock).check(token)).toBeUndefined();
+  expect(await new StoredAuthTokens(kv, clock).check(token)).toBeUndefined();
 });
 
 test('a token is valid for a day, while the keys rotate', async () => {
@@ -53,7 +53,7 @@ test('a token is valid for a day, while the keys rotate', async () => {
       expect(await other.check(token)).toEqual(ANN);
       expect(await one.check(token)).toEqual(ANN);
       // The keys are read in the background.
-      await engine.range({ key: TOKEN_KEYS_KEY });
+      await kv.range({ key: TOKEN_KEYS_KEY });
     }
     clock.advance(HOUR_MS);
     expect(await one.check(token)).toBeUndefined();
@@ -66,7 +66,7 @@ test('a login stays valid on a new server that cannot store the next keys', asyn
   const token = await tokens.issue(ANN);
   clock.advance(5 * HOUR_MS);
   const txn = () => Promise.reject(new HoldfastError('no-space', 'the disk is full'));
-  const next = new StoredAuthTokens({ ...engine, txn }, clock);
+  const next = new StoredAuthTokens({ ...kv, txn }, clock);
   await expect(next.refresh()).rejects.toMatchObject({ code: 'no-space' });
   expect(await next.check(token)).toEqual(ANN);
   expect(await tokens.check(await next.issue(ANN))).toEqual(ANN);
@@ -77,9 +77,9 @@ test('a server that could not read the keys accepts the logins of others a secon
   let reads = 0;
   const range: EmbeddedKv['range'] = async (request) => {
     if (++reads === 1) throw new HoldfastError('unavailable', 'etcd elects a leader');
-    return engine.range(request);
+    return kv.range(request);
   };
-  const other = new StoredAuthTokens({ ...engine, range }, clock);
+  const other = new StoredAuthTokens({ ...kv, range }, clock);
   await expect(other.refresh()).rejects.toMatchObject({ code: 'unavailable' });
   clock.advance(999);
   expect(await other.check(token)).toBeUndefined();
@@ -114,7 +114,7 @@ test('with a copy of the store, no valid token can be signed after a few days', 
 test('damaged keys are replaced', async () => {
   for (const damaged of ['', '{}', 'null', '{"signing":"eA==","next":1}']) {
     const value = utf8(damaged);
-    await engine.txn({ success: [{ type: 'put', key: TOKEN_KEYS_KEY, value }] });
+    await kv.txn({ success: [{ type: 'put', key: TOKEN_KEYS_KEY, value }] });
     const token = await (await opened()).issue(ANN);
     expect(await (await opened()).check(token)).toEqual(ANN);
   }
@@ -125,7 +125,7 @@ test('a login is valid on a server that starts later, until the password changes
   const logins = { ann: await fixture.token('ann'), eve: await fixture.token('eve') };
   const change = { name: 'eve', password: PASSWORDS.eve };
   await (await fixture.as('root')).unary(AuthService.UserChangePassword, change);
-  await using server = await serve({ engine: fixture.engine, listen: { port: 0 } });
+  await using server = await serve({ kv: fixture.kv, listen: { port: 0 } });
   const refusal = async (token: string): Promise<string | undefined> => {
     const client = new GrpcClient({ port: server.port, metadata: [['token', token]] });
     const denial = await refusedCall(client, KVService.Range, { key: utf8('a') });
@@ -137,14 +137,14 @@ test('a login is valid on a server that starts later, until the password changes
 });
 
 test('a store without access control has no keys', async () => {
-  await using _server = await serve({ engine, listen: { port: 0 } });
+  await using _server = await serve({ kv, listen: { port: 0 } });
   expect(await storedKeys()).toBeUndefined();
 });
 
 test('keys that were read while access control was off sign no login later', async () => {
   await using fixture = await (await ServerFixture.open()).withAccessControl();
   const earlier = await fixture.token('root');
-  const thief = new StoredAuthTokens(fixture.engine, systemClock);
+  const thief = new StoredAuthTokens(fixture.kv, systemClock);
   await thief.refresh();
   const refusal = async (token: string): Promise<string | undefined> => {
     const client = fixture.client({ metadata: [['token', token]] });
@@ -170,7 +170,7 @@ test.each([
   ['streams', WatchService.Watch, { createRequest: { key: utf8('a') } }],
 ])('the token of another server is verified once for many %s', async (_name, method, request) => {
   await using first = await ServerFixture.openWithAccessControl();
-  await using second = await ServerFixture.open({ engine: first.engine });
+  await using second = await ServerFixture.open({ kv: first.kv });
   const token = await first.token('ann');
   const verify = vi.spyOn(crypto.subtle, 'verify');
   onTestFinished(() => verify.mockRestore());
@@ -186,7 +186,7 @@ test.each([
 
 test('a call goes on after its token is verified, although its connection is silent', async () => {
   await using first = await ServerFixture.openWithAccessControl();
-  await using second = await ServerFixture.open({ engine: first.engine });
+  await using second = await ServerFixture.open({ kv: first.kv });
   const client = second.client();
   // The frames with which a connection begins would wake the call.
   await client.unary(AuthService.Authenticate, { name: 'eve', password: PASSWORDS.eve });

@@ -31,14 +31,14 @@ interface Keys {
 }
 
 export class StoredAuthTokens implements AuthTokens {
-  readonly #engine: Kv;
+  readonly #kv: Kv;
   readonly #clock: Clock;
   #keys!: Keys;
   #tokens!: AuthTokens;
   #nextReadMs = Number.NEGATIVE_INFINITY;
 
-  constructor(engine: Kv, clock: Clock) {
-    this.#engine = engine;
+  constructor(kv: Kv, clock: Clock) {
+    this.#kv = kv;
     this.#clock = clock;
     this.replaceKeys();
   }
@@ -67,7 +67,7 @@ export class StoredAuthTokens implements AuthTokens {
   }
 
   async #readAndRotate(): Promise<void> {
-    const { kvs } = await this.#engine.range({ key: TOKEN_KEYS_KEY });
+    const { kvs } = await this.#kv.range({ key: TOKEN_KEYS_KEY });
     const stored = kvs[0];
     const present = stored && decode(stored.value);
     // Adopt the stored keys first, because the rotation can fail, for example on a full disk.
@@ -75,7 +75,7 @@ export class StoredAuthTokens implements AuthTokens {
     const next = rotatedIfDue(this.#keys, this.#clock.wall());
     const value = utf8(JSON.stringify(next));
     if (stored && equalBytes(value, stored.value)) return;
-    const { succeeded } = await this.#engine.txn({
+    const { succeeded } = await this.#kv.txn({
       compare: [
         { key: TOKEN_KEYS_KEY, target: 'mod', result: '=', value: stored?.modRevision ?? 0 },
       ],

@@ -75,7 +75,7 @@ export function callerKv(caller: Caller, capabilities: Capabilities): Kv {
   };
 }
 
-/** The engine searches a long range in pages of keys, and drops each before it reads the next. */
+/** The store searches a long range in pages of keys, and drops each before it reads the next. */
 function isListing({ success = [] }: TxnRequest): boolean {
   return success.length === 1 && success[0]!.type === 'range' && success[0]!.keysOnly === true;
 }
@@ -124,7 +124,7 @@ function watch(caller: Caller, range: WatchRequest): Watch {
       request,
       signal: stop.signal,
     })) {
-      // The engine then reads again. That read reports a missing permission.
+      // The store then reads again. That read reports a missing permission.
       if (response.canceled) throw new HoldfastError('unavailable', response.cancelReason);
       yield { header: headerToModel(response.header), events: response.events.map(eventToModel) };
     }

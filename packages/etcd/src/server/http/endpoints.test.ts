@@ -36,28 +36,28 @@ test.each([
 ] as const)(
   '/health fails during the alarm $name, unless the query excludes it',
   async ({ alarm, name, other }) => {
-    await fixture.engine.operator.arm(alarm);
+    await fixture.kv.operator.arm(alarm);
     expect(await get('/health')).toEqual(unhealthy(`ALARM ${name}`));
     expect(await get(`/health?exclude=${other}`)).toEqual(unhealthy(`ALARM ${name}`));
     expect(await get(`/health?exclude=${name}`)).toEqual(HEALTHY);
     expect(await get(`/health?exclude=${other}&exclude=${name.toLowerCase()}`)).toEqual(HEALTHY);
-    await fixture.engine.operator.disarm(alarm);
+    await fixture.kv.operator.disarm(alarm);
     expect(await get('/health')).toEqual(HEALTHY);
   },
 );
 
 test('a full store is live and ready, so that clients can free space', async () => {
-  await fixture.engine.operator.arm('no-space');
+  await fixture.kv.operator.arm('no-space');
   for (const path of ['/livez', '/readyz']) expect(await get(path)).toEqual([200, 'ok\n']);
 });
 
 test('/health fails with the reason if the store cannot be read', async () => {
-  fixture.engine.range = fail;
+  fixture.kv.range = fail;
   expect(await get('/health')).toEqual(unhealthy('RANGE ERROR:the disk failed'));
 });
 
-test('a server whose engine has failed is neither live nor ready', async () => {
-  fixture.engine.status = fail;
+test('a server whose store has failed is neither live nor ready', async () => {
+  fixture.kv.status = fail;
   for (const path of ['/livez', '/healthz', '/readyz']) {
     expect(await get(path)).toEqual([503, 'the disk failed\n']);
   }

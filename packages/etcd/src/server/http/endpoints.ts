@@ -80,7 +80,7 @@ class SharedPage {
   }
 }
 
-/** How long `/health` waits for an engine that is not yet known to be lost. */
+/** How long `/health` waits for a store that is not yet known to be lost. */
 const HEALTH_MS = 2_000;
 
 /** Alarms that a health check can ignore. Other queries have no effect. */
@@ -130,7 +130,7 @@ export class Endpoints {
     if (isConsolePath(path))
       return serveConsole(
         exchange,
-        callerKv(gateway.callerOf(exchange), backend.engine.capabilities),
+        callerKv(gateway.callerOf(exchange), backend.kv.capabilities),
         this.#options.demoButtons,
       );
     await this.#show(this.#pages, exchange, { path, query, number });
@@ -214,13 +214,9 @@ export class Endpoints {
     const { backend, clock } = this.#options;
     const { unreadyReason } = backend.availability;
     if (unreadyReason !== undefined) return unreadyReason;
-    const { signal, unlink } = abortAfter(
-      clock,
-      HEALTH_MS,
-      new Error('the engine does not answer'),
-    );
+    const { signal, unlink } = abortAfter(clock, HEALTH_MS, new Error('the store does not answer'));
     try {
-      const { alarms } = await abortable(backend.engineCalls.status(), signal);
+      const { alarms } = await abortable(backend.kvCalls.status(), signal);
       if (alarms.includes('no-space') && !excluded.includes('NOSPACE')) return 'ALARM NOSPACE';
       if (alarms.includes('corrupt') && !excluded.includes('CORRUPT')) return 'ALARM CORRUPT';
       await abortable(backend.tryRead(), signal);
@@ -232,11 +228,11 @@ export class Endpoints {
     }
   }
 
-  /** Fails only if a restart can help: an embedded store is then opened again, but a remote engine stays as it is. */
+  /** Fails only if a restart can help: an embedded store is then opened again, but a remote store stays as it is. */
   async #live(): Promise<Page> {
     const { backend } = this.#options;
     try {
-      if (backend.engine.synchronous) await backend.engineCalls.status();
+      if (backend.kv.synchronous) await backend.kvCalls.status();
       return page(200, 'text/plain', 'ok\n');
     } catch (error) {
       return page(503, 'text/plain', `${HoldfastError.from(error).message}\n`);

@@ -1,4 +1,4 @@
-/** Tests servers whose engine leads back to themselves. */
+/** Tests servers whose store leads back to themselves. */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { freePort, installed } from '../../../../../test/support/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../../../../test/support/servers/etcd.ts';
@@ -8,7 +8,7 @@ import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { open } from '../../kv/etcd/open.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
-import { NOT_AN_ENGINE } from '../../kv/model/server-engine.ts';
+import { NOT_A_STORE } from '../../kv/model/server-loop.ts';
 import { KVService } from '../../wire/messages/methods.ts';
 import { attachedStatus } from '../../wire/messages/status.ts';
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
@@ -20,8 +20,8 @@ afterEach(async () => {
   for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
 });
 
-async function serving(engine: Kv, port: number): Promise<RunningServer> {
-  const server = await serve({ engine, listen: { port } });
+async function serving(kv: Kv, port: number): Promise<RunningServer> {
+  const server = await serve({ kv, listen: { port } });
   cleanups.push(() => server.close());
   return server;
 }
@@ -33,9 +33,9 @@ async function gateway(
   isForServer: boolean,
 ): Promise<RunningServer> {
   const url = `etcd://${before.map((member) => `127.0.0.1:${member}`).join(',')}`;
-  const engine = await open(url, { isForServer, callTimeout: 3_000 });
-  cleanups.push(() => engine.close());
-  return serving(engine, port);
+  const kv = await open(url, { isForServer, callTimeout: 3_000 });
+  cleanups.push(() => kv.close());
+  return serving(kv, port);
 }
 
 /** Reads a key through the server. Returns `answered` or the error message. */
@@ -87,7 +87,7 @@ describe.skipIf(!installed('etcd'))('two gateways of an etcd that fall back to e
     const those = await ring(true);
     cut(those);
     const looped = async (server: RunningServer): Promise<boolean> =>
-      (await tryRead(server)) === NOT_AN_ENGINE;
+      (await tryRead(server)) === NOT_A_STORE;
     await eventually(() => looped(those.first), 'a refusal', 60_000);
     await eventually(() => looped(those.second), 'the same from its other side', 60_000);
     those.way.target = those.etcd;
@@ -111,11 +111,11 @@ describe.skipIf(!installed('etcd'))('two gateways of an etcd that fall back to e
   });
 });
 
-test('a server refuses to start with another Holdfast server as its engine', async () => {
-  const engine = await openMemoryKv();
-  cleanups.push(() => engine.close());
-  const { port } = await serving(engine, 0);
-  await expect(gateway(0, [port], true)).rejects.toThrow(NOT_AN_ENGINE);
+test('a server refuses to start with another Holdfast server as its store', async () => {
+  const kv = await openMemoryKv();
+  cleanups.push(() => kv.close());
+  const { port } = await serving(kv, 0);
+  await expect(gateway(0, [port], true)).rejects.toThrow(NOT_A_STORE);
 });
 
 /** Number of reads that this server has received. */

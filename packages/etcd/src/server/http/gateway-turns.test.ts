@@ -27,8 +27,8 @@ test.each([
 ] as const)(
   'requests to $path that arrive together begin in different turns',
   async ({ path, body, method }) => {
-    const engine = await openMemoryKv();
-    onTestFinished(() => engine.close());
+    const kv = await openMemoryKv();
+    onTestFinished(() => kv.close());
     const clock = new ManualClock();
     let [calls, inThisTurn, most] = [0, 0, 0];
     const counted = (...args: [never, never]): unknown => {
@@ -36,10 +36,10 @@ test.each([
       clock.skip(0.5);
       if (inThisTurn++ === 0) setImmediate(() => (inThisTurn = 0));
       most = Math.max(most, inThisTurn);
-      return engine[method](...args);
+      return kv[method](...args);
     };
     const server = await serve({
-      engine: { ...engine, [method]: counted },
+      kv: { ...kv, [method]: counted },
       clock,
       listen: { port: 0 },
     });
@@ -53,8 +53,8 @@ test.each([
 );
 
 test('deadlines that end together expire in different turns', async () => {
-  await using engine = await openMemoryKv();
-  const server = await serve({ engine, listen: { port: 0 } });
+  await using kv = await openMemoryKv();
+  const server = await serve({ kv, listen: { port: 0 } });
   onTestFinished(() => server.close());
   let [inThisTurn, most] = [0, 0];
   const { abort } = AbortController.prototype;
@@ -77,8 +77,8 @@ test('deadlines that end together expire in different turns', async () => {
 });
 
 test('an open stream counts at least 14 KiB towards the memory budget, until its client leaves', async () => {
-  await using engine = await openMemoryKv();
-  const server = await serve({ engine, listen: { port: 0 } });
+  await using kv = await openMemoryKv();
+  const server = await serve({ kv, listen: { port: 0 } });
   onTestFinished(() => server.close());
   const { clientMemory } = server.backend;
   const body = '{"create_request":{"key":"YQ=="}}';

@@ -17,7 +17,7 @@ async function readResults(response: Response, count: number): Promise<unknown[]
 }
 
 function put(fixture: ServerFixture, key: string, value: string): Promise<unknown> {
-  return fixture.engine.txn({ success: [{ type: 'put', key: utf8(key), value: utf8(value) }] });
+  return fixture.kv.txn({ success: [{ type: 'put', key: utf8(key), value: utf8(value) }] });
 }
 
 test('the older prefix /v3beta reaches the same methods', async () => {

@@ -14,8 +14,8 @@ test.each(['1.0', '1.1'])(
   'a probe over HTTP/%s gets its page, and then the end',
   async (version) => {
     await using fixture = await ServerFixture.open();
-    const { range } = fixture.engine;
-    fixture.engine.range = async (...given) => {
+    const { range } = fixture.kv;
+    fixture.kv.range = async (...given) => {
       await new Promise((resolve) => setTimeout(resolve, 50));
       return await range(...given);
     };
@@ -29,7 +29,7 @@ test.each(['1.0', '1.1'])(
 test('a client that waits for a lock loses its claim', async () => {
   await using fixture = await ServerFixture.open();
   const claims = async (): Promise<number> =>
-    (await fixture.engine.range(prefixRange(utf8('a/')))).count;
+    (await fixture.kv.range(prefixRange(utf8('a/')))).count;
   await fixture.client().unary(LockService.Lock, { name: utf8('a') });
   const body = '{"name":"YQ=="}';
   const socket = open(fixture.server.port);

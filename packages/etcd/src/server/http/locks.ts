@@ -39,7 +39,7 @@ async function answer(exchange: Exchange, gateway: Gateway, backend: Backend): P
   if (!exchange.countRequestBytes(REQUEST_BYTES)) throw rpcError('tooManyRequests');
   const wait = backend.availability.link(exchange.signal);
   try {
-    await using engine = etcdEngine(callerKv(caller, backend.engine.capabilities), { clock });
+    await using engine = etcdEngine(callerKv(caller, backend.kv.capabilities), { clock });
     await using hf = await connect(engine, {
       clock,
       log: (level, message) => level === 'error' && log?.(level, message, {}),

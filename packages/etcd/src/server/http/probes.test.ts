@@ -8,8 +8,8 @@ import { serve } from '../serve.ts';
 import { PROBE_CONNECTIONS_MAX } from './probes.ts';
 
 test('idle connections do not block the probes', async () => {
-  const engine = await openMemoryKv();
-  const server = await serve({ engine, listen: { port: 0 }, probes: { port: 0 } });
+  const kv = await openMemoryKv();
+  const server = await serve({ kv, listen: { port: 0 }, probes: { port: 0 } });
   const idle: Socket[] = [];
   const closed: number[] = [];
   const url = `http://127.0.0.1:${server.probesPort}/livez`;
@@ -31,13 +31,13 @@ test('idle connections do not block the probes', async () => {
   } finally {
     for (const socket of idle) socket.destroy();
     await server.close();
-    await engine.close();
+    await kv.close();
   }
 });
 
 test('while the store stalls, health checks share one read, and later ones get a newer answer', async () => {
-  const engine = await openMemoryKv();
-  const server = await serve({ engine, listen: { port: 0 } });
+  const kv = await openMemoryKv();
+  const server = await serve({ kv, listen: { port: 0 } });
   const stall = deferred<void>();
   let reads = 0;
   server.backend.tryRead = () => {
@@ -57,7 +57,7 @@ test('while the store stalls, health checks share one read, and later ones get a
     expect(reads).toBeGreaterThan(1);
   } finally {
     await server.close();
-    await engine.close();
+    await kv.close();
   }
 });
 
@@ -65,8 +65,8 @@ test('while the store stalls, health checks share one read, and later ones get a
 test.skipIf(process.platform !== 'linux')(
   'a flood does not close the connection of another address',
   async () => {
-    await using engine = await openMemoryKv();
-    const server = await serve({ engine, listen: { port: 0 }, probes: { port: 0 } });
+    await using kv = await openMemoryKv();
+    const server = await serve({ kv, listen: { port: 0 }, probes: { port: 0 } });
     const sockets: Socket[] = [];
     const closed: number[] = [];
     try {

@@ -18,8 +18,8 @@ const MIB = 2 ** 20;
 const forever = (): Promise<never> => new Promise(() => {});
 
 function open(clock = new ManualClock()): Admission {
-  const engine = { synchronous: {}, capabilities: { requestBytesMax: 1 } } as Kv;
-  return new Admission({ engine, clock, scheduler: new Scheduler(clock), valueBytesMax: 10 });
+  const kv = { synchronous: {}, capabilities: { requestBytesMax: 1 } } as Kv;
+  return new Admission({ kv, clock, scheduler: new Scheduler(clock), valueBytesMax: 10 });
 }
 
 function callOf(group: string, parts: Partial<Call> = {}): Call {
@@ -81,21 +81,21 @@ test.each<[string, keyof Kv, Method, object, number]>([
   '%s keep their slots after their client has left, and those that wait are dropped',
   async (_, name, method, request, room) => {
     await using memory = await openMemoryKv();
-    const engine = { ...memory };
-    await using fixture = await ServerFixture.open({ engine });
+    const kv = { ...memory };
+    await using fixture = await ServerFixture.open({ kv });
     const disk = deferred<never>();
     let begun = 0;
     const waitForDisk = (): Promise<never> => {
       begun++;
       return disk.promise;
     };
-    Object.assign(engine, { [name]: waitForDisk });
+    Object.assign(kv, { [name]: waitForDisk });
     const { clientMemory } = fixture.server.backend;
     for (let round = 0; round < 2; round++) {
       const client = fixture.client();
       for (let i = 0; i < room + 5; i++) client.unary(method, request).catch(() => {});
       await within(client.unary(KVService.Range, { key: utf8('k') }), 'a read');
-      await eventually(() => begun >= room, 'the writes to reach the engine');
+      await eventually(() => begun >= room, 'the writes to reach the store');
       client.destroy();
       await eventually(() => clientMemory.heldBytes === 0, 'the end of the connection');
     }
@@ -131,7 +131,7 @@ test('clients that read long ranges together keep their connections', async () =
   expect(await Promise.all(Array.from({ length: 20 }, list))).toEqual(Array(20).fill(80));
 });
 
-test('all clients together request no more values from a remote engine than fit into the budget', async () => {
+test('all clients together request no more values from a remote store than fit into the budget', async () => {
   await using memory = await openMemoryKv({ requestBytesMax: MIB });
   const { synchronous: _, ...remote } = memory;
   let [running, most] = [0, 0];
@@ -142,7 +142,7 @@ test('all clients together request no more values from a remote engine than fit 
     running--;
     return memory.range(request);
   };
-  const options = { engine: { ...remote, range }, clientMemoryBytesMax: 8 * MIB };
+  const options = { kv: { ...remote, range }, clientMemoryBytesMax: 8 * MIB };
   await using fixture = await (await ServerFixture.open(options)).withAccessControl();
   const clients = [await fixture.as('root'), await fixture.as('ann')];
   await Promise.all(

@@ -1,8 +1,8 @@
 /**
- * Limits the calls that each client group has in flight to the engine. The engine serves calls in order, so thousands of
+ * Limits the calls that each client group has in flight to the store. The store serves calls in order, so thousands of
  * calls of one client would delay the renewals of all others until their leases end.
  *
- * A task holds its slot until the engine has answered, even if its client leaves. It must not wait for its client, or for
+ * A task holds its slot until the store has answered, even if its client leaves. It must not wait for its client, or for
  * another task.
  */
 
@@ -20,7 +20,7 @@ import type { Kv } from '../../kv/contract.ts';
 import type { Scheduler } from '../../wire/net/limits/scheduler.ts';
 import type { Call } from '../call.ts';
 
-/** The slots of one group. A remote engine has more for costly calls, because they mostly wait for the network. */
+/** The slots of one group. A remote store has more for costly calls, because they mostly wait for the network. */
 export const SLOTS = {
   embedded: { renewal: 256, cheap: 256, costly: 1 },
   remote: { renewal: 128, cheap: 128, costly: 3 },
@@ -39,15 +39,15 @@ type Kind = keyof typeof SLOTS.embedded;
 type Caller = Pick<Call, 'queueKey'> & Partial<Pick<Call, 'signal'>>;
 
 export interface AdmissionOptions {
-  readonly engine: Pick<Kv, 'capabilities' | 'synchronous'>;
+  readonly kv: Pick<Kv, 'capabilities' | 'synchronous'>;
   readonly scheduler: Scheduler;
   readonly clock: Clock;
-  /** The memory for the values that cheap calls have requested from a remote engine. */
+  /** The memory for the values that cheap calls have requested from a remote store. */
   readonly valueBytesMax: number;
 }
 
 export class Admission {
-  readonly #engine: AdmissionOptions['engine'];
+  readonly #kv: AdmissionOptions['kv'];
   readonly #scheduler: Scheduler;
   readonly #clock: Clock;
   /** By the name of the group, for as long as it has a call in flight. */
@@ -60,19 +60,19 @@ export class Admission {
   readonly #remoteValues: ConcurrencyLimit;
   readonly #verifications = new ConcurrencyLimit(VERIFICATIONS_MAX);
 
-  constructor({ engine, scheduler, clock, valueBytesMax }: AdmissionOptions) {
+  constructor({ kv, scheduler, clock, valueBytesMax }: AdmissionOptions) {
     this.#clock = inBackground(clock);
     this.#remoteValues = new ConcurrencyLimit(
-      Math.ceil(valueBytesMax / engine.capabilities.requestBytesMax),
+      Math.ceil(valueBytesMax / kv.capabilities.requestBytesMax),
     );
-    this.#engine = engine;
+    this.#kv = kv;
     this.#scheduler = scheduler;
     this.#allCostly = new ConcurrencyLimit(COSTLY_GROUPS_MAX * this.#slots.costly);
   }
 
   /** Whether another process has the store. */
   get isRemote(): boolean {
-    return !this.#engine.synchronous;
+    return !this.#kv.synchronous;
   }
 
   get #slots(): Record<Kind, number> {
@@ -89,12 +89,12 @@ export class Admission {
     return this.#run('cheap', caller, task, weight);
   }
 
-  /** How many values a cheap call may request from a remote engine. */
+  /** How many values a cheap call may request from a remote store. */
   get remoteValuesMax(): number {
     return Math.min(SLOTS.remote.cheap, this.#remoteValues.max);
   }
 
-  /** Within a cheap task: reserves room for values of the largest size, because a remote engine sends whatever it has. */
+  /** Within a cheap task: reserves room for values of the largest size, because a remote store sends whatever it has. */
   withRoomFor<T>(values: number, caller: Caller, task: () => Promise<T>): Promise<T> {
     return values === 0 ? task() : inSlot(this.#remoteValues, caller, task, values);
   }

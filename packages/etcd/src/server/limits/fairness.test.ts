@@ -9,13 +9,13 @@ import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { addRole } from '../access/users.ts';
 import { serve } from '../serve.ts';
 
-async function start(engine: Kv) {
-  const server = await serve({ engine, listen: { port: 0 } });
+async function start(kv: Kv) {
+  const server = await serve({ kv, listen: { port: 0 } });
   const client = new GrpcClient({ port: server.port });
   onTestFinished(async () => {
     client.destroy();
     await server.close();
-    await engine.close();
+    await kv.close();
   });
   return { server, client };
 }

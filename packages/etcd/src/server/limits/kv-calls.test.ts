@@ -69,31 +69,31 @@ const MANY_REQUESTS = 10;
 
 /** Each reading advances it by 0.1 ms, so that long reads need many slices on any machine. */
 let clock: Clock;
-let engine: EmbeddedKv;
+let kv: EmbeddedKv;
 let backend: Backend;
 
 beforeEach(async () => {
   let nowMs = 0;
   clock = { ...systemClock, now: () => (nowMs += 0.1) };
-  engine = await openMemoryKv({ clock });
-  await engine.grantLease({ id: LEASE, ttlMs: 1e9 });
+  kv = await openMemoryKv({ clock });
+  await kv.grantLease({ id: LEASE, ttlMs: 1e9 });
   for (let i = 0; i < VALUES; i++) {
     const key = utf8(`large/${i}`);
-    await engine.txn({ success: [{ type: 'put', key, value: new Uint8Array(VALUE_BYTES) }] });
+    await kv.txn({ success: [{ type: 'put', key, value: new Uint8Array(VALUE_BYTES) }] });
   }
   for (let i = 0; i < NAMES; i += 100) {
     const put = (_: unknown, j: number) =>
       ({ type: 'put', key: utf8(`many/${i + j}`), lease: LEASE }) as const;
-    await engine.txn({ success: Array.from({ length: 100 }, put) });
+    await kv.txn({ success: Array.from({ length: 100 }, put) });
   }
-  const tokens = new StoredAuthTokens(engine, clock);
+  const tokens = new StoredAuthTokens(kv, clock);
   const options = { name: 'test', clientUrls: () => [], tokens };
-  backend = await Backend.open({ engine, clock, ...options });
+  backend = await Backend.open({ kv, clock, ...options });
 });
 
 afterEach(async () => {
   await backend.close();
-  await engine.close();
+  await kv.close();
 });
 
 class Client {
@@ -143,15 +143,15 @@ test.each([...LARGE_ANSWERS, ...OTHERS])(
     const isCancelled = (end: PromiseSettledResult<void>): boolean =>
       end.status === 'rejected' && end.reason.code === 'cancelled';
     expect(ends.filter(isCancelled).length).toBeGreaterThan(MANY_REQUESTS / 2);
-    const { kvs } = await engine.range({ key: utf8('written') });
+    const { kvs } = await kv.range({ key: utf8('written') });
     expect(kvs[0]?.version ?? 0).toBeLessThan(MANY_REQUESTS / 2);
   },
 );
 
 test('a short transaction and the few keys of a lease pass long ones', async () => {
   const [busy, other] = [new Client(), new Client()];
-  await engine.grantLease({ id: 8n, ttlMs: 1e9 });
-  await engine.txn({ success: [{ type: 'put', key: utf8('few'), lease: 8n }] });
+  await kv.grantLease({ id: 8n, ttlMs: 1e9 });
+  await kv.txn({ success: [{ type: 'put', key: utf8('few'), lease: 8n }] });
   let ended = 0;
   const long = LARGE_ANSWERS.map((kind) => busy.send(kind).then(() => ended++));
   await turn();

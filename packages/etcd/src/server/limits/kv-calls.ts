@@ -1,6 +1,6 @@
 /**
- * The only way for a service to send calls to the engine whose cost a client chooses. Each waits for its admission, and is
- * authorized again when it begins. The engine that `Backend` shows to services has none of these operations.
+ * The only way for a service to send calls to the store whose cost a client chooses. Each waits for its admission, and is
+ * authorized again when it begins. The store that `Backend` shows to services has none of these operations.
  */
 
 import { SharedReads } from 'holdfast/internal';
@@ -31,17 +31,17 @@ import {
 } from './request-size.ts';
 
 export interface KvCallsOptions {
-  readonly engine: Kv;
+  readonly kv: Kv;
   readonly admission: Admission;
   readonly tenants: Tenants;
   readonly authorizer: Authorizer;
-  /** Returns the engine as the caller sees it, with the limits of its tenant. */
+  /** Returns the store as the caller sees it, with the limits of its tenant. */
   readonly view: (call: Call) => Kv;
   /** Authorizes a request again after it has waited. */
   readonly authorizeAgain: (call: Call, view: Kv, requirements: readonly Requirement[]) => void;
 }
 
-/** An engine whose calls take turns with those of other clients. */
+/** A store whose calls take turns with those of other clients. */
 export type ScheduledKv = Pick<Kv, 'capabilities' | 'range' | 'txn' | 'watch'>;
 
 type Send<T> = (onlyIfCheap?: boolean) => Promise<T>;
@@ -55,9 +55,9 @@ export class KvCalls {
     this.#options = options;
   }
 
-  /** Concurrent calls share one read of the status, because a remote engine needs several requests for it. */
+  /** Concurrent calls share one read of the status, because a remote store needs several requests for it. */
   status(): Promise<Status> {
-    return this.#statusReads.get('', () => this.#options.engine.status());
+    return this.#statusReads.get('', () => this.#options.kv.status());
   }
 
   /** Authorize the request first. Call this only in a slice of the scheduler, because a short range is read at once. */
@@ -87,8 +87,7 @@ export class KvCalls {
 
   /** Runs a transaction on `view`. Authorize it first; `options.authorize` runs again after each wait. */
   async txn(view: Kv, request: TxnRequest, call: Call, options?: Recheck): Promise<TxnResult> {
-    if (!this.#options.engine.synchronous)
-      checkRemoteWork(request, view.capabilities.operationsMax);
+    if (!this.#options.kv.synchronous) checkRemoteWork(request, view.capabilities.operationsMax);
     const authorize = options?.authorize;
     const era = call.header(ERA_HEADER);
     const readInEra = era === undefined ? undefined : Number(era);
@@ -139,10 +138,10 @@ export class KvCalls {
     return await admission.costly(call, send, signal);
   }
 
-  /** The operations for administrators, if the engine has them. */
+  /** The operations for administrators, if the store has them. */
   operator(call: Call): Operator | undefined {
-    const { admission, authorizer, engine } = this.#options;
-    const { operator } = engine;
+    const { admission, authorizer, kv } = this.#options;
+    const { operator } = kv;
     if (!operator) return undefined;
     const costly = <T>(task: () => Promise<T>): Promise<T> =>
       admission.costly(call, () => {
@@ -173,12 +172,12 @@ export class KvCalls {
     const { admission, authorizer, tenants, view } = this.#options;
     const { queueKey } = call;
     const tenant = authorizer.tenantOf(call.identity);
-    const engine = tenant === undefined ? view(call) : tenants.withoutQuotas(tenant);
-    return { txn: (request) => admission.cheap({ queueKey }, () => engine.txn(request)) };
+    const kv = tenant === undefined ? view(call) : tenants.withoutQuotas(tenant);
+    return { txn: (request) => admission.cheap({ queueKey }, () => kv.txn(request)) };
   }
 
-  /** The engine as the caller sees it, for functions that read and write several times. */
-  engine(call: Call): ScheduledKv {
+  /** The store as the caller sees it, for functions that read and write several times. */
+  kv(call: Call): ScheduledKv {
     const view = this.#options.view(call);
     return {
       capabilities: view.capabilities,

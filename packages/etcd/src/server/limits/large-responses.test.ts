@@ -23,19 +23,19 @@ import { type RunningServer, serve } from '../serve.ts';
 const MIB = 2 ** 20;
 const VALUE = new Uint8Array(MIB);
 
-let engine: Kv;
+let kv: Kv;
 let server: RunningServer;
 const cleanups: (() => unknown)[] = [];
 
 beforeEach(async () => {
-  engine = await openMemoryKv();
-  server = await serve({ engine, listen: { port: 0 } });
+  kv = await openMemoryKv();
+  server = await serve({ kv, listen: { port: 0 } });
 });
 
 afterEach(async () => {
   for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
   await server.close();
-  await engine.close();
+  await kv.close();
 });
 
 function clientOf(messageBytesMax: number): GrpcClient {
@@ -44,10 +44,10 @@ function clientOf(messageBytesMax: number): GrpcClient {
   return client;
 }
 
-/** Writes values of 1 MiB directly to the engine. */
+/** Writes values of 1 MiB directly to the store. */
 async function fill(keys: number): Promise<void> {
   for (let i = 0; i < keys; i++) {
-    await engine.txn({ success: [{ type: 'put', key: utf8(`k/${i}`), value: VALUE }] });
+    await kv.txn({ success: [{ type: 'put', key: utf8(`k/${i}`), value: VALUE }] });
   }
 }
 
@@ -260,7 +260,7 @@ test.each([
 ] as const)('a client that reads slowly gets the answers of all its %s', async (...kind) => {
   const [, method, request] = kind;
   await fill(12);
-  const small = await serve({ engine, listen: { port: 0 }, clientMemoryBytesMax: 48 * MIB });
+  const small = await serve({ kv, listen: { port: 0 }, clientMemoryBytesMax: 48 * MIB });
   cleanups.push(() => small.close());
   const session = connectStalled(small.port);
   const streams = Array.from({ length: 10 }, () => {
@@ -284,7 +284,7 @@ describe('an answer that is larger than the budget for all clients', () => {
   async function serveSmall(): Promise<RunningServer> {
     await fill(12);
     const small = await serve({
-      engine,
+      kv,
       listen: { port: 0 },
       clientMemoryBytesMax: SMALL_BUDGET,
     });
@@ -343,7 +343,7 @@ test.each(['cancels its stalled streams', 'closes its connection'])(
     const QUEUED_READS = 300;
     await fill(1);
     let reads = 0;
-    const { engineCalls: service } = server.backend;
+    const { kvCalls: service } = server.backend;
     const range = service.range.bind(service);
     service.range = (...given) => {
       reads++;

@@ -29,20 +29,20 @@ import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { type RunningServer, type ServeOptions, serve } from '../serve.ts';
 import { parseConnectionLimit } from './descriptors.ts';
 
-let engine: Kv;
+let kv: Kv;
 const cleanups: (() => unknown)[] = [];
 
 beforeEach(async () => {
-  engine = await openMemoryKv();
+  kv = await openMemoryKv();
 });
 
 afterEach(async () => {
   for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
-  await engine.close();
+  await kv.close();
 });
 
 async function serving(options: Partial<ServeOptions> = {}): Promise<RunningServer> {
-  const server = await serve({ engine, listen: { port: 0 }, ...options });
+  const server = await serve({ kv, listen: { port: 0 }, ...options });
   cleanups.push(() => server.close());
   return server;
 }
@@ -85,9 +85,9 @@ describe('the size of a request', () => {
     expect(await refusal(client.unary(KVService.Put, putOf(100)))).toBe('done');
   });
 
-  test('the engine accepts keys and values of 1.5 MiB together', async () => {
+  test('the store accepts keys and values of 1.5 MiB together', async () => {
     const client = clientOf(await serving());
-    const max = engine.capabilities.requestBytesMax;
+    const max = kv.capabilities.requestBytesMax;
     expect(max).toBe(1.5 * 2 ** 20);
     const put = (bytes: number): Promise<unknown> =>
       refusal(client.unary(KVService.Put, { key: utf8('a'), value: new Uint8Array(bytes - 1) }));
@@ -135,9 +135,9 @@ describe('a body that never ends', () => {
 });
 
 describe('the size of a transaction', () => {
-  test('each list can have as many operations as the engine accepts', async () => {
+  test('each list can have as many operations as the store accepts', async () => {
     const client = clientOf(await serving());
-    const max = engine.capabilities.operationsMax;
+    const max = kv.capabilities.operationsMax;
     expect(max).toBe(128);
     const puts = (count: number): object[] =>
       Array.from({ length: count }, (_, i) => ({ requestPut: { key: utf8(`k${i}`) } }));
@@ -233,16 +233,16 @@ describe('connections and streams', () => {
 
 test('a long read ends when its client leaves', async () => {
   let signal: AbortSignal | undefined;
-  const { synchronous: _synchronous, ...slow } = engine;
+  const { synchronous: _synchronous, ...slow } = kv;
   const reading: Kv = {
     ...slow,
     range: (request, options) => {
-      if (request.key[0] !== 0x61) return engine.range(request, options);
+      if (request.key[0] !== 0x61) return kv.range(request, options);
       signal = options?.signal;
       return new Promise(() => {});
     },
   };
-  const client = clientOf(await serving({ engine: reading }));
+  const client = clientOf(await serving({ kv: reading }));
   const read = refusal(client.unary(KVService.Range, { key: utf8('a') }));
   await eventually(() => signal !== undefined, 'the read');
   expect(signal?.aborted).toBe(false);
@@ -345,7 +345,7 @@ describe('watches of clients that do not read', () => {
     const before = process.memoryUsage().arrayBuffers;
     for (let i = 0; i < EVENTS; i++) {
       const value = new Uint8Array(VALUE_BYTES).fill(i % 251);
-      await engine.txn({ success: [{ type: 'put', key: utf8('a'), value }] });
+      await kv.txn({ success: [{ type: 'put', key: utf8('a'), value }] });
     }
     // Other clients are served in the meantime.
     await clientOf(server).unary(KVService.Range, { key: utf8('a'), countOnly: true });
@@ -364,7 +364,7 @@ describe('watches of clients that do not read', () => {
     expect((await lines.read()).value).toContain('"created":true');
     for (let i = 0; i < EVENTS; i++) {
       const value = new Uint8Array(VALUE_BYTES).fill(i % 251);
-      await engine.txn({ success: [{ type: 'put', key: utf8('a'), value }] });
+      await kv.txn({ success: [{ type: 'put', key: utf8('a'), value }] });
     }
     const parts: string[] = [];
     for (let ends = 0; ends < EVENTS; ) {

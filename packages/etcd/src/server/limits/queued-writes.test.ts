@@ -22,15 +22,15 @@ test.each([
   ['access control is turned on', undefined, users.enable],
 ])('a queued write is refused, and the change waits for it, when %s', async (_, user, change) => {
   const clock = new ManualClock();
-  await using engine = await openMemoryKv({ clock });
+  await using kv = await openMemoryKv({ clock });
   const queue = deferred<void>();
   const txn: Kv['txn'] = async (request, options) => {
     if (options?.authorize) await queue.promise;
-    return engine.txn(request, options);
+    return kv.txn(request, options);
   };
-  const tokens = new StoredAuthTokens(engine, clock);
+  const tokens = new StoredAuthTokens(kv, clock);
   const options = { name: 'test', clientUrls: () => [], tokens };
-  const backend = await Backend.open({ engine: { ...engine, txn }, clock, ...options });
+  const backend = await Backend.open({ kv: { ...kv, txn }, clock, ...options });
   await backend.access.change((state) => addRoot(addRoot(state, 'root'), 'ann'));
   if (user) await backend.access.change(users.enable);
 
@@ -58,7 +58,7 @@ test.each([
   queue.resolve();
   await refused;
   await changed;
-  expect((await engine.range({ key: KEY })).kvs).toEqual([]);
+  expect((await kv.range({ key: KEY })).kvs).toEqual([]);
   await backend.close();
 });
 
@@ -66,11 +66,11 @@ test.each([undefined, 'root'])(
   'a queued write of %s is dropped when its client leaves',
   async (user) => {
     const clock = new ManualClock();
-    await using engine = await openMemoryKv({ clock });
-    await engine.txn({ success: [{ type: 'put', key: KEY }] });
-    const tokens = new StoredAuthTokens(engine, clock);
+    await using kv = await openMemoryKv({ clock });
+    await kv.txn({ success: [{ type: 'put', key: KEY }] });
+    const tokens = new StoredAuthTokens(kv, clock);
     const options = { name: 'test', clientUrls: () => [], tokens };
-    const backend = await Backend.open({ engine, clock, ...options });
+    const backend = await Backend.open({ kv, clock, ...options });
     if (user) await backend.access.change((state) => users.enable(addRoot(state, user)));
     const leaving = new AbortController();
     const call = {
@@ -88,7 +88,7 @@ test.each([undefined, 'root'])(
     leaving.abort();
     const dropped = { reason: { outcome: 'rejected' } };
     expect(await Promise.allSettled(queued)).toMatchObject([dropped, dropped]);
-    expect((await engine.range({ key: KEY })).kvs).toMatchObject([{ version: 1 }]);
+    expect((await kv.range({ key: KEY })).kvs).toMatchObject([{ version: 1 }]);
     await backend.close();
   },
 );
@@ -100,20 +100,20 @@ test.each([
   '%s reports its outcome if its client leaves during the commit',
   async (_, user, ignoreValue) => {
     const clock = new ManualClock();
-    await using engine = await openMemoryKv({ clock });
-    await engine.txn({ success: [{ type: 'put', key: KEY }] });
+    await using kv = await openMemoryKv({ clock });
+    await kv.txn({ success: [{ type: 'put', key: KEY }] });
     const leaving = new AbortController();
     const txn: Kv['txn'] = (request, options) => {
-      if (!options?.authorize) return engine.txn(request, options);
+      if (!options?.authorize) return kv.txn(request, options);
       const authorize = (): void => {
         options.authorize!();
         leaving.abort();
       };
-      return engine.txn(request, { ...options, authorize });
+      return kv.txn(request, { ...options, authorize });
     };
-    const tokens = new StoredAuthTokens(engine, clock);
+    const tokens = new StoredAuthTokens(kv, clock);
     const options = { name: 'test', clientUrls: () => [], tokens };
-    const backend = await Backend.open({ engine: { ...engine, txn }, clock, ...options });
+    const backend = await Backend.open({ kv: { ...kv, txn }, clock, ...options });
     if (user)
       await backend.access.change((state) => users.enable(addRoot(addRoot(state, 'root'), user)));
     const call = {

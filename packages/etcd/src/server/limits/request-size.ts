@@ -1,4 +1,4 @@
-/** Judges by the form of a request how much of the engine it takes. */
+/** Judges by the form of a request how much of the store it takes. */
 
 import { HoldfastError } from 'holdfast';
 import { type Bytes, compareBytes } from 'holdfast/internal';
@@ -12,11 +12,11 @@ export const OPERATION_BYTES = 300;
 const OPERATIONS_PER_CALL = 8;
 const BYTES_PER_CALL = 16_384;
 const CALLS_PER_SCAN = 32;
-/** How often a transaction may read one key of a remote engine, which has no limit for the size of an answer. */
+/** How often a transaction may read one key of a remote store, which has no limit for the size of an answer. */
 const REMOTE_OVERLAPS_MAX = 16;
 /**
- * Comparisons, operations and nested transactions in a request to a remote engine. Limited, because all other writes to
- * that engine wait for the request.
+ * Comparisons, operations and nested transactions in a request to a remote store. Limited, because all other writes to
+ * that store wait for the request.
  */
 const REMOTE_OPERATIONS_MAX = 1_024;
 

@@ -17,16 +17,16 @@ import { services } from '../services/index.ts';
 const LARGE = { key: utf8('large/'), end: utf8('large0') };
 const WRITTEN = utf8('written');
 
-let engine: EmbeddedKv;
+let kv: EmbeddedKv;
 let backend: Backend;
 
 beforeEach(async () => {
-  engine = await openMemoryKv({ clock: new ManualClock() });
+  kv = await openMemoryKv({ clock: new ManualClock() });
 });
 
 afterEach(async () => {
   await backend.close();
-  await engine.close();
+  await kv.close();
 });
 
 async function open(store: Kv): Promise<void> {
@@ -36,7 +36,7 @@ async function open(store: Kv): Promise<void> {
     clientUrls: () => [],
     tokens: new StoredAuthTokens(store, clock),
   };
-  backend = await Backend.open({ engine: store, clock, ...options });
+  backend = await Backend.open({ kv: store, clock, ...options });
   await backend.access.change((before) => {
     let state = before;
     for (const name of ['root', 'ann', 'eve']) {
@@ -61,17 +61,17 @@ function callOf(user: string, parts: Partial<Call> = {}): Call {
   };
 }
 
-/** An engine in another process does not know which transactions read much. */
+/** A store in another process does not know which transactions read much. */
 const asRemote = ({ synchronous: _synchronous, operator: _operator, ...rest }: Kv): Kv => rest;
 
 test.each([
-  ['an embedded engine', (store: Kv) => store],
-  ['a remote engine', asRemote],
+  ['an embedded store', (store: Kv) => store],
+  ['a remote store', asRemote],
 ])('a client that does not read its responses delays no change of users, on %s', async (_, as) => {
-  await open(as(engine));
+  await open(as(kv));
   for (let i = 0; i < 10; i++) {
     const put = { type: 'put', key: utf8(`large/${i}`), value: new Uint8Array(300_000) } as const;
-    await engine.txn({ success: [put] });
+    await kv.txn({ success: [put] });
   }
   const room = deferred<void>();
   let isUnread = true;
@@ -97,12 +97,12 @@ test.each([
   isUnread = false;
   room.resolve();
   await refused;
-  expect((await engine.range({ key: WRITTEN })).kvs).toEqual([]);
+  expect((await kv.range({ key: WRITTEN })).kvs).toEqual([]);
 });
 
 test('a change that waits for earlier writes delays neither other changes nor other servers', async () => {
-  await open(engine);
-  const other = await Backend.open({ ...backend.options, engine });
+  await open(kv);
+  const other = await Backend.open({ ...backend.options, kv });
   const stop = new AbortController();
   const followed = other.access.follow(stop.signal).catch(() => {});
   const earlierWrites = deferred<void>();
@@ -123,14 +123,14 @@ test('a change that waits for earlier writes delays neither other changes nor ot
 });
 
 test('the leases of a deleted user end while the deletion waits for earlier writes', async () => {
-  await open(engine);
+  await open(kv);
   const { id } = await backend.authorizedView(callOf('ann'), []).grantLease({ ttlMs: 60_000 });
   const earlierWrites = deferred<void>();
   backend.access.onChange(() => earlierWrites.promise);
   const { run } = services(backend).get(AuthService.UserDelete.path)!;
   const removed = run({ name: 'ann' } as never, callOf('root')) as Promise<object>;
   const hasEnded = (): Promise<boolean> =>
-    engine.leaseInfo(id).then(
+    kv.leaseInfo(id).then(
       () => false,
       () => true,
     );

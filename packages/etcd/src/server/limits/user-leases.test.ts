@@ -6,18 +6,18 @@ import { UserLeases } from './user-leases.ts';
 
 const LEASES_MAX = 10;
 
-let engine: EmbeddedKv;
+let kv: EmbeddedKv;
 let leases: UserLeases;
 
 beforeEach(async () => {
-  engine = await openMemoryKv();
-  leases = new UserLeases(engine, LEASES_MAX);
+  kv = await openMemoryKv();
+  leases = new UserLeases(kv, LEASES_MAX);
 });
 
-afterEach(() => engine.close());
+afterEach(() => kv.close());
 
 function grant(user: string, id = 0n): Promise<LeaseGrant> {
-  return leases.add(user, () => engine.grantLease({ id, ttlMs: 60_000 }));
+  return leases.add(user, () => kv.grantLease({ id, ttlMs: 60_000 }));
 }
 
 test('a user with too many leases gets no more until some have ended', async () => {
@@ -28,13 +28,13 @@ test('a user with too many leases gets no more until some have ended', async () 
   await expect(grantAll()).rejects.toMatchObject({ code: 'resource-exhausted' });
   expect(granted.length).toBeGreaterThanOrEqual(LEASES_MAX);
   await grant('ann');
-  for (const { id } of granted) await engine.revokeLease(id);
+  for (const { id } of granted) await kv.revokeLease(id);
   await grant('eve');
 });
 
 test('leases that have ended do not count, also if their ids are used again', async () => {
   for (let i = 0; i < 10 * LEASES_MAX; i++) {
     const { id } = await grant('ann', i % 2 === 0 ? 7n : 0n);
-    await engine.revokeLease(id);
+    await kv.revokeLease(id);
   }
 });

@@ -2,7 +2,7 @@
  * Limits the number of leases per user. A lease needs no permission on a particular key, can last for centuries, and
  * takes memory for as long.
  *
- * Engines do not report the end of a lease. So each grant checks two earlier leases of the user and
+ * Stores do not report the end of a lease. So each grant checks two earlier leases of the user and
  * forgets those that have ended. At most about half of the set are ended leases.
  */
 
@@ -21,12 +21,12 @@ interface LeasesOfUser {
 }
 
 export class UserLeases {
-  readonly #engine: Pick<Kv, 'leaseInfo'>;
+  readonly #kv: Pick<Kv, 'leaseInfo'>;
   readonly #max: number;
   readonly #users = new Map<string, LeasesOfUser>();
 
-  constructor(engine: Pick<Kv, 'leaseInfo'>, max: number = USER_LEASES_MAX) {
-    this.#engine = engine;
+  constructor(kv: Pick<Kv, 'leaseInfo'>, max: number = USER_LEASES_MAX) {
+    this.#kv = kv;
     this.#max = max;
   }
 
@@ -65,7 +65,7 @@ export class UserLeases {
 
   async #isAlive(id: LeaseId): Promise<boolean> {
     try {
-      await this.#engine.leaseInfo(id);
+      await this.#kv.leaseInfo(id);
       return true;
     } catch (error) {
       return !HoldfastError.is(error, 'lease-not-found');

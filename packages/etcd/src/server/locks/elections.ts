@@ -1,4 +1,4 @@
-/** etcd's Lock and Election recipes on any engine. The server waits on behalf of the client. */
+/** etcd's Lock and Election recipes on any store. The server waits on behalf of the client. */
 
 import { HoldfastError } from 'holdfast';
 import { type Bytes, invalidArgument } from 'holdfast/internal';
@@ -24,21 +24,21 @@ export interface LeaderKey {
 export type Wait = Pick<ClaimRequest, 'signal' | 'abandoned' | 'withoutQuotas'>;
 
 export function lock(
-  engine: ScheduledKv,
+  kv: ScheduledKv,
   { name, lease }: { readonly name: Bytes; readonly lease: LeaseId },
   wait: Wait,
 ): Promise<Claim> {
   const expired = new HoldfastError('session-lost', 'mutex: session is expired');
-  return claim(engine, { name, lease, expired, ...wait });
+  return claim(kv, { name, lease, expired, ...wait });
 }
 
 /** Deletes a claim. Other keys are not deleted: a claim is attached to the lease in its name. */
-export async function unlock(engine: ScheduledKv, key: Bytes): Promise<Header> {
+export async function unlock(kv: ScheduledKv, key: Bytes): Promise<Header> {
   const lease = leaseOf(key);
   if (lease === undefined) {
     throw invalidArgument('not the key of a lock: expected <name>/<lease in hex>');
   }
-  const { header } = await engine.txn({
+  const { header } = await kv.txn({
     compare: [{ key, target: 'lease', result: '=', value: lease }],
     success: [{ type: 'delete', key }],
   });
@@ -46,7 +46,7 @@ export async function unlock(engine: ScheduledKv, key: Bytes): Promise<Header> {
 }
 
 export async function campaign(
-  engine: ScheduledKv,
+  kv: ScheduledKv,
   request: { readonly name: Bytes; readonly lease: LeaseId; readonly value: Bytes },
   wait: Wait,
 ): Promise<{ readonly header: Header; readonly leader: LeaderKey }> {
@@ -55,16 +55,12 @@ export async function campaign(
     'lease-not-found',
     `the lease ${leaseHex(lease)} of this candidate ended while it waited`,
   );
-  const { key, createRevision, header } = await claim(engine, { ...request, expired, ...wait });
+  const { key, createRevision, header } = await claim(kv, { ...request, expired, ...wait });
   return { header, leader: { name, key, rev: createRevision, lease } };
 }
 
-export async function proclaim(
-  engine: ScheduledKv,
-  leader: LeaderKey,
-  value: Bytes,
-): Promise<Header> {
-  const { succeeded, header } = await engine.txn({
+export async function proclaim(kv: ScheduledKv, leader: LeaderKey, value: Bytes): Promise<Header> {
+  const { succeeded, header } = await kv.txn({
     compare: [{ key: leader.key, target: 'create', result: '=', value: leader.rev }],
     success: [{ type: 'put', key: leader.key, value, ignoreLease: true }],
   });
@@ -73,8 +69,8 @@ export async function proclaim(
 }
 
 /** Ends the term of this leader. Succeeds even if the term has already ended. */
-export async function resign(engine: ScheduledKv, leader: LeaderKey): Promise<Header> {
-  const { header } = await engine.txn({
+export async function resign(kv: ScheduledKv, leader: LeaderKey): Promise<Header> {
+  const { header } = await kv.txn({
     compare: [{ key: leader.key, target: 'create', result: '=', value: leader.rev }],
     success: [{ type: 'delete', key: leader.key }],
   });
@@ -82,11 +78,11 @@ export async function resign(engine: ScheduledKv, leader: LeaderKey): Promise<He
 }
 
 export async function leader(
-  engine: ScheduledKv,
+  store: ScheduledKv,
   name: Bytes,
   signal: AbortSignal,
 ): Promise<{ readonly header: Header; readonly kv: KeyValue }> {
-  const { kvs, header } = await oldest(engine, name, signal);
+  const { kvs, header } = await oldest(store, name, signal);
   const kv = kvs[0];
   if (!kv) throw new HoldfastError('no-leader', 'election: no leader');
   return { header, kv };
@@ -97,14 +93,14 @@ export async function leader(
  * `onHeld` the bytes that it keeps in memory, because a slow client may suspend the generator for hours.
  */
 export async function* observe(
-  engine: ScheduledKv,
+  kv: ScheduledKv,
   name: Bytes,
   { signal, onHeld }: { readonly signal: AbortSignal; readonly onHeld: (bytes: number) => void },
 ): AsyncGenerator<{ readonly header: Header; readonly kv: KeyValue }> {
   /** Set after a compaction: the mod revision of the last leader that was yielded. */
   let knownRevision: Revision | undefined;
   for (;;) {
-    const { kvs, header } = await oldest(engine, name, signal);
+    const { kvs, header } = await oldest(kv, name, signal);
     const current = kvs[0];
     const firstBytes = current?.value.length ?? 0;
     onHeld(firstBytes);
@@ -112,7 +108,7 @@ export async function* observe(
     let lastRevision = current?.modRevision;
     knownRevision = undefined;
     const range = current ? { key: current.key } : prefixRange(linePrefix(name));
-    await using watch = engine.watch({ ...range, startRevision: header.revision + 1 }, { signal });
+    await using watch = kv.watch({ ...range, startRevision: header.revision + 1 }, { signal });
     try {
       term: for await (const batch of watch) {
         onHeld(firstBytes + weighEvents(batch.events));
@@ -130,11 +126,11 @@ export async function* observe(
 }
 
 function oldest(
-  engine: ScheduledKv,
+  kv: ScheduledKv,
   name: Bytes,
   signal: AbortSignal,
 ): ReturnType<ScheduledKv['range']> {
-  return engine.range(
+  return kv.range(
     { ...prefixRange(linePrefix(name)), sortTarget: 'create', sortOrder: 'ascend', limit: 1 },
     { signal },
   );

@@ -17,13 +17,13 @@ import { claim } from './line.ts';
 const NAME = utf8('line');
 const [HOLDER, WAITER, NEXT] = [7n, 8n, 9n] as const;
 
-let engine: Kv;
+let kv: Kv;
 let server: RunningServer;
 const clients: GrpcClient[] = [];
 
 beforeEach(async () => {
-  engine = await openMemoryKv();
-  server = await serve({ engine, listen: { port: 0 } });
+  kv = await openMemoryKv();
+  server = await serve({ kv, listen: { port: 0 } });
   const client = clientOf();
   for (const ID of [HOLDER, WAITER, NEXT]) {
     await client.unary(LeaseService.LeaseGrant, { ID, TTL: 600 });
@@ -33,7 +33,7 @@ beforeEach(async () => {
 afterEach(async () => {
   for (const client of clients.splice(0)) client.destroy();
   await server.close();
-  await engine.close();
+  await kv.close();
 });
 
 function clientOf(): GrpcClient {
@@ -44,7 +44,7 @@ function clientOf(): GrpcClient {
 
 /** The leases of the claims in the line, ordered by key. */
 async function line(): Promise<string[]> {
-  const { kvs } = await engine.range({ key: utf8('line/'), end: utf8('line0') });
+  const { kvs } = await kv.range({ key: utf8('line/'), end: utf8('line0') });
   return kvs.map(({ key }) => text(key).slice('line/'.length));
 }
 
@@ -61,7 +61,7 @@ const campaign = (client: GrpcClient, lease: bigint, signal?: AbortSignal): Prom
 test('calls that wait in a long line do not hold back the other calls of their connection', async () => {
   // With about this many keys, joining the line counts as a long read, and looking at it does not.
   const keys = Array.from({ length: 4_088 }, (_, i) => utf8(`line/${(i + 100).toString(16)}`));
-  await Promise.all(keys.map((key) => engine.txn({ success: [{ type: 'put', key, value: key }] })));
+  await Promise.all(keys.map((key) => kv.txn({ success: [{ type: 'put', key, value: key }] })));
   const client = clientOf();
   for (let ID = 10n; ID < 18n; ID++) {
     await within(client.unary(LeaseService.LeaseGrant, { ID, TTL: 600 }), 'a lease');
@@ -73,20 +73,20 @@ test('calls that wait in a long line do not hold back the other calls of their c
 test('a wait that a limit of the tenant ends leaves no claim', async () => {
   await lock(clientOf(), HOLDER);
   const limit = new HoldfastError('resource-exhausted', 'the limit of this tenant');
-  const limited = new KvWrapper(engine);
+  const limited = new KvWrapper(kv);
   limited.range = () => {
     limited.txn = () => Promise.reject(limit);
     return Promise.reject(limit);
   };
   const { signal } = new AbortController();
-  const wait = { expired: limit, signal, abandoned: signal, withoutQuotas: engine };
+  const wait = { expired: limit, signal, abandoned: signal, withoutQuotas: kv };
   await expect(claim(limited, { name: NAME, lease: WAITER, ...wait })).rejects.toBe(limit);
   expect(await line()).toEqual(['7']);
 });
 
 test('Unlock deletes a claim of the lease that its key names, and no other key', async () => {
   const put = (key: string) =>
-    engine.txn({ success: [{ type: 'put', key: utf8(key), lease: HOLDER }] });
+    kv.txn({ success: [{ type: 'put', key: utf8(key), lease: HOLDER }] });
   const unlock = (key: string) => clientOf().unary(LockService.Unlock, { key: utf8(key) });
   for (const key of ['line/7', 'line/7-result', 'line/8', 'line/data', '7']) await put(key);
   for (const key of ['line/7', 'line/8']) await unlock(key);
@@ -112,7 +112,7 @@ describe('a client that leaves while it waits', () => {
     await eventually(async () => (await line()).length === 2, 'the claim to be gone');
     await clientOf().unary(LockService.Unlock, { key });
     expect(text((await within(next, 'the turn of the next')).key)).toBe('line/9');
-    expect((await engine.leaseInfo(WAITER)).remainingTtlMs).toBeGreaterThan(0);
+    expect((await kv.leaseInfo(WAITER)).remainingTtlMs).toBeGreaterThan(0);
   });
 
   test.each([
@@ -122,11 +122,11 @@ describe('a client that leaves while it waits', () => {
     await lock(clientOf(), HOLDER);
     // As after a restart of the server, which ended the earlier call.
     const key = utf8('line/8');
-    await engine.txn({ success: [{ type: 'put', key, lease: WAITER }] });
+    await kv.txn({ success: [{ type: 'put', key, lease: WAITER }] });
     const caller = new AbortController();
     const waiting = wait(clientOf(), WAITER, caller.signal);
     const isTakenOver = async (): Promise<boolean> =>
-      (await engine.range({ key })).kvs[0]!.version === 2;
+      (await kv.range({ key })).kvs[0]!.version === 2;
     await eventually(isTakenOver, 'the claim to be taken over');
     caller.abort(new HoldfastError('cancelled', 'enough'));
     await expect(waiting).rejects.toThrow('enough');
@@ -139,8 +139,8 @@ describe('a client that leaves while it waits', () => {
     await eventually(async () => (await line()).length === 2, 'two in line');
     // The second call sees its turn late.
     const turn = deferred<void>();
-    const slow = new KvWrapper(engine);
-    slow.range = (request, options) => turn.promise.then(() => engine.range(request, options));
+    const slow = new KvWrapper(kv);
+    slow.range = (request, options) => turn.promise.then(() => kv.range(request, options));
     const caller = new AbortController();
     const second = claim(slow, {
       name: NAME,
@@ -148,11 +148,11 @@ describe('a client that leaves while it waits', () => {
       expired: new HoldfastError('session-lost', 'expired'),
       signal: caller.signal,
       abandoned: caller.signal,
-      withoutQuotas: engine,
+      withoutQuotas: kv,
     });
     const claimed = { key: utf8('line/8') };
     const isTakenOver = async (): Promise<boolean> =>
-      (await engine.range(claimed)).kvs[0]!.version === 2;
+      (await kv.range(claimed)).kvs[0]!.version === 2;
     await eventually(isTakenOver, 'the claim to be taken over');
     await clientOf().unary(LockService.Unlock, { key });
     await within(first, 'its turn');
@@ -178,16 +178,16 @@ describe('a client that leaves while it waits', () => {
     const first = lock(clientOf(), WAITER, caller.signal);
     await eventually(async () => (await line()).length === 2, 'two in line');
     const claimed = utf8('line/8');
-    const [before] = (await engine.range({ key: claimed })).kvs;
+    const [before] = (await kv.range({ key: claimed })).kvs;
     const again = lock(clientOf(), WAITER);
     const isTakenOver = async (): Promise<boolean> =>
-      (await engine.range({ key: claimed })).kvs[0]!.version === 2;
+      (await kv.range({ key: claimed })).kvs[0]!.version === 2;
     await eventually(isTakenOver, 'the claim to be taken over');
     caller.abort(new HoldfastError('cancelled', 'enough'));
     await expect(first).rejects.toThrow('enough');
     await clientOf().unary(LockService.Unlock, { key });
     expect(text((await within(again, 'its turn')).key)).toBe('line/8');
-    const [after] = (await engine.range({ key: claimed })).kvs;
+    const [after] = (await kv.range({ key: claimed })).kvs;
     expect([after!.createRevision, after!.lease]).toEqual([before!.createRevision, WAITER]);
   });
 
@@ -202,18 +202,18 @@ describe('a client that leaves while it waits', () => {
 test('a waiting claim reads no values, which would stay in memory', async () => {
   await campaign(clientOf(), HOLDER);
   const values: Uint8Array[] = [];
-  const spy = new KvWrapper(engine);
+  const spy = new KvWrapper(kv);
   spy.range = async (request) => {
-    const result = await engine.range(request);
+    const result = await kv.range(request);
     values.push(...result.kvs.map(({ value }) => value));
     return result;
   };
   const { signal } = new AbortController();
   const expired = new HoldfastError('session-lost', 'expired');
-  const wait = { expired, signal, abandoned: signal, withoutQuotas: engine };
+  const wait = { expired, signal, abandoned: signal, withoutQuotas: kv };
   const waiting = claim(spy, { name: NAME, lease: WAITER, value: utf8('w'), ...wait });
   await eventually(() => values.length > 0, 'the read of the line');
-  await engine.revokeLease(HOLDER);
+  await kv.revokeLease(HOLDER);
   await waiting;
   expect(values.map(text)).toEqual(['', '']);
 });
@@ -235,13 +235,13 @@ test('observers of a large value are refused before they fill the memory', async
 
 test('an observer counts a whole batch of values while its client reads the first', async () => {
   const key = utf8('line/7');
-  const put = () => engine.txn({ success: [{ type: 'put', key, value: new Uint8Array(1_000) }] });
+  const put = () => kv.txn({ success: [{ type: 'put', key, value: new Uint8Array(1_000) }] });
   await put();
   let heldBytes = 0;
   const onHeld = (bytes: number): void => {
     heldBytes = bytes;
   };
-  const values = observe(engine, NAME, { signal: new AbortController().signal, onHeld });
+  const values = observe(kv, NAME, { signal: new AbortController().signal, onHeld });
   await values.next();
   for (let i = 0; i < 100; i++) await put();
   await values.next();
@@ -254,13 +254,13 @@ describe('after a watch has failed because of a compaction', () => {
   const expired = new HoldfastError('session-lost', 'expired');
   const wait = { expired, signal, abandoned: signal };
 
-  /** An engine whose first watches fail after `before`, like those of an etcd that reconnects. */
+  /** A store whose first watches fail after `before`, like those of an etcd that reconnects. */
   function compactedAfter(before: () => Promise<unknown>, watches: number): Kv {
-    const wrapper = new KvWrapper(engine);
+    const wrapper = new KvWrapper(kv);
     let failure: Promise<HoldfastError> | undefined;
     let left = watches;
     wrapper.watch = (request, options) => {
-      if (left-- <= 0) return engine.watch(request, options);
+      if (left-- <= 0) return kv.watch(request, options);
       failure ??= before().then(() => new HoldfastError('compacted', 'compacted'));
       const queue = new WatchQueue({ onDrained() {}, onEnd() {}, requestProgress() {} });
       void failure.then((error) => queue.fail(error));
@@ -271,21 +271,21 @@ describe('after a watch has failed because of a compaction', () => {
 
   test('a waiter keeps its place', async () => {
     await lock(clientOf(), HOLDER);
-    const compacting = compactedAfter(() => engine.revokeLease(HOLDER), 2);
-    const request = { name: NAME, lease: WAITER, ...wait, withoutQuotas: engine };
+    const compacting = compactedAfter(() => kv.revokeLease(HOLDER), 2);
+    const request = { name: NAME, lease: WAITER, ...wait, withoutQuotas: kv };
     expect(text((await claim(compacting, request)).key)).toBe('line/8');
   });
 
   test('a waiter notices that its claim was deleted meanwhile', async () => {
     await lock(clientOf(), HOLDER);
-    const compacting = compactedAfter(() => engine.revokeLease(WAITER), 2);
-    const request = { name: NAME, lease: WAITER, ...wait, withoutQuotas: engine };
+    const compacting = compactedAfter(() => kv.revokeLease(WAITER), 2);
+    const request = { name: NAME, lease: WAITER, ...wait, withoutQuotas: kv };
     await expect(within(claim(compacting, request), 'the error')).rejects.toBe(expired);
   });
 
   test('an observer continues, and does not repeat the leader', async () => {
     const put = (value: string) =>
-      engine.txn({ success: [{ type: 'put', key: utf8('line/7'), value: utf8(value) }] });
+      kv.txn({ success: [{ type: 'put', key: utf8('line/7'), value: utf8(value) }] });
     await put('first');
     const compacting = compactedAfter(async () => {}, 1);
     const values = observe(compacting, NAME, { signal, onHeld: () => {} });
@@ -302,6 +302,6 @@ test('a waiter whose lease ends gets its error while the lock is still held', as
   await lock(clientOf(), HOLDER);
   const waiting = lock(clientOf(), WAITER);
   await eventually(async () => (await line()).length === 2, 'the claim');
-  await engine.revokeLease(WAITER);
+  await kv.revokeLease(WAITER);
   await expect(waiting).rejects.toThrow('session is expired');
 }, 10_000);

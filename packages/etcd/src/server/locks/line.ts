@@ -53,7 +53,7 @@ export interface ClaimRequest {
   readonly signal: AbortSignal;
   /** Aborts if the client leaves or loses its permission. If only `signal` aborts, the claim keeps its place. */
   readonly abandoned: AbortSignal;
-  /** The engine that deletes the claim after an error. It has no quotas, because a quota may have caused the error. */
+  /** The store that deletes the claim after an error. It has no quotas, because a quota may have caused the error. */
   readonly withoutQuotas: Pick<Kv, 'txn'>;
 }
 
@@ -82,14 +82,14 @@ export function leaseOf(key: Bytes): LeaseId | undefined {
 }
 
 /** Joins the line, waits until the claim is first, and returns it. */
-export async function claim(engine: ScheduledKv, request: ClaimRequest): Promise<Claim> {
+export async function claim(kv: ScheduledKv, request: ClaimRequest): Promise<Claim> {
   const prefix = linePrefix(request.name);
   request.signal.throwIfAborted();
-  const joined = await join(engine, prefix, request);
+  const joined = await join(kv, prefix, request);
   try {
     request.abandoned.throwIfAborted();
     if (joined.isFirst) return joined.claim;
-    return await waitForTurn(engine, prefix, joined.claim, request);
+    return await waitForTurn(kv, prefix, joined.claim, request);
   } catch (error) {
     const isUnavailable = request.signal.aborted && !request.abandoned.aborted;
     if (!joined.mayBeHeld && !isUnavailable) await deleteClaim(request.withoutQuotas, joined.claim);
@@ -98,14 +98,14 @@ export async function claim(engine: ScheduledKv, request: ClaimRequest): Promise
 }
 
 async function waitForTurn(
-  engine: ScheduledKv,
+  kv: ScheduledKv,
   prefix: Bytes,
   joined: Claim,
   { signal, abandoned, expired }: ClaimRequest,
 ): Promise<Claim> {
   const { key, createRevision } = joined;
-  await waitUntilFirst(engine, prefix, joined, signal);
-  const { kvs, header } = await engine.range({ key, keysOnly: true }, { signal });
+  await waitUntilFirst(kv, prefix, joined, signal);
+  const { kvs, header } = await kv.range({ key, keysOnly: true }, { signal });
   const own = kvs[0];
   if (own?.createRevision !== createRevision) throw expired;
   if (own.modRevision === joined.header.revision) return { ...joined, header };
@@ -113,18 +113,15 @@ async function waitForTurn(
   // client leaves.
   const isOwn = { key, target: 'create', result: '=', value: createRevision } as const;
   const touch = { type: 'put', key, ignoreValue: true, ignoreLease: true } as const;
-  const changed = await engine.txn(
-    { compare: [isOwn], success: [touch] },
-    unlessAborted(abandoned),
-  );
+  const changed = await kv.txn({ compare: [isOwn], success: [touch] }, unlessAborted(abandoned));
   if (!changed.succeeded) throw expired;
   return { ...joined, header: changed.header };
 }
 
 /** Deletes the claim unless another call has changed it. If this fails, the end of its lease deletes it. */
-async function deleteClaim(engine: Pick<Kv, 'txn'>, { key, header }: Claim): Promise<void> {
+async function deleteClaim(kv: Pick<Kv, 'txn'>, { key, header }: Claim): Promise<void> {
   const untouched = { key, target: 'mod', result: '=', value: header.revision } as const;
-  await engine.txn({ compare: [untouched], success: [{ type: 'delete', key }] }).catch(() => {});
+  await kv.txn({ compare: [untouched], success: [{ type: 'delete', key }] }).catch(() => {});
 }
 
 /**
@@ -133,7 +130,7 @@ async function deleteClaim(engine: Pick<Kv, 'txn'>, { key, header }: Claim): Pro
  * transaction is not cancelled when the client leaves: its outcome must be known for the clean-up.
  */
 async function join(
-  engine: ScheduledKv,
+  kv: ScheduledKv,
   prefix: Bytes,
   { lease, value, abandoned }: ClaimRequest,
 ): Promise<Joined> {
@@ -146,7 +143,7 @@ async function join(
     success: [{ ...put, lease }, owner],
     failure: [{ type: 'range', key, keysOnly: true }, takeOver, owner],
   };
-  const { header, succeeded, results } = await engine.txn(entry, unlessAborted(abandoned));
+  const { header, succeeded, results } = await kv.txn(entry, unlessAborted(abandoned));
   const former = succeeded ? undefined : first(results[0]);
   const createRevision = former?.createRevision ?? header.revision;
   const oldest = first(results[succeeded ? 1 : 2]);
@@ -160,13 +157,13 @@ async function join(
 
 /** Waits until no earlier claim is left, or until this one is deleted. */
 async function waitUntilFirst(
-  engine: ScheduledKv,
+  kv: ScheduledKv,
   prefix: Bytes,
   own: Claim,
   signal: AbortSignal,
 ): Promise<void> {
   for (;;) {
-    const { kvs, header } = await engine.range(
+    const { kvs, header } = await kv.range(
       {
         ...prefixRange(prefix),
         sortTarget: 'create',
@@ -179,14 +176,14 @@ async function waitUntilFirst(
     );
     const before = kvs[0];
     if (!before) return;
-    const deleted = await waitForDeletion(engine, before.key, header.revision + 1, own.key, signal);
+    const deleted = await waitForDeletion(kv, before.key, header.revision + 1, own.key, signal);
     if (deleted === own.key) return;
-    if (deleted === undefined && !(await exists(engine, own, signal))) return;
+    if (deleted === undefined && !(await exists(kv, own, signal))) return;
   }
 }
 
-async function exists(engine: ScheduledKv, claim: Claim, signal: AbortSignal): Promise<boolean> {
-  const { kvs } = await engine.range({ key: claim.key, keysOnly: true }, { signal });
+async function exists(kv: ScheduledKv, claim: Claim, signal: AbortSignal): Promise<boolean> {
+  const { kvs } = await kv.range({ key: claim.key, keysOnly: true }, { signal });
   return kvs[0]?.createRevision === claim.createRevision;
 }
 
@@ -194,10 +191,10 @@ async function exists(engine: ScheduledKv, claim: Claim, signal: AbortSignal): P
  * Waits until the key before this claim is deleted, or the claim's own key: a claim that is lost
  * need not wait for its turn. It watches two single keys, so that a release wakes one waiter, not
  * the whole line. Returns the deleted key, or `undefined` if the history was compacted. That happens when a
- * remote engine reconnects after a long wait.
+ * remote store reconnects after a long wait.
  */
 async function waitForDeletion(
-  engine: ScheduledKv,
+  kv: ScheduledKv,
   key: Bytes,
   startRevision: Revision,
   own: Bytes,
@@ -205,7 +202,7 @@ async function waitForDeletion(
 ): Promise<Bytes | undefined> {
   const over = linkAbort(signal);
   const ends = [key, own].map((watched) =>
-    deletion(engine, { key: watched, startRevision }, over.signal),
+    deletion(kv, { key: watched, startRevision }, over.signal),
   );
   try {
     return await Promise.race(ends);
@@ -220,11 +217,11 @@ async function waitForDeletion(
 }
 
 async function deletion(
-  engine: ScheduledKv,
+  kv: ScheduledKv,
   from: { readonly key: Bytes; readonly startRevision: Revision },
   signal: AbortSignal,
 ): Promise<Bytes> {
-  await using watch = engine.watch({ ...from, noPut: true }, { signal });
+  await using watch = kv.watch({ ...from, noPut: true }, { signal });
   for await (const { events } of watch) if (events.length > 0) return from.key;
   throw new HoldfastError('closed', 'the watch ended while the claim waited');
 }

@@ -11,12 +11,12 @@ import { KVService, LockService, WatchService } from '../../wire/messages/method
 import { GrpcClient } from '../../wire/net/client/grpc-client.ts';
 import { type RunningServer, type ServeOptions, serve } from '../serve.ts';
 
-let engine: Kv;
+let kv: Kv;
 const closing: (() => Promise<unknown>)[] = [];
 
 beforeEach(async () => {
-  engine = await openMemoryKv();
-  closing.push(() => engine.close());
+  kv = await openMemoryKv();
+  closing.push(() => kv.close());
 });
 
 afterEach(async () => {
@@ -24,7 +24,7 @@ afterEach(async () => {
 });
 
 async function serving(options: Partial<ServeOptions> = {}): Promise<RunningServer> {
-  const server = await serve({ engine, listen: { port: 0 }, ...options });
+  const server = await serve({ kv, listen: { port: 0 }, ...options });
   closing.push(() => server.close());
   return server;
 }
@@ -103,7 +103,7 @@ describe('locks', () => {
     const server = await serving();
     const client = clientOf(server);
     const name = utf8('a-name-like-no-other');
-    await engine.grantLease({ id: 7n, ttlMs: 60_000 });
+    await kv.grantLease({ id: 7n, ttlMs: 60_000 });
     await client.unary(LockService.Lock, { name, lease: 7n });
     await client.unary(KVService.Put, { key: utf8('a-key-like-no-other') });
     const hf = await connect(`etcd://127.0.0.1:${server.port}`);
@@ -118,7 +118,7 @@ describe('leases', () => {
     const clock = new ManualClock();
     const store = await openMemoryKv({ clock });
     closing.push(() => store.close());
-    const server = await serving({ engine: store });
+    const server = await serving({ kv: store });
     await store.grantLease({ id: 7n, ttlMs: 9_000 });
     await store.grantLease({ id: 8n, ttlMs: 60_000 });
     expect(await value(server, 'holdfast_leases')).toBe(2);
@@ -146,7 +146,7 @@ describe('the store', () => {
     const server = await serving();
     const client = clientOf(server);
     for (const key of ['a', 'b', 'c']) await client.unary(KVService.Put, { key: utf8(key) });
-    const { header } = await engine.status();
+    const { header } = await kv.status();
     expect(await value(server, 'holdfast_revision')).toBe(header.revision);
     expect(await value(server, 'etcd_server_proposals_committed_total')).toBe(header.revision);
     expect(await value(server, 'etcd_mvcc_db_total_size_in_bytes')).toBeGreaterThan(0);
@@ -162,33 +162,33 @@ describe('the store', () => {
     const key = utf8('a');
     const written = await client.unary(KVService.Txn, { success: [{ requestPut: { key } }] });
     expect(await value(server, 'holdfast_revision')).toBe(written.header?.revision);
-    const { header } = await engine.txn({ success: [{ type: 'put', key }] });
+    const { header } = await kv.txn({ success: [{ type: 'put', key }] });
     await client.unary(KVService.Range, { key });
     expect(await value(server, 'holdfast_revision')).toBe(header.revision);
   });
 
   test('reports how far the slowest watch is behind', async () => {
     const server = await serving();
-    for (let i = 0; i < 5; i++) await engine.txn({ success: [{ type: 'put', key: utf8('a') }] });
+    for (let i = 0; i < 5; i++) await kv.txn({ success: [{ type: 'put', key: utf8('a') }] });
     expect(await value(server, 'holdfast_watch_lag_revisions')).toBe(0);
-    const { header } = await engine.status();
-    const watch = engine.watch({ key: utf8('a'), startRevision: header.revision - 3 });
+    const { header } = await kv.status();
+    const watch = kv.watch({ key: utf8('a'), startRevision: header.revision - 3 });
     expect(await value(server, 'holdfast_watch_lag_revisions')).toBe(4);
     for await (const { events } of watch) if (events.length > 0) break;
     expect(await value(server, 'holdfast_watch_lag_revisions')).toBe(0);
   });
 
-  test('reports no leader and omits the metrics of the store while a remote engine is unreachable', async () => {
+  test('reports no leader and omits the metrics of the store while a remote store is unreachable', async () => {
     const server = await serving();
     let reachable = true;
     let leader = 1n;
-    class RemoteEngine extends KvWrapper {
+    class RemoteKv extends KvWrapper {
       override async status(): ReturnType<Kv['status']> {
         if (!reachable) throw new Error('gone');
         return { ...(await super.status()), leader };
       }
     }
-    const gateway = await serving({ engine: new RemoteEngine(engine) });
+    const gateway = await serving({ kv: new RemoteKv(kv) });
     const hasLeader = 'etcd_server_has_leader';
     const changes = 'etcd_server_leader_changes_seen_total';
     expect([await value(server, hasLeader), await value(gateway, hasLeader)]).toEqual([1, 1]);
@@ -206,7 +206,7 @@ describe('the store', () => {
   test('reports its alarms', async () => {
     const server = await serving();
     expect(await value(server, 'holdfast_alarm{alarm="no-space"}')).toBe(0);
-    await engine.operator!.arm('no-space');
+    await kv.operator!.arm('no-space');
     expect(await value(server, 'holdfast_alarm{alarm="no-space"}')).toBe(1);
   });
 });

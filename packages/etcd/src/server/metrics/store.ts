@@ -38,13 +38,13 @@ export class StoreMetrics {
     for (const [name, [help, read]] of Object.entries(this.#counters())) {
       counter(name, help, read);
     }
-    if (!backend.engine.metrics) return;
+    if (!backend.kv.metrics) return;
     const help = 'Time of a group commit, from its evaluation until it was durable.';
     const commits = new Durations();
     for (const name of COMMIT_METRICS) {
       registerDurations(registry, { name, help }, () => commits.values(name));
     }
-    backend.engine.metrics.onCommit((ms) => commits.observe(ms / 1_000));
+    backend.kv.metrics.onCommit((ms) => commits.observe(ms / 1_000));
   }
 
   /** Reads the store's status before the metrics are rendered. Never throws. */
@@ -56,11 +56,11 @@ export class StoreMetrics {
   }
 
   async #readStatus(): Promise<void> {
-    const { engine, options } = this.#backend;
+    const { kv, options } = this.#backend;
     const { clock } = options;
     const { signal, unlink } = abortAfter(clock, STATUS_TIMEOUT_MS, undefined);
     try {
-      this.#status = await engine.status({ signal });
+      this.#status = await kv.status({ signal });
     } catch {
       this.#status = undefined;
     } finally {
@@ -138,6 +138,6 @@ export class StoreMetrics {
   }
 
   #snapshot(name: keyof KvMetricsSnapshot): number | undefined {
-    return this.#backend.engine.metrics?.read()?.[name];
+    return this.#backend.kv.metrics?.read()?.[name];
   }
 }

@@ -12,33 +12,33 @@ import { SealKeys } from './keys.ts';
 
 const DAY_MS = 86_400_000;
 
-class FullEngine extends KvWrapper {
+class FullKv extends KvWrapper {
   override txn(): ReturnType<KvWrapper['txn']> {
     return Promise.reject(new HoldfastError('no-space', 'the disk is full'));
   }
 }
 
-let engine: EmbeddedKv;
+let kv: EmbeddedKv;
 let clock: ManualClock;
 let rotatedTo: string[];
 
 beforeEach(async () => {
   clock = new ManualClock();
-  engine = await openMemoryKv({ clock });
+  kv = await openMemoryKv({ clock });
   rotatedTo = [];
 });
 
-afterEach(() => engine.close());
+afterEach(() => kv.close());
 
 const server = (at: ManualClock = clock): SealKeys =>
   new SealKeys({
-    engine,
+    kv,
     clock: at,
     onRotate: (keyId) => rotatedTo.push(keyId),
   });
 
 const record = async (): Promise<string> => {
-  const { kvs } = await engine.range({ key: SEAL_KEYS_KEY });
+  const { kvs } = await kv.range({ key: SEAL_KEYS_KEY });
   return text(kvs[0]?.value ?? new Uint8Array(0));
 };
 const idsOf = async (keys: SealKeys): Promise<string[]> =>
@@ -122,7 +122,7 @@ describe('seal keys', () => {
   test('sign tokens of one era: a restored copy signs with other keys than its original', async () => {
     const keys = server();
     const before = await idsOf(keys);
-    await engine.raiseEra(1);
+    await kv.raiseEra(1);
     const { keyId, era } = await keys.signer();
     expect(era).toBe(1);
     // A backup may hold the secret of the next key.
@@ -141,13 +141,13 @@ describe('seal keys', () => {
   test('keep signing when due while the disk is full, but not in another era', async () => {
     const first = (await server().signer()).keyId;
     const full = new SealKeys({
-      engine: new FullEngine(engine),
+      kv: new FullKv(kv),
       clock,
       onRotate: () => {},
     });
     clock.advance(31 * DAY_MS);
     expect((await full.signer()).keyId).toBe(first);
-    await engine.raiseEra(1);
+    await kv.raiseEra(1);
     await expect(full.signer()).rejects.toMatchObject({ code: 'no-space' });
   });
 
@@ -166,7 +166,7 @@ describe('a damaged record of seal keys', () => {
   ];
 
   test.each(DAMAGED)('is refused and left as it is: %j', async (value) => {
-    await engine.txn({ success: [{ type: 'put', key: SEAL_KEYS_KEY, value: utf8(value) }] });
+    await kv.txn({ success: [{ type: 'put', key: SEAL_KEYS_KEY, value: utf8(value) }] });
     const keys = server();
     await expect(keys.signer()).rejects.toMatchObject({ code: 'corrupt' });
     await expect(keys.published()).rejects.toMatchObject({ code: 'corrupt' });
@@ -187,7 +187,7 @@ describe('a damaged record of seal keys', () => {
         sinceMs: clock.wall(),
       }),
     );
-    await engine.txn({ success: [{ type: 'put', key: SEAL_KEYS_KEY, value }] });
+    await kv.txn({ success: [{ type: 'put', key: SEAL_KEYS_KEY, value }] });
     await expect(server().signer()).rejects.toMatchObject({ code: 'corrupt' });
   });
 });

@@ -1,6 +1,6 @@
 /**
- * Stores the seal keys in one record of the engine, which no client can access. Changes use
- * compare-and-set, so that all servers that share an engine sign with the same keys.
+ * Stores the seal keys in one record of the store, which no client can access. Changes use
+ * compare-and-set, so that all servers that share a store sign with the same keys.
  *
  * Each use reads the record again. With a cached key, a server could sign with a key that another
  * server has retired, or discarded because it was stolen.
@@ -28,7 +28,7 @@ import {
 const CHANGE_ATTEMPTS = 16;
 
 export interface SealKeysOptions {
-  readonly engine: Kv;
+  readonly kv: Kv;
   readonly clock: Clock;
   /** Called with the id of the new signing key. */
   readonly onRotate: (keyId: string) => void;
@@ -113,14 +113,14 @@ export class SealKeys {
   }
 
   async #change(transition: Transition): Promise<Keyring> {
-    const { engine, clock, onRotate } = this.#options;
+    const { kv, clock, onRotate } = this.#options;
     for (let attempt = 0; attempt < CHANGE_ATTEMPTS; attempt++) {
       const { value, modRevision, header } = await this.#read();
       const next = transition(value, { wallMs: clock.wall(), era: header.era });
       const encoded = encodeKeyring(next);
       if (value && equalBytes(encoded, value)) return next;
       const unchanged = { target: 'mod', result: '=', value: modRevision } as const;
-      const { succeeded } = await engine.txn({
+      const { succeeded } = await kv.txn({
         compare: [{ key: SEAL_KEYS_KEY, ...unchanged }],
         success: [{ type: 'put', key: SEAL_KEYS_KEY, value: encoded }],
       });
@@ -132,7 +132,7 @@ export class SealKeys {
   }
 
   async #read(): Promise<Stored> {
-    const { kvs, header } = await this.#options.engine.range({ key: SEAL_KEYS_KEY });
+    const { kvs, header } = await this.#options.kv.range({ key: SEAL_KEYS_KEY });
     const stored = kvs[0];
     return { header, value: stored?.value, modRevision: stored?.modRevision ?? 0 };
   }

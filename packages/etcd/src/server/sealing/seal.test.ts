@@ -24,7 +24,7 @@ const call: Call = {
 };
 
 /** Runs `interrupt` between reading the claim and reading the keys. */
-class InterruptedEngine extends KvWrapper {
+class InterruptedKv extends KvWrapper {
   interrupt: () => Promise<unknown> = async () => {};
   /** The most keys that a range of a transaction returned. */
   mostKeys = 0;
@@ -48,24 +48,24 @@ class InterruptedEngine extends KvWrapper {
 }
 
 let clock: ManualClock;
-let engine: InterruptedEngine;
+let kv: InterruptedKv;
 let backend: Backend;
 
 beforeEach(async () => {
   clock = new ManualClock();
-  engine = new InterruptedEngine(await openMemoryKv({ clock }));
-  const tokens = new StoredAuthTokens(engine, clock);
+  kv = new InterruptedKv(await openMemoryKv({ clock }));
+  const tokens = new StoredAuthTokens(kv, clock);
   const options = { name: 'test', clientUrls: () => [], tokens };
-  backend = await Backend.open({ engine, clock, ...options });
+  backend = await Backend.open({ kv, clock, ...options });
 });
 
-afterEach(() => engine.close());
+afterEach(() => kv.close());
 
 /** Adds a claim with a new lease. The first claim under a name is the holder's. */
 async function claim(name: string, ttlMs = 30_000): Promise<{ key: Uint8Array; lease: bigint }> {
-  const { id } = await engine.grantLease({ ttlMs });
+  const { id } = await kv.grantLease({ ttlMs });
   const key = utf8(`${name}/${id.toString(16)}`);
-  await engine.txn({ success: [{ type: 'put', key, lease: id }] });
+  await kv.txn({ success: [{ type: 'put', key, lease: id }] });
   return { key, lease: id };
 }
 
@@ -77,8 +77,8 @@ describe('a seal', () => {
     const own = await claim('orders/42');
     const { claims: before } = await sealed(own);
     let raises = 0;
-    engine.interrupt = async () => {
-      if (raises++ === 0) await engine.raiseEra(1);
+    kv.interrupt = async () => {
+      if (raises++ === 0) await kv.raiseEra(1);
     };
     const { claims, seal: text } = await sealed(own);
     expect(claims.token).toBe(before.token);
@@ -87,7 +87,7 @@ describe('a seal', () => {
   });
 
   test('is made for the holder of a lock whose name begins the keys of older data', async () => {
-    await engine.txn({ success: [{ type: 'put', key: utf8('orders/42') }] });
+    await kv.txn({ success: [{ type: 'put', key: utf8('orders/42') }] });
     const { claims } = await sealed(await claim('orders'));
     expect(claims.resource).toBe('orders');
   });
@@ -96,7 +96,7 @@ describe('a seal', () => {
     const own = await claim('orders/42');
     await sealed(own);
     const askedAtMs = clock.wall();
-    engine.interrupt = async () => clock.skip(3_600_000);
+    kv.interrupt = async () => clock.skip(3_600_000);
     const { claims, validMs } = await sealed(own);
     expect(validMs).toBe(30_000);
     expect(claims.expiresAtMs).toBe(askedAtMs + 30_000);
@@ -121,19 +121,19 @@ describe('a seal', () => {
     const waiter = await claim('a');
     expect((await sealed(holder)).claims.resource).toBe('a');
     await expect(sealed(waiter)).rejects.toMatchObject({ code: 'grant-lost' });
-    await engine.revokeLease(holder.lease);
+    await kv.revokeLease(holder.lease);
     expect((await sealed(waiter)).claims.resource).toBe('a');
   });
 
   test('reads a limited number of keys at once, however many locks share its prefix', async () => {
     for (let page = 0; page < 50; page++) {
       const puts = Array.from({ length: 100 }, (_, at) => utf8(`a/${page}/${at}`));
-      await engine.txn({ success: puts.map((key) => ({ type: 'put', key })) });
+      await kv.txn({ success: puts.map((key) => ({ type: 'put', key })) });
     }
     const [holder, waiter] = [await claim('a'), await claim('a')];
     expect((await sealed(holder)).claims.resource).toBe('a');
     await expect(sealed(waiter)).rejects.toMatchObject({ code: 'grant-lost' });
-    expect(engine.mostKeys).toBe(4_096);
+    expect(kv.mostKeys).toBe(4_096);
   });
 
   test('reads no values of the other keys that a client has put into the line', async () => {
@@ -141,18 +141,18 @@ describe('a seal', () => {
     const value = new Uint8Array(10_000);
     for (let i = 1; i <= 200; i++) {
       const key = utf8(`a/${i.toString(16)}`);
-      await engine.txn({ success: [{ type: 'put', key, value, lease: holder.lease }] });
+      await kv.txn({ success: [{ type: 'put', key, value, lease: holder.lease }] });
     }
     await sealed(holder);
-    expect(engine.valueBytes).toBeLessThan(value.length);
+    expect(kv.valueBytes).toBeLessThan(value.length);
   });
 
   test('refuses names that are not valid UTF-8 or are too long', async () => {
-    const { id } = await engine.grantLease({ ttlMs: 30_000 });
+    const { id } = await kv.grantLease({ ttlMs: 30_000 });
     const tail = [...utf8(`/${id.toString(16)}`)];
     for (const name of [[0xff], [0xef, 0xbb, 0xbf, 0x61], [0xc3], [0xed, 0xa0, 0x80]]) {
       const key = Uint8Array.from([...name, ...tail]);
-      await engine.txn({ success: [{ type: 'put', key, lease: id }] });
+      await kv.txn({ success: [{ type: 'put', key, lease: id }] });
       await expect(sealed({ key, lease: id })).rejects.toMatchObject({ code: 'invalid-argument' });
     }
     const long = await claim('x'.repeat(513));

@@ -29,7 +29,7 @@ type HeaderOnly = { readonly header: ReturnType<Backend['header']> };
 
 export function authService(backend: Backend): Handler[] {
   const header = async (): Promise<HeaderOnly> => ({
-    header: backend.header((await backend.engineCalls.status()).header),
+    header: backend.header((await backend.kvCalls.status()).header),
   });
   const commit = async (call: Call, transition: Transition): Promise<void> => {
     backend.requireOperator(call);

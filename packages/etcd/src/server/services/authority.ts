@@ -11,15 +11,15 @@ export function authorityService(backend: Backend): Handler[] {
     unary(AuthorityService.RaiseEra, async ({ era, above }, call) => {
       if (era === 0 && above === 0) {
         backend.authorizer.requireUser(call.identity);
-        return { header: backend.header((await backend.engineCalls.status()).header) };
+        return { header: backend.header((await backend.kvCalls.status()).header) };
       }
       backend.requireOperator(call);
-      return { header: backend.header(await backend.engine.raiseEra(era, { above })) };
+      return { header: backend.header(await backend.kv.raiseEra(era, { above })) };
     }),
     unary(AuthorityService.Identify, async (_request, call) => {
       backend.authorizer.requireUser(call.identity);
       const name = await backend.authorityName(call);
-      return { header: backend.header((await backend.engineCalls.status()).header), name };
+      return { header: backend.header((await backend.kvCalls.status()).header), name };
     }),
     unary(AuthorityService.CheckCopy, async (_request, call) => {
       const { authorizer, access, tenants } = backend;
@@ -29,7 +29,7 @@ export function authorityService(backend: Backend): Handler[] {
       const hasAccounts = access.state.users.size + access.state.roles.size > 0;
       if (!hasAccounts && !(await tenants.hasData())) return {};
       throw invalidArgument(
-        'a copy through this server would lack its users, roles and tenants: stop the server, and copy from its --engine',
+        'a copy through this server would lack its users, roles and tenants: stop the server, and copy from its --store',
       );
     }),
     unary(AuthorityService.SealToken, async (request, call) => {
@@ -42,7 +42,7 @@ export function authorityService(backend: Backend): Handler[] {
       backend.requireOperator(call);
       const keyring = await backend.sealKeys.rotate(request.discard);
       return {
-        header: backend.header((await backend.engineCalls.status()).header),
+        header: backend.header((await backend.kvCalls.status()).header),
         keyId: keyring.signing.id,
         published: publicKeys(keyring, backend.options.clock.wall()).map(({ id }) => id),
       };

@@ -51,6 +51,6 @@ export function clusterService(backend: Backend): Handler[] {
 function singleMember(): HoldfastError {
   return new HoldfastError(
     'unsupported',
-    'this server has one member; to run several servers, use etcd as their engine',
+    'this server has one member; to run several servers, use etcd as their store',
   );
 }

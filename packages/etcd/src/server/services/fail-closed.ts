@@ -2,13 +2,13 @@
 import type { Method } from '../../wire/messages/descriptor.ts';
 import { ElectionService, KVService as KV, LockService } from '../../wire/messages/methods.ts';
 import { plainRpcError, UNAVAILABLE } from '../../wire/messages/status.ts';
-import { ENGINE_LOST } from '../availability.ts';
+import { STORE_LOST } from '../availability.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';
 import type { Handler, StreamHandler, UnaryHandler } from './service.ts';
 
 /** `checkedKv` covers the keys that these methods read and write, so they need no confirmation beforehand. */
-const CHECKED_BY_ENGINE = new Set<Method>([
+const CHECKED_BY_STORE = new Set<Method>([
   KV.Range,
   KV.Put,
   KV.DeleteRange,
@@ -23,13 +23,13 @@ export function failClosed(handler: Handler, backend: Backend): Handler {
 
 function unary(
   handler: UnaryHandler,
-  { availability, accessMonitor, admission, engine }: Backend,
+  { availability, accessMonitor, admission, kv }: Backend,
 ): UnaryHandler {
-  const mustConfirm = !engine.synchronous && !CHECKED_BY_ENGINE.has(handler.method);
+  const mustConfirm = !kv.synchronous && !CHECKED_BY_STORE.has(handler.method);
   return {
     ...handler,
     run(request, call) {
-      availability.requireEngine();
+      availability.requireStore();
       if (!mustConfirm) return handler.run(request, call);
       return admission
         .cheap(call, () => accessMonitor.confirm())
@@ -43,17 +43,17 @@ function stream(handler: StreamHandler, { availability }: Backend): StreamHandle
   return {
     ...handler,
     run(requests, call) {
-      availability.requireEngine();
+      availability.requireStore();
       return run(requests, call);
     },
     runOnFrames:
       runOnFrames &&
       (async (frames, call) => {
         try {
-          availability.requireEngine();
+          availability.requireStore();
           await runOnFrames(frames, call);
         } catch (error) {
-          throw error === ENGINE_LOST ? endOfStream(call) : error;
+          throw error === STORE_LOST ? endOfStream(call) : error;
         }
       }),
   };
@@ -61,6 +61,6 @@ function stream(handler: StreamHandler, { availability }: Backend): StreamHandle
 
 /** etcd's Go client gives up its watches at "no leader". Like etcd, the server sends that only to clients that ask for it. */
 function endOfStream(call: Call): Error {
-  if (call.header('hasleader') === 'true') return ENGINE_LOST;
-  return plainRpcError(UNAVAILABLE, 'the server has lost its engine', 'unavailable');
+  if (call.header('hasleader') === 'true') return STORE_LOST;
+  return plainRpcError(UNAVAILABLE, 'the server has lost its store', 'unavailable');
 }

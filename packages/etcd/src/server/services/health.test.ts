@@ -31,10 +31,10 @@ test('Watch reports each change, and removes its listener when the call ends', a
   const responses = handler.run(once({ service: '' }), call)[Symbol.asyncIterator]();
   expect((await responses.next()).value).toEqual({ status: 1 });
   const next = responses.next();
-  availability.setHasEngine(false);
+  availability.setHasStore(false);
   expect((await next).value).toEqual({ status: 2 });
   // A change before the client asks for the next response is reported, too.
-  availability.setHasEngine(true);
+  availability.setHasStore(true);
   expect((await responses.next()).value).toEqual({ status: 1 });
   expect(availability.listeners).toBe(1);
   const last = responses.next();

@@ -40,7 +40,7 @@ export function kvService(backend: Backend): Handler[] {
   };
   const read = (wanted: RangeRequest, call: Call): RangeResponse | Promise<RangeResponse> => {
     authorizeRange(backend, wanted, call);
-    const result = backend.engineCalls.range(wanted, call);
+    const result = backend.kvCalls.range(wanted, call);
     return result instanceof Promise ? result.then(rangeResponse) : rangeResponse(result);
   };
   const rangeResponse = (result: RangeResult): RangeResponse => {
@@ -60,7 +60,7 @@ export function kvService(backend: Backend): Handler[] {
     unary(KVService.Compact, async (request, call) => {
       backend.requireOperator(call);
       const { revision, physical } = request;
-      const header = await backend.engine.compact(revision, { physical });
+      const header = await backend.kv.compact(revision, { physical });
       return { header: backend.header(header) };
     }),
     stream(KVService.RangeStream, (requests, call) => rangeStream(backend, requests, call)),
@@ -108,7 +108,7 @@ async function* rangeStream(
   const wanted = rangeToModel(await singleRequest(requests));
   await loadLeaseOwners(backend, wanted, call);
   authorizeRange(backend, wanted, call);
-  const { header, kvs, more, count } = await backend.engineCalls.range(wanted, call);
+  const { header, kvs, more, count } = await backend.kvCalls.range(wanted, call);
   countWhileStreaming(backend, call, kvs);
   let [from, bytes] = [0, 0];
   for (let at = 0; at < kvs.length - 1; at++) {
@@ -139,7 +139,7 @@ function sizeOf({ key, value }: KeyValue): number {
 }
 
 function wrongResult(): HoldfastError {
-  return new HoldfastError('internal', 'the engine returned the result of another operation', {
+  return new HoldfastError('internal', 'the store returned the result of another operation', {
     outcome: 'unknown',
   });
 }

@@ -1,4 +1,4 @@
-/** The Lease service. TTLs are milliseconds in the engine and whole seconds on the wire. */
+/** The Lease service. TTLs are milliseconds in the store and whole seconds on the wire. */
 
 import { HoldfastError } from 'holdfast';
 import type { LeaseRenewal } from '../../kv/model/lease.ts';
@@ -28,9 +28,9 @@ export function leaseService(backend: Backend): Handler[] {
     unary(LeaseService.LeaseTimeToLive, (request, call) => timeToLive(backend, request, call)),
     unary(LeaseService.LeaseLeases, async (_request, call) => {
       backend.requireOperator(call);
-      const operator = backend.engineCalls.operator(call);
-      if (!operator) throw new HoldfastError('unsupported', 'this engine does not list its leases');
-      const [ids, { header }] = [await operator.leases(), await backend.engineCalls.status()];
+      const operator = backend.kvCalls.operator(call);
+      if (!operator) throw new HoldfastError('unsupported', 'this store does not list its leases');
+      const [ids, { header }] = [await operator.leases(), await backend.kvCalls.status()];
       return { header: backend.header(header), leases: ids.map((ID) => ({ ID })) };
     }),
     stream(LeaseService.LeaseKeepAlive, (requests, call) => keepAlives(backend, requests, call), {
@@ -69,7 +69,7 @@ async function timeToLive(
     await backend.leaseAccess.authorize(ID, keys ? 'read' : 'show', call);
     const view = backend.view(call);
     const info = await (keys
-      ? backend.engineCalls.leaseKeys(ID, call)
+      ? backend.kvCalls.leaseKeys(ID, call)
       : backend.admission.cheap(call, () => view.leaseInfo(ID)));
     if (info.keys) await backend.leaseAccess.authorizeList(ID, info.keys, call);
     return {
@@ -81,7 +81,7 @@ async function timeToLive(
     };
   } catch (error) {
     if (!HoldfastError.is(error, 'lease-not-found')) throw error;
-    const { header } = await backend.engineCalls.status();
+    const { header } = await backend.kvCalls.status();
     return { header: backend.header(header), ID, TTL: -1 };
   }
 }
@@ -109,7 +109,7 @@ function framedKeepAlives(backend: Backend, frames: StreamCall, call: Call): Pro
   });
 }
 
-/** Renews without waiting, if access control is off and the engine can. This is the common case. */
+/** Renews without waiting, if access control is off and the store can. This is the common case. */
 function keepAliveSync(
   backend: Backend,
   ID: bigint,
@@ -136,7 +136,7 @@ async function renew(
     return renewed(backend, renewal, call);
   } catch (error) {
     if (!HoldfastError.is(error, 'lease-not-found')) throw error;
-    const { header } = await backend.engineCalls.status();
+    const { header } = await backend.kvCalls.status();
     return { header: backend.header(header), ID };
   }
 }

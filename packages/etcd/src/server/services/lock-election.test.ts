@@ -33,7 +33,7 @@ async function readLeader(): Promise<string> {
 test('Leader returns the oldest candidate, whatever the order of the keys', async () => {
   const { key, rev } = await campaign('first');
   // The hexadecimal id of a granted lease has no leading zero, so this key sorts first.
-  await fixture.engine.txn({ success: [{ type: 'put', key: utf8('board/0'), value: utf8('x') }] });
+  await fixture.kv.txn({ success: [{ type: 'put', key: utf8('board/0'), value: utf8('x') }] });
   const { kv } = await client.unary(Election.Leader, { name });
   expect(kv).toMatchObject({ key, createRevision: rev, lease, value: utf8('first') });
 });

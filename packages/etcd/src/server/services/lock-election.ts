@@ -30,7 +30,7 @@ function lockService(backend: Backend): Handler[] {
   return [
     withPlainErrors(LockService.Lock, async ({ name, lease }, call) => {
       const { key, header } = await waitInLine(backend, { name, lease, call }, (id, wait) =>
-        elections.lock(backend.engineCalls.engine(call), { name, lease: id }, wait),
+        elections.lock(backend.kvCalls.kv(call), { name, lease: id }, wait),
       );
       return { header: backend.header(header), key };
     }),
@@ -56,7 +56,7 @@ function electionService(backend: Backend): Handler[] {
   return [
     withPlainErrors(ElectionService.Campaign, async ({ name, lease, value }, call) => {
       const won = await waitInLine(backend, { name, lease, call }, (id, wait) =>
-        elections.campaign(backend.engineCalls.engine(call), { name, lease: id, value }, wait),
+        elections.campaign(backend.kvCalls.kv(call), { name, lease: id, value }, wait),
       );
       return { header: backend.header(won.header), leader: won.leader };
     }),
@@ -72,16 +72,12 @@ function electionService(backend: Backend): Handler[] {
     }),
     withPlainErrors(ElectionService.Leader, async ({ name }, call) => {
       backend.authorizer.authorize(call.identity, [{ right: 'read', range: rangeOfLine(name) }]);
-      const { header, kv } = await elections.leader(
-        backend.engineCalls.engine(call),
-        name,
-        call.signal,
-      );
+      const { header, kv } = await elections.leader(backend.kvCalls.kv(call), name, call.signal);
       return { header: backend.header(header), kv };
     }),
     stream(ElectionService.Observe, async function* (requests, call) {
       const { name } = await singleRequest(requests);
-      const view = backend.engineCalls.engine(call);
+      const view = backend.kvCalls.kv(call);
       requireShortName(name, view);
       reserveMemory(call, name);
       const allowed = backend.authorizeUntilRevoked(call, [
@@ -103,7 +99,7 @@ function electionService(backend: Backend): Handler[] {
 
 /** Estimated memory of an observer or a waiting claim, without its name. */
 const WAITING_BYTES = 12_288;
-/** Copies of the name in memory: in keys and ranges, here and in the engine. */
+/** Copies of the name in memory: in keys and ranges, here and in the store. */
 const NAME_COPIES = 8;
 /** The copies of each value in memory: received, decoded, and encoded for the client. */
 const VALUE_COPIES = 3;
@@ -188,7 +184,7 @@ async function waitInLine<T>(
     work(id, {
       signal: stop.signal,
       abandoned: allowed.signal,
-      withoutQuotas: backend.engineCalls.withoutQuotas(call),
+      withoutQuotas: backend.kvCalls.withoutQuotas(call),
     });
   try {
     if (lease === 0n) return await claim(await grantDefaultLease(backend, call));

@@ -22,8 +22,8 @@ const ALARM_TYPES: Readonly<Record<AlarmName, keyof typeof AlarmType>> = {
 };
 
 export function maintenanceService(backend: Backend): Handler[] {
-  const engineAdmin = (call: Call): Operator => {
-    const found = backend.engineCalls.operator(call);
+  const operatorOf = (call: Call): Operator => {
+    const found = backend.kvCalls.operator(call);
     if (found) return found;
     throw new HoldfastError(
       'unsupported',
@@ -31,29 +31,29 @@ export function maintenanceService(backend: Backend): Handler[] {
     );
   };
   const header = async (): Promise<ReturnType<Backend['header']>> =>
-    backend.header((await backend.engineCalls.status()).header);
+    backend.header((await backend.kvCalls.status()).header);
   return [
     unary(MaintenanceService.Status, (_request, call) => status(backend, call)),
     unary(MaintenanceService.Alarm, async (request, call) => {
       if (request.action === AlarmAction.GET) backend.authorizer.requireUser(call.identity);
       else backend.requireOperator(call);
-      const alarms = await alarm(backend, request, () => engineAdmin(call));
+      const alarms = await alarm(backend, request, () => operatorOf(call));
       return { header: await header(), alarms };
     }),
     unary(MaintenanceService.Defragment, async (_request, call) => {
-      // Nothing to do: the engines reuse free space without it.
+      // Nothing to do: the stores reuse free space without it.
       backend.requireOperator(call);
       return {};
     }),
     unary(MaintenanceService.Hash, async (_request, call) => {
       backend.requireOperator(call);
-      const { hash } = await engineAdmin(call).hash();
+      const { hash } = await operatorOf(call).hash();
       return { header: await header(), hash };
     }),
     unary(MaintenanceService.HashKV, async (request, call) => {
       backend.requireOperator(call);
-      const { hash, revision, compactRevision } = await engineAdmin(call).hash(request.revision);
-      const own = backend.header({ ...(await backend.engineCalls.status()).header, revision });
+      const { hash, revision, compactRevision } = await operatorOf(call).hash(request.revision);
+      const own = backend.header({ ...(await backend.kvCalls.status()).header, revision });
       return { header: own, hash, compactRevision, hashRevision: revision };
     }),
     unary(MaintenanceService.MoveLeader, async (_request, call) => {
@@ -64,13 +64,13 @@ export function maintenanceService(backend: Backend): Handler[] {
       backend.requireOperator(call);
       throw rpcError('invalidDowngradeTarget');
     }),
-    stream(MaintenanceService.Snapshot, (_requests, call) => snapshot(backend, call, engineAdmin)),
+    stream(MaintenanceService.Snapshot, (_requests, call) => snapshot(backend, call, operatorOf)),
   ];
 }
 
 async function status(backend: Backend, call: Call): Promise<object> {
   backend.authorizer.requireUser(call.identity);
-  const found = await backend.engineCalls.status();
+  const found = await backend.kvCalls.status();
   const header = backend.header(found.header);
   const index = found.header.revision;
   return {
@@ -98,23 +98,23 @@ const STORAGE_VERSION = '3.5.0';
 async function alarm(
   backend: Backend,
   request: AlarmRequest,
-  engineAdmin: () => Operator,
+  operatorOf: () => Operator,
 ): Promise<AlarmMemberInit[]> {
   const { memberId } = backend.memberIdentity;
   const names = ALARM_NAMES.filter(
     (name) => request.alarm === AlarmType.NONE || request.alarm === AlarmType[ALARM_TYPES[name]],
   );
-  const { alarms } = await backend.engineCalls.status();
+  const { alarms } = await backend.kvCalls.status();
   const raised = names.filter((name) => alarms.includes(name));
   const members = (list: readonly AlarmName[]): AlarmMemberInit[] =>
     list.map((name) => ({ memberID: memberId, alarm: AlarmType[ALARM_TYPES[name]] }));
   switch (request.action) {
     case AlarmAction.ACTIVATE:
       if (request.alarm === AlarmType.NONE) return [];
-      for (const name of names) await engineAdmin().arm(name);
+      for (const name of names) await operatorOf().arm(name);
       return members(names);
     case AlarmAction.DEACTIVATE:
-      for (const name of raised) await engineAdmin().disarm(name);
+      for (const name of raised) await operatorOf().disarm(name);
       return members(raised);
     default:
       return members(raised);
@@ -128,12 +128,12 @@ async function alarm(
 async function* snapshot(
   backend: Backend,
   call: Call,
-  engineAdmin: (call: Call) => Operator,
+  operatorOf: (call: Call) => Operator,
 ): AsyncGenerator<SnapshotResponseInit> {
   backend.requireOperator(call);
   const digest = createHash('sha256');
   // Each part is authorized again, because the role may be revoked during the stream.
-  for await (const blob of engineAdmin(call).backup()) {
+  for await (const blob of operatorOf(call).backup()) {
     digest.update(blob);
     yield { blob, remainingBytes: 1, version: EMULATED_VERSION };
   }

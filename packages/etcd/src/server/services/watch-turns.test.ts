@@ -76,18 +76,18 @@ async function mostInOneTurn(count: () => number): Promise<number> {
   return most;
 }
 
-function openBackend(engine: Kv): Promise<Backend> {
+function openBackend(kv: Kv): Promise<Backend> {
   const clock = new SlowClock();
-  const tokens = new StoredAuthTokens(engine, clock);
+  const tokens = new StoredAuthTokens(kv, clock);
   const options = { name: 'test', clientUrls: () => [], tokens };
-  return Backend.open({ engine, clock, ...options });
+  return Backend.open({ kv, clock, ...options });
 }
 
 test('a progress request is spread over several event-loop turns and gets one response', async () => {
-  await using engine = await openMemoryKv({ clock: new ManualClock() });
+  await using kv = await openMemoryKv({ clock: new ManualClock() });
   let asked = 0;
   const watch: Kv['watch'] = (request, options) => {
-    const inner = engine.watch(request, options);
+    const inner = kv.watch(request, options);
     const close = (): Promise<void> => inner.close();
     return {
       created: inner.created,
@@ -100,9 +100,9 @@ test('a progress request is spread over several event-loop turns and gets one re
       [Symbol.asyncIterator]: () => inner[Symbol.asyncIterator](),
     };
   };
-  const backend = await openBackend({ ...engine, watch });
-  await engine.txn({ success: [{ type: 'put', key: utf8('other') }] });
-  const { revision } = (await engine.status()).header;
+  const backend = await openBackend({ ...kv, watch });
+  await kv.txn({ success: [{ type: 'put', key: utf8('other') }] });
+  const { revision } = (await kv.status()).header;
   const answers: WatchResponseInit[] = [];
   const reading = (async () => {
     for await (const answer of openWatches(backend, { finalRequest: { progressRequest: {} } })) {
@@ -117,8 +117,8 @@ test('a progress request is spread over several event-loop turns and gets one re
 });
 
 test('revoking a permission cancels the watches over several event-loop turns, and they send no events meanwhile', async () => {
-  await using engine = await openMemoryKv({ clock: new ManualClock() });
-  const backend = await openBackend(engine);
+  await using kv = await openMemoryKv({ clock: new ManualClock() });
+  const backend = await openBackend(kv);
   const { access } = backend;
   for (const name of ['root', 'ann']) {
     await access.change((state) => users.addUser(state, { name }));
@@ -138,7 +138,7 @@ test('revoking a permission cancels the watches over several event-loop turns, a
   const changing = access.change((state) => users.revokeRole(state, 'ann', 'root'));
   // Waits on microtasks, so that no event-loop turn passes.
   while (access.state.users.get('ann')!.roles.length > 0) await Promise.resolve();
-  const writing = engine.txn({ success: [{ type: 'put', key: utf8('k') }] });
+  const writing = kv.txn({ success: [{ type: 'put', key: utf8('k') }] });
   expect(await mostInOneTurn(() => ended)).toBeLessThan(WATCHES / 4);
   await Promise.all([writing, changing, reading]);
   expect(events).toBe(0);
@@ -146,13 +146,13 @@ test('revoking a permission cancels the watches over several event-loop turns, a
 });
 
 test('a progress response never has a lower revision than an event already sent', async () => {
-  await using engine = await openMemoryKv();
-  const backend = await openBackend(engine);
-  const { status } = backend.engineCalls;
+  await using kv = await openMemoryKv();
+  const backend = await openBackend(kv);
+  const { status } = backend.kvCalls;
   // A write comes between the request and its response.
-  backend.engineCalls.status = async () => {
-    const before = await status.call(backend.engineCalls);
-    await engine.txn({ success: [{ type: 'put', key: utf8('k') }] });
+  backend.kvCalls.status = async () => {
+    const before = await status.call(backend.kvCalls);
+    await kv.txn({ success: [{ type: 'put', key: utf8('k') }] });
     return before;
   };
   let newest = 0;
@@ -172,15 +172,15 @@ test('a progress response never has a lower revision than an event already sent'
 });
 
 test('when a call ends, closing its watches is spread over several event-loop turns', async () => {
-  await using engine = await openMemoryKv({ clock: new ManualClock() });
+  await using kv = await openMemoryKv({ clock: new ManualClock() });
   const count = 2_500;
   let ended = 0;
   const watch: Kv['watch'] = (request, options) =>
-    relayWatch(engine.watch(request, options), {
+    relayWatch(kv.watch(request, options), {
       onEnd: () => ended++,
     });
   const abortController = new AbortController();
-  const backend = await openBackend({ ...engine, watch });
+  const backend = await openBackend({ ...kv, watch });
   const answers = openWatches(backend, { count, abortController });
   for (let i = 0; i < count; i++) await answers.next();
   const pending = answers.next().catch(() => {});
@@ -193,8 +193,8 @@ test('when a call ends, closing its watches is spread over several event-loop tu
 });
 
 test('a watch id of 2^53 - 1 or more is refused', async () => {
-  await using engine = await openMemoryKv({ clock: new ManualClock() });
-  const backend = await openBackend(engine);
+  await using kv = await openMemoryKv({ clock: new ManualClock() });
+  const backend = await openBackend(kv);
   const answerTo = async (watchId: number): Promise<WatchResponseInit | undefined> => {
     const finalRequest = { createRequest: { key: utf8('k'), watchId } };
     for await (const answer of openWatches(backend, { count: 0, finalRequest })) return answer;

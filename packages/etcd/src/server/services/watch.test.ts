@@ -31,7 +31,7 @@ function create(request: WatchRequestInit['createRequest'] = {}): Promise<WatchR
 }
 
 async function put(): Promise<number> {
-  const { header } = await fixture.engine.txn({ success: [{ type: 'put', key, value: key }] });
+  const { header } = await fixture.kv.txn({ success: [{ type: 'put', key, value: key }] });
   return header.revision;
 }
 

@@ -37,7 +37,7 @@ import { type Handler, stream } from './service.ts';
 const REFUSED_ID = -1;
 /** Estimated memory of a watch, without its keys. */
 const WATCH_BYTES = 2_560;
-/** Copies of a watch's keys in memory, here and in the engine. */
+/** Copies of a watch's keys in memory, here and in the store. */
 const KEY_COPIES = 3;
 
 export function watchService(backend: Backend): Handler[] {
@@ -92,7 +92,7 @@ async function serveFrames(
 interface RunningWatch {
   readonly id: number;
   readonly watch: ListenableWatch;
-  /** The engine of the watch. */
+  /** The store of the watch. */
   readonly view: ServiceKv;
   readonly range: KeyRange;
   readonly fragment: boolean;
@@ -361,9 +361,9 @@ class WatchStream {
   }
 
   async #requestProgress(): Promise<void> {
-    // Ignore callers without a login: if the engine is remote, each progress request causes a call to it.
+    // Ignore callers without a login: if the store is remote, each progress request causes a call to it.
     if (!this.#backend.authorizer.isLoggedIn(this.#call.identity)) return;
-    const { header } = await abortable(this.#backend.engineCalls.status(), this.#call.signal);
+    const { header } = await abortable(this.#backend.kvCalls.status(), this.#call.signal);
     // The response to an earlier request answers this one, too.
     if (this.#progressRevision === header.revision) return;
     this.#progressRevision = header.revision;

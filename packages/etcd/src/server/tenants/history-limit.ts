@@ -31,17 +31,17 @@ const REWRITES_MAX = 8;
 /** The history is remembered in about this many parts. */
 const PARTS = 64;
 
-export function limitHistory(engine: Kv, bytesMax: number): Kv {
-  const history = new History(engine, bytesMax);
+export function limitHistory(kv: Kv, bytesMax: number): Kv {
+  const history = new History(kv, bytesMax);
   const rewrites = new ConcurrencyLimit(REWRITES_MAX);
   const txn = async (request: TxnRequest, call?: TxnOptions): Promise<TxnResult> => {
     const puts = flattenTxn(request).operations.filter((one) => one.type === 'put');
-    if (puts.length === 0) return engine.txn(request, call);
-    const most = sum(puts.map((put) => sizeOf(put, engine.capabilities.requestBytesMax)));
+    if (puts.length === 0) return kv.txn(request, call);
+    const most = sum(puts.map((put) => sizeOf(put, kv.capabilities.requestBytesMax)));
     const write = (sent: TxnRequest): Promise<TxnResult> =>
       history.add(
         most,
-        () => engine.txn(sent, call),
+        () => kv.txn(sent, call),
         (result) => writtenBytes(sent, result),
       );
     const count = puts.filter((put) => put.ignoreValue).length;
@@ -50,12 +50,12 @@ export function limitHistory(engine: Kv, bytesMax: number): Kv {
     const result = await write(withKeptValues(request)).finally(() => rewrites.leave(count));
     return withoutKeptValues(request, result);
   };
-  return overrideKv(engine, {
+  return overrideKv(kv, {
     txn,
     grantLease: (request, call) =>
       history.add(
         LEASE_BYTES,
-        () => engine.grantLease(request, call),
+        () => kv.grantLease(request, call),
         () => LEASE_BYTES,
       ),
   });
@@ -63,7 +63,7 @@ export function limitHistory(engine: Kv, bytesMax: number): Kv {
 
 /** The bytes that a tenant has written and that are not compacted yet. */
 class History {
-  readonly #engine: Kv;
+  readonly #kv: Kv;
   readonly #bytesMax: number;
   readonly #statusReads = new SharedReads<void>();
   /** Each part was written up to the revision `end`. */
@@ -72,8 +72,8 @@ class History {
   #newBytes = 0;
   #reservedBytes = 0;
 
-  constructor(engine: Kv, bytesMax: number) {
-    this.#engine = engine;
+  constructor(kv: Kv, bytesMax: number) {
+    this.#kv = kv;
     this.#bytesMax = bytesMax;
   }
 
@@ -115,7 +115,7 @@ class History {
   }
 
   async #dropCompacted(): Promise<void> {
-    const { header, compactRevision } = await this.#engine.status();
+    const { header, compactRevision } = await this.#kv.status();
     this.#endPartIfFull(header);
     this.#parts = this.#parts.filter(
       ({ end }) => end.era === header.era && end.revision > compactRevision,

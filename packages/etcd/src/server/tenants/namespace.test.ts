@@ -6,8 +6,8 @@ import { namespaced, TenantNamespace } from './namespace.ts';
 import { WritesInProgress } from './writes-in-progress.ts';
 
 test('the watches of a tenant share the events of a commit, so that they take memory once', async () => {
-  await using engine = await openMemoryKv();
-  const view = namespaced(engine, new TenantNamespace(utf8('t/')), new WritesInProgress());
+  await using kv = await openMemoryKv();
+  const view = namespaced(kv, new TenantNamespace(utf8('t/')), new WritesInProgress());
   const watches = [1, 2].map(() => view.watch({ key: utf8('a') }));
   for (const { created } of watches) await created;
   await view.txn({ success: [{ type: 'put', key: utf8('a'), value: utf8('1') }] });
@@ -24,8 +24,8 @@ test('the watches of a tenant share the events of a commit, so that they take me
 });
 
 test('previous values have the keys of the tenant, in results and in events', async () => {
-  await using engine = await openMemoryKv();
-  const view = namespaced(engine, new TenantNamespace(utf8('t/')), new WritesInProgress());
+  await using kv = await openMemoryKv();
+  const view = namespaced(kv, new TenantNamespace(utf8('t/')), new WritesInProgress());
   const key = utf8('a');
   const put = (value: string) => ({ type: 'put', key, value: utf8(value), prevKv: true }) as const;
   await view.txn({ success: [put('1')] });
@@ -40,19 +40,19 @@ test('previous values have the keys of the tenant, in results and in events', as
 });
 
 test('a tenant cannot write the empty key, which would be its prefix', async () => {
-  await using engine = await openMemoryKv();
-  const view = namespaced(engine, new TenantNamespace(utf8('t/')), new WritesInProgress());
+  await using kv = await openMemoryKv();
+  const view = namespaced(kv, new TenantNamespace(utf8('t/')), new WritesInProgress());
   const written = view.txn({ success: [{ type: 'put', key: EMPTY, value: utf8('1') }] });
   await expect(written).rejects.toMatchObject({ code: 'key-empty' });
 });
 
 test('a watch from the empty key without an end sees all keys of the tenant, and no others', async () => {
-  await using engine = await openMemoryKv();
-  const view = namespaced(engine, new TenantNamespace(utf8('t/')), new WritesInProgress());
+  await using kv = await openMemoryKv();
+  const view = namespaced(kv, new TenantNamespace(utf8('t/')), new WritesInProgress());
   await using watch = view.watch({ key: EMPTY, end: Uint8Array.of(0) });
   await watch.created;
   const keys = ['t.', 't/\0', 't/z', 't0'].map((key) => utf8(key));
-  await engine.txn({ success: keys.map((key) => ({ type: 'put' as const, key, value: EMPTY })) });
+  await kv.txn({ success: keys.map((key) => ({ type: 'put' as const, key, value: EMPTY })) });
   expect((await firstEvents(watch)).map(({ kv }) => text(kv.key))).toEqual(['\0', 'z']);
 });
 

@@ -1,5 +1,5 @@
 /**
- * A view of an engine in which a caller sees only its own keys.
+ * A view of a store in which a caller sees only its own keys.
  *
  * Keys in requests are translated to their stored form, and keys in responses back. Ranges, including those without an
  * end, are clipped to the namespace. Revisions are those of the history that all namespaces share.
@@ -145,7 +145,7 @@ export class TenantNamespace extends Namespace {
   }
 
   storedKey(key: Bytes): Bytes {
-    // Refuse an empty key here: with the prefix it would be valid, so the engine would accept it.
+    // Refuse an empty key here: with the prefix it would be valid, so the store would accept it.
     if (key.length === 0) throw new HoldfastError('key-empty', 'a key must have at least one byte');
     return concatBytes(this.#prefix, key);
   }
@@ -233,44 +233,44 @@ export interface LeaseCheck {
   ): CallOptions | undefined;
 }
 
-/** Returns a view of the engine for one namespace. */
+/** Returns a view of the store for one namespace. */
 export function namespaced(
-  engine: Kv,
+  kv: Kv,
   namespace: Namespace,
   writes: WritesInProgress,
   leases?: LeaseCheck,
 ): Kv {
-  const { synchronous, operator } = engine;
+  const { synchronous, operator } = kv;
   const optionsOf = (write: TxnRequest | LeaseId, call: CallOptions | undefined) => {
     const own = namespace.options(call);
     return leases ? leases.checkedAtCommit(write, own) : own;
   };
   return {
     capabilities: {
-      ...engine.capabilities,
-      keyBytesMax: engine.capabilities.keyBytesMax - namespace.overhead,
+      ...kv.capabilities,
+      keyBytesMax: kv.capabilities.keyBytesMax - namespace.overhead,
     },
     range: async (request, call) =>
-      namespace.rangeResult(await engine.range(namespace.storedRange(request), call)),
+      namespace.rangeResult(await kv.range(namespace.storedRange(request), call)),
     txn: (request, call) => {
       try {
         const own = optionsOf(request, call);
         const kept = keepPermanentKeys(request);
-        const stored = writes.add(engine.txn(namespace.txn(kept), own));
+        const stored = writes.add(kv.txn(namespace.txn(kept), own));
         const result = namespace.txnResult(stored);
         return kept === request ? result : result.then((answer) => joinDeletes(request, answer));
       } catch (error) {
         return Promise.reject(error);
       }
     },
-    watch: (request, call) => namespace.view(engine.watch(namespace.watch(request), call)),
-    grantLease: (request, call) => writes.add(engine.grantLease(request, call)),
-    keepAlive: (id, call) => engine.keepAlive(id, call),
-    revokeLease: (id, call) => writes.add(engine.revokeLease(id, optionsOf(id, call))),
-    leaseInfo: (id, call) => leaseInfo(engine, namespace, id, call),
-    compact: (revision, call) => engine.compact(revision, call),
-    raiseEra: (era, call) => engine.raiseEra(era, call),
-    status: (call) => engine.status(call),
+    watch: (request, call) => namespace.view(kv.watch(namespace.watch(request), call)),
+    grantLease: (request, call) => writes.add(kv.grantLease(request, call)),
+    keepAlive: (id, call) => kv.keepAlive(id, call),
+    revokeLease: (id, call) => writes.add(kv.revokeLease(id, optionsOf(id, call))),
+    leaseInfo: (id, call) => leaseInfo(kv, namespace, id, call),
+    compact: (revision, call) => kv.compact(revision, call),
+    raiseEra: (era, call) => kv.raiseEra(era, call),
+    status: (call) => kv.status(call),
     ...(synchronous && {
       synchronous: {
         range: (request) => {
@@ -280,20 +280,20 @@ export function namespaced(
         keepAlive: (id) => synchronous.keepAlive(id),
       },
     }),
-    close: () => engine.close(),
-    [Symbol.asyncDispose]: () => engine.close(),
+    close: () => kv.close(),
+    [Symbol.asyncDispose]: () => kv.close(),
     ...(operator && { operator }),
   };
 }
 
 async function leaseInfo(
-  engine: Kv,
+  kv: Kv,
   namespace: Namespace,
   id: LeaseId,
   call: (CallOptions & LeaseKeysRequest) | undefined,
 ): Promise<LeaseInfo> {
   const firstIn = call?.firstIn?.map((range) => namespace.storedRange(range));
-  const info = await engine.leaseInfo(id, firstIn ? { ...call, firstIn } : call);
+  const info = await kv.leaseInfo(id, firstIn ? { ...call, firstIn } : call);
   if (!info.keys) return info;
   const own = info.keys.filter((key) => namespace.owns(key));
   return { ...info, keys: own.map((key) => namespace.callerKey(key)) };

@@ -14,7 +14,7 @@ import { growthOf, Usage } from './usage.ts';
 export interface TenantLimits {
   readonly keys?: number | undefined;
   readonly bytes?: number | undefined;
-  /** What a tenant may add to the history of an etcd until that is compacted. Other engines compact themselves. */
+  /** What a tenant may add to the history of an etcd until that is compacted. Other stores compact themselves. */
   readonly historyBytes?: number | undefined;
   readonly leases?: number | undefined;
   readonly watches?: number | undefined;
@@ -22,7 +22,7 @@ export interface TenantLimits {
 }
 
 export interface QuotasOptions {
-  readonly engine: Kv;
+  readonly kv: Kv;
   /** Prefix of the tenant's keys. */
   readonly keys: Bytes;
   /** Prefix of the entries for its leases, one key for each. */
@@ -38,10 +38,10 @@ export class Quotas {
   readonly #leases: Usage;
   #watches = 0;
 
-  constructor({ engine, keys, leases, clock }: QuotasOptions, limits: TenantLimits) {
+  constructor({ kv, keys, leases, clock }: QuotasOptions, limits: TenantLimits) {
     this.#clock = clock;
-    this.#usage = new Usage(engine, keys);
-    this.#leases = new Usage(engine, leases);
+    this.#usage = new Usage(kv, keys);
+    this.#leases = new Usage(kv, leases);
     this.#limits = limits;
     const { requestsPerSecond: rate } = limits;
     this.#rate = rate === undefined ? undefined : new TokenBucket({ burst: rate, perSecond: rate });

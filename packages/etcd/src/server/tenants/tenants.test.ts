@@ -15,17 +15,17 @@ import type { Watch } from '../../kv/model/watch/watch.ts';
 import type { TenantLimits } from './quotas.ts';
 import { Tenants } from './tenants.ts';
 
-let engine: EmbeddedKv;
+let kv: EmbeddedKv;
 let clock: ManualClock;
 
 beforeEach(async () => {
   clock = new ManualClock();
-  engine = await openMemoryKv({ clock });
+  kv = await openMemoryKv({ clock });
 });
 
-afterEach(() => engine.close());
+afterEach(() => kv.close());
 
-const tenants = (limits: TenantLimits = {}): Tenants => new Tenants(engine, clock, limits);
+const tenants = (limits: TenantLimits = {}): Tenants => new Tenants(kv, clock, limits);
 const put = (on: Kv, key: string, value = '', lease?: bigint): ReturnType<Kv['txn']> =>
   on.txn({
     success: [{ type: 'put', key: utf8(key), value: utf8(value), ...(lease ? { lease } : {}) }],
@@ -120,7 +120,7 @@ describe('keys', () => {
       const view = tenants().view(tenant);
       const [name, era] = ['.holdfast/authority', '.holdfast/era'];
       const stored = tenant === undefined ? era : `\0t/a/k/${era}`;
-      await put(engine, stored, '7');
+      await put(kv, stored, '7');
       await put(view, name, 'former');
       await put(view, name, 'n');
       const remove = { type: 'delete', ...everything, prevKv: true } as const;
@@ -194,12 +194,12 @@ describe('leases', () => {
   });
 
   test('a lease that could not be recorded for its tenant ends', async () => {
-    const connection = faultyKv(engine);
+    const connection = faultyKv(kv);
     const a = new Tenants(connection, clock).view('a');
     connection.inject(onMethod('txn', failWith('no-space'), 1));
     await expect(a.grantLease({ ttlMs: 60_000 })).rejects.toMatchObject({ code: 'no-space' });
     await nextTurn();
-    expect(await engine.operator!.leases()).toEqual([]);
+    expect(await kv.operator!.leases()).toEqual([]);
   });
 
   test('a tenant can neither compact the shared history nor raise its era', async () => {
@@ -309,7 +309,7 @@ describe('limits', () => {
         return super.txn(request, options);
       }
     }
-    const all = new Tenants(new Slow(engine), clock, { bytes: 6 });
+    const all = new Tenants(new Slow(kv), clock, { bytes: 6 });
     const a = all.view('a');
     await put(a, 'k', 'soon');
     const late = put(a, 'k', 'late');
@@ -327,7 +327,7 @@ describe('limits', () => {
     const all = tenants({ watches: 1 });
     const a = all.view('a');
     for (let i = 0; i < 5; i++) await put(a, `k${i}`);
-    await engine.compact(4);
+    await kv.compact(4);
     const ended = async (watch: Watch): Promise<void> => {
       for await (const _ of watch);
     };
@@ -337,7 +337,7 @@ describe('limits', () => {
       });
     }
     const refusing: Kv = {
-      ...engine,
+      ...kv,
       watch: () => {
         throw new HoldfastError('invalid-argument', 'no');
       },
@@ -350,11 +350,11 @@ describe('limits', () => {
   test('count again after a failed count', async () => {
     let failures = 1;
     const failing: Kv = {
-      ...engine,
+      ...kv,
       range: (request, call) =>
         failures-- > 0
           ? Promise.reject(new HoldfastError('unavailable', 'not now'))
-          : engine.range(request, call),
+          : kv.range(request, call),
     };
     const all = new Tenants(failing, clock, { keys: 1 });
     const a = all.view('a');
@@ -365,7 +365,7 @@ describe('limits', () => {
   });
 
   test('count again after the watch of a count has failed', async () => {
-    const connection = faultyKv(engine);
+    const connection = faultyKv(kv);
     const all = new Tenants(connection, clock, { keys: 1 });
     const a = all.view('a');
     await put(a, '1');
@@ -407,20 +407,20 @@ test.each<[string, (view: Kv, id: bigint) => Promise<unknown>]>([
 ])(
   'a waiting %s is refused if another tenant has chosen the id of its lease meanwhile',
   async (_, write) => {
-    const slow = new KvWrapper(engine);
+    const slow = new KvWrapper(kv);
     const all = new Tenants(slow, clock);
     const lease = { id: 4_242n, ttlMs: 60_000 };
     await all.view('a').grantLease(lease);
     // The lease changes hands just after the check that precedes the queue.
     slow.range = async (request) => {
-      const found = await engine.range(request);
-      await engine.revokeLease(lease.id);
+      const found = await kv.range(request);
+      await kv.revokeLease(lease.id);
       await all.view('b').grantLease(lease);
       return found;
     };
 
     await expect(write(all.view('a'), lease.id)).rejects.toMatchObject({ code: 'lease-not-found' });
 
-    expect((await engine.leaseInfo(lease.id, { keys: true })).keys).toHaveLength(1);
+    expect((await kv.leaseInfo(lease.id, { keys: true })).keys).toHaveLength(1);
   },
 );

@@ -3,7 +3,7 @@
  *
  * A user named `acme/ann` belongs to tenant `acme`. The keys of a tenant are stored below a prefix
  * that no other tenant can access. It can use only leases that it granted itself. Its limits are
- * checked before a request reaches the engine, so it cannot delay the commits of others. Users
+ * checked before a request reaches the store, so it cannot delay the commits of others. Users
  * without a slash in their name have no tenant, and their keys have no prefix.
  */
 
@@ -23,20 +23,20 @@ import { WritesInProgress } from './writes-in-progress.ts';
 export class Tenants {
   /** The writes of all users. */
   readonly writes: WritesInProgress = new WritesInProgress();
-  readonly #engine: Kv;
+  readonly #kv: Kv;
   readonly #clock: Clock;
   readonly #limits: TenantLimits;
   readonly #public: Kv;
   readonly #views = new Map<string, TenantParts>();
 
-  constructor(engine: Kv, clock: Clock, limits: TenantLimits = {}) {
-    this.#engine = engine;
+  constructor(kv: Kv, clock: Clock, limits: TenantLimits = {}) {
+    this.#kv = kv;
     this.#clock = clock;
     this.#limits =
-      engine.capabilities.name === 'etcd'
+      kv.capabilities.name === 'etcd'
         ? withEtcdDefaults(limits)
         : { ...limits, historyBytes: undefined };
-    this.#public = namespaced(engine, new PublicNamespace(), this.writes);
+    this.#public = namespaced(kv, new PublicNamespace(), this.writes);
   }
 
   async close(): Promise<void> {
@@ -45,7 +45,7 @@ export class Tenants {
 
   /** Whether any tenant has keys or leases. */
   async hasData(): Promise<boolean> {
-    return (await this.#engine.range({ ...prefixRange(utf8('\0t/')), countOnly: true })).count > 0;
+    return (await this.#kv.range({ ...prefixRange(utf8('\0t/')), countOnly: true })).count > 0;
   }
 
   view(tenant: string | undefined): Kv {
@@ -62,11 +62,10 @@ export class Tenants {
     if (known) return known;
     const [keys, leases] = [tenantPrefix(tenant, 'k'), tenantPrefix(tenant, 'l')];
     const { historyBytes } = this.#limits;
-    const engine =
-      historyBytes === undefined ? this.#engine : limitHistory(this.#engine, historyBytes);
-    const quotas = new Quotas({ engine, keys, leases, clock: this.#clock }, this.#limits);
-    const ownLeases = new TenantLeases(engine, leases);
-    const own = namespaced(engine, new TenantNamespace(keys), this.writes, ownLeases);
+    const kv = historyBytes === undefined ? this.#kv : limitHistory(this.#kv, historyBytes);
+    const quotas = new Quotas({ kv, keys, leases, clock: this.#clock }, this.#limits);
+    const ownLeases = new TenantLeases(kv, leases);
+    const own = namespaced(kv, new TenantNamespace(keys), this.writes, ownLeases);
     const view = tenantView({ own, leases: ownLeases, quotas });
     const parts = { own, view, quotas };
     this.#views.set(tenant, parts);
@@ -166,11 +165,11 @@ function leasesOf(request: TxnRequest): Iterable<LeaseId> {
  * that it is deleted with the lease. For other tenants the lease does not exist.
  */
 class TenantLeases implements LeaseCheck {
-  readonly #engine: Kv;
+  readonly #kv: Kv;
   readonly #prefix: Bytes;
 
-  constructor(engine: Kv, prefix: Bytes) {
-    this.#engine = engine;
+  constructor(kv: Kv, prefix: Bytes) {
+    this.#kv = kv;
     this.#prefix = prefix;
   }
 
@@ -178,15 +177,15 @@ class TenantLeases implements LeaseCheck {
   async add(id: LeaseId, call: CallOptions | undefined): Promise<Header> {
     const entry: TxnRequest = { success: [{ type: 'put', key: this.#key(id), lease: id }] };
     try {
-      return (await this.#engine.txn(entry, call)).header;
+      return (await this.#kv.txn(entry, call)).header;
     } catch (error) {
-      this.#engine.revokeLease(id).catch(() => {});
+      this.#kv.revokeLease(id).catch(() => {});
       throw error;
     }
   }
 
   async require(id: LeaseId, call: CallOptions | undefined): Promise<void> {
-    const { kvs } = await this.#engine.range({ key: this.#key(id), keysOnly: true }, call);
+    const { kvs } = await this.#kv.range({ key: this.#key(id), keysOnly: true }, call);
     if (kvs.length > 0) return;
     throw leaseNotFound(id);
   }

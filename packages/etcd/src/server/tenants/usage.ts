@@ -72,15 +72,15 @@ export class Usage {
   #bytes = 0;
   readonly #reserved = new Set<Reservation>();
   readonly #alone = new SerialQueue();
-  readonly #engine: Kv;
+  readonly #kv: Kv;
   readonly #prefix: Bytes;
   #following: Promise<void> | undefined;
   #watch: Watch | undefined;
   /** All changes up to this revision are counted. */
   #countedRevision: Revision = 0;
 
-  constructor(engine: Kv, prefix: Bytes) {
-    this.#engine = engine;
+  constructor(kv: Kv, prefix: Bytes) {
+    this.#kv = kv;
     this.#prefix = prefix;
   }
 
@@ -174,7 +174,7 @@ export class Usage {
     growthOf(request, (key) => void sizes.set(binaryString(key), undefined));
     const readSize = async (name: string): Promise<void> => {
       const key = concatBytes(this.#prefix, fromBinaryString(name));
-      const { kvs } = await this.#engine.range({ key });
+      const { kvs } = await this.#kv.range({ key });
       if (kvs[0]) sizes.set(name, this.#sizeOf(kvs[0]));
     };
     // Each read copies a value, and a transaction can name thousands.
@@ -188,7 +188,7 @@ export class Usage {
     const range = prefixRange(this.#prefix);
     let [keys, bytes, revision, key] = [0, 0, 0, range.key];
     for (let more = true; more; ) {
-      const page = await this.#engine.range({ ...range, key, revision, limit: PAGE });
+      const page = await this.#kv.range({ ...range, key, revision, limit: PAGE });
       revision ||= page.header.revision;
       for (const kv of page.kvs) {
         keys++;
@@ -200,7 +200,7 @@ export class Usage {
     }
     [this.#keys, this.#bytes] = [keys, bytes];
     this.#advanceTo(revision);
-    const watch = this.#engine.watch({ ...range, startRevision: revision + 1, prevKv: true });
+    const watch = this.#kv.watch({ ...range, startRevision: revision + 1, prevKv: true });
     this.#watch = watch;
     void this.#read(watch);
   }

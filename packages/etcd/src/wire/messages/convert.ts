@@ -1,9 +1,9 @@
 /**
  * Converts between wire messages and the types of `model/`. The server decodes requests and encodes
- * results with it, the etcd engine the other way round.
+ * results with it, the client of etcd the other way round.
  *
  * `…ToModel` converts a decoded message, and `…ToWire` returns the input for `encode`. Invalid
- * requests throw a HoldfastError; engines check their own limits. Ranges are not normalised, so that
+ * requests throw a HoldfastError; stores check their own limits. Ranges are not normalised, so that
  * authorization checks exactly what the caller sent.
  */
 

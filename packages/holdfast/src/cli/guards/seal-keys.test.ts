@@ -34,7 +34,7 @@ afterEach(() => {
 });
 
 async function server(): Promise<processes.Serving> {
-  const run = await processes.serving(['--engine', `file:${join(directory, 'data')}`]);
+  const run = await processes.serving(['--store', `file:${join(directory, 'data')}`]);
   children.push(run.child);
   return run;
 }

@@ -138,11 +138,11 @@ test('put reports its version, and del the number of deleted keys', async () => 
 });
 
 test('get prints each of more than a thousand keys once', async () => {
-  const { run, engine } = await serveMemory();
+  const { run, kv } = await serveMemory();
   const names = Array.from({ length: 1_001 }, (_, i) => `k/${1_000 + i}`);
   for (let i = 0; i < names.length; i += 100) {
     const keys = names.slice(i, i + 100).map((name) => utf8(name));
-    await engine.txn({ success: keys.map((key) => ({ type: 'put', key, value: utf8('v') })) });
+    await kv.txn({ success: keys.map((key) => ({ type: 'put', key, value: utf8('v') })) });
   }
   const lines = names.map((name) => `${name}\tv\n`);
   expect(await run(get, 'k/', '--prefix')).toEqual(printed(lines.join('')));

@@ -93,7 +93,7 @@ test('ls selects by prefix and sorts by name, and who needs the whole name', asy
 test('ls finds a lock behind a thousand other keys', async () => {
   for (let batch = 0; batch < 10; batch++) {
     const keys = Array.from({ length: 100 }, (_, i) => utf8(`a${batch}-${i}`));
-    await server.engine.txn({ success: keys.map((key) => ({ type: 'put', key, value: key })) });
+    await server.kv.txn({ success: keys.map((key) => ({ type: 'put', key, value: key })) });
   }
   await (await server.connectAs('ann')).lock('z').acquire();
   expect(await json(ls)).toMatchObject([{ name: 'z' }]);
@@ -129,7 +129,7 @@ test('break with a token ends only that holder', async () => {
 });
 
 test('a lock that was taken by hand is renewed, and released once', async () => {
-  await server.engine.raiseEra(2);
+  await server.kv.raiseEra(2);
   const grant = await taken('deploy', '--holder', 'night shift', '--ttl', '5m');
   expect((await server.run(who, 'deploy')).out).toContain('night shift');
   const held = Number((await server.run(token, 'deploy')).out);

@@ -365,7 +365,7 @@ function isRunning(pid: number): boolean {
 }
 
 test('`holdfast lead` starts its command again after an outage', async () => {
-  const server = await serving(['--engine', 'memory:']);
+  const server = await serving(['--store', 'memory:']);
   onTestFinished(() => void server.child.kill('SIGKILL'));
   const options = ['--url', `etcd://127.0.0.1:${server.port}`, '--ttl', '6s'];
   const script =
@@ -379,7 +379,7 @@ test('`holdfast lead` starts its command again after an outage', async () => {
 });
 
 test('`holdfast lead` keeps trying when another store answers at its address', async () => {
-  const first = await serving(['--engine', path('first')]);
+  const first = await serving(['--store', path('first')]);
   onTestFinished(() => void first.child.kill('SIGKILL'));
   const options = ['--url', `etcd://127.0.0.1:${first.port}`, '--ttl', '6s'];
   const script = 'trap "touch ended; exit" TERM; touch up; sleep 600 & wait';
@@ -387,7 +387,7 @@ test('`holdfast lead` keeps trying when another store answers at its address', a
   await untilExists('up');
   first.child.kill('SIGKILL');
   await once(first.child, 'close');
-  const second = await serving(['--engine', path('second'), '--listen', String(first.port)]);
+  const second = await serving(['--store', path('second'), '--listen', String(first.port)]);
   onTestFinished(() => void second.child.kill('SIGKILL'));
   await untilExists('ended');
   expect(await Promise.race([ran, pause(3_000)])).toBeUndefined();

@@ -1,5 +1,5 @@
 /**
- * The ordered table in memory of all embedded engines. It has one sorted index for each first byte of a key.
+ * The ordered table in memory of all embedded stores. It has one sorted index for each first byte of a key.
  * The records are outside the JavaScript heap. A snapshot takes microseconds.
  */
 import { type Bytes, compareBytes } from '../../base/bytes.ts';

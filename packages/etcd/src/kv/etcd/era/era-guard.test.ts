@@ -1,4 +1,4 @@
-/** Guarded transactions on an engine in memory, which has the data model and the limits of etcd. */
+/** Guarded transactions on a store in memory, which has the data model and the limits of etcd. */
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { utf8 } from '../../../../../holdfast/src/base/bytes.ts';
 import { openMemoryKv } from '../../memory/kv.ts';
@@ -23,13 +23,13 @@ describe.each([
 
   /** Returns the answer for the caller, and the number of keys that the transaction has written. */
   async function run(txn: TxnRequest, knownEra: string) {
-    const engine = await openMemoryKv({ operationsMax: OPERATIONS_MAX });
-    onTestFinished(() => engine.close());
-    await engine.txn({ success: [{ type: 'put', key: ERA_KEY, value: utf8('2') }] });
+    const kv = await openMemoryKv({ operationsMax: OPERATIONS_MAX });
+    onTestFinished(() => kv.close());
+    await kv.txn({ success: [{ type: 'put', key: ERA_KEY, value: utf8('2') }] });
     const era: Compare = { key: ERA_KEY, target: 'value', result: '=', value: utf8(knownEra) };
     const guarded = guardEra(txn, era, OPERATIONS_MAX);
-    const answer = guarded.unwrap(await engine.txn(guarded.request));
-    return { answer, written: (await engine.range({ key })).count };
+    const answer = guarded.unwrap(await kv.txn(guarded.request));
+    return { answer, written: (await kv.range({ key })).count };
   }
 
   test('answers as the transaction itself while the era is the same', async () => {

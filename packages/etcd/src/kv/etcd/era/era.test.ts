@@ -26,10 +26,10 @@ async function server(): Promise<Etcd> {
   return started;
 }
 
-async function engineAt(port: number): Promise<Kv> {
-  const engine = await open(`etcd://127.0.0.1:${port}`);
-  onTestFinished(() => engine.close());
-  return engine;
+async function kvAt(port: number): Promise<Kv> {
+  const kv = await open(`etcd://127.0.0.1:${port}`);
+  onTestFinished(() => kv.close());
+  return kv;
 }
 
 async function clientAt(port: number, options?: ClientOptions): Promise<Client> {
@@ -41,9 +41,9 @@ async function clientAt(port: number, options?: ClientOptions): Promise<Client> 
 let keys = 0;
 
 /** Creates a key with a lease, as a lock does. */
-async function grant(engine: Kv, lease: bigint): Promise<Token> {
+async function grant(kv: Kv, lease: bigint): Promise<Token> {
   const key = utf8(`claim-${++keys}`);
-  const { header } = await engine.txn({
+  const { header } = await kv.txn({
     compare: [{ key, target: 'create', result: '=', value: 0 }],
     success: [{ type: 'put', key, lease }],
   });
@@ -53,12 +53,12 @@ async function grant(engine: Kv, lease: bigint): Promise<Token> {
 describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   it('tokens only rise while many raise the era and others are granted', async () => {
     const { port } = await server();
-    const engines = await Promise.all([1, 2, 3, 4].map(() => engineAt(port)));
-    const { id } = await engines[0]!.grantLease({ ttlMs: 60_000 });
-    const raising = [3, 1, 5, 2].map((era, i) => engines[i]!.raiseEra(era));
-    const granting = engines.map(async (engine) => {
+    const stores = await Promise.all([1, 2, 3, 4].map(() => kvAt(port)));
+    const { id } = await stores[0]!.grantLease({ ttlMs: 60_000 });
+    const raising = [3, 1, 5, 2].map((era, i) => stores[i]!.raiseEra(era));
+    const granting = stores.map(async (kv) => {
       const tokens: Token[] = [];
-      for (let i = 0; i < 25; i++) tokens.push(await grant(engine, id));
+      for (let i = 0; i < 25; i++) tokens.push(await grant(kv, id));
       return tokens;
     });
     const headers = await Promise.all(raising);
@@ -66,14 +66,14 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     for (const tokens of await Promise.all(granting)) {
       expect(tokens).toEqual([...tokens].sort((a, b) => (a < b ? -1 : 1)));
     }
-    const last = await grant(engines[3]!, id);
-    for (const engine of engines) expect(await grant(engine, id)).toBeGreaterThan(last);
+    const last = await grant(stores[3]!, id);
+    for (const kv of stores) expect(await grant(kv, id)).toBeGreaterThan(last);
     expect(last).toBeGreaterThan(Math.max(...headers.map((one) => tokenAt(one, one.revision))));
   });
 
   it('a client that only renews its lease notices that the era was raised', async () => {
     const { port } = await server();
-    const [idle, other] = [await engineAt(port), await engineAt(port)];
+    const [idle, other] = [await kvAt(port), await kvAt(port)];
     const { id } = await idle.grantLease({ ttlMs: 60_000 });
     await other.raiseEra(1);
     expect((await idle.keepAlive(id)).header.era).toBe(1);
@@ -82,7 +82,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   it('a client that only reads notices that the era was raised', async () => {
     const { port } = await server();
     const [b, ...idle] = await Promise.all([1, 2, 3, 4].map(() => clientAt(port)));
-    const kv = await engineAt(port);
+    const kv = await kvAt(port);
     const { id } = await kv.grantLease({ ttlMs: 60_000 });
     await kv.raiseEra(1);
     const claim = await b!.unique('invoice').claim('b');
@@ -98,7 +98,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
 
   it('a grant that fails by its own comparison is distinguished from one that met a higher era', async () => {
     const { port } = await server();
-    const [one, other] = [await engineAt(port), await engineAt(port)];
+    const [one, other] = [await kvAt(port), await kvAt(port)];
     const { id } = await one.grantLease({ ttlMs: 60_000 });
     const key = utf8('taken');
     const claim = {
@@ -115,24 +115,24 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
 
   it('a store that was reset is refused until the era is raised above', async () => {
     const etcd = await server();
-    const engine = await engineAt(etcd.port);
-    const { id } = await engine.grantLease({ ttlMs: 60_000 });
-    for (let i = 0; i < 5; i++) await grant(engine, id);
-    const before = await grant(engine, id);
+    const kv = await kvAt(etcd.port);
+    const { id } = await kv.grantLease({ ttlMs: 60_000 });
+    for (let i = 0; i < 5; i++) await grant(kv, id);
+    const before = await grant(kv, id);
     await etcd.kill();
     await rm(join(etcd.directory, 'data'), { recursive: true });
     const reset = await etcd.restart();
     onTestFinished(() => reset.stop());
     const regressed = { code: 'era-regressed' };
-    await expect(engine.range({ key: utf8('x') })).rejects.toMatchObject(regressed);
+    await expect(kv.range({ key: utf8('x') })).rejects.toMatchObject(regressed);
     // Calls stay refused, even after the revision has caught up.
-    const fresh = await engineAt(reset.port);
+    const fresh = await kvAt(reset.port);
     for (let i = 0; i < 10; i++) await fresh.txn({ success: [{ type: 'put', key: utf8('x') }] });
-    await expect(grant(engine, id)).rejects.toMatchObject(regressed);
-    await expect(engine.keepAlive(id)).rejects.toMatchObject(regressed);
-    await engine.raiseEra(1);
-    const lease = await engine.grantLease({ ttlMs: 60_000 });
-    expect(await grant(engine, lease.id)).toBeGreaterThan(before);
+    await expect(grant(kv, id)).rejects.toMatchObject(regressed);
+    await expect(kv.keepAlive(id)).rejects.toMatchObject(regressed);
+    await kv.raiseEra(1);
+    const lease = await kv.grantLease({ ttlMs: 60_000 });
+    expect(await grant(kv, lease.id)).toBeGreaterThan(before);
     // A client that had seen nothing notices it with its next grant.
     expect(await grant(fresh, lease.id)).toBeGreaterThan(before);
   });
@@ -140,22 +140,22 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   it('after a restore the era rises above the restored one, and all clients read again', async () => {
     const etcd = await server();
     const [data, backup] = ['data', 'backup'].map((name) => join(etcd.directory, name));
-    await (await engineAt(etcd.port)).raiseEra(1);
+    await (await kvAt(etcd.port)).raiseEra(1);
     await etcd.kill();
     await cp(data!, backup!, { recursive: true });
     const original = await etcd.restart();
     onTestFinished(() => original.stop());
 
-    const [engine, other, watching] = await Promise.all([1, 2, 3].map(() => engineAt(etcd.port)));
-    const { id } = await engine!.grantLease({ ttlMs: 60_000 });
-    const watches = [engine!, other!, watching!].map((one) => one.watch({ key: utf8('watched') }));
+    const [kv, other, watching] = await Promise.all([1, 2, 3].map(() => kvAt(etcd.port)));
+    const { id } = await kv!.grantLease({ ttlMs: 60_000 });
+    const watches = [kv!, other!, watching!].map((one) => one.watch({ key: utf8('watched') }));
     const events = watches.map((watch) => watch[Symbol.asyncIterator]());
     await Promise.all(watches.map((watch) => watch.created));
     for (let i = 0; i < 5; i++) {
-      await engine!.txn({ success: [{ type: 'put', key: utf8('watched') }] });
+      await kv!.txn({ success: [{ type: 'put', key: utf8('watched') }] });
       await Promise.all(events.map((iterator) => iterator.next()));
     }
-    const before = await grant(engine!, id);
+    const before = await grant(kv!, id);
     await other!.range({ key: utf8('x') });
 
     await original.kill();
@@ -163,9 +163,9 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     await rename(backup!, data!);
     const restored = await original.restart();
     onTestFinished(() => restored.stop());
-    expect((await engine!.raiseEra(1)).era).toBe(2);
-    const lease = await engine!.grantLease({ ttlMs: 60_000 });
-    expect(await grant(engine!, lease.id)).toBeGreaterThan(before);
+    expect((await kv!.raiseEra(1)).era).toBe(2);
+    const lease = await kv!.grantLease({ ttlMs: 60_000 });
+    expect(await grant(kv!, lease.id)).toBeGreaterThan(before);
     for (const iterator of events) {
       await expect(iterator.next()).rejects.toMatchObject({ code: 'compacted' });
     }
@@ -176,17 +176,17 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   it('a watch that has seen lost revisions accepts an era that another call adopts meanwhile', async () => {
     const { port } = await server();
     using readEnd = vi.spyOn(Eras.prototype, 'readEnd');
-    const engine = await engineAt(port);
+    const kv = await kvAt(port);
     const eras = readEnd.mock.contexts[0] as Eras;
-    await (await engineAt(port)).raiseEra(1);
+    await (await kvAt(port)).raiseEra(1);
     // As `Watches` does when it resumes.
     await Promise.all([eras.readEnd(), eras.readEnd(1_000)]);
-    expect((await engine.status()).header.era).toBe(1);
+    expect((await kv.status()).header.era).toBe(1);
   });
 
   it('a transaction runs again in a new era, in which its revisions may be those of other values', async () => {
     const { port } = await server();
-    const [hf, operator] = [await clientAt(port), await engineAt(port)];
+    const [hf, operator] = [await clientAt(port), await kvAt(port)];
     let runs = 0;
     await hf.transact(async (transaction) => {
       await transaction.get('k');
@@ -208,12 +208,12 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
       const restored = await etcd.restart();
       onTestFinished(() => restored.stop());
       etcd = restored;
-      await (await engineAt(etcd.port)).raiseEra(era);
+      await (await kvAt(etcd.port)).raiseEra(era);
     };
     await restore(1);
-    const idle = await engineAt(etcd.port);
+    const idle = await kvAt(etcd.port);
     await restore(2);
-    const other = await engineAt(etcd.port);
+    const other = await kvAt(etcd.port);
     const { id } = await other.grantLease({ ttlMs: 60_000 });
     const before = await grant(other, id);
     const isConnected = () => idle.leaseInfo(id).then(Boolean, () => false);
@@ -226,7 +226,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const [first, second] = [await clientAt(etcd.port), await clientAt(etcd.port)];
     await second.lock('other').acquire();
     const text = await (await first.lock('a').acquire()).detach({ ttl: '10m' });
-    await (await engineAt(etcd.port)).raiseEra(1);
+    await (await kvAt(etcd.port)).raiseEra(1);
     await expect(second.resume(text)).rejects.toMatchObject({ code: 'grant-lost' });
     expect((await second.lock('a').inspect()).holder).toMatchObject({ generation: 1 });
   });
@@ -235,9 +235,9 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const [one, restored] = [await server(), await server()];
     const proxy = await startProxy(one.port);
     onTestFinished(() => proxy.close());
-    const kv = await engineAt(proxy.port);
+    const kv = await kvAt(proxy.port);
     await using client = await connect(etcdEngine(kv), { log: () => {} });
-    await (await engineAt(restored.port)).raiseEra(1);
+    await (await kvAt(restored.port)).raiseEra(1);
     proxy.target = restored.port;
     proxy.cut();
     await expect.poll(() => kv.leaseInfo(1n).catch(({ code }) => code)).toBe('lease-not-found');
@@ -252,7 +252,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const first = await a!.election('e').campaign();
     const waiting = b!.election('e').campaign();
     while ((await a!.lock('e').inspect()).waiters.length < 1) await turn();
-    await (await engineAt(port)).raiseEra(1);
+    await (await kvAt(port)).raiseEra(1);
     const second = await waiting;
     expect(second.token).toBeGreaterThan(first.token);
     // This holds for a client that has written nothing since, too.
@@ -261,23 +261,23 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect((await a!.election('e').campaign()).token).toBeGreaterThan(second.token);
   });
 
-  it('serializable reads from a member that lags do not stop the engine', async () => {
+  it('serializable reads from a member that lags do not stop the client', async () => {
     // The other server answers with a lower revision, like a member that lags.
     const [one, lagging] = [await server(), await server()];
     const proxy = await startProxy(one.port);
     onTestFinished(() => proxy.close());
-    const engine = await engineAt(proxy.port);
+    const kv = await kvAt(proxy.port);
     const put = { type: 'put', key: utf8('x') } as const;
-    for (let i = 0; i < 5; i++) await engine.txn({ success: [put] });
-    const { header } = await engine.txn({ success: [put] });
+    for (let i = 0; i < 5; i++) await kv.txn({ success: [put] });
+    const { header } = await kv.txn({ success: [put] });
     const read = { type: 'range', key: utf8('x'), serializable: true } as const;
     proxy.target = lagging.port;
     proxy.cut();
-    const old = await answered(() => engine.txn({ success: [read] }));
+    const old = await answered(() => kv.txn({ success: [read] }));
     expect(old.header.revision).toBeLessThan(header.revision);
     proxy.target = one.port;
     proxy.cut();
-    const now = await answered(() => engine.range({ key: utf8('x') }));
+    const now = await answered(() => kv.range({ key: utf8('x') }));
     expect(now.header.revision).toBe(header.revision);
   });
 
@@ -285,18 +285,18 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const [one, other] = [await server(), await server()];
     const proxy = await startProxy(one.port);
     onTestFinished(() => proxy.close());
-    const engine = await engineAt(proxy.port);
-    const direct = await engineAt(other.port);
+    const kv = await kvAt(proxy.port);
+    const direct = await kvAt(other.port);
     for (let i = 0; i < 20; i++) await direct.txn({ success: [{ type: 'put', key: utf8('x') }] });
-    await engine.txn({ success: [{ type: 'put', key: utf8('x') }] });
+    await kv.txn({ success: [{ type: 'put', key: utf8('x') }] });
     proxy.target = other.port;
     proxy.cut();
-    const failure = await eventually(() => engine.range({ key: utf8('x') }));
+    const failure = await eventually(() => kv.range({ key: utf8('x') }));
     expect(failure).toMatchObject({ code: 'era-regressed' });
     expect(String(failure)).toContain('another cluster');
     proxy.target = one.port;
     proxy.cut();
-    await answered(() => engine.range({ key: utf8('x') }), ['unavailable', 'era-regressed']);
+    await answered(() => kv.range({ key: utf8('x') }), ['unavailable', 'era-regressed']);
   });
 });
 

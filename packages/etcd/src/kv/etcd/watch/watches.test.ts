@@ -35,19 +35,19 @@ it('progress on a new stream does not move a watch that is not resumed yet', asy
   await using fixture = await ServerFixture.open();
   const proxy = await startProxy(fixture.server.port);
   onTestFinished(() => proxy.close());
-  await using engine = await open(`etcd://127.0.0.1:${proxy.port}`);
+  await using kv = await open(`etcd://127.0.0.1:${proxy.port}`);
   const mayResume = deferred<void>();
   const { readEnd } = Eras.prototype;
   using resuming = vi.spyOn(Eras.prototype, 'readEnd');
   resuming.mockImplementation(function (this: Eras, ...args) {
     return mayResume.promise.then(() => readEnd.apply(this, args));
   });
-  const resumed = engine.watch({ key: utf8('missed') });
+  const resumed = kv.watch({ key: utf8('missed') });
   await resumed.created;
   proxy.cut();
-  await fixture.engine.txn({ success: [{ type: 'put', key: utf8('missed') }] });
+  await fixture.kv.txn({ success: [{ type: 'put', key: utf8('missed') }] });
   await expect.poll(() => resuming.mock.calls.length, { timeout: 15_000 }).toBeGreaterThan(0);
-  const other = engine.watch({ key: utf8('other') });
+  const other = kv.watch({ key: utf8('other') });
   await other.created;
 
   other.requestProgress();
@@ -63,7 +63,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   let server: Etcd;
   let proxy: TcpProxy;
   let direct: Kv;
-  const engines: Kv[] = [];
+  const stores: Kv[] = [];
 
   beforeAll(async () => {
     server = await startEtcd();
@@ -72,7 +72,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   });
 
   afterEach(async () => {
-    for (const engine of engines.splice(0)) await engine.close();
+    for (const kv of stores.splice(0)) await kv.close();
     proxy.target = server.port;
   });
 
@@ -83,9 +83,9 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   });
 
   async function behindProxy(options: EtcdOptions = {}): Promise<Kv> {
-    const engine = await open(`etcd://127.0.0.1:${proxy.port}`, options);
-    engines.push(engine);
-    return engine;
+    const kv = await open(`etcd://127.0.0.1:${proxy.port}`, options);
+    stores.push(kv);
+    return kv;
   }
 
   async function put(key: string, value = ''): Promise<number> {
@@ -96,8 +96,8 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   }
 
   it('a connection that breaks repeatedly causes no gap and no duplicate', async () => {
-    const engine = await behindProxy();
-    const watch = engine.watch(prefixRange(utf8('cut/')));
+    const kv = await behindProxy();
+    const watch = kv.watch(prefixRange(utf8('cut/')));
     await watch.created;
     const told = collect(watch, 300);
     for (let i = 0; i < 300; i++) {
@@ -108,9 +108,8 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   });
 
   it('the watches of one group do not delay those of another', async () => {
-    const engine = await behindProxy();
-    const watch = (group: string, key: string): Watch =>
-      engine.watch({ key: utf8(key) }, { group });
+    const kv = await behindProxy();
+    const watch = (group: string, key: string): Watch => kv.watch({ key: utf8(key) }, { group });
     const many = Array.from({ length: 500 }, () => watch('busy', 'large'));
     const other = watch('other', 'small');
     await Promise.all([...many, other].map(({ created }) => created));
@@ -134,11 +133,11 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
       opened.call.send = (request) => 'progressRequest' in (request as object) || send(request);
       return opened;
     });
-    const engine = await behindProxy();
-    await using watch = engine.watch({ key: utf8('settings') });
+    const kv = await behindProxy();
+    await using watch = kv.watch({ key: utf8('settings') });
     await watch.created;
     const revision = await put('unrelated');
-    await using ahead = engine.watch({ key: utf8('flags'), startRevision: revision + 1 });
+    await using ahead = kv.watch({ key: utf8('flags'), startRevision: revision + 1 });
     await ahead.created;
     watch.requestProgress();
     const { value } = await watch[Symbol.asyncIterator]().next();
@@ -146,9 +145,9 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   });
 
   it('requests for progress cause few reads at a time', async ({ skip }) => {
-    const engine = await behindProxy();
-    skip(!progressOvertakesEvents((await engine.status()).version), 'this etcd needs no reads');
-    const watches = Array.from({ length: 200 }, (_, i) => engine.watch({ key: utf8(`p/${i}`) }));
+    const kv = await behindProxy();
+    skip(!progressOvertakesEvents((await kv.status()).version), 'this etcd needs no reads');
+    const watches = Array.from({ length: 200 }, (_, i) => kv.watch({ key: utf8(`p/${i}`) }));
     await Promise.all(watches.map(({ created }) => created));
     const { unary } = Channel.prototype;
     let [running, most] = [0, 0];
@@ -164,8 +163,8 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   });
 
   it('a watch whose events were compacted meanwhile fails with the oldest revision', async () => {
-    const engine = await behindProxy();
-    const watch = engine.watch(prefixRange(utf8('away/')));
+    const kv = await behindProxy();
+    const watch = kv.watch(prefixRange(utf8('away/')));
     await watch.created;
     proxy.target = undefined;
     proxy.cut();
@@ -180,8 +179,8 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   });
 
   it('a quiet watch with progress notifications does not need compacted revisions', async () => {
-    const engine = await behindProxy();
-    const watch = engine.watch({ key: utf8('quiet') });
+    const kv = await behindProxy();
+    const watch = kv.watch({ key: utf8('quiet') });
     await watch.created;
     for (let i = 0; i < 3; i++) await put('other');
     const revision = await put('other');
@@ -198,8 +197,8 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   });
 
   it('a slow reader is paused at a limit, and gets all events when it continues', async () => {
-    const engine = await behindProxy({ watchBytesMax: 20_000 });
-    const watch = engine.watch(prefixRange(utf8('slow/')));
+    const kv = await behindProxy({ watchBytesMax: 20_000 });
+    const watch = kv.watch(prefixRange(utf8('slow/')));
     const header = await watch.created;
     const names = Array.from({ length: 200 }, (_, i) => `slow/${i}`);
     for (const name of names) await put(name, 'x'.repeat(1_000));
@@ -208,12 +207,12 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   });
 
   it('fragmented responses are delivered as one batch', async () => {
-    const engine = await behindProxy();
+    const kv = await behindProxy();
     const big = 'x'.repeat(900_000);
     const names = [1, 2, 3, 4, 5, 6].map((i) => `big/${i}`);
     const [first = 0] = await Promise.all([put(names[0]!, big)]);
     for (const name of names.slice(1)) await put(name, big);
-    const watch = engine.watch({ ...prefixRange(utf8('big/')), startRevision: first });
+    const watch = kv.watch({ ...prefixRange(utf8('big/')), startRevision: first });
     expect(await collect(watch, 6)).toEqual(names);
   });
 
@@ -250,8 +249,8 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
   });
 
   it('many watches share one stream, and each gets its own events', async () => {
-    const engine = await behindProxy();
-    const watches = Array.from({ length: 50 }, (_, i) => engine.watch({ key: utf8(`many/${i}`) }));
+    const kv = await behindProxy();
+    const watches = Array.from({ length: 50 }, (_, i) => kv.watch({ key: utf8(`many/${i}`) }));
     await Promise.all(watches.map((watch) => watch.created));
     proxy.cut();
     await Promise.all(watches.map((_, i) => put(`many/${i}`)));

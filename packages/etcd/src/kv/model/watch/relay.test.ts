@@ -15,7 +15,7 @@ function createQueue(): WatchQueue {
   return new WatchQueue({ onDrained: ignore, onEnd: ignore, requestProgress: ignore });
 }
 
-/** The same watch without a listener, like those of other engines. */
+/** The same watch without a listener, like those of other stores. */
 function withoutListener(watch: Watch): Watch {
   return {
     created: watch.created,

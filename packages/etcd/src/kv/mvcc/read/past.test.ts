@@ -37,9 +37,9 @@ function expectPage(page: RangeResult, keys: Keys, from: string, request: RangeR
   expect(page.more).toBe(limit > 0 && wanted.length > limit);
 }
 
-/** Applies the operations to the engine and to the copy. */
+/** Applies the operations to the store and to the copy. */
 async function change(
-  engine: Pick<Kv, 'txn'>,
+  kv: Pick<Kv, 'txn'>,
   history: Map<number, Keys>,
   puts: readonly string[],
   deletes: readonly string[] = [],
@@ -55,7 +55,7 @@ async function change(
     operations.set(name, { type: 'put', key: utf8(name), value: utf8(value) });
     keys.set(name, value);
   }
-  const { header } = await engine.txn({ success: [...operations.values()] });
+  const { header } = await kv.txn({ success: [...operations.values()] });
   history.set(header.revision, keys);
 }
 
@@ -71,7 +71,7 @@ describe('a range at an earlier revision', () => {
     });
     await fc.assert(
       fc.asyncProperty(fc.array(step, { maxLength: 25 }), async (steps) => {
-        await using engine = await openMemoryKv({ clock: new ManualClock() });
+        await using kv = await openMemoryKv({ clock: new ManualClock() });
         const history = new Map<number, Keys>([[1, new Map()]]);
         for (const { puts, deletes, revision: seed, limit, isDescending } of steps) {
           const revisions = [...history.keys()];
@@ -83,11 +83,11 @@ describe('a range at an earlier revision', () => {
               ? { key: ALL.key, end: utf8(from), sortOrder: 'descend' as const }
               : { key: utf8(from), end: ALL.end };
             const request = { ...range, limit, revision };
-            page = await engine.range(request);
+            page = await kv.range(request);
             expectPage(page, keys, from, request);
             const last = page.kvs.at(-1);
             if (last) from = isDescending ? text(last.key) : `${text(last.key)}\0`;
-            await change(engine, history, puts, deletes);
+            await change(kv, history, puts, deletes);
           }
         }
       }),
@@ -105,13 +105,13 @@ describe('a range at an earlier revision', () => {
     let isChanging = false;
     const changeKeys = async (puts: readonly string[], deletes?: readonly string[]) => {
       isChanging = true;
-      await change(engine, history, puts, deletes);
+      await change(kv, history, puts, deletes);
       isChanging = false;
     };
     // Each reading of this clock takes so long that the event loop runs after every step.
     let nowMs = 0;
     const clock = { now: () => nowMs++, wall: () => 0, uptime: () => 0, wakeAt: () => () => {} };
-    const engine: LocalKv = await LocalKv.open({
+    const kv: LocalKv = await LocalKv.open({
       ...embeddedOptions({ clock }, 1_000),
       yieldToEventLoop: async () => {
         if (!isChanging && changesBetween++ % 10 === 0) await changeKeys(some(), some());
@@ -122,47 +122,47 @@ describe('a range at an earlier revision', () => {
     for (let at = 0; at < all.length; at += 100) {
       await changeKeys(all.slice(at, at + 100));
     }
-    const { hash, revision: hashedAt } = await engine.hash();
+    const { hash, revision: hashedAt } = await kv.hash();
     for (let i = 0; i < 60; i++) await changeKeys(some(), some());
-    expect((await engine.hash(hashedAt)).hash).toBe(hash);
+    expect((await kv.hash(hashedAt)).hash).toBe(hash);
     for (const revision of [31, 60, 31, 2]) {
       const keys = history.get(revision)!;
       for (const limit of [0, 700, 2_000]) {
         for (const sortOrder of ['ascend', 'descend'] as const) {
           const request = { ...ALL, limit, revision, sortOrder };
           const from = sortOrder === 'ascend' ? 'a' : 'z';
-          expectPage(await engine.range(request), keys, from, request);
+          expectPage(await kv.range(request), keys, from, request);
         }
       }
       const beside: Operation = { type: 'put', key: utf8('zz') };
       const within: Operation = { type: 'range', ...ALL, revision };
-      const { header, results } = await engine.txn({ success: [beside, within] });
+      const { header, results } = await kv.txn({ success: [beside, within] });
       expectPage({ header, ...(results[1] as RangeOperationResult) }, keys, 'a', within);
-      const one = await engine.range({ key: utf8(all[7]!), revision });
+      const one = await kv.range({ key: utf8(all[7]!), revision });
       expect(one.kvs.map((kv) => text(kv.value))).toEqual(
         keys.has(all[7]!) ? [keys.get(all[7]!)] : [],
       );
     }
     expect(changesBetween).toBeGreaterThan(20);
-    await engine.close();
+    await kv.close();
   });
 
   test('takes memory only until it has not been read for half a minute', async () => {
     const clock = new ManualClock();
     const options = embeddedOptions({ clock, retainRevisions: 1 }, 1_000);
-    const engine = await LocalKv.open({ ...options, store: new MemoryStore(), term: 1n });
+    const kv = await LocalKv.open({ ...options, store: new MemoryStore(), term: 1n });
     const put = (value: Uint8Array) =>
-      engine.txn({ success: [{ type: 'put', key: utf8('k'), value }] });
+      kv.txn({ success: [{ type: 'put', key: utf8('k'), value }] });
     const { header } = await put(new Uint8Array(1_000_000));
     await put(utf8('short'));
-    expect((await engine.range({ ...ALL, revision: header.revision })).count).toBe(1);
+    expect((await kv.range({ ...ALL, revision: header.revision })).count).toBe(1);
     await put(utf8('short'));
-    await engine.compact((await engine.status()).header.revision, { physical: true });
-    const used = async (): Promise<number> => (await engine.status()).sizeInUseBytes;
+    await kv.compact((await kv.status()).header.revision, { physical: true });
+    const used = async (): Promise<number> => (await kv.status()).sizeInUseBytes;
     clock.advance(29_999);
     expect(await used()).toBeGreaterThan(1_000_000);
     clock.advance(1);
     expect(await used()).toBeLessThan(1_000_000);
-    await engine.close();
+    await kv.close();
   });
 });

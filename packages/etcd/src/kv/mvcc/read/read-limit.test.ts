@@ -126,10 +126,10 @@ describe('a transaction that reads earlier revisions', () => {
   const REVISIONS = 100;
   /** 100 revisions with 100 changes each. */
   async function history(): Promise<Kv> {
-    const engine = await openMemoryKv();
+    const kv = await openMemoryKv();
     const success = Array.from({ length: 100 }, (_, i) => put(`k${i}`));
-    for (let i = 0; i < REVISIONS; i++) await engine.txn({ success });
-    return engine;
+    for (let i = 0; i < REVISIONS; i++) await kv.txn({ success });
+    return kv;
   }
   const at = (revision: number, operation: Operation) => ({ ...operation, revision }) as Operation;
   const some = read('k', 'k2');
@@ -141,18 +141,16 @@ describe('a transaction that reads earlier revisions', () => {
     ['ranges, and writes,', some, [put('new')]],
     ['single keys, and writes,', missing, [put('new')]],
   ])('cannot go back again and again: %s', async (_what, operation, writes) => {
-    await using engine = await history();
+    await using kv = await history();
     const many = Array.from({ length: 30 }, (_, i) => at(2 + i, operation));
-    await expect(engine.txn({ success: [...writes, ...many] })).rejects.toThrow(
-      'read them in parts',
-    );
-    const { results } = await engine.txn({ success: [...writes, ...many.slice(0, 3)] });
+    await expect(kv.txn({ success: [...writes, ...many] })).rejects.toThrow('read them in parts');
+    const { results } = await kv.txn({ success: [...writes, ...many.slice(0, 3)] });
     expect(results).toHaveLength(writes.length + 3);
   });
 
   it('can read many keys of one revision', async () => {
-    await using engine = await history();
-    const { results } = await engine.txn({ success: times(100, at(2, missing)) });
+    await using kv = await history();
+    const { results } = await kv.txn({ success: times(100, at(2, missing)) });
     expect(results).toHaveLength(100);
   });
 });

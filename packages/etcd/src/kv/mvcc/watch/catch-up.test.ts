@@ -46,24 +46,24 @@ function slowClock(): Clock {
 
 async function withHistory(
   clock: Clock = new ManualClock(),
-): Promise<{ store: CountingStore; engine: LocalKv }> {
+): Promise<{ store: CountingStore; kv: LocalKv }> {
   const store = new CountingStore();
   const options = embeddedOptions({ clock }, 1_000);
-  const engine = await LocalKv.open({ ...options, store, term: 1n });
+  const kv = await LocalKv.open({ ...options, store, term: 1n });
   const puts = Array.from({ length: REVISIONS }, (_, i) =>
-    engine.txn({ success: [{ type: 'put', key: utf8(`busy/${i % 50}`), value: utf8(`${i}`) }] }),
+    kv.txn({ success: [{ type: 'put', key: utf8(`busy/${i % 50}`), value: utf8(`${i}`) }] }),
   );
   await Promise.all(puts);
   store.logRecords = 0;
-  return { store, engine };
+  return { store, kv };
 }
 
 describe('watches that are behind', () => {
   test('share one pass over the log', async () => {
-    const { store, engine } = await withHistory();
+    const { store, kv } = await withHistory();
     const first = await Promise.all(
       Array.from({ length: 100 }, async (_, i) => {
-        const watch = engine.watch({ key: utf8(`quiet/${i}`), startRevision: 2 });
+        const watch = kv.watch({ key: utf8(`quiet/${i}`), startRevision: 2 });
         watch.requestProgress();
         for await (const batch of watch) return batch;
         return undefined;
@@ -74,21 +74,21 @@ describe('watches that are behind', () => {
     }
     // Separate passes would read 500,000 records.
     expect(store.logRecords).toBeLessThan(1.1 * REVISIONS);
-    await engine.close();
+    await kv.close();
   });
 
   test('do not wait for watches that need a longer history', async () => {
-    const { store, engine } = await withHistory(slowClock());
+    const { store, kv } = await withHistory(slowClock());
     const range = { key: utf8('busy/'), end: utf8('busy0') };
-    const old = engine.watch({ ...range, startRevision: 2, noPut: true });
+    const old = kv.watch({ ...range, startRevision: 2, noPut: true });
     old.requestProgress();
     const oldIsDone = old[Symbol.asyncIterator]().next();
-    const recent = engine.watch({ ...range, startRevision: REVISIONS });
+    const recent = kv.watch({ ...range, startRevision: REVISIONS });
     const { value } = await recent[Symbol.asyncIterator]().next();
     expect(value.events).toHaveLength(2);
     expect(store.logRecords).toBeLessThan(REVISIONS / 2);
     await oldIsDone;
-    await engine.close();
+    await kv.close();
   });
 
   test.each([
@@ -96,32 +96,31 @@ describe('watches that are behind', () => {
     ['do not reach back to', { startRevision: REVISIONS + 1 }],
   ])('cost nothing for changes that they %s', async (_which, request) => {
     const clock = slowClock();
-    const { engine } = await withHistory(clock);
+    const { kv } = await withHistory(clock);
     const range = { key: utf8('busy/'), end: utf8('busy0') };
     const first = { key: utf8('quiet'), startRevision: REVISIONS - 900 };
     const sinceMs = clock.now();
     const batches = [first, ...new Array(1_000).fill({ ...range, ...request })].map((each) => {
-      const watch = engine.watch(each);
+      const watch = kv.watch(each);
       watch.requestProgress();
       return watch[Symbol.asyncIterator]().next();
     });
     await Promise.all(batches);
     // With a visit of each watch for each change, there would be more than 800 steps.
     expect(clock.now() - sinceMs).toBeLessThan(400);
-    await engine.close();
+    await kv.close();
   });
 
   test('fail when their history is removed, and never skip it', async () => {
     const firstEvents = new Set<string>();
     // Each attempt reads at another moment of the commit that removes the history.
     for (let moment = 0; moment < 20; moment++) {
-      const engine = await openMemoryKv({ retainRevisions: 10 });
+      const kv = await openMemoryKv({ retainRevisions: 10 });
       const key = utf8('k');
-      const put = (i: number) =>
-        engine.txn({ success: [{ type: 'put', key, value: utf8(`${i}`) }] });
+      const put = (i: number) => kv.txn({ success: [{ type: 'put', key, value: utf8(`${i}`) }] });
       for (let i = 0; i < 12; i++) await put(i);
-      const startRevision = (await engine.range({ key })).header.revision - 10;
-      const batches = engine.watch({ key, startRevision })[Symbol.asyncIterator]();
+      const startRevision = (await kv.range({ key })).header.revision - 10;
+      const batches = kv.watch({ key, startRevision })[Symbol.asyncIterator]();
       const writing = put(12).then(() => put(13));
       for (let i = 0; i < moment; i++) await undefined;
       firstEvents.add(
@@ -131,14 +130,14 @@ describe('watches that are behind', () => {
         ),
       );
       await writing;
-      await engine.close();
+      await kv.close();
     }
     expect([...firstEvents].sort()).toEqual(['1', 'compacted']);
   });
 
   test('cost nothing while their readers do not read', async () => {
-    const { store, engine } = await withHistory();
-    const watch = engine.watch({ key: utf8('busy/'), end: utf8('busy0'), startRevision: 2 });
+    const { store, kv } = await withHistory();
+    const watch = kv.watch({ key: utf8('busy/'), end: utf8('busy0'), startRevision: 2 });
     await nextTurn();
     expect(store.logRecords).toBe(0);
     const batches = watch[Symbol.asyncIterator]();
@@ -147,57 +146,57 @@ describe('watches that are behind', () => {
     // The events that the reader took, and one more batch that is queued.
     expect(value.events.length).toBe(1_000);
     expect(store.logRecords).toBeLessThan(3_100);
-    await engine.close();
+    await kv.close();
   });
 
   test('read the log after a commit with too many events to deliver at once', async () => {
     const store = new CountingStore();
     const options = embeddedOptions({ clock: new ManualClock() }, 1_000);
-    const engine = await LocalKv.open({ ...options, store, term: 1n });
+    const kv = await LocalKv.open({ ...options, store, term: 1n });
     const puts = Array.from({ length: 100 }, (_, i) => ({
       type: 'put' as const,
       key: utf8(`k${i}`),
     }));
     // The watch of a single key gets its event at once.
-    const single = engine
+    const single = kv
       .watch({ key: utf8('k7') })
       [Symbol.asyncIterator]()
       .next();
     const batches = Array.from({ length: 400 }, (_, i) =>
-      engine
+      kv
         .watch({ key: utf8('k'), end: utf8(`l${i}`) })
         [Symbol.asyncIterator]()
         .next(),
     );
-    await engine.txn({ success: puts });
+    await kv.txn({ success: puts });
     await single;
     const received = new Set((await Promise.all(batches)).map(({ value }) => value));
     for (const { events } of received) expect(events).toHaveLength(100);
     // The watches share two batches: one from the commit and one from the log.
     expect(received.size).toBe(2);
     expect(store.logRecords).toBeGreaterThan(0);
-    await engine.close();
+    await kv.close();
   });
 
   test('take turns if one revision is too large for all of them', async () => {
     const store = new CountingStore();
     const options = embeddedOptions({ clock: new ManualClock() }, 1_000);
-    const engine = await LocalKv.open({ ...options, store, term: 1n });
+    const kv = await LocalKv.open({ ...options, store, term: 1n });
     const range = { key: utf8('k'), end: utf8('l') };
     for (let i = 0; i < 40; i++) {
       const value = new Uint8Array(2 ** 20);
-      await engine.txn({ success: [{ type: 'put', key: utf8(`k${i}`), value }] });
+      await kv.txn({ success: [{ type: 'put', key: utf8(`k${i}`), value }] });
     }
-    const { header } = await engine.txn({ success: [{ type: 'delete', ...range }] });
+    const { header } = await kv.txn({ success: [{ type: 'delete', ...range }] });
     store.logRecords = 0;
     const request = { ...range, startRevision: header.revision, prevKv: true };
     const batches = Array.from({ length: 20 }, () =>
-      engine.watch(request)[Symbol.asyncIterator]().next(),
+      kv.watch(request)[Symbol.asyncIterator]().next(),
     );
     for (const { value } of await Promise.all(batches)) expect(value.events).toHaveLength(40);
     // Two passes over the record of that revision, with a step for each event.
     expect(store.logRecords).toBe(2 * 40);
-    await engine.close();
+    await kv.close();
   });
 
   test('report every change once, and no progress ahead of the events', async () => {
@@ -210,14 +209,14 @@ describe('watches that are behind', () => {
     const starts = fc.array(fc.nat(30), { minLength: 3, maxLength: 3 });
     await fc.assert(
       fc.asyncProperty(fc.array(step, { maxLength: 40 }), starts, async (steps, from) => {
-        await using engine = await openMemoryKv({ clock: slowClock() });
+        await using kv = await openMemoryKv({ clock: slowClock() });
         const written: [revision: number, key: string][] = [];
         const put = async (key: string): Promise<void> => {
-          const { header } = await engine.txn({ success: [{ type: 'put', key: utf8(key) }] });
+          const { header } = await kv.txn({ success: [{ type: 'put', key: utf8(key) }] });
           written.push([header.revision, key]);
         };
         for (let i = 0; i < 30; i++) await put('abc'[i % 3]!);
-        const readers = from.map((start, i) => new ReaderOf(engine, 'abc'[i]!, start + 1));
+        const readers = from.map((start, i) => new ReaderOf(kv, 'abc'[i]!, start + 1));
         for (const { puts, reader, reads, asksForProgress } of steps) {
           for (const key of puts) await put(key);
           if (asksForProgress) readers[reader]!.watch.requestProgress();
@@ -241,10 +240,10 @@ class ReaderOf {
   #upTo = 0;
   #isReading = false;
 
-  constructor(engine: Kv, key: string, start: number) {
+  constructor(kv: Kv, key: string, start: number) {
     this.#key = key;
     this.#start = start;
-    this.watch = engine.watch({ key: utf8(key), startRevision: start });
+    this.watch = kv.watch({ key: utf8(key), startRevision: start });
     this.#batches = this.watch[Symbol.asyncIterator]();
   }
 
@@ -274,17 +273,17 @@ class ReaderOf {
 }
 
 test('the watches of one group of clients do not wait for those of another group', async () => {
-  const { engine } = await withHistory(slowClock());
+  const { kv } = await withHistory(slowClock());
   const request = { key: utf8('busy/'), end: utf8('busy0'), startRevision: REVISIONS - 900 };
   let delivered = 0;
   const greedy = Array.from({ length: 300 }, async () => {
-    await engine.watch(request, { group: 'greedy' })[Symbol.asyncIterator]().next();
+    await kv.watch(request, { group: 'greedy' })[Symbol.asyncIterator]().next();
     delivered++;
   });
   await nextTurn();
-  const own = engine.watch({ ...request, startRevision: REVISIONS }, { group: 'other' });
+  const own = kv.watch({ ...request, startRevision: REVISIONS }, { group: 'other' });
   await own[Symbol.asyncIterator]().next();
   expect(delivered).toBe(0);
   await Promise.all(greedy);
-  await engine.close();
+  await kv.close();
 });

@@ -27,7 +27,7 @@ async function read(watch: Watch, count: number): Promise<readonly Event[]> {
 }
 
 test('watches of different ranges share the events', async () => {
-  await using engine = await openMemoryKv();
+  await using kv = await openMemoryKv();
   const batches: WatchBatch[] = [];
   const listener = {
     full: false,
@@ -35,10 +35,10 @@ test('watches of different ranges share the events', async () => {
     onError: () => {},
   };
   for (const end of ['k1', 'k2', 'l', 'm']) {
-    const watch = engine.watch({ key: utf8('k'), end: utf8(end), prevKv: end === 'l' });
+    const watch = kv.watch({ key: utf8('k'), end: utf8(end), prevKv: end === 'l' });
     (watch as ListenableWatch).listen(listener);
   }
-  await engine.txn({ success: [put('k0'), put('k1')] });
+  await kv.txn({ success: [put('k0'), put('k1')] });
   const [one, both, withPrevKv, alsoBoth] = batches as [
     WatchBatch,
     WatchBatch,
@@ -52,10 +52,10 @@ test('watches of different ranges share the events', async () => {
 });
 
 test('the unread events of all watches together take limited memory, and none is lost', async () => {
-  await using engine = await openMemoryKv();
+  await using kv = await openMemoryKv();
   const names = keys(40);
-  const watches = names.map((key) => engine.watch({ key: utf8(key) }) as WatchQueue);
-  for (const key of names) await engine.txn({ success: [put(key, MIB)] });
+  const watches = names.map((key) => kv.watch({ key: utf8(key) }) as WatchQueue);
+  for (const key of names) await kv.txn({ success: [put(key, MIB)] });
   const queued = watches.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0);
   expect(queued).toBeGreaterThan(MIB);
   expect(queued).toBeLessThanOrEqual(32 * MIB);
@@ -65,9 +65,9 @@ test('the unread events of all watches together take limited memory, and none is
 });
 
 test('past events for readers that do not read take limited memory, too', async () => {
-  await using engine = await openMemoryKv();
+  await using kv = await openMemoryKv();
   const names = keys(40);
-  for (const key of names) await engine.txn({ success: [put(key, MIB)] });
+  for (const key of names) await kv.txn({ success: [put(key, MIB)] });
   let room = 1;
   const received: string[] = [];
   // Like the watches of one connection, which all wait when its client does not read.
@@ -80,12 +80,12 @@ test('past events for readers that do not read take limited memory, too', async 
     onError: () => {},
   };
   const watches = names.map((key) => {
-    const watch = engine.watch({ key: utf8(key), startRevision: 2 }) as WatchQueue;
+    const watch = kv.watch({ key: utf8(key), startRevision: 2 }) as WatchQueue;
     watch.listen(listener);
     return watch;
   });
   // Wait until the watches have filled their listener. `compact` waits for that before it starts.
-  await engine.compact(1);
+  await kv.compact(1);
   expect(received).toHaveLength(1);
   const queued = watches.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0);
   expect(queued).toBeLessThanOrEqual(32 * MIB);

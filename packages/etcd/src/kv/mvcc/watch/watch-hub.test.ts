@@ -33,7 +33,7 @@ class Crowd {
     this.#atOnce = 0;
   };
 
-  watch(engine: LocalKv, key: string): void {
+  watch(kv: LocalKv, key: string): void {
     const seen: number[] = [];
     let upTo = 0;
     const onBatch = ({ header, events }: WatchBatch): void => {
@@ -44,7 +44,7 @@ class Crowd {
       seen.push(...events.map(({ kv }) => kv.modRevision));
       upTo = header.revision;
     };
-    const watch = engine.watch({ key: utf8(key), progressNotify: true }) as ListenableWatch;
+    const watch = kv.watch({ key: utf8(key), progressNotify: true }) as ListenableWatch;
     watch.listen({ full: false, onBatch, onError: () => {} });
     this.watches.push(watch);
     this.revisions.push(seen);
@@ -58,11 +58,11 @@ async function crowdOf(
   const crowd = new Crowd();
   const { yieldToEventLoop } = crowd;
   const options = { ...embeddedOptions({ clock }, 1_000), yieldToEventLoop };
-  const engine = await LocalKv.open({ ...options, store: new MemoryStore(), term: 1n });
+  const kv = await LocalKv.open({ ...options, store: new MemoryStore(), term: 1n });
   const keys = Array.from({ length: WATCHES }, (_, i) => keyOf(i));
-  await Promise.all([...new Set(keys)].map((key) => engine.txn({ success: [put(key)] })));
-  for (const key of keys) crowd.watch(engine, key);
-  return [engine, crowd];
+  await Promise.all([...new Set(keys)].map((key) => kv.txn({ success: [put(key)] })));
+  for (const key of keys) crowd.watch(kv, key);
+  return [kv, crowd];
 }
 
 const put = (key: string): Operation => ({ type: 'put', key: utf8(key) });
@@ -71,14 +71,14 @@ test.each([
   ['one key', () => 'k'],
   ['many keys', (i: number) => `k${i}`],
 ])('the event loop runs while many watches of %s get a commit', async (_of, keyOf) => {
-  const [engine, crowd] = await crowdOf(keyOf);
+  const [kv, crowd] = await crowdOf(keyOf);
   const all = { key: utf8('k'), end: utf8('l') };
-  const { header } = await engine.txn({ success: [{ type: 'delete', ...all }] });
+  const { header } = await kv.txn({ success: [{ type: 'delete', ...all }] });
   // Waits for all watches.
-  await engine.compact(1);
+  await kv.compact(1);
   expect(crowd.revisions).toEqual(new Array(WATCHES).fill([header.revision]));
   expect(crowd.mostAtOnce).toBeLessThanOrEqual(SERVED_MAX);
-  await engine.close();
+  await kv.close();
 });
 
 test('the event loop runs while many watches without events get progress', async () => {
@@ -87,47 +87,47 @@ test('the event loop runs while many watches without events get progress', async
     alarms.push(wake);
     return () => {};
   };
-  const [engine, crowd] = await crowdOf((i) => `k${i}`, { ...slowClock(), wakeAt });
+  const [kv, crowd] = await crowdOf((i) => `k${i}`, { ...slowClock(), wakeAt });
   for (const wake of alarms.splice(0)) wake();
   while (crowd.received < WATCHES) await nextTurn();
   expect(crowd.mostAtOnce).toBeLessThanOrEqual(SERVED_MAX);
-  await engine.close();
+  await kv.close();
 });
 
 test('watches get each event once if further commits come before all have the first', async () => {
-  const [engine, crowd] = await crowdOf(() => 'k');
+  const [kv, crowd] = await crowdOf(() => 'k');
   const written: number[] = [];
   for (let i = 0; i < 3; i++) {
-    written.push((await engine.txn({ success: [put('k')] })).header.revision);
+    written.push((await kv.txn({ success: [put('k')] })).header.revision);
     for (const watch of crowd.watches) watch.requestProgress();
-    await engine.txn({ success: [put('other')] });
+    await kv.txn({ success: [put('other')] });
     for (let turn = 0; turn < i; turn++) await nextTurn();
   }
-  await engine.compact(1);
+  await kv.compact(1);
   expect(crowd.revisions).toEqual(new Array(WATCHES).fill(written));
-  await engine.close();
+  await kv.close();
 });
 
 test('a watch that is closed before it gets the events is forgotten', async () => {
-  const [engine, crowd] = await crowdOf(() => 'k');
-  await engine.txn({ success: [put('k')] });
+  const [kv, crowd] = await crowdOf(() => 'k');
+  await kv.txn({ success: [put('k')] });
   await Promise.all(crowd.watches.map((watch) => watch.close()));
-  expect(engine.metrics().watches).toBe(0);
-  await engine.close();
+  expect(kv.metrics().watches).toBe(0);
+  await kv.close();
 });
 
-test('a watch reports at once what it has seen, and for the last time when the engine closes', async () => {
+test('a watch reports at once what it has seen, and for the last time when the store closes', async () => {
   const options = embeddedOptions({ clock: new ManualClock() }, 1_000);
-  const engine = await LocalKv.open({ ...options, store: new MemoryStore(), term: 1n });
-  const watch = engine.watch({ key: utf8('k'), progressNotify: true });
+  const kv = await LocalKv.open({ ...options, store: new MemoryStore(), term: 1n });
+  const watch = kv.watch({ key: utf8('k'), progressNotify: true });
   const seen: number[] = [];
   const read = async (): Promise<void> => {
     for await (const { header } of watch) seen.push(header.revision);
   };
   const reading = expect(read()).rejects.toMatchObject({ code: 'closed' });
   watch.requestProgress();
-  const { header } = await engine.txn({ success: [put('other')] });
-  await engine.close();
+  const { header } = await kv.txn({ success: [put('other')] });
+  await kv.close();
   await reading;
   expect(seen).toEqual([header.revision - 1, header.revision]);
 });

@@ -8,23 +8,23 @@ import { ChangeLimit } from './change-limit.ts';
 import { Writer } from './writer.ts';
 
 it('a revision below 0 is the newest, but in a transaction too old, as in etcd', async () => {
-  const engine = await openMemoryKv();
+  const kv = await openMemoryKv();
   const put = { type: 'put' as const, key: utf8('a') };
   const read = (revision: number): RangeOperation => ({ type: 'range', key: utf8('a'), revision });
-  await engine.txn({ success: [put] });
-  expect((await engine.range(read(-5))).count).toBe(1);
-  expect((await engine.txn({ success: [put, read(-1)] })).succeeded).toBe(true);
-  await expect(engine.txn({ success: [put, read(-2)] })).rejects.toMatchObject({
+  await kv.txn({ success: [put] });
+  expect((await kv.range(read(-5))).count).toBe(1);
+  expect((await kv.txn({ success: [put, read(-1)] })).succeeded).toBe(true);
+  await expect(kv.txn({ success: [put, read(-2)] })).rejects.toMatchObject({
     code: 'compacted',
   });
-  const { header } = await engine.txn({ success: [put] });
-  await engine.compact(header.revision);
-  await expect(engine.txn({ success: [put, read(-1)] })).rejects.toMatchObject({
+  const { header } = await kv.txn({ success: [put] });
+  await kv.compact(header.revision);
+  await expect(kv.txn({ success: [put, read(-1)] })).rejects.toMatchObject({
     code: 'compacted',
   });
   // It was refused before any of its operations ran.
-  expect((await engine.range(read(0))).kvs[0]?.modRevision).toBe(header.revision);
-  await engine.close();
+  expect((await kv.range(read(0))).kvs[0]?.modRevision).toBe(header.revision);
+  await kv.close();
 });
 
 it('more than the log can take is deleted in parts: refused before anything ran, nested or not', () => {
@@ -151,15 +151,15 @@ it('puts that keep large values are refused together, before anything ran', () =
 });
 
 it('a write whose own long read is cut off by a shutdown has an unknown outcome', async () => {
-  const engine = await openMemoryKv();
+  const kv = await openMemoryKv();
   const put = (i: number): Operation => ({ type: 'put', key: utf8(`k/${i}`) });
   for (let at = 0; at < 10_000; at += 100) {
-    await engine.txn({ success: Array.from({ length: 100 }, (_, i) => put(at + i)) });
+    await kv.txn({ success: Array.from({ length: 100 }, (_, i) => put(at + i)) });
   }
   const read: Operation = { type: 'range', key: utf8('k/'), end: utf8('k0'), sortTarget: 'value' };
-  const written = engine.txn({ success: [put(-1), read] });
+  const written = kv.txn({ success: [put(-1), read] });
   const refused = expect(written).rejects.toMatchObject({ code: 'closed', outcome: 'unknown' });
   await Promise.resolve();
-  await engine.close();
+  await kv.close();
   await refused;
 });

@@ -1,5 +1,5 @@
 /**
- * Measures the embedded engine: durable puts, reads, ranges, and a store with a million keys.
+ * Measures the embedded store: durable puts, reads, ranges, and a store with a million keys.
  *
  * As the upper bound that the disk allows, the control writes the same bytes to a plain file, with
  * one write and one sync for all waiting puts.
@@ -18,13 +18,13 @@ const KEYS = 1_000;
 const PUTS_PER_LOAD = 100;
 
 export const experiment: Experiment = {
-  about: 'the embedded engine: durable puts, reads, ranges, a million keys; beside a plain file',
+  about: 'the embedded store: durable puts, reads, ranges, a million keys; beside a plain file',
   run,
 };
 
 /** Required durable puts per second with 320 outstanding. */
 const PUTS_MUST = 100_000;
-/** With many keys, the engine must keep this share of its throughput. */
+/** With many keys, the store must keep this share of its throughput. */
 const LARGE_MUST = 0.8;
 const RESTART_MS_MAX = 2_000;
 
@@ -33,7 +33,7 @@ async function run(context: Context): Promise<Report> {
   const ms = quick ? 1_000 : 4_000;
   const random = seededRandom(context.seed);
   const control = await plainFile(context, ms);
-  const small = await smallEngine(context, ms, random);
+  const small = await smallStore(context, ms, random);
   const large = await manyKeys(context, ms, random, quick ? 50_000 : 1_000_000);
   const before = Number(small['puts/s, 320 outstanding']);
   const after = Number(large['puts/s, 320 outstanding']);
@@ -73,9 +73,9 @@ async function rate(
   return Math.round((calls / (performance.now() - begun)) * 1_000);
 }
 
-function putInto(engine: FileKv, random: Random, keys: number): () => Promise<unknown> {
+function putInto(kv: FileKv, random: Random, keys: number): () => Promise<unknown> {
   return () =>
-    engine.txn({
+    kv.txn({
       success: [{ type: 'put', key: keyOf(random.integer(0, keys)), value: VALUE }],
     });
 }
@@ -83,7 +83,7 @@ function putInto(engine: FileKv, random: Random, keys: number): () => Promise<un
 /** The same for few and many keys, so that both run equally long before the last rate. */
 async function putRates(
   context: Context,
-  engine: FileKv,
+  kv: FileKv,
   ms: number,
   random: Random,
   keys: number,
@@ -91,7 +91,7 @@ async function putRates(
   const results: Record<string, number> = {};
   for (const outstanding of [1, 64, 320]) {
     const name = `puts/s, ${outstanding} outstanding`;
-    results[name] = await rate(outstanding, ms, putInto(engine, random, keys));
+    results[name] = await rate(outstanding, ms, putInto(kv, random, keys));
     context.log(`${keys} keys: ${name}: ${results[name]}`);
   }
   return results;
@@ -127,17 +127,17 @@ async function plainFile(context: Context, ms: number): Promise<Results> {
   return results;
 }
 
-async function smallEngine(context: Context, ms: number, random: Random): Promise<Results> {
-  const engine = await openFileKv(join(context.scratch, 'small'));
-  const results = await putRates(context, engine, ms, random, KEYS);
+async function smallStore(context: Context, ms: number, random: Random): Promise<Results> {
+  const kv = await openFileKv(join(context.scratch, 'small'));
+  const results = await putRates(context, kv, ms, random, KEYS);
   results['reads of one key/s'] = await rate(64, ms, () =>
-    engine.range({ key: keyOf(random.integer(0, KEYS)) }),
+    kv.range({ key: keyOf(random.integer(0, KEYS)) }),
   );
   results['ranges of 100 keys/s'] = await rate(64, ms, () => {
     const first = random.integer(0, KEYS - 100);
-    return engine.range({ key: keyOf(first), end: keyOf(first + 100) });
+    return kv.range({ key: keyOf(first), end: keyOf(first + 100) });
   });
-  await engine.close();
+  await kv.close();
   return results;
 }
 
@@ -148,7 +148,7 @@ async function manyKeys(
   keys: number,
 ): Promise<Results> {
   const path = join(context.scratch, 'large');
-  const engine = await openFileKv(path);
+  const kv = await openFileKv(path);
   const begun = performance.now();
   let next = 0;
   const load = async (): Promise<void> => {
@@ -160,14 +160,14 @@ async function manyKeys(
         key: keyOf(first + i),
         value: VALUE,
       }));
-      await engine.txn({ success });
+      await kv.txn({ success });
     }
   };
   await Promise.all(Array.from({ length: 32 }, load));
   const loadMs = performance.now() - begun;
   context.log(`${keys} keys loaded in ${Math.round(loadMs)} ms`);
-  const { sizeBytes } = await engine.status();
-  await engine.close();
+  const { sizeBytes } = await kv.status();
+  await kv.close();
   const restart = measureRestart(path, keys);
   const again = await openFileKv(path);
   const puts = await putRates(context, again, ms, random, keys);
@@ -192,7 +192,7 @@ interface Restart {
 }
 
 function measureRestart(path: string, keys: number): Restart {
-  const program = programArguments(join(import.meta.dirname, 'engine'), 'restart');
+  const program = programArguments(join(import.meta.dirname, 'store'), 'restart');
   const key = `key/${String(keys >> 1).padStart(8, '0')}`;
   const ran = spawnSync(process.execPath, [...program, path, key], { encoding: 'utf8' });
   if (ran.status !== 0) throw new Error(ran.stderr);

@@ -1,4 +1,4 @@
-/** One client must not delay the others on a server whose engine is an etcd. */
+/** One client must not delay the others on a server whose store is an etcd. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { installed } from '../../../../test/support/servers/daemon.ts';
@@ -30,14 +30,14 @@ interface Gateway {
   readonly client: GrpcClient;
 }
 
-async function openEngine(): Promise<Kv> {
-  const engine = await open(`etcd://127.0.0.1:${etcd.port}`);
-  onTestFinished(() => engine.close());
-  return engine;
+async function openKv(): Promise<Kv> {
+  const kv = await open(`etcd://127.0.0.1:${etcd.port}`);
+  onTestFinished(() => kv.close());
+  return kv;
 }
 
-async function startGateway(engine: Kv): Promise<Gateway> {
-  const server = await serve({ engine, listen: { port: 0 }, passwordCost: 2 });
+async function startGateway(kv: Kv): Promise<Gateway> {
+  const server = await serve({ kv, listen: { port: 0 }, passwordCost: 2 });
   const client = new GrpcClient({ port: server.port });
   onTestFinished(async () => {
     client.destroy();
@@ -49,20 +49,20 @@ async function startGateway(engine: Kv): Promise<Gateway> {
 const times = <T>(length: number, call: () => Promise<T>): Promise<T[]> =>
   Promise.all(Array.from({ length }, call));
 
-test('the ids of the leases of users cannot be guessed, whatever ids the engine would choose', async () => {
-  await using engine = await openMemoryKv();
+test('the ids of the leases of users cannot be guessed, whatever ids the store would choose', async () => {
+  await using kv = await openMemoryKv();
   let next = 1n;
   const grantLease: Kv['grantLease'] = (request, call) =>
-    engine.grantLease({ ...request, id: request.id || next++ }, call);
-  await using fixture = await ServerFixture.open({ engine: { ...engine, grantLease } });
+    kv.grantLease({ ...request, id: request.id || next++ }, call);
+  await using fixture = await ServerFixture.open({ kv: { ...kv, grantLease } });
   await fixture.withAccessControl();
   const client = await fixture.as('ann');
   const { ID } = await client.unary(LeaseService.LeaseGrant, { TTL: 60 });
   expect(ID).toBeGreaterThan(next);
 });
 
-/** Like a remote engine: without synchronous operations, and slow. `most` is the largest number of requests in flight. */
-function slowed(engine: Kv): { readonly engine: Kv; most: number; delay: () => unknown } {
+/** Like a remote store: without synchronous operations, and slow. `most` is the largest number of requests in flight. */
+function slowed(kv: Kv): { readonly kv: Kv; most: number; delay: () => unknown } {
   let running = 0;
   const slow =
     <Args extends unknown[], Result>(run: (...args: Args) => Promise<Result>) =>
@@ -71,20 +71,11 @@ function slowed(engine: Kv): { readonly engine: Kv; most: number; delay: () => u
       await counted.delay();
       return await run(...args).finally(() => running--);
     };
-  const {
-    synchronous: _,
-    range,
-    txn,
-    grantLease,
-    keepAlive,
-    revokeLease,
-    leaseInfo,
-    ...rest
-  } = engine;
+  const { synchronous: _, range, txn, grantLease, keepAlive, revokeLease, leaseInfo, ...rest } = kv;
   const counted = {
     most: 0,
     delay: (): unknown => undefined,
-    engine: {
+    kv: {
       ...rest,
       range: slow(range),
       txn: slow(txn),
@@ -97,7 +88,7 @@ function slowed(engine: Kv): { readonly engine: Kv; most: number; delay: () => u
   return counted;
 }
 
-describe('a user has a limited number of requests in flight to a remote engine', () => {
+describe('a user has a limited number of requests in flight to a remote store', () => {
   const CALLS = 8 * SLOTS.remote.cheap;
   const sessionKey = (lease: number): Uint8Array =>
     utf8(`.holdfast/session/${lease.toString(16)}/0`);
@@ -120,11 +111,9 @@ describe('a user has a limited number of requests in flight to a remote engine',
     ['locks without a lease', LockService.Lock, (i) => ({ name: utf8(`a${i}`) })],
     ['renewals of invented leases', LeaseService.LeaseKeepAlive, (i) => ({ ID: BigInt(i) })],
   ])('with %s', async ([, method, request]) => {
-    await using engine = await openMemoryKv();
-    const remote = slowed(engine);
-    await using fixture = await (
-      await ServerFixture.open({ engine: remote.engine })
-    ).withAccessControl();
+    await using kv = await openMemoryKv();
+    const remote = slowed(kv);
+    await using fixture = await (await ServerFixture.open({ kv: remote.kv })).withAccessControl();
     const client = await fixture.as('ann', { deadlineMs: 60_000 });
     const isFull = deferred<void>();
     remote.delay = () => isFull.promise.then(() => pause(150));
@@ -149,12 +138,12 @@ describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
   afterAll(() => etcd?.stop());
 
   test('passes a limited number of calls on at a time, and renewals pass those that wait', async () => {
-    const engine = await openEngine();
-    const { client } = await startGateway(engine);
+    const kv = await openKv();
+    const { client } = await startGateway(kv);
     const { ID } = await client.unary(LeaseService.LeaseGrant, { TTL: 60 });
-    const [leaseInfo, answer] = [engine.leaseInfo.bind(engine), deferred<void>()];
+    const [leaseInfo, answer] = [kv.leaseInfo.bind(kv), deferred<void>()];
     let begun = 0;
-    engine.leaseInfo = (id) => {
+    kv.leaseInfo = (id) => {
       begun++;
       return answer.promise.then(() => leaseInfo(id));
     };
@@ -172,11 +161,11 @@ describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
   });
 
   test('limits the reads of streams, too', async () => {
-    const engine = await openEngine();
-    const { client } = await startGateway(engine);
-    const range = engine.range.bind(engine);
+    const kv = await openKv();
+    const { client } = await startGateway(kv);
+    const range = kv.range.bind(kv);
     let [running, most] = [0, 0];
-    engine.range = async (...given) => {
+    kv.range = async (...given) => {
       most = Math.max(most, ++running);
       await pause(100);
       return await range(...given).finally(() => running--);
@@ -191,7 +180,7 @@ describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
   });
 
   test('refuses a transaction that reads the same key again and again', async () => {
-    const { client } = await startGateway(await openEngine());
+    const { client } = await startGateway(await openKv());
     const read = (name: (i: number) => string) => {
       const success = Array.from({ length: 64 }, (_, i) => ({
         requestRange: { key: utf8(name(i)) },
@@ -203,7 +192,7 @@ describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
   });
 
   test('refuses a transaction that deletes the same range again and again', async () => {
-    const { client } = await startGateway(await openEngine());
+    const { client } = await startGateway(await openKv());
     const remove = { requestDeleteRange: { key: utf8('a'), rangeEnd: utf8('b') } };
     const send = (count: number) =>
       client.unary(KVService.Txn, { success: Array(count).fill(remove) });
@@ -217,17 +206,17 @@ describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
   };
 
   test('refuses a transaction with more than 1,024 comparisons and operations', async () => {
-    const { client } = await startGateway(await openEngine());
+    const { client } = await startGateway(await openKv());
     await client.unary(KVService.Txn, comparing(16));
     await expect(client.unary(KVService.Txn, comparing(17))).rejects.toThrow('too many operations');
   });
 
   test('passes the long transactions of a client on one at a time', async () => {
-    const engine = await openEngine();
-    const { client } = await startGateway(engine);
-    const txn = engine.txn.bind(engine);
+    const kv = await openKv();
+    const { client } = await startGateway(kv);
+    const txn = kv.txn.bind(kv);
     let [running, most] = [0, 0];
-    engine.txn = async (...given) => {
+    kv.txn = async (...given) => {
       most = Math.max(most, ++running);
       await pause(20);
       return await txn(...given).finally(() => running--);
@@ -237,11 +226,11 @@ describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
   });
 
   test('reads the status once for many calls', async () => {
-    const engine = await openEngine();
-    const { client } = await startGateway(engine);
-    const status = engine.status.bind(engine);
+    const kv = await openKv();
+    const { client } = await startGateway(kv);
+    const status = kv.status.bind(kv);
     let [running, most] = [0, 0];
-    engine.status = () => {
+    kv.status = () => {
       most = Math.max(most, ++running);
       return status().finally(() => running--);
     };
@@ -250,28 +239,28 @@ describe.skipIf(!installed('etcd'))('a server in front of etcd', () => {
   });
 
   test('a watch of a very long key fails alone', async () => {
-    const engine = await openEngine();
-    await using other = engine.watch({ key: utf8('other') });
+    const kv = await openKv();
+    await using other = kv.watch({ key: utf8('other') });
     await other.created;
-    const long = engine.watch({ key: new Uint8Array(2_300_000).fill(1) });
+    const long = kv.watch({ key: new Uint8Array(2_300_000).fill(1) });
     await expect(long.created).rejects.toMatchObject({ code: 'request-too-large' });
-    await engine.txn({ success: [{ type: 'put', key: utf8('other') }] });
+    await kv.txn({ success: [{ type: 'put', key: utf8('other') }] });
     expect((await other[Symbol.asyncIterator]().next()).value.events).toHaveLength(1);
   });
 
   test('learns of changed users although its watch reports nothing', async () => {
-    const engine = await openEngine();
-    const watch = engine.watch.bind(engine);
-    engine.watch = (_request, options) => watch({ key: utf8('quiet') }, options);
-    const { server } = await startGateway(engine);
-    const { client } = await startGateway(await openEngine());
+    const kv = await openKv();
+    const watch = kv.watch.bind(kv);
+    kv.watch = (_request, options) => watch({ key: utf8('quiet') }, options);
+    const { server } = await startGateway(kv);
+    const { client } = await startGateway(await openKv());
     await client.unary(AuthService.UserAdd, { name: 'ann', password: 'secret' });
     await eventually(() => server.backend.access.state.users.has('ann'), 'the user', 20_000);
   });
 
   // The last test, because it turns access control on.
   test('guessed passwords do not block the logins of other users', async () => {
-    const { server, client } = await startGateway(await openEngine());
+    const { server, client } = await startGateway(await openKv());
     const root = { name: 'root', password: 'secret' };
     await client.unary(AuthService.UserAdd, root);
     await client.unary(AuthService.UserGrantRole, { user: 'root', role: 'root' });
