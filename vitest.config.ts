@@ -31,7 +31,7 @@ const ALONE = [
   // A process warns only of its first long wait.
   'packages/holdfast/src/client/report/log.test.ts',
   'test/integration/production.test.ts',
-  'packages/holdfast/src/storage/file/era-file.test.ts',
+  'packages/holdfast/src/storage/file/progress-file.test.ts',
   'packages/etcd/test/storage/{handover,living-former-owner}.test.ts',
   'packages/holdfast/src/guard/file/permissions.test.ts',
   'packages/holdfast/src/guard/marks/{shared-file-system,unsynced}.test.ts',

@@ -1,5 +1,5 @@
 /**
- * Flips one random bit of a checkpoint, of the journal or of the file `era`, then reads the whole
+ * Flips one random bit of a checkpoint, of the journal or of the progress file, then reads the whole
  * store by scan and by key. The store must either answer correctly or refuse. A wrong answer or a
  * crashed process is a failure. The files are those of a store in use, as a crash leaves them.
  *
@@ -20,7 +20,7 @@ import { bundled } from '../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 
 /** The kinds of files, and the share of the flips that each gets. */
-const KINDS = { checkpoint: 0.5, journal: 1, era: 0.1 } as const;
+const KINDS = { checkpoint: 0.5, journal: 1, historyNumber: 0.1 } as const;
 type Kind = keyof typeof KINDS;
 type Mode = 'checked' | 'careless';
 

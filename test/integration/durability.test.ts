@@ -9,7 +9,7 @@ import { experiment as bitFlips } from '../experiments/bit-flips.ts';
 import { experiment as fullDisk } from '../experiments/full-disk.ts';
 import { experiment as killAtSync } from '../experiments/kill-at-sync.ts';
 import { experiment as powerCut } from '../experiments/power-cut.ts';
-import { experiment as restoreEra } from '../experiments/restore-era.ts';
+import { experiment as restoreHistory } from '../experiments/restore-history.ts';
 import { experiment as syncError } from '../experiments/sync-error.ts';
 import { experiment as visibleAfterSync } from '../experiments/visible-after-sync.ts';
 import { runExperiment } from '../support/run-experiment.ts';
@@ -21,7 +21,7 @@ async function expectToHold(experiment: Experiment, options?: Context['options']
 
 describe('an acknowledged write', () => {
   it('after any restore gets a token above all tokens of the lost history', () =>
-    expectToHold(restoreEra, { rounds: '12' }));
+    expectToHold(restoreHistory, { rounds: '12' }));
 
   it('is read correctly or refused after a flipped bit', () =>
     expectToHold(bitFlips, { flips: '60' }));

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
-import { ERA_KEY } from '../../packages/etcd/src/kv/model/own-keys.ts';
+import { HISTORY_KEY } from '../../packages/etcd/src/kv/model/own-keys.ts';
 import { openKv } from '../../packages/etcd/src/kv/open.ts';
 import { serve } from '../../packages/etcd/src/server/serve.ts';
 import { text } from '../../packages/holdfast/src/base/bytes.ts';
@@ -112,7 +112,7 @@ describe.skipIf(!installed('etcd', ...postgresCommands))('with real servers', ()
       const { key } = await post('lock/lock', { name: btoa('py/1'), lease });
       const { header, kvs } = await post('kv/range', { key });
       const offset = Number(header.token_offset ?? 0);
-      const [stored] = (await store.range({ key: ERA_KEY })).kvs;
+      const [stored] = (await store.range({ key: HISTORY_KEY })).kvs;
       expect(offset).toBe(kind === 'etcd' ? Number(text(stored!.value).split(' ')[1]) : 0);
       const expected = Number(kvs[0].create_revision) + offset;
       expect(expected).toBeGreaterThan(above);

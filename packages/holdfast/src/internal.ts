@@ -65,8 +65,8 @@ export { abortError, engineClosed, invalidArgument, withOutcome } from './model/
 export { AUTHORITY_NAME_LENGTH_MAX } from './model/grant.ts';
 export {
   checkRaise,
-  ERA_MAX,
-  eraByClock,
+  HISTORY_NUMBER_MAX,
+  historyNumberByClock,
   REVISION_MAX,
   revisionAfterLoss,
   revisionByClock,
@@ -85,10 +85,10 @@ export { VERSION } from './model/version.ts';
 export { type BackupEntry, backupTooSlow, encodeBackup, readEntries } from './storage/backup.ts';
 export { pathOf } from './storage/directory-url.ts';
 export type { DirectoryOptions } from './storage/file/directory.ts';
-export { NO_RECORD, readEraFile } from './storage/file/era-file.ts';
 export { ownedElsewhere, storageFailed } from './storage/file/errors.ts';
 export type { Format, KnownHistory } from './storage/file/format.ts';
 export { type OpenedStore, openStore, type StoreTestOptions } from './storage/file/open-store.ts';
+export { NO_RECORD, readProgressFile } from './storage/file/progress-file.ts';
 export type { OwnershipOptions } from './storage/file/take-directory.ts';
 export { defaultQuotaBytes, parseQuota } from './storage/quota.ts';
 export { storeStoppedError } from './storage/stopped.ts';

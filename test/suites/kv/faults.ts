@@ -133,8 +133,10 @@ export class FaultyKv extends KvWrapper {
     );
   }
 
-  override raiseEra(era: number, options?: RaiseOptions): Promise<Header> {
-    return this.#call('raiseEra', era, options, (options) => this.inner.raiseEra(era, options));
+  override raiseHistory(historyNumber: number, options?: RaiseOptions): Promise<Header> {
+    return this.#call('raiseHistory', historyNumber, options, (options) =>
+      this.inner.raiseHistory(historyNumber, options),
+    );
   }
 
   override status(options?: CallOptions): Promise<Status> {

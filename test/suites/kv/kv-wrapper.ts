@@ -78,8 +78,8 @@ export class KvWrapper implements Kv {
     return this.inner.compact(revision, options);
   }
 
-  raiseEra(era: number, options?: RaiseOptions): Promise<Header> {
-    return this.inner.raiseEra(era, options);
+  raiseHistory(historyNumber: number, options?: RaiseOptions): Promise<Header> {
+    return this.inner.raiseHistory(historyNumber, options);
   }
 
   status(options?: CallOptions): Promise<Status> {

@@ -36,7 +36,7 @@ export interface Requests {
   readonly revokeLease: LeaseId;
   readonly leaseInfo: LeaseId;
   readonly compact: Revision;
-  readonly raiseEra: number;
+  readonly raiseHistory: number;
   readonly status: undefined;
 }
 

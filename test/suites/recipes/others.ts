@@ -260,7 +260,7 @@ const HISTORIES = [
       const hf = world.client();
       const grant = await hf.lock('a').acquire();
       const mark = grant.token + 2 ** 32;
-      await expectError(world.client('a').reportStale(mark), 'era-regressed');
+      await expectError(world.client('a').reportStale(mark), 'history-regressed');
       expectTrue(grant.held, 'an untrusted mark does not end the session');
       const report = await world.client('a').reportStale(mark, { trusted: true });
       expectEqual(report, { raised: true });
@@ -314,7 +314,10 @@ const HISTORIES = [
     run: async (world: World) => {
       const hf = world.client();
       const grant = await hf.lock('a').acquire();
-      await expectError(world.client('a').reportStale(2 ** 47, { trusted: true }), 'era-regressed');
+      await expectError(
+        world.client('a').reportStale(2 ** 47, { trusted: true }),
+        'history-regressed',
+      );
       const again = await hf.lock('b').acquire();
       expectEqual(again.sessionId, grant.sessionId);
     },

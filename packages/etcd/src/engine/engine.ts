@@ -1,6 +1,6 @@
 /**
  * The engine for etcd and Holdfast servers: an adapter from the contract to keys, leases and watches. A session is a lease,
- * a queue is the keys below its name (`data/keys.ts`), a token is a revision, and a history is an era.
+ * a queue is the keys below its name (`data/keys.ts`), a token is a revision, and a history has a number.
  */
 
 import {
@@ -86,7 +86,7 @@ class EtcdEngine implements Engine {
     ]);
     const { id: lease = 0n, ttlMs = request.ttlMs } = grant ?? {};
     const id = grant
-      ? formatSessionId(lease, header.era)
+      ? formatSessionId(lease, header.historyNumber)
       : `full-${toHex(this.#time.random.bytes(8))}`;
     const sessions = this.#sessions;
     if (sessions.size >= this.#sweepAtSize) void this.#sweep();
@@ -102,14 +102,14 @@ class EtcdEngine implements Engine {
   async renew(id: SessionId, signal?: AbortSignal): Promise<void> {
     const store = this.#store;
     store.signal.throwIfAborted();
-    const { lease, era } = parseSessionId(id);
+    const { lease, historyNumber } = parseSessionId(id);
     if (lease === 0n) return this.#runner(id).session.ensureLive();
     const renewal =
-      era < store.era
+      historyNumber < store.historyNumber
         ? undefined
         : await store.kv.keepAlive(lease, { signal }).catch(ignore('lease-not-found'));
     if (renewal) store.observe(renewal.header);
-    if (renewal?.header.era !== era) throw sessionEnded(id);
+    if (renewal?.header.historyNumber !== historyNumber) throw sessionEnded(id);
     void this.#sessions.get(id)?.checkClaims();
   }
 
@@ -159,7 +159,7 @@ class EtcdEngine implements Engine {
     const { kv } = this.#store;
     const { header } = await read(this.#store.reader(signal));
     if (historyOf(header) === after) {
-      // The name comes first, because a repeated call does nothing once the era has risen.
+      // The name comes first, because a repeated call does nothing once the history number has risen.
       if (authority !== undefined) await writeAuthorityName(kv, authority);
       await advanceFrom(kv, header, { wallMs: this.#time.clock.wall(), above });
     }

@@ -48,7 +48,7 @@ function fixtureOn(served: () => Served): OpenFixture {
 
 /** The cases that also run on three members. */
 const CORE: ReadonlySet<string> = new Set(['lock', 'session', 'election']);
-/** Cases that expect an era that was never raised. */
+/** Cases that expect a history number that was never raised. */
 const ALONE: ReadonlySet<string> = new Set(['a restored authority']);
 
 describe.skipIf(!installed('etcd'))('on a real etcd', () => {

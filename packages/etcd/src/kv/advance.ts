@@ -1,7 +1,7 @@
 /** Lets tokens go on from the clock, after a loss of history that the kv could not notice. */
 
 import type { Token } from 'holdfast';
-import { eraByClock, revisionByClock, tokenAt } from 'holdfast/internal';
+import { historyNumberByClock, revisionByClock, tokenAt } from 'holdfast/internal';
 import type { Kv } from './contract.ts';
 import type { Header } from './model/transaction.ts';
 
@@ -11,8 +11,10 @@ export async function advanceFrom(
   header: Header,
   { wallMs, above }: { readonly wallMs: number; readonly above: Token },
 ): Promise<Token> {
-  // Running clients accept only a higher era than they know, and a restored store has forgotten its later eras.
-  const era = Math.max(header.era + 1, eraByClock(wallMs));
-  const raised = await kv.raiseEra(era, { above: Math.max(above, revisionByClock(wallMs)) });
+  // Running clients accept only a higher history number than they know, and a restored store has forgotten its later histories.
+  const historyNumber = Math.max(header.historyNumber + 1, historyNumberByClock(wallMs));
+  const raised = await kv.raiseHistory(historyNumber, {
+    above: Math.max(above, revisionByClock(wallMs)),
+  });
   return tokenAt(raised, raised.revision);
 }

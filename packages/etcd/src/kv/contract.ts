@@ -67,8 +67,8 @@ export interface LeaseKeys {
 }
 
 export interface TxnOptions extends CallOptions {
-  /** If the era has risen above this one, the transaction is refused with `compacted`. Only if it attaches a lease. */
-  readonly readInEra?: number | undefined;
+  /** If the history number has risen above this one, the transaction is refused with `compacted`. Only if it attaches a lease. */
+  readonly readInHistory?: number | undefined;
 }
 
 export interface RaiseOptions extends CallOptions {
@@ -98,7 +98,7 @@ export interface Kv extends AsyncDisposable {
   readonly capabilities: Capabilities;
 
   /**
-   * Reads a range. The era in the header may be stale; `txn` returns the current era. Errors: `key-empty`,
+   * Reads a range. The history number in the header may be stale; `txn` returns the current one. Errors: `key-empty`,
    * `compacted`, `future-revision`.
    */
   range(request: RangeRequest, options?: CallOptions): Promise<RangeResult>;
@@ -127,7 +127,7 @@ export interface Kv extends AsyncDisposable {
   leaseInfo(id: LeaseId, options?: CallOptions & { readonly keys?: boolean }): Promise<LeaseInfo>;
 
   /**
-   * Removes the history before `revision`. With `physical` it resolves when the space is free for new data.
+   * Removes the revisions before `revision`. With `physical` it resolves when the space is free for new data.
    * Errors: `compacted`, `future-revision`.
    */
   compact(
@@ -136,10 +136,10 @@ export interface Kv extends AsyncDisposable {
   ): Promise<Header>;
 
   /**
-   * Raises the era to at least `era`; never lowers it. Used after a restore. Errors: `invalid-argument` beyond
-   * the last era, or if `above` would leave too few revisions.
+   * Raises the history number to at least `historyNumber`; never lowers it. Used after a restore. Errors: `invalid-argument` beyond
+   * the last history number, or if `above` would leave too few revisions.
    */
-  raiseEra(era: number, options?: RaiseOptions): Promise<Header>;
+  raiseHistory(historyNumber: number, options?: RaiseOptions): Promise<Header>;
 
   /** Revision, size and alarms of the store. */
   status(options?: CallOptions): Promise<Status>;
@@ -212,7 +212,7 @@ export interface Operator {
   /** A checksum of all keys at `revision` (0: the newest). Stores with equal keys have equal checksums. */
   hash(revision?: Revision, options?: CallOptions): Promise<StoreHash>;
   /**
-   * Streams the store at one revision, without its history and without a server's private keys, in the format
+   * Streams the store at one revision, without past revisions and without a server's private keys, in the format
    * of `restore`. Writes continue meanwhile.
    */
   backup(): AsyncIterable<Uint8Array>;

@@ -3,7 +3,7 @@
  * are above all earlier ones.
  *
  * Keys are written in the order of their creation, which is the order of the queues. Leases keep their ids and start
- * with their full TTL. Versions and revisions start anew. First the era and the tokens of the target are raised above
+ * with their full TTL. Versions and revisions start anew. First the history number and the tokens of the target are raised above
  * those of the source. A grant from the source is not valid at the target, but its claim keeps its place in the queue.
  *
  * `copy` fails if the source changes meanwhile. After a failure the target holds a part of the data: empty it
@@ -14,7 +14,7 @@ import { HoldfastError } from 'holdfast';
 import { type Bytes, compareBytes, invalidArgument, tokenAt } from 'holdfast/internal';
 import { IdMap } from '../base/id-map.ts';
 import type { Kv } from './contract.ts';
-import { AUTHORITY_KEY, ERA_KEY } from './model/own-keys.ts';
+import { AUTHORITY_KEY, HISTORY_KEY } from './model/own-keys.ts';
 import { keyAfter } from './model/range.ts';
 import type { Header, KeyValue, LeaseId, Operation, Revision } from './model/transaction.ts';
 
@@ -27,9 +27,9 @@ export interface CopyOptions {
 export interface Copied {
   readonly keys: number;
   readonly leases: number;
-  /** Revision and era of the source. */
+  /** Revision and history number of the source. */
   readonly source: Header;
-  /** Revision and era of the target after the copy. Its era is above that of the source. */
+  /** Revision and history number of the target after the copy. That number is above that of the source. */
   readonly target: Header;
 }
 
@@ -48,10 +48,13 @@ export async function copy(from: Kv, to: Kv, options: CopyOptions = {}): Promise
     throw invalidArgument(message);
   }
   const { header: source } = await from.status(call);
-  // The users of a tenant may not raise the era. An administrator can do it before the copy.
+  // The users of a tenant may not raise the history number. An administrator can do it before the copy.
   const above = tokenAt(source, source.revision);
-  if (before.header.era <= source.era || tokenAt(before.header, before.header.revision) < above) {
-    await to.raiseEra(source.era + 1, { signal, above });
+  if (
+    before.header.historyNumber <= source.historyNumber ||
+    tokenAt(before.header, before.header.revision) < above
+  ) {
+    await to.raiseHistory(source.historyNumber + 1, { signal, above });
   }
 
   const kvs = await readAll(from, source.revision, signal);
@@ -68,9 +71,9 @@ export async function copy(from: Kv, to: Kv, options: CopyOptions = {}): Promise
   return { source, target, keys, leases: leases.size };
 }
 
-/** Excludes the key of the era, which belongs to the store and not to its data. */
+/** Excludes the key of the history number, which belongs to the store and not to its data. */
 function isContent({ key }: KeyValue): boolean {
-  return compareBytes(key, ERA_KEY) !== 0;
+  return compareBytes(key, HISTORY_KEY) !== 0;
 }
 
 /** Also excludes the authority's name, which the first client writes to an empty store. */
@@ -166,7 +169,7 @@ async function ensureUnchanged(
   signal: AbortSignal | undefined,
 ): Promise<void> {
   const { header } = await from.status({ signal });
-  if (header.revision === source.revision && header.era === source.era) return;
+  if (header.revision === source.revision && header.historyNumber === source.historyNumber) return;
   throw sourceChanged(`it went from revision ${source.revision} to ${header.revision}`);
 }
 

@@ -18,13 +18,13 @@ export interface EmbeddedOptions {
   readonly random?: Random | undefined;
   /**
    * Bytes of data above which puts and lease grants are refused until space is free again. Before that,
-   * history is compacted to make space. 0 means the maximum, 16 GiB.
+   * revisions are compacted to make space. 0 means the maximum, 16 GiB.
    * @default 8 GiB in memory; on files half of the machine's memory, at most 2 GiB
    */
   readonly quotaBytes?: number | undefined;
   /** The number of revisions to keep. Older ones are compacted. 0 means no limit. @default 100,000 */
   readonly retainRevisions?: number | undefined;
-  /** The bytes of history to keep. 0 means no limit. @default an eighth of the quota, from 16 to 64 MiB */
+  /** The bytes of past revisions to keep. 0 means no limit. @default an eighth of the quota, from 16 to 64 MiB */
   readonly retainBytes?: number | undefined;
   /** How often a quiet watch that asked for progress gets a notification. 0 means the default. @default 10 minutes */
   readonly progressInterval?: Duration | undefined;

@@ -41,8 +41,10 @@ const ACTS = new Map([
     perm ? `${name} ${RIGHTS[perm.permType]} ${formatRange(perm)}` : name,
   ),
   act(Auth.RoleRevokePermission, (request) => `${request.role} ${formatRange(request)}`),
-  act(AuthorityService.RaiseEra, ({ era, above }) =>
-    era === 0 && above === 0 ? undefined : `at least ${era}, tokens above ${above}`,
+  act(AuthorityService.RaiseHistory, ({ historyNumber, above }) =>
+    historyNumber === 0 && above === 0
+      ? undefined
+      : `at least ${historyNumber}, tokens above ${above}`,
   ),
   act(AuthorityService.RotateSealKeys, ({ discard }) => (discard ? 'discard' : '')),
   act(KVService.Compact, ({ revision }) => `before revision ${revision}`),

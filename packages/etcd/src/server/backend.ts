@@ -104,8 +104,8 @@ export class Backend {
   readonly kvCalls: KvCalls;
   readonly availability: Availability = new Availability();
   readonly accessMonitor: AccessMonitor;
-  /** The header with the highest era and revision sent so far. Responses without a header of their own use its era. */
-  highestHeader: Header = { revision: 0, era: 0 };
+  /** The header with the highest history number and revision sent so far. Responses without a header of their own use that number. */
+  highestHeader: Header = { revision: 0, historyNumber: 0 };
 
   static async open(options: BackendOptions): Promise<Backend> {
     await options.kv.range({ key: ACCESS_KEY, keysOnly: true }).catch(explainServerAsStore);
@@ -297,9 +297,12 @@ export class Backend {
   }
 
   recordHeader(header: Header): void {
-    const { era, revision } = this.highestHeader;
-    // Revisions go back when the store is restored from a backup. The era rises then.
-    if (header.era > era || (header.era === era && header.revision > revision)) {
+    const { historyNumber, revision } = this.highestHeader;
+    // Revisions go back when the store is restored from a backup. The history number rises then.
+    if (
+      header.historyNumber > historyNumber ||
+      (header.historyNumber === historyNumber && header.revision > revision)
+    ) {
       this.highestHeader = header;
     }
   }

@@ -12,7 +12,7 @@ export function overrideKv(kv: Kv, methods: Partial<Kv>): Kv {
     revokeLease: (id, call) => kv.revokeLease(id, call),
     leaseInfo: (id, call) => kv.leaseInfo(id, call),
     compact: (revision, call) => kv.compact(revision, call),
-    raiseEra: (era, call) => kv.raiseEra(era, call),
+    raiseHistory: (historyNumber, call) => kv.raiseHistory(historyNumber, call),
     status: (call) => kv.status(call),
     close: () => kv.close(),
     [Symbol.asyncDispose]: () => kv.close(),

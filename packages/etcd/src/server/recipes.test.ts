@@ -61,7 +61,7 @@ interface Suite {
   readonly skip?: Readonly<Record<string, string>>;
 }
 
-/** Groups that need a server of their own, because they raise the era. */
+/** Groups that need a server of their own, because they raise the history number. */
 const ALONE: ReadonlySet<string> = new Set(['a restored authority']);
 
 function register({ name, open, oneEngine = false, skip = {} }: Suite): void {
@@ -119,6 +119,6 @@ describe.skipIf(!process.env.HOLDFAST_TEST_LONG)('(long: HOLDFAST_TEST_LONG=1)',
     name: 'our server, by a user of a tenant',
     open: openForTenant,
     oneEngine: true,
-    skip: { 'a restored authority': 'only an operator raises the era' },
+    skip: { 'a restored authority': 'only an operator raises the history number' },
   });
 });

@@ -63,7 +63,7 @@ const REQUESTS: Readonly<Record<string, object>> = {
   '/v3electionpb.Election/Resign': { leader },
   '/v3electionpb.Election/Leader': { name: key },
   '/v3electionpb.Election/Observe': { name: key },
-  '/holdfastpb.Authority/RaiseEra': { era: 1 },
+  '/holdfastpb.Authority/RaiseHistory': { historyNumber: 1 },
   '/holdfastpb.Authority/SealToken': { key: utf8('a/4d'), lease: LEASE },
 };
 

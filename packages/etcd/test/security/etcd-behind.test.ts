@@ -243,7 +243,7 @@ describe.skipIf(!installed('etcd'))('tenants in front of etcd', { timeout: 60_00
     const { header } = await quiet.unary(KV.Put, { key });
     expect(refusals.at(-1)).toEqual({
       code: RESOURCE_EXHAUSTED,
-      message: expect.stringContaining('--tenant-history'),
+      message: expect.stringContaining('--tenant-revision-bytes'),
     });
     expect(refusals.filter((refusal) => !refusal).length).toBeGreaterThan(50);
     await root.unary(KV.Compact, { revision: header!.revision });
@@ -251,7 +251,7 @@ describe.skipIf(!installed('etcd'))('tenants in front of etcd', { timeout: 60_00
   });
 
   test.each(['deletes', 'ends of leases'])('%s count, and are never refused', async (how) => {
-    const { loud, quiet } = await start(16 * MIB, { historyBytes: 4 * MIB });
+    const { loud, quiet } = await start(16 * MIB, { revisionBytes: 4 * MIB });
     const long = new Uint8Array(MIB / 8).fill(1);
     let rounds = 0;
     for (; rounds < 200; rounds++) {
@@ -286,7 +286,7 @@ test.skipIf(!installed('etcd'))(
   'a tenant at its limit of history still releases its locks',
   async () => {
     const etcd = untilEnd(await startEtcd());
-    const fixture = await serverAt(etcd.port, { tenantLimits: { historyBytes: 10_000 } });
+    const fixture = await serverAt(etcd.port, { tenantLimits: { revisionBytes: 10_000 } });
     const root = await (await fixture.withAccessControl()).as('root');
     await root.unary(Auth.UserAdd, { name: 'shop/sam', password: 'secret' });
     await root.unary(Auth.UserGrantRole, { user: 'shop/sam', role: 'root' });
@@ -296,7 +296,7 @@ test.skipIf(!installed('etcd'))(
     const fill = async (): Promise<never> => {
       for (;;) await kv.txn({ success: [{ type: 'put', key }] });
     };
-    await expect(fill()).rejects.toThrow('--tenant-history');
+    await expect(fill()).rejects.toThrow('--tenant-revision-bytes');
     await grant.release();
     expect((await hf.lock('job').inspect()).holder).toBeUndefined();
   },

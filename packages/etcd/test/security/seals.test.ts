@@ -149,7 +149,7 @@ describe('a guard that requires seals', () => {
     expect(await service.send(await sealOf(await hf.lock(RESOURCE).acquire()), 'own')).toBe(200);
   });
 
-  test('refuses as stale the sealed token of a holder before, and of an older era', async () => {
+  test('refuses as stale the sealed token of a holder before, and of an older history', async () => {
     const hf = await client();
     const clock = clockAt();
     const service = await guarded({ keys: await authorityKeys(clock), required: true }, clock);
@@ -161,13 +161,13 @@ describe('a guard that requires seals', () => {
     expect(await service.send(secondSeal, 'second')).toBe(200);
     expect(await service.send(firstSeal, 'first, late')).toBe(409);
     await second.release();
-    await fixture.kv.raiseEra(1);
+    await fixture.kv.raiseHistory(1);
     const third = await hf.lock(RESOURCE).acquire();
     expect(third.token).toBeGreaterThan(second.token);
-    // The new era has new keys, and the guard may fetch them again.
+    // The new history has new keys, and the guard may fetch them again.
     clock.advance(5_000);
     expect(await service.send(await sealOf(third), 'third')).toBe(200);
-    expect(await service.send(secondSeal, 'second, of the era before')).toBe(409);
+    expect(await service.send(secondSeal, 'second, of the history before')).toBe(409);
     expect(service.effects).toEqual(['second', 'third']);
   });
 

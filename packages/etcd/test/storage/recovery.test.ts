@@ -21,10 +21,9 @@ import { eventually } from '../../../../test/support/waiting.ts';
 import { putUint32, utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { restore } from '../../../holdfast/src/cli/store/formats.ts';
-import { eraByClock } from '../../../holdfast/src/model/new-history.ts';
+import { historyNumberByClock } from '../../../holdfast/src/model/new-history.ts';
 import { type Token, tokenAt } from '../../../holdfast/src/model/token.ts';
 import { Checkpoints } from '../../../holdfast/src/storage/file/checkpoint/checkpoints.ts';
-import { raiseEraFile, readEraFile } from '../../../holdfast/src/storage/file/era-file.ts';
 import {
   checkpointsIn,
   draftCheckpointFile,
@@ -48,6 +47,10 @@ import { hasReservedSegment } from '../../../holdfast/src/storage/file/journal/s
 import { loadStore } from '../../../holdfast/src/storage/file/load.ts';
 import { openStore } from '../../../holdfast/src/storage/file/open-store.ts';
 import { Ownership } from '../../../holdfast/src/storage/file/owner.ts';
+import {
+  raiseProgressFile,
+  readProgressFile,
+} from '../../../holdfast/src/storage/file/progress-file.ts';
 import { SERVER_FORMAT } from '../../src/kv/file/format.ts';
 import { type FileKv, openFileKv } from '../../src/kv/file/kv.ts';
 
@@ -175,23 +178,28 @@ test('progress is recorded within a second, in case of a crash', async () => {
   const kv = await openFileKv(directory);
   await put(kv, 'k');
   const { position } = await loadStore(directory, SERVER_FORMAT);
-  const noted = (): number => readEraFile(directory)!.sequence;
+  const noted = (): number => readProgressFile(directory)!.sequence;
   expect(noted()).toBeLessThan(position.sequence);
   await vi.waitFor(() => expect(noted()).toBe(position.sequence), 5_000);
   await kv.close();
 });
 
 test('a former owner that was stopped while it wrote "era" undoes nothing', () => {
-  raiseEraFile(directory, 1, { era: 0, term: 1, sequence: 7 });
+  raiseProgressFile(directory, 1, { historyNumber: 0, term: 1, sequence: 7 });
   const before = readFileSync(join(directory, 'era'), 'utf8');
-  raiseEraFile(directory, 2, { era: 3, term: 2, sequence: 9 });
+  raiseProgressFile(directory, 2, { historyNumber: 3, term: 2, sequence: 9 });
   const after = readFileSync(join(directory, 'era'), 'utf8');
   // The line that the first owner was about to write.
   const line = (text: string, at: number): string => text.split('\n')[at]!;
   expect(line(after, 1)).toBe(line(before, 1));
   expect(line(after, 2)).not.toBe(line(before, 2));
-  raiseEraFile(directory, 1, { sequence: 8 });
-  expect(readEraFile(directory)).toEqual({ era: 3, term: 2, sequence: 9, revision: 0 });
+  raiseProgressFile(directory, 1, { sequence: 8 });
+  expect(readProgressFile(directory)).toEqual({
+    historyNumber: 3,
+    term: 2,
+    sequence: 9,
+    revision: 0,
+  });
 });
 
 test('a copy of a batch in a value does not look like a later batch when the one around it is torn', () => {
@@ -390,11 +398,14 @@ test('two restores repeat no token, although the store once had a clock that was
   const first = await restore(backup, join(directory, 'first'), { clock });
   clock.advance(1_000);
   const second = await restore(backup, join(directory, 'second'), { clock });
-  expect([second.era, second.revision - first.revision]).toEqual([first.era, 100_000]);
+  expect([second.historyNumber, second.revision - first.revision]).toEqual([
+    first.historyNumber,
+    100_000,
+  ]);
 });
 
 describe('a copy without the file "era" repeats no token', () => {
-  /** A copy, and the last token that the original has granted since. Its era follows from the clock. */
+  /** A copy, and the last token that the original has granted since. Its history number follows from the clock. */
   async function makeCopy(backup: Uint8Array[]): Promise<{ copy: string; last: Token }> {
     const [path, copy] = [join(directory, 'original'), join(directory, 'copy')];
     await restore(backup, path);
@@ -432,13 +443,13 @@ describe('a copy without the file "era" repeats no token', () => {
     expect(await grant(copy)).toBeGreaterThan(last);
   });
 
-  test('and its new era follows from the clock of the store', async () => {
+  test('and its new history number follows from the clock of the store', async () => {
     const { copy } = await makeCopy(await makeBackup());
     const wallMs = Date.UTC(2040, 0, 1);
     const kv = await openFileKv(copy, { clock: new ManualClock({ wallMs }) });
-    const { era } = (await kv.status()).header;
+    const { historyNumber } = (await kv.status()).header;
     await kv.close();
-    expect(era).toBe(eraByClock(wallMs));
+    expect(historyNumber).toBe(historyNumberByClock(wallMs));
   });
 });
 

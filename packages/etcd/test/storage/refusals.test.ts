@@ -25,7 +25,6 @@ import { bundled } from '../../../../scripts/bundled.ts';
 import { putUint32, utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { restore, verifyStore } from '../../../holdfast/src/cli/store/formats.ts';
 import { pathOf } from '../../../holdfast/src/storage/directory-url.ts';
-import { isOriginal } from '../../../holdfast/src/storage/file/era-file.ts';
 import {
   checkpointFile,
   checkpointsIn,
@@ -34,6 +33,7 @@ import {
 } from '../../../holdfast/src/storage/file/files.ts';
 import { BATCH_HEAD } from '../../../holdfast/src/storage/file/journal/format.ts';
 import { loadStore } from '../../../holdfast/src/storage/file/load.ts';
+import { isOriginal } from '../../../holdfast/src/storage/file/progress-file.ts';
 import { SERVER_FORMAT } from '../../src/kv/file/format.ts';
 import { type FileKv, type InternalFileOptions, openFileKv } from '../../src/kv/file/kv.ts';
 
@@ -196,9 +196,9 @@ describe('a file that is', () => {
     await expectRefusal(damaged);
   });
 
-  test('altered: the era', async () => {
+  test('altered: the progress file', async () => {
     flip(join(path, 'era'), 4);
-    await expectRefusal({ code: 'corrupt', message: /era is damaged/ });
+    await expectRefusal({ code: 'corrupt', message: /history number is damaged/ });
   });
 
   test('missing: the checkpoint', async () => {
@@ -216,14 +216,14 @@ describe('a file that is', () => {
     await expectRefusal(missing);
   });
 
-  test('missing: all but the era', async () => {
+  test('missing: all but the progress file', async () => {
     for (const name of readdirSync(path)) {
       if (name !== 'era') rmSync(join(path, name));
     }
     await expectRefusal({ code: 'corrupt', message: /restore a backup/ });
   });
 
-  test('missing: the era alone, which is made again', async () => {
+  test('missing: the progress file alone, which is made again', async () => {
     rmSync(join(path, 'era'));
     await (await openFileKv(path)).close();
     expect(readFileSync(join(path, 'era'), 'utf8')).toContain('owner 4');
@@ -290,10 +290,10 @@ describe('a file that is', () => {
     const kv = await openFileKv(path, SIZES);
     for (let i = 0; i < 50; i++) await put(kv, `third/${i}`, 100);
     await kv.close();
-    const era = readFileSync(join(path, 'era'));
+    const progress = readFileSync(join(path, 'era'));
     rmSync(path, { recursive: true });
     renameSync(copy, path);
-    writeFileSync(join(path, 'era'), era);
+    writeFileSync(join(path, 'era'), progress);
     await expectRefusal({
       code: 'corrupt',
       message: /older.*restore a backup.*no token is granted twice/s,
@@ -308,8 +308,8 @@ describe('a file that is', () => {
     flip(newestCheckpoint(), 2_000);
     flip(newestSegment(), 20);
     await restore(backup, path);
-    const { era, records } = await verifyStore(path);
-    expect(era).toBeGreaterThan(0);
+    const { historyNumber, records } = await verifyStore(path);
+    expect(historyNumber).toBeGreaterThan(0);
     expect(records).toBeGreaterThan(50);
     await (await openFileKv(path)).close();
   });
@@ -489,19 +489,19 @@ test('the copy of a store without writes can be loaded again directly after its 
   expect(await loadStore(copy, SERVER_FORMAT)).toMatchObject({ isForeign: false });
 });
 
-test('a call that has recorded an era is not reported as rejected', async () => {
+test('a call that has recorded a history number is not reported as rejected', async () => {
   await using kv = await openFileKv(path, SIZES);
   const caller = new AbortController();
-  const raising = kv.raiseEra(9, { signal: caller.signal });
+  const raising = kv.raiseHistory(9, { signal: caller.signal });
   caller.abort();
   await expect(raising).rejects.toMatchObject({ outcome: 'unknown' });
 });
 
-test('an era that cannot be recorded is not used', async () => {
+test('a history number that cannot be recorded is not used', async () => {
   await using kv = await openFileKv(path, SIZES);
   const record = readFileSync(join(path, 'era'));
   writeFileSync(join(path, 'era'), 'damaged');
-  await expect(kv.raiseEra(9)).rejects.toMatchObject({ outcome: 'rejected' });
+  await expect(kv.raiseHistory(9)).rejects.toMatchObject({ outcome: 'rejected' });
   writeFileSync(join(path, 'era'), record);
-  expect((await kv.status()).header.era).toBe(0);
+  expect((await kv.status()).header.historyNumber).toBe(0);
 });

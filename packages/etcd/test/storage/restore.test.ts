@@ -1,17 +1,17 @@
-/** The era and the tokens of a restored store, and restores that are refused. */
+/** The history number and the tokens of a restored store, and restores that are refused. */
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { restore } from '../../../holdfast/src/cli/store/formats.ts';
-import { ERA_MAX } from '../../../holdfast/src/model/new-history.ts';
-import {
-  ERA_FILE,
-  raiseEraFile,
-  readEraFile,
-} from '../../../holdfast/src/storage/file/era-file.ts';
+import { HISTORY_NUMBER_MAX } from '../../../holdfast/src/model/new-history.ts';
 import { checkpointsIn } from '../../../holdfast/src/storage/file/files.ts';
+import {
+  PROGRESS_FILE,
+  raiseProgressFile,
+  readProgressFile,
+} from '../../../holdfast/src/storage/file/progress-file.ts';
 import { OrderedTable } from '../../../holdfast/src/storage/table/ordered-table.ts';
 import { openFileKv } from '../../src/kv/file/kv.ts';
 import { dump } from '../../src/kv/mvcc/backup.ts';
@@ -29,33 +29,33 @@ beforeEach(() => {
 
 afterEach(() => rmSync(path, { recursive: true, force: true }));
 
-function backupOfEra(era: number, revision = 1): Iterable<Uint8Array> {
+function backupOfHistory(historyNumber: number, revision = 1): Iterable<Uint8Array> {
   const table = new OrderedTable();
-  table.put(STATE_KEY, encodeState({ ...FRESH_STATE, era, revision }));
+  table.put(STATE_KEY, encodeState({ ...FRESH_STATE, historyNumber, revision }));
   return dump(table);
 }
 
 test.each([
   { backup: 20_000, directory: 1 },
   { backup: 1, directory: 20_000 },
-])('the restored era is the highest of %o', async ({ backup, directory }) => {
-  raiseEraFile(path, 1, { era: directory });
-  expect((await restore(backupOfEra(backup), path, { clock })).era).toBe(20_000);
-  expect(readEraFile(path)?.era).toBe(20_000);
+])('the restored history number is the highest of %o', async ({ backup, directory }) => {
+  raiseProgressFile(path, 1, { historyNumber: directory });
+  expect((await restore(backupOfHistory(backup), path, { clock })).historyNumber).toBe(20_000);
+  expect(readProgressFile(path)?.historyNumber).toBe(20_000);
 });
 
 test('a damaged file "era" is replaced only if the operator names a token', async () => {
-  await restore(backupOfEra(1), path, { clock });
+  await restore(backupOfHistory(1), path, { clock });
   const checkpoints = checkpointsIn(path);
-  writeFileSync(join(path, ERA_FILE), 'damaged');
-  await expect(restore(backupOfEra(1), path, { clock })).rejects.toMatchObject({
+  writeFileSync(join(path, PROGRESS_FILE), 'damaged');
+  await expect(restore(backupOfHistory(1), path, { clock })).rejects.toMatchObject({
     code: 'corrupt',
     message: expect.stringContaining('--above'),
   });
-  expect(readFileSync(join(path, ERA_FILE), 'utf8')).toBe('damaged');
+  expect(readFileSync(join(path, PROGRESS_FILE), 'utf8')).toBe('damaged');
   expect(checkpointsIn(path)).toEqual(checkpoints);
-  await restore(backupOfEra(1), path, { above: AHEAD, clock });
-  expect(readEraFile(path)?.revision).toBeGreaterThan(AHEAD);
+  await restore(backupOfHistory(1), path, { above: AHEAD, clock });
+  expect(readProgressFile(path)?.revision).toBeGreaterThan(AHEAD);
 });
 
 test.each([
@@ -63,39 +63,41 @@ test.each([
   { backup: 1, directory: AHEAD, above: 1 },
   { backup: 1, directory: 1, above: AHEAD },
 ])('restored tokens are above the highest of %o', async ({ backup, directory, above }) => {
-  raiseEraFile(path, 1, { revision: directory });
-  expect((await restore(backupOfEra(1, backup), path, { above, clock })).revision).toBeGreaterThan(
-    AHEAD,
-  );
+  raiseProgressFile(path, 1, { revision: directory });
+  expect(
+    (await restore(backupOfHistory(1, backup), path, { above, clock })).revision,
+  ).toBeGreaterThan(AHEAD);
 });
 
-test('a restore may reach the last era, and changes nothing if it would use up eras or tokens', async () => {
+test('a restore may reach the last history number, and changes nothing if it would use up numbers or tokens', async () => {
   const refused = { code: 'invalid-argument' };
-  await expect(restore(backupOfEra(ERA_MAX, AHEAD), path, { clock })).rejects.toMatchObject(
+  await expect(
+    restore(backupOfHistory(HISTORY_NUMBER_MAX, AHEAD), path, { clock }),
+  ).rejects.toMatchObject(refused);
+  await expect(restore(backupOfHistory(1), path, { above: 2 ** 48, clock })).rejects.toMatchObject(
     refused,
   );
-  await expect(restore(backupOfEra(1), path, { above: 2 ** 48, clock })).rejects.toMatchObject(
-    refused,
+  expect([readProgressFile(path), checkpointsIn(path)]).toEqual([undefined, []]);
+  expect((await restore(backupOfHistory(HISTORY_NUMBER_MAX), path, { clock })).historyNumber).toBe(
+    HISTORY_NUMBER_MAX,
   );
-  expect([readEraFile(path), checkpointsIn(path)]).toEqual([undefined, []]);
-  expect((await restore(backupOfEra(ERA_MAX), path, { clock })).era).toBe(ERA_MAX);
 });
 
 test('tokens rise when a snapshot from before a restore is written into the same files', async () => {
-  const grant = async (): Promise<{ token: number; era: number }> => {
+  const grant = async (): Promise<{ token: number; historyNumber: number }> => {
     await using kv = await openFileKv(path);
     const { header } = await kv.txn({ success: [{ type: 'put', key: Uint8Array.of(1) }] });
-    return { token: header.revision, era: header.era };
+    return { token: header.revision, historyNumber: header.historyNumber };
   };
   await grant();
   const files = readdirSync(path, { withFileTypes: true }).filter((entry) => entry.isFile());
   const snapshot = new Map(files.map(({ name }) => [name, readFileSync(join(path, name))]));
-  await restore(backupOfEra(0), path);
+  await restore(backupOfHistory(0), path);
   const lost = await grant();
   for (const name of readdirSync(path)) if (!snapshot.has(name)) rmSync(join(path, name));
   for (const [name, bytes] of snapshot) writeFileSync(join(path, name), bytes);
   const next = await grant();
-  // The lower era shows that the store has not noticed the snapshot.
-  expect(next.era).toBeLessThan(lost.era);
+  // The lower history number shows that the store has not noticed the snapshot.
+  expect(next.historyNumber).toBeLessThan(lost.historyNumber);
   expect(next.token).toBeGreaterThan(lost.token);
 });

@@ -1,4 +1,4 @@
-/** A second restore on one day keeps the era, so only the leases show that history was lost. */
+/** A second restore on one day keeps the history number, so only the leases show that history was lost. */
 import { execSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -8,7 +8,10 @@ import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { systemClock } from '../../../holdfast/src/base/node/system.ts';
 import { restore } from '../../../holdfast/src/cli/store/formats.ts';
-import { raiseEraFile, readEraFile } from '../../../holdfast/src/storage/file/era-file.ts';
+import {
+  raiseProgressFile,
+  readProgressFile,
+} from '../../../holdfast/src/storage/file/progress-file.ts';
 import type { Kv } from '../../src/kv/contract.ts';
 import { copy } from '../../src/kv/copy.ts';
 import { openFileKv } from '../../src/kv/file/kv.ts';
@@ -38,13 +41,13 @@ test('a restored lease keeps its keys, but cannot be renewed', async () => {
   expect((await target.leaseInfo(id)).remainingTtlMs).toBeGreaterThan(60_000);
 });
 
-test('after an interrupted restore, the era does not pass that of the next restore on that day', async () => {
+test('after an interrupted restore, the history number does not pass that of the next restore on that day', async () => {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
   onTestFinished(() => rmSync(path, { recursive: true, force: true }));
   await (await openFileKv(path)).close();
-  raiseEraFile(path, readEraFile(path)!.term, { era: 5 });
+  raiseProgressFile(path, readProgressFile(path)!.term, { historyNumber: 5 });
   const kv = await openFileKv(path);
-  expect((await kv.status()).header.era).toBe(5);
+  expect((await kv.status()).header.historyNumber).toBe(5);
   await kv.close();
 });
 

@@ -125,7 +125,7 @@ it('a waiter leaves the queue with the error if its notices are refused', async 
   expect(await queues()).toMatchObject([{ waiters: [] }]);
 });
 
-it.each(['unavailable', 'era-regressed'] as const)(
+it.each(['unavailable', 'history-regressed'] as const)(
   'after %s, a waiter pauses, and then learns of its grant',
   async (code) => {
     const { hf, other, link, pass, finish } = await setUp();

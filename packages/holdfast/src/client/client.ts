@@ -389,7 +389,7 @@ export class Client implements AsyncDisposable {
 
   /**
    * Call this with the guard's mark if a guard refuses a fresh grant. If the engine has lost a part of its history,
-   * and the mark is `trusted`, it raises its tokens. Acquire again afterwards. Errors: `era-regressed`.
+   * and the mark is `trusted`, it raises its tokens. Acquire again afterwards. Errors: `history-regressed`.
    */
   reportStale(mark: Token, options?: StaleOptions): Promise<StaleReport> {
     return reportStale(this.#context, mark, options);

@@ -61,15 +61,15 @@ export function reportStale(
   return withLimits(context, options, report, { names: { ...WAIT_OPTIONS, trusted: 'boolean' } });
 }
 
-/** Errors: `era-regressed` if the mark may be invented. */
+/** Errors: `history-regressed` if the mark may be invented. */
 function checkMark(mark: Token, expected: Token, { trusted }: StaleOptions): void {
   if (!trusted) {
     const text = `the mark ${mark} is above all tokens of the authority, which was restored from older data, unless a client has invented the number. If the guard requires sealed tokens, or an operator has checked the mark, report it with { trusted: true }. If it was invented, remove it (docs/reference/guards.md, "Removing a mark")`;
-    throw new HoldfastError('era-regressed', text, { mark });
+    throw new HoldfastError('history-regressed', text, { mark });
   }
   if (mark - expected > DAYS_AHEAD_MAX * REVISIONS_PER_DAY) {
     throw new HoldfastError(
-      'era-regressed',
+      'history-regressed',
       `the mark ${mark} is more than ${DAYS_AHEAD_MAX} days ahead of the clock, so it is probably invented. If it was really granted, run holdfast advance --above ${mark}`,
       { mark },
     );

@@ -24,7 +24,7 @@ export const ERROR_CODES = {
   'store-in-use': 'Another process owns this store.',
   'not-found': 'There is no such store or file.',
   'storage-failed': 'The disk refused a write or a sync; the store stopped.',
-  'era-regressed':
+  'history-regressed':
     'Either the authority was restored from older data (run `holdfast advance`), or a different authority answers at its address.',
   'not-acquired':
     'The lock, permit or leadership did not become free in time, or the stock has fewer free units than requested.',

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest';
-import { eraByClock, FIRST_MS, revisionByClock } from './new-history.ts';
+import { FIRST_MS, historyNumberByClock, revisionByClock } from './new-history.ts';
 
-test('a new history begins 100 revisions later for each millisecond, and one era later for each day', () => {
+test('a new history begins 100 revisions later for each millisecond, and one number higher for each day', () => {
   expect(revisionByClock(FIRST_MS + 7)).toBe(700);
-  expect([86_399_999, 86_400_000].map((ms) => eraByClock(FIRST_MS + ms))).toEqual([0, 1]);
+  expect([86_399_999, 86_400_000].map((ms) => historyNumberByClock(FIRST_MS + ms))).toEqual([0, 1]);
 });
 
 test('a clock that is far ahead uses up exactly half of the revisions', () => {

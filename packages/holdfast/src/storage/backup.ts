@@ -1,5 +1,5 @@
 /**
- * The backup format: a whole store as a stream of bytes. All embedded stores use the same one.
+ * The backup format: a whole store as a stream of bytes. It is the same for all embedded stores.
  *
  *   head    magic, format, checksum
  *   record  length of key, length of value, key, value, checksum      (any number)

@@ -16,9 +16,9 @@ export async function startDatabase(app: Application, { cleanup }: Context): Pro
 
 export async function startServer(
   app: Application,
-  engine = 'memory:',
+  store = 'memory:',
 ): Promise<{ program: Program; port: number }> {
-  const program = app.start('server', `holdfast serve --listen 0 --store ${engine}`, {
+  const program = app.start('server', `holdfast serve --listen 0 --store ${store}`, {
     isQuiet: true,
   });
   const [, port] = await program.printed(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);

@@ -1,5 +1,5 @@
 /**
- * Conformance cases for compaction, quota and alarms, limits, aborts, era, status, restart and
+ * Conformance cases for compaction, quota and alarms, limits, aborts, history number, status, restart and
  * close.
  */
 
@@ -17,7 +17,7 @@ export function keepingCases(): readonly ConformanceCase[] {
     ...group('quota', QUOTA),
     ...group('limits', LIMITS),
     ...group('abort', ABORT),
-    ...group('era and status', STATUS),
+    ...group('history number and status', STATUS),
     ...group('restart', RESTART),
     ...group('close', CLOSE),
   ];
@@ -322,7 +322,7 @@ const ABORT = [
 
 const STATUS = [
   {
-    name: 'every response has the newest revision and the era',
+    name: 'every response has the newest revision and the history number',
     run: async (store: TestStore) => {
       const { header } = await store.run(store.putOp('a', '1'));
       const status = await store.kv.status();
@@ -350,52 +350,61 @@ const STATUS = [
     },
   },
   {
-    name: 'raiseEra raises the era, never lowers it, and takes no revision',
-    needs: ['era'] as readonly KvFeature[],
+    name: 'raiseHistory raises the history number, never lowers it, and takes no revision',
+    needs: ['history'] as readonly KvFeature[],
     run: async (store: TestStore) => {
       const { header } = await store.range();
-      const raised = await store.kv.raiseEra(header.era + 3);
-      expectEqual(raised.era, header.era + 3);
-      expectEqual((await store.kv.raiseEra(header.era + 1)).era, header.era + 3);
-      expectEqual((await store.kv.raiseEra(0)).era, header.era + 3);
+      const raised = await store.kv.raiseHistory(header.historyNumber + 3);
+      expectEqual(raised.historyNumber, header.historyNumber + 3);
+      expectEqual(
+        (await store.kv.raiseHistory(header.historyNumber + 1)).historyNumber,
+        header.historyNumber + 3,
+      );
+      expectEqual((await store.kv.raiseHistory(0)).historyNumber, header.historyNumber + 3);
       const after = await store.run(store.putOp('a', '1'));
-      expectEqual(after.header.era, header.era + 3);
+      expectEqual(after.header.historyNumber, header.historyNumber + 3);
       expectTrue(after.header.revision > header.revision, 'revisions go on rising');
     },
   },
   {
-    name: 'raiseEra raises tokens above a given one, and never lowers them',
-    needs: ['era'] as readonly KvFeature[],
+    name: 'raiseHistory raises tokens above a given one, and never lowers them',
+    needs: ['history'] as readonly KvFeature[],
     run: async (store: TestStore) => {
-      const raised = await store.kv.raiseEra((await store.range()).header.era + 1);
+      const raised = await store.kv.raiseHistory((await store.range()).header.historyNumber + 1);
       const above = tokenAt(raised, raised.revision) + 2 ** 30;
-      await store.kv.raiseEra(raised.era, { above });
-      await store.kv.raiseEra(raised.era + 2, { above: 1 });
-      await expectError(store.kv.raiseEra(1, { above: 2 ** 48 }), ['invalid-argument'], 'rejected');
+      await store.kv.raiseHistory(raised.historyNumber, { above });
+      await store.kv.raiseHistory(raised.historyNumber + 2, { above: 1 });
+      await expectError(
+        store.kv.raiseHistory(1, { above: 2 ** 48 }),
+        ['invalid-argument'],
+        'rejected',
+      );
       const { header } = await store.run(store.putOp('a', '1'));
       expectTrue(tokenAt(header, header.revision) > above, 'the next token is above it');
     },
   },
   {
-    name: 'an invalid era is refused',
-    needs: ['era'] as readonly KvFeature[],
+    name: 'an invalid history number is refused',
+    needs: ['history'] as readonly KvFeature[],
     run: async (store: TestStore) => {
       const { header } = await store.range();
-      for (const era of [2 ** 15, -1, 1.5]) {
-        await expectError(store.kv.raiseEra(era), ['invalid-argument'], 'rejected');
+      for (const historyNumber of [2 ** 15, -1, 1.5]) {
+        await expectError(store.kv.raiseHistory(historyNumber), ['invalid-argument'], 'rejected');
       }
-      expectEqual((await store.range()).header.era, header.era);
+      expectEqual((await store.range()).header.historyNumber, header.historyNumber);
     },
   },
   {
-    name: 'the batches of a watch have the current era',
-    needs: ['era'] as readonly KvFeature[],
+    name: 'the batches of a watch have the current history number',
+    needs: ['history'] as readonly KvFeature[],
     run: async (store: TestStore) => {
       const follower = await store.watch();
-      const { era } = await store.kv.raiseEra((await store.range()).header.era + 1);
+      const { historyNumber } = await store.kv.raiseHistory(
+        (await store.range()).header.historyNumber + 1,
+      );
       await store.put('a', '1');
       await follower.take(1);
-      expectEqual(follower.batches.at(-1)?.header.era, era);
+      expectEqual(follower.batches.at(-1)?.header.historyNumber, historyNumber);
     },
   },
 ];
@@ -404,7 +413,7 @@ const reopen: readonly KvFeature[] = ['reopen'];
 
 const RESTART = [
   {
-    name: 'a restart keeps every key, its history, the revision and the era',
+    name: 'a restart keeps every key, its past revisions, the revision and the history number',
     needs: reopen,
     run: async (store: TestStore) => {
       const base = await store.revision();
@@ -412,7 +421,7 @@ const RESTART = [
       await store.put('a', '2');
       await store.put('b', '1');
       await store.remove('b');
-      await store.kv.raiseEra(2);
+      await store.kv.raiseHistory(2);
       const before = await store.range();
       const past = await store.range({ revision: base + 3 });
       const identity = (await store.kv.status()).clusterId;

@@ -86,8 +86,8 @@ Each option can also be an environment variable: --client-ca is HOLDFAST_CLIENT_
   .option('--tenant-keys <n>', 'for each tenant', wholeNumber())
   .option('--tenant-bytes <n>', 'for each tenant', wholeNumber())
   .option(
-    '--tenant-history <n>',
-    'bytes that each tenant may add to the history of an etcd (default: 64 MiB)',
+    '--tenant-revision-bytes <n>',
+    'bytes that each tenant may add to the past revisions of an etcd (default: 64 MiB)',
     wholeNumber(),
   )
   .option('--tenant-leases <n>', 'for each tenant', wholeNumber())
@@ -101,12 +101,12 @@ Each option can also be an environment variable: --client-ca is HOLDFAST_CLIENT_
   )
   .option(
     '--retain-revisions <n>',
-    'length of the history; 0: no limit (default: 100000)',
+    'how many past revisions to keep; 0: no limit (default: 100000)',
     wholeNumber(),
   )
   .option(
     '--retain-bytes <n>',
-    'memory for the history; 0: no limit (default: 1/8 of the quota, 16 to 64 MiB)',
+    'memory for past revisions; 0: no limit (default: 1/8 of the quota, 16 to 64 MiB)',
     wholeNumber(),
   )
   .option(
@@ -178,7 +178,7 @@ function serverOptions(settings: Values): Omit<ServeOptions, 'kv'> {
     tenantLimits: {
       keys: settings.tenantKeys,
       bytes: settings.tenantBytes,
-      historyBytes: settings.tenantHistory,
+      revisionBytes: settings.tenantRevisionBytes,
       leases: settings.tenantLeases,
       watches: settings.tenantWatches,
       requestsPerSecond: settings.tenantRequests,

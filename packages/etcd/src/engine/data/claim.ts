@@ -13,7 +13,7 @@ export interface Description extends Partial<Identity> {
   readonly value?: string | undefined;
   /** That of the session, which finds the note of a forced release there. */
   readonly namespace?: string | undefined;
-  readonly era?: number | undefined;
+  readonly historyNumber?: number | undefined;
   readonly tokenOffset?: number | undefined;
   readonly generation?: number | undefined;
   readonly slot?: number | undefined;
@@ -42,7 +42,8 @@ export function encodeDescription(description: Description): Bytes {
     host: host?.slice(0, IDENTITY_LENGTH_MAX),
     pid,
     namespace: description.namespace || undefined,
-    era: description.era || undefined,
+    // The stored name of the field.
+    era: description.historyNumber || undefined,
     tokenOffset: description.tokenOffset || undefined,
     generation,
     slot,
@@ -63,7 +64,7 @@ function decodeDescription(bytes: Bytes): Description | undefined {
     value: end < 0 ? undefined : text(bytes.subarray(end + 1)),
     ...asIdentity(fields),
     namespace: asText(fields.namespace) ?? '',
-    era: asNumber(fields.era) ?? 0,
+    historyNumber: asNumber(fields.era) ?? 0,
     tokenOffset: asNumber(fields.tokenOffset) ?? 0,
     generation: asNumber(fields.generation),
     slot: asNumber(fields.slot),
@@ -99,14 +100,14 @@ export function toClaim({ kv, description }: StoredClaim, header: Header): Claim
   const present = header.tokenOffset ?? 0;
   const {
     namespace: _,
-    era = header.era,
+    historyNumber = header.historyNumber,
     tokenOffset = present,
     generation = 0,
     ...shown
   } = description;
   // An offset never falls, so a higher one was copied from another store.
   const token = kv.createRevision + Math.min(tokenOffset, present);
-  return { ...shown, token, generation, session: formatSessionId(kv.lease, era) };
+  return { ...shown, token, generation, session: formatSessionId(kv.lease, historyNumber) };
 }
 
 export function createdAt(key: Bytes, revision: Revision): Compare {

@@ -87,13 +87,16 @@ export function parseSessionKey(key: Bytes): SessionKeys | undefined {
   };
 }
 
-/** The id contains the era, so that any process can tell whether the session is one of an older history. */
-export function formatSessionId(lease: LeaseId, era: number): SessionId {
-  return era === 0 ? leaseHex(lease) : `${leaseHex(lease)}-${era}`;
+/** The id contains the history number, so that any process can recognize a session of an older history. */
+export function formatSessionId(lease: LeaseId, historyNumber: number): SessionId {
+  return historyNumber === 0 ? leaseHex(lease) : `${leaseHex(lease)}-${historyNumber}`;
 }
 
 /** The lease is 0 if the id names none. */
-export function parseSessionId(id: SessionId): { readonly lease: LeaseId; readonly era: number } {
-  const [, hex = '0', era = '0'] = /^([0-7]?[0-9a-f]{1,15})(?:-(\d+))?$/.exec(id) ?? [];
-  return { lease: BigInt(`0x${hex}`), era: Number(era) };
+export function parseSessionId(id: SessionId): {
+  readonly lease: LeaseId;
+  readonly historyNumber: number;
+} {
+  const [, hex = '0', historyNumber = '0'] = /^([0-7]?[0-9a-f]{1,15})(?:-(\d+))?$/.exec(id) ?? [];
+  return { lease: BigInt(`0x${hex}`), historyNumber: Number(historyNumber) };
 }

@@ -21,7 +21,11 @@ function toKv([key, value, lease = 0x7an]: Entry, at = 0): KeyValue {
 }
 
 function queuesOf(...entries: Entry[]) {
-  return findQueues(entries.map(toKv).reverse(), { revision: 99, era: 2, tokenOffset: 1_000 });
+  return findQueues(entries.map(toKv).reverse(), {
+    revision: 99,
+    historyNumber: 2,
+    tokenOffset: 1_000,
+  });
 }
 
 test('a lock of etcdctl has no value, its election has one, and both are of the present history', () => {
@@ -40,7 +44,7 @@ test('a lock of etcdctl has no value, its election has one, and both are of the 
 });
 
 test('a claim keeps the token and the session of its history', () => {
-  const [queue] = queuesOf(['a/7a-0', { mode: 'exclusive', era: 1, tokenOffset: 500 }]);
+  const [queue] = queuesOf(['a/7a-0', { mode: 'exclusive', historyNumber: 1, tokenOffset: 500 }]);
   expect(queue!.holders).toMatchObject([{ token: 501, session: '7a-1' }]);
 });
 

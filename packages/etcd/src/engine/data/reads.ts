@@ -64,7 +64,7 @@ export async function* followHolders(
     modRevision > last.header.revision && parseClaimKey(text(key))?.name === name;
   yield holders();
   const request = { ...queueRange(name), startRevision: last.header.revision + 1 };
-  for await (const { events } of store.watch(request, last.header.era, signal)) {
+  for await (const { events } of store.watch(request, last.header.historyNumber, signal)) {
     if (!events.some(({ kv }) => isNews(kv))) continue;
     last = await readQueue(txn, name);
     yield holders();
@@ -88,7 +88,7 @@ export async function* followRecords(
   yield { history, isWhole: true, records: all, deleted: [] };
   for await (const { events } of store.watch(
     { ...range, startRevision: header.revision + 1 },
-    header.era,
+    header.historyNumber,
     signal,
   )) {
     const records: StoredRecord[] = [];
@@ -104,8 +104,8 @@ export async function* followRecords(
   }
 }
 
-export function historyOf({ era }: Header): string {
-  return String(era);
+export function historyOf({ historyNumber }: Header): string {
+  return String(historyNumber);
 }
 
 /** Reads at one revision, until it has `count` records or more. */

@@ -1,4 +1,4 @@
-/** The key-value store as the adapter uses it. Its eras are the histories of the contract. */
+/** The key-value store as the adapter uses it. It numbers the histories of the contract. */
 
 import { type ErrorCode, HoldfastError } from 'holdfast';
 import { isTransient } from 'holdfast/engine';
@@ -30,28 +30,28 @@ const OUTDATED: ReadonlySet<ErrorCode> = new Set(['compacted', 'future-revision'
 
 export class Store {
   readonly kv: Kv;
-  #era: number | undefined;
+  #historyNumber: number | undefined;
   #history = new AbortController();
 
   constructor(kv: Kv) {
     this.kv = kv;
   }
 
-  /** The newest era that an answer has shown. */
-  get era(): number {
-    return this.#era ?? 0;
+  /** The newest history number that an answer has shown. */
+  get historyNumber(): number {
+    return this.#historyNumber ?? 0;
   }
 
-  /** Aborts when a newer era shows, and when the store closes. */
+  /** Aborts when a newer history shows, and when the store closes. */
   get signal(): AbortSignal {
     return this.#history.signal;
   }
 
-  observe({ era }: Header): void {
-    this.#era ??= era;
-    if (era <= this.#era || this.signal.aborted) return;
+  observe({ historyNumber }: Header): void {
+    this.#historyNumber ??= historyNumber;
+    if (historyNumber <= this.#historyNumber || this.signal.aborted) return;
     const ended = this.#history;
-    this.#era = era;
+    this.#historyNumber = historyNumber;
     this.#history = new AbortController();
     ended.abort(newHistory());
   }
@@ -63,23 +63,23 @@ export class Store {
     return answer;
   }
 
-  /** For reads that belong together: it fails if their answers are of different eras. */
+  /** For reads that belong together: it fails if their answers are of different histories. */
   reader(signal: AbortSignal | undefined): Txn {
-    let era: number | undefined;
+    let historyNumber: number | undefined;
     return async (request) => {
       const answer = await this.txn(request, { signal }).catch((error) =>
         Promise.reject(asTransient(error)),
       );
-      era ??= answer.header.era;
-      if (answer.header.era !== era) throw newHistory();
+      historyNumber ??= answer.header.historyNumber;
+      if (answer.header.historyNumber !== historyNumber) throw newHistory();
       return answer;
     };
   }
 
-  /** Yields an empty batch when the watch is created, and then the changes within `era`. It only ends by throwing. */
+  /** Yields an empty batch when the watch is created, and then the changes within that history. It only ends by throwing. */
   async *watch(
     request: WatchRequest,
-    era: number,
+    historyNumber: number,
     signal: AbortSignal,
   ): AsyncGenerator<WatchBatch, never> {
     const stop = linkAbort(signal, this.signal);
@@ -89,7 +89,7 @@ export class Store {
       let batch: WatchBatch = { header: await abortable(watch.created, stop.signal), events: [] };
       for (;;) {
         this.observe(batch.header);
-        if (this.era !== era) throw newHistory();
+        if (this.historyNumber !== historyNumber) throw newHistory();
         yield batch;
         const next = await abortable(batches.next(), stop.signal);
         if (next.done) throw new HoldfastError('unavailable', 'a watch has ended');
@@ -109,7 +109,7 @@ export class Store {
   }
 }
 
-/** Uses a transaction, because on etcd only that also reads the present era. */
+/** Uses a transaction, because on etcd only that also reads the present history number. */
 export async function read(txn: Txn, ...ranges: readonly RangeRequest[]): Promise<Found> {
   const { header, results } = await txn({
     success: ranges.map((range) => ({ type: 'range', ...range })),
@@ -126,11 +126,11 @@ export function* inChunks<T>(items: readonly T[], size: number = KEYS_PER_TXN): 
   for (let at = 0; at < items.length; at += size) yield items.slice(at, at + size);
 }
 
-/** Whether the same request may succeed later. An operator ends `era-regressed`, and a server that stops cancels calls. */
+/** Whether the same request may succeed later. An operator ends `history-regressed`, and a server that stops cancels calls. */
 export function mayPass(error: unknown): boolean {
   return (
     isTransient(error) ||
-    HoldfastError.is(error, 'era-regressed') ||
+    HoldfastError.is(error, 'history-regressed') ||
     HoldfastError.is(error, 'cancelled')
   );
 }

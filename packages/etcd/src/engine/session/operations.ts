@@ -128,7 +128,7 @@ async function proclaim(session: Session, id: ClaimId, value: string): Promise<R
 
 /** The claim keeps its key, and so its place and token. Only its lease and description change. */
 async function move(session: Session, id: ClaimId, hold: Hold): Promise<Result> {
-  const { claims, lease, namespace, by, era } = session;
+  const { claims, lease, namespace, by, historyNumber } = session;
   for (;;) {
     const holder = await readForRewrite(session, hold);
     if (!holder) return NOT_HELD;
@@ -137,12 +137,12 @@ async function move(session: Session, id: ClaimId, hold: Hold): Promise<Result> 
       ...asHeld(holder),
       ...by,
       namespace,
-      era,
+      historyNumber,
       tokenOffset: session.tokenOffset,
       generation: hold.generation + 1,
     };
     const place: Place = { id, name: hold.name, key, description, revision: 0 };
-    const former = session.sibling(formatSessionId(holder.kv.lease, era));
+    const former = session.sibling(formatSessionId(holder.kv.lease, historyNumber));
     const formerPlace = former?.claims.find(hold.name, createRevision);
     let isMoved = false;
     claims.add(id, { places: [place] });
@@ -204,11 +204,13 @@ async function change(
 
 /** A holder of an older history may have been replaced in the part that was lost. */
 async function readLiveHolder(
-  { read, era }: Session,
+  { read, historyNumber }: Session,
   hold: Hold,
 ): Promise<StoredClaim | undefined> {
   const holder = await readHolder(read, hold);
-  return (holder?.description.era ?? era) === era ? holder : undefined;
+  return (holder?.description.historyNumber ?? historyNumber) === historyNumber
+    ? holder
+    : undefined;
 }
 
 /** Rewriting a permit must not store its slot before those of older permits. */

@@ -33,7 +33,7 @@ const ANSWER_MS_MAX = 5_000;
 export class Session {
   readonly id: SessionId;
   readonly lease: LeaseId;
-  readonly era: number;
+  readonly historyNumber: number;
   readonly tokenOffset: number;
   readonly namespace: string;
   readonly by: Identity;
@@ -50,7 +50,7 @@ export class Session {
   constructor(init: SessionInit) {
     this.id = init.id;
     this.lease = init.lease;
-    this.era = init.header.era;
+    this.historyNumber = init.header.historyNumber;
     this.tokenOffset = init.header.tokenOffset ?? 0;
     this.namespace = init.namespace;
     this.by = init.by;
@@ -80,7 +80,7 @@ export class Session {
     const {
       by: { holder, host, pid },
       namespace,
-      era,
+      historyNumber,
       tokenOffset,
     } = this;
     return {
@@ -90,7 +90,7 @@ export class Session {
       host,
       pid,
       namespace,
-      era,
+      historyNumber,
       tokenOffset,
       sinceMs: this.time.clock.wall(),
     };
@@ -108,7 +108,7 @@ export class Session {
 
   ensureLive(): void {
     if (this.#lost) throw this.#lost;
-    if (this.store.era > this.era) throw sessionEnded(this.id);
+    if (this.store.historyNumber > this.historyNumber) throw sessionEnded(this.id);
   }
 
   /** Stops all work for the session. Its lease stays, so that its holders stop first. */
@@ -122,19 +122,21 @@ export class Session {
 
   /** Returns the error that the client should get for a failure of the store. */
   explain(error: unknown): HoldfastError {
-    const hasEnded = this.store.era > this.era || HoldfastError.is(error, 'lease-not-found');
+    const hasEnded =
+      this.store.historyNumber > this.historyNumber || HoldfastError.is(error, 'lease-not-found');
     return hasEnded ? sessionEnded(this.id) : HoldfastError.from(asTransient(error));
   }
 
   async #txn(request: TxnRequest, signal?: AbortSignal): Promise<TxnResult> {
     this.ensureLive();
-    const readInEra = attachesLease(request) ? this.era : undefined;
-    const answer = await this.store.txn(request, { signal, readInEra }).catch((error) => {
-      throw readInEra !== undefined && HoldfastError.is(error, 'compacted')
+    const readInHistory = attachesLease(request) ? this.historyNumber : undefined;
+    const answer = await this.store.txn(request, { signal, readInHistory }).catch((error) => {
+      throw readInHistory !== undefined && HoldfastError.is(error, 'compacted')
         ? sessionEnded(this.id)
         : error;
     });
-    if (answer.header.era !== this.era) throw withOutcome(sessionEnded(this.id), 'unknown');
+    if (answer.header.historyNumber !== this.historyNumber)
+      throw withOutcome(sessionEnded(this.id), 'unknown');
     return answer;
   }
 }

@@ -237,7 +237,7 @@ async function waitForProgress(
   const showsConfirmation =
     blocker.description.mode === 'exclusive' &&
     blocker.description.value === undefined &&
-    blocker.description.era !== undefined;
+    blocker.description.historyNumber !== undefined;
   let isOldest =
     (ahead.isWhole && blocker === claims[0]) || (showsConfirmation && isConfirmed(blocker));
   for await (const change of watchClaims(session, { claims: [blocker], revision }, signal)) {
@@ -249,7 +249,7 @@ async function waitForProgress(
 
 /** Yields the changes of claims of one queue since a revision. */
 async function* watchClaims(
-  { store, era, sendOnce }: Session,
+  { store, historyNumber, sendOnce }: Session,
   { claims, revision }: Omit<Ahead, 'isWhole'>,
   signal: AbortSignal,
 ): AsyncGenerator<'put' | 'delete'> {
@@ -258,7 +258,7 @@ async function* watchClaims(
   const keys = new Set(claims.map(({ key }) => key));
   let isNew = true;
   // etcd serves a watch that starts in the past only every 100 ms. So this one starts now, and a read covers the gap.
-  for await (const { header, events } of store.watch(range, era, signal)) {
+  for await (const { header, events } of store.watch(range, historyNumber, signal)) {
     if (isNew && header.revision > revision) {
       const { kvs } = await read(sendOnce, {
         ...range,

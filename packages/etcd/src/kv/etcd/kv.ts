@@ -2,7 +2,7 @@
  * The kv for an etcd cluster or a Holdfast server.
  *
  * The operations of the contract are those of etcd, so most of this code converts requests and answers. It
- * adds the era (`era/history.ts`), failover, and watches that survive their connection.
+ * adds the history number (`history/history.ts`), failover, and watches that survive their connection.
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
@@ -44,7 +44,7 @@ import type {
   TxnOptions,
   WatchOptions,
 } from '../contract.ts';
-import { checkEra, eraMetadata } from '../model/era.ts';
+import { checkHistory, historyMetadata } from '../model/history.ts';
 import {
   LEASE_ID_MAX,
   LEASE_TTL_MS_MAX,
@@ -69,9 +69,9 @@ import { refusalOfWatch, type Watch, type WatchRequest } from '../model/watch/wa
 import { checkRange, checkTxn } from '../mvcc/check.ts';
 import { Channel } from './channel.ts';
 import { type EtcdConfig, hasRestrictedRights } from './config.ts';
-import { guardEra, isSerializableRead } from './era/era-guard.ts';
-import { Eras } from './era/eras.ts';
-import { History } from './era/history.ts';
+import { compareHistory, isSerializableRead } from './history/comparison.ts';
+import { History } from './history/history.ts';
+import { HistoryRequests } from './history/requests.ts';
 import { readAlarms, readStatus } from './member-status.ts';
 import { nameRefusedKeys } from './refused-keys.ts';
 import { RenewalLimits, renewLease } from './renew-lease.ts';
@@ -95,7 +95,7 @@ export class EtcdKv implements Kv {
   readonly #channel: Channel;
   readonly #clock: Clock;
   readonly #history: History;
-  readonly #eras: Eras;
+  readonly #historyRequests: HistoryRequests;
   readonly #watches: WatchGroups;
   /** Absent for a Holdfast server, which compacts itself. */
   readonly #stopWatchingSpace: (() => void) | undefined;
@@ -114,11 +114,11 @@ export class EtcdKv implements Kv {
   }
 
   static async #connect(config: EtcdConfig, channel: Channel, clock: Clock): Promise<EtcdKv> {
-    const serverSendsEra = await isHoldfastServer(channel);
-    const version = serverSendsEra ? undefined : (await readStatus(channel))?.version;
+    const serverSendsHistory = await isHoldfastServer(channel);
+    const version = serverSendsHistory ? undefined : (await readStatus(channel))?.version;
     const warning = version === undefined ? undefined : versionWarning(version);
-    const kv = new EtcdKv(config, channel, clock, new History(serverSendsEra), version);
-    await kv.#eras.readEnd();
+    const kv = new EtcdKv(config, channel, clock, new History(serverSendsHistory), version);
+    await kv.#historyRequests.readEnd();
     if (warning) config.onWarning?.(warning);
     return kv;
   }
@@ -134,11 +134,11 @@ export class EtcdKv implements Kv {
     this.#renewalLimits = new RenewalLimits(channel.attemptMs);
     this.#clock = clock;
     this.#history = history;
-    this.#eras = new Eras(channel, history, clock, () => {
+    this.#historyRequests = new HistoryRequests(channel, history, clock, () => {
       for (const watches of this.#watches.all) watches.failOutdated();
     });
     this.unary = channel.unary.bind(channel);
-    if (history.serverSendsEra) {
+    if (history.serverSendsHistory) {
       this.sealer = createSealer(channel);
       this.authorityName = () => readAuthorityName(channel);
     }
@@ -149,23 +149,24 @@ export class EtcdKv implements Kv {
       clock: inBackground(clock),
       memory,
       headerOf,
-      readEnd: (seen) => this.#eras.readEnd(seen),
+      readEnd: (seen) => this.#historyRequests.readEnd(seen),
       readQuiet: (watch) => this.#readQuiet(watch),
       isProgressEarly: version !== undefined && progressOvertakesEvents(version),
-      mayIgnoreProgress: !history.serverSendsEra,
+      mayIgnoreProgress: !history.serverSendsHistory,
     });
     this.capabilities = {
       name: 'etcd',
       // etcd raises shorter leases to two seconds with its default election timeout.
-      leaseTtlMsMin: history.serverSendsEra ? 1_000 : 2_000,
+      leaseTtlMsMin: history.serverSendsHistory ? 1_000 : 2_000,
       leaseTtlMsStep: 1_000,
       keyBytesMax: config.keyBytesMax ?? config.requestBytesMax ?? REQUEST_BYTES_MAX,
       requestBytesMax: config.requestBytesMax ?? REQUEST_BYTES_MAX,
-      // The comparison of the era may need one more level of nesting (`era/era-guard.ts`).
-      operationsMax: (config.operationsMax ?? OPERATIONS_MAX) - (history.serverSendsEra ? 0 : 1),
-      skipsNestedPermissions: !history.serverSendsEra && hasRestrictedRights(config),
+      // The comparison of the history number may need one more level of nesting (`history/comparison.ts`).
+      operationsMax:
+        (config.operationsMax ?? OPERATIONS_MAX) - (history.serverSendsHistory ? 0 : 1),
+      skipsNestedPermissions: !history.serverSendsHistory && hasRestrictedRights(config),
     };
-    if (!history.serverSendsEra) {
+    if (!history.serverSendsHistory) {
       const { onWarning = (text) => process.emitWarning(text) } = config;
       this.#stopWatchingSpace = watchSpace(channel, clock, onWarning);
     }
@@ -183,7 +184,9 @@ export class EtcdKv implements Kv {
       .unary(KVService.Range, rangeToWire(request), { effect: 'read', signal })
       .catch((error: unknown) => {
         const read = { success: [{ type: 'range', ...request }] } as const;
-        return this.#addCompactRevision(nameRefusedKeys(error, read, this.#history.serverSendsEra));
+        return this.#addCompactRevision(
+          nameRefusedKeys(error, read, this.#history.serverSendsHistory),
+        );
       });
     const header = request.serializable
       ? this.#history.header(response.header)
@@ -243,8 +246,9 @@ export class EtcdKv implements Kv {
       const renewing = renewLease(this.#channel, options);
       const { header, TTL } = await abortable(renewing, signal);
       this.#renewalLimits.set(id, ttlToModel(TTL));
-      // Reads the era, so that a client that only renews still notices a raised era or a restored cluster.
-      if (!this.#history.serverSendsEra) await abortable(this.#eras.readEnd(), signal);
+      // Reads the history number, so that a client that only renews still notices a new history or a restored cluster.
+      if (!this.#history.serverSendsHistory)
+        await abortable(this.#historyRequests.readEnd(), signal);
       return { header: this.#history.header(header), id, ttlMs: ttlToModel(TTL) };
     } catch (error) {
       if (signal?.aborted) throw abortError(signal, 'unknown');
@@ -296,11 +300,11 @@ export class EtcdKv implements Kv {
     return this.#history.confirm(header, start);
   }
 
-  async raiseEra(era: number, { signal, above }: RaiseOptions = {}): Promise<Header> {
+  async raiseHistory(historyNumber: number, { signal, above }: RaiseOptions = {}): Promise<Header> {
     if (this.#closed) throw engineClosed();
     if (signal?.aborted) throw abortError(signal, 'rejected');
     try {
-      return await abortable(this.#eras.raise(era, { signal, above }), signal);
+      return await abortable(this.#historyRequests.raise(historyNumber, { signal, above }), signal);
     } catch (error) {
       throw signal?.aborted ? abortError(signal, 'unknown') : error;
     }
@@ -308,11 +312,11 @@ export class EtcdKv implements Kv {
 
   async status({ signal }: CallOptions = {}): Promise<Status> {
     this.#enter(signal);
-    // A member's own status may lag, and has no era.
-    const header = await this.#eras.readEnd(0, signal);
+    // A member's own status may lag, and has no history number.
+    const header = await this.#historyRequests.readEnd(0, signal);
     const found = await readStatus(this.#channel, signal);
     const alarms = await readAlarms(this.#channel, signal);
-    const isWhole = !this.#history.serverSendsEra && (await hasFirstRevision(this.#channel));
+    const isWhole = !this.#history.serverSendsHistory && (await hasFirstRevision(this.#channel));
     return {
       header,
       clusterId: found?.header?.clusterId ?? this.clusterId,
@@ -329,7 +333,7 @@ export class EtcdKv implements Kv {
 
   /** Streams a backup of a Holdfast server, without its final digest. Errors: `unsupported` for etcd. */
   async *snapshot(): AsyncGenerator<Uint8Array> {
-    if (!this.#history.serverSendsEra) {
+    if (!this.#history.serverSendsHistory) {
       throw new HoldfastError(
         'unsupported',
         'this is etcd, not a Holdfast server: back it up with etcdctl snapshot save',
@@ -348,7 +352,7 @@ export class EtcdKv implements Kv {
   }
 
   async checkCopy({ signal }: CallOptions = {}): Promise<void> {
-    if (!this.#history.serverSendsEra) return;
+    if (!this.#history.serverSendsHistory) return;
     await this.#channel.unary(AuthorityService.CheckCopy, {}, { effect: 'read', signal });
   }
 
@@ -374,7 +378,7 @@ export class EtcdKv implements Kv {
     if (this.#closed) return engineClosed();
     if (signal?.aborted) return abortError(signal, 'rejected');
     const { regressed } = this.#history;
-    if (regressed) this.#eras.recheck();
+    if (regressed) this.#historyRequests.recheck();
     return regressed;
   }
 
@@ -383,23 +387,23 @@ export class EtcdKv implements Kv {
     const writes = mayWrite(request);
     const effect = writes ? 'write' : 'read';
     const send = (one: TxnRequest): Promise<TxnResult> => {
-      checkEra(options.readInEra, this.#history.era);
+      checkHistory(options.readInHistory, this.#history.historyNumber);
       return this.#txn(one, effect, options);
     };
-    if (this.#history.serverSendsEra) return send(request);
-    if (!writes) return this.#eras.sendRead(request, send);
+    if (this.#history.serverSendsHistory) return send(request);
+    if (!writes) return this.#historyRequests.sendRead(request, send);
     if (!attachesLease(request)) return send(request);
     const { operationsMax } = this.capabilities;
-    return this.#eras.send(async (unchanged) => {
-      const guarded = guardEra(request, unchanged, operationsMax);
+    return this.#historyRequests.send(async (unchanged) => {
+      const guarded = compareHistory(request, unchanged, operationsMax);
       return guarded.unwrap(await send(guarded.request));
     });
   }
 
   #txn(request: TxnRequest, effect: CallEffect, options: TxnOptions): Promise<TxnResult> {
-    const { signal, readInEra } = options;
-    const sendsEra = readInEra !== undefined && this.#history.serverSendsEra;
-    const metadata = sendsEra ? eraMetadata(readInEra) : undefined;
+    const { signal, readInHistory } = options;
+    const sendsHistory = readInHistory !== undefined && this.#history.serverSendsHistory;
+    const metadata = sendsHistory ? historyMetadata(readInHistory) : undefined;
     const start = this.#enter(signal);
     return this.#channel
       .unary(KVService.Txn, txnToWire(request), { effect, signal, metadata })
@@ -415,8 +419,9 @@ export class EtcdKv implements Kv {
           // etcd applies the write that fills the quota, but answers it with the same error as the writes
           // that it refuses.
           const mayBeApplied = effect === 'write' && HoldfastError.is(error, 'no-space');
-          if (mayBeApplied && !this.#history.serverSendsEra) throw withOutcome(error, 'unknown');
-          throw nameRefusedKeys(error, request, this.#history.serverSendsEra);
+          if (mayBeApplied && !this.#history.serverSendsHistory)
+            throw withOutcome(error, 'unknown');
+          throw nameRefusedKeys(error, request, this.#history.serverSendsHistory);
         },
       );
   }

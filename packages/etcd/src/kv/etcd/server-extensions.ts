@@ -47,7 +47,7 @@ function toGrantLost(error: unknown): never {
 /** Whether this is a Holdfast server. It has a service that etcd does not have. */
 export async function isHoldfastServer(channel: Channel): Promise<boolean> {
   try {
-    await channel.unary(AuthorityService.RaiseEra, { era: 0 }, { effect: 'read' });
+    await channel.unary(AuthorityService.RaiseHistory, { historyNumber: 0 }, { effect: 'read' });
     return true;
   } catch (error) {
     if (HoldfastError.is(error, 'unsupported')) return false;

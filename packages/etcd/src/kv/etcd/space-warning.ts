@@ -1,5 +1,5 @@
 /**
- * Warns before the space of etcd is used up. etcd keeps all history until it is compacted, and refuses writes
+ * Warns before the space of etcd is used up. etcd keeps all revisions until they are compacted, and refuses writes
  * when it has reached its quota.
  */
 import type { Clock } from 'holdfast';

@@ -1,9 +1,9 @@
 /** The format of a server's directory. Its records are described in `mvcc/layout.ts`. */
 import {
   type Bytes,
-  ERA_MAX,
-  eraByClock,
   type Format,
+  HISTORY_NUMBER_MAX,
+  historyNumberByClock,
   invalidArgument,
   type KnownHistory,
   revisionAfterLoss,
@@ -45,21 +45,21 @@ export const SERVER_FORMAT: Format = {
 };
 
 /**
- * Raises revision and era so that every new token is above all earlier ones. If the clock is behind, new tokens are
- * above the known ones only. Errors: `invalid-argument` after the last era.
+ * Raises revision and history number so that every new token is above all earlier ones. If the clock is behind, new tokens are
+ * above the known ones only. Errors: `invalid-argument` after the last history number.
  */
 function beginHistory(table: Table, known: KnownHistory, wallMs: number): State {
   const state = decodeState(table.get(STATE_KEY));
   const revision = Math.max(state.revision, known.revision);
   const isClockBehind = revisionByClock(wallMs) <= revision || wallMs < known.atMs;
-  const highest = Math.max(state.era, known.era);
-  const era = Math.max(highest + (isClockBehind ? 1 : 0), eraByClock(wallMs));
-  if (era > ERA_MAX) {
-    throw invalidArgument(`there is no era after ${ERA_MAX}`);
+  const highest = Math.max(state.historyNumber, known.historyNumber);
+  const historyNumber = Math.max(highest + (isClockBehind ? 1 : 0), historyNumberByClock(wallMs));
+  if (historyNumber > HISTORY_NUMBER_MAX) {
+    throw invalidArgument(`there is no history number after ${HISTORY_NUMBER_MAX}`);
   }
   const first = revisionAfterLoss(revision, wallMs);
   // A watch from the lost history then fails with `compacted`, instead of waiting for a revision with another meaning.
-  const next = { ...state, revision: first, compactRevision: first, era };
+  const next = { ...state, revision: first, compactRevision: first, historyNumber };
   table.put(STATE_KEY, encodeState(next));
   forbidRenewals(table);
   return next;
@@ -67,7 +67,7 @@ function beginHistory(table: Table, known: KnownHistory, wallMs: number): State 
 
 /**
  * Makes all leases non-renewable, so that they expire. Their locks may have been released or passed on in the
- * lost history. The era does not always reveal that, because a second restore on the same day keeps the era.
+ * lost history. The history number does not always reveal that, because a second restore on the same day keeps it.
  */
 function forbidRenewals(table: Table): void {
   const records: [key: Bytes, record: Bytes][] = [];

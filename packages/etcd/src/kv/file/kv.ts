@@ -11,7 +11,7 @@ import {
   type OwnershipOptions,
   openStore,
   ownedElsewhere,
-  readEraFile,
+  readProgressFile,
   revisionByClock,
   type StoreTestOptions,
   storageFailed,
@@ -55,43 +55,45 @@ export async function openFileKv(path: string, options: InternalFileOptions = {}
     // A new store may replace a lost one, so it begins at the clock, too.
     const revision = revisionByClock((options.clock ?? systemClock).wall());
     kv = await embeddedKv({ ...rules, store, term: BigInt(term), firstRevision: revision }, 'file');
-    const known = readEraFile(path) ?? NO_RECORD;
-    // A restore may have been interrupted after it recorded its era and before it replaced the data. Use
-    // the recorded era, or the next era if the clock is behind the recorded revision.
-    const nextEra = known.era + (revision <= known.revision ? 1 : 0);
+    const known = readProgressFile(path) ?? NO_RECORD;
+    // A restore may have been interrupted after it recorded its history number and before it replaced the data. Use
+    // the recorded history number, or the next one if the clock is behind the recorded revision.
+    const nextNumber = known.historyNumber + (revision <= known.revision ? 1 : 0);
     const { header } = await kv.status();
-    const { era } =
-      header.era < known.era ? await kv.raiseEra(nextEra, { above: known.revision }) : header;
+    const { historyNumber } =
+      header.historyNumber < known.historyNumber
+        ? await kv.raiseHistory(nextNumber, { above: known.revision })
+        : header;
     // Recorded in advance: the first write raises the revision to the clock, and the process may end right after it.
-    store.record({ era, revision });
+    store.record({ historyNumber, revision });
   } catch (error) {
     await (kv ?? store).close().catch(() => {});
     // Only a takeover makes a new store unavailable. The caller may try again.
     throw HoldfastError.is(error, 'unavailable') ? ownedElsewhere() : error;
   }
-  const { raiseEra } = kv;
+  const { raiseHistory } = kv;
   return {
     ...kv,
     path,
     socket,
     prepareClose: () => store.prepareClose(),
-    raiseEra: async (era, call) => {
-      checkRaise(era, call?.above);
-      if (call?.signal?.aborted) return await raiseEra(era, call);
-      recordEra(store, era, call?.above);
-      // After a failure, the next start raises the era.
-      return await raiseEra(era, call).catch((error) =>
+    raiseHistory: async (historyNumber, call) => {
+      checkRaise(historyNumber, call?.above);
+      if (call?.signal?.aborted) return await raiseHistory(historyNumber, call);
+      recordHistory(store, historyNumber, call?.above);
+      // After a failure, the next start raises the history number.
+      return await raiseHistory(historyNumber, call).catch((error) =>
         Promise.reject(withOutcome(error, 'unknown')),
       );
     },
   };
 }
 
-/** Call this before an era is used, because a restore must know how far eras and tokens have risen. */
-function recordEra(store: OpenedStore['store'], era: number, revision = 0): void {
+/** Call this before a history number is used, because a restore must know how far these numbers and tokens have risen. */
+function recordHistory(store: OpenedStore['store'], historyNumber: number, revision = 0): void {
   try {
     store.ensureReadable();
-    store.record({ era, revision });
+    store.record({ historyNumber, revision });
   } catch (error) {
     throw storageFailed(error, 'rejected');
   }

@@ -2,10 +2,10 @@
 import { type Bytes, utf8 } from 'holdfast/internal';
 
 /**
- * The era and the token offset of etcd, as two decimal numbers with a space between them. They belong to the
+ * The history number and the token offset of etcd, as two decimal numbers with a space between them. They belong to the
  * history of that cluster and are never copied to another store.
  */
-export const ERA_KEY: Bytes = utf8('.holdfast/era');
+export const HISTORY_KEY: Bytes = utf8('.holdfast/era');
 
 /** The name of the authority (`kv/authority-name.ts`). A copy of the store keeps it. */
 export const AUTHORITY_KEY: Bytes = utf8('.holdfast/authority');

@@ -1,5 +1,5 @@
 /**
- * Compaction: removes old history. First the compact revision is raised in one durable commit. Then the log
+ * Compaction: removes past revisions. First the compact revision is raised in one durable commit. Then the log
  * before it is removed in small steps, so that no commit takes long. The remaining log shows where to
  * continue after a restart.
  */
@@ -37,12 +37,12 @@ export class Compactor {
     this.#committer = committer;
   }
 
-  /** Called after each commit. Starts a compaction if there is too much history. */
+  /** Called after each commit. Starts a compaction if there are too many past revisions. */
   published(table: TableReader, state: State): void {
     if (!this.#running && this.#isTooMuch(table, state)) void this.start();
   }
 
-  /** Removes compacted and excess history. Resolves when that is durable. */
+  /** Removes compacted and excess revisions. Resolves when that is durable. */
   start(): Promise<void> {
     const before = this.#running ?? Promise.resolve();
     const running = before
@@ -76,10 +76,10 @@ export class Compactor {
 
   #isTooMuch(table: TableReader, state: State): boolean {
     const { retainBytes } = this.#retention;
-    const hasHistory = state.revision > state.compactRevision;
+    const hasPastRevisions = state.revision > state.compactRevision;
     return (
       this.#areTooMany(table, state) ||
-      (retainBytes > 0 && hasHistory && logBytes(table) > retainBytes)
+      (retainBytes > 0 && hasPastRevisions && logBytes(table) > retainBytes)
     );
   }
 
@@ -100,7 +100,7 @@ export class Compactor {
   }
 }
 
-/** For a store without free space: removes some of the oldest history within a commit, but none after `boundMax`. */
+/** For a store without free space: removes some of the oldest revisions within a commit, but none after `boundMax`. */
 export function removeOldest(writer: Writer, bytes: number, boundMax: Revision = Infinity): void {
   moveBound(writer, Math.min(boundWithout(writer.table, bytes), boundMax));
   removeStep(writer.table, writer.state.compactRevision);

@@ -20,7 +20,7 @@ import {
   withOutcome,
 } from 'holdfast/internal';
 import type { CallOptions, StoreHash, TxnOptions, WatchOptions } from '../contract.ts';
-import { checkEra } from '../model/era.ts';
+import { checkHistory } from '../model/history.ts';
 import type {
   LeaseGrant,
   LeaseGrantRequest,
@@ -84,7 +84,7 @@ export interface LocalKvOptions extends Retention {
 
 /** How long a compaction waits for watches that are behind. */
 const CATCH_UP_MS_MAX = 1_000;
-/** The memory that tables of earlier revisions may use if the history has no limit. */
+/** The memory that tables of earlier revisions may use if past revisions have no limit. */
 const PAST_BYTES_MAX = 256 * 1024 * 1024;
 
 const NO_OPTIONS: TxnOptions = {};
@@ -196,10 +196,14 @@ export class LocalKv {
       if (counts.writes === 0) return this.#reader.txn(request, call, counts.pastReads > 0);
       this.#ensureWritable(undefined);
       const write = (writer: Writer): TxnResult | Promise<TxnResult> => {
-        checkEra(call.readInEra, writer.era);
+        checkHistory(call.readInHistory, writer.historyNumber);
         if (counts.puts > 0) this.#requireSpace(writer, request);
         const { succeeded, results, revision, unfinished } = writer.txn(request, call.onlyIfCheap);
-        const result = { header: { revision, era: writer.era }, succeeded, results };
+        const result = {
+          header: { revision, historyNumber: writer.historyNumber },
+          succeeded,
+          results,
+        };
         return unfinished.length === 0 ? result : this.#complete(unfinished, result);
       };
       return this.#committer.submit(write, call, counts.operations === 1 && counts.puts === 1);
@@ -260,7 +264,7 @@ export class LocalKv {
   async revokeLease(id: LeaseId, call: CallOptions = {}): Promise<Header> {
     this.#ensureWritable(call.signal);
     const revision = await this.#leaseManager.revoke(id, call);
-    return { revision, era: this.#hub.state.era };
+    return { revision, historyNumber: this.#hub.state.historyNumber };
   }
 
   async leaseInfo(id: LeaseId, call: CallOptions & LeaseKeysRequest = {}): Promise<LeaseInfo> {
@@ -300,14 +304,14 @@ export class LocalKv {
     return this.#header();
   }
 
-  async raiseEra(
-    era: number,
+  async raiseHistory(
+    historyNumber: number,
     call: CallOptions & { readonly above?: Revision | undefined } = {},
   ): Promise<Header> {
     this.#ensureWritable(call.signal);
-    checkRaise(era, call.above);
+    checkRaise(historyNumber, call.above);
     await this.#committer.submit((writer) => {
-      if (era > writer.era) writer.updateState({ era });
+      if (historyNumber > writer.historyNumber) writer.updateState({ historyNumber });
       writer.skipTo(call.above ?? 0);
     }, call);
     return this.#header();

@@ -114,7 +114,7 @@ test('leases fill the quota with the memory that they take', async () => {
 });
 
 describe('on a full disk', () => {
-  test('each put first removes the oldest history', async () => {
+  test('each put first removes the oldest revisions', async () => {
     await open();
     const key = utf8('k');
     for (let i = 0; i < 10; i++) await put('k', 0);
@@ -125,7 +125,7 @@ describe('on a full disk', () => {
     expect((await kv.range({ key })).count).toBe(1);
   });
 
-  test.each(['delete', 'revocation'])('a %s removes the oldest history, too', async (kind) => {
+  test.each(['delete', 'revocation'])('a %s removes the oldest revisions, too', async (kind) => {
     await open();
     const { id } = await kv.grantLease({ ttlMs: 60_000 });
     for (let i = 0; i < 10; i++) await put('k/1', 0, id);

@@ -1,4 +1,4 @@
-/** Decides whether a store has space for more data. Old history is removed first to make space. */
+/** Decides whether a store has space for more data. Past revisions are removed first to make space. */
 import { HoldfastError } from 'holdfast';
 import type { Store } from 'holdfast/internal';
 import { isServerKey } from '../model/own-keys.ts';
@@ -21,7 +21,7 @@ export interface SpaceOptions {
 
 export class Space {
   readonly #options: SpaceOptions;
-  /** How much history is removed at a time when space is low: several times the size of the largest request. */
+  /** How much of the log is removed at a time when space is low: several times the size of the largest request. */
   readonly #trimBytes: number;
 
   constructor(options: SpaceOptions) {
@@ -50,7 +50,7 @@ export class Space {
     );
   }
 
-  /** Removes old history if the disk's reserve is low. Runs before all writes, because deletes skip `require`. */
+  /** Removes past revisions if the disk's reserve is low. Runs before all writes, because deletes skip `require`. */
   trim(writer: Writer): void {
     if (!this.#options.store.isDiskReserveLow) return;
     // Stops one revision short, so that a client can still compact to the newest revision without an error.
@@ -58,7 +58,7 @@ export class Space {
   }
 
   /**
-   * Removes old history. If the disk is still full, also removes the log record of the newest revision: after a large
+   * Removes past revisions. If the disk is still full, also removes the log record of the newest revision: after a large
    * delete, that record holds the deleted values.
    */
   #freeDiskSpace(writer: Writer): void {
@@ -71,15 +71,15 @@ export class Space {
     removeOldest(writer, Infinity);
   }
 
-  /** Removes old history as needed. Returns whether there is space for more data then. */
+  /** Removes past revisions as needed. Returns whether there is space for more data then. */
   #tryMakeSpace(writer: Writer): boolean {
     if (this.#options.store.isDiskReserveLow) this.#freeDiskSpace(writer);
     if (this.#options.store.isDiskFull) return false;
     const surplus = this.#surplus(writer);
     if (surplus <= 0) return true;
-    const isHistoryEnough = logBytes(writer.table) >= surplus;
+    const isLogEnough = logBytes(writer.table) >= surplus;
     removeOldest(writer, surplus);
-    return isHistoryEnough;
+    return isLogEnough;
   }
 
   #hasRoomForServerKeys(writer: Writer): boolean {

@@ -149,7 +149,7 @@ export class Authorizer {
 
   /**
    * Refuses users that may write no key. They need no lease, and the records of their leases could fill the store
-   * and its history.
+   * and its past revisions.
    */
   authorizeGrant(identity: Identity): void {
     const user = this.requireUser(identity);

@@ -28,7 +28,7 @@ export class AccessMonitor {
   readonly #reads = new SharedReads<void>();
   readonly #stop = new AbortController();
   /** The copy has all changes up to this revision. */
-  #confirmed: Header = { era: 0, revision: 0 };
+  #confirmed: Header = { historyNumber: 0, revision: 0 };
 
   constructor(options: AccessMonitorOptions) {
     this.#options = options;
@@ -51,8 +51,9 @@ export class AccessMonitor {
   }
 
   /** Like `confirm`, for the changes up to a revision that the store has reported. */
-  async confirmUpTo({ era, revision }: Header): Promise<void> {
-    if (era !== this.#confirmed.era || revision > this.#confirmed.revision) await this.confirm();
+  async confirmUpTo({ historyNumber, revision }: Header): Promise<void> {
+    if (historyNumber !== this.#confirmed.historyNumber || revision > this.#confirmed.revision)
+      await this.confirm();
   }
 
   async #read(): Promise<void> {

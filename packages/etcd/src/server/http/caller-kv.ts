@@ -68,7 +68,7 @@ export function callerKv(caller: Caller, capabilities: Capabilities): Kv {
     watch: (request) => watch(caller, request),
     authorityName: async () => (await call(AuthorityService.Identify, {})).name,
     compact: unsupported,
-    raiseEra: unsupported,
+    raiseHistory: unsupported,
     status: unsupported,
     close: async () => {},
     [Symbol.asyncDispose]: async () => {},

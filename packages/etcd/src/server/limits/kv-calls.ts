@@ -5,7 +5,7 @@
 
 import { SharedReads } from 'holdfast/internal';
 import { type Kv, type Operator, TOO_COSTLY, type TxnOptions } from '../../kv/contract.ts';
-import { ERA_HEADER } from '../../kv/model/era.ts';
+import { HISTORY_HEADER } from '../../kv/model/history.ts';
 import type { LeaseInfo } from '../../kv/model/lease.ts';
 import type { Status } from '../../kv/model/status.ts';
 import type {
@@ -89,12 +89,12 @@ export class KvCalls {
   async txn(view: Kv, request: TxnRequest, call: Call, options?: Recheck): Promise<TxnResult> {
     if (!this.#options.kv.synchronous) checkRemoteWork(request, view.capabilities.operationsMax);
     const authorize = options?.authorize;
-    const era = call.header(ERA_HEADER);
-    const readInEra = era === undefined ? undefined : Number(era);
+    const historyNumber = call.header(HISTORY_HEADER);
+    const readInHistory = historyNumber === undefined ? undefined : Number(historyNumber);
     const send: Send<TxnResult> = (onlyIfCheap) => {
       authorize?.();
       // A signal would hide the outcome of a write that has begun. Quotas and clean-up need that outcome.
-      return view.txn(request, { authorize, onlyIfCheap, readInEra });
+      return view.txn(request, { authorize, onlyIfCheap, readInHistory });
     };
     const bytes = countOperations(request) * OPERATION_BYTES;
     try {

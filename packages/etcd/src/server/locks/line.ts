@@ -190,7 +190,7 @@ async function exists(kv: ScheduledKv, claim: Claim, signal: AbortSignal): Promi
 /**
  * Waits until the key before this claim is deleted, or the claim's own key: a claim that is lost
  * need not wait for its turn. It watches two single keys, so that a release wakes one waiter, not
- * the whole line. Returns the deleted key, or `undefined` if the history was compacted. That happens when a
+ * the whole line. Returns the deleted key, or `undefined` if the revision was compacted. That happens when a
  * remote store reconnects after a long wait.
  */
 async function waitForDeletion(

@@ -178,7 +178,7 @@ describe('the store', () => {
     expect(await value(server, 'holdfast_watch_lag_revisions')).toBe(0);
   });
 
-  test('reports no leader and omits the metrics of the store while a remote store is unreachable', async () => {
+  test('reports no leader and omits the metrics of a remote store while it is unreachable', async () => {
     const server = await serving();
     let reachable = true;
     let leader = 1n;

@@ -119,12 +119,12 @@ describe('seal keys', () => {
     expect(after.filter((id) => before.includes(id))).toEqual([]);
   });
 
-  test('sign tokens of one era: a restored copy signs with other keys than its original', async () => {
+  test('sign tokens of one history: a restored copy signs with other keys than its original', async () => {
     const keys = server();
     const before = await idsOf(keys);
-    await kv.raiseEra(1);
-    const { keyId, era } = await keys.signer();
-    expect(era).toBe(1);
+    await kv.raiseHistory(1);
+    const { keyId, historyNumber } = await keys.signer();
+    expect(historyNumber).toBe(1);
     // A backup may hold the secret of the next key.
     expect(before).not.toContain(keyId);
     expect(await idsOf(keys)).toContain(before[0]);
@@ -138,7 +138,7 @@ describe('seal keys', () => {
     expect(await idsOf(server(behind))).toContain(first);
   });
 
-  test('keep signing when due while the disk is full, but not in another era', async () => {
+  test('keep signing when due while the disk is full, but not in another history', async () => {
     const first = (await server().signer()).keyId;
     const full = new SealKeys({
       kv: new FullKv(kv),
@@ -147,7 +147,7 @@ describe('seal keys', () => {
     });
     clock.advance(31 * DAY_MS);
     expect((await full.signer()).keyId).toBe(first);
-    await kv.raiseEra(1);
+    await kv.raiseHistory(1);
     await expect(full.signer()).rejects.toMatchObject({ code: 'no-space' });
   });
 
@@ -183,7 +183,7 @@ describe('a damaged record of seal keys', () => {
         signing: { id: 'a', public: 'x', secret: 'y' },
         next: { id: 'b', public: 'x', secret: 'y' },
         retired: [],
-        era: 0,
+        historyNumber: 0,
         sinceMs: clock.wall(),
       }),
     );

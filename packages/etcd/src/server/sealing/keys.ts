@@ -34,12 +34,12 @@ export interface SealKeysOptions {
   readonly onRotate: (keyId: string) => void;
 }
 
-/** A key to sign with, and the era of the tokens it may sign. */
+/** A key to sign with, and the history of the tokens it may sign. */
 export interface Signer {
   readonly keyId: string;
   /** Its public half, base64url. */
   readonly publicKey: string;
-  readonly era: number;
+  readonly historyNumber: number;
   sign(signed: Bytes): Bytes;
 }
 
@@ -71,7 +71,7 @@ export class SealKeys {
     return {
       keyId: id,
       publicKey,
-      era: keyring.era,
+      historyNumber: keyring.historyNumber,
       sign: (signed) => sign(null, signed, key),
     };
   }
@@ -101,7 +101,7 @@ export class SealKeys {
       return await this.#change((stored, moment) => {
         const present = stored && decodeKeyring(stored);
         if (!present) return newKeyring(moment, makeKey);
-        usable = present.era === moment.era ? present : undefined;
+        usable = present.historyNumber === moment.historyNumber ? present : undefined;
         const due = isRotationDue(present, moment);
         return due ? rotateKeyring(present, moment, makeKey) : present;
       });
@@ -116,7 +116,7 @@ export class SealKeys {
     const { kv, clock, onRotate } = this.#options;
     for (let attempt = 0; attempt < CHANGE_ATTEMPTS; attempt++) {
       const { value, modRevision, header } = await this.#read();
-      const next = transition(value, { wallMs: clock.wall(), era: header.era });
+      const next = transition(value, { wallMs: clock.wall(), historyNumber: header.historyNumber });
       const encoded = encodeKeyring(next);
       if (value && equalBytes(encoded, value)) return next;
       const unchanged = { target: 'mod', result: '=', value: modRevision } as const;

@@ -1,4 +1,4 @@
-/** Events between the steps of sealing: a raised era, a paused server, an expired lease. */
+/** Events between the steps of sealing: a raised history number, a paused server, an expired lease. */
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { KvWrapper } from '../../../../../test/suites/kv/kv-wrapper.ts';
 import { equalBytes, utf8 } from '../../../../holdfast/src/base/bytes.ts';
@@ -73,16 +73,16 @@ const sealed = (own: { key: Uint8Array; lease: bigint }, token = 0): Promise<Sea
   seal(backend, { ...own, token }, call);
 
 describe('a seal', () => {
-  test('made while the era is raised keeps its token, and has the key of the new era', async () => {
+  test('made while the history number is raised keeps its token, and has the key of the new history', async () => {
     const own = await claim('orders/42');
     const { claims: before } = await sealed(own);
     let raises = 0;
     kv.interrupt = async () => {
-      if (raises++ === 0) await kv.raiseEra(1);
+      if (raises++ === 0) await kv.raiseHistory(1);
     };
     const { claims, seal: text } = await sealed(own);
     expect(claims.token).toBe(before.token);
-    expect((await backend.sealKeys.signer()).era).toBe(1);
+    expect((await backend.sealKeys.signer()).historyNumber).toBe(1);
     expect((await backend.sealKeys.signer()).keyId).toBe(text.split('.')[1]);
   });
 

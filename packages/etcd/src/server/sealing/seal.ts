@@ -25,7 +25,7 @@ export interface Sealing {
 }
 
 const HOLDER_LENGTH_MAX = 200;
-/** Attempts when the era is raised between reading the claim and reading the key. */
+/** Attempts when the history number is raised between reading the claim and reading the key. */
 const ATTEMPTS_MAX = 4;
 
 export async function seal(backend: Backend, request: ClaimRequest, call: Call): Promise<Sealing> {
@@ -38,7 +38,7 @@ export async function seal(backend: Backend, request: ClaimRequest, call: Call):
     const authority = await backend.authorityName(call);
     const validMs = await remainingLifeMs(backend, lease, call);
     const signer = await backend.admission.cheap(call, () => backend.sealKeys.signer());
-    if (header.era !== signer.era) continue;
+    if (header.historyNumber !== signer.historyNumber) continue;
     // The seal names the caller's tenant, so the claim must be one of that tenant.
     backend.authorizeAgain(call, view, []);
     const claims: SealClaims = {
@@ -51,7 +51,7 @@ export async function seal(backend: Backend, request: ClaimRequest, call: Call):
     };
     return { header, claims, validMs, seal: writeSeal(claims, signer.keyId, signer.sign) };
   }
-  throw new HoldfastError('conflict', 'the era keeps being raised; try again');
+  throw new HoldfastError('conflict', 'the history number keeps being raised; try again');
 }
 
 /** The remaining lifetime of the lease, without further renewals, up to the limit of guards. */

@@ -8,13 +8,13 @@ import { type Handler, unary } from './service.ts';
 
 export function authorityService(backend: Backend): Handler[] {
   return [
-    unary(AuthorityService.RaiseEra, async ({ era, above }, call) => {
-      if (era === 0 && above === 0) {
+    unary(AuthorityService.RaiseHistory, async ({ historyNumber, above }, call) => {
+      if (historyNumber === 0 && above === 0) {
         backend.authorizer.requireUser(call.identity);
         return { header: backend.header((await backend.kvCalls.status()).header) };
       }
       backend.requireOperator(call);
-      return { header: backend.header(await backend.kv.raiseEra(era, { above })) };
+      return { header: backend.header(await backend.kv.raiseHistory(historyNumber, { above })) };
     }),
     unary(AuthorityService.Identify, async (_request, call) => {
       backend.authorizer.requireUser(call.identity);

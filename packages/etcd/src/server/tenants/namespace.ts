@@ -269,7 +269,7 @@ export function namespaced(
     revokeLease: (id, call) => writes.add(kv.revokeLease(id, optionsOf(id, call))),
     leaseInfo: (id, call) => leaseInfo(kv, namespace, id, call),
     compact: (revision, call) => kv.compact(revision, call),
-    raiseEra: (era, call) => kv.raiseEra(era, call),
+    raiseHistory: (historyNumber, call) => kv.raiseHistory(historyNumber, call),
     status: (call) => kv.status(call),
     ...(synchronous && {
       synchronous: {

@@ -1,11 +1,11 @@
 /**
- * Keeps the name and the era of a store when clients delete keys. Without them, new tokens could be lower than
+ * Keeps the name and the history number of a store when clients delete keys. Without them, new tokens could be lower than
  * earlier ones, and guards would refuse every grant.
  *
  * A delete of a range that contains such a key becomes a nested transaction, which deletes the parts around it.
  */
 import { AUTHORITY_NAME_LENGTH_MAX, equalBytes, invalidArgument } from 'holdfast/internal';
-import { AUTHORITY_KEY, ERA_KEY } from '../../kv/model/own-keys.ts';
+import { AUTHORITY_KEY, HISTORY_KEY } from '../../kv/model/own-keys.ts';
 import { fromKey, includesKey, interval, isEmptyInterval, keyAfter } from '../../kv/model/range.ts';
 import type {
   DeleteOperation,
@@ -19,11 +19,11 @@ import type {
 import { someOperation } from '../../kv/model/txn-contents.ts';
 
 /** In byte order. */
-const PERMANENT_KEYS = [AUTHORITY_KEY, ERA_KEY] as const;
+const PERMANENT_KEYS = [AUTHORITY_KEY, HISTORY_KEY] as const;
 const NONE: readonly never[] = [];
 
 /**
- * Returns the same request if it changes no permanent key. Throws if it puts the era, or a name that
+ * Returns the same request if it changes no permanent key. Throws if it puts the history number, or a name that
  * is too long or would end with a lease.
  */
 export function keepPermanentKeys<T extends TxnRequest>(request: T): T {
@@ -39,10 +39,10 @@ function changesPermanentKey(operation: PlainOperation): boolean {
     const { key, value, lease = 0n } = operation;
     // With a lease, the name would end with it. A long name would be sent to every client.
     const isBadName = lease !== 0n || (value?.length ?? 0) > AUTHORITY_NAME_LENGTH_MAX;
-    return equalBytes(key, ERA_KEY) || (isBadName && equalBytes(key, AUTHORITY_KEY));
+    return equalBytes(key, HISTORY_KEY) || (isBadName && equalBytes(key, AUTHORITY_KEY));
   }
   if (operation.type === 'range') return false;
-  return includesKey(operation, AUTHORITY_KEY) || includesKey(operation, ERA_KEY);
+  return includesKey(operation, AUTHORITY_KEY) || includesKey(operation, HISTORY_KEY);
 }
 
 function keepIn<T extends TxnRequest>(request: T): T {
@@ -55,7 +55,7 @@ function keepInOne(operation: Operation): Operation {
   if (operation.type === 'delete') return deleteAround(operation);
   if (operation.type === 'put' && changesPermanentKey(operation)) {
     throw invalidArgument(
-      'the server keeps its era and its name under these keys: raise the era with holdfast advance, and set a name without a lease, of at most 64 bytes',
+      'the server keeps its history number and its name under these keys: begin a history with holdfast advance, and set a name without a lease, of at most 64 bytes',
     );
   }
   return operation;

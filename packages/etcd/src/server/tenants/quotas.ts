@@ -14,8 +14,8 @@ import { growthOf, Usage } from './usage.ts';
 export interface TenantLimits {
   readonly keys?: number | undefined;
   readonly bytes?: number | undefined;
-  /** What a tenant may add to the history of an etcd until that is compacted. Other stores compact themselves. */
-  readonly historyBytes?: number | undefined;
+  /** What a tenant may add to the past revisions of an etcd until they are compacted. Other stores compact themselves. */
+  readonly revisionBytes?: number | undefined;
   readonly leases?: number | undefined;
   readonly watches?: number | undefined;
   readonly requestsPerSecond?: number | undefined;

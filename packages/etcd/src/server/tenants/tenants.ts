@@ -15,9 +15,9 @@ import { leaseHex } from '../../kv/model/lease.ts';
 import { prefixRange } from '../../kv/model/range.ts';
 import type { Header, LeaseId, TxnRequest } from '../../kv/model/transaction.ts';
 import { flattenTxn } from '../../kv/model/txn-contents.ts';
-import { limitHistory } from './history-limit.ts';
 import { type LeaseCheck, namespaced, PublicNamespace, TenantNamespace } from './namespace.ts';
 import { Quotas, type TenantLimits } from './quotas.ts';
+import { limitRevisions } from './revision-limit.ts';
 import { WritesInProgress } from './writes-in-progress.ts';
 
 export class Tenants {
@@ -35,7 +35,7 @@ export class Tenants {
     this.#limits =
       kv.capabilities.name === 'etcd'
         ? withEtcdDefaults(limits)
-        : { ...limits, historyBytes: undefined };
+        : { ...limits, revisionBytes: undefined };
     this.#public = namespaced(kv, new PublicNamespace(), this.writes);
   }
 
@@ -61,8 +61,8 @@ export class Tenants {
     const known = this.#views.get(tenant);
     if (known) return known;
     const [keys, leases] = [tenantPrefix(tenant, 'k'), tenantPrefix(tenant, 'l')];
-    const { historyBytes } = this.#limits;
-    const kv = historyBytes === undefined ? this.#kv : limitHistory(this.#kv, historyBytes);
+    const { revisionBytes } = this.#limits;
+    const kv = revisionBytes === undefined ? this.#kv : limitRevisions(this.#kv, revisionBytes);
     const quotas = new Quotas({ kv, keys, leases, clock: this.#clock }, this.#limits);
     const ownLeases = new TenantLeases(kv, leases);
     const own = namespaced(kv, new TenantNamespace(keys), this.writes, ownLeases);
@@ -82,8 +82,8 @@ interface TenantParts {
 
 /** A full etcd stays full until an operator repairs it, so there every tenant has limits. */
 function withEtcdDefaults(limits: TenantLimits): TenantLimits {
-  const { keys = 100_000, leases = 100_000, bytes = 2 ** 26, historyBytes = 2 ** 26 } = limits;
-  return { ...limits, keys, leases, bytes, historyBytes };
+  const { keys = 100_000, leases = 100_000, bytes = 2 ** 26, revisionBytes = 2 ** 26 } = limits;
+  return { ...limits, keys, leases, bytes, revisionBytes };
 }
 
 function tenantPrefix(tenant: string, section: 'k' | 'l'): Bytes {
@@ -137,7 +137,7 @@ function tenantView({ own, leases, quotas }: ViewOptions): Kv {
       return own.leaseInfo(id, call);
     },
     compact: () => Promise.reject(notForTenants()),
-    raiseEra: () => Promise.reject(notForTenants()),
+    raiseHistory: () => Promise.reject(notForTenants()),
   };
 }
 
@@ -148,7 +148,7 @@ export function leaseNotFound(id: LeaseId): HoldfastError {
 function notForTenants(): HoldfastError {
   return new HoldfastError(
     'permission-denied',
-    'all tenants share the history, so only an operator may do this',
+    'all tenants share the revisions, so only an operator may do this',
   );
 }
 

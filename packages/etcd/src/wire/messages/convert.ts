@@ -67,8 +67,8 @@ export interface Identity {
 }
 
 /**
- * `raftTerm` carries the era in its upper 32 bits, which etcd's term (a count of elections) never
- * reaches. Clients of etcd see a term that only increases, and Holdfast can read the era.
+ * `raftTerm` carries the history number in its upper 32 bits, which etcd's term (a count of elections) never
+ * reaches. Clients of etcd see a term that only increases, and Holdfast can read the history number.
  */
 const TERM_SPAN = 2 ** 32;
 
@@ -77,17 +77,17 @@ export function headerToWire(header: Header, identity: Identity): ResponseHeader
     clusterId: identity.clusterId,
     memberId: identity.memberId,
     revision: header.revision,
-    raftTerm: header.era * TERM_SPAN + identity.term,
+    raftTerm: header.historyNumber * TERM_SPAN + identity.term,
     tokenOffset: header.tokenOffset ?? 0,
   };
 }
 
-/** An answer without a header counts as revision 0 of era 0. */
+/** An answer without a header counts as revision 0 of history number 0. */
 export function headerToModel(header: ResponseHeader | undefined): Header {
-  if (header === undefined) return { revision: 0, era: 0 };
+  if (header === undefined) return { revision: 0, historyNumber: 0 };
   const own = {
     revision: checkRevision(header.revision),
-    era: Math.floor(header.raftTerm / TERM_SPAN),
+    historyNumber: Math.floor(header.raftTerm / TERM_SPAN),
   };
   return header.tokenOffset ? { ...own, tokenOffset: header.tokenOffset } : own;
 }

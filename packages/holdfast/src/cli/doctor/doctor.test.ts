@@ -80,7 +80,7 @@ test('the doctor and the metrics name a failing schedule in a namespace', async 
   expect(await registry.metrics()).toContain('holdfast_findings{kind="unread"} 1');
 });
 
-test('after a restore without a new era, the advice is to raise it', () => {
+test('after a restore without a new history, the advice is to begin one', () => {
   const [known, authorityName] = [[{ token: 9, authority: 'a' }], 'a'];
   expect(compareWithGuard('x', known, { token: 10, authorityName }).state).toBe('ok');
   expect(compareWithGuard('x', known, { token: 9, authorityName })).toMatchObject({

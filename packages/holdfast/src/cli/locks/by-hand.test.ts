@@ -129,7 +129,7 @@ test('break with a token ends only that holder', async () => {
 });
 
 test('a lock that was taken by hand is renewed, and released once', async () => {
-  await server.kv.raiseEra(2);
+  await server.kv.raiseHistory(2);
   const grant = await taken('deploy', '--holder', 'night shift', '--ttl', '5m');
   expect((await server.run(who, 'deploy')).out).toContain('night shift');
   const held = Number((await server.run(token, 'deploy')).out);

@@ -27,7 +27,10 @@ may exist: the output has the number and the time.`)
   .option('--content <file>', 'what it must contain')
   .option('--absent', 'it must not exist')
   .option('--log <name>', 'the log, if the policy has several')
-  .option('--json', 'print what was found, such as {"revision":33,"era":0,"records":40,…}')
+  .option(
+    '--json',
+    'print what was found, such as {"revision":33,"historyNumber":0,"records":40,…}',
+  )
   .handle(async ({ path: place = './holdfast-data', ...values }) => {
     checkOptionDependencies(values, {
       content: 'policy',

@@ -27,7 +27,7 @@ let hasWarned = false;
 function warnOnce(): Log {
   let replacedMessage: string | undefined;
   return (level, message, { waitedMs, isStandby, schedule, election, error }) => {
-    if (HoldfastError.is(error, 'era-regressed')) {
+    if (HoldfastError.is(error, 'history-regressed')) {
       // Every waiting call logs this error, so repeats are suppressed.
       if (error.message !== replacedMessage) process.emitWarning(message, 'HoldfastWarning');
       replacedMessage = error.message;
@@ -68,7 +68,7 @@ export function toLogFunction(target: Log | LevelLogger | undefined): Log {
 }
 
 /**
- * Logs the first failure of a request, and one more after `LONG_WAIT_MS`. The level of `era-regressed` is `error`,
+ * Logs the first failure of a request, and one more after `LONG_WAIT_MS`. The level of `history-regressed` is `error`,
  * because only an operator can fix it.
  */
 export function retryLogger(
@@ -78,14 +78,14 @@ export function retryLogger(
   sinceMs: number = clock.now(),
 ): (error: unknown) => void {
   let nextMs = 0;
-  let sawEraRegressed = false;
+  let sawHistoryRegressed = false;
   return (error) => {
     const waitedMs = Math.round(clock.now() - sinceMs);
-    const isEraRegressed = HoldfastError.is(error, 'era-regressed');
-    const isNews = isEraRegressed && !sawEraRegressed;
-    sawEraRegressed ||= isEraRegressed;
+    const isHistoryRegressed = HoldfastError.is(error, 'history-regressed');
+    const isNews = isHistoryRegressed && !sawHistoryRegressed;
+    sawHistoryRegressed ||= isHistoryRegressed;
     if (waitedMs < nextMs && !isNews) return;
     nextMs = waitedMs < LONG_WAIT_MS ? LONG_WAIT_MS : Number.POSITIVE_INFINITY;
-    log(isEraRegressed ? 'error' : 'warn', `${what}: ${error}`, { error, waitedMs });
+    log(isHistoryRegressed ? 'error' : 'warn', `${what}: ${error}`, { error, waitedMs });
   };
 }

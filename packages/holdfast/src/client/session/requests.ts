@@ -137,9 +137,9 @@ export class Requests {
   }
 }
 
-/** `era-regressed` counts, because an operator can end it with `holdfast advance`. */
+/** `history-regressed` counts, because an operator can end it with `holdfast advance`. */
 function mayPass(error: unknown): boolean {
-  return isTransient(error) || HoldfastError.is(error, 'era-regressed');
+  return isTransient(error) || HoldfastError.is(error, 'history-regressed');
 }
 
 function noAnswerError(): HoldfastError {

@@ -200,14 +200,14 @@ describe('an owner in another process', () => {
   test('whose directory cannot be taken over for a while: all calls wait for one takeover', async () => {
     const child = await ownerElsewhere();
     const guest = await member();
-    const era = join(directory, 'era');
-    const sound = readFileSync(era);
-    writeFileSync(era, 'damaged');
+    const progressFile = join(directory, 'era');
+    const sound = readFileSync(progressFile);
+    writeFileSync(progressFile, 'damaged');
     child.kill('SIGKILL');
     await once(child, 'exit');
     const calls = await Promise.allSettled(Array.from({ length: 5 }, () => keys(guest)));
     for (const call of calls) expect(call).toMatchObject({ reason: { code: 'corrupt' } });
-    writeFileSync(era, sound);
+    writeFileSync(progressFile, sound);
     // A later call must not get the error of the earlier attempt.
     expect(await keys(guest)).toEqual(['mine']);
     expect(guest.role).toBe('owner');

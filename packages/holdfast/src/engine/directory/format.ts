@@ -12,7 +12,7 @@ export const LOCKS_FORMAT: Format = {
 
   progress(table) {
     const counters = readCounters(table);
-    return counters && { era: 0, revision: counters.lastToken };
+    return counters && { historyNumber: 0, revision: counters.lastToken };
   },
 
   beginHistory(table, known, wallMs) {
@@ -23,6 +23,6 @@ export const LOCKS_FORMAT: Format = {
     new Machine(rows, saved, () => {}).beginHistory({ after, above }, toHex(systemRandom.bytes(8)));
     // A holder may have renewed its session in the lost history, so the countdown starts again.
     for (const { id } of saved.sessions) rows.deleteCountdown(id);
-    return { era: 0, revision: above };
+    return { historyNumber: 0, revision: above };
   },
 };

@@ -5,9 +5,9 @@ import { backgroundClock } from '../../base/node/system.ts';
 import { engineClosed, HoldfastError } from '../../model/errors.ts';
 import { checkRaise } from '../../model/new-history.ts';
 import { backupTooSlow, encodeBackup } from '../../storage/backup.ts';
-import { readEraFile } from '../../storage/file/era-file.ts';
 import { ownedElsewhere, storageFailed } from '../../storage/file/errors.ts';
 import { openStore } from '../../storage/file/open-store.ts';
+import { readProgressFile } from '../../storage/file/progress-file.ts';
 import type { FileStore } from '../../storage/file/store.ts';
 import type { HistoryRequest, Status } from '../contract.ts';
 import { LocalEngine } from '../local/engine.ts';
@@ -56,7 +56,7 @@ export async function becomeOwner(
 }
 
 async function start(path: string, files: FileStore, settings: Settings): Promise<Membership> {
-  const knownToken = readEraFile(path)?.revision ?? 0;
+  const knownToken = readProgressFile(path)?.revision ?? 0;
   const { store, saved } = await files.commit((table) => {
     const store = new DurableStore(files, table, settings);
     return { store, saved: store.begin(knownToken) };

@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import { isOwnerInGroup, makeDirectory } from '../../base/node/directories.ts';
 import { sharedFileSystem } from '../../base/node/file-system.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { ERA_FILE, readEraFile } from './era-file.ts';
 import { checkpointsIn, HARMLESS, segmentsIn } from './files.ts';
+import { PROGRESS_FILE, readProgressFile } from './progress-file.ts';
 
 export interface DirectoryOptions {
   /** Create a store if there is none. @default true */
@@ -47,7 +47,7 @@ export function prepareDirectory(
 /** Refuses to let root take over the store of another user, who could not open the new files afterwards. */
 export function refuseRoot(path: string): void {
   if (process.geteuid?.() !== 0) return;
-  const file = statSync(join(path, ERA_FILE), { throwIfNoEntry: false });
+  const file = statSync(join(path, PROGRESS_FILE), { throwIfNoEntry: false });
   if (!file?.uid || isOwnerInGroup(file, statSync(path))) return;
   const { uid } = file;
   const text = `the store at ${path} belongs to user ${uid}, who could not read files of root: run this with "sudo -u '#${uid}'"`;
@@ -55,7 +55,7 @@ export function refuseRoot(path: string): void {
 }
 
 function ensureNothingIsLost(path: string): void {
-  if (!readEraFile(path)) return;
+  if (!readProgressFile(path)) return;
   throw new HoldfastError(
     'corrupt',
     `the data of the store at ${path} is gone, and only its file "era" is left: restore a backup. Or ` +

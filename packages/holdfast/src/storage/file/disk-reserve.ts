@@ -8,7 +8,7 @@ import type { Checkpoints } from './checkpoint/checkpoints.ts';
 import { isNoSpace, isOutOfResources } from './errors.ts';
 import type { Journal } from './journal/journal.ts';
 
-/** Bytes that the table may grow by for each byte of a change: the value, and its versions in the history. */
+/** Bytes that the table may grow by for each byte of a change: the value, and its past versions. */
 const GROWTH_FACTOR = 3;
 /** The most growth to reserve for in one step, because writes wait for it. */
 const GROWTH_STEP_BYTES = 2 ** 25;

@@ -8,7 +8,7 @@
  *   spare-<term>                   reserved disk space for the next checkpoint
  *   held-<term>                    the same, but the former owner may still write to it
  *   spare-journal                  an empty segment for the journal of the next owner
- *   era                            how far the store has come; see `era-file.ts`
+ *   era                            how far the store has come; see `progress-file.ts`
  *   draft-…                        a file that a process is writing
  *   *.sock, process-…              sockets of owners, and of all processes that share the directory
  */

@@ -18,8 +18,8 @@ export interface Format {
 }
 
 interface Progress {
-  /** 0 in a format without eras. */
-  readonly era: number;
+  /** 0 in a format without history numbers. */
+  readonly historyNumber: number;
   /** The highest token. */
   readonly revision: number;
 }

@@ -2,21 +2,21 @@
 
 import { OrderedTable } from '../table/ordered-table.ts';
 import { loadCheckpoint } from './checkpoint/format.ts';
-import { isOriginal, readDirectoryId, readEraFile } from './era-file.ts';
 import { checkFormat, missingFile, mixedFiles, olderFiles, tooLarge } from './errors.ts';
 import { checkpointsIn } from './files.ts';
 import type { Format } from './format.ts';
 import { applyChanges } from './journal/changes.ts';
 import { type Recovered, recover } from './journal/recovery.ts';
+import { isOriginal, readDirectoryId, readProgressFile } from './progress-file.ts';
 
-/** At opening, the data without history may exceed the quota by this much, so that a full store can be reopened. */
+/** At opening, the data without past revisions may exceed the quota by this much, so that a full store can be reopened. */
 const QUOTA_SLACK = 1.25;
 const QUOTA_SLACK_BYTES = 2 ** 25;
 /**
- * The allowance for history at opening. The history always keeps the newest changes with their old and new
+ * The allowance for past revisions at opening. The log always keeps the newest changes with their old and new
  * values, even beyond its limit.
  */
-const HISTORY_BYTES_MAX = 2 ** 28;
+const PAST_REVISIONS_BYTES_MAX = 2 ** 28;
 
 export interface Loaded extends Recovered {
   readonly table: OrderedTable;
@@ -32,7 +32,7 @@ export async function loadStore(
 ): Promise<Loaded> {
   const table = new OrderedTable();
   const limit = quotaBytes === 0 ? Infinity : QUOTA_SLACK * quotaBytes + QUOTA_SLACK_BYTES;
-  const ensureFits = (bytes: number, most = limit + HISTORY_BYTES_MAX): void => {
+  const ensureFits = (bytes: number, most = limit + PAST_REVISIONS_BYTES_MAX): void => {
     if (bytes > most) throw tooLarge(bytes, quotaBytes);
   };
   const newest = checkpointsIn(directory).at(-1);
@@ -47,7 +47,7 @@ export async function loadStore(
     ensureFits(table.usedBytes);
   });
   ensureFits(table.usedBytes - (log?.bytes(table) ?? 0), limit);
-  const known = readEraFile(directory);
+  const known = readProgressFile(directory);
   const isOlder =
     known && (known.term > recovered.term || known.sequence > recovered.position.sequence);
   if (isOlder) throw olderFiles(directory);

@@ -7,14 +7,6 @@ import { OrderedTable } from '../table/ordered-table.ts';
 import { Checkpoints } from './checkpoint/checkpoints.ts';
 import { hasStore } from './directory.ts';
 import { firstSegmentBytes } from './disk-reserve.ts';
-import {
-  eraFileWrittenAtMs,
-  isOriginal,
-  NO_RECORD,
-  raiseEraFile,
-  readEraFile,
-  recordInode,
-} from './era-file.ts';
 import { isNoSpace, openingFailed, ownedElsewhere } from './errors.ts';
 import { removeLeftovers, segmentsIn } from './files.ts';
 import { START } from './journal/format.ts';
@@ -23,6 +15,14 @@ import { rewriteLastBatch, startWithoutJournal } from './journal/recovery.ts';
 import type { SyncThread } from './journal/sync-policy.ts';
 import { type Loaded, loadStore } from './load.ts';
 import { isOwned } from './owner.ts';
+import {
+  isOriginal,
+  NO_RECORD,
+  progressFileWrittenAtMs,
+  raiseProgressFile,
+  readProgressFile,
+  recordInode,
+} from './progress-file.ts';
 import { FileStore } from './store.ts';
 import { type OwnedDirectory, type OwnershipOptions, takeDirectory } from './take-directory.ts';
 
@@ -101,18 +101,22 @@ async function openOwned(
   // A store without a state has granted no token.
   const isCopy = !isOriginal(directory) && format.progress(loaded.table) !== undefined;
   if (isCopy) {
-    const known = { ...NO_RECORD, ...readEraFile(directory), atMs: eraFileWrittenAtMs(directory) };
-    const { era, revision } = format.beginHistory(
+    const known = {
+      ...NO_RECORD,
+      ...readProgressFile(directory),
+      atMs: progressFileWrittenAtMs(directory),
+    };
+    const { historyNumber, revision } = format.beginHistory(
       loaded.table,
       known,
       (options.clock ?? systemClock).wall(),
     );
-    raiseEraFile(directory, ownership.term, { era, revision });
+    raiseProgressFile(directory, ownership.term, { historyNumber, revision });
   }
   const journal = await openJournal(owned, { loaded, checkpoints, isCopy }, options);
   try {
     ownership.ensureOwned();
-    raiseEraFile(directory, ownership.term, { term: ownership.term });
+    raiseProgressFile(directory, ownership.term, { term: ownership.term });
     recordInode(directory);
   } catch (error) {
     await journal.close();

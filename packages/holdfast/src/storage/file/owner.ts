@@ -23,9 +23,9 @@ import { dirname, join } from 'node:path';
 import type { Clock } from '../../base/clock.ts';
 import { syncDirectorySync, unlessMissing } from '../../base/node/directories.ts';
 import { probeSocket, removeSocket } from '../../base/node/local-socket.ts';
-import { recordedTerm } from './era-file.ts';
 import { fencedOut, isOutOfResources, ownedElsewhere } from './errors.ts';
 import { checkpointsIn, formerOwnersIn, heldFile, ownerTermsIn, segmentsIn } from './files.ts';
+import { recordedTerm } from './progress-file.ts';
 
 /** ext4 stores the target of a link of up to 59 bytes in the inode, so the link needs no disk block. */
 const LINK_BYTES_MAX = 59;
@@ -188,7 +188,7 @@ export function nextTerm(directory: string): number {
 
 /**
  * The term of the newest owner that has left data. A backup program may copy the directory without its
- * links, and before a restore the file `era` may be the only file left.
+ * links, and before a restore the progress file may be the only file left.
  */
 function newestTermOfData(directory: string): number {
   const segment = segmentsIn(directory).at(-1)?.term ?? 0;

@@ -2,7 +2,7 @@
  * Restores a store from the table of a backup. One rename replaces the old store by the new one.
  *
  * New tokens are above each of these: those of the backup, those used in this directory, the clock, and `above`.
- * The new era and revision are recorded before the rename.
+ * The new history number and revision are recorded before the rename.
  */
 import { EMPTY } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
@@ -12,18 +12,18 @@ import { checkRaise } from '../../model/new-history.ts';
 import type { Token } from '../../model/token.ts';
 import type { OrderedTable } from '../table/ordered-table.ts';
 import { Checkpoints } from './checkpoint/checkpoints.ts';
-import {
-  type EraRecord,
-  eraFileWrittenAtMs,
-  NO_RECORD,
-  raiseEraFile,
-  readEraFile,
-  recordInode,
-  removeEraFile,
-} from './era-file.ts';
 import { removeSegmentsBefore } from './files.ts';
 import type { Format } from './format.ts';
 import { startWithoutJournal } from './journal/recovery.ts';
+import {
+  NO_RECORD,
+  type ProgressRecord,
+  progressFileWrittenAtMs,
+  raiseProgressFile,
+  readProgressFile,
+  recordInode,
+  removeProgressFile,
+} from './progress-file.ts';
 import { takeDirectory } from './take-directory.ts';
 
 export interface RestoreOptions {
@@ -35,7 +35,7 @@ export interface RestoreOptions {
 }
 
 export interface Restored {
-  readonly era: number;
+  readonly historyNumber: number;
   /** The first revision of the restored history. Everything before it counts as compacted. */
   readonly revision: number;
   readonly records: number;
@@ -54,30 +54,33 @@ export async function restoreTable(
     const { directory, ownership, areFormerOwnersGone } = owned;
     const known = knownProgress(directory, above);
     const revision = Math.max(known.revision, above);
-    const highest = { ...known, revision, atMs: eraFileWrittenAtMs(directory) };
+    const highest = { ...known, revision, atMs: progressFileWrittenAtMs(directory) };
     const next = format.beginHistory(table, highest, clock.wall());
     const { term } = ownership;
-    raiseEraFile(directory, term, { era: next.era, revision: next.revision });
+    raiseProgressFile(directory, term, {
+      historyNumber: next.historyNumber,
+      revision: next.revision,
+    });
     const start = startWithoutJournal(term, { term, sequence: known.sequence + 1, sum: 0 });
     const checkpoints = new Checkpoints(directory, ownership, areFormerOwnersGone);
     await checkpoints.write(table, { ...start, format: format.name });
     await checkpoints.close();
     recordInode(directory);
     await removeSegmentsBefore(directory, start.segment);
-    return { era: next.era, revision: next.revision, records };
+    return { historyNumber: next.historyNumber, revision: next.revision, records };
   } finally {
     await owned.close();
   }
 }
 
-/** If the file `era` is damaged, only the operator can know how far tokens have risen. */
-function knownProgress(directory: string, above: number): EraRecord {
+/** If the progress file is damaged, only the operator can know how far tokens have risen. */
+function knownProgress(directory: string, above: number): ProgressRecord {
   try {
-    return readEraFile(directory) ?? NO_RECORD;
+    return readProgressFile(directory) ?? NO_RECORD;
   } catch (error) {
     if (!HoldfastError.is(error, 'corrupt')) throw error;
     if (above > 0) {
-      removeEraFile(directory);
+      removeProgressFile(directory);
       return NO_RECORD;
     }
     throw new HoldfastError(

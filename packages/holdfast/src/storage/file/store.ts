@@ -15,7 +15,6 @@ import type { Snapshot, Store, Table, TableReader } from '../table.ts';
 import type { Checkpoints } from './checkpoint/checkpoints.ts';
 import type { Pace } from './checkpoint/format.ts';
 import { DiskReserve } from './disk-reserve.ts';
-import { type EraRecord, raiseEraFile } from './era-file.ts';
 import { fencedOut, isNoSpace, journalDeleted, storageFailed } from './errors.ts';
 import type { Format } from './format.ts';
 import { Batch, type PendingCommit } from './journal/batch.ts';
@@ -24,6 +23,7 @@ import type { Journal } from './journal/journal.ts';
 import type { JournalStart } from './journal/recovery.ts';
 import { SyncPolicy, type SyncThread } from './journal/sync-policy.ts';
 import { isOwned } from './owner.ts';
+import { type ProgressRecord, raiseProgressFile } from './progress-file.ts';
 import type { OwnedDirectory } from './take-directory.ts';
 
 /** A checkpoint is due when the journal has grown by this much or by a part of the table, whichever is more. */
@@ -45,8 +45,8 @@ const GROWTH_AT_ONCE = 1 / 16;
 const GROWTH_IN_PROPORTION = 1 / 4;
 /** For how long batches may follow each other before the event loop runs. */
 const TURN_MS = 1;
-/** How far the file `era` may be behind the journal. */
-const ERA_FILE_LAG_MS = 1_000;
+/** How far the progress file may be behind the journal. */
+const PROGRESS_FILE_LAG_MS = 1_000;
 /** The minimum time between checks that the journal still exists. Replacing the directory by a copy takes longer. */
 const JOURNAL_CHECK_MS = 2;
 
@@ -95,7 +95,7 @@ export class FileStore implements Store {
   /** The last batch that was acknowledged. */
   #acknowledged: Position;
   #journalCheckAtMs = 0;
-  #cancelEraFileUpdate: (() => void) | undefined;
+  #cancelProgressFileUpdate: (() => void) | undefined;
 
   constructor(options: FileStoreOptions) {
     this.#options = options;
@@ -171,11 +171,11 @@ export class FileStore implements Store {
     });
   }
 
-  /** Raises the numbers in the file `era`. Throws when another process has taken over. */
-  record(reached: Partial<EraRecord>, options?: { readonly sync: boolean }): void {
+  /** Raises the numbers in the progress file. Throws when another process has taken over. */
+  record(reached: Partial<ProgressRecord>, options?: { readonly sync: boolean }): void {
     const { directory, ownership } = this.#options;
     ownership.ensureOwned();
-    raiseEraFile(directory, ownership.term, reached, options);
+    raiseProgressFile(directory, ownership.term, reached, options);
   }
 
   /** Shortens the journal while commits go on, so that the next start has little to replay. */
@@ -211,7 +211,7 @@ export class FileStore implements Store {
     if (isSmall && !this.#failure) this.#checkpointIfDue();
     await this.#checkpointing;
     await checkpoints.close();
-    this.#cancelEraFileUpdate?.();
+    this.#cancelProgressFileUpdate?.();
     if (!this.#failure) this.#recordPosition(journal.position);
     await journal.close();
   }
@@ -354,7 +354,7 @@ export class FileStore implements Store {
     this.#dataVersion++;
     for (const commit of batch.commits) commit.resolve();
     this.#acknowledged = this.#options.journal.position;
-    this.#scheduleEraFileUpdate();
+    this.#scheduleProgressFileUpdate();
     this.#options.table.defragment();
     this.#checkpointIfDue();
     if (this.#waiting || this.#open) this.#schedule();
@@ -434,13 +434,17 @@ export class FileStore implements Store {
     this.#journalCheckAtMs = nowMs + JOURNAL_CHECK_MS;
   }
 
-  #scheduleEraFileUpdate(): void {
+  #scheduleProgressFileUpdate(): void {
     const { clock } = this.#options;
     const record = (): void => {
-      this.#cancelEraFileUpdate = undefined;
+      this.#cancelProgressFileUpdate = undefined;
       this.#recordPosition(this.#acknowledged, { sync: false });
     };
-    this.#cancelEraFileUpdate ??= clock.wakeAt(clock.now() + ERA_FILE_LAG_MS, record, true);
+    this.#cancelProgressFileUpdate ??= clock.wakeAt(
+      clock.now() + PROGRESS_FILE_LAG_MS,
+      record,
+      true,
+    );
   }
 
   /**

@@ -18,7 +18,6 @@ import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { readFormatName } from './checkpoint/format.ts';
 import { type DirectoryOptions, prepareDirectory, refuseRoot } from './directory.ts';
-import { settleDirectoryId } from './era-file.ts';
 import { checkFormat, openingFailed, ownedElsewhere } from './errors.ts';
 import type { Format } from './format.ts';
 import {
@@ -30,6 +29,7 @@ import {
   ownerText,
   TAKEOVER_WAIT_MS,
 } from './owner.ts';
+import { settleDirectoryId } from './progress-file.ts';
 
 /**
  * Whether all former owners from `sinceTerm` on have provably ended, so that their files can be reused. A

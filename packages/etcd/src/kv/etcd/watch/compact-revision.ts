@@ -2,7 +2,7 @@
 import type { Clock } from 'holdfast';
 import { deferred, engineClosed } from 'holdfast/internal';
 import { KVService, WatchService } from '../../../wire/messages/methods.ts';
-import { ERA_KEY } from '../../model/own-keys.ts';
+import { HISTORY_KEY } from '../../model/own-keys.ts';
 import type { Revision } from '../../model/transaction.ts';
 import type { Channel } from '../channel.ts';
 
@@ -23,7 +23,7 @@ export async function findCompactRevision(channel: Channel, clock: Clock): Promi
   });
   const cancel = clock.wakeAt(clock.now() + COMPACT_REVISION_MS, () => found.resolve(0));
   try {
-    call.send({ createRequest: { key: ERA_KEY, startRevision: 1 } });
+    call.send({ createRequest: { key: HISTORY_KEY, startRevision: 1 } });
     return await found.promise;
   } finally {
     cancel();
@@ -33,10 +33,10 @@ export async function findCompactRevision(channel: Channel, clock: Clock): Promi
 
 /**
  * Whether revision 1 is still readable. If so, the caller can skip `findCompactRevision`, which would wait
- * for its timeout. Only for etcd: a Holdfast server would undo its whole history to answer this read.
+ * for its timeout. Only for etcd: a Holdfast server would undo all its revisions to answer this read.
  */
 export function hasFirstRevision(channel: Channel): Promise<boolean> {
-  return channel.unary(KVService.Range, { key: ERA_KEY, revision: 1 }, { effect: 'read' }).then(
+  return channel.unary(KVService.Range, { key: HISTORY_KEY, revision: 1 }, { effect: 'read' }).then(
     () => true,
     () => false,
   );

@@ -324,7 +324,7 @@ export class Watches {
     for (const watch of [...this.#watches]) {
       // A watch that was opened, or whose reader continued, during the pause is on the new stream already.
       if (watch.paused || this.#stream?.byId.get(watch.id) === watch) continue;
-      const isOutdated = watch.seen.revision > 0 && watch.seen.era < end.era;
+      const isOutdated = watch.seen.revision > 0 && watch.seen.historyNumber < end.historyNumber;
       if (isOutdated) watch.queue.fail(outdated());
       else this.#create(watch);
     }

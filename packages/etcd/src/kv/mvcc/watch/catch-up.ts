@@ -131,7 +131,7 @@ export class CatchUp {
 
   /** Does one step. Returns whether the event loop should run now. */
   #step(): boolean {
-    // A compaction may have removed history from the log before the published state shows it.
+    // A compaction may have removed revisions from the log before the published state shows it.
     const { compactRevision } = decodeState(this.#store.committed.get(STATE_KEY));
     const state = { ...this.#state(), compactRevision };
     const { revision, isBetweenRevisions } = this.#cursor;

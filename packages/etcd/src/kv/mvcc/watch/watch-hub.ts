@@ -26,7 +26,7 @@ const SERVED_MAX = 1_024;
 /** Watches that get events in one step of a slice. */
 const STEP_WATCHES = 64;
 /**
- * Watches at most this far behind do not wait for watches that read a longer history. This covers the watches of
+ * Watches at most this far behind do not wait for watches that read more past revisions. This covers the watches of
  * waiting locks, and most watches that resume after a lost connection.
  */
 const RECENT_REVISIONS = 1_000;

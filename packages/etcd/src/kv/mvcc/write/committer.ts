@@ -90,7 +90,7 @@ export class Committer {
   /**
    * Runs `work` in the next round. Resolves with its result when the round is durable. If `work` returns a promise, the
    * answer also waits for that promise. If `work` throws a HoldfastError, it must not have changed keys or
-   * leases. It may have compacted history or set an alarm.
+   * leases. It may have compacted past revisions or set an alarm.
    */
   submit<T>(
     work: (writer: Writer) => T | Promise<T>,

@@ -160,8 +160,8 @@ export class Writer implements LeaseKeys {
     return this.#state;
   }
 
-  get era(): number {
-    return this.#state.era;
+  get historyNumber(): number {
+    return this.#state.historyNumber;
   }
 
   get alarm(): Pick<State, 'noSpace' | 'isNoSpaceForced'> {
@@ -172,7 +172,7 @@ export class Writer implements LeaseKeys {
     return this.#table;
   }
 
-  /** Changes the compact revision, the era or the alarms. */
+  /** Changes the compact revision, the history number or the alarms. */
   updateState(change: Partial<Omit<State, 'revision'>>): void {
     this.#state = { ...this.state, ...change };
   }

@@ -5,65 +5,65 @@ import type { MessageType, Method } from '../descriptor.ts';
 import { EMPTY, type Bytes } from 'holdfast/internal';
 import { ResponseHeader, type ResponseHeaderInit, makeResponseHeader, readResponseHeader, writeResponseHeader } from './rpc.ts';
 
-export interface RaiseEraRequest {
-  era: number;
+export interface RaiseHistoryRequest {
+  historyNumber: number;
   above: number;
 }
-export interface RaiseEraRequestInit {
-  readonly era?: number | undefined;
+export interface RaiseHistoryRequestInit {
+  readonly historyNumber?: number | undefined;
   readonly above?: number | undefined;
 }
-function makeRaiseEraRequest(): RaiseEraRequest {
+function makeRaiseHistoryRequest(): RaiseHistoryRequest {
   return {
-    era: 0,
+    historyNumber: 0,
     above: 0,
   };
 }
-const KNOWN_RaiseEraRequest: readonly number[] = [1, 2];
-function readRaiseEraRequest(r: Reader, m: RaiseEraRequest): RaiseEraRequest {
+const KNOWN_RaiseHistoryRequest: readonly number[] = [1, 2];
+function readRaiseHistoryRequest(r: Reader, m: RaiseHistoryRequest): RaiseHistoryRequest {
   while (r.at < r.end) {
     const tag = r.tag();
     switch (tag) {
       case 8:
-        m.era = r.uint32();
+        m.historyNumber = r.uint32();
         break;
       case 16:
         m.above = r.int64();
         break;
       default:
-        r.skip(tag, KNOWN_RaiseEraRequest);
+        r.skip(tag, KNOWN_RaiseHistoryRequest);
     }
   }
   return m;
 }
-function writeRaiseEraRequest(w: Writer, m: RaiseEraRequestInit): void {
+function writeRaiseHistoryRequest(w: Writer, m: RaiseHistoryRequestInit): void {
   if (m.above) w.int64(16, m.above);
-  if (m.era) w.uint32(8, m.era);
+  if (m.historyNumber) w.uint32(8, m.historyNumber);
 }
-export const RaiseEraRequest: MessageType<RaiseEraRequest, RaiseEraRequestInit> = {
-  name: 'holdfastpb.RaiseEraRequest',
+export const RaiseHistoryRequest: MessageType<RaiseHistoryRequest, RaiseHistoryRequestInit> = {
+  name: 'holdfastpb.RaiseHistoryRequest',
   fields: [
-    { number: 1, name: 'era', property: 'era', kind: 'uint32' },
+    { number: 1, name: 'history_number', property: 'historyNumber', kind: 'uint32' },
     { number: 2, name: 'above', property: 'above', kind: 'int64' },
   ],
-  make: makeRaiseEraRequest,
-  read: readRaiseEraRequest,
-  write: writeRaiseEraRequest,
+  make: makeRaiseHistoryRequest,
+  read: readRaiseHistoryRequest,
+  write: writeRaiseHistoryRequest,
 };
 
-export interface RaiseEraResponse {
+export interface RaiseHistoryResponse {
   header: ResponseHeader | undefined;
 }
-export interface RaiseEraResponseInit {
+export interface RaiseHistoryResponseInit {
   readonly header?: ResponseHeaderInit | undefined;
 }
-function makeRaiseEraResponse(): RaiseEraResponse {
+function makeRaiseHistoryResponse(): RaiseHistoryResponse {
   return {
     header: undefined,
   };
 }
-const KNOWN_RaiseEraResponse: readonly number[] = [1];
-function readRaiseEraResponse(r: Reader, m: RaiseEraResponse): RaiseEraResponse {
+const KNOWN_RaiseHistoryResponse: readonly number[] = [1];
+function readRaiseHistoryResponse(r: Reader, m: RaiseHistoryResponse): RaiseHistoryResponse {
   while (r.at < r.end) {
     const tag = r.tag();
     switch (tag) {
@@ -74,26 +74,26 @@ function readRaiseEraResponse(r: Reader, m: RaiseEraResponse): RaiseEraResponse 
         break;
       }
       default:
-        r.skip(tag, KNOWN_RaiseEraResponse);
+        r.skip(tag, KNOWN_RaiseHistoryResponse);
     }
   }
   return m;
 }
-function writeRaiseEraResponse(w: Writer, m: RaiseEraResponseInit): void {
+function writeRaiseHistoryResponse(w: Writer, m: RaiseHistoryResponseInit): void {
   if (m.header !== undefined) {
     const mark = w.length;
     writeResponseHeader(w, m.header);
     w.close(10, mark);
   }
 }
-export const RaiseEraResponse: MessageType<RaiseEraResponse, RaiseEraResponseInit> = {
-  name: 'holdfastpb.RaiseEraResponse',
+export const RaiseHistoryResponse: MessageType<RaiseHistoryResponse, RaiseHistoryResponseInit> = {
+  name: 'holdfastpb.RaiseHistoryResponse',
   fields: [
     { number: 1, name: 'header', property: 'header', kind: 'message', message: () => ResponseHeader },
   ],
-  make: makeRaiseEraResponse,
-  read: readRaiseEraResponse,
-  write: writeRaiseEraResponse,
+  make: makeRaiseHistoryResponse,
+  read: readRaiseHistoryResponse,
+  write: writeRaiseHistoryResponse,
 };
 
 export type IdentifyRequest = Record<never, never>;
@@ -493,15 +493,15 @@ export const RotateSealKeysResponse: MessageType<RotateSealKeysResponse, RotateS
 };
 
 export const AuthorityService: {
-  readonly RaiseEra: Method & { readonly kind: 'unary'; readonly request: typeof RaiseEraRequest; readonly response: typeof RaiseEraResponse };
+  readonly RaiseHistory: Method & { readonly kind: 'unary'; readonly request: typeof RaiseHistoryRequest; readonly response: typeof RaiseHistoryResponse };
   readonly Identify: Method & { readonly kind: 'unary'; readonly request: typeof IdentifyRequest; readonly response: typeof IdentifyResponse };
   readonly CheckCopy: Method & { readonly kind: 'unary'; readonly request: typeof CheckCopyRequest; readonly response: typeof CheckCopyResponse };
   readonly SealToken: Method & { readonly kind: 'unary'; readonly request: typeof SealTokenRequest; readonly response: typeof SealTokenResponse };
   readonly RotateSealKeys: Method & { readonly kind: 'unary'; readonly request: typeof RotateSealKeysRequest; readonly response: typeof RotateSealKeysResponse };
 } = {
-  RaiseEra: {
-    service: 'holdfastpb.Authority', name: 'RaiseEra', path: '/holdfastpb.Authority/RaiseEra',
-    kind: 'unary', request: RaiseEraRequest, response: RaiseEraResponse, json: [],
+  RaiseHistory: {
+    service: 'holdfastpb.Authority', name: 'RaiseHistory', path: '/holdfastpb.Authority/RaiseHistory',
+    kind: 'unary', request: RaiseHistoryRequest, response: RaiseHistoryResponse, json: [],
   },
   Identify: {
     service: 'holdfastpb.Authority', name: 'Identify', path: '/holdfastpb.Authority/Identify',

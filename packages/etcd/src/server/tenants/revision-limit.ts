@@ -1,5 +1,5 @@
 /**
- * Limits what one tenant adds to the history of an etcd. etcd keeps every revision until a compaction, and refuses the
+ * Limits what one tenant adds to the past revisions of an etcd. etcd keeps every revision until a compaction, and refuses the
  * writes of all tenants once it is full.
  *
  * A put also pays for the later deletion of its key, and a grant for the end of its lease. So deletes and revocations are
@@ -28,18 +28,18 @@ const RECORD_BYTES = 64;
 const LEASE_BYTES = 512;
 /** Puts with `ignoreValue` in flight. Each reserves room for the largest value until the answer shows the real one. */
 const REWRITES_MAX = 8;
-/** The history is remembered in about this many parts. */
+/** Past revisions are counted in about this many parts. */
 const PARTS = 64;
 
-export function limitHistory(kv: Kv, bytesMax: number): Kv {
-  const history = new History(kv, bytesMax);
+export function limitRevisions(kv: Kv, bytesMax: number): Kv {
+  const past = new PastRevisions(kv, bytesMax);
   const rewrites = new ConcurrencyLimit(REWRITES_MAX);
   const txn = async (request: TxnRequest, call?: TxnOptions): Promise<TxnResult> => {
     const puts = flattenTxn(request).operations.filter((one) => one.type === 'put');
     if (puts.length === 0) return kv.txn(request, call);
     const most = sum(puts.map((put) => sizeOf(put, kv.capabilities.requestBytesMax)));
     const write = (sent: TxnRequest): Promise<TxnResult> =>
-      history.add(
+      past.add(
         most,
         () => kv.txn(sent, call),
         (result) => writtenBytes(sent, result),
@@ -53,7 +53,7 @@ export function limitHistory(kv: Kv, bytesMax: number): Kv {
   return overrideKv(kv, {
     txn,
     grantLease: (request, call) =>
-      history.add(
+      past.add(
         LEASE_BYTES,
         () => kv.grantLease(request, call),
         () => LEASE_BYTES,
@@ -62,7 +62,7 @@ export function limitHistory(kv: Kv, bytesMax: number): Kv {
 }
 
 /** The bytes that a tenant has written and that are not compacted yet. */
-class History {
+class PastRevisions {
   readonly #kv: Kv;
   readonly #bytesMax: number;
   readonly #statusReads = new SharedReads<void>();
@@ -86,7 +86,7 @@ class History {
     if (!this.#hasRoom(most)) await this.#statusReads.get('', () => this.#dropCompacted());
     if (!this.#hasRoom(most)) {
       throw tenantFullError(
-        `its limit is ${this.#bytesMax} bytes of history, and this request needs ${most}; wait until etcd is compacted, send less at once, or raise --tenant-history`,
+        `its limit is ${this.#bytesMax} bytes of past revisions, and this request needs ${most}; wait until etcd is compacted, send less at once, or raise --tenant-revision-bytes`,
       );
     }
     this.#reservedBytes += most;
@@ -118,7 +118,7 @@ class History {
     const { header, compactRevision } = await this.#kv.status();
     this.#endPartIfFull(header);
     this.#parts = this.#parts.filter(
-      ({ end }) => end.era === header.era && end.revision > compactRevision,
+      ({ end }) => end.historyNumber === header.historyNumber && end.revision > compactRevision,
     );
   }
 }

@@ -1,5 +1,5 @@
 /**
- * The file `era` records how far the store has come, separately from its data. Data that is behind this record
+ * The progress file records how far the store has come, separately from its data. Data that is behind this record
  * comes from an older copy, which would grant tokens a second time.
  *
  * Each of the last five owners has its own line, and readers take the highest value of each field. So a
@@ -22,19 +22,20 @@ import {
 } from '../../base/node/directories.ts';
 import { fileIdentity } from '../../base/node/file-system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { ERA_MAX } from '../../model/new-history.ts';
+import { HISTORY_NUMBER_MAX } from '../../model/new-history.ts';
 import { damagedFile } from './errors.ts';
 
-export const ERA_FILE = 'era';
+/** This name is part of the stored format, as is the same word before the history number of each line. */
+export const PROGRESS_FILE = 'era';
 /** All lines fit into one sector, which a disk writes atomically. */
 const LINES = 5;
 const LINE_LENGTH = 96;
 const INODE_LINE = /^file ([0-9]+) *$/;
 const INODE_LINE_LENGTH = 32;
 
-export interface EraRecord {
-  /** The highest era this directory has seen. */
-  readonly era: number;
+export interface ProgressRecord {
+  /** The highest history number this directory has seen. */
+  readonly historyNumber: number;
   /** The term of the newest owner that may have answered a request. */
   readonly term: number;
   /** Number of an acknowledged batch; up to about a second behind. */
@@ -46,18 +47,18 @@ export interface EraRecord {
   readonly revision: number;
 }
 
-export const NO_RECORD: EraRecord = { era: 0, term: 0, sequence: 0, revision: 0 };
+export const NO_RECORD: ProgressRecord = { historyNumber: 0, term: 0, sequence: 0, revision: 0 };
 
 const LINE = /^(era (\d{1,5}) owner (\d{1,15}) batch (\d{1,15}) revision (\d{1,15})) (\d+) *$/;
 
-export function readEraFile(directory: string): EraRecord | undefined {
+export function readProgressFile(directory: string): ProgressRecord | undefined {
   const lines = readLines(directory)?.filter((line) => !INODE_LINE.test(line));
-  if (lines?.length === 0) throw damagedFile(ERA_FILE);
+  if (lines?.length === 0) throw damagedFile(PROGRESS_FILE);
   return lines?.map(parseLine).reduce(highest);
 }
 
 function readLines(directory: string): string[] | undefined {
-  const text = unlessMissing(() => readFileSync(join(directory, ERA_FILE), 'utf8'));
+  const text = unlessMissing(() => readFileSync(join(directory, PROGRESS_FILE), 'utf8'));
   return text?.split('\n').filter((line) => line.trim() !== '');
 }
 
@@ -70,7 +71,7 @@ export function isOriginal(directory: string): boolean {
 /** Writes the inode line. Call this when the data of a new store or a new history is durable. */
 export function recordInode(directory: string): void {
   if (isOriginal(directory)) return;
-  withFile(join(directory, ERA_FILE), 'r+', (fd) => {
+  withFile(join(directory, PROGRESS_FILE), 'r+', (fd) => {
     writeAt(fd, inodeLine(directory), LINES * LINE_LENGTH);
     fdatasyncSync(fd);
   });
@@ -81,51 +82,55 @@ function inodeLine(directory: string): string {
 }
 
 /**
- * Derives an id from the file `era`; 0 if it is missing. A copy gets another id, because its file has
+ * Derives an id from the progress file; 0 if it is missing. A copy gets another id, because its file has
  * another inode, or at least another creation time, which no program can set.
  */
 export function readDirectoryId(directory: string): number {
-  const stats = statSync(join(directory, ERA_FILE), { bigint: true, throwIfNoEntry: false });
+  const stats = statSync(join(directory, PROGRESS_FILE), { bigint: true, throwIfNoEntry: false });
   return stats ? crc32c(utf8(fileIdentity(stats))) : 0;
 }
 
 /**
- * Opens the file `era` for writing, so that the directory id is stable afterwards. An overlay file system
+ * Opens the progress file for writing, so that the directory id is stable afterwards. An overlay file system
  * copies a file when it is first opened for writing, which changes the id.
  */
 export function settleDirectoryId(directory: string): void {
-  unlessMissing(() => withFile(join(directory, ERA_FILE), 'r+', () => {}));
+  unlessMissing(() => withFile(join(directory, PROGRESS_FILE), 'r+', () => {}));
 }
 
 /** When the file was last written; 0 if there is none. */
-export function eraFileWrittenAtMs(directory: string): number {
-  return statSync(join(directory, ERA_FILE), { throwIfNoEntry: false })?.mtimeMs ?? 0;
+export function progressFileWrittenAtMs(directory: string): number {
+  return statSync(join(directory, PROGRESS_FILE), { throwIfNoEntry: false })?.mtimeMs ?? 0;
 }
 
-function parseLine(line: string): EraRecord {
-  const [, text = '', era, term, sequence, revision, sum] = LINE.exec(line) ?? [];
-  if (text === '' || Number(era) > ERA_MAX || crc32c(utf8(text)) !== Number(sum)) {
-    throw damagedFile(ERA_FILE);
+function parseLine(line: string): ProgressRecord {
+  const [, text = '', historyNumber, term, sequence, revision, sum] = LINE.exec(line) ?? [];
+  if (
+    text === '' ||
+    Number(historyNumber) > HISTORY_NUMBER_MAX ||
+    crc32c(utf8(text)) !== Number(sum)
+  ) {
+    throw damagedFile(PROGRESS_FILE);
   }
   return {
-    era: Number(era),
+    historyNumber: Number(historyNumber),
     term: Number(term),
     sequence: Number(sequence),
     revision: Number(revision),
   };
 }
 
-function highest(a: EraRecord, b: Partial<EraRecord>): EraRecord {
+function highest(a: ProgressRecord, b: Partial<ProgressRecord>): ProgressRecord {
   return {
-    era: Math.max(a.era, b.era ?? 0),
+    historyNumber: Math.max(a.historyNumber, b.historyNumber ?? 0),
     term: Math.max(a.term, b.term ?? 0),
     sequence: Math.max(a.sequence, b.sequence ?? 0),
     revision: Math.max(a.revision, b.revision ?? 0),
   };
 }
 
-function formatLine({ era, term, sequence, revision }: EraRecord): string {
-  const text = `era ${era} owner ${term} batch ${sequence} revision ${revision}`;
+function formatLine({ historyNumber, term, sequence, revision }: ProgressRecord): string {
+  const text = `era ${historyNumber} owner ${term} batch ${sequence} revision ${revision}`;
   return `${`${text} ${crc32c(utf8(text))}`.padEnd(LINE_LENGTH - 1)}\n`;
 }
 
@@ -134,38 +139,38 @@ function formatLine({ era, term, sequence, revision }: EraRecord): string {
  * and selects the line to write. The file is overwritten in place, because a full disk has no room for
  * another one. Without `sync` a power cut may undo the record.
  */
-export function raiseEraFile(
+export function raiseProgressFile(
   directory: string,
   term: number,
-  reached: Partial<EraRecord>,
+  reached: Partial<ProgressRecord>,
   { sync = true }: { readonly sync?: boolean } = {},
 ): void {
-  const known = readEraFile(directory);
+  const known = readProgressFile(directory);
   const line = formatLine(highest(known ?? NO_RECORD, reached));
   const at = (term % LINES) * LINE_LENGTH;
   if (!known) {
     // Another owner may have created the file meanwhile.
-    if (!create(directory, term, line, at)) raiseEraFile(directory, term, reached, { sync });
+    if (!create(directory, term, line, at)) raiseProgressFile(directory, term, reached, { sync });
   } else if (line !== formatLine(known)) {
-    withFile(join(directory, ERA_FILE), 'r+', (fd) => {
+    withFile(join(directory, PROGRESS_FILE), 'r+', (fd) => {
       writeAt(fd, line, at);
       if (sync) fdatasyncSync(fd);
     });
   }
 }
 
-/** 0 if the file is missing or damaged. `readEraFile` reports damage. */
+/** 0 if the file is missing or damaged. `readProgressFile` reports damage. */
 export function recordedTerm(directory: string): number {
   try {
-    return readEraFile(directory)?.term ?? 0;
+    return readProgressFile(directory)?.term ?? 0;
   } catch (error) {
     if (HoldfastError.is(error, 'corrupt')) return 0;
     throw error;
   }
 }
 
-export function removeEraFile(directory: string): void {
-  rmSync(join(directory, ERA_FILE), { force: true });
+export function removeProgressFile(directory: string): void {
+  rmSync(join(directory, PROGRESS_FILE), { force: true });
 }
 
 /**
@@ -176,14 +181,14 @@ function create(directory: string, term: number, line: string, at: number): bool
   const blank = `${' '.repeat(LINE_LENGTH - 1)}\n`.repeat(LINES);
   const lines = blank.slice(0, at) + line + blank.slice(at + LINE_LENGTH);
   const text = lines + ' '.repeat(INODE_LINE_LENGTH);
-  const draft = join(directory, `draft-${ERA_FILE}-${term}`);
+  const draft = join(directory, `draft-${PROGRESS_FILE}-${term}`);
   withFile(draft, 'w', (fd) => {
     setPermissions(fd, directory);
     writeAt(fd, text, 0);
     fdatasyncSync(fd);
   });
   try {
-    linkSync(draft, join(directory, ERA_FILE));
+    linkSync(draft, join(directory, PROGRESS_FILE));
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'EEXIST') return false;
     throw error;

@@ -3,8 +3,8 @@
  *
  * A restored etcd has lower revisions and would grant the same tokens again. It is detected by another
  * cluster id, or by a linearizable answer with a lower revision than one that was seen before the request was
- * sent. Then all calls fail until this client or another one raises the era. See `era-guard.ts` for how the
- * era is stored.
+ * sent. Then all calls fail until this client or another one raises the history number. See `comparison.ts` for how the
+ * history number is stored.
  *
  * Another cluster id can also mean that a wrong server was started at the address. So calls also continue
  * when the cluster with the known id answers again, unless its own revision has decreased.
@@ -14,7 +14,7 @@ import { HoldfastError, type Token } from 'holdfast';
 import { type Bytes, text, tokenAt, withOutcome } from 'holdfast/internal';
 import { headerToModel } from '../../../wire/messages/convert.ts';
 import type { ResponseHeader } from '../../../wire/messages/gen/rpc.ts';
-import { ERA_KEY } from '../../model/own-keys.ts';
+import { HISTORY_KEY } from '../../model/own-keys.ts';
 import type { Compare, Header, KeyValue, Revision } from '../../model/transaction.ts';
 
 /** The state of the client when it sent a request. */
@@ -23,39 +23,42 @@ export interface RequestStart {
   readonly seen: Revision;
   /** The number of restored histories that it had accepted. */
   readonly accepted: number;
-  /** The newest era that it had seen. */
-  readonly era: number;
+  /** The newest history number that it had seen. */
+  readonly historyNumber: number;
 }
 
-/** The value of the era's key. */
-export type StoredEra = Pick<KeyValue, 'value' | 'modRevision'>;
+/** The value of the key of the history number. */
+export type StoredHistory = Pick<KeyValue, 'value' | 'modRevision'>;
 
-export function decodeEra(kv: StoredEra | undefined): { era: number; tokenOffset: number } {
-  const [, era = 0, tokenOffset = 0] = (kv && /^(\d+) (\d+)$/.exec(text(kv.value))) ?? [];
-  return { era: Number(era), tokenOffset: Number(tokenOffset) };
+export function decodeHistory(kv: StoredHistory | undefined): {
+  historyNumber: number;
+  tokenOffset: number;
+} {
+  const [, historyNumber = 0, tokenOffset = 0] = (kv && /^(\d+) (\d+)$/.exec(text(kv.value))) ?? [];
+  return { historyNumber: Number(historyNumber), tokenOffset: Number(tokenOffset) };
 }
 
 export class History {
-  /** Whether the server sends its era in every header, as Holdfast servers do. */
-  readonly serverSendsEra: boolean;
+  /** Whether the server sends its history number in every header, as Holdfast servers do. */
+  readonly serverSendsHistory: boolean;
   #clusterId: bigint | undefined;
   #seen: Revision = 0;
-  #era = 0;
+  #historyNumber = 0;
   #tokenOffset = 0;
   #highestToken: Token = 0;
-  #storedEra: Bytes | undefined;
-  /** Set when the revision of the known cluster has decreased. Only a higher era clears it. */
+  #storedHistory: Bytes | undefined;
+  /** Set when the revision of the known cluster has decreased. Only a higher history number clears it. */
   #regressed: HoldfastError | undefined;
-  /** Set while the answers come from another cluster, or from a server with an older era than the client has seen. */
+  /** Set while the answers come from another cluster, or from a server with an older history than the client has seen. */
   #replaced: HoldfastError | undefined;
   #accepted = 0;
 
-  constructor(serverSendsEra: boolean) {
-    this.serverSendsEra = serverSendsEra;
+  constructor(serverSendsHistory: boolean) {
+    this.serverSendsHistory = serverSendsHistory;
   }
 
-  get era(): number {
-    return this.#era;
+  get historyNumber(): number {
+    return this.#historyNumber;
   }
 
   /** The highest token that this client has seen, in any history. */
@@ -71,14 +74,14 @@ export class History {
     return this.#regressed ?? this.#replaced;
   }
 
-  /** The lowest era with which a restored history is accepted; 0 if there was no restore. */
-  get eraWanted(): number {
-    return this.regressed ? this.#era + 1 : 0;
+  /** The lowest number with which a restored history is accepted; 0 if there was no restore. */
+  get numberWanted(): number {
+    return this.regressed ? this.#historyNumber + 1 : 0;
   }
 
   /** Call before a request is sent. */
   begin(): RequestStart {
-    return { seen: this.#seen, accepted: this.#accepted, era: this.#era };
+    return { seen: this.#seen, accepted: this.#accepted, historyNumber: this.#historyNumber };
   }
 
   /** Converts and checks the header of a linearizable answer to a request that was sent at `start`. */
@@ -93,7 +96,7 @@ export class History {
         'another cluster answers at this address. Was the server started in another folder? ' +
           'If the cluster was restored from a backup,',
       );
-    } else if (this.serverSendsEra && own.era < start.era) {
+    } else if (this.serverSendsHistory && own.historyNumber < start.historyNumber) {
       this.#replaced = this.#regressedError(
         'a server with an older history answers at this address. If the store was restored,',
       );
@@ -113,18 +116,19 @@ export class History {
   /** Converts the header of a watch, a renewal or a serializable read. It may be old, so it is not checked. */
   header(header: ResponseHeader | undefined): Header {
     const own = headerToModel(header);
-    if (!this.serverSendsEra) return this.headerAt(own.revision);
-    // Only `accept` adopts the era of a replacement history. Adopting it earlier would raise `eraWanted`.
-    if (own.era > this.#era && this.#continuesWith(header)) this.#era = own.era;
+    if (!this.serverSendsHistory) return this.headerAt(own.revision);
+    // Only `accept` adopts the number of a replacement history. Adopting it earlier would raise `numberWanted`.
+    if (own.historyNumber > this.#historyNumber && this.#continuesWith(header))
+      this.#historyNumber = own.historyNumber;
     return own;
   }
 
-  /** Adds the stored era and offset to a revision of etcd. */
+  /** Adds the stored history number and offset to a revision of etcd. */
   headerAt(revision: Revision): Header {
-    const era = this.#era;
+    const historyNumber = this.#historyNumber;
     return this.#tokenOffset
-      ? { revision, era, tokenOffset: this.#tokenOffset }
-      : { revision, era };
+      ? { revision, historyNumber, tokenOffset: this.#tokenOffset }
+      : { revision, historyNumber };
   }
 
   #continuesWith(header: ResponseHeader | undefined): boolean {
@@ -132,26 +136,26 @@ export class History {
     return isSameCluster && !this.regressed && headerToModel(header).revision >= this.#seen;
   }
 
-  /** Sets the era and the token offset from the current value of their key. */
-  adoptEra(kv: StoredEra | undefined): void {
-    this.#storedEra = kv?.value;
-    const { era, tokenOffset } = decodeEra(kv);
-    if (era < this.#era) return;
-    this.#era = era;
+  /** Sets the history number and the token offset from the current value of their key. */
+  adoptHistory(kv: StoredHistory | undefined): void {
+    this.#storedHistory = kv?.value;
+    const { historyNumber, tokenOffset } = decodeHistory(kv);
+    if (historyNumber < this.#historyNumber) return;
+    this.#historyNumber = historyNumber;
     this.#tokenOffset = tokenOffset;
   }
 
   /**
-   * A comparison that fails if the era was raised since this client read it. It compares the value, because
+   * A comparison that fails if the history number was raised since this client read it. It compares the value, because
    * the key's revision may repeat after a restore.
    */
-  eraUnchanged(): Compare {
-    const value = this.#storedEra;
-    if (value) return { key: ERA_KEY, target: 'value', result: '=', value };
-    return { key: ERA_KEY, target: 'mod', result: '=', value: 0 };
+  historyUnchanged(): Compare {
+    const value = this.#storedHistory;
+    if (value) return { key: HISTORY_KEY, target: 'value', result: '=', value };
+    return { key: HISTORY_KEY, target: 'mod', result: '=', value: 0 };
   }
 
-  /** Accepts the current history after the era was raised. */
+  /** Accepts the current history after its number was raised. */
   accept(header: ResponseHeader | undefined): void {
     this.#regressed = undefined;
     this.#replaced = undefined;
@@ -163,6 +167,6 @@ export class History {
 
   #regressedError(what: string): HoldfastError {
     const message = `${what} run holdfast advance --above ${this.#highestToken}`;
-    return new HoldfastError('era-regressed', message);
+    return new HoldfastError('history-regressed', message);
   }
 }

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, test, vi } from 'vitest';
 import * as directories from '../../base/node/directories.ts';
-import { raiseEraFile, readEraFile } from './era-file.ts';
+import { raiseProgressFile, readProgressFile } from './progress-file.ts';
 
 vi.mock('../../base/node/directories.ts', async (original) => {
   const actual = await original<typeof directories>();
@@ -15,10 +15,15 @@ test('an owner that is stopped while it creates the record does not erase that o
   try {
     // The first owner has created its draft and not written to it yet.
     vi.mocked(directories.setPermissions).mockImplementationOnce(() => {
-      raiseEraFile(directory, 2, { era: 3, term: 2, sequence: 7 });
+      raiseProgressFile(directory, 2, { historyNumber: 3, term: 2, sequence: 7 });
     });
-    raiseEraFile(directory, 1, { era: 1, term: 1, sequence: 9 });
-    expect(readEraFile(directory)).toEqual({ era: 3, term: 2, sequence: 9, revision: 0 });
+    raiseProgressFile(directory, 1, { historyNumber: 1, term: 1, sequence: 9 });
+    expect(readProgressFile(directory)).toEqual({
+      historyNumber: 3,
+      term: 2,
+      sequence: 9,
+      revision: 0,
+    });
     expect(readdirSync(directory)).toEqual(['era']);
   } finally {
     rmSync(directory, { recursive: true, force: true });

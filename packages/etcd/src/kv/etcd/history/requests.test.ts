@@ -1,4 +1,4 @@
-/** The era on a real etcd: how it rises, and how a restored cluster is detected. */
+/** The history number on a real etcd: how it rises, and how a restored cluster is detected. */
 
 import { cp, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -18,7 +18,7 @@ import { etcdEngine } from '../../../engine/engine.ts';
 import type { Kv } from '../../contract.ts';
 import { leaseHex } from '../../model/lease.ts';
 import { open } from '../open.ts';
-import { Eras } from './eras.ts';
+import { HistoryRequests } from './requests.ts';
 
 async function server(): Promise<Etcd> {
   const started = await startEtcd();
@@ -51,18 +51,23 @@ async function grant(kv: Kv, lease: bigint): Promise<Token> {
 }
 
 describe.skipIf(!installed('etcd'))('with a real etcd', () => {
-  it('tokens only rise while many raise the era and others are granted', async () => {
+  it('tokens only rise while many raise the history number and others are granted', async () => {
     const { port } = await server();
     const stores = await Promise.all([1, 2, 3, 4].map(() => kvAt(port)));
     const { id } = await stores[0]!.grantLease({ ttlMs: 60_000 });
-    const raising = [3, 1, 5, 2].map((era, i) => stores[i]!.raiseEra(era));
+    const raising = [3, 1, 5, 2].map((historyNumber, i) => stores[i]!.raiseHistory(historyNumber));
     const granting = stores.map(async (kv) => {
       const tokens: Token[] = [];
       for (let i = 0; i < 25; i++) tokens.push(await grant(kv, id));
       return tokens;
     });
     const headers = await Promise.all(raising);
-    expect(headers.map(({ era }, i) => era >= [3, 1, 5, 2][i]!)).toEqual([true, true, true, true]);
+    expect(headers.map(({ historyNumber }, i) => historyNumber >= [3, 1, 5, 2][i]!)).toEqual([
+      true,
+      true,
+      true,
+      true,
+    ]);
     for (const tokens of await Promise.all(granting)) {
       expect(tokens).toEqual([...tokens].sort((a, b) => (a < b ? -1 : 1)));
     }
@@ -71,22 +76,22 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect(last).toBeGreaterThan(Math.max(...headers.map((one) => tokenAt(one, one.revision))));
   });
 
-  it('a client that only renews its lease notices that the era was raised', async () => {
+  it('a client that only renews its lease notices that the history number was raised', async () => {
     const { port } = await server();
     const [idle, other] = [await kvAt(port), await kvAt(port)];
     const { id } = await idle.grantLease({ ttlMs: 60_000 });
-    await other.raiseEra(1);
-    expect((await idle.keepAlive(id)).header.era).toBe(1);
+    await other.raiseHistory(1);
+    expect((await idle.keepAlive(id)).header.historyNumber).toBe(1);
   });
 
-  it('a client that only reads notices that the era was raised', async () => {
+  it('a client that only reads notices that the history number was raised', async () => {
     const { port } = await server();
     const [b, ...idle] = await Promise.all([1, 2, 3, 4].map(() => clientAt(port)));
     const kv = await kvAt(port);
     const { id } = await kv.grantLease({ ttlMs: 60_000 });
-    await kv.raiseEra(1);
+    await kv.raiseHistory(1);
     const claim = await b!.unique('invoice').claim('b');
-    // A lock of another etcd client, which stores no era.
+    // A lock of another etcd client, which stores no history number.
     await kv.txn({ success: [{ type: 'put', key: utf8(`l/${leaseHex(id)}`), lease: id }] });
     const newest = await b!.lock('orders').acquire();
     // An ordinary refusal: a newer holder has acted.
@@ -96,7 +101,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     newest.ensureHeld();
   });
 
-  it('a grant that fails by its own comparison is distinguished from one that met a higher era', async () => {
+  it('a grant that fails by its own comparison is distinguished from one that met a higher history number', async () => {
     const { port } = await server();
     const [one, other] = [await kvAt(port), await kvAt(port)];
     const { id } = await one.grantLease({ ttlMs: 60_000 });
@@ -106,14 +111,14 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
       success: [{ type: 'put', key, lease: id }],
       failure: [{ type: 'range', key }],
     } as const;
-    await one.raiseEra(2);
+    await one.raiseHistory(2);
     const first = await other.txn(claim);
-    expect([first.succeeded, first.header.era]).toEqual([true, 2]);
+    expect([first.succeeded, first.header.historyNumber]).toEqual([true, 2]);
     const second = await one.txn(claim);
     expect([second.succeeded, second.results[0]?.type]).toEqual([false, 'range']);
   });
 
-  it('a store that was reset is refused until the era is raised above', async () => {
+  it('a store that was reset is refused until the history number is raised above', async () => {
     const etcd = await server();
     const kv = await kvAt(etcd.port);
     const { id } = await kv.grantLease({ ttlMs: 60_000 });
@@ -123,24 +128,24 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     await rm(join(etcd.directory, 'data'), { recursive: true });
     const reset = await etcd.restart();
     onTestFinished(() => reset.stop());
-    const regressed = { code: 'era-regressed' };
+    const regressed = { code: 'history-regressed' };
     await expect(kv.range({ key: utf8('x') })).rejects.toMatchObject(regressed);
     // Calls stay refused, even after the revision has caught up.
     const fresh = await kvAt(reset.port);
     for (let i = 0; i < 10; i++) await fresh.txn({ success: [{ type: 'put', key: utf8('x') }] });
     await expect(grant(kv, id)).rejects.toMatchObject(regressed);
     await expect(kv.keepAlive(id)).rejects.toMatchObject(regressed);
-    await kv.raiseEra(1);
+    await kv.raiseHistory(1);
     const lease = await kv.grantLease({ ttlMs: 60_000 });
     expect(await grant(kv, lease.id)).toBeGreaterThan(before);
     // A client that had seen nothing notices it with its next grant.
     expect(await grant(fresh, lease.id)).toBeGreaterThan(before);
   });
 
-  it('after a restore the era rises above the restored one, and all clients read again', async () => {
+  it('after a restore the history number rises above the restored one, and all clients read again', async () => {
     const etcd = await server();
     const [data, backup] = ['data', 'backup'].map((name) => join(etcd.directory, name));
-    await (await kvAt(etcd.port)).raiseEra(1);
+    await (await kvAt(etcd.port)).raiseHistory(1);
     await etcd.kill();
     await cp(data!, backup!, { recursive: true });
     const original = await etcd.restart();
@@ -163,7 +168,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     await rename(backup!, data!);
     const restored = await original.restart();
     onTestFinished(() => restored.stop());
-    expect((await kv!.raiseEra(1)).era).toBe(2);
+    expect((await kv!.raiseHistory(1)).historyNumber).toBe(2);
     const lease = await kv!.grantLease({ ttlMs: 60_000 });
     expect(await grant(kv!, lease.id)).toBeGreaterThan(before);
     for (const iterator of events) {
@@ -173,24 +178,24 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect(await grant(other!, lease.id)).toBeGreaterThan(before);
   });
 
-  it('a watch that has seen lost revisions accepts an era that another call adopts meanwhile', async () => {
+  it('a watch that has seen lost revisions accepts a history number that another call adopts meanwhile', async () => {
     const { port } = await server();
-    using readEnd = vi.spyOn(Eras.prototype, 'readEnd');
+    using readEnd = vi.spyOn(HistoryRequests.prototype, 'readEnd');
     const kv = await kvAt(port);
-    const eras = readEnd.mock.contexts[0] as Eras;
-    await (await kvAt(port)).raiseEra(1);
+    const requests = readEnd.mock.contexts[0] as HistoryRequests;
+    await (await kvAt(port)).raiseHistory(1);
     // As `Watches` does when it resumes.
-    await Promise.all([eras.readEnd(), eras.readEnd(1_000)]);
-    expect((await kv.status()).header.era).toBe(1);
+    await Promise.all([requests.readEnd(), requests.readEnd(1_000)]);
+    expect((await kv.status()).header.historyNumber).toBe(1);
   });
 
-  it('a transaction runs again in a new era, in which its revisions may be those of other values', async () => {
+  it('a transaction runs again in a new history, in which its revisions may be those of other values', async () => {
     const { port } = await server();
     const [hf, operator] = [await clientAt(port), await kvAt(port)];
     let runs = 0;
     await hf.transact(async (transaction) => {
       await transaction.get('k');
-      if (++runs === 1) await operator.raiseEra(1);
+      if (++runs === 1) await operator.raiseHistory(1);
       transaction.put('k', `run ${runs}`);
     });
     expect((await hf.cell('k').get())?.value).toEqual('run 2');
@@ -201,14 +206,14 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const [data, backup] = ['data', 'backup'].map((name) => join(etcd.directory, name));
     await etcd.kill();
     await cp(data!, backup!, { recursive: true });
-    const restore = async (era: number): Promise<void> => {
+    const restore = async (historyNumber: number): Promise<void> => {
       await etcd.kill();
       await rm(data!, { recursive: true });
       await cp(backup!, data!, { recursive: true });
       const restored = await etcd.restart();
       onTestFinished(() => restored.stop());
       etcd = restored;
-      await (await kvAt(etcd.port)).raiseEra(era);
+      await (await kvAt(etcd.port)).raiseHistory(historyNumber);
     };
     await restore(1);
     const idle = await kvAt(etcd.port);
@@ -221,12 +226,12 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     expect(await grant(idle, id)).toBeGreaterThan(before);
   });
 
-  it('a client that has not noticed the new era yet cannot resume a lock of the old one', async () => {
+  it('a client that has not noticed the new history yet cannot resume a lock of the old one', async () => {
     const etcd = await server();
     const [first, second] = [await clientAt(etcd.port), await clientAt(etcd.port)];
     await second.lock('other').acquire();
     const text = await (await first.lock('a').acquire()).detach({ ttl: '10m' });
-    await (await kvAt(etcd.port)).raiseEra(1);
+    await (await kvAt(etcd.port)).raiseHistory(1);
     await expect(second.resume(text)).rejects.toMatchObject({ code: 'grant-lost' });
     expect((await second.lock('a').inspect()).holder).toMatchObject({ generation: 1 });
   });
@@ -237,14 +242,14 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     onTestFinished(() => proxy.close());
     const kv = await kvAt(proxy.port);
     await using client = await connect(etcdEngine(kv), { log: () => {} });
-    await (await kvAt(restored.port)).raiseEra(1);
+    await (await kvAt(restored.port)).raiseHistory(1);
     proxy.target = restored.port;
     proxy.cut();
     await expect.poll(() => kv.leaseInfo(1n).catch(({ code }) => code)).toBe('lease-not-found');
     expect((await client.lock('a').acquire({ wait: '20s' })).session.history).toBe('1');
   });
 
-  it('an era that rises while a candidate waits ends the term, and the next ones have higher tokens', async () => {
+  it('a history number that rises while a candidate waits ends the term, and the next ones have higher tokens', async () => {
     const { port } = await server();
     const [a, b] = await Promise.all(
       ['a', 'b'].map((holder) => clientAt(port, { holder, ttl: '3s' })),
@@ -252,7 +257,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     const first = await a!.election('e').campaign();
     const waiting = b!.election('e').campaign();
     while ((await a!.lock('e').inspect()).waiters.length < 1) await turn();
-    await (await kvAt(port)).raiseEra(1);
+    await (await kvAt(port)).raiseHistory(1);
     const second = await waiting;
     expect(second.token).toBeGreaterThan(first.token);
     // This holds for a client that has written nothing since, too.
@@ -292,11 +297,11 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     proxy.target = other.port;
     proxy.cut();
     const failure = await eventually(() => kv.range({ key: utf8('x') }));
-    expect(failure).toMatchObject({ code: 'era-regressed' });
+    expect(failure).toMatchObject({ code: 'history-regressed' });
     expect(String(failure)).toContain('another cluster');
     proxy.target = one.port;
     proxy.cut();
-    await answered(() => kv.range({ key: utf8('x') }), ['unavailable', 'era-regressed']);
+    await answered(() => kv.range({ key: utf8('x') }), ['unavailable', 'history-regressed']);
   });
 });
 

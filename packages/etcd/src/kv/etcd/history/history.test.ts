@@ -16,8 +16,8 @@ it('an answer to a request from before the accepted restore does not refuse the 
   const [first, second] = [history.begin(), history.begin()];
   expect(() => history.confirm(headerAt(3), first)).toThrow('holdfast advance --above 8');
   history.accept(headerAt(3));
-  history.adoptEra({ value: utf8('1 0'), modRevision: 3 });
-  expect(history.confirm(headerAt(3), second)).toEqual({ revision: 3, era: 1 });
+  history.adoptHistory({ value: utf8('1 0'), modRevision: 3 });
+  expect(history.confirm(headerAt(3), second)).toEqual({ revision: 3, historyNumber: 1 });
   expect(history.regressed).toBeUndefined();
   expect(() => history.confirm(headerAt(2), history.begin())).toThrow(
     'its revision is 2, and was 3 before',
@@ -40,31 +40,31 @@ it('after another cluster has answered, the known one is accepted only if it has
   expect(() => confirm(30)).toThrow('restored from older data');
 });
 
-it('the era of a restored server is the one that it needs, also if a renewal shows it first', () => {
+it('the history number of a restored server is the one that it needs, also if a renewal shows it first', () => {
   const history = new History(true);
-  const inEra = (era: number, revision: number) => ({
+  const inHistory = (historyNumber: number, revision: number) => ({
     ...headerAt(revision),
-    raftTerm: era * 2 ** 32,
+    raftTerm: historyNumber * 2 ** 32,
   });
-  history.confirm(inEra(1, 100), history.begin());
-  history.header(inEra(2, 50));
-  expect(() => history.confirm(inEra(2, 50), history.begin())).toThrow('above 1');
-  history.header(inEra(2, 200));
-  expect(history.eraWanted).toBe(2);
-  history.accept(inEra(2, 200));
-  expect(history.era).toBe(2);
+  history.confirm(inHistory(1, 100), history.begin());
+  history.header(inHistory(2, 50));
+  expect(() => history.confirm(inHistory(2, 50), history.begin())).toThrow('above 1');
+  history.header(inHistory(2, 200));
+  expect(history.numberWanted).toBe(2);
+  history.accept(inHistory(2, 200));
+  expect(history.historyNumber).toBe(2);
 });
 
-it('a server that lacks the present era is refused only while it answers', () => {
+it('a server that lacks the present history number is refused only while it answers', () => {
   const history = new History(true);
-  const confirm = (era: number, revision: number) =>
-    history.confirm({ ...headerAt(revision), raftTerm: era * 2 ** 32 }, history.begin());
+  const confirm = (historyNumber: number, revision: number) =>
+    history.confirm({ ...headerAt(revision), raftTerm: historyNumber * 2 ** 32 }, history.begin());
   confirm(1, 100);
   expect(() => confirm(0, 120)).toThrow('a server with an older history answers');
   expect(history.regressed).toBeDefined();
   expect(confirm(1, 101).revision).toBe(101);
   expect(history.regressed).toBeUndefined();
-  // This answer was sent before the era was raised.
+  // This answer was sent before the history number was raised.
   const start = history.begin();
   confirm(2, 103);
   expect(history.confirm({ ...headerAt(102), raftTerm: 2 ** 32 }, start).revision).toBe(102);

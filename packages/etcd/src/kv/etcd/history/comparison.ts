@@ -1,0 +1,114 @@
+/**
+ * Makes transactions fail if the history number was raised.
+ *
+ * etcd has no history number, so it is stored under a key (`model/own-keys.ts`). Transactions that attach a lease,
+ * as all grants do, also compare that key. If the transaction fails, the reason may be a comparison of the
+ * caller or that of the history number. So the failure branch compares that number again:
+ *
+ *   if    the caller's comparisons, and the history number
+ *   then  the caller's success branch
+ *   else  if the history number: the caller's failure branch; if not: read it, to try again
+ */
+
+import { HISTORY_KEY } from '../../model/own-keys.ts';
+import type {
+  Compare,
+  KeyValue,
+  OperationResult,
+  RangeOperation,
+  TxnRequest,
+  TxnResult,
+} from '../../model/transaction.ts';
+import { countLongestPath } from '../../model/txn-contents.ts';
+
+/** The result of a request that failed because the history number was raised, with the current value of its key. */
+export interface HistoryRaised {
+  readonly raisedHistory: KeyValue | undefined;
+}
+
+const READ_HISTORY: RangeOperation = { type: 'range', key: HISTORY_KEY };
+
+export interface GuardedTxn {
+  readonly request: TxnRequest;
+  /** The answer to the caller's own request. */
+  unwrap(answer: TxnResult): TxnResult | HistoryRaised;
+}
+
+/**
+ * Adds the comparison of the history number. The server limits the operations of all levels together. A request that is
+ * close to the limit is nested as a whole, which costs only one operation.
+ */
+export function compareHistory(
+  request: TxnRequest,
+  historyNumber: Compare,
+  operationsMax: number,
+): GuardedTxn {
+  const flat = guardFlat(request, historyNumber);
+  return countLongestPath(flat.request) > operationsMax
+    ? guardNested(request, historyNumber)
+    : flat;
+}
+
+function guardFlat(
+  { compare = [], success = [], failure = [] }: TxnRequest,
+  historyNumber: Compare,
+): GuardedTxn {
+  const otherwise = {
+    type: 'txn',
+    compare: [historyNumber],
+    success: failure,
+    failure: [READ_HISTORY],
+  } as const;
+  return {
+    request: { compare: [...compare, historyNumber], success, failure: [otherwise] },
+    unwrap: (answer) => {
+      if (answer.succeeded) return answer;
+      const inner = answer.results[0];
+      if (inner?.type !== 'txn') throw new Error('a nested transaction was asked for');
+      if (!inner.succeeded) return { raisedHistory: historyIn(inner.results[0]) };
+      return { header: answer.header, succeeded: false, results: inner.results };
+    },
+  };
+}
+
+function guardNested(request: TxnRequest, historyNumber: Compare): GuardedTxn {
+  return {
+    request: {
+      compare: [historyNumber],
+      success: [{ type: 'txn', ...request }],
+      failure: [READ_HISTORY],
+    },
+    unwrap: ({ header, succeeded, results: [inner] }) => {
+      if (!succeeded) return { raisedHistory: historyIn(inner) };
+      if (inner?.type !== 'txn') throw new Error('a nested transaction was asked for');
+      return { header, succeeded: inner.succeeded, results: inner.results };
+    },
+  };
+}
+
+/**
+ * Whether etcd answers this transaction from the data of one member, which may be old. It does so if all
+ * operations are serializable reads.
+ */
+export function isSerializableRead({ success = [], failure = [] }: TxnRequest): boolean {
+  const operations = [...success, ...failure];
+  return (
+    operations.length > 0 &&
+    operations.every((one) => one.type === 'range' && one.serializable === true)
+  );
+}
+
+/**
+ * Adds a read of the history number to a transaction that only reads. This also makes the answer linearizable. Returns
+ * `undefined` if the caller accepts an old answer.
+ */
+export function withHistory(request: TxnRequest): TxnRequest | undefined {
+  if (isSerializableRead(request)) return undefined;
+  const { compare = [], success = [], failure = [] } = request;
+  return { compare, success: [...success, READ_HISTORY], failure: [...failure, READ_HISTORY] };
+}
+
+/** The key of the history number in the answer to `READ_HISTORY`. */
+export function historyIn(result: OperationResult | undefined): HistoryRaised['raisedHistory'] {
+  return result?.type === 'range' ? result.kvs[0] : undefined;
+}
