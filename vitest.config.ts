@@ -7,7 +7,7 @@ import { integrationTests } from './test/support/unit-tests.ts';
 /** These take longest, mostly because they wait. A new clone would start some of them last, alone. */
 const FIRST = [
   /(console|locks.run)\.test\.ts$/,
-  /(durability|recipes|conformance|conformance-file|postgres.engine|examples|demo|fuzz)\.test\.ts$/,
+  /(recipes|conformance|conformance-file|postgres.engine|examples|demo|fuzz)\.test\.ts$/,
   /etcd.channel\.test\.ts$/,
   /./,
 ];

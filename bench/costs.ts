@@ -1,4 +1,5 @@
 /** What has no peer to compare with: an idle client, the delay of a tick, and the size of the package and its sources. */
+import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -6,7 +7,7 @@ import pg from 'pg';
 import { connect } from '../packages/holdfast/src/client/client.ts';
 import { TTL_MS_DEFAULT } from '../packages/holdfast/src/client/session/sessions.ts';
 import type { Experiment } from '../scripts/experiment.ts';
-import { installPacked } from '../scripts/packed.mjs';
+import { pack } from '../scripts/packed.mjs';
 import { quantile } from '../test/experiments/support/child.ts';
 import { startPostgres } from '../test/support/servers/postgres.ts';
 
@@ -17,29 +18,30 @@ export const experiment: Experiment = {
   about: 'queries of an idle client, the delay of a tick, and the size of the package',
   needs: { initdb: 'postgresql-15' },
   async run({ scratch }) {
-    await installPacked(scratch);
-    const packed = listFiles(join(scratch, 'node_modules/holdfast'));
-    const sources = listFiles('src').filter(
-      (path) => !/\.test\.ts$|\/gen\/|^src\/testing\//.test(path),
-    );
-    const countLines = (pattern: RegExp): number =>
-      sources
-        .filter((path) => pattern.test(path))
-        .reduce((sum, path) => sum + readFileSync(path, 'utf8').split('\n').length - 1, 0);
+    const install = ['install', '--silent', '--ignore-scripts', '--prefix', scratch, await pack()];
+    execFileSync('npm', install);
+    const installed = listFiles(join(scratch, 'node_modules'));
     await using server = await startPostgres();
     const results = {
       'idle queries/s': await measureIdleQueries(server.url),
       'tick delay on a directory, ms': await measureTickDelay(join(scratch, 'locks')),
       'tick delay on PostgreSQL, ms': await measureTickDelay(server.url),
-      'package, MB': Number(
-        (packed.reduce((sum, path) => sum + statSync(path).size, 0) / 1e6).toFixed(2),
+      'library with dependencies, MB': Number(
+        (installed.reduce((sum, path) => sum + statSync(path).size, 0) / 1e6).toFixed(2),
       ),
-      'package, files': packed.length,
-      'lines of TypeScript, SQL and Lua': countLines(/\.(ts|sql|lua)$/),
+      'lines of the library': countLines('packages/holdfast/src'),
+      'lines of the etcd package': countLines('packages/etcd/src'),
     };
     return { ok: true, results, control: {} };
   },
 };
+
+/** TypeScript, SQL and Lua, without tests, the kit for tests, and generated code. */
+function countLines(folder: string): number {
+  return listFiles(folder)
+    .filter((path) => /\.(ts|sql|lua)$/.test(path) && !/\.test\.ts$|\/(gen|testing)\//.test(path))
+    .reduce((sum, path) => sum + readFileSync(path, 'utf8').split('\n').length - 1, 0);
+}
 
 function listFiles(folder: string): string[] {
   return readdirSync(folder, { recursive: true, withFileTypes: true })

@@ -1,10 +1,10 @@
 # In the root of the repository: docker build -f deploy/Dockerfile -t holdfast:1.0.0-rc.1 .
 FROM node:22-bookworm-slim AS build
 WORKDIR /build
-COPY package.json package-lock.json ./
-RUN npm ci --ignore-scripts --no-audit --no-fund
 COPY . ./
-RUN npm pack --silent
+RUN npm ci --ignore-scripts --no-audit --no-fund
+# The library with its command, and the server.
+RUN npm run pack --silent
 RUN npm install --global --prefix /opt/holdfast --ignore-scripts ./holdfast-*.tgz
 
 FROM node:22-bookworm-slim

@@ -49,7 +49,14 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   'engine/database': ENGINE,
   'engine/postgres': [...ENGINE, 'engine/database', 'postgres'],
   'engine/redis': [...ENGINE, 'engine/database'],
-  'engine/open.ts': [...ENGINE, 'engine/directory', 'engine/postgres', 'engine/redis', 'postgres'],
+  'engine/open.ts': [
+    ...ENGINE,
+    'engine/etcd-options.ts',
+    'engine/directory',
+    'engine/postgres',
+    'engine/redis',
+    'postgres',
+  ],
 
   client: [...CLIENT, 'engine/open.ts', 'engine/pages.ts'],
   'engine/pages.ts': ['engine/contract.ts'],

@@ -1,4 +1,4 @@
-# Publishes a tag such as v1.0.0. npm must know this workflow as a trusted publisher of the package.
+# Publishes a tag such as v1.0.0. npm must know this workflow as a trusted publisher of both packages.
 name: publish
 on:
   push:
@@ -24,9 +24,12 @@ jobs:
         with:
           node-version: 24
       - name: Compare the tag with the version
-        run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
+        run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./packages/holdfast/package.json").version')"
       - name: Name the repository, as provenance requires
         run: |
           url="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
-          npm pkg set repository.type=git "repository.url=git+$url.git" "homepage=$url" "bugs=$url/issues"
-      - run: npm publish --provenance --tag ${{ contains(github.ref_name, '-') && 'next' || 'latest' }}
+          for folder in packages/holdfast packages/etcd; do
+            npm pkg set -w "$folder" repository.type=git "repository.url=git+$url.git" "repository.directory=$folder" \
+              "homepage=$url" "bugs=$url/issues"
+          done
+      - run: npm publish -w holdfast -w @holdfast/etcd --provenance --tag ${{ contains(github.ref_name, '-') && 'next' || 'latest' }}

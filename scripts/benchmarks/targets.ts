@@ -67,9 +67,13 @@ const TARGETS: Readonly<Record<string, readonly Target[]>> = {
     ],
     ['ms from a due tick to its job, directory', 'costs/tick delay on a directory, ms', '≤ 20'],
     ['… PostgreSQL', 'costs/tick delay on PostgreSQL, ms', '≤ 20'],
-    ['the package, unpacked: MB', 'costs/package, MB', '≤ 5'],
-    ['… files', 'costs/package, files', '≤ 700'],
-    ['shipped lines in `src/`', 'costs/lines of TypeScript, SQL and Lua', '≤ 76000'],
+    [
+      'the library, installed with its dependencies: MB',
+      'costs/library with dependencies, MB',
+      '≤ 5',
+    ],
+    ['shipped lines: the library', 'costs/lines of the library', '≤ 56000'],
+    ['… the etcd package', 'costs/lines of the etcd package', '≤ 33200'],
   ],
 };
 

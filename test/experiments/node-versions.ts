@@ -17,7 +17,7 @@ const SHORT = [
   'packages/holdfast/src/base',
   'packages/etcd/src/wire/http2',
   'test/conformance-file',
-  'test/bundle',
+  'integration/bundle',
 ];
 const START_MS_MAX = 300_000;
 const TESTS_MS_MAX = 1_800_000;

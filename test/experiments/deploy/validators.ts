@@ -31,6 +31,7 @@ export async function validateFiles({ scratch, log }: Context) {
       'runAsNonRoot: false',
     ],
     '.github/workflows/publish.yml': [actionlint, 'needs: test', 'needs: tests'],
+    '.github/workflows/nightly.yml': [actionlint, '17 2 * * *', '17 2 * *'],
     '.github/workflows/test.yml': [actionlint, 'matrix.os', 'matrix.system'],
   };
   const results: Record<string, boolean> = {};
