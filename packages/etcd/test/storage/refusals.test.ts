@@ -198,7 +198,7 @@ describe('a file that is', () => {
 
   test('altered: the progress file', async () => {
     flip(join(path, 'era'), 4);
-    await expectRefusal({ code: 'corrupt', message: /history number is damaged/ });
+    await expectRefusal({ code: 'corrupt', message: /era is damaged/ });
   });
 
   test('missing: the checkpoint', async () => {

@@ -1,5 +1,5 @@
 /** The types that all guards share, and the keys for sealed tokens. Each guard is an entry point of its own. */
-export type { GrantData, HeldGrant, LockKind } from '../model/grant.ts';
+export type { GrantData, GrantLike, HeldGrant, LockKind } from '../model/grant.ts';
 export type {
   SealClaims,
   SealExpectation,
@@ -22,6 +22,7 @@ export {
   fetchSealKeys,
 } from './seals/fetched-seal-keys.ts';
 export {
+  type SealKey,
   type SealKeySet,
   sealKeySet,
   verifySeal,

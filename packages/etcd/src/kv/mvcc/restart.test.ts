@@ -1,4 +1,4 @@
-/** After a restart, revisions continue from the clock. Their numbers have a gap, but no history is missing. */
+/** After a restart, revisions continue from the clock. Their numbers have a gap, but no change is missing. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { inBackground, ManualClock } from '../../../../holdfast/src/base/clock.ts';
@@ -43,7 +43,7 @@ test('the first write goes on from the clock, and a read alone changes nothing',
   expect(await put('6')).toBe(next + 1);
 });
 
-test('as much history is kept as without the restart', async () => {
+test('as many past revisions are kept as without the restart', async () => {
   const revisions = [2, 3, 4, 5];
   // The log may exceed `RETAINED` by two revisions before the oldest are removed.
   for (let i = 0; i < RETAINED - 1; i++) revisions.push(await put('later'));
@@ -85,7 +85,7 @@ test('a watch of a lost history ends, before the first write and after it', asyn
   }
 });
 
-test('the quota holds although the history has many gaps', async () => {
+test('the quota holds although the revisions have many gaps', async () => {
   const quotaBytes = 2 ** 20;
   const store = new MemoryStore();
   for (let start = 0; start < 100; start++) {

@@ -46,7 +46,7 @@ async function put(key: string, bytes: number, lease: LeaseId = 0n): Promise<voi
   await kv.txn({ success: [{ type: 'put', key: utf8(key), value, lease }] });
 }
 
-describe('history', () => {
+describe('past revisions', () => {
   test('of one large busy key never fills the quota', async () => {
     await open({ quotaBytes: 8 * MIB, retainBytes: 0 });
     for (let i = 0; i < 500; i++) await put('busy', 100_000);
@@ -143,7 +143,7 @@ describe('on a full disk', () => {
     await kv.compact((await kv.status()).header.revision);
   });
 
-  test('the values of a large delete do not stay in the history', async () => {
+  test('the values of a large delete do not stay in the log', async () => {
     await open();
     for (let i = 0; i < 5; i++) await put(`k/${i}`, MIB);
     store.isDiskReserveLow = true;

@@ -40,12 +40,12 @@ function expectPage(page: RangeResult, keys: Keys, from: string, request: RangeR
 /** Applies the operations to the store and to the copy. */
 async function change(
   kv: Pick<Kv, 'txn'>,
-  history: Map<number, Keys>,
+  past: Map<number, Keys>,
   puts: readonly string[],
   deletes: readonly string[] = [],
 ): Promise<void> {
-  const keys = new Map([...history.values()].at(-1));
-  const value = String(history.size);
+  const keys = new Map([...past.values()].at(-1));
+  const value = String(past.size);
   const operations = new Map<string, Operation>();
   for (const name of deletes) {
     operations.set(name, { type: 'delete', key: utf8(name) });
@@ -56,7 +56,7 @@ async function change(
     keys.set(name, value);
   }
   const { header } = await kv.txn({ success: [...operations.values()] });
-  history.set(header.revision, keys);
+  past.set(header.revision, keys);
 }
 
 describe('a range at an earlier revision', () => {
@@ -72,11 +72,11 @@ describe('a range at an earlier revision', () => {
     await fc.assert(
       fc.asyncProperty(fc.array(step, { maxLength: 25 }), async (steps) => {
         await using kv = await openMemoryKv({ clock: new ManualClock() });
-        const history = new Map<number, Keys>([[1, new Map()]]);
+        const past = new Map<number, Keys>([[1, new Map()]]);
         for (const { puts, deletes, revision: seed, limit, isDescending } of steps) {
-          const revisions = [...history.keys()];
+          const revisions = [...past.keys()];
           const revision = revisions[seed % revisions.length]!;
-          const keys = history.get(revision)!;
+          const keys = past.get(revision)!;
           let from = isDescending ? 'z' : 'a';
           for (let page: RangeResult | undefined; !page || page.more; ) {
             const range = isDescending
@@ -87,7 +87,7 @@ describe('a range at an earlier revision', () => {
             expectPage(page, keys, from, request);
             const last = page.kvs.at(-1);
             if (last) from = isDescending ? text(last.key) : `${text(last.key)}\0`;
-            await change(kv, history, puts, deletes);
+            await change(kv, past, puts, deletes);
           }
         }
       }),
@@ -97,7 +97,7 @@ describe('a range at an earlier revision', () => {
 
   test('is the same when other changes come between all its steps', async () => {
     const random = seededRandom(3);
-    const history = new Map<number, Keys>([[1, new Map()]]);
+    const past = new Map<number, Keys>([[1, new Map()]]);
     const all = Array.from({ length: 3_000 }, (_, i) => `k${String(i).padStart(4, '0')}`);
     const some = (): string[] => Array.from({ length: 60 }, () => random.pick(all));
     let changesBetween = 0;
@@ -105,7 +105,7 @@ describe('a range at an earlier revision', () => {
     let isChanging = false;
     const changeKeys = async (puts: readonly string[], deletes?: readonly string[]) => {
       isChanging = true;
-      await change(kv, history, puts, deletes);
+      await change(kv, past, puts, deletes);
       isChanging = false;
     };
     // Each reading of this clock takes so long that the event loop runs after every step.
@@ -126,7 +126,7 @@ describe('a range at an earlier revision', () => {
     for (let i = 0; i < 60; i++) await changeKeys(some(), some());
     expect((await kv.hash(hashedAt)).hash).toBe(hash);
     for (const revision of [31, 60, 31, 2]) {
-      const keys = history.get(revision)!;
+      const keys = past.get(revision)!;
       for (const limit of [0, 700, 2_000]) {
         for (const sortOrder of ['ascend', 'descend'] as const) {
           const request = { ...ALL, limit, revision, sortOrder };

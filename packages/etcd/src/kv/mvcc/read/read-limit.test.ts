@@ -125,7 +125,7 @@ it('many short ranges are read in steps, as a long one', () => {
 describe('a transaction that reads earlier revisions', () => {
   const REVISIONS = 100;
   /** 100 revisions with 100 changes each. */
-  async function history(): Promise<Kv> {
+  async function withPastRevisions(): Promise<Kv> {
     const kv = await openMemoryKv();
     const success = Array.from({ length: 100 }, (_, i) => put(`k${i}`));
     for (let i = 0; i < REVISIONS; i++) await kv.txn({ success });
@@ -141,7 +141,7 @@ describe('a transaction that reads earlier revisions', () => {
     ['ranges, and writes,', some, [put('new')]],
     ['single keys, and writes,', missing, [put('new')]],
   ])('cannot go back again and again: %s', async (_what, operation, writes) => {
-    await using kv = await history();
+    await using kv = await withPastRevisions();
     const many = Array.from({ length: 30 }, (_, i) => at(2 + i, operation));
     await expect(kv.txn({ success: [...writes, ...many] })).rejects.toThrow('read them in parts');
     const { results } = await kv.txn({ success: [...writes, ...many.slice(0, 3)] });
@@ -149,7 +149,7 @@ describe('a transaction that reads earlier revisions', () => {
   });
 
   it('can read many keys of one revision', async () => {
-    await using kv = await history();
+    await using kv = await withPastRevisions();
     const { results } = await kv.txn({ success: times(100, at(2, missing)) });
     expect(results).toHaveLength(100);
   });

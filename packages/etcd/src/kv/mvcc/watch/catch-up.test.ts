@@ -44,7 +44,7 @@ function slowClock(): Clock {
   return { now: () => nowMs++, wall: () => 0, uptime: () => 0, wakeAt: () => () => {} };
 }
 
-async function withHistory(
+async function withPastRevisions(
   clock: Clock = new ManualClock(),
 ): Promise<{ store: CountingStore; kv: LocalKv }> {
   const store = new CountingStore();
@@ -60,7 +60,7 @@ async function withHistory(
 
 describe('watches that are behind', () => {
   test('share one pass over the log', async () => {
-    const { store, kv } = await withHistory();
+    const { store, kv } = await withPastRevisions();
     const first = await Promise.all(
       Array.from({ length: 100 }, async (_, i) => {
         const watch = kv.watch({ key: utf8(`quiet/${i}`), startRevision: 2 });
@@ -77,8 +77,8 @@ describe('watches that are behind', () => {
     await kv.close();
   });
 
-  test('do not wait for watches that need a longer history', async () => {
-    const { store, kv } = await withHistory(slowClock());
+  test('do not wait for watches that need more past revisions', async () => {
+    const { store, kv } = await withPastRevisions(slowClock());
     const range = { key: utf8('busy/'), end: utf8('busy0') };
     const old = kv.watch({ ...range, startRevision: 2, noPut: true });
     old.requestProgress();
@@ -96,7 +96,7 @@ describe('watches that are behind', () => {
     ['do not reach back to', { startRevision: REVISIONS + 1 }],
   ])('cost nothing for changes that they %s', async (_which, request) => {
     const clock = slowClock();
-    const { kv } = await withHistory(clock);
+    const { kv } = await withPastRevisions(clock);
     const range = { key: utf8('busy/'), end: utf8('busy0') };
     const first = { key: utf8('quiet'), startRevision: REVISIONS - 900 };
     const sinceMs = clock.now();
@@ -111,9 +111,9 @@ describe('watches that are behind', () => {
     await kv.close();
   });
 
-  test('fail when their history is removed, and never skip it', async () => {
+  test('fail when their revisions are compacted, and never skip them', async () => {
     const firstEvents = new Set<string>();
-    // Each attempt reads at another moment of the commit that removes the history.
+    // Each attempt reads at another moment of the commit that removes the revisions.
     for (let moment = 0; moment < 20; moment++) {
       const kv = await openMemoryKv({ retainRevisions: 10 });
       const key = utf8('k');
@@ -136,7 +136,7 @@ describe('watches that are behind', () => {
   });
 
   test('cost nothing while their readers do not read', async () => {
-    const { store, kv } = await withHistory();
+    const { store, kv } = await withPastRevisions();
     const watch = kv.watch({ key: utf8('busy/'), end: utf8('busy0'), startRevision: 2 });
     await nextTurn();
     expect(store.logRecords).toBe(0);
@@ -273,7 +273,7 @@ class ReaderOf {
 }
 
 test('the watches of one group of clients do not wait for those of another group', async () => {
-  const { kv } = await withHistory(slowClock());
+  const { kv } = await withPastRevisions(slowClock());
   const request = { key: utf8('busy/'), end: utf8('busy0'), startRevision: REVISIONS - 900 };
   let delivered = 0;
   const greedy = Array.from({ length: 300 }, async () => {
