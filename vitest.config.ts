@@ -29,7 +29,7 @@ const ALONE = [
   'test/integration/grpc/garbage.test.ts',
   'src/kv/mvcc/pauses.test.ts',
   // A process warns only of its first long wait.
-  'src/client/report/log.test.ts',
+  'src/client/log.test.ts',
   'test/integration/production.test.ts',
   'src/storage/file/{era-file,handover,living-former-owner}.test.ts',
   'src/guard/file/permissions.test.ts',

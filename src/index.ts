@@ -12,6 +12,7 @@ export {
 } from './client/client.ts';
 export type { DetachOptions, Grant } from './client/grant.ts';
 export type { WaitOptions } from './client/limits.ts';
+export type { LevelLogger, Log, LogFields, LogLevel } from './client/log.ts';
 export type { Share, ShareInit } from './client/offline/share.ts';
 export type { Barrier } from './client/recipes/barrier.ts';
 export type { Cell } from './client/recipes/cell.ts';
@@ -27,8 +28,10 @@ export type { Group, GroupEvent, JoinOptions, Member, Membership } from './clien
 export type { ForceReleaseOptions, Lock, LockOptions, QueueReport } from './client/recipes/lock.ts';
 export type {
   ExclusiveOptions,
+  FenceOptions,
   Lockable,
   RunOptions,
+  TryResult,
   TtlOptions,
 } from './client/recipes/lockable.ts';
 export type { MultiGrant, MultiLock } from './client/recipes/multi-lock.ts';
@@ -50,9 +53,7 @@ export type {
   TickEnd,
   TickStart,
 } from './client/report/instrumentation.ts';
-export type { LevelLogger, Log, LogFields, LogLevel } from './client/report/log.ts';
 export type { Refusal } from './client/report/refusals.ts';
-export type { FenceOptions, TryResult } from './client/run-with-grant.ts';
 export type { Recurrence } from './client/schedule/expression.ts';
 export type { ScheduleStatus } from './client/schedule/records.ts';
 export type { Schedule } from './client/schedule/schedule.ts';

@@ -187,8 +187,6 @@ const FOLDER_FILES_MAX = 17;
  */
 const PART_OF: Readonly<Record<string, string>> = {
   'src/storage/table/savepoint.ts': './ordered-table.ts',
-  'src/client/session/claim.ts': './session.ts',
-  'src/client/report/instrumentation.ts': '../grant.ts',
   'src/wire/http2/receiver.ts': './connection.ts',
   'src/wire/http2/stream.ts': './connection.ts',
   'src/wire/net/server/send-in-parts.ts': './grpc-server-call.ts',

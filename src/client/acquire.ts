@@ -9,9 +9,9 @@ import { HoldfastError, withOutcome } from '../model/errors.ts';
 import { refuseDeadlock } from '../model/nesting.ts';
 import type { ClientContext } from './context.ts';
 import type { Grant } from './grant.ts';
-import { CONFIRMATION_MS, hasTimedOut, type WaitOptions } from './limits.ts';
-import type { OwnClaim } from './session/claim.ts';
-import type { Session } from './session/session.ts';
+import { hasTimedOut, type WaitOptions } from './limits.ts';
+import { CONFIRMATION_MS } from './session/requests.ts';
+import type { OwnClaim, Session } from './session/session.ts';
 import { closedError, type SessionTerms } from './session/sessions.ts';
 import { findPosition, notAcquiredError, type OnWait, reportWait, tell } from './waiting.ts';
 

@@ -8,6 +8,7 @@ import { type Duration, parseDuration } from '../model/duration.ts';
 import { abortError, HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkOptions, type OptionCheck, type OptionNames } from '../model/options.ts';
 import type { SessionContext } from './session/context.ts';
+import { TRY_TIMEOUT_MS } from './session/requests.ts';
 
 /** Limits of one call. They apply to every step of it, also while the engine cannot be reached. */
 export interface WaitOptions {
@@ -26,10 +27,6 @@ export interface FollowOptions {
 }
 
 export const WAIT_OPTIONS: OptionNames<WaitOptions> = { wait: true, signal: true };
-/** The time that the engine has to answer a call that does not wait for other holders. */
-export const TRY_TIMEOUT_MS = 2_000;
-/** A cancelled call waits this long for the engine, to report a known outcome. */
-export const CONFIRMATION_MS = 75;
 
 type LimitContext = Pick<SessionContext, 'clock' | 'requests' | 'closed' | 'closing'>;
 
@@ -45,14 +42,9 @@ export async function withLimits<T>(
   context: LimitContext,
   options: WaitOptions,
   work: (signal: AbortSignal) => Promise<T>,
-  { names = WAIT_OPTIONS, until }: CallTerms = {},
+  terms?: CallTerms,
 ): Promise<T> {
-  checkOptions(options, names as OptionNames<WaitOptions>);
-  // A new signal costs as much as the rest of a short call.
-  const isLimited = options.wait !== undefined || options.signal || until;
-  const limit = isLimited ? startLimit(context, options, until) : undefined;
-  const signal = limit?.signal ?? context.closed;
-  refProcess();
+  const { signal, end } = beginCall(context, options, terms);
   try {
     signal.throwIfAborted();
     return await work(signal);
@@ -60,9 +52,26 @@ export async function withLimits<T>(
     await context.closing();
     throw error;
   } finally {
+    end();
+  }
+}
+
+/** Checks the options of a call, and returns its signal. The process keeps running until the caller calls `end`. */
+export function beginCall(
+  context: LimitContext,
+  options: WaitOptions,
+  { names = WAIT_OPTIONS, until }: CallTerms = {},
+): { readonly signal: AbortSignal; readonly end: () => void } {
+  checkOptions(options, names as OptionNames<WaitOptions>);
+  // A call without limits uses the client's signal, because a new signal costs as much as the rest of a short call.
+  const isLimited = options.wait !== undefined || options.signal || until;
+  const limit = isLimited ? startLimit(context, options, until) : undefined;
+  refProcess();
+  const end = (): void => {
     limit?.unlink();
     unrefProcess();
-  }
+  };
+  return { signal: limit?.signal ?? context.closed, end };
 }
 
 function startLimit(

@@ -2,8 +2,8 @@
 import type { Claim } from '../engine/contract.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { ClientContext } from './context.ts';
-import { LONG_WAIT_MS } from './report/log.ts';
-import type { OwnClaim } from './session/claim.ts';
+import { LONG_WAIT_MS } from './log.ts';
+import type { OwnClaim } from './session/session.ts';
 
 export interface WaitReport {
   /** The oldest holder. */

@@ -69,3 +69,10 @@ export function refuseOptions(recipe: string, extra: readonly unknown[]): void {
   const text = `hf.${recipe}() takes no options: pass them to its calls, or to connect()`;
   throw invalidArgument(text);
 }
+
+/** Errors: `invalid-argument`. */
+export function checkWork(work: unknown): void {
+  if (typeof work === 'function') return;
+  const text = 'expected the work, a function, as the first argument, and the options after it';
+  throw invalidArgument(text);
+}

@@ -4,9 +4,10 @@ import type { Certification, Witnesses } from '../../model/certification.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { acquire, type ClaimRequest } from '../acquire.ts';
 import type { ClientContext } from '../context.ts';
-import { CONFIRMATION_MS, hasTimedOut } from '../limits.ts';
-import { retryLogger } from '../report/log.ts';
-import type { OwnClaim } from '../session/claim.ts';
+import { hasTimedOut } from '../limits.ts';
+import { retryLogger } from '../log.ts';
+import { CONFIRMATION_MS } from '../session/requests.ts';
+import type { OwnClaim } from '../session/session.ts';
 
 /** Like `acquire`. */
 export async function acquireCertified(

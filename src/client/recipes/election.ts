@@ -5,12 +5,12 @@ import { sleep } from '../../base/clock.ts';
 import type { Claim } from '../../engine/contract.ts';
 import { checkWitnesses } from '../../model/certification.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { checkOptions, type OptionNames } from '../../model/options.ts';
+import { checkOptions, checkWork, type OptionNames } from '../../model/options.ts';
 import type { TimeLimitOption } from '../../model/time-limit.ts';
 import type { Token } from '../../model/token.ts';
 import type { AcquireOptions } from '../acquire.ts';
 import type { ClientContext } from '../context.ts';
-import { Grant, type GrantInit } from '../grant.ts';
+import { Grant } from '../grant.ts';
 import {
   checkSignal,
   type FollowOptions,
@@ -20,8 +20,13 @@ import {
   withLimits,
 } from '../limits.ts';
 import { checkName, checkText } from '../names.ts';
-import { checkWork, type FenceOptions, runWithGrant, unguarded } from '../run-with-grant.ts';
-import { type ExclusiveOptions, takeLock } from './lockable.ts';
+import {
+  type ExclusiveOptions,
+  type FenceOptions,
+  type LockTerms,
+  runWithLock,
+  takeLock,
+} from './lockable.ts';
 
 export interface CampaignOptions extends WaitOptions, Pick<AcquireOptions, 'within'> {
   /** The value that observers see. `proclaim` changes it. */
@@ -70,16 +75,8 @@ export class Election {
   /** Waits until this candidate leads. */
   async campaign(options: CampaignOptions = {}): Promise<Leadership> {
     checkOptions(options, CAMPAIGN_OPTIONS);
-    const { value = '', ...rest } = options;
-    const terms = {
-      kind: 'election',
-      names: [this.name],
-      mode: 'exclusive',
-      value: checkText(value, 'value'),
-      ...this.#options,
-      toGrant: (init: GrantInit) => new Leadership(init),
-    } as const;
-    return (await takeLock(this.#context, terms, rest, false))!;
+    const { value, ...rest } = options;
+    return (await takeLock(this.#context, this.#toTerms(value), { options: rest }))!;
   }
 
   /** Leads while `work` runs; see `Lock.run`. */
@@ -88,9 +85,11 @@ export class Election {
     options: LeadOptions & TimeLimitOption = {},
   ): Promise<T> {
     checkOptions(options, { ...LEAD_OPTIONS, timeLimit: true });
-    return await this.#untilDrain(options, (linked) =>
-      runWithGrant(this.#context, (rest) => this.campaign(rest), unguarded(work), linked),
+    checkWork(work);
+    const result = await this.#untilDrain(options, ({ value, ...rest }) =>
+      runWithLock(this.#context, this.#toTerms(value), { task: { work }, options: rest }),
     );
+    return result.value as T;
   }
 
   /**
@@ -103,6 +102,17 @@ export class Election {
     checkWork(work);
     checkOptions(options, LEAD_OPTIONS);
     await this.#untilDrain(options, (linked) => this.#lead(work, linked));
+  }
+
+  #toTerms(value = ''): LockTerms<Leadership> {
+    return {
+      kind: 'election',
+      names: [this.name],
+      mode: 'exclusive',
+      value: checkText(value, 'value'),
+      ...this.#options,
+      toGrant: (init) => new Leadership(init),
+    };
   }
 
   /** A leader works until it is told to stop, so a client that drains aborts its signal. */
@@ -124,39 +134,34 @@ export class Election {
     }
   }
 
-  async #lead(work: (leadership: Leadership) => unknown, options: LeadOptions): Promise<void> {
+  async #lead(
+    work: (leadership: Leadership) => unknown,
+    { value, ...options }: LeadOptions,
+  ): Promise<void> {
     for (;;) {
-      let isFencing = false;
-      const campaign = async (rest: CampaignOptions): Promise<Leadership> => {
-        isFencing = false;
-        const leadership = await this.campaign(rest);
-        isFencing = true;
-        return leadership;
+      let hasFenceFailed = false;
+      const onFenceFailure = (): void => {
+        hasFenceFailed = true;
       };
       /** Set if the work fails. The error code is ignored, because it may concern another grant or client. */
       let failure: { readonly wasLost: boolean } | undefined;
       let hasResigned: boolean | undefined;
+      const leadOnce = async (leadership: Leadership): Promise<void> => {
+        const cancelWarning = this.#warnIfWorkGoesOn(leadership);
+        try {
+          await work(leadership);
+          hasResigned = leadership.lossReason === 'released';
+        } catch (error) {
+          hasResigned = leadership.lossReason === 'released' && isAbort(error, leadership.signal);
+          failure = { wasLost: await wasLost(leadership, options.signal) };
+          throw error;
+        } finally {
+          cancelWarning();
+        }
+      };
       try {
-        await runWithGrant(
-          this.#context,
-          campaign,
-          unguarded(async (leadership: Leadership) => {
-            isFencing = false;
-            const cancelWarning = this.#warnIfWorkGoesOn(leadership);
-            try {
-              await work(leadership);
-              hasResigned = leadership.lossReason === 'released';
-            } catch (error) {
-              hasResigned =
-                leadership.lossReason === 'released' && isAbort(error, leadership.signal);
-              failure = { wasLost: await wasLost(leadership, options.signal) };
-              throw error;
-            } finally {
-              cancelWarning();
-            }
-          }),
-          options,
-        );
+        const call = { task: { work: leadOnce }, options, onFenceFailure };
+        await runWithLock(this.#context, this.#toTerms(value), call);
         return;
       } catch (error) {
         if (hasResigned) return;
@@ -165,7 +170,7 @@ export class Election {
           return;
         }
         if (!failure && HoldfastError.is(error, 'closed')) return;
-        if (isFencing && (await this.#pauseAfterFence(error, options))) continue;
+        if (hasFenceFailed && (await this.#pauseAfterFence(error, options))) continue;
         // An error after the leadership was lost is a consequence of the loss.
         const isLost = failure?.wasLost ?? HoldfastError.is(error, 'grant-lost');
         if (!isLost) throw error;

@@ -7,8 +7,7 @@ import type { Span, Tracer } from '../../base/tracer.ts';
 import { isTransient } from '../../engine/contract.ts';
 import { type ErrorCode, HoldfastError, type LossReason } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
-import type { Grant } from '../grant.ts';
-import type { Renewal } from '../session/session.ts';
+import type { Renewal, Session } from '../session/session.ts';
 
 export type RecipeKind = 'lock' | 'read-write-lock' | 'semaphore' | 'multi-lock' | 'election';
 
@@ -98,16 +97,25 @@ export interface InstrumentationOptions {
   readonly observer?: Observer | undefined;
 }
 
+/** The members of a grant that reports need. */
+interface ObservedGrant {
+  readonly token: Token;
+  readonly session: Session;
+  readonly signal: AbortSignal;
+  readonly lossReason: LossReason | undefined;
+  onEnd(listener: () => void): void;
+}
+
 export class Instrumentation {
   readonly #options: InstrumentationOptions;
-  readonly #holdSpans = new WeakMap<Grant, Span>();
+  readonly #holdSpans = new WeakMap<ObservedGrant, Span>();
 
   constructor(options: InstrumentationOptions) {
     this.#options = options;
   }
 
   /** Runs `acquire` in a span, and reports its result and the hold that follows. */
-  async acquire<G extends Grant | undefined>(
+  async acquire<G extends ObservedGrant | undefined>(
     event: RecipeEvent,
     acquire: () => Promise<G>,
   ): Promise<G> {
@@ -161,7 +169,7 @@ export class Instrumentation {
   }
 
   /** Runs `work` in the span of the hold, so that its own spans become children of it. */
-  runInHoldSpan<T>(grant: Grant, work: () => T): T {
+  runInHoldSpan<T>(grant: ObservedGrant, work: () => T): T {
     const span = this.#holdSpans.get(grant);
     const { tracer } = this.#options;
     return span && tracer ? tracer.within(span, work) : work();
@@ -175,7 +183,7 @@ export class Instrumentation {
     callHook(() => this.#options.observer?.onAcquireEnd?.(event));
   }
 
-  #observeHold(event: RecipeEvent, grant: Grant): void {
+  #observeHold(event: RecipeEvent, grant: ObservedGrant): void {
     const { clock, tracer, observer } = this.#options;
     const sinceMs = clock.now();
     const { token, session } = grant;
@@ -210,7 +218,7 @@ function tokenAttributes(token: Token | undefined): Record<string, Token> {
   return token === undefined ? {} : { 'holdfast.token': token };
 }
 
-function resultOf(grant: Grant | undefined): Pick<AcquireResult, 'result' | 'token'> {
+function resultOf(grant: ObservedGrant | undefined): Pick<AcquireResult, 'result' | 'token'> {
   return grant ? { result: 'acquired', token: grant.token } : { result: 'busy' };
 }
 

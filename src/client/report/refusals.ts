@@ -10,11 +10,12 @@ import { abortable } from '../../base/abort.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
 import type { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
-import type { ClientContext } from '../context.ts';
 import { withLimits } from '../limits.ts';
 import { reservedKey } from '../names.ts';
+import type { Reader } from '../reader.ts';
+import type { SessionContext } from '../session/context.ts';
 import { ANSWER_MS_MAX } from '../session/requests.ts';
-import type { UnrenewedSession } from '../session/sessions.ts';
+import type { Sessions, UnrenewedSession } from '../session/sessions.ts';
 import type { RefusalRecord } from './refusal-record.ts';
 
 /** An operation that a guard refused. */
@@ -39,6 +40,11 @@ const WRITE_INTERVAL_MS = 1_000;
  */
 const RECORDS_MAX = 100;
 
+interface ReporterContext extends SessionContext {
+  readonly reader: Reader;
+  readonly sessions: Sessions;
+}
+
 interface PendingRecord {
   readonly token: Token;
   readonly number: number;
@@ -46,7 +52,7 @@ interface PendingRecord {
 }
 
 export class RefusalReporter {
-  readonly #context: ClientContext;
+  readonly #context: ReporterContext;
   readonly #closed = new AbortController();
   readonly #records = new Map<string, PendingRecord>();
   readonly #unsent = new Set<PendingRecord>();
@@ -58,7 +64,7 @@ export class RefusalReporter {
   #reporterId = '';
   #sending: Promise<void> | undefined;
 
-  constructor(context: ClientContext) {
+  constructor(context: ReporterContext) {
     this.#context = context;
   }
 

@@ -15,8 +15,8 @@ import type { Grant } from '../grant.ts';
 import type { WaitOptions } from '../limits.ts';
 import { withLimits } from '../limits.ts';
 import { Lock } from '../recipes/lock.ts';
+import { runWithGrant } from '../recipes/lockable.ts';
 import type { Transaction } from '../recipes/transact.ts';
-import { runWithGrant, unguarded } from '../run-with-grant.ts';
 import { type Definition, storeExpression, wasClockSet } from './definition.ts';
 import type { Expression } from './expression.ts';
 import { AttemptRecorder, RETRY_MS } from './recorder.ts';
@@ -39,7 +39,7 @@ import { addBackfillTicks, type Change, changeState, isRunning, storeRunning } f
 import { type Job, JobTerminatedError, Tick, tickId } from './tick.ts';
 
 /** The settings of a schedule, checked and with defaults. */
-export interface Settings extends Rules, Expression {
+export interface ScheduleSettings extends Rules, Expression {
   readonly timeLimitMs: number | undefined;
 }
 
@@ -65,7 +65,7 @@ export const ROUND_MS = 30_000;
 export class ScheduleRunner implements Schedule {
   readonly name: string;
   readonly #context: ClientContext;
-  readonly #settings: Settings;
+  readonly #settings: ScheduleSettings;
   readonly #job: Job;
   readonly #reporter: ScheduleReporter;
   readonly #recorder: AttemptRecorder;
@@ -98,7 +98,7 @@ export class ScheduleRunner implements Schedule {
   /** `starts` limits how many schedules of the client start a tick at a time. */
   constructor(
     name: string,
-    settings: Settings,
+    settings: ScheduleSettings,
     job: Job,
     context: ClientContext,
     starts: ConcurrencyLimit,
@@ -475,7 +475,7 @@ export class ScheduleRunner implements Schedule {
       resolve();
       this.setTimer();
     };
-    const running = runWithGrant(this.#context, () => Promise.resolve(grant), unguarded(work), {});
+    const running = runWithGrant(grant, work);
     running.catch(onFailure).then(end, end);
   }
 

@@ -23,7 +23,7 @@ import { processName } from './definition.ts';
 import { cronOf, firstTickAfter, type Recurrence } from './expression.ts';
 import { RETRY_MS } from './recorder.ts';
 import { parseScheduleKey, parseState, SCHEDULERS, schedulesPrefix, statusOf } from './records.ts';
-import { ROUND_MS, ScheduleRunner, type Settings } from './runner.ts';
+import { ROUND_MS, ScheduleRunner, type ScheduleSettings } from './runner.ts';
 import type { Schedule } from './schedule.ts';
 import { OPEN_MAX, type Rules } from './state.ts';
 import { type Job, tickId } from './tick.ts';
@@ -163,7 +163,7 @@ export class Scheduler {
     return Promise.all([...this.#schedules.values()].map((schedule) => schedule.stop()));
   }
 
-  #checkMoments(name: string, settings: Settings): void {
+  #checkMoments(name: string, settings: ScheduleSettings): void {
     const { clock, log } = this.#context;
     const nowMs = clock.wall();
     firstTickAfter(settings, nowMs);
@@ -326,7 +326,11 @@ export class Scheduler {
 }
 
 /** Errors: `invalid-argument`. `firstTickAfter` checks the expression. */
-export function parseSettings(name: string, cron: string, options: ScheduleOptions): Settings {
+export function parseSettings(
+  name: string,
+  cron: string,
+  options: ScheduleOptions,
+): ScheduleSettings {
   checkOptions(options, OPTIONS);
   const { timeZone = 'UTC', missed = 'once', overlap = 'skip', missedMax = 100 } = options;
   const { retries = 0, backOff = '10s', timeLimit, jitter = 0, historyMax = 100 } = options;

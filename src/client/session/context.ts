@@ -2,7 +2,7 @@
 import type { Clock } from '../../base/clock.ts';
 import type { Random } from '../../base/random.ts';
 import type { Engine, Identity } from '../../engine/contract.ts';
-import type { Log } from '../report/log.ts';
+import type { Log } from '../log.ts';
 import type { Requests } from './requests.ts';
 
 export interface SessionContext {

@@ -1,6 +1,7 @@
 /** Renews and releases the grants of HTTP callers. Each is a claim on a session that only its caller renews. */
 import type { ClientContext } from '../../client/context.ts';
-import { TRY_TIMEOUT_MS, withLimits } from '../../client/limits.ts';
+import { withLimits } from '../../client/limits.ts';
+import { TRY_TIMEOUT_MS } from '../../client/session/requests.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type AcquireRecord, type Handle, putRecord, readRecord, recordKey } from './records.ts';
 

@@ -1,6 +1,6 @@
 /** The log of a client. It shows why a process waits, and why sessions ended. */
-import type { Clock } from '../../base/clock.ts';
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import type { Clock } from '../base/clock.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
 export type LogFields = Readonly<Record<string, unknown>>;

@@ -1,6 +1,6 @@
 import { expect, test, vi } from 'vitest';
-import { ManualClock } from '../../base/clock.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { ManualClock } from '../base/clock.ts';
+import { HoldfastError } from '../model/errors.ts';
 import { retryLogger, toLogFunction } from './log.ts';
 
 test('retries log the first failure and the first regressed era', () => {
