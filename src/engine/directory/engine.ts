@@ -32,7 +32,7 @@ import type {
   StoredRecord,
 } from '../contract.ts';
 import { joinDirectory } from './join.ts';
-import { type DirectoryOptions, parseOptions, type Settings } from './options.ts';
+import { type DirectoryOptions, type DirectorySettings, parseOptions } from './options.ts';
 import { announceProcess, type Presence } from './processes.ts';
 import {
   type Argument,
@@ -50,7 +50,7 @@ const OWNERS_PER_CALL = 4;
 export class DirectoryEngine implements Engine {
   readonly properties: Properties = PROPERTIES;
   readonly #path: string;
-  readonly #settings: Settings;
+  readonly #settings: DirectorySettings;
   readonly #closed = new AbortController();
   /** For each session, the renewals that the present owner has not answered. */
   readonly #renewals = new Map<SessionId, number>();
@@ -75,7 +75,7 @@ export class DirectoryEngine implements Engine {
     return engine;
   }
 
-  private constructor(path: string, settings: Settings) {
+  private constructor(path: string, settings: DirectorySettings) {
     this.#path = path;
     this.#settings = settings;
   }

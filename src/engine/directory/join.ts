@@ -9,11 +9,11 @@ import { errorMessage, HoldfastError } from '../../model/errors.ts';
 import { openingFailed } from '../../storage/file/errors.ts';
 import { ownerOf } from '../../storage/file/owner.ts';
 import { Guest, type GuestOptions } from './guest.ts';
-import type { Settings } from './options.ts';
+import type { DirectorySettings } from './options.ts';
 import { becomeOwner } from './owner.ts';
 import { type Membership, PROTOCOL_VERSION } from './protocol.ts';
 
-export interface JoinOptions extends Settings, GuestOptions {
+export interface JoinOptions extends DirectorySettings, GuestOptions {
   /** The socket of an owner that is known not to answer. */
   readonly unresponsiveSocket: string | undefined;
   readonly signal: AbortSignal;

@@ -26,7 +26,7 @@ export interface DirectoryOptions {
   readonly random?: Random | undefined;
 }
 
-export interface Settings extends DirectoryOptions, StoreTestOptions {
+export interface DirectorySettings extends DirectoryOptions, StoreTestOptions {
   readonly quotaBytes: number;
   readonly ownerTimeoutMs: number;
   /** For sessions and tokens. Ownership always uses the machine's clock. */
@@ -40,7 +40,7 @@ const OWNER_TIMEOUT_MS = 1_000;
 const OWNER_TIMEOUT_MS_MIN = 100;
 
 /** Errors: `invalid-argument`. */
-export function parseOptions(options: DirectoryOptions & StoreTestOptions): Settings {
+export function parseOptions(options: DirectoryOptions & StoreTestOptions): DirectorySettings {
   const { clock = systemClock, random = systemRandom, quotaBytes = defaultQuotaBytes() } = options;
   const ownerTimeoutMs = parseDuration(options.ownerTimeout ?? OWNER_TIMEOUT_MS, 'ownerTimeout');
   if (ownerTimeoutMs < OWNER_TIMEOUT_MS_MIN) {

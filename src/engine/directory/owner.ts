@@ -12,7 +12,7 @@ import type { FileStore } from '../../storage/file/store.ts';
 import type { HistoryRequest, Status } from '../contract.ts';
 import { LocalEngine } from '../local/engine.ts';
 import { LOCKS_FORMAT } from './format.ts';
-import type { Settings } from './options.ts';
+import type { DirectorySettings } from './options.ts';
 import { endOrphanedSessions } from './processes.ts';
 import {
   type Calls,
@@ -39,7 +39,7 @@ const SWEEP_MS_PER_PROCESS = 25;
 /** Errors: `store-in-use`, unless the owner has ended or has the socket `unresponsiveSocket`. */
 export async function becomeOwner(
   path: string,
-  settings: Settings,
+  settings: DirectorySettings,
   unresponsiveSocket?: string,
 ): Promise<Membership> {
   const options = { ...FILE_SIZES, ...settings, format: LOCKS_FORMAT, unresponsiveSocket };
@@ -55,7 +55,11 @@ export async function becomeOwner(
   }
 }
 
-async function start(path: string, files: FileStore, settings: Settings): Promise<Membership> {
+async function start(
+  path: string,
+  files: FileStore,
+  settings: DirectorySettings,
+): Promise<Membership> {
   const knownToken = readEraFile(path)?.revision ?? 0;
   const { store, saved } = await files.commit((table) => {
     const store = new DurableStore(files, table, settings);
@@ -104,7 +108,7 @@ class OwnerEngine extends LocalEngine {
   readonly #storeId: string;
   readonly #quotaBytes: number;
 
-  constructor({ files, store, saved }: Opened, { clock, random, quotaBytes }: Settings) {
+  constructor({ files, store, saved }: Opened, { clock, random, quotaBytes }: DirectorySettings) {
     super({ properties: PROPERTIES, store, saved, clock, random });
     this.#files = files;
     this.#store = store;

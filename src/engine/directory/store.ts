@@ -13,7 +13,7 @@ import type { Table } from '../../storage/table.ts';
 import type { Operation, SessionId } from '../contract.ts';
 import type { LocalStore, Saved, SessionRow } from '../local/tables.ts';
 import { isAhead, readClock, timeLeftMs } from './countdown.ts';
-import type { Settings } from './options.ts';
+import type { DirectorySettings } from './options.ts';
 import { Rows, readCounters } from './rows.ts';
 
 /** Disk space for a larger request is reserved only when one comes, which keeps a small store small. */
@@ -32,13 +32,13 @@ export class DurableStore extends Rows implements LocalStore {
   /** The process of each session that ends with one. */
   readonly openers: Map<SessionId, string> = new Map();
   readonly #files: FileStore;
-  readonly #settings: Settings;
+  readonly #settings: DirectorySettings;
   readonly #failed = new AbortController();
   readonly #waiting = new Set<Step>();
   /** The sessions whose countdown may be on the disk. */
   readonly #counted = new Map<SessionId, { readonly row: SessionRow; readonly leftMs: number }>();
 
-  constructor(files: FileStore, table: Table, settings: Settings) {
+  constructor(files: FileStore, table: Table, settings: DirectorySettings) {
     super(table);
     this.#files = files;
     this.#settings = settings;

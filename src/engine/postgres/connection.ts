@@ -41,7 +41,7 @@ interface Running {
 
 type Rows = { readonly rows: readonly { readonly reply?: string }[] };
 
-export class Connection {
+export class PostgresConnection {
   owner: Owner | undefined;
   readonly #connector: Connector;
   readonly #clock: Clock;

@@ -20,7 +20,7 @@ import type { CallOptions, Database } from '../database/database.ts';
 import type { Calls, Reply } from '../database/protocol.ts';
 import { Subscriptions } from '../database/subscriptions.ts';
 import { Confirmations } from './confirmations.ts';
-import { Connection, type QueryOptions } from './connection.ts';
+import { PostgresConnection, type QueryOptions } from './connection.ts';
 import type { Connector } from './driver.ts';
 import { explainShortage, mayConcernOneOperation } from './faults.ts';
 import { findFootprint, limitClaimedNames } from './footprint.ts';
@@ -43,7 +43,7 @@ type Applied = Reply<Calls['apply'][1]>;
 
 export interface DatabaseOptions {
   readonly connector: Connector;
-  readonly main: Connection;
+  readonly main: PostgresConnection;
   readonly clock: Clock;
   readonly schema: string;
   readonly role: string;
@@ -59,11 +59,11 @@ export class PostgresDatabase implements Database {
   readonly clock: Clock;
   readonly channel: string | undefined;
   readonly #options: DatabaseOptions;
-  readonly #main: Connection;
-  readonly #reserved: Connection;
+  readonly #main: PostgresConnection;
+  readonly #reserved: PostgresConnection;
   readonly #own = new Map<SessionId, OwnSession>();
   #listening: Promise<unknown> | undefined;
-  #listener: Connection | undefined;
+  #listener: PostgresConnection | undefined;
   #tidyAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: DatabaseOptions) {
@@ -78,7 +78,7 @@ export class PostgresDatabase implements Database {
     this.pollMsMax = options.pollMsMax;
     this.#options = options;
     this.#main = options.main;
-    this.#reserved = new Connection(options.connector, options.clock);
+    this.#reserved = new PostgresConnection(options.connector, options.clock);
     const confirmations = new Confirmations(this.subscriptions, (session, ids) =>
       this.#confirm(session, ids),
     );
@@ -232,7 +232,11 @@ export class PostgresDatabase implements Database {
     return reply;
   }
 
-  async #query(usual: Connection, sql: string, options: QueryOptions): Promise<string | undefined> {
+  async #query(
+    usual: PostgresConnection,
+    sql: string,
+    options: QueryOptions,
+  ): Promise<string | undefined> {
     const connection = usual.isOpen ? usual : await this.#choose(usual, options.signal);
     try {
       return await connection.query(sql, options);
@@ -242,7 +246,7 @@ export class PostgresDatabase implements Database {
   }
 
   /** Opens the usual connection of a request. If that fails and the other one is open, returns the other one. */
-  async #choose(usual: Connection, signal?: AbortSignal): Promise<Connection> {
+  async #choose(usual: PostgresConnection, signal?: AbortSignal): Promise<PostgresConnection> {
     const other = usual === this.#main ? this.#reserved : this.#main;
     try {
       await usual.open(signal);

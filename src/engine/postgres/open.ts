@@ -9,7 +9,7 @@ import type { OptionNames } from '../../model/options.ts';
 import type { Engine, OnRetry } from '../contract.ts';
 import { DatabaseEngine } from '../database/engine.ts';
 import { makeFirstContact } from '../database/first-contact.ts';
-import { Connection } from './connection.ts';
+import { PostgresConnection } from './connection.ts';
 import { PostgresDatabase } from './database.ts';
 import { type Connector, loadPg, type PgClient, type PgPool } from './driver.ts';
 import { checkSchema, prepare } from './schema.ts';
@@ -46,7 +46,7 @@ export async function open(
   const pollMsMax = parseDuration(options.pollInterval ?? 250, 'pollInterval');
   const connector =
     typeof target === 'string' ? await connectByUrl(target) : connectLikePool(target);
-  const main = new Connection(connector, clock);
+  const main = new PostgresConnection(connector, clock);
   try {
     const { isDirect, role } = await makeFirstContact(
       () => prepare(main, { schema, allowUnsafe, signal }),

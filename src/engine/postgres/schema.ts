@@ -4,7 +4,7 @@ import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors
 import { SEARCH_PATH } from '../../postgres/facts.ts';
 import { type Schema, stepsSql, versionSql } from '../../postgres/steps.ts';
 import { compareVersion, retryWhileBusy } from '../../postgres/upgrade.ts';
-import type { Connection } from './connection.ts';
+import type { PostgresConnection } from './connection.ts';
 import { sqlState } from './faults.ts';
 import { SOURCES } from './sql/gen/sources.ts';
 
@@ -86,14 +86,17 @@ interface Prepared {
 }
 
 /** Errors: `unsupported`, `permission-denied`, `deadline-exceeded`, and those of the connection. */
-export function prepare(connection: Connection, preparation: Preparation): Promise<Prepared> {
+export function prepare(
+  connection: PostgresConnection,
+  preparation: Preparation,
+): Promise<Prepared> {
   const { schema, signal } = preparation;
   const attempt = () => tryPrepare(connection, preparation);
   return retryWhileBusy(engineSchema(schema), attempt, { findState: sqlState, signal });
 }
 
 async function tryPrepare(
-  connection: Connection,
+  connection: PostgresConnection,
   { schema, allowUnsafe, signal }: Preparation,
 ): Promise<Prepared> {
   const settings = `set transaction isolation level read committed; set local search_path = ${SEARCH_PATH}`;

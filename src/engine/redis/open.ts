@@ -10,7 +10,7 @@ import type { OptionNames } from '../../model/options.ts';
 import type { Engine, OnRetry } from '../contract.ts';
 import { DatabaseEngine } from '../database/engine.ts';
 import { makeFirstContact } from '../database/first-contact.ts';
-import { RedisDatabase, type Settings } from './database.ts';
+import { RedisDatabase, type RedisSettings } from './database.ts';
 import { createConnector, type RedisTarget } from './drivers/connector.ts';
 import { createNames } from './names.ts';
 
@@ -72,7 +72,7 @@ export async function open(
 export function parseSettings(
   given: string | RedisTarget,
   options: RedisOptions = {},
-): Omit<Settings, 'connector' | 'clock' | 'channel'> & {
+): Omit<RedisSettings, 'connector' | 'clock' | 'channel'> & {
   readonly prefix: string;
   readonly target: string | RedisTarget;
 } {

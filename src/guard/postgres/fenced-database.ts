@@ -14,7 +14,7 @@ import { PoolShare } from './pool-share.ts';
 import { type Driver, type Query, runStatements } from './transaction.ts';
 import { Turns } from './turns.ts';
 
-export interface Settings {
+export interface TransactionSettings {
   readonly idleMs: number;
   readonly isolation: string | undefined;
   readonly forgetting: Forgetting | undefined;
@@ -51,7 +51,7 @@ const COMMIT_DURABLY = `select pg_catalog.set_config('synchronous_commit', 'on',
 
 export class FencedDatabase {
   readonly clock: Clock;
-  readonly settings: Settings;
+  readonly settings: TransactionSettings;
   readonly #driver: Driver;
   readonly #verifier: GrantVerifier;
   readonly #pool: PoolShare;
@@ -63,7 +63,7 @@ export class FencedDatabase {
   #expireAtMs = -Infinity;
   #isClosed = false;
 
-  constructor(driver: Driver, verifier: GrantVerifier, settings: Settings) {
+  constructor(driver: Driver, verifier: GrantVerifier, settings: TransactionSettings) {
     this.clock = verifier.clock;
     this.settings = settings;
     this.#driver = driver;

@@ -23,11 +23,11 @@ import {
 } from './clients/index.ts';
 import { awaitWork } from './clients/postgres-js.ts';
 import { probeClient } from './clients/probe.ts';
-import { FencedDatabase, type Settings, WAIT_MS } from './fenced-database.ts';
+import { FencedDatabase, type TransactionSettings, WAIT_MS } from './fenced-database.ts';
 import type { GuardedTransaction } from './guarded-transaction.ts';
 import { runOnce } from './once.ts';
 import { prepareDatabase } from './setup.ts';
-import type { Driver, Foreign } from './transaction.ts';
+import type { Driver } from './transaction.ts';
 import { TransactionLocks } from './transaction-locks.ts';
 import { Locker, type PostgresLockOptions, type WorkContext } from './with-lock.ts';
 
@@ -142,23 +142,26 @@ export async function guardPostgres<C extends PostgresClient>(
   // A guard without `hf` may only get the grants of another engine, so it pins its own at the first `withLock`.
   if (!own) await transactionLocks?.pin();
 
-  async function enter(
+  type Tx = TransactionOf<C>;
+
+  async function enter<T>(
     presented: PresentedGrant,
-    work: (open: GuardedTransaction) => Promise<unknown>,
+    work: (open: GuardedTransaction) => Promise<T>,
     entry: PostgresEnterOptions & Partial<OnceOptions>,
     retryMs?: number,
-  ): Promise<Foreign> {
+  ): Promise<T> {
     const { once: id, signal } = entry;
     const [rule, waitMs] = [checkRule(entry.rule), parseWait(entry)];
     const grants = await verifier.verify(presented, { lock: entry.lock, mustKnowLock: true });
     const admission = { grants, rule, waitMs, signal };
     if (id === undefined) return await database.enter(admission, work);
-    return await runOnce(database, admission, {
+    // Work that has committed before gives `undefined`, which the public overloads with `once` declare.
+    return (await runOnce(database, admission, {
       id,
       work,
       keepMs,
       retryMs: retryMs ?? waitMs ?? WAIT_MS,
-    });
+    })) as T;
   }
 
   const locker = new Locker({
@@ -174,17 +177,16 @@ export async function guardPostgres<C extends PostgresClient>(
     await database.close();
   };
   return {
-    async enter(
+    async enter<T>(
       presented: PresentedGrant,
-      work: Foreign,
+      work: (tx: Tx) => T | PromiseLike<T>,
       entry: PostgresEnterOptions & Partial<OnceOptions> = {},
     ) {
       checkOptions(entry, { ...ENTER_OPTIONS, rule: true, once: 'string' });
       if (typeof work !== 'function') throw invalidArgument('expected enter(grant, work, options)');
-      return await enter(presented, ({ tx }) => awaitWork(() => work(tx)), entry);
+      return await enter(presented, ({ tx }) => awaitWork(() => work(tx as Tx)), entry);
     },
-    withLock: (name: Foreign, work: Foreign, lockOptions: Foreign): Foreign =>
-      locker.withLock(name, work, lockOptions),
+    withLock: locker.withLock.bind(locker),
     async fence(presented, entry: PostgresFenceOptions<unknown> = {}) {
       checkOptions(entry, { ...ENTER_OPTIONS, within: true });
       const { lock, signal, within } = entry;
@@ -211,7 +213,7 @@ export async function guardPostgres<C extends PostgresClient>(
       const run = (tick: Tick) =>
         enter(
           tick,
-          ({ tx }) => awaitWork(() => job(tx, tick)),
+          ({ tx }) => awaitWork(() => job(tx as Tx, tick)),
           { once: tick.id, signal: tick.signal },
           Infinity,
         );
@@ -233,7 +235,7 @@ async function openOwnClient(
   return connectOnDemand(reveal, { clock, tracer });
 }
 
-function parseSettings(options: PostgresGuardOptions, driver: Driver): Settings {
+function parseSettings(options: PostgresGuardOptions, driver: Driver): TransactionSettings {
   const {
     idleTimeout = '10s',
     isolation,

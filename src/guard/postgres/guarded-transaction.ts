@@ -7,7 +7,6 @@ import { call } from './literal.ts';
 import {
   type Answer,
   type Driver,
-  type Foreign,
   type OpenConnection,
   type Plan,
   runStatements,
@@ -57,7 +56,7 @@ export class GuardedTransaction {
   }
 
   /** The client's own transaction object. */
-  get tx(): Foreign {
+  get tx(): object {
     return this.#connection!.tx;
   }
 

@@ -46,16 +46,16 @@ export class JoinedLocks {
   }
 
   /** If a lock is not free in time, the transaction can still commit. If the work fails, it cannot. */
-  async run(
+  async run<T>(
     names: string | readonly string[],
-    work: (open: GuardedTransaction) => Promise<unknown>,
+    work: (open: GuardedTransaction) => Promise<T>,
     options: JoinOptions,
-  ): Promise<unknown> {
+  ): Promise<T> {
     const { wait, signal, timeLimit } = options;
     const waitMs = wait === undefined ? undefined : parseDuration(wait, 'wait');
     const limit = TimeLimit.of(this.#parts.database.clock, timeLimit);
     const sorted = [...new Set([names].flat())].sort();
-    const holdAndWork = async ([name, ...rest]: readonly string[]): Promise<unknown> => {
+    const holdAndWork = async ([name, ...rest]: readonly string[]): Promise<T> => {
       if (name === undefined) {
         this.#outer.ensureUsable();
         limit?.start(sorted.join('", "'));

@@ -29,6 +29,7 @@ import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';
+import type { Foreign } from './clients/foreign.ts';
 import {
   guardPostgres,
   type PostgresClient,
@@ -37,7 +38,6 @@ import {
   protectTable,
   type TransactionOf,
 } from './index.ts';
-import type { Foreign } from './transaction.ts';
 
 /** A grant whose holder never notices its loss. */
 const held = (lock: string, token: number) => ({ lock, token, ensureHeld: () => {} });

@@ -27,9 +27,6 @@ import {
 } from './errors.ts';
 import { findTransactionControl } from './transaction-control.ts';
 
-// biome-ignore lint/suspicious/noExplicitAny: clients, transactions and results belong to libraries that are not imported.
-export type Foreign = any;
-
 export type Answer = string | null | undefined;
 
 /** Runs a statement of the guard, and returns the text in its column `answer`. */
@@ -48,7 +45,7 @@ export interface Driver {
 /** What a driver lends to the work. */
 export interface OpenConnection {
   /** The client's own transaction object. */
-  readonly tx: Foreign;
+  readonly tx: object;
   readonly query: Query;
   /** That of the last statement of the opening that has one. */
   readonly answer: Answer;
@@ -222,7 +219,7 @@ export class Transaction {
     this.interrupt(error);
   };
 
-  readonly onNotice = (notice: Foreign): void => {
+  readonly onNotice = (notice: { readonly routine?: string }): void => {
     if (!isStandbyWarning(notice)) return;
     this.interrupt(new HoldfastError('unavailable', UNCONFIRMED_COMMIT, { outcome: 'unknown' }));
   };

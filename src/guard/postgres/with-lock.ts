@@ -8,12 +8,11 @@ import { checkOptions } from '../../model/options.ts';
 import { TimeLimit } from '../../model/time-limit.ts';
 import type { GrantVerifier } from '../grants/grant-verifier.ts';
 import { type GuardOptions, matchesLock } from '../grants/guard-options.ts';
-import { checkWork, chooseLock, withLockOf } from '../guard.ts';
+import { checkWork, chooseLock } from '../guard.ts';
 import { awaitWork } from './clients/postgres-js.ts';
 import type { FencedDatabase } from './fenced-database.ts';
 import type { GuardedTransaction } from './guarded-transaction.ts';
 import { JoinedLocks } from './joined-locks.ts';
-import type { Foreign } from './transaction.ts';
 import type { TransactionLocks } from './transaction-locks.ts';
 
 export interface WorkContext {
@@ -31,8 +30,8 @@ export interface PostgresLockOptions<Tx> extends Omit<RunOptions, 'within'> {
 
 type Names = string | readonly string[];
 type Options = PostgresLockOptions<unknown> & { readonly once?: string | undefined };
-type Work = (tx: Foreign, context: WorkContext) => unknown;
-type Step = (open: GuardedTransaction) => Promise<unknown>;
+type Work<Tx, T> = (tx: Tx, context: WorkContext) => T | PromiseLike<T>;
+type Step<T> = (open: GuardedTransaction) => Promise<T>;
 
 export interface LockerParts {
   readonly options: GuardOptions;
@@ -41,11 +40,11 @@ export interface LockerParts {
   /** Absent if the client is no engine's, as on Kubernetes. */
   readonly transactionLocks: TransactionLocks | undefined;
   readonly isReadCommitted: boolean;
-  enter(
+  enter<T>(
     grant: Grant,
-    step: Step,
+    step: Step<T>,
     options: Pick<Options, 'wait' | 'signal' | 'once'>,
-  ): Promise<unknown>;
+  ): Promise<T>;
 }
 
 const OPTIONS = {
@@ -68,7 +67,7 @@ export class Locker {
     this.#parts = parts;
   }
 
-  async withLock(names: Names, work: Work, options: Options = {}): Promise<unknown> {
+  async withLock<Tx, T>(names: Names, work: Work<Tx, T>, options: Options = {}): Promise<T> {
     // This checks the arguments, also for the calls that need no lease.
     chooseLock(this.#parts.options, names);
     checkWork(work);
@@ -76,12 +75,12 @@ export class Locker {
     const outer = this.#findOuter(options.within);
     let hasBegun = false;
     let workError: unknown;
-    const step = async (open: GuardedTransaction): Promise<unknown> => {
+    const step = async (open: GuardedTransaction): Promise<T> => {
       hasBegun = true;
       if (!outer && options.timeLimit === undefined)
         open.onLongSilence = () => this.#warnOfSilence(open);
       try {
-        return await awaitWork(() => work(open.tx, contextOf(open)));
+        return await awaitWork(() => work(open.tx as Tx, contextOf(open)));
       } catch (error) {
         if (error !== open.stopReason) workError = error;
         throw error;
@@ -99,7 +98,7 @@ export class Locker {
     }
   }
 
-  #run(names: Names, step: Step, options: Options): Promise<unknown> {
+  #run<T>(names: Names, step: Step<T>, options: Options): Promise<T> {
     const { transactionLocks, database } = this.#parts;
     const { wait, signal, timeLimit, within, once, guards, onWait } = options;
     const needsLease = (within ?? once ?? guards ?? onWait) !== undefined;
@@ -124,14 +123,15 @@ export class Locker {
     });
   }
 
-  #underLease(names: Names, step: Step, { once, ...options }: Options): Promise<unknown> {
-    const enter: Foreign = (grant: Grant, begin: Step, { wait }: Options) =>
-      this.#parts.enter(grant, begin, { wait, signal: grant.signal, once });
-    return withLockOf<GuardedTransaction>(this.#parts.options, enter)(
-      names,
-      step,
-      options as RunOptions,
-    );
+  #underLease<T>(names: Names, step: Step<T>, { once, ...options }: Options): Promise<T> {
+    const use = (grant: Grant, begin: () => void): Promise<T> => {
+      const start: Step<T> = (open) => {
+        begin();
+        return step(open);
+      };
+      return this.#parts.enter(grant, start, { wait: options.wait, signal: grant.signal, once });
+    };
+    return chooseLock(this.#parts.options, names).use(use, options as RunOptions);
   }
 
   #canHoldInTransaction(names: Names): names is string {

@@ -8,7 +8,7 @@ export interface Address {
 }
 
 /** What a URL says about a server. */
-export interface Settings extends Address {
+export interface DriverSettings extends Address {
   readonly family: number;
   readonly username?: string | undefined;
   readonly password?: string | undefined;

@@ -5,10 +5,10 @@ import { deferred } from '../../../base/deferred.ts';
 import { HoldfastError } from '../../../model/errors.ts';
 import {
   type AddressMap,
+  type DriverSettings,
   type Endpoint,
   loadPackage,
   mapAddress,
-  type Settings,
   type Topology,
 } from './driver.ts';
 
@@ -69,7 +69,7 @@ const PLAIN = {
   replyMapping: 'legacy',
 };
 
-export async function load(): Promise<(settings: Settings) => Endpoint> {
+export async function load(): Promise<(settings: DriverSettings) => Endpoint> {
   const Redis = await loadPackage<ClientClass>('ioredis');
   const template = new Redis(PLAIN);
   return (settings) => endpoint(template, settings);

@@ -5,10 +5,10 @@ import { errorMessage, HoldfastError } from '../../../model/errors.ts';
 import {
   type Address,
   type AddressMap,
+  type DriverSettings,
   type Endpoint,
   loadPackage,
   mapAddress,
-  type Settings,
   type Topology,
 } from './driver.ts';
 
@@ -62,7 +62,7 @@ const PLAIN = {
   keyPrefix: undefined,
 };
 
-export async function load(): Promise<(settings: Settings) => Endpoint> {
+export async function load(): Promise<(settings: DriverSettings) => Endpoint> {
   const template = (await loadPackage<Package>('redis')).createClient({});
   if (!('destroy' in template))
     throw new HoldfastError(

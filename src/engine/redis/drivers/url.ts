@@ -2,12 +2,12 @@
 import { isIP } from 'node:net';
 import { decodeComponent, withoutCredentials } from '../../../base/url.ts';
 import { errorMessage, invalidArgument } from '../../../model/errors.ts';
-import type { Address, Endpoint, Settings, Topology } from './driver.ts';
+import type { Address, DriverSettings, Endpoint, Topology } from './driver.ts';
 
 const URL_PARTS =
   /^redis(s)?(\+sentinel)?:\/\/(?:([^:/]*)(?::(.*))?@)?([^/?@]*)\/?([^?]*)\??(.*)$/i;
 
-export function readUrl(url: string, endpoint: (settings: Settings) => Endpoint): Topology {
+export function readUrl(url: string, endpoint: (settings: DriverSettings) => Endpoint): Topology {
   const [isUrl, isTls, isSentinel, user, password, hosts = '', path = '', query] =
     URL_PARTS.exec(url) ?? [];
   const [isPath, name, db] = (isSentinel ? /^([^/]+)\/?(\d*)$/ : /^()(\d*)$/).exec(path) ?? [];
@@ -24,7 +24,7 @@ export function readUrl(url: string, endpoint: (settings: Settings) => Endpoint)
     // The variable keeps the password out of the arguments of a command.
     password: password ? decodeComponent(password) : user && (process.env.HOLDFAST_PASSWORD ?? ''),
   };
-  const at = (address: Address, more?: Partial<Settings>): Endpoint => {
+  const at = (address: Address, more?: Partial<DriverSettings>): Endpoint => {
     const host = address.host || firstHost;
     // A cluster announces IP addresses, while its certificate has the name in the URL.
     const servername = [host, firstHost].find((each) => !isIP(each));

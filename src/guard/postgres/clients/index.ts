@@ -1,6 +1,7 @@
 /** Recognizes the user's database client by its members, so that no client has to be imported. */
 import { HoldfastError, invalidArgument } from '../../../model/errors.ts';
-import type { Driver, Foreign } from '../transaction.ts';
+import type { Driver } from '../transaction.ts';
+import type { Foreign } from './foreign.ts';
 import { compile, kyselyDriver } from './kysely.ts';
 import { knexDriver, poolDriver } from './pg.ts';
 import { postgresJsDriver } from './postgres-js.ts';
@@ -13,12 +14,13 @@ export type PostgresClient =
   | { begin: unknown }
   | { connect: unknown; totalCount: number };
 
-type Callback<Tx> = (tx: Tx) => Foreign;
+/** This callback returns `never`, so that it fits whatever result a client expects of its callback. */
+type Callback<Tx> = (tx: Tx) => never;
 
 /** The client's own type of transaction. Of several overloads, TypeScript matches the last ones. */
 export type TransactionOf<C> = C extends { $transaction(work: Callback<infer Tx>): unknown }
   ? Tx
-  : C extends { connect: { (): Promise<infer Tx>; (callback: Foreign): void } }
+  : C extends { connect: { (): Promise<infer Tx>; (callback: never): void } }
     ? Tx
     : C extends { begin(options: string, work: Callback<infer Tx>): unknown }
       ? Tx
@@ -73,11 +75,11 @@ function isPool(client: Foreign): boolean {
 
 /** Drizzle makes its transaction from a copy of its session, which uses the guard's connection. */
 function drizzleDriver(session: Foreign): Driver | undefined {
-  const wrap = (client: Foreign, work: Callback<Foreign>) =>
+  const wrap = (client: Foreign, work: (tx: Foreign) => unknown) =>
     Object.create(session, { client: { value: client } }).transaction(work);
   if (isPool(session.client)) return poolDriver(session.client, wrap);
   if (!isPostgresJs(session.client)) return undefined;
   return postgresJsDriver(session.client, (sql, work) =>
-    wrap({ begin: (run: Callback<Foreign>) => run(sql) }, work),
+    wrap({ begin: (run: (tx: Foreign) => unknown) => run(sql) }, work),
   );
 }

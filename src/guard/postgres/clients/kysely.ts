@@ -4,7 +4,8 @@
  */
 import type { EventEmitter } from 'node:events';
 import { unsuitableClient } from '../errors.ts';
-import type { Answer, Driver, Foreign, Transaction } from '../transaction.ts';
+import type { Answer, Driver, Transaction } from '../transaction.ts';
+import type { Foreign } from './foreign.ts';
 import { runOnConnection, type Wrap } from './pg.ts';
 
 /** Adding a plugin makes Kysely create a separate executor, which the guard may change. */

@@ -5,12 +5,13 @@
 import type { EventEmitter } from 'node:events';
 import { invalidArgument } from '../../../model/errors.ts';
 import { controlError, unsuitableClient } from '../errors.ts';
-import type { Driver, Foreign, Query, Transaction } from '../transaction.ts';
+import type { Driver, Query, Transaction } from '../transaction.ts';
+import type { Foreign } from './foreign.ts';
 
 /** Calls `work` with a library's transaction object, which sends its statements to `connection`. */
 export type Wrap = (connection: Foreign, work: (tx: Foreign) => Promise<void>) => Promise<unknown>;
 
-export interface Connection {
+export interface BorrowedConnection {
   /** The text may have several statements. */
   readonly send: Query;
   readonly isBusy?: () => boolean;
@@ -88,7 +89,7 @@ async function runOnClient(
 
 export async function runOnConnection(
   transaction: Transaction,
-  connection: Connection,
+  connection: BorrowedConnection,
   wrap: Wrap | undefined,
 ): Promise<void> {
   if (!transaction.isOpening) return;
@@ -104,7 +105,7 @@ export async function runOnConnection(
   await wrap(connection.checked, work).finally(() => outcome);
 }
 
-async function transact(transaction: Transaction, connection: Connection, tx: Foreign) {
+async function transact(transaction: Transaction, connection: BorrowedConnection, tx: Foreign) {
   const { opening, closing } = transaction.plan;
   const send = (...texts: string[]) =>
     transaction.unlessInterrupted(connection.send(texts.join('; ')));

@@ -6,7 +6,8 @@ import { readFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { finished } from 'node:stream/promises';
 import { endedError, findServerError } from '../errors.ts';
-import type { Driver, Foreign, Transaction } from '../transaction.ts';
+import type { Driver, Transaction } from '../transaction.ts';
+import type { Foreign } from './foreign.ts';
 import type { Wrap } from './pg.ts';
 
 export function postgresJsDriver(sql: Foreign, wrap: Wrap = (tx, work) => work(tx)): Driver {

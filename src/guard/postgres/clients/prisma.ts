@@ -1,6 +1,7 @@
 /** Runs an interactive transaction of Prisma. */
 import { findServerError } from '../errors.ts';
-import type { Answer, Driver, Foreign, Transaction } from '../transaction.ts';
+import type { Answer, Driver, Transaction } from '../transaction.ts';
+import type { Foreign } from './foreign.ts';
 
 /** The guard has limits of its own. Those of Prisma, 2 s and 5 s, would end the wait for a paused holder too early. */
 const NO_LIMITS = { maxWait: 2 ** 31 - 1, timeout: 2 ** 31 - 1 };
