@@ -16,15 +16,18 @@ import { closedError, type SessionTerms } from './session/sessions.ts';
 import { findPosition, notAcquiredError, type OnWait, reportWait, tell } from './waiting.ts';
 
 export interface AcquireOptions extends WaitOptions {
-  /** The TTL of the session. Default: that of the client. */
+  /** The TTL of the session that holds the lock. Default: the client's TTL. */
   readonly ttl?: Duration | undefined;
   /**
-   * A grant that the caller holds during this call. If the call would wait for it, or for a grant that encloses it, the
-   * error is `deadlock`. When it ends, so do the wait and the new grant, with `grant-lost`. Its signal also
-   * aborts that of the new grant.
+   * A grant that the caller holds during this call. If the call would wait for this grant, or for one that encloses it,
+   * the error is `deadlock`. When this grant ends, the wait and the new grant end too, with `grant-lost`. Its signal
+   * also aborts the signal of the new grant.
    */
   readonly within?: Grant | undefined;
-  /** Called when the wait begins, within a second after the queue has moved, and when the place in it is lost. */
+  /**
+   * Called when the wait begins, within a second after the queue has moved, and when the call loses its place in the
+   * queue.
+   */
   readonly onWait?: OnWait | undefined;
 }
 
@@ -32,14 +35,14 @@ export interface AcquireOptions extends WaitOptions {
 export type TryOptions = Omit<AcquireOptions, 'wait' | 'onWait'>;
 
 export interface ClaimRequest extends SessionTerms, Pick<AcquireOptions, 'within' | 'onWait'> {
-  /** For messages. */
+  /** The name of the lock as messages show it. */
   readonly name: string;
-  /** With the namespace. */
+  /** The names to claim, each with the client's namespace. */
   readonly names: readonly string[];
   readonly mode: Mode;
   readonly value?: string | undefined;
   readonly wait: boolean;
-  /** When the call times out. */
+  /** The time on the client's clock at which the call times out. */
   readonly untilMs?: number | undefined;
 }
 
@@ -73,7 +76,7 @@ export async function acquire(
   }
 }
 
-/** Like `acquire`, on one session. Errors: `session-lost`. */
+/** Makes one attempt of `acquire`, on the given session. Errors: `session-lost`. */
 export async function acquireOn(
   context: ClientContext,
   session: Session,
@@ -128,7 +131,7 @@ async function waitForTurn(
   } finally {
     endReports();
   }
-  // Candidates wait by design.
+  // A claim with a value is a candidate of an election. Its wait is normal, so it does not count as contention.
   if (claim.loss || request.value !== undefined) return;
   for (const name of awaited) summaries.countWait(name, clock.now() - sinceMs);
 }
@@ -151,7 +154,7 @@ async function giveUp(
       ? waitAtMost(context.clock, CONFIRMATION_MS, findPosition(context, claim, false))
       : undefined,
   ]);
-  // Otherwise the time was spent on an engine that is slow, or does not answer.
+  // A timeout becomes `not-acquired` only if another holder had the lock. A slow or silent engine keeps its own error.
   const wasTaken = hasJoined
     ? session.isReachable
     : position?.holder && position.holder.session !== session.id;
@@ -162,7 +165,10 @@ async function giveUp(
   return withOutcome(reason, isGone ? 'rejected' : 'unknown');
 }
 
-/** For the grants that the caller has passed as `within`. A call may wait for a permit while it holds others, but not while it holds all. Errors: `deadlock`. */
+/**
+ * Refuses a call that would wait for a grant which the caller has passed as `within`. A caller may wait for a permit of
+ * a semaphore while it holds some permits, but not while it holds all. Errors: `deadlock`.
+ */
 function refuseSelfDeadlock(
   { engine }: ClientContext,
   { name, names, mode, within }: ClaimRequest,

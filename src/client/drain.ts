@@ -14,7 +14,7 @@ export class Drain {
     return this.#begun.signal;
   }
 
-  /** Returns the function to call once, when the work has ended. */
+  /** Registers running work. The caller calls the returned function once, when the work has ended. */
   beginWork(): () => void {
     this.#working++;
     return this.#endWork;

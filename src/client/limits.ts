@@ -1,6 +1,6 @@
 /**
- * The one kind of cancellation: each call gets a signal, which aborts with the caller's signal, at the end of `wait`, or
- * when the client closes. Its reason is the error for the caller.
+ * Cancels the calls of a client. Each call gets one signal, which aborts with the caller's signal, at the end of
+ * `wait`, or when the client closes. The reason of that signal is the error for the caller.
  */
 import { type LinkedAbort, linkAbort, onAbort } from '../base/abort.ts';
 import { refProcess, unrefProcess } from '../base/node/system.ts';
@@ -33,7 +33,7 @@ type LimitContext = Pick<SessionContext, 'clock' | 'requests' | 'closed' | 'clos
 interface CallTerms {
   /** All options that the call accepts. */
   readonly names?: Readonly<Record<string, OptionCheck>>;
-  /** Ends the call too, such as the loss of a grant. */
+  /** A further signal that ends the call, for example when a grant is lost. */
   readonly until?: AbortSignal | undefined;
 }
 

@@ -1,4 +1,7 @@
-/** The names of locks and the keys of records. Holdfast's own begin with `.holdfast/`, after the namespace. */
+/**
+ * Checks the names of locks and the keys of records. The keys that Holdfast uses itself begin with `.holdfast/`, after
+ * the namespace.
+ */
 import { invalidArgument } from '../model/errors.ts';
 import { NAME_LENGTH_MAX } from '../model/seal.ts';
 
@@ -12,7 +15,7 @@ export function checkName(name: string, namespace: string): string {
     namespace.length + name.length <= NAME_LENGTH_MAX &&
     !name.startsWith('/') &&
     !name.endsWith('/') &&
-    // On etcd, the keys of a lock begin with its name and a slash.
+    // The slash is appended because the keys of a lock on etcd begin with its name and a slash.
     !`${namespace}${name}/`.includes(RESERVED);
   if (isValid) return name;
   throw invalidArgument(
@@ -20,7 +23,7 @@ export function checkName(name: string, namespace: string): string {
   );
 }
 
-/** `what` names the argument in the error. Errors: `invalid-argument`. */
+/** Checks that every engine can store the text. `what` names the argument in the error. Errors: `invalid-argument`. */
 export function checkText(text: string, what: string): string {
   if (isStorable(text)) return text;
   const got =

@@ -1,15 +1,21 @@
 /**
- * What an engine keeps: sessions, a queue of claims for each name, and small records. `local/machine.ts` states the
- * rules as code, and the conformance suite compares every engine with it.
+ * The contract of an engine. An engine keeps sessions, a queue of claims for each name, and small records.
+ * `local/machine.ts` states the rules as code, and the conformance suite compares every engine with it.
  *
- * - Requests and answers are JSON. Text is well-formed, has no NUL, and sorts by its UTF-8 bytes.
- * - Operations and reads are linearizable. If `isDurable`, nothing is shown before it is durable.
- * - Any request may be lost, repeated or late. The client repeats it after an error for which `isTransient` holds. It
- *   aborts `signal` when it has given up on an answer.
- * - A loss of data begins a new history. Older sessions can then only end, and get no grants. What they hold stays
- *   taken until they end, so that holders still stop first, but it is `not-held` for everything except `break`.
- * - An engine that may have forgotten holders grants nothing for a while. A queue can then have waiters and no holder.
- * - An engine never keeps the process running by itself. The client does, while a call is open.
+ * Requests and answers are JSON. Text is well-formed, has no NUL, and sorts by its UTF-8 bytes.
+ *
+ * Operations and reads are linearizable. A durable engine shows no change before that change is durable.
+ *
+ * Any request may be lost, repeated or late. The client repeats a request after an error for which `isTransient` holds.
+ * The client aborts `signal` when it has given up on an answer.
+ *
+ * A loss of data begins a new history. The sessions of older histories get no more grants, and can only end. The names
+ * that they hold stay taken until then, so that their holders still stop first. Every operation on such a hold answers
+ * `not-held`, except `break`.
+ *
+ * An engine that may have forgotten holders grants nothing for a while. A queue can then have waiters and no holder.
+ *
+ * An engine never keeps the process running by itself. The client does that while a call is open.
  */
 import { type ErrorCode, HoldfastError } from '../model/errors.ts';
 import type { SealedToken } from '../model/seal.ts';
@@ -19,16 +25,21 @@ export interface Engine extends AsyncDisposable {
   readonly properties: Properties;
 
   /**
-   * The engine chooses the id and never reuses it, so a late copy only makes an empty session. Works on a full store,
-   * where the session may be good only for `break` and for deletes that expect a version. A full store may limit the
-   * number of empty sessions. Errors: `no-space`.
+   * Opens a session. The engine chooses the id and never reuses it, so a late copy of the request only makes an empty
+   * session. A full store still opens sessions, so that an operator can free space. It may limit the number of empty
+   * sessions, and may allow them only `break` and deletes that expect a version. Errors: `no-space`.
    */
   open(request: SessionRequest, signal?: AbortSignal): Promise<OpenedSession>;
 
-  /** Restarts the TTL, from any process. Does not queue behind batches. Errors: `session-lost`, for good. */
+  /**
+   * Restarts the TTL of a session. Any process may call it, and it must not wait behind batches. Errors:
+   * `session-lost`, which is final.
+   */
   renew(session: SessionId, signal?: AbortSignal): Promise<void>;
 
-  /** Ends a session with its claims and records, as its expiry does. From any process; idempotent. */
+  /**
+   * Ends a session with its claims and ephemeral records, as its expiry does. Any process may call it, also repeatedly.
+   */
   end(session: SessionId, signal?: AbortSignal): Promise<void>;
 
   /**
@@ -43,78 +54,108 @@ export interface Engine extends AsyncDisposable {
   apply(batch: Batch, signal?: AbortSignal): Promise<readonly Result[]>;
 
   /**
-   * For the opener of the session: all notices of its present claims, except perhaps those that were in a result. They
-   * may repeat, and overtake results. Throws if it may have missed one; call it again. An engine that must poll does
-   * so only while a claim waits, and otherwise finds ended claims at the next renewal. Errors: `session-lost`.
+   * Streams the notices of a session's present claims to the client that opened it. The stream may omit notices that
+   * were in a result. Notices may repeat, and may overtake results. The stream throws if it may have missed a notice,
+   * and the client then opens it again.
+   *
+   * An engine that must poll does so only while a claim waits. Otherwise it finds ended claims at the next renewal.
+   * Errors: `session-lost`.
    */
   notices(session: SessionId, signal: AbortSignal): AsyncIterable<readonly Notice[]>;
 
-  /** The queues that are not empty. Each of them is one snapshot. Reads need no session. */
+  /** Reads the queues that match the query and are not empty. Each queue is one snapshot. Reads need no session. */
   queues(query: Query, signal?: AbortSignal): Promise<Page<Queue>>;
 
-  /** A page is one snapshot. */
+  /** Reads the records that match the query. Each page is one snapshot. */
   records(query: Query, signal?: AbortSignal): Promise<Page<StoredRecord>>;
 
-  /** The holders of a name, now and after changes. It may skip and repeat states. Streams end when `signal` aborts. */
+  /**
+   * Streams the holders of a name, now and after changes. The stream may skip and repeat states. All streams end when
+   * `signal` aborts.
+   */
   followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]>;
 
-  /** All records with a prefix, and then their changes. Throws if it cannot go on; call it again. */
+  /**
+   * Streams all records with a prefix, and then their changes. The stream throws if it cannot go on, and the client
+   * then opens it again.
+   */
   followRecords(prefix: string, signal: AbortSignal): AsyncIterable<RecordUpdate>;
 
   status(signal?: AbortSignal): Promise<Status>;
 
-  /** For a restore, a copy or an adoption. Does nothing unless the present history is `after`. */
+  /**
+   * Begins a new history after a restore, a copy or an adoption. It does nothing unless the present history is `after`,
+   * so it is safe to repeat.
+   */
   beginHistory(request: HistoryRequest, signal?: AbortSignal): Promise<Status>;
 
   /** Signs the token of an exclusive holder. Only on Holdfast servers. Errors: `grant-lost`, `unsupported`. */
   seal?(session: SessionId, hold: Hold, signal?: AbortSignal): Promise<SealedToken>;
 
-  /** Where an engine on PostgreSQL is. A guard of the same database can then take names with its transactions. */
+  /**
+   * Tells in which PostgreSQL database the engine is. A guard of the same database can then take names with its
+   * transactions.
+   */
   locate?(): Promise<EngineLocation | undefined>;
 
-  /** Calls and streams then fail with `closed`. Ends no session. Idempotent. */
+  /** Closes the engine, but ends no session. Calls and streams then fail with `closed`. A second call does nothing. */
   close(): Promise<void>;
 }
 
 export interface EngineLocation {
   readonly authority: string;
   readonly schema: string;
-  /** The role of its connections, quoted for SQL. */
+  /** The role of the engine's connections, quoted for SQL. */
   readonly role: string;
   /** Identifies the database and the present run of its server. */
   readonly server: string;
 }
 
 export interface Properties {
-  /** For messages: `memory`, `directory`, `postgres`, `redis`, `etcd`. */
+  /** The name of the engine in messages, such as `memory` or `postgres`. */
   readonly name: string;
-  /** False if acknowledged writes can be lost while clients go on running. */
+  /**
+   * Whether recipes such as counters may keep their only copy of data in this engine. An engine that can lose
+   * acknowledged writes while clients go on running says false, unless the user has accepted that risk.
+   */
   readonly isDurable: boolean;
-  /** Each claim needs a session of its own, because it is renewed and lost alone. For Kubernetes Leases. */
+  /**
+   * Whether each claim needs its own session, because the engine renews and loses claims one by one, as with Kubernetes
+   * Leases.
+   */
   readonly hasSessionPerClaim?: boolean;
-  /** How many of these operations to send at once, at least one. For an engine that may be too slow for a full batch. */
+  /**
+   * Returns how many of these operations the client may send at once, at least one. An engine sets it if a full batch
+   * may be too much.
+   */
   readonly batchLength?: (operations: readonly Operation[]) => number;
   /** A risk of this setup, with its remedy. `connect` logs it. */
   readonly warning?: string;
 }
 
-/** Every engine accepts this much, so a program that works on one works on all. The client checks it. */
+/**
+ * The sizes that every engine must accept, so that a program that works on one engine works on all. The client checks
+ * them.
+ */
 export const LIMITS = {
-  /** The names of a claim. */
+  /** The number of names in one claim. */
   names: 32,
-  /** The keys of a query. Also `expect`, `changes` and twice the `holds` of a write, together. */
+  /**
+   * The number of keys in one query. It also limits a write: its `expect` and `changes` count once each, and its
+   * `holds` twice.
+   */
   items: 100,
-  /** Of a name or a key, in UTF-8. */
+  /** The length of a name or a key, in UTF-8. */
   keyBytes: 1_800,
-  /** The operations of a batch. */
+  /** The number of operations in one batch. */
   operations: 256,
-  /** All text of a batch, in UTF-8. */
+  /** The length of all text in one batch, in UTF-8. */
   batchBytes: 1_048_576,
 } as const;
 
-/** At most 64 characters. */
+/** The engine chooses the id of a session. It has at most 64 characters. */
 export type SessionId = string;
-/** Chosen by the client, and never reused within a session. */
+/** The client chooses the id of a claim, and never reuses it within a session. */
 export type ClaimId = number;
 
 /** Tells people who holds a lock. */
@@ -126,44 +167,52 @@ export interface Identity {
 
 export interface SessionRequest {
   readonly ttlMs: number;
-  /** `process`: the session may end early, once its opener and the children of it are dead. `ttl`: it outlives them. */
+  /**
+   * With `process`, the engine may end the session early, once the process that opened it and its child processes are
+   * dead. With `ttl`, the session lasts until its TTL has passed.
+   */
   readonly life: 'process' | 'ttl';
   readonly by: Identity;
-  /** All names and keys of the session begin with it. On etcd, its user may have no rights elsewhere. */
+  /** The prefix of all names and keys of the session. On etcd, the session's user may have no rights outside of it. */
   readonly namespace: string;
 }
 
 interface Origin {
-  /** The name that guards pin. Copies and backups keep it. Absent if the user may not read it. */
+  /**
+   * The name of the engine's data. Guards remember it, and refuse tokens of other authorities. Copies and backups keep
+   * the name. It is absent if the user may not read it.
+   */
   readonly authority?: string | undefined;
-  /** Changes after a loss of data. Histories have no order. */
+  /** The id of the present history, which changes after a loss of data. These ids have no order. */
   readonly history: string;
 }
 
 export interface OpenedSession extends Origin {
   readonly id: SessionId;
-  /** The engine may have rounded it up. */
+  /** The TTL that the engine has granted. It may be longer than the requested one. */
   readonly ttlMs: number;
 }
 
 export interface Status extends Origin {
-  /** No token or version that the engine remembers is higher, nor is the `above` of a history. */
+  /** An upper bound of all tokens and versions that the engine remembers, and of the `above` of each `beginHistory`. */
   readonly lastToken: Token;
 }
 
 export interface HistoryRequest {
+  /** The history that the new one replaces. */
   readonly after: string;
-  /** All later tokens are above this one, and above the engine's own. */
+  /** All later tokens are above this one, and above the engine's last token. */
   readonly above: Token;
   /** Replaces the name of the authority. */
   readonly authority?: string | undefined;
 }
 
 /**
- * A name has one queue, in the order of tokens. A claim holds the name as soon as the older claims are
- * - `exclusive`: gone;
- * - `shared`: all shared;
- * - `permits`: all held permits, and fewer than its own number. It gets a free slot below that number.
+ * A name has one queue, in the order of tokens. The mode of a claim says when it holds the name:
+ * - An `exclusive` claim holds it when all older claims are gone.
+ * - A `shared` claim holds it when all older claims are shared.
+ * - A claim with `permits` holds it when all older claims hold permits, and are fewer than its own `permits`.
+ *   It then gets a free slot below that number.
  */
 export type Mode = 'exclusive' | 'shared' | { readonly permits: number };
 
@@ -176,49 +225,60 @@ export interface Hold {
 
 export interface Batch {
   readonly session: SessionId;
-  /** From 1. */
+  /** The batches of a session are numbered from 1, without gaps. */
   readonly number: number;
   readonly operations: readonly Operation[];
 }
 
 export type Operation =
   | ClaimOperation
-  /** Releases a claim, or ends its wait. `done` also for an unknown id, and on a full store. */
+  /** Releases a claim, or ends its wait. The result is `done`, also for an unknown id and on a full store. */
   | { readonly type: 'release'; readonly id: ClaimId }
-  /** Replaces the value of a claim that has one. `done` or `not-held`. */
+  /** Replaces the value of a claim that has one. The result is `done` or `not-held`. */
   | { readonly type: 'proclaim'; readonly id: ClaimId; readonly value: string }
   /**
-   * Moves a claim with one name and no value to this session, and raises its generation by one. For its former session it
-   * has ended. `done` or `not-held`.
+   * Moves a claim with one name and no value to this session, and raises its generation by one. The former session sees
+   * the claim as ended. The result is `done` or `not-held`.
    */
   | { readonly type: 'move'; readonly id: ClaimId; readonly hold: Hold }
-  /** Removes a holder from one queue, also one of an older history. A full store may drop the note. `done` or `not-held`. */
+  /**
+   * Removes a holder from one queue, even a holder of an older history. The holder gets the note, unless a full store
+   * drops it. The result is `done` or `not-held`.
+   */
   | { readonly type: 'break'; readonly hold: Hold; readonly note: string }
   | WriteOperation;
 
 /**
- * Joins the queues of all names at once, with one token that is above all earlier ones of these names. So claims of
- * several names cannot deadlock. Each queue grants on its own. `claimed`, or `busy`.
+ * Joins the queues of all names at once, with one token that is above all earlier tokens of these names. Two claims
+ * thus have the same order in every queue, and cannot deadlock. Each queue grants on its own. The result is `claimed`
+ * or `busy`.
  */
 export interface ClaimOperation {
   readonly type: 'claim';
   readonly id: ClaimId;
-  /** Distinct. With several, the mode is `exclusive`, and there is no value. */
+  /** The names must be distinct. A claim of several names is `exclusive`, and has no value. */
   readonly names: readonly string[];
   readonly mode: Mode;
   /** If false, the claim holds all its names at once, or joins no queue. */
   readonly wait: boolean;
-  /** What a leader or a member shows to others. */
+  /** The value that a leader or a member of a group shows to other clients. */
   readonly value?: string | undefined;
 }
 
-/** All or nothing: `written`, else `not-held`, else `conflict`. A full store allows it if it only deletes, and may if it shortens records. */
+/**
+ * Applies all changes or none. The result is `not-held` if one of `holds` has ended, otherwise `conflict` if a version
+ * differs from `expect`, and otherwise `written`. A full store must allow a write that only deletes, and may allow one
+ * that shortens records.
+ */
 export interface WriteOperation {
   readonly type: 'write';
-  /** Read in the history of this session. Version 0 stands for a key without a record. */
+  /**
+   * The versions that records must have. The client has read them in the history of this session. Version 0 stands for
+   * a missing record.
+   */
   readonly expect: readonly { readonly key: string; readonly version: Token }[];
   readonly holds: readonly Hold[];
-  /** Of distinct keys. */
+  /** Each key occurs at most once among the changes. */
   readonly changes: readonly Change[];
 }
 
@@ -230,31 +290,39 @@ export interface Change {
   readonly isEphemeral?: boolean | undefined;
 }
 
-/** Results contain no data of others, so an engine can rebuild them after a lost answer. */
+/** Results contain no data of other sessions, so an engine can rebuild them after a lost answer. */
 export type Result =
   /** The claim waits for the names that have no notice. */
   | { readonly type: 'claimed'; readonly token: Token; readonly notices: readonly Notice[] }
-  /** The version of all records that it has put. Without a put it has no meaning. */
+  /** `version` is the new version of all records that the write has stored. It has no meaning if the write stored none. */
   | { readonly type: 'written'; readonly version: Token }
   | { readonly type: 'done' }
-  /** With this and the next kind, nothing has changed, and no late copy will change anything. */
+  /**
+   * After these results and after `refused`, nothing has changed, and no late copy of the operation will change
+   * anything.
+   */
   | { readonly type: 'busy' | 'not-held' | 'conflict' }
-  /** For example `no-space` or `permission-denied`. */
+  /** The engine has refused this one operation, for example with `no-space` or `permission-denied`. */
   | { readonly type: 'refused'; readonly code: ErrorCode; readonly message: string };
 
 /**
- * For each name, a claim goes from waiting to `held` to `ended`, and never back. The engine remembers `ended` until the
- * release. `held` extends no deadline: the client checks that of its session before the work starts.
+ * Tells a session that one of its claims holds a name, or has ended. For each name, a claim goes from waiting to `held`
+ * to `ended`, and never back. The engine remembers `ended` until the release. `held` extends no deadline, so the client
+ * checks the deadline of its session before the work starts.
  */
 export type Notice = {
   readonly id: ClaimId;
   readonly name: string;
-} /** `token` replaces that of the result. For Kubernetes Leases, whose waiters have none yet. */ & (
+} & /** `token` replaces the token of the result. Kubernetes Leases need it, because their waiters have no token yet. */
+(
   | { readonly state: 'held'; readonly slot?: number | undefined; readonly token?: Token }
   | { readonly state: 'ended'; readonly note?: string | undefined }
 );
 
-/** Exactly these distinct names or keys, in this order. Or a page of those with a prefix, which continues beyond `after`. */
+/**
+ * A query lists distinct names or keys, and gets them in that order. Or it asks for a page of those with a prefix,
+ * beginning behind `after`.
+ */
 export type Query = ExactQuery | PrefixQuery;
 
 interface ExactQuery {
@@ -266,7 +334,7 @@ interface ExactQuery {
 export interface PrefixQuery {
   readonly prefix: string;
   readonly after?: string | undefined;
-  /** A page may be shorter, and still have more. */
+  /** The largest number of items in the page. A shorter page need not be the last; see `hasMore`. */
   readonly limit: number;
 }
 
@@ -279,14 +347,17 @@ export interface Page<T> {
 export interface StoredRecord {
   readonly key: string;
   readonly value: string;
-  /** Rises with each put of the key, also across deletes. A new history may raise it. */
+  /** The version rises each time the key is stored, also across deletes. A new history may raise it. */
   readonly version: Token;
 }
 
-/** The newest state of what has changed. It may skip states, but never splits a write or goes back within a history. */
+/**
+ * The newest state of the records that have changed. Updates may skip states, but never split a write or go back within
+ * a history.
+ */
 export interface RecordUpdate {
   readonly history: string;
-  /** `records` replaces all that the reader has: in the first update, and after any gap. */
+  /** Whether `records` replaces all records that the reader has. That is so in the first update, and after any gap. */
   readonly isWhole: boolean;
   readonly records: readonly StoredRecord[];
   readonly deleted: readonly string[];
@@ -300,17 +371,26 @@ export interface Queue {
 
 /** A claim as others see it. Claims of etcd's own clients have no identity and no times. */
 export interface Claim extends Partial<Identity> {
-  /** 0 for a transaction that holds the name on PostgreSQL. Only `queues` shows it, and `break` ends it. */
+  /**
+   * The token is 0 for a transaction that holds the name on PostgreSQL. Only `queues` shows such a holder, and `break`
+   * ends it.
+   */
   readonly token: Token;
   readonly generation: number;
   readonly session: SessionId;
   readonly mode: Mode;
   readonly slot?: number | undefined;
   readonly value?: string | undefined;
-  /** When it joined the queue, and when it began to hold the name, in milliseconds since 1970. For display. */
+  /**
+   * When the claim joined the queue, and when it began to hold the name, in milliseconds since 1970. Both are only for
+   * display.
+   */
   readonly sinceMs?: number | undefined;
   readonly heldSinceMs?: number | undefined;
-  /** The time until its session expires. Only promised for holders in the answer to `exactly`. */
+  /**
+   * The time until the claim's session expires. An engine must report it only for holders, in the answer to a query
+   * with `exactly`.
+   */
   readonly ttlLeftMs?: number | undefined;
 }
 

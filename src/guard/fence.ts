@@ -14,9 +14,7 @@ import type { Token } from '../model/token.ts';
  */
 export type TokenRule = 'reusable' | 'single-use';
 
-/**
- * Returns the rule of an operation. A mistyped rule could otherwise act as the other rule. Errors: `invalid-argument`.
- */
+/** Checks the option `rule`, because a mistyped rule could otherwise act as the other one. Errors: `invalid-argument`. */
 export function checkRule(rule: TokenRule = 'reusable'): TokenRule {
   if (rule === 'reusable' || rule === 'single-use') return rule;
   const text = `rule: expected 'reusable' or 'single-use', got ${JSON.stringify(rule)}`;
@@ -26,7 +24,10 @@ export function checkRule(rule: TokenRule = 'reusable'): TokenRule {
 /** The mark of a resource that has admitted no token yet. Every token passes it. */
 export const NO_MARK: Token = 0;
 
-/** The place of a holder. A grant that passes to another process keeps its token, and gets a higher generation. */
+/**
+ * The position of a holder in the order of all holders. A grant that passes to another process keeps its token, and
+ * gets a higher generation.
+ */
 export interface Position {
   readonly token: Token;
   readonly generation?: number | undefined;

@@ -28,12 +28,12 @@ export interface Guard<Handle> extends AsyncDisposable {
     work: (handle: Handle) => T | PromiseLike<T>,
     options?: EnterOptions,
   ): Promise<T>;
-  /** Does not close `hf`, or the client of the resource. */
+  /** Closes the guard, but neither `hf` nor the client of the resource. */
   close(): Promise<void>;
 }
 
 export interface EnterOptions {
-  /** The lock that the grant must be of. Without it, the grant of one seat could book another. */
+  /** The lock to which the grant must belong. Without this check, the grant for one seat could book another. */
   readonly lock?: string | undefined;
   /** How long to wait for an earlier holder that is still inside the resource. */
   readonly wait?: Duration | undefined;

@@ -21,7 +21,7 @@ export interface GrantRecord {
   readonly mode?: 'read' | 'write' | undefined;
   readonly slot?: number;
   readonly name: string;
-  /** Absent if the client has none. */
+  /** The client's namespace, if it has one. */
   readonly namespace?: string | undefined;
   readonly token: Token;
   readonly authorityName: string | undefined;
@@ -31,7 +31,7 @@ export interface GrantRecord {
   readonly generation?: number | undefined;
 }
 
-/** Guards store the name. */
+/** The length of an authority's name is limited, because guards store it. */
 export const AUTHORITY_NAME_LENGTH_MAX = 64;
 const SESSION_ID_LENGTH_MAX = 64;
 
@@ -50,15 +50,21 @@ export interface GrantData {
   readonly slot?: number | undefined;
   /** The name of the authority. Guards do not mix tokens of different authorities. */
   readonly authorityName?: string | undefined;
-  /** The beginning of `lock`. In a PostgreSQL, each namespace may have its own authority. */
+  /** The client's namespace, with which `lock` begins. The PostgreSQL guard allows each namespace its own authority. */
   readonly namespace?: string | undefined;
-  /** The token is that of a share or of `unique`, and of no lease. So no engine lists it as a holder. */
+  /**
+   * Whether the token comes from a share of a stock or from `unique`. Such a token has no lease, so no engine lists its
+   * holder.
+   */
   readonly isPermanent?: boolean | undefined;
   /** The name of the holder, for messages. */
   readonly holder?: string | undefined;
   /** Rises each time the grant passes to another process, so that guards refuse its earlier holders. @default 0 */
   readonly generation?: number | undefined;
-  /** Tells two holders apart to whom a split brain gave the same token. Tokens of records have none. */
+  /**
+   * The holder's session. It tells apart two holders to whom a split brain gave the same token. A permanent token has
+   * no session.
+   */
   readonly sessionId?: string | undefined;
   /** `false` if the grant had already ended when it was converted to this data. */
   readonly held?: boolean | undefined;
@@ -105,7 +111,7 @@ export function parseGrant(text: string): GrantData {
     const parsed: unknown = JSON.parse(text);
     if (typeof parsed === 'object' && parsed !== null) return parsed as GrantData;
   } catch {
-    // Reported below.
+    // Invalid JSON gets the same error as JSON that is no object.
   }
   throw invalid(text);
 }

@@ -16,8 +16,8 @@ import { type ExclusiveOptions, Lockable } from './lockable.ts';
 
 export interface LockOptions extends ExclusiveOptions {
   /**
-   * After a holder is lost without a release, the lock stays taken for this time. For resources that cannot
-   * check tokens. A release has no delay; closing the client without a release has.
+   * After a holder is lost without a release, the lock stays taken for this time. Use it for resources that cannot
+   * check tokens. The delay does not follow a release, but it does follow a `close` of the client without a release.
    */
   readonly lockDelay?: Duration | undefined;
 }
@@ -25,7 +25,7 @@ export interface LockOptions extends ExclusiveOptions {
 export interface QueueReport {
   /** The oldest holder. */
   readonly holder: Claim | undefined;
-  /** More than one if the name is used as a semaphore, or by readers. */
+  /** All holders. There can be several if the name is used as a semaphore, or by readers. */
   readonly holders: readonly Claim[];
   readonly waiters: readonly Claim[];
 }
@@ -33,7 +33,7 @@ export interface QueueReport {
 export interface ForceReleaseOptions extends WaitOptions {
   /** The error of the former holder contains this text. */
   readonly reason: string;
-  /** The operator, for the same error. Default: the holder name of this client. */
+  /** The name of the operator, which the former holder's error also shows. Default: the holder name of this client. */
   readonly by?: string | undefined;
 }
 
@@ -78,7 +78,8 @@ export class Lock extends Lockable<Grant> {
    * lock has a lock-delay.
    */
   async cooldown(time: string, options: TryOptions = {}): Promise<boolean> {
-    // Requires a unit: a cooldown often lasts minutes or hours, so even a large number may be meant as seconds.
+    // The time must have a unit. A cooldown often lasts minutes or hours, so even a large number may be meant as
+    // seconds.
     const ttlMs = parseDurationStrict(time, 'cooldown', Number.POSITIVE_INFINITY);
     if (ttlMs === 0) throw invalidArgument('cooldown: expected more than 0');
     if (this.#delayMs > 0) {

@@ -28,13 +28,13 @@ export interface SessionOptions {
 }
 
 export interface SessionTerms {
-  /** Default: that of the client. */
+  /** The TTL of the session. Default: the client's TTL. */
   readonly ttl?: Duration | undefined;
-  /** The engine keeps the session this much longer than its holder believes. */
+  /** The lock-delay: the engine keeps the session this much longer than its TTL. */
   readonly delayMs?: number | undefined;
 }
 
-/** A session that no process renews by itself, for what must outlive this one. */
+/** A session that is not renewed in the background. It carries claims and records that must outlive this process. */
 export interface UnrenewedSession extends OpenedSession {
   send(operation: Operation, signal: AbortSignal): Promise<Answer>;
 }
@@ -49,15 +49,15 @@ interface SessionKind {
 export const TTL_MS_DEFAULT = 10_000;
 /** About 285 years, which is the limit of etcd. */
 const TTL_MS_MAX = 9e12;
-/** The part of the time of `close` that last writes get. Ending the sessions matters more. */
+/** `close` waits at most this long for `lastWrites`, because it needs the rest of its time to end the sessions. */
 const LAST_WRITES_MS_MAX = 500;
-/** A program may compute another TTL for each call. */
+/** Idle sessions are limited, because each TTL needs its own, and a program may compute another TTL for each call. */
 const IDLE_SESSIONS_MAX = 7;
 
 export class Sessions {
   /** Writes that `close` makes before it ends the sessions. */
   readonly lastWrites: Set<() => Promise<void>> = new Set();
-  /** Leases at witnesses, until their release has ended. */
+  /** The leases at witnesses that `close` must release. A lease stays here until its release has ended. */
   readonly #leases = new Set<Certification>();
   readonly #context: SessionContext;
   readonly #options: SessionOptions;
@@ -83,11 +83,14 @@ export class Sessions {
     return [...this.#live.values()].filter((session) => session.alive);
   }
 
-  /** A session for a claim. An unhealthy process waits, so that it does not take back a lock that it has just lost. */
+  /**
+   * Returns a session for a claim. An unhealthy process waits here, so that it does not take back a lock that it has
+   * just lost.
+   */
   async forClaim({ ttl, delayMs = 0 }: SessionTerms, signal: AbortSignal): Promise<Session> {
     const ttlMs = ttl === undefined ? this.#ttlMs : parseTtl(ttl);
     if (this.#health) await this.#health.waitUntilPassing(ttlMs, signal);
-    // A lost holder's session stays for its lock-delay, and so would other claims of that session.
+    // A claim with a lock-delay gets its own session, because the delay would apply to all claims of that session.
     const isSeparate = delayMs > 0 || this.#context.engine.properties.hasSessionPerClaim;
     const key = isSeparate ? `claim ${++this.#separateClaims}` : `${ttlMs}`;
     const session = this.#find(key) ?? (await this.#open({ key, ttlMs, delayMs }, signal));
@@ -95,7 +98,10 @@ export class Sessions {
     return session;
   }
 
-  /** Waits for the pending batches of lost sessions, so that none lands after this write. */
+  /**
+   * Returns a session for a write. It waits for the pending batches of lost sessions, so that none is applied after the
+   * write.
+   */
   async forWrite(signal: AbortSignal): Promise<Session> {
     const kind = { key: `${this.#ttlMs}`, ttlMs: this.#ttlMs, delayMs: 0 };
     const session = this.#find(kind.key) ?? (await this.#open(kind, signal));
@@ -105,7 +111,7 @@ export class Sessions {
     return session;
   }
 
-  /** After an error of its `send`, the session can send nothing more. */
+  /** Opens a session that is not renewed. After one `send` has failed, that session can send nothing more. */
   async openUnrenewed(ttlMs: number, signal: AbortSignal): Promise<UnrenewedSession> {
     const opened = await this.#request({ ttlMs, life: 'ttl' }, signal, this.#ttlMs);
     const batches = new Batches(this.#context, { id: opened.id, ttlMs: this.#ttlMs }, () => {});
@@ -124,7 +130,7 @@ export class Sessions {
     limit.unlink();
   }
 
-  /** Errors: `closed`. */
+  /** Registers a lease at witnesses, so that `close` releases it. Errors: `closed`. */
   releaseAtClose(lease: Certification): void {
     this.#closing.signal.throwIfAborted();
     this.#leases.add(lease);
@@ -215,7 +221,7 @@ export class Sessions {
     this.#context.log('warn', text, { key: '.holdfast/authority' });
   }
 
-  /** `patienceMs`: the TTL by which requests are repeated. */
+  /** Asks the engine for a new session. `patienceMs` takes the place of the TTL in setting the pace of retries. */
   #request(
     terms: Pick<SessionRequest, 'ttlMs' | 'life'>,
     signal: AbortSignal,
@@ -229,7 +235,10 @@ export class Sessions {
     return requests.retry(open, signal, { ttlMs: patienceMs });
   }
 
-  /** Work that was told to stop gets the rest of the TTL, unless it releases its grants or the client closes. */
+  /**
+   * Gives the work of a lost session the rest of the TTL to stop. The wait ends early if the work releases its grants,
+   * or the client closes.
+   */
   async #waitForWork(session: Session): Promise<void> {
     const { clock } = this.#context;
     const { signal } = this.#closing;
@@ -243,7 +252,10 @@ export class Sessions {
     forget();
   }
 
-  /** Ends a lost session at the engine, where a restart may have given it another TTL. */
+  /**
+   * Ends a lost session at the engine. Its expiry could take longer, because a restart of the engine may have restarted
+   * the TTL.
+   */
   async #end(session: Session, delayMs: number): Promise<void> {
     const { engine, requests, clock, closed } = this.#context;
     const { id, ttlMs } = session;
@@ -252,7 +264,7 @@ export class Sessions {
       if (session.grants > 0 && delayMs > 0) return;
       if (!session.isReleased && clock.now() < session.expiresAtMs)
         await this.#waitForWork(session);
-      // The outcome of the last batch is lost with the session.
+      // The last batch gets time to finish, because the engine forgets its outcome when the session ends.
       const { sending } = session.batches;
       if (sending)
         await abortable(

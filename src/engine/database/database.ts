@@ -7,11 +7,14 @@ import type { Subscriptions } from './subscriptions.ts';
 export interface Database {
   readonly properties: Properties;
   readonly clock: Clock;
-  /** Where this process gets notifications. It is random, so that no other process has it. Absent behind a pooler. */
+  /**
+   * The channel on which this process gets notifications. Its name is random, so that no other process has it. There is
+   * none behind a pooler.
+   */
   readonly channel: string | undefined;
-  /** Without notifications: the longest pause between two polls. @default 250 */
+  /** The longest pause between two polls while there are no notifications. @default 250 */
   readonly pollMsMax?: number;
-  /** Notifications carry only so many characters of a name or prefix. */
+  /** The number of characters of a name or prefix that a notification can carry. */
   readonly topicLength?: number;
   readonly subscriptions: Subscriptions;
   /** Errors: `session-lost`, and those of the server. */
@@ -20,7 +23,10 @@ export interface Database {
     request: Calls[T][0],
     options?: CallOptions,
   ): Promise<Reply<Calls[T][1]>>;
-  /** Resolves when notifications arrive. It returns the same promise until the connection is lost; none without a channel. */
+  /**
+   * Starts to listen, and resolves once notifications can arrive. It returns the same promise until the connection is
+   * lost, and `undefined` without a channel.
+   */
   listen(): Promise<unknown> | undefined;
   locate?(): Promise<Omit<EngineLocation, 'authority'>>;
   close(): void;

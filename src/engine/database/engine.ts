@@ -30,7 +30,7 @@ import { followNotices } from './notices.ts';
 import type { Calls, ClaimState, Reply } from './protocol.ts';
 import type { Event } from './subscriptions.ts';
 
-/** Above the longest attempt of the client. */
+/** The time limit of a request. It is longer than the client's longest attempt, so that the client gives up first. */
 const CALL_MS_MAX = 15_000;
 
 export class DatabaseEngine implements Engine {
@@ -53,7 +53,8 @@ export class DatabaseEngine implements Engine {
     try {
       const { answer } = await this.#call('renew', { session }, signal);
       this.#tell(session, answer);
-      // So a waiter learns of its grant within a third of its TTL, and a holder of a forced release.
+      // Each renewal wakes the stream of notices. Even without notifications, a waiter thus learns of its grant within
+      // a third of its TTL, and a holder learns of a forced release.
       this.#tell(session, this.#listener.isDown ? 'stale' : 'due');
     } catch (error) {
       if (HoldfastError.is(error, 'session-lost')) this.#tell(session, 'stale');
@@ -86,7 +87,8 @@ export class DatabaseEngine implements Engine {
 
   async queues(query: Query, signal?: AbortSignal): Promise<Page<Queue>> {
     const { answer } = await this.#call('queues', query, signal);
-    // A call reads the holders shortly before its `wait` ends. It may be one of them, if a notification was lost.
+    // A waiting call reads the holders shortly before its `wait` ends. If a notification was lost, that call may
+    // already be a holder, so the streams of the holders are woken.
     if ('exactly' in query && query.needsWaiters === false)
       for (const { holders } of answer.items)
         for (const { session } of holders) this.#tell(session, 'due');
@@ -143,6 +145,7 @@ export class DatabaseEngine implements Engine {
     return reply.finally(unrefProcess);
   }
 
+  /** Passes an event to the session's stream of notices, if this process has one. */
   #tell(session: SessionId, event: Event): void {
     this.#database.subscriptions.tell({ kind: 'session', topic: session }, event);
   }

@@ -39,8 +39,8 @@ export interface Calls {
 export interface Reply<T> {
   readonly answer: T;
   /**
-   * The time until any session can expire, or until a waiter should look whether a transaction has ended. Nothing happens
-   * unless a client then sends a request.
+   * The time until the next session can expire, or until a waiter should check whether a transaction has ended. The
+   * database has no timers, so a client must send a request then.
    */
   readonly dueMs: number | null;
 }

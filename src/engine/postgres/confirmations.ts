@@ -1,6 +1,7 @@
 /**
- * Turns notifications into notices. A role that can read the tables knows the channels, and any role may notify. So a
- * notification only names a claim, and the state of that claim is read. The database could keep no secret from such a role.
+ * Turns notifications into notices. Notifications can be forged: any role may notify, and a role that can read the
+ * tables knows the channels and any stored secret. So a notification only names a claim, and the client reads the state
+ * of that claim.
  */
 import { parseObject } from '../../base/text.ts';
 import type { ClaimId, Notice, SessionId } from '../contract.ts';

@@ -8,7 +8,10 @@ import type { Connector, PgClient } from './driver.ts';
 import { isConnectionUsable, toHoldfastError } from './faults.ts';
 
 const ANSWER_MS_MAX = 5_000;
-/** A query whose caller has given up gets this long, because a new connection is expensive. */
+/**
+ * After a caller gives up, the server gets this long to answer before the connection is closed. A new connection is
+ * expensive.
+ */
 const GRACE_MS = 100;
 const IDLE_MS = 10_000;
 /** If the idle timer is this late, the process was frozen. A load balancer may have dropped the connection meanwhile. */
@@ -22,15 +25,18 @@ export interface QueryOptions {
   readonly signal?: AbortSignal | undefined;
   /** The connection counts as dead if the query runs longer. */
   readonly limitMs?: number | undefined;
-  /** It takes turns with all other queries. If one of these runs until `signal` aborts, the connection counts as dead. */
+  /**
+   * Urgent queries have a queue of their own, which alternates with that of the others. If the query ahead of an urgent
+   * one still runs when `signal` aborts, the connection counts as dead.
+   */
   readonly isUrgent?: boolean;
 }
 
 interface Owner {
-  /** Keeps the connection open although it is idle. */
+  /** Returns whether the connection must stay open although it is idle. */
   isNeeded(): boolean;
   onNotification(payload: string): void;
-  /** Notifications may have been missed, and no more will come. */
+  /** Called when the connection has ended. Notifications may have been missed, and no more will come. */
   onDisconnect(): void;
 }
 
@@ -63,7 +69,7 @@ export class PostgresConnection {
     return this.#client?.processID;
   }
 
-  /** Whether it has logged in, and was not lost since. */
+  /** Whether the connection has logged in, and was not lost since. */
   get isOpen(): boolean {
     return this.#isOpen && !this.#wasFrozen;
   }
@@ -82,7 +88,8 @@ export class PostgresConnection {
       const ahead = isUrgent ? this.#running : undefined;
       const giveUp = (): void => {
         reject(abortError(signal!, own.isSent ? 'unknown' : 'rejected'));
-        // A login may take longer than one attempt of a caller, so it keeps its own limit.
+        // Only a query that was sent gets the short limit. A login keeps its own, because it may take longer than one
+        // attempt of a caller.
         if (this.#running?.isSent && (this.#running === own || this.#running === ahead))
           this.#limit(GRACE_MS);
       };
@@ -168,7 +175,7 @@ export class PostgresConnection {
     this.#client = undefined;
     this.#isOpen = false;
     this.#running?.reject(reason);
-    // `end` says goodbye, but would then wait for a server that may be gone.
+    // The socket is destroyed after `end`, because `end` alone would wait for a server that may be gone.
     client.end().catch(() => {});
     client.connection?.stream.destroy();
     this.owner?.onDisconnect();

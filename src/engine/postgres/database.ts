@@ -1,7 +1,7 @@
 /**
- * Sends requests over two connections. The second is only for renewals and for listening. Its requests expire no sessions
- * and wait for no names, so a renewal never waits behind a batch. A session opens both, and keeps them open. If one
- * cannot be had, the other one carries everything.
+ * Sends requests to PostgreSQL over two connections. The reserved connection only renews and listens. Its requests
+ * expire no sessions and wait for no names, so a renewal never waits behind a batch. A session opens both connections,
+ * and keeps them open. If one cannot be opened, the other carries all requests.
  */
 import type { Clock } from '../../base/clock.ts';
 import { engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
@@ -34,7 +34,7 @@ import {
 import { grantsSql } from './schema.ts';
 
 const TIDY_EVERY_MS = 5_000;
-/** Sessions may expire unseen, so only those that were used last are remembered. */
+/** The engine remembers only this many recently used sessions, because it does not learn of every expiry. */
 const OWN_SESSIONS_MAX = 1_000;
 const POOLER_WARNING =
   'PostgreSQL is behind a pooler. If long transactions use all of its server connections, renewals wait behind them and locks are lost: give `connect` the direct URL, or a pool of its own in the pooler';
@@ -140,7 +140,8 @@ export class PostgresDatabase implements Database {
 
   async #open(request: SessionRequest, options?: CallOptions): Promise<Reply<Calls['open'][1]>> {
     const own = new OwnSession(request);
-    // One after the other, because a role with one connection left may be refused both of two simultaneous logins.
+    // The connections open one after the other, because a role with one connection left may be refused both of two
+    // simultaneous logins.
     for (const connection of [this.#main, this.#reserved])
       await this.#choose(connection, options?.signal).catch((error) =>
         Promise.reject(explainShortage(error)),
@@ -173,7 +174,10 @@ export class PostgresDatabase implements Database {
     return reply;
   }
 
-  /** Returns nothing if the batch needs the general path, which also does the housekeeping. */
+  /**
+   * Tries the short path of `sql/010-plain-batches.sql`. Returns `undefined` if the batch needs the general path, or if
+   * housekeeping is due.
+   */
   async #applyPlain(
     own: OwnSession,
     batch: Batch,
@@ -182,7 +186,8 @@ export class PostgresDatabase implements Database {
     const values = this.clock.now() < this.#tidyAtMs && own.toPlain(batch);
     if (!values) return undefined;
     const sql = `call "${this.#options.schema}".serve_plain($1, $2, $3, $4, $5, $6, null)`;
-    // A pooler would leave a prepared statement on one of its server connections.
+    // The statement is prepared only on a direct connection, which has a channel. A pooler would leave it on one of its
+    // server connections.
     const name = this.channel && 'holdfast_plain';
     const text = await this.#query(this.#main, sql, { values, name, isUrgent: true, ...options });
     if (!text) return undefined;
@@ -199,6 +204,7 @@ export class PostgresDatabase implements Database {
     return JSON.parse((await this.#query(connection, sql, options))!);
   }
 
+  /** Returns a session that this process has opened, and notes it as the most recently used. */
   #use(session: SessionId): OwnSession | undefined {
     const own = this.#own.get(session);
     if (own && this.#own.delete(session)) this.#own.set(session, own);
@@ -257,7 +263,10 @@ export class PostgresDatabase implements Database {
     }
   }
 
-  /** While a dump is restored, the parts of the schema disappear and come back one by one, and the rights last. */
+  /**
+   * Makes the error for a missing object or right transient. While a dump is restored, the parts of the schema
+   * disappear and come back one by one, and the rights come last.
+   */
   #allowForRestore(error: HoldfastError): HoldfastError {
     const { code, message, outcome, cause } = error;
     if (code !== 'not-found' && code !== 'permission-denied') return error;

@@ -1,4 +1,7 @@
-/** What a batch must lock. The database knows the names of existing claims. */
+/**
+ * Lists the names and keys that a batch must lock in the database. Existing claims are listed by id, and the database
+ * looks up their names.
+ */
 import type { ClaimId, Operation } from '../contract.ts';
 
 /** The default of PostgreSQL's `max_locks_per_transaction`. */

@@ -9,8 +9,9 @@ const SHA = createHash('sha1').update(SCRIPT).digest('hex');
 const REPLICATION_MS_MAX = 500;
 
 /**
- * `words` are the two keys and the arguments. Returns JSON, or the token of a short batch, once so many replicas have the
- * changes. Too few replicas are no fault of the link, so that error is returned.
+ * Runs the script with `words`, which are its two keys and its arguments. Returns JSON, or the token of a short batch,
+ * once `replicas` replicas have the changes. If too few confirm, the error is returned, because a thrown error would
+ * end a healthy connection.
  */
 export async function runScript(
   link: Link,

@@ -2,14 +2,17 @@
 import type { Batch, Result } from '../contract.ts';
 
 interface ShortBatch {
-  /** Whether its claims wait. */
+  /** Whether the claims of the batch wait for a name that is taken. */
   readonly wait: boolean;
   readonly words: readonly string[];
 }
 
 const DONE: Result = { type: 'done' };
 
-/** Returns `undefined` unless the batch has only releases, and plain claims of distinct names that all wait or all try. */
+/**
+ * Encodes a batch for the short path, or returns `undefined` if it does not qualify. It may have only releases, and
+ * exclusive claims of one name without a value. The claims must have distinct names and the same `wait`.
+ */
 export function toShortBatch(
   { session, number, operations }: Batch,
   seenToken = 0,

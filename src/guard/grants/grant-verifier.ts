@@ -67,13 +67,16 @@ interface GrantContent {
   readonly isSealed?: boolean;
 }
 
-/** What a grant must be of. */
+/** The lock to which a presented grant must belong. */
 interface Expectation {
-  /** For reports. Default: the grant's lock. */
+  /** The resource that the report of a refusal names. Default: the grant's lock. */
   readonly resource?: string;
   readonly lock: string | undefined;
   readonly pattern?: string | undefined;
-  /** Nothing says which lock is needed, so only this process can have chosen the right grant. */
+  /**
+   * Whether only a grant that this process holds is accepted, because the guard does not know which lock the work
+   * needs.
+   */
   readonly mustBeLive?: boolean;
 }
 
@@ -81,7 +84,10 @@ export class GrantVerifier {
   readonly clock: Clock;
   readonly #guard: string;
   readonly #options: GuardOptions & WitnessOption;
-  /** The open spans, by the `onRefuse` that all copies of a grant share. Undefined without a tracer. */
+  /**
+   * The open spans, if there is a tracer. The key is a grant's `onRefuse`, because all copies of the grant share that
+   * function.
+   */
   readonly #spans: WeakMap<object, Span> | undefined;
 
   /** `guard` is the kind of guard, such as `file`. */
@@ -309,7 +315,7 @@ export class GrantVerifier {
     const skewMs = parseDuration(skew, 'seal.skew');
     const expected = { resource: lock, tenant, token, skewMs, lifeMsMax: ACCEPTED_LIFE_MS_MAX };
     const claims = verifySeal(rule.keys, seal, expected, this.clock.wall());
-    // The session is not signed either, so only that of a grant of this process counts.
+    // The session is not signed either, so the guard trusts it only if this process holds the grant.
     const session = live && sessionId;
     return {
       ...claims,

@@ -30,7 +30,7 @@ export interface GrantCarrier {
   readonly holder?: string | undefined;
 }
 
-/** What a guard uses of a grant that this process holds. */
+/** The members that a guard uses of a grant that this process holds. */
 interface LiveGrant {
   readonly certification?: Certification | undefined;
   toJSON?(): GrantData;
@@ -42,14 +42,15 @@ interface LiveGrant {
 export interface ParsedGrant
   extends ValidatedGrant,
     Pick<VerifiedGrant, 'certifiedBy' | 'useNumber'> {
-  /** Absent for a grant that was received as text or data. */
+  /** The grant itself, if this process holds it. It is absent for a grant that was received as text or data. */
   readonly live?: LiveGrant;
 }
 
 /** Errors: `token-invalid`. */
 export function parsePresented(presented: PresentedGrant): ParsedGrant {
   const outer = unwrap(onlyValue(presented));
-  // A server wraps the text that it has received, which may be that of a tick.
+  // Carriers can be nested: a server wraps the text that it has received, and that text may be a tick with a grant
+  // inside.
   const inner = unwrap(outer.grant);
   const { grant } = unwrap(inner.grant);
   const { holder = inner.holder } = outer;
@@ -72,7 +73,7 @@ function onlyValue(presented: PresentedGrant): unknown {
   throw new HoldfastError('token-invalid', `expected one grant, got ${presented.length}`);
 }
 
-/** Sealed tokens remain text. */
+/** Parses text, and returns the value as a carrier of a grant. A sealed token remains text. */
 function unwrap(value: unknown): GrantCarrier {
   const parsed = typeof value === 'string' && !isSealed(value) ? parseGrant(value) : value;
   const isCarrier = typeof parsed === 'object' && parsed !== null && 'grant' in parsed;

@@ -7,7 +7,7 @@ export interface VerifiedGrant {
   readonly resource: string;
   readonly token: Token;
   readonly holder: string | undefined;
-  /** The guard has verified the signature of the authority. Any client can invent other grants. */
+  /** Whether the guard has verified the authority's signature. Any client can invent a grant without one. */
   readonly isSealed?: boolean;
   readonly generation?: number | undefined;
   readonly session?: string | undefined;
@@ -16,18 +16,21 @@ export interface VerifiedGrant {
   readonly isPermanent?: boolean | undefined;
   /** The witnesses whose certificate the guard has verified. Such a grant has no `authority`. */
   readonly certifiedBy?: string | undefined;
-  /** The number of a signed request. `lockMark` admits it once. */
+  /** The number of a signed request. The mark that `lockMark` names admits each number once, which prevents replays. */
   readonly useNumber?: number | undefined;
   /** The declared lock of the resource, such as `lock orders/42`. Absent where marks belong to locks. */
   readonly lock?: string | undefined;
-  /** The resource, for a permit of a semaphore. Each permit has a mark of its own. */
+  /**
+   * The name of the resource, if the grant is a permit of a semaphore. `resource` then names the mark of that one
+   * permit.
+   */
   readonly permitOf?: string | undefined;
   /**
    * The name of the lock's own mark. It makes all resources under the lock refuse an older holder, including the
    * resources of other guards. Absent where marks belong to locks.
    */
   readonly lockMark?: string | undefined;
-  /** The lock is shared with other readers. */
+  /** Whether the holder shares the lock with other readers, and must not write. */
   readonly isReader?: boolean;
   /** Throws when the grant was released or lost. Absent if another process holds it without a certificate. */
   readonly ensureHeld?: (() => void) | undefined;
@@ -37,7 +40,7 @@ export interface VerifiedGrant {
   readonly onRefuse?: (error: HoldfastError) => void;
 }
 
-/** A grant as the holder of one of its locks. */
+/** A verified grant for one lock. A grant of several locks gives one of these for each. */
 export interface LockGrant extends VerifiedGrant {
   readonly lockName: string;
 }
@@ -48,7 +51,10 @@ export function refuse(grant: VerifiedGrant, error: HoldfastError): never {
   throw error;
 }
 
-/** To be called right before an effect. Errors: `grant-lost`, `wrong-lock`. */
+/**
+ * Checks that the grant is still held and allows writing. A guard calls it right before an effect. Errors:
+ * `grant-lost`, `wrong-lock`.
+ */
 export function ensureCanWrite(grant: VerifiedGrant): void {
   grant.ensureHeld?.();
   if (!grant.isReader) return;

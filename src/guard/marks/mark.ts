@@ -15,23 +15,33 @@ import {
 import { ensureCanWrite, refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
 import type { UsedNumbers } from './used-numbers.ts';
 
+/**
+ * The state that a guard stores for one resource. For example, after token 33 has written and token 34 has fenced, the
+ * mark is `{ token: 33, readers: 34 }`. Token 33 may then still read, but no longer write.
+ */
 export interface Mark {
-  /** The newest writer. */
+  /** The token of the newest holder that has written. */
   readonly token: Token;
   readonly generation?: number | undefined;
-  /** The newest holder that has only read or fenced, if it is newer than the writer. */
+  /** The token of the newest holder that has only read or fenced, if it is newer than the writer. */
   readonly readers?: Token | undefined;
   readonly readersGeneration?: number | undefined;
   /** The session of the newest holder. */
   readonly session?: string | undefined;
-  /** The signed requests of the newest holder. */
+  /** The numbers of the signed requests that the newest holder has used, so that none can be replayed. */
   readonly used?: UsedNumbers | undefined;
-  /** The declared lock. Two guards with different locks would each admit a holder. */
+  /**
+   * The lock that protects the resource. It is stored, because two guards with different locks would each admit a
+   * holder.
+   */
   readonly lock?: string | undefined;
-  /** The newest holder, and when it last stored the mark. */
+  /** The name of the newest holder, and the time at which it last stored the mark. */
   readonly holder?: string | undefined;
   readonly atMs?: number | undefined;
-  /** The resource has no mark, and `token` is the highest of all forgotten marks. Never stored. */
+  /**
+   * Whether this is the floor, which stands in for a missing mark. Its `token` is the highest of all forgotten marks.
+   * This field is never stored.
+   */
   readonly isFloor?: boolean | undefined;
 }
 
@@ -46,8 +56,8 @@ export interface Comparison extends MarkVerdict {
 }
 
 /**
- * What the holder is about to do: write, under one of the rules, or read. With `fence`, a writer only keeps
- * older holders from writing, and leaves a single-use token unused.
+ * The action that a holder is about to take: a write under one of the rules, a read, or a fence. A fence keeps older
+ * holders from writing, and leaves a single-use token unused.
  */
 export type Access = TokenRule | 'read' | 'fence';
 
@@ -68,7 +78,7 @@ export function compareWithMark(
 ): Comparison {
   const mark = stored ?? { token: NO_MARK };
   ensureComparable(mark, grant);
-  // `stale` comes before `grant-lost`, because it also names the newer holder.
+  // The mark is checked before `ensureHeld`, because `stale` names the newer holder, and `grant-lost` does not.
   const isWritingReader = grant.isReader && access !== 'read';
   if (!isWritingReader && isRefused(mark, grant, access))
     return { admitted: false, raised: false, mark };

@@ -1,4 +1,14 @@
-/** Runs the transactions of the user's work, and admits grants in them. */
+/**
+ * Runs the transactions of the user's work, and admits grants in them. Many clients offer a transaction only inside a
+ * callback, so the driver calls back with `lend`, and waits there until the work has ended:
+ *
+ *     FencedDatabase      GuardedTransaction      Transaction            driver
+ *       │ ── run ───────────▶ │ ── run ────────────▶ │ ── transact ───────▶ │ begin; raise the mark or take the name
+ *       │ ◀────────── work ── │ ◀───── connection ── │ ◀─────────── lend ── │
+ *     the user's work         │                      │ ◀─ checkStatement ── │ each statement of the work
+ *       │ ── result ────────▶ │ ── result ─────────▶ │ ── lend resolves ──▶ │ commit
+ *       │ ◀──────── result ── │ ◀───────── result ── │ ◀────── committed ── │
+ */
 import { inspect } from 'node:util';
 import type { Clock } from '../../base/clock.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -22,7 +32,7 @@ export interface TransactionSettings {
 }
 
 export interface Admission {
-  /** One grant, for each of its locks. */
+  /** The verified grant, with one entry for each of its locks. */
   readonly grants: readonly LockGrant[];
   readonly rule: TokenRule | 'fence';
   readonly waitMs: number | undefined;
@@ -40,7 +50,7 @@ export interface Opening {
 
 /** How long a transaction may wait for a connection, beyond its wait for an earlier holder. */
 const CONNECT_MS = 5_000;
-/** How long a grant waits for the transaction of an earlier holder, without `wait` and `lock_timeout`. */
+/** How long a grant waits for the transaction of an earlier holder, if neither `wait` nor `lock_timeout` is set. */
 export const WAIT_MS = 60_000;
 /** An earlier holder gets this long to commit, or half of a shorter `wait`, before a newer one ends its backend. */
 const GRACE_MS = 1_000;
@@ -55,7 +65,7 @@ export class FencedDatabase {
   readonly #driver: Driver;
   readonly #verifier: GrantVerifier;
   readonly #pool: PoolShare;
-  /** The transactions of one grant would wait for each other in the database, each with a connection. */
+  /** Queues the transactions of one grant in memory. In the database, each would occupy a connection while it waits. */
   readonly #turns: Turns;
   readonly #open = new WeakMap<object, GuardedTransaction>();
   #sweep: Promise<void> | undefined;
@@ -102,7 +112,7 @@ export class FencedDatabase {
   /** Admits a grant in a transaction of the application. The SQL function `admit` also makes sure that there is one. */
   admitWithin(admission: Admission, send: (text: string) => unknown): Promise<void> {
     return this.#admit(admission, async (grant) => {
-      // The text of the statement lacks this proof, so a query that was only built does not pass.
+      // Only the database joins the two parts of this proof. So a query that was built but never run does not pass.
       const proof = `pg_catalog.concat('admitted', ${grant.token}) as proof`;
       const result = await send(`${this.#admissionSql(grant, admission, 'admit')}, ${proof}`);
       if (inspect(result, { depth: 4 }).includes(`admitted${grant.token}`)) return;
@@ -110,7 +120,10 @@ export class FencedDatabase {
     });
   }
 
-  /** `watch` connects the transaction with what stops it, before it waits for a connection. */
+  /**
+   * Runs `work` in a new transaction. `watch` is called before the wait for a connection, to attach the signals that
+   * stop the transaction.
+   */
   async transact<T>(
     { names, statements, hasLease, waitMs = WAIT_MS }: Opening,
     watch: (open: GuardedTransaction) => void,
@@ -178,7 +191,7 @@ export class FencedDatabase {
       ...grants.map((grant) => this.#admissionSql(grant, admission, 'enter')),
       ...(isReader ? ['set transaction read only'] : []),
     ];
-    // Readers and the holders of permits share their name with others.
+    // Only exclusive locks are listed, because readers and the holders of permits share their name with other holders.
     const names = grants
       .filter(({ resource, lockName }) => resource === lockName)
       .map(({ lockName }) => lockName);
@@ -232,7 +245,7 @@ export class FencedDatabase {
     return `select ${makeWay}, ${call(sqlFunction, ...shown, namespace, isPermanent, ...limits)}::text as answer`;
   }
 
-  /** Gives a refusal the words of the other guards, and reports it. */
+  /** Converts a refusal by the SQL functions into the error that all guards use, and reports it. */
   #explainRefusal(error: unknown, grants: readonly LockGrant[]): unknown {
     const { state = '', detail } = findServerError(error) ?? {};
     if (!state.startsWith('HF') || !detail) return error;
@@ -251,7 +264,7 @@ export class FencedDatabase {
     return error;
   }
 
-  /** Runs in the background. After a failure, the marks stay until the next sweep. */
+  /** Forgets unused marks in the background. After a failure, they stay until the next sweep. */
   #forgetUnused(): void {
     const { forgetting } = this.settings;
     if (!forgetting || this.#sweep || this.#isClosed) return;

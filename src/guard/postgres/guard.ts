@@ -39,7 +39,7 @@ export interface PostgresGuardOptions extends GuardOptions {
    * can work. Work that only awaits something slow is not paused. It is also the default `lock_timeout` of the work. 0 sets no limit. @default '10s'
    */
   readonly idleTimeout?: Duration | undefined;
-  /** Default: that of the database. */
+  /** The isolation level of the guard's transactions. Default: the level of the database. */
   readonly isolation?: (typeof ISOLATIONS)[number] | undefined;
   /** How long the ids of `once` and of ticks are kept. After that, their work can run again. @default '30d' */
   readonly rememberFor?: Duration | undefined;
@@ -111,7 +111,7 @@ export interface PostgresGuard<Tx> extends Fenceable, AsyncDisposable {
   close(options?: CloseOptions): Promise<void>;
 }
 
-/** The default of `pg`. */
+/** The default size of a pool of `pg`. */
 const POOL_SIZE = 10;
 const ENTER_OPTIONS = { lock: 'string', wait: true, signal: true } as const;
 
@@ -139,7 +139,8 @@ export async function guardPostgres<C extends PostgresClient>(
   const hf = options.hf ?? own;
   const context = (hf as Partial<Client> | undefined)?.context;
   const transactionLocks = context && new TransactionLocks(database, context);
-  // A guard without `hf` may only get the grants of another engine, so it pins its own at the first `withLock`.
+  // A guard without `hf` may be used only with the grants of another engine. So it does not pin its own engine before
+  // the first `withLock`.
   if (!own) await transactionLocks?.pin();
 
   type Tx = TransactionOf<C>;
@@ -250,7 +251,10 @@ function parseSettings(options: PostgresGuardOptions, driver: Driver): Transacti
   return { idleMs, isolation, poolSize, forgetting: Forgetting.after(forgetAfter) };
 }
 
-/** To PostgreSQL, 0 means no limit. Its own short locks, as on a table that grows, count as waiting, too. */
+/**
+ * The shortest `lock_timeout` that the guard sets. PostgreSQL reads 0 as no limit, and also applies the limit to its
+ * own short locks, as on a table that grows.
+ */
 const WAIT_MS_MIN = 100;
 
 function parseWait({ wait }: EnterOptions): number | undefined {

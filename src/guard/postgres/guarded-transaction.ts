@@ -14,8 +14,8 @@ import {
 } from './transaction.ts';
 
 /**
- * An error of the work undoes only what follows this savepoint, so the transaction keeps its locks. Releasing it fails
- * after such an error, where the database would answer `commit` with a rollback that clients ignore.
+ * The work runs after this savepoint, so that the transaction keeps its locks when a statement fails. Releasing the
+ * savepoint then fails, which reveals the error. A plain `commit` would roll back, and clients would report success.
  */
 const SAVEPOINT = 'savepoint holdfast_work';
 const CLOSING = [`release ${SAVEPOINT}`];
@@ -23,7 +23,7 @@ const CLOSING = [`release ${SAVEPOINT}`];
 const CANCEL_AFTER_MS = 100;
 
 export class GuardedTransaction {
-  /** The names, with their namespace, that it holds exclusively from its beginning. */
+  /** The names, with their namespace, that the transaction holds exclusively from its beginning. */
   readonly names: readonly string[];
   /** Runs after successful work, and prevents the commit if it fails. */
   beforeCommit: (() => Promise<void>) | undefined;
@@ -39,7 +39,10 @@ export class GuardedTransaction {
   #stopped: { readonly error: unknown } | undefined;
   #keepStatement: (() => void) | undefined;
 
-  /** The answer of the opening must be that of the SQL function `backend_id`, or null. */
+  /**
+   * The statements of `plan.opening` must answer with null or with the result of the SQL function `backend_id`, which
+   * is needed to cancel a statement.
+   */
   constructor(driver: Driver, names: readonly string[], plan: Omit<Plan, 'closing'>) {
     this.names = names;
     this.#driver = driver;
@@ -60,7 +63,7 @@ export class GuardedTransaction {
     return this.#connection!.tx;
   }
 
-  /** The answer of the opening. */
+  /** The value that the statements of `plan.opening` have returned. */
   get answer(): Answer {
     return this.#connection!.answer;
   }
@@ -79,7 +82,7 @@ export class GuardedTransaction {
     return this.#controller.signal;
   }
 
-  /** While it runs, the work holds `key`, its connection. */
+  /** Runs the work in the transaction. `key` tells the deadlock detection that the work holds a connection of the pool. */
   async run<T>(key: Key, work: () => Promise<T>): Promise<T> {
     try {
       if (this.#stopped) throw this.#stopped.error;
@@ -108,7 +111,7 @@ export class GuardedTransaction {
     if (refusal) throw refusal;
   }
 
-  /** Notes that the work holds a lock, so that a call which it awaits does not wait for that lock. */
+  /** Notes that the work holds a lock, so that a nested call for the same lock fails with `deadlock`. */
   hold(key: Key): void {
     if (this.#endListeners) this.#work.add(key);
   }
@@ -132,7 +135,8 @@ export class GuardedTransaction {
   endWithGrant({ ensureHeld, onEnd }: VerifiedGrant): void {
     if (!ensureHeld) return;
     let isChecking = false;
-    // `ensureHeld` reads the clock, and may itself end the grant. Each of its errors is reported as a refusal.
+    // `ensureHeld` may itself end the grant, which calls `check` again. `isChecking` keeps the loss from being reported
+    // twice.
     const check = (): void => {
       if (isChecking || this.#transaction.isCommitting) return;
       isChecking = true;
@@ -159,7 +163,7 @@ export class GuardedTransaction {
     this.onLongSilence = undefined;
   }
 
-  /** The database decides about a commit that is on its way. */
+  /** Interrupts the transaction, unless its commit was sent. The database then decides the outcome. */
   #abandon(error: unknown): void {
     if (!this.#transaction.isCommitting) this.#transaction.interrupt(error);
   }
@@ -179,7 +183,10 @@ export class GuardedTransaction {
     if (isInterrupted) this.#end();
   }
 
-  /** A rollback would wait behind the statement. Not every client can close a connection, or cancel. */
+  /**
+   * Cancels the running statement, because a rollback would wait behind it. This uses a second connection, since not
+   * every client can cancel a statement or close a connection.
+   */
   #cancelStatementSoon(): void {
     const { clock } = this.#transaction.plan;
     const text = `select ${call('cancel_statement', this.answer!)}::text as answer`;

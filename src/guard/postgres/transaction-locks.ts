@@ -16,7 +16,7 @@ import { call, literal } from './literal.ts';
 import { Turns, waitForTurn } from './turns.ts';
 
 export interface LockRequest<T> {
-  /** Without the namespace. */
+  /** The name of the lock, without the client's namespace. */
   readonly name: string;
   readonly waitMs: number | undefined;
   readonly signal: AbortSignal | undefined;
@@ -28,12 +28,18 @@ export interface LockRequest<T> {
 
 /** A call waits this long in the database. Then it joins the queue, where it needs no connection. */
 const WAIT_MS = 100;
-/** A second lock has its connection anyway. It outwaits PostgreSQL's usual `deadlock_timeout` of one second. */
+/**
+ * How long an open transaction waits in the database for a further lock. It occupies its connection anyway, and waits
+ * longer than the usual `deadlock_timeout` of one second, so that PostgreSQL can find a deadlock.
+ */
 const JOINED_WAIT_MS = 1_500;
 const TRY_MS = 2_000;
 const NOT_HELD = Symbol('not held');
 
-/** A shorter wait could end before the engine has answered, so it becomes a single try. */
+/**
+ * If less than this is left of `wait`, the call makes a single try. Such a short wait could end before the engine has
+ * answered.
+ */
 const REST_MS_MIN = 25;
 
 export function restOfWait(leftMs: number): number {
@@ -44,7 +50,10 @@ export class TransactionLocks {
   readonly #database: FencedDatabase;
   readonly #context: ClientContext;
   readonly #turns: Turns;
-  /** Resolves with `undefined` if the engine is elsewhere. */
+  /**
+   * The shared result of `pin`. It is `undefined` if transaction locks cannot be used, as when the engine is in another
+   * database.
+   */
   #pinning: Promise<EngineLocation | undefined> | undefined;
   #engine: EngineLocation | undefined;
 
@@ -154,7 +163,8 @@ export class TransactionLocks {
       return await abortable(this.#database.transact(opening, watch, workIfHeld), limit?.signal);
     } catch (error) {
       if (isHeld || findServerError(error)?.state !== 'HF005') throw error;
-      // The pin has changed. If the engine is the wrong one, the admission of a lease explains that.
+      // The database no longer assigns this name to the pinned engine. The call falls back to a lease, whose admission
+      // reports a wrong engine.
       this.#engine = undefined;
       this.#pinning = undefined;
       return NOT_HELD;
@@ -191,7 +201,8 @@ export class TransactionLocks {
       const hasRestarted = (await engine.locate!())!.server !== server;
       return await (hasRestarted ? this.#pin() : this.#refuseCopy(authority));
     }
-    // The engine ends a transaction lock whose process is paused within a statement. That needs the rights of its role.
+    // The engine must be able to end a transaction whose process is paused within a statement. For that, it needs the
+    // rights of the guard's role.
     const mayEnd = `pg_catalog.pg_has_role(${literal(role)}::pg_catalog.regrole::pg_catalog.oid, session_user::pg_catalog.text, 'usage')`;
     const pin = call('pin_engine', namespace, schema, authority);
     const answer = await this.#database.query(`select (${pin} and ${mayEnd})::text as answer`);
@@ -199,7 +210,7 @@ export class TransactionLocks {
     return this.#engine;
   }
 
-  /** `holdfast copy` keeps the authority, too. */
+  /** Fails if the guarded database has another engine with the same authority, as after a restore or `holdfast copy`. */
   async #refuseCopy(authority: string | undefined): Promise<undefined> {
     await this.#database.query(`select ${call('refuse_copy', authority)}::text as answer`);
     return undefined;

@@ -27,6 +27,7 @@ import {
 } from './errors.ts';
 import { findTransactionControl } from './transaction-control.ts';
 
+/** The text in the column `answer`, through which the guard's statements return their result. */
 export type Answer = string | null | undefined;
 
 /** Runs a statement of the guard, and returns the text in its column `answer`. */
@@ -35,28 +36,34 @@ export type Query = (text: string) => Promise<Answer>;
 export interface Driver {
   /** Begins, sends `plan.opening`, awaits `lend`, sends `plan.closing`, and commits. Rolls back after an error. */
   transact(transaction: Transaction): Promise<unknown>;
-  /** The same object for all clients that share their connections, as far as they reveal it. */
+  /** Identifies the pool. Clients that share their connections have the same object here, as far as they reveal it. */
   readonly pool: object;
   readonly poolSize?: number | undefined;
-  /** A pool of `pg`, or settings for one, that connects like the client. Absent if the client hides that. */
+  /**
+   * Returns a pool of `pg`, or settings for one, that connects to the client's database. It is absent if the client
+   * hides its settings.
+   */
   readonly reveal?: (() => object | Promise<object>) | undefined;
 }
 
-/** What a driver lends to the work. */
+/** The connection with an open transaction that a driver lends to the work. */
 export interface OpenConnection {
   /** The client's own transaction object. */
   readonly tx: object;
   readonly query: Query;
-  /** That of the last statement of the opening that has one. */
+  /** The answer of the last statement in `plan.opening` that has returned a row. */
   readonly answer: Answer;
-  /** Whether a statement runs, beside which the client cannot send another. */
+  /** Whether a statement is running, so that the client cannot send another. */
   readonly isBusy?: (() => boolean) | undefined;
   /** Runs after successful work, and counts as a part of it. */
   finish?(): unknown;
 }
 
 export interface Plan {
-  /** These statements travel with `begin` and `commit`, if the client allows it. */
+  /**
+   * The guard's statements before and after the work. They share a round trip with `begin` and `commit`, if the client
+   * allows it.
+   */
   readonly opening: readonly string[];
   readonly closing: readonly string[];
   readonly clock: Clock;
@@ -111,12 +118,15 @@ export class Transaction {
     return this.#phase === 'committing';
   }
 
-  /** A query builder has sent its `begin` to `isLibraryControl`, so its statements will pass this transaction, too. */
+  /**
+   * Whether a query builder's `begin` has reached `isLibraryControl`. That proves that the guard will see its other
+   * statements too.
+   */
   get hasLibraryBegun(): boolean {
     return this.#hasLibraryBegun;
   }
 
-  /** Settles after the work has, and after the commit or the rollback. */
+  /** Runs the work in the transaction. The call settles after the work, and after the commit or the rollback. */
   async run<T>(driver: Driver, work: (connection: OpenConnection) => Promise<T>): Promise<T> {
     this.#limit(this.plan.openingMsMax, () => {
       const text = 'the transaction did not begin in time: is a connection of the pool free?';
@@ -144,7 +154,10 @@ export class Transaction {
     }
   }
 
-  /** Drivers call this after the opening. It resolves if they may commit. */
+  /**
+   * Hands the connection to the work. A driver calls this after `plan.opening`, commits if it resolves, and rolls back
+   * if it rejects.
+   */
   async lend(connection: OpenConnection): Promise<void> {
     if (this.#isInterrupted) throw endedError();
     this.#phase = 'working';
@@ -158,7 +171,8 @@ export class Transaction {
       if (!this.#failure) await connection.finish?.();
       this.#ensureWanted();
       this.#limit(ANSWER_MS_MAX, () => lostCommitError('no answer came in time'));
-      // A commit that finds the connection closed would have an unknown outcome.
+      // After a pause the database may have closed the connection. A probe fails with a known outcome, which a commit
+      // would not.
       if (this.#wasPaused) await connection.query('select 1');
       this.#ensureWanted();
       this.#phase = 'committing';
@@ -171,8 +185,9 @@ export class Transaction {
   }
 
   /**
-   * Drivers call this for each statement of the work, and do not send one that is refused. After the work, it would run
-   * in the next transaction of the connection. After a `commit` of the work, nothing would be protected.
+   * Returns an error if the driver must not send this statement of the work. A statement after the end of the work
+   * would run in the connection's next transaction. A `commit` by the work would leave its later statements
+   * unprotected.
    */
   checkStatement(text: unknown): Error | undefined {
     if (this.#phase === 'working') this.#noteActivity();
@@ -185,7 +200,10 @@ export class Transaction {
     return control ? controlError(control) : undefined;
   }
 
-  /** Whether a query builder begins or ends its transaction object. Drivers skip that, and send their own statements. */
+  /**
+   * Whether this is a query builder's own `begin`, `commit` or `rollback`. Drivers skip such a statement, and send
+   * their own.
+   */
   isLibraryControl(text: unknown): boolean {
     if (this.#phase === 'working') return false;
     const control = findTransactionControl(String(text));
@@ -228,7 +246,10 @@ export class Transaction {
     return Promise.race([step, this.#interruption.promise]);
   }
 
-  /** Work that was stopped fails with a refused or cancelled statement. The caller needs the reason for the stop. */
+  /**
+   * Records the error of the work. If it only follows from a stop, such as a cancelled statement, the reason for the
+   * stop is kept.
+   */
   #onWorkFailure(error: unknown): void {
     const isConsequence =
       this.#isInterrupted ||
@@ -242,7 +263,10 @@ export class Transaction {
     if (this.#failure) throw this.#failure.error;
   }
 
-  /** A process that runs keeps its transaction while the work awaits other things. A paused one sends nothing. */
+  /**
+   * Sends empty statements, so that the transaction survives work that awaits other things. A paused process sends
+   * none, so the database ends its transaction.
+   */
   #keepAlive(connection: OpenConnection): void {
     const { clock, idleMs } = this.plan;
     this.#cancelTimer();
@@ -276,6 +300,7 @@ export class Transaction {
     this.#cancelTimer = clock.wakeAt(clock.now() + ms, () => this.interrupt(makeError()));
   }
 
+  /** Chooses the error for the caller, by the phase in which the transaction has failed. */
   #explain(last: unknown): unknown {
     const error = this.#failure ? this.#failure.error : last;
     if (HoldfastError.is(error)) return error;
@@ -300,7 +325,8 @@ export async function runStatements<T>(
   clock: Clock,
   statements: (query: Query) => Promise<T>,
 ): Promise<T> {
-  // They must see what a concurrent installer has committed, and a paused process must not keep a table locked.
+  // The statements must see what a concurrent installer has committed, and a paused process must not keep a table
+  // locked.
   const opening = [
     'set transaction isolation level read committed',
     `set local idle_in_transaction_session_timeout = '10s'`,

@@ -37,7 +37,7 @@ export interface LockerParts {
   readonly options: GuardOptions;
   readonly database: FencedDatabase;
   readonly verifier: GrantVerifier;
-  /** Absent if the client is no engine's, as on Kubernetes. */
+  /** There are no transaction locks if `hf` is not a full client, as with Kubernetes Leases. */
   readonly transactionLocks: TransactionLocks | undefined;
   readonly isReadCommitted: boolean;
   enter<T>(
@@ -68,7 +68,7 @@ export class Locker {
   }
 
   async withLock<Tx, T>(names: Names, work: Work<Tx, T>, options: Options = {}): Promise<T> {
-    // This checks the arguments, also for the calls that need no lease.
+    // `chooseLock` is called only to check the arguments, which calls without a lease need too.
     chooseLock(this.#parts.options, names);
     checkWork(work);
     checkOptions(options, OPTIONS);
@@ -139,12 +139,15 @@ export class Locker {
     const { lock: pattern, seal, hf } = options;
     if (!transactionLocks || !isReadCommitted || typeof names !== 'string' || seal?.required)
       return false;
-    // The admission of a lease has the errors for a closed client and for the wrong lock.
+    // With a closed client or the wrong lock, the call takes the path of a lease, which reports these errors.
     const { namespace, closing } = (hf as Client).context;
     return !closing() && (pattern === undefined || matchesLock(pattern, namespace + names));
   }
 
-  /** The guard cannot tell work that awaits a slow service from work that waits for itself through the pool. */
+  /**
+   * Warns of work that sends no statements. The guard cannot end it, because it may await a slow service and not be
+   * deadlocked.
+   */
   #warnOfSilence({ names }: GuardedTransaction): void {
     const { options, database } = this.#parts;
     const name = names.join('", "');

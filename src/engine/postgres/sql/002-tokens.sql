@@ -1,11 +1,13 @@
 -- Tokens and histories. Tokens follow the clock, so they also rise across a loss of data that is not detected.
 
--- Steps of 10 microseconds since 2020.
+-- The token that the clock suggests: the time since 2020, in steps of 10 microseconds.
 create function holdfast.clock_token() returns bigint language sql as $$
   select ((date_part('epoch', clock_timestamp()) - 1577836800) * 1e5)::bigint
 $$;
 
--- Locks names and keys until the commit. The `count` numbers after the result are above all their earlier tokens.
+-- Locks names and keys until the commit, and reserves `count` tokens. Each name hashes to a stripe, a row that serves
+-- as its lock and stores its last token. The tokens from result + 1 to result + `count` are above all earlier tokens of
+-- the names.
 create function holdfast.lock_stripes(names text[], count int, floor bigint) returns bigint language plpgsql as $$
 declare
   wanted bigint := greatest(holdfast.clock_token(), floor) + count;
@@ -13,7 +15,7 @@ declare
   reached bigint;
   locked int := 0;
 begin
-  -- The usual case needs no sorting.
+  -- A single name is the usual case. Only several stripes must be locked in sorted order, to avoid deadlocks.
   if cardinality(names) = 1 then
     update holdfast.stripe set last = greatest(last + count, wanted) where id = hashtext(names[1]) & 16383 returning last into reached;
     if found then return reached - count; end if;
@@ -44,16 +46,17 @@ create function holdfast.random_name() returns text language sql as $$
   select left(encode(sha256(uuid_send(gen_random_uuid())), 'hex'), 16)
 $$;
 
--- Does nothing unless the present history is `after`. Returns messages for all listeners.
+-- Begins a new history if the present one is `after`. Returns messages for all listeners.
 create function holdfast.begin_history(after text, above bigint, new_authority text) returns jsonb[] language plpgsql as $$
 begin
-  -- Waits for running batches, and keeps new ones out.
+  -- This table lock waits for running batches, and keeps new ones out.
   lock table holdfast.session in exclusive mode;
   update holdfast.meta set history = holdfast.random_name(), floor = greatest(holdfast.last_token(), above),
     authority = coalesce(new_authority, authority)
   where history = after;
   if not found then
-    -- The standby may lack the commit of an earlier copy of this request. Only a commit that has written waits for it.
+    -- The standby may lack the commit of an earlier copy of this request. This empty update makes the present commit
+    -- wait for the standby.
     update holdfast.meta set floor = floor;
     return null;
   end if;
@@ -63,8 +66,9 @@ begin
     union select jsonb_build_object('channel', channel) from holdfast.follower);
 end $$;
 
--- A restored dump has a new table, and a promoted standby a new timeline. Where the server hides its timeline, each
--- start counts as a loss. It runs as its owner, so that all roles get the same result.
+-- Returns a text that changes whenever data may have been lost: a restored dump has a new table, and a promoted standby
+-- a new timeline. If the server hides its timeline, each start counts as a loss. The function runs as its owner, so
+-- that all roles get the same result.
 create function holdfast.incarnation() returns text language plpgsql
 security definer set search_path = pg_catalog, pg_temp as $$
 begin
@@ -78,7 +82,7 @@ end $$;
 create function holdfast.create_meta() returns void language plpgsql as $$
 begin
   if not holdfast.is_complete() then return; end if;
-  -- Fails while a restore has uncommitted rows. Waiting could deadlock with it.
+  -- This lock fails at once while a restore has uncommitted rows, because waiting could deadlock with the restore.
   lock table holdfast.meta, holdfast.deadline, holdfast.stripe, holdfast.claim, holdfast.record, holdfast.tombstone
   in share mode nowait;
   insert into holdfast.meta (authority, history, incarnation)
@@ -101,12 +105,13 @@ begin
   if not found or not holdfast.is_complete() then raise undefined_table using message = 'the schema is incomplete'; end if;
   if known.incarnation <> holdfast.incarnation() then
     above := holdfast.last_token();
-    -- A clock that is behind the known tokens says nothing about the lost ones.
+    -- If the clock is behind the known tokens, it gives no bound for the lost ones. The new history then skips far
+    -- ahead.
     if above > holdfast.clock_token() then above := above + 1000000000; end if;
     messages := holdfast.begin_history(known.history, above, null);
-    -- Renewals may be lost too, and their holders must still stop first.
+    -- Renewals may be lost too. Each session gets a full TTL again, so that its holder still stops first.
     update holdfast.deadline set renewed = clock_timestamp(), expires = clock_timestamp() + ttl where expires > 'epoch';
-    -- Transaction ids of another cluster mean nothing here.
+    -- Tombstones are ordered by transaction ids, which may come from another cluster and mean nothing here.
     delete from holdfast.tombstone;
     update holdfast.meta set pruned = '0';
   end if;

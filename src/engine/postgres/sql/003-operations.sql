@@ -1,11 +1,14 @@
--- The operations of a batch, with the rules of `local/machine.ts`. The caller has locked their stripes.
+-- The operations of a batch, with the rules of `local/machine.ts`. The caller has locked their names and keys with
+-- `lock_stripes`. In all functions, `me` is the session of the batch, and `drawn` is the token reserved for the
+-- operation.
 
 create function holdfast.notice(c holdfast.claim) returns jsonb language sql stable as $$
   select jsonb_strip_nulls(jsonb_build_object('id', c.id, 'name', c.name, 'state', c.state, 'note', c.note,
     'slot', case when c.state = 'held' then c.slot end))
 $$;
 
--- A message without a notice makes the session read all its claims. `publish` sends only the id of a notice.
+-- Builds a message for a session. Without a notice, it makes the session read all its claims. Of a notice, `publish`
+-- sends only the claim's id.
 create function holdfast.message(receiver text, notice jsonb) returns jsonb language plpgsql as $$
 begin
   return (select jsonb_build_object('channel', channel, 'kind', 'session', 'topic', id, 'notice', notice)
@@ -25,7 +28,8 @@ begin
   return wanted = '"shared"' and held = '"shared"';
 end $$;
 
--- A transaction may hold a name whose queue is empty.
+-- Whether a new claim can hold the name at once. An empty queue is not enough, because a transaction lock may hold the
+-- name. `state >= 'held'` selects holders and waiters, and skips ended claims.
 create function holdfast.is_free(queue text, wanted jsonb) returns boolean language plpgsql as $$
 declare
   newest text;
@@ -43,9 +47,9 @@ begin
     from holdfast.claim where name = queue and state = 'held') taken where slot = rank);
 end $$;
 
--- Grants the name to the oldest waiters, as far as they fit. Returns messages for them.
--- `is_clear`: no transaction can hold the name, for example because a claim has held it until now. Otherwise a queue
--- without a holder stays as it is, until `follow_transactions` finds that the transaction has ended.
+-- Grants the name to the oldest waiters, as far as their modes fit, and returns messages for them. `is_clear` says that
+-- no transaction lock can hold the name, for example because a claim has held it until now. Otherwise a queue without a
+-- holder stays as it is, until `follow_transactions` finds that the transaction has ended.
 create function holdfast.promote(queue text, is_clear boolean) returns jsonb[] language plpgsql as $$
 declare
   c holdfast.claim;
@@ -77,7 +81,7 @@ begin
   for i in 1 .. cardinality(names) loop free[i] := holdfast.is_free(names[i], wanted); end loop;
   if operation -> 'wait' = 'false' and false = any (free) then return '{"type": "busy"}'; end if;
   for i in 1 .. cardinality(names) loop
-    -- The columns are named, so that a later step can add one.
+    -- The columns are named, so that a later migration can add one.
     insert into holdfast.claim (name, state, token, session, id, mode, slot, value, held_since)
     values (names[i], case when free[i] then 'held' else 'waiting' end, drawn, me, (operation -> 'id')::bigint, wanted,
       case when free[i] then holdfast.free_slot(names[i], wanted) end, operation ->> 'value', case when free[i] then now() end)
@@ -112,7 +116,8 @@ begin
   return '{"type": "done"}';
 end $$;
 
--- A holder of an older history may have been replaced in the part that was lost.
+-- Whether the hold exists in a live session. A holder of an older history does not count, because the lost data may
+-- have had its successor.
 create function holdfast.is_held(hold jsonb) returns boolean language plpgsql as $$
 begin
   return (select (select is_live from holdfast.session where id = c.session) from holdfast.claim c
@@ -120,7 +125,7 @@ begin
       and generation = (hold -> 'generation')::bigint) is true;
 end $$;
 
--- Returns null if there is no such holder.
+-- Ends a hold and returns its claim, or null if there is no such holder.
 create function holdfast.end_hold(hold jsonb, reason text) returns holdfast.claim language sql as $$
   update holdfast.claim set state = 'ended', note = reason
   where name = hold ->> 'name' and state = 'held' and token = (hold -> 'token')::bigint
@@ -128,7 +133,8 @@ create function holdfast.end_hold(hold jsonb, reason text) returns holdfast.clai
   returning *
 $$;
 
--- Like `apply_break`, it returns messages, or null if the name is not held.
+-- Moves a claim to this session. Like `apply_break`, it returns the messages to publish, or null if the name is not
+-- held.
 create function holdfast.apply_move(me text, operation jsonb) returns jsonb[] language plpgsql as $$
 declare
   c holdfast.claim;
@@ -138,7 +144,7 @@ begin
   insert into holdfast.claim (name, state, token, generation, session, id, mode, slot, value, since, held_since)
   values (c.name, 'held', c.token, c.generation + 1, me, (operation -> 'id')::bigint, c.mode, c.slot, c.value, c.since,
     c.held_since);
-  -- The new session may expire sooner than the waiters expect.
+  -- The waiters are told to read again, because the new session may expire sooner than they expect.
   return holdfast.message(c.session, holdfast.notice(c)) || array(select holdfast.message(session, null)
     from (select session from holdfast.claim where name = c.name and state = 'waiting' offset 0) waiter group by session);
 end $$;
@@ -195,7 +201,8 @@ begin
   return done;
 end $$;
 
--- Makes a result of the fault of one operation. That costs a subtransaction, so it is only for a batch that has failed.
+-- Applies one operation, and turns its error into the result `refused`. That costs a subtransaction, so the client asks
+-- for it only after a batch has failed.
 create function holdfast.apply_or_refuse(me text, operation jsonb, drawn bigint) returns holdfast.outcome language plpgsql as $$
 declare
   refused holdfast.outcome;

@@ -5,16 +5,18 @@ declare
   me text := gen_random_uuid();
   life interval := (request -> 'ttlMs')::float8 * interval '1 ms';
 begin
-  -- Without its synchronous standby, a commit waits even if the client has left. Retries must not pile up beside it.
+  -- While the synchronous standby is away, a commit waits even after its client has left. This lock makes the client's
+  -- retries time out, so that they do not pile up as waiting commits.
   perform pg_advisory_xact_lock(hashtextextended(request ->> 'by', 0));
-  -- After this insert, no history can begin before the commit.
+  -- This insert blocks the table lock of `begin_history`, so no new history can begin before the commit.
   insert into holdfast.session (id, identity, channel) values (me, request -> 'by', request ->> 'channel');
   insert into holdfast.deadline values (me, life, clock_timestamp(), clock_timestamp() + life);
   return (select jsonb_build_object('id', me, 'ttlMs', request -> 'ttlMs', 'authority', authority, 'history', history)
     from holdfast.meta);
 end $$;
 
--- A batch that was answered and is missing proves a loss of data, as after the restore of a disk snapshot.
+-- Whether the session is live. If the client has an answer for a batch that the database does not know, data was lost,
+-- as after the restore of a disk snapshot. Clearing `incarnation` makes the next request begin a new history.
 create function holdfast.can_continue(known holdfast.session, request jsonb) returns boolean language plpgsql as $$
 begin
   if known.is_live and known.batch < (request -> 'answered')::bigint then
@@ -31,7 +33,7 @@ declare
 begin
   select * into known from holdfast.session where id = request ->> 'session';
   if not holdfast.can_continue(known, request) then return 'null'; end if;
-  -- An overdue session stays so, even if the clock is set back.
+  -- An overdue session gets the deadline 'epoch', so that it stays expired even if the clock is set back.
   update holdfast.deadline set renewed = clock_timestamp(),
     expires = case when expires > clock_timestamp() then clock_timestamp() + ttl else 'epoch' end
   where session = known.id returning expires > 'epoch' into is_renewed;
@@ -40,7 +42,8 @@ begin
     from (select * from holdfast.claim where session = known.id offset 0) c where state = 'ended'));
 end $$;
 
--- Ends those of the sessions that expire before `due`. A renewal locks the same deadline, so only one of the two wins.
+-- Ends the listed sessions that expire before `due`. A renewal locks the same row of `deadline`, so a session is either
+-- renewed or ended.
 create function holdfast.end_sessions(ids text[], due timestamptz) returns holdfast.outcome language plpgsql as $$
 declare
   done holdfast.outcome;
@@ -72,14 +75,16 @@ begin
   return to_jsonb(array(select holdfast.notice(c) from holdfast.claim c where session = me));
 end $$;
 
--- Not `id = any (...)`: if that is planned for an empty table, it reads all claims of the session.
+-- Returns the names of the listed claims. It avoids `id = any (...)`, whose plan for an empty table reads all claims of
+-- the session.
 create function holdfast.names_of(me text, ids jsonb) returns text[] language plpgsql stable as $$
 begin
   return array(select name from (select jsonb_array_elements(ids)::bigint) listed (wanted),
     lateral (select name from holdfast.claim where session = me and id = wanted offset 0) c);
 end $$;
 
--- The request lists the `names`, `keys` and claim `ids` that the operations touch, so that all are locked at once.
+-- Applies the session's next batch, or repeats the results of its last one. The request lists the `names`, `keys` and
+-- claim `ids` that the operations touch, so that all are locked at once.
 create function holdfast.apply(request jsonb, floor bigint) returns holdfast.outcome language plpgsql as $$
 declare
   me text := request ->> 'session';
@@ -101,7 +106,8 @@ begin
   done.names := holdfast.texts(request -> 'names');
   done.keys := holdfast.texts(request -> 'keys');
   if number = known.batch then
-    -- The first commit may have been cut short while it waited for a synchronous standby. This one waits again.
+    -- The first commit of this batch may have been cut short while it waited for a synchronous standby. This empty
+    -- update makes the repeat wait again.
     update holdfast.session set batch = number where id = me;
     done.answer := jsonb_build_object('results', coalesce(known.results, holdfast.rebuild_results(me, operations)),
       'notices', holdfast.claims_of(me));

@@ -39,7 +39,8 @@ begin
       done := holdfast.end_sessions(array[request ->> 'session'], 'infinity');
       done.answer := 'true';
     when 'follow' then
-      -- A plain batch looks for followers before its commit, under this stripe.
+      -- A plain batch looks for followers while it holds the name's stripe. Taking that stripe keeps the batch from
+      -- missing this follower.
       if request ->> 'kind' = 'holders' then perform holdfast.lock_stripes(array[request ->> 'topic'], 0, 0); end if;
       insert into holdfast.follower values (request ->> 'kind', request ->> 'topic', request ->> 'channel', now() + interval '1 min')
       on conflict (kind, topic, channel) do update set expires = excluded.expires;
@@ -66,8 +67,9 @@ begin
   return true;
 end $$;
 
--- One transaction: the request, or work that must be committed before it, which has no answer.
--- The tables are often empty when a plan is made, so the planner is told to use their indexes.
+-- Runs one transaction of `serve`. It either answers the request, or does work that must be committed first, such as
+-- expiry, and returns no answer. The tables are often empty when a plan is made, so the planner is told to use their
+-- indexes.
 create function holdfast.step(request jsonb, is_first boolean) returns holdfast.outcome language plpgsql
 set search_path = pg_catalog, pg_temp set plan_cache_mode = force_generic_plan
 set enable_seqscan = off set enable_bitmapscan = off set jit = off as $$
@@ -104,15 +106,17 @@ begin
     end if;
     done := holdfast.dispatch(request, floor);
     if request ->> 'type' = 'apply' then unheld := holdfast.find_unheld(request); end if;
-    -- Waiters and followers come back when a session can expire, or a transaction may have ended.
+    -- `dueMs` tells waiters and followers when to ask again: when a session can expire, or a transaction lock may have
+    -- ended.
     if unheld <> '{}' then due := least(due, holdfast.next_poll(unheld)); end if;
     done.answer := jsonb_build_object('answer', done.answer, 'dueMs', date_part('epoch', due - clock_timestamp()) * 1000);
   end if;
   return done;
 end $$;
 
--- Runs after the commit, for two reasons. NOTIFY holds a lock of the whole server until its transaction is flushed. And
--- a new follower either is found here, or reads after the commit.
+-- Sends the notifications of a step, and returns whether that step has answered the request. It runs after the step's
+-- commit, for two reasons. NOTIFY holds a server-wide lock until its transaction is flushed. And a new follower cannot
+-- miss the change: it is either found here, or reads after the commit.
 create function holdfast.publish(done holdfast.outcome) returns boolean language plpgsql
 set search_path = pg_catalog, pg_temp set plan_cache_mode = force_generic_plan
 set enable_seqscan = off set enable_bitmapscan = off set jit = off as $$
@@ -125,7 +129,7 @@ begin
     perform pg_notify(message ->> 'channel', json_build_object('kind', message -> 'kind', 'topic', message -> 'topic',
       'id', message -> 'notice' -> 'id')::text);
   end loop;
-  -- Most names have no followers, and this is cheaper than the join.
+  -- Usually no name has followers, and this check is cheaper than the join below.
   if done.names <> '{}' then select true into is_followed from holdfast.follower where kind = 'holders'; end if;
   if is_followed then
     perform pg_notify(channel, to_json(f)::text) from unnest(done.names) name,

@@ -28,7 +28,8 @@ begin
   select authority into found_authority from holdfast.meta
   where not exists (select from holdfast.claim where name = queue and state >= 'held');
   if not found then raise lock_not_available; end if;
-  -- Tells waiters, through pg_locks, for how long this transaction may wait for its client within a statement.
+  -- This lock only publishes `idle_ms` in pg_locks. Waiters read there how long this transaction may stall; see
+  -- `end_if_stalled`.
   if idle_ms > 0 then ignored := pg_try_advisory_xact_lock_shared(1215, idle_ms); end if;
   return found_authority;
 exception when lock_not_available then

@@ -1,16 +1,18 @@
--- Claims that wait for a transaction lock. Such a queue has waiters and no holder. It never gets into that state later,
--- because a holder that leaves promotes its successor. A commit notifies nobody, so the waiters poll.
+-- Claims that wait for a transaction lock. Their queue has waiters and no holder. Only a new queue can get into that
+-- state, because a claim that leaves promotes its successor. A commit sends no notification, so the waiters poll.
 
--- The backends that hold an awaited name, and have waited for their client within a statement at each look.
+-- The backends that hold an awaited name and seem stalled: each check has found them waiting for their client within a
+-- statement.
 create unlogged table holdfast.stall (
   pid int primary key,
-  -- Changes when the backend gets on.
+  -- This text changes whenever the backend makes progress.
   progress text not null,
   since timestamptz not null,
   seen timestamptz not null
 ) with (vacuum_truncate = off);
 
--- Those `names` of a request that have waiters and no holder. Without `names`, of all that its session waits for.
+-- Returns the `names` of a request that have waiters and no holder. Without `names`, it checks all names that the
+-- session waits for.
 create function holdfast.find_unheld(request jsonb) returns text[] language plpgsql stable as $$
 declare
   names text[];
@@ -27,7 +29,7 @@ begin
     where (select state from holdfast.claim where name = queue and state >= 'held' order by state limit 1) = 'waiting');
 end $$;
 
--- The pause between two polls grows with the wait.
+-- Returns the time of the next poll. The pause between two polls grows with the wait.
 create function holdfast.next_poll(names text[]) returns timestamptz language plpgsql as $$
 begin
   return clock_timestamp() + (select least(greatest((clock_timestamp() - max(since)) / 4, '5 ms'), '250 ms')
@@ -40,7 +42,7 @@ create function holdfast.find_transaction(queue text, out pid int, out id int, o
 declare
   key bigint := holdfast.advisory_key(queue);
 begin
-  -- Reading pg_locks stops all locking in the server for a moment, and the try does not.
+  -- The try comes first, because reading pg_locks stops all locking in the server for a moment.
   if pg_try_advisory_xact_lock_shared(key) then return; end if;
   with advisory as materialized (select l.* from pg_locks l where locktype = 'advisory' and granted
     and database = (select oid from pg_database where datname = current_database()))
@@ -50,7 +52,7 @@ begin
   from advisory held where objsubid = 1 and mode = 'ExclusiveLock' and (classid::bigint << 32 | objid::bigint) = key;
 end $$;
 
--- The holders of a name that no claim holds. A transaction has the token 0, and its id as the generation.
+-- Returns the transaction that holds a name, as a list of holders. It has the token 0, and its id as the generation.
 create function holdfast.read_transaction(queue text) returns jsonb language plpgsql as $$
 declare
   held record := holdfast.find_transaction(queue);
@@ -70,8 +72,9 @@ begin
   return pg_terminate_backend(held.pid);
 end $$;
 
--- PostgreSQL ends a transaction whose client is paused between statements, but not one that is paused within a statement.
--- It does not show for how long a backend has waited, so the claims that it hinders compare what they see.
+-- Ends the transaction that holds a name if its client is paused within a statement. PostgreSQL does that only between
+-- statements. It does not show how long a backend has waited, so the blocked claims record their observations in
+-- `stall`.
 create function holdfast.end_if_stalled(queue text) returns void language plpgsql as $$
 declare
   held record := holdfast.find_transaction(queue);
@@ -79,14 +82,16 @@ declare
   gap_max interval;
   first_seen timestamptz;
 begin
-  -- One look at a time is enough, and batches must not wait for each other here.
+  -- If another batch is checking this backend, this one skips the check and does not wait.
   if held.idle_limit is null or not pg_try_advisory_xact_lock(1216, held.pid) then return; end if;
   select concat_ws('/', held.id, date_part('epoch', query_start), case
-      -- The bytes that COPY has moved. PostgreSQL 13 does not tell them, so there it always gets on.
+      -- The progress of COPY is the number of bytes moved. PostgreSQL 13 does not report it, so there a COPY never
+      -- counts as stalled.
       when current_setting('server_version_num')::int >= 140000
         then (select param1::text from pg_stat_get_progress_info('COPY') p where p.pid = a.pid)
       when query ~* 'copy' then clock_timestamp()::text end),
-    -- Nothing shows how much of a large result was sent, so only an unbroken series of looks counts.
+    -- PostgreSQL does not show how much of a large result was sent. Such a backend counts as stalled only over checks
+    -- without a long gap.
     case when wait_event = 'ClientWrite' then interval '2 s' end
   into reached, gap_max
   from pg_stat_get_activity(held.pid) a where state = 'active' and wait_event in ('ClientRead', 'ClientWrite');
@@ -100,7 +105,7 @@ begin
   returning since into first_seen;
   if now() - first_seen > held.idle_limit then perform pg_terminate_backend(held.pid); end if;
 exception when insufficient_privilege then
-  -- This role may not end the backends of that one. Its claims wait on.
+  -- The engine's role may not end the holder's backend, so the claims go on waiting.
   null;
 end $$;
 
@@ -112,7 +117,8 @@ begin
   return false;
 end $$;
 
--- A poll: grants those of the names whose transactions have ended. It takes only a few, to spare the shared lock table.
+-- Grants the names whose transaction locks have ended. One call takes at most 64 names, to spare the server's shared
+-- lock table.
 create function holdfast.follow_transactions(names text[]) returns holdfast.outcome language plpgsql as $$
 declare
   done holdfast.outcome;
@@ -123,7 +129,7 @@ begin
     exit when cardinality(done.names) = 64;
   end loop;
   if done.names is null then return done; end if;
-  -- As a batch does, this keeps a new history from beginning before the commit.
+  -- This table lock keeps a new history from beginning before the commit.
   lock table holdfast.session in row share mode;
   perform holdfast.lock_stripes(done.names, 0, 0);
   foreach queue in array done.names loop done.messages := done.messages || holdfast.promote(queue, true); end loop;

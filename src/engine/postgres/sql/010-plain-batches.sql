@@ -1,7 +1,7 @@
 -- The short path. A plain batch has only exclusive claims of one name without a value, and releases of such claims.
 -- It costs three statements, and one more for each operation. `own-session.ts` is the client's side.
 
--- Like `outcome`. The reply is JSON, which is quicker to write as text.
+-- The counterpart of `outcome` for the short path. Its reply is JSON in a text, which is quicker to build than jsonb.
 create type holdfast.plain_outcome as (reply text, messages jsonb[], names text[]);
 
 -- `kinds` has a letter for each operation: r releases, w claims and waits, t tries. A null reply sends the client to the
@@ -53,7 +53,8 @@ begin
         end loop;
       end if;
     else
-      -- A late copy of a try that was busy must do nothing either, so each claim is flushed.
+      -- Every claim is flushed, even a try that finds the name busy. If a crash lost its batch number, a late copy
+      -- could take the lock.
       is_flushed := true;
       insert into holdfast.claim (name, state, token, session, id, mode, held_since)
       select queue, 'held', drawn + i, me, ids[i], '"exclusive"', now()
@@ -82,7 +83,8 @@ begin
   return done;
 end $$;
 
--- Like `serve`, it qualifies all names.
+-- The procedure that clients call for a plain batch. Like `serve`, it can have no search path, so it qualifies all
+-- names.
 create procedure holdfast.serve_plain(me text, number bigint, lock_ms text, kinds text, ids bigint[], names text[],
   inout reply text) language plpgsql as $$
 declare
@@ -100,7 +102,8 @@ begin
   end if;
 end $$;
 
--- The results of a plain batch, for its repeat. Only a later batch of the session removes one of its claims.
+-- Rebuilds the results of a repeated plain batch from its claims. They still exist, because only a later batch of the
+-- session removes them.
 create function holdfast.rebuild_results(me text, operations jsonb) returns jsonb language plpgsql stable as $$
 begin
   return to_jsonb(array(select case when operation ->> 'type' = 'release' then '{"type": "done"}' else coalesce(
@@ -110,7 +113,8 @@ begin
     from jsonb_array_elements(operations) operation));
 end $$;
 
--- A crash may have undone the batches after `answered`, which only released the claims with the `unflushed` ids.
+-- Whether a crash has undone releases that were not flushed. The batches after `answered` only released claims, which
+-- the client lists in `unflushed`.
 create function holdfast.has_lost_releases(request jsonb) returns boolean language plpgsql stable as $$
 begin
   return exists (select from holdfast.session where id = request ->> 'session' and is_live

@@ -1,4 +1,7 @@
-/** What both drivers provide. Their types are structural, because they are optional peers. */
+/**
+ * The common interface of the drivers for `ioredis` and `redis`. Both packages are optional, so their types are not
+ * imported.
+ */
 import { errorMessage, HoldfastError } from '../../../model/errors.ts';
 import type { Link } from '../link.ts';
 
@@ -7,7 +10,7 @@ export interface Address {
   readonly port: number;
 }
 
-/** What a URL says about a server. */
+/** The settings of one server, parsed from a URL. */
 export interface DriverSettings extends Address {
   readonly family: number;
   readonly username?: string | undefined;
@@ -25,7 +28,7 @@ export interface Topology {
   /** The servers to ask for the primary. They are Sentinels if there is a `primaryName`. */
   readonly seeds: readonly Endpoint[];
   readonly primaryName?: string | undefined;
-  /** A server that a seed has named. An empty host stands for that of the first seed. */
+  /** Returns the endpoint of a server that a seed has named. An empty host stands for the host of the first seed. */
   locate(address: Address): Endpoint;
 }
 
@@ -39,7 +42,10 @@ export function mapAddress({ host, port }: Address, map?: AddressMap): Partial<A
   return (typeof map === 'function' ? map(key) : map?.[key]) ?? (host ? { host, port } : { port });
 }
 
-/** Errors: `unsupported`. The name is not a literal here, so that bundlers do not treat it as a dependency. */
+/**
+ * Imports an optional package. Its name is a variable, so that bundlers do not treat it as a dependency. Errors:
+ * `unsupported`.
+ */
 export async function loadPackage<T>(name: string): Promise<T> {
   try {
     const module = await import(name).catch(() => import(/* webpackIgnore: true */ name));

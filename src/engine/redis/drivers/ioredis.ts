@@ -1,4 +1,4 @@
-/** Links through the package `ioredis`. */
+/** Connects to Redis through the package `ioredis`. */
 import type { Socket } from 'node:net';
 import { type Clock, waitAtMost } from '../../../base/clock.ts';
 import { deferred } from '../../../base/deferred.ts';
@@ -23,7 +23,7 @@ interface Options {
 interface Client {
   readonly isCluster: false;
   readonly options: Options;
-  /** `select` changes the database without changing the options. */
+  /** The database that the client has selected. The command `select` changes this field, but not the options. */
   readonly condition?: { readonly select: number } | null;
   readonly status: string;
   readonly stream?: Socket;
@@ -44,12 +44,12 @@ interface Cluster {
   nodes(): readonly Client[];
 }
 
-/** Earlier arguments take precedence. */
+/** The constructor of ioredis merges its arguments, and the earlier ones take precedence. */
 type ClientClass = new (...options: readonly unknown[]) => Client;
 
 const READY_MS_MAX = 10_000;
 
-/** Turns off all that would repeat, delay or rewrite a command or its reply. */
+/** These options turn off every feature that would repeat, delay or rewrite a command or its reply. */
 const PLAIN = {
   lazyConnect: true,
   retryStrategy: null,
@@ -62,7 +62,7 @@ const PLAIN = {
   socketTimeout: undefined,
   sentinels: null,
   readOnly: false,
-  // The names of the engine already begin with it.
+  // The engine's keys already begin with the client's prefix.
   keyPrefix: '',
   stringNumbers: false,
   protocol: 2,
@@ -131,7 +131,8 @@ function endpoint(template: Client, options: object): Endpoint {
     const unref = (): unknown => client.stream?.unref();
     return {
       connect() {
-        // No event tells that the socket exists, and an attempt may hang.
+        // An attempt that hangs must not keep the process running. No event announces the socket, so this waits one
+        // turn for it.
         setImmediate(unref);
         return client.connect().then(unref);
       },

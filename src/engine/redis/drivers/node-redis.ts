@@ -1,4 +1,4 @@
-/** Links through the package `redis`. */
+/** Connects to Redis through the package `redis`. */
 import { abortable } from '../../../base/abort.ts';
 import { abortAfter, type Clock } from '../../../base/clock.ts';
 import { errorMessage, HoldfastError } from '../../../model/errors.ts';
@@ -17,7 +17,7 @@ interface Options {
   readonly socket?: object;
 }
 
-/** Of a cluster, or of a client of Sentinel. */
+/** The options of a client for a cluster or for Sentinel. */
 interface GroupOptions {
   readonly rootNodes?: readonly Options[];
   readonly defaults?: Options;
@@ -46,7 +46,7 @@ interface Package {
 
 const ASK_MS_MAX = 10_000;
 
-/** Turns off all that would repeat, delay or rewrite a command or its reply. */
+/** These options turn off every feature that would repeat, delay or rewrite a command or its reply. */
 const PLAIN = {
   // A client has parsed its URL into the other options.
   url: undefined,
@@ -104,7 +104,7 @@ export async function readTopology(target: object, clock: Clock): Promise<Topolo
   };
 }
 
-/** `select` changes the database in a private field, so only the server can tell it. */
+/** Asks the server which database the client uses, because the client keeps the result of `select` in a private field. */
 async function askDatabase(client: Client, clock: Clock): Promise<number> {
   const limit = abortAfter(clock, ASK_MS_MAX, 'no answer came in time');
   try {
@@ -123,7 +123,10 @@ async function askDatabase(client: Client, clock: Clock): Promise<number> {
   }
 }
 
-/** These options are private. `duplicate` passes them to the constructor, and `new Object(x)` returns `x`. */
+/**
+ * Reads the private options of a client for a cluster or for Sentinel. `duplicate` passes them to the client's
+ * constructor. Here that constructor is replaced by `Object`, and `new Object(x)` returns `x`.
+ */
 function readGroupOptions(client: Client): GroupOptions {
   return Object.create(Object.create(client, { constructor: { value: Object } })).duplicate();
 }
@@ -135,7 +138,8 @@ function endpoint(template: Client, options: Options): Endpoint {
     const plain = { reconnectStrategy: false, socketTimeout: undefined, signal: closed.signal };
     const socket = { ...template.options?.socket, ...options.socket, ...plain };
     const client = template.duplicate({ ...options, ...PLAIN, socket });
-    // The driver first fails its commands with this error, which says more than that of `destroy`.
+    // The report is delayed until the package has failed its commands with this error, which says more than the error
+    // of `destroy`.
     client.on('error', (error) => queueMicrotask(() => onError(error)));
     client.unref();
     return {

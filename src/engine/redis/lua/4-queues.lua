@@ -72,7 +72,8 @@ local function leave(claim, place)
   place.state, place.slot = 'ended', nil
 end
 
--- Grants the name to the oldest waiters, as far as they fit. What cannot be done now is left for a later call.
+-- Grants the name to the oldest waiters, as far as their modes fit. During a pause, or without steps left, a later call
+-- continues.
 local function promote(name)
   while true do
     local queue = load('q' .. name)
@@ -98,7 +99,8 @@ end
 local function applyClaim(session, operation)
   local mode, places, notices = operation.mode, {}, {}
   if not operation.wait then
-    -- "busy" would make a job believe that another process does its work.
+    -- During the pause after a loss, a try gets an error. "busy" would make a job believe that another process does its
+    -- work.
     if now < meta.graceUntil then
       return format('{"type":"refused","code":"unavailable","message":"Redis may have lost locks in a restart, flush or '
         .. 'failover, so nothing is granted for another %d ms"}', meta.graceUntil - now)
@@ -153,7 +155,8 @@ local function findHolder(hold)
   if (claim.generation or 0) == hold.generation then return claim, place end
 end
 
--- A holder of an older history may have been replaced in the part that was lost.
+-- Finds a holder whose session is live. A holder of an older history does not count, because the lost data may have had
+-- its successor.
 local function findLiveHolder(hold)
   local claim, place = findHolder(hold)
   if claim and isLive(load('s' .. claim.session)) then return claim, place end
@@ -166,7 +169,8 @@ local function endHold(claim, place, note)
   tellSession(claim.session, noticeOf(claim, place))
 end
 
--- The holder may now expire sooner than its waiters expect. One of them that comes back in time is enough.
+-- Tells the first waiters to read again, because the holder may now expire sooner than they expect. A call of any one
+-- of them then ends the expired session.
 local function warnWaiters(name)
   if loadQueue(name).waiting == 0 then return end
   for _, entry in ipairs(entries(queuePrefix(name, 'waiting'), 3)) do tellSession(resolve(name, entry).session) end
@@ -181,7 +185,7 @@ local function move(session, id, hold)
     mode = old.mode, value = old.value, sinceMs = old.sinceMs, places = { place },
   }
   addClaim(claim)
-  -- The slot stays taken.
+  -- The new claim has taken over the slot, so the end of the old claim must not free it.
   from.slot = nil
   enter(claim, place, 'held')
   endHold(old, from)

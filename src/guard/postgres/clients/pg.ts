@@ -12,10 +12,10 @@ import type { Foreign } from './foreign.ts';
 export type Wrap = (connection: Foreign, work: (tx: Foreign) => Promise<void>) => Promise<unknown>;
 
 export interface BorrowedConnection {
-  /** The text may have several statements. */
+  /** Sends a text of the guard, which may have several statements. */
   readonly send: Query;
   readonly isBusy?: () => boolean;
-  /** The connection as the work may use it. */
+  /** The connection for the work. It passes each statement to `Transaction.checkStatement` first. */
   readonly checked: Foreign;
   /** Keeps the pool from using the connection again. */
   discard(error: unknown): void;
@@ -140,7 +140,7 @@ function checkedClient(client: Foreign, transaction: Transaction): Foreign {
   return new Proxy(client, { get: (_, name) => (Object.hasOwn(own, name) ? own : client)[name] });
 }
 
-/** Answers a query that is not sent as `pg` would: to the callback, to the query object, or with a promise. */
+/** Answers a query without sending it. Like `pg`, it answers to the callback, to the query object, or with a promise. */
 function answer(args: readonly Foreign[], error: Error | undefined): unknown {
   const [query] = args;
   const isObject = typeof query?.submit === 'function';

@@ -16,9 +16,11 @@ language sql set search_path = pg_catalog, pg_temp as $body$
   where concat(pid, '/', extract(epoch from xact_start)) = backend_id and state = 'active'
 $body$;
 
--- Ends a transaction whose process is paused or gone. The second limit applies to a process that is paused while it
--- reads a large result, and the third to one that dies during a long statement. Windows lacks that one.
--- The last one ends a nested transaction that waits for a row of its caller, where PostgreSQL sees no cycle.
+-- Sets the limits that end a transaction whose process is paused or gone:
+-- - idle_in_transaction_session_timeout, for a process that is paused between statements;
+-- - tcp_user_timeout, for a process that is paused while it reads a large result;
+-- - client_connection_check_interval, which Windows lacks, for a process that dies during a long statement;
+-- - lock_timeout, for a nested transaction that waits for a row of its caller, where PostgreSQL sees no cycle.
 create function holdfast_guard.limit_idle(idle_ms integer) returns text language sql as $body$
   select pg_catalog.concat(pg_catalog.set_config('idle_in_transaction_session_timeout', idle_ms::text, true),
     pg_catalog.set_config('tcp_user_timeout', idle_ms::text, true),
@@ -99,7 +101,7 @@ begin
   if rule = 'read' then
     present := holdfast_guard.share_mark(lock, token);
   else
-    -- Unlike a search for the row, this does not conflict with serializable writers of other locks.
+    -- An upsert is used, because a search for the row would conflict with serializable writers of other locks.
     insert into holdfast_guard.mark as m (resource, mark, generation, session, holder, at, writer, passed_in, passed_at, is_permanent)
     values (lock, token, generation, session, holder, clock_timestamp(), writer, case when is_write then pg_current_xact_id() end, now(),
       enter.is_permanent)
@@ -117,7 +119,8 @@ begin
   end if;
   -- The mark is locked, so a new statement finds all that the earlier holders of this lock have stored.
   pinned := holdfast_guard.pin(name, namespace, authority);
-  -- A later grant may or may not name its authority.
+  -- These locks show this holder's token to `make_way`. There are two, because a later grant may or may not name its
+  -- authority.
   setting := pg_try_advisory_xact_lock_shared(hashtextextended(concat(lock, ' ', pinned), 1217) # holdfast_guard.rank_of(token, generation))
     and pg_try_advisory_xact_lock_shared(hashtextextended(lock || ' ', 1217) # holdfast_guard.rank_of(token, generation));
   has_readers := exists (select from holdfast_guard.reader r where r.resource = lock);
@@ -145,8 +148,8 @@ begin
   select * into known from holdfast_guard.authority a
   where a.namespace <= pin.name collate "C" and starts_with(pin.name, a.namespace) order by a.namespace desc, a.at limit 1;
   if authority is null or known.name = authority and known.namespace = namespace then return known.name; end if;
-  -- Another application may begin in a namespace of its own, unless the first one has marks there. The row of the
-  -- caller's own mark is that of this transaction.
+  -- A second authority may begin in a longer namespace, unless the first one has marks there. The mark that this
+  -- transaction has just inserted (xmax = 0) does not count.
   if known.name <> authority and (length(known.namespace) >= length(namespace) or exists (
     select from holdfast_guard.mark m where starts_with(m.resource, namespace) and (m.resource <> pin.name or m.xmax <> 0)))
   then
@@ -167,7 +170,7 @@ declare
   present holdfast_guard.mark;
   place tid;
 begin
-  -- The mark may be forgotten between the two statements.
+  -- The loop repeats if `forget` removes the mark between the insert and the select.
   loop
     insert into holdfast_guard.mark (resource) values (lock) on conflict do nothing returning ctid into place;
     perform holdfast_guard.pass_floor(lock, token, place) where place is not null;
@@ -188,14 +191,15 @@ exception when sqlstate 'HF009' then null;
 end
 $body$;
 
--- A new mark begins at the floor, because the guard may have forgotten an earlier one. Returns the place of its row.
+-- Checks a new mark against the floor, the highest token of all forgotten marks, because this lock may have had one of
+-- them. Raises the mark to the floor, and returns the place of its row.
 create function holdfast_guard.pass_floor(lock text, token bigint, inout place tid)
 language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   forgotten bigint;
 begin
   perform holdfast_guard.require_fresh_floor();
-  -- The insert has waited for a transaction that was forgetting this mark.
+  -- If `forget` was removing this mark, the caller's insert has waited for it. So this read sees the raised floor.
   select f.token into forgotten from holdfast_guard.floor f;
   if token <= forgotten then
     raise exception using errcode = 'HF008', detail = json_build_object('resource', lock, 'mark', forgotten)::text,
@@ -216,7 +220,7 @@ begin
   then
     perform holdfast_guard.refuse(present, token);
   end if;
-  -- Only the newest reader counts. Another reader may be replacing rows, too.
+  -- Only the row of the newest reader is kept. Locked rows are skipped, because another reader may be replacing them.
   with replaced as (
     delete from holdfast_guard.reader where ctid = any (array(
       select r.ctid from holdfast_guard.reader r where r.resource = present.resource for update skip locked))
@@ -235,7 +239,8 @@ declare
   newest holdfast_guard.mark;
 begin
   if current_setting('transaction_isolation') <> 'read committed' then
-    -- The snapshot may lack the newest readers. The foreign key finds their rows, and fails with a serialization error.
+    -- The snapshot may lack the newest readers. A trial delete of the mark makes the foreign key find their rows, and
+    -- fail with a serialization error.
     begin
       delete from holdfast_guard.mark m where m.ctid = place;
       raise exception using errcode = 'HF009', message = 'undo';
@@ -284,8 +289,9 @@ begin
   end if;
   perform holdfast_guard.enter(lock, token, rule, holder, coalesce(generation, 0), nullif(session, ''),
     nullif(authority, ''), coalesce(namespace, ''), is_permanent is true, wait_ms, 0);
-  -- A calling function may write in the same statement, and the statements of one text are one transaction even without
-  -- "begin". The pattern removes strings and comments, which may contain semicolons.
+  -- If this call may be alone in its transaction, a row in `alone` arms the trigger `refuse_alone`. It is not alone if
+  -- a function has called it, or if the query has several statements, which form one transaction even without "begin".
+  -- The pattern removes strings and comments, which may contain semicolons.
   get diagnostics stack = pg_context;
   if rule <> 'fence' and strpos(stack, chr(10)) = 0 and regexp_replace(current_query(),
     $re$'[^']*'|"[^"]*"|--[^\n]*|/\*([^*]|\*+[^*/])*\*+/|[$]\w*[$][^$]*[$]\w*[$]$re$, '', 'g') !~ $re$;\s*\w$re$
@@ -308,7 +314,8 @@ language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   stack text;
 begin
-  -- With "set constraints all immediate" this runs within admit. That setting is only possible in a transaction.
+  -- With "set constraints all immediate", the trigger runs within admit. That case passes, because the setting needs a
+  -- transaction.
   get diagnostics stack = pg_context;
   if new.at = statement_timestamp() and strpos(stack, chr(10)) = 0 then
     raise exception using errcode = 'HF004',
@@ -327,7 +334,8 @@ language sql stable security definer set search_path = pg_catalog, pg_temp as $b
   select coalesce((select m.mark from holdfast_guard.mark m where m.resource = lock), 0)
 $body$;
 
--- Snapshots notice a change of the floor, but not its first row. So a guard creates that when it opens.
+-- Creates the row of the floor when a guard opens. `require_fresh_floor` detects a change of that row, but would miss
+-- its insertion.
 create function holdfast_guard.create_floor() returns boolean
 language sql security definer set search_path = pg_catalog, pg_temp as $body$
   insert into holdfast_guard.floor (token) select 0 where not exists (select from holdfast_guard.floor)
@@ -345,7 +353,7 @@ declare
     limit batch for update skip locked);
 begin
   perform holdfast_guard.create_floor();
-  -- A reader may have ended just before its mark was locked.
+  -- The readers are checked again, because one may have committed just before its mark was locked.
   with removed as (
     delete from holdfast_guard.mark m where m.resource = any (locks)
       and not exists (select from holdfast_guard.reader r where r.resource = m.resource and (r.at >= since or r.token > token_max))
@@ -367,7 +375,8 @@ begin
 end
 $body$;
 
--- Removes expired ids. Returns whether none is left. In a serializable transaction it would conflict with every claim.
+-- Removes expired ids of `once`, and returns whether none is left. It must not run as serializable, where it would
+-- conflict with every call of `claim`.
 create function holdfast_guard.expire() returns boolean
 language sql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $body$
   with removed as (

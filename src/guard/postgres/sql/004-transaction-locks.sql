@@ -9,7 +9,8 @@ declare
   known text := (select e.schema from holdfast_guard.engine e where e.authority = pin_engine.authority);
   is_same boolean;
 begin
-  -- This role will read the claims. Those of another owner could be a view that runs code with its rights.
+  -- The guard's owner will read the engine's tables, so it must own them. Another owner could replace a table by a view
+  -- that runs code with the guard's rights.
   if (select count(*) from pg_class c join pg_namespace n on n.oid = c.relnamespace where n.nspname = engine
     and c.relname in ('claim', 'meta') and c.relkind = 'r' and pg_get_userbyid(c.relowner) = current_user) < 2
   then
@@ -20,18 +21,19 @@ begin
   if known <> engine then perform holdfast_guard.refuse_copy(authority); end if;
   perform holdfast_guard.pin(namespace, namespace, authority);
   if known is null then
-    -- Older snapshots lack the new row, and must fail in require_claim.
+    -- Older snapshots lack the new row of `engine`. This empty update makes their transactions fail in require_claim.
     update holdfast_guard.floor set token = token;
     insert into holdfast_guard.engine values (authority, engine) on conflict on constraint engine_pkey do update set schema = excluded.schema;
   end if;
   return true;
 exception when sqlstate 'HF005' then
-  -- The admission of the first grant explains this.
+  -- Another authority is pinned. The admission of the first grant reports that to the user.
   return false;
 end
 $body$;
 
--- The caller's engine is elsewhere. Its grants would be refused if another engine here has the same authority.
+-- Fails if an engine in this database has the same authority as the caller's engine, which is elsewhere. The guard
+-- would look for the caller's claims in the wrong engine, and refuse all its grants.
 create function holdfast_guard.refuse_copy(authority text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 declare
@@ -67,8 +69,8 @@ begin
 end
 $body$;
 
--- Whether this transaction has shown a grant of the lock, or holds it as a transaction lock. Every role can change the
--- setting, so the role's right and the advisory lock are confirmed.
+-- Whether this transaction has presented a grant of the lock, or holds it as a transaction lock. Every role can forge
+-- the setting `holdfast.held`, so the role's right and the advisory lock are checked too.
 create function holdfast_guard.is_holder(lock text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
 declare
@@ -109,7 +111,8 @@ begin
   if current_setting('transaction_isolation') = 'read committed' then
     execute search into is_held using name, token, generation;
   else
-    -- The snapshot may show a claim that is gone. Locking it then fails. The lock is undone, or it would block the release.
+    -- An old snapshot may show a claim that is gone, but locking its row then fails. The exception undoes the row lock,
+    -- which would block the release.
     begin
       execute search || ' for key share' into is_held using name, token, generation;
       raise exception using errcode = 'HF009', message = 'undo';
