@@ -2,11 +2,12 @@
  * Checks the architecture: which module may import which, and which constructs are banned.
  * ARCHITECTURE.md draws the same table. Every ban names its replacement.
  */
-import { ETCD, LIBRARY, type Package, PUBLISHED } from '../scripts/workspaces.mjs';
+
 import { readFileSync } from 'node:fs';
 import { posix } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { missingOptional } from '../scripts/complete-lock.mjs';
+import { ETCD, LIBRARY, type Package, PUBLISHED } from '../scripts/workspaces.mjs';
 import {
   importedFromLibrary,
   isTest,
@@ -47,12 +48,7 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   'engine/database': ENGINE,
   'engine/postgres': [...ENGINE, 'engine/database', 'postgres'],
   'engine/redis': [...ENGINE, 'engine/database'],
-  'engine/open.ts': [
-    ...ENGINE,
-    'engine/directory',
-    'engine/postgres',
-    'engine/redis',
-  ],
+  'engine/open.ts': [...ENGINE, 'engine/directory', 'engine/postgres', 'engine/redis'],
 
   client: [...CLIENT, 'engine/open.ts', 'engine/pages.ts'],
   'engine/pages.ts': ['engine/contract.ts'],
@@ -153,7 +149,11 @@ const SOURCE_BANS: readonly Ban[] = [
     except: ['base/node/system.ts'],
   },
   { pattern: /\bconsole\.\w+\(/, instead: 'an error or an observer', except: ['cli', 'etcd/cli'] },
-  { pattern: /\bprocess\.exit\(/, instead: 'an error or a hook', except: ['cli', 'etcd/cli', 'cli/run'] },
+  {
+    pattern: /\bprocess\.exit\(/,
+    instead: 'an error or a hook',
+    except: ['cli', 'etcd/cli', 'cli/run'],
+  },
   {
     pattern: /\bAbortSignal\.any\(/,
     instead: 'linkAbort of base/abort.ts: any() leaks on Node 20',
@@ -213,7 +213,7 @@ const SELF = 'test/architecture.test.ts';
 
 /** `client/grant.ts` in the library, `etcd/kv/open.ts` in another package. */
 function shortPath(path: string): string {
- return path.replace(/^packages\/(?:holdfast\/|(\w+\/))src\//, '$1');
+  return path.replace(/^packages\/(?:holdfast\/|(\w+\/))src\//, '$1');
 }
 
 const isOfEtcd = (path: string): boolean => path.startsWith(`${ETCD.folder}/`);
@@ -227,7 +227,9 @@ function moduleOf(path: string): string | undefined {
 
 /** The sources of the published packages and of the laboratory, without tests. */
 function shipped(tree: SourceTree): SourceFile[] {
-  return [...tree.values()].filter(({ path }) => /^packages\/(holdfast|etcd|lab)\/src\//.test(path) && !isTest(path));
+  return [...tree.values()].filter(
+    ({ path }) => /^packages\/(holdfast|etcd|lab)\/src\//.test(path) && !isTest(path),
+  );
 }
 
 function importFaults(tree: SourceTree): string[] {
@@ -251,7 +253,8 @@ function importFaults(tree: SourceTree): string[] {
       if (!tree.has(path)) faults.push(`${file.path}: imports ${path}, which does not exist`);
       else if (isTest(path)) faults.push(`${file.path}: imports the test ${path}`);
       else if (to === undefined) faults.push(`${file.path}: imports ${path} from outside src`);
-      else if (isOfEtcd(path) !== isOfEtcd(file.path)) faults.push(`${file.path}: imports ${path} past the entry points of its package`);
+      else if (isOfEtcd(path) !== isOfEtcd(file.path))
+        faults.push(`${file.path}: imports ${path} past the entry points of its package`);
       else if (to !== module && !allowed.includes(to) && !allowed.includes('*')) {
         faults.push(`${file.path}: ${module} may not import ${to} (${path})`);
       }
@@ -265,7 +268,9 @@ function packageFaults(tree: SourceTree): string[] {
   for (const file of shipped(tree)) {
     const { dependencies, peerDependencies } = (isOfEtcd(file.path) ? ETCD : LIBRARY).manifest;
     // `croner` is bundled. The library reaches the etcd package only through `importPeer`.
-    const declared = Object.keys({ ...dependencies, ...peerDependencies, croner: '' }).filter((name) => name !== ETCD.manifest.name);
+    const declared = Object.keys({ ...dependencies, ...peerDependencies, croner: '' }).filter(
+      (name) => name !== ETCD.manifest.name,
+    );
     const pure = PURE.includes(moduleOf(file.path) ?? '');
     for (const name of file.imports.filter((target) => !target.startsWith('.'))) {
       // `importFaults` checks each name that the etcd package takes from the library.
@@ -330,11 +335,14 @@ function importCycles(tree: SourceTree): string[] {
   return cycles;
 }
 
-
 /**
  * Each export must name one source file and the files that the build makes of it, in this order.
  */
-function exportFaults(tree: SourceTree, folder: string, exports: Package['manifest']['exports']): string[] {
+function exportFaults(
+  tree: SourceTree,
+  folder: string,
+  exports: Package['manifest']['exports'],
+): string[] {
   const faults: string[] = [];
   for (const [name, target] of Object.entries(exports)) {
     if (name === './package.json') continue;
@@ -384,7 +392,9 @@ describe('the architecture', () => {
   });
 
   test('the exports of the package point to sources that list their public names', () => {
-    expect(PUBLISHED.flatMap((one) => exportFaults(tree, one.folder, one.manifest.exports))).toEqual([]);
+    expect(
+      PUBLISHED.flatMap((one) => exportFaults(tree, one.folder, one.manifest.exports)),
+    ).toEqual([]);
   });
 
   test('every dependency is a range, so that users get its fixes', () => {
@@ -409,7 +419,9 @@ describe('the architecture', () => {
 
   test('the unstable entry point has only what the etcd package uses, and nothing of the engine contract', () => {
     const offered = namedImports(tree.get('packages/holdfast/src/internal.ts')!);
-    const used = shipped(tree).flatMap(namedImports).filter(({ from }) => from === 'holdfast/internal');
+    const used = shipped(tree)
+      .flatMap(namedImports)
+      .filter(({ from }) => from === 'holdfast/internal');
     expect(new Set(offered.map(({ name }) => name))).toEqual(new Set(used.map(({ name }) => name)));
     expect(offered.filter(({ from }) => from.startsWith('./engine/'))).toEqual([]);
   });
@@ -437,15 +449,30 @@ describe('control: planted faults are reported', () => {
       "import { x } from '../engine/local/b.ts';",
       'packages/holdfast/src/engine/local/b.ts',
     ],
-    ['a type import', 'packages/holdfast/src/base/a.ts', "import type { X } from '../model/b.ts';", 'packages/holdfast/src/model/b.ts'],
-    ['a re-export', 'packages/holdfast/src/base/a.ts', "export { x } from '../model/b.ts';", 'packages/holdfast/src/model/b.ts'],
+    [
+      'a type import',
+      'packages/holdfast/src/base/a.ts',
+      "import type { X } from '../model/b.ts';",
+      'packages/holdfast/src/model/b.ts',
+    ],
+    [
+      'a re-export',
+      'packages/holdfast/src/base/a.ts',
+      "export { x } from '../model/b.ts';",
+      'packages/holdfast/src/model/b.ts',
+    ],
     [
       'a side-effect import',
       'packages/holdfast/src/guard/a.ts',
       "import '../client/recipes/b.ts';",
       'packages/holdfast/src/client/recipes/b.ts',
     ],
-    ['a dynamic import', 'packages/etcd/src/wire/a.ts', "await import('./net/b.ts');", 'packages/etcd/src/wire/net/b.ts'],
+    [
+      'a dynamic import',
+      'packages/etcd/src/wire/a.ts',
+      "await import('./net/b.ts');",
+      'packages/etcd/src/wire/net/b.ts',
+    ],
     [
       'an import over several lines',
       'packages/holdfast/src/model/a.ts',
@@ -476,15 +503,30 @@ describe('control: planted faults are reported', () => {
       "import { x } from '../../testing/b.ts';",
       'packages/holdfast/src/testing/b.ts',
     ],
-    ['a module that is not in the table', 'packages/holdfast/src/attic/a.ts', '', 'packages/holdfast/src/base/b.ts'],
+    [
+      'a module that is not in the table',
+      'packages/holdfast/src/attic/a.ts',
+      '',
+      'packages/holdfast/src/base/b.ts',
+    ],
     [
       'a laboratory that imports a recipe',
       'packages/lab/src/a.ts',
       "import '../../holdfast/src/client/recipes/b.ts';",
       'packages/holdfast/src/client/recipes/b.ts',
     ],
-    ['a command of the library that imports the etcd package', 'packages/holdfast/src/cli/a.ts', "import '../../../etcd/src/kv/b.ts';", 'packages/etcd/src/kv/b.ts'],
-    ['an entry point that the module may not use', 'packages/etcd/src/wire/a.ts', "import { guardFiles } from 'holdfast/guard/file';", 'packages/holdfast/src/guard/file/index.ts'],
+    [
+      'a command of the library that imports the etcd package',
+      'packages/holdfast/src/cli/a.ts',
+      "import '../../../etcd/src/kv/b.ts';",
+      'packages/etcd/src/kv/b.ts',
+    ],
+    [
+      'an entry point that the module may not use',
+      'packages/etcd/src/wire/a.ts',
+      "import { guardFiles } from 'holdfast/guard/file';",
+      'packages/holdfast/src/guard/file/index.ts',
+    ],
     [
       'an import of a missing file',
       'packages/holdfast/src/base/a.ts',
@@ -497,7 +539,14 @@ describe('control: planted faults are reported', () => {
 
   test('an allowed import and an import in a comment are accepted', () => {
     const text = "// import { x } from '../engine/local/b.ts';\nimport { y } from '../base/c.ts';";
-    expect(importsIn('packages/holdfast/src/model/a.ts', text, 'packages/holdfast/src/engine/local/b.ts', 'packages/holdfast/src/base/c.ts')).toEqual([]);
+    expect(
+      importsIn(
+        'packages/holdfast/src/model/a.ts',
+        text,
+        'packages/holdfast/src/engine/local/b.ts',
+        'packages/holdfast/src/base/c.ts',
+      ),
+    ).toEqual([]);
   });
 
   test.each([
@@ -509,7 +558,10 @@ describe('control: planted faults are reported', () => {
     ['packages/holdfast/src/engine/local/a.ts', 'if (process.env.X) f();'],
     ['packages/holdfast/src/client/recipes/a.ts', 'console.log(1);'],
     ['packages/holdfast/src/client/recipes/a.ts', 'export default 1;'],
-    ['packages/holdfast/src/client/recipes/a.ts', "import { AsyncResource } from 'node:async_hooks';"],
+    [
+      'packages/holdfast/src/client/recipes/a.ts',
+      "import { AsyncResource } from 'node:async_hooks';",
+    ],
     ['packages/holdfast/src/client/recipes/a.ts', 'AbortSignal.any([a, b]);'],
     ['packages/holdfast/src/base/a.test.ts', 'const { promise } = Promise.withResolvers();'],
     ['test/a.ts', 'using stack = new DisposableStack();'],
@@ -533,7 +585,8 @@ describe('control: planted faults are reported', () => {
   test('a pure module with a node: import, and an undeclared package', () => {
     const planted = plantedTree({
       'packages/holdfast/src/model/a.ts': "import { join } from 'node:path';",
-      'packages/holdfast/src/storage/file/a.ts': "import { x } from 'commander';\nimport y from 'undeclared';",
+      'packages/holdfast/src/storage/file/a.ts':
+        "import { x } from 'commander';\nimport y from 'undeclared';",
     });
     expect(packageFaults(planted)).toHaveLength(2);
   });
@@ -547,19 +600,26 @@ describe('control: planted faults are reported', () => {
   test('a folder with too many files, where tests do not count', () => {
     const folderOf = (count: number, ending: string): SourceTree =>
       plantedTree(
-        Object.fromEntries(Array.from({ length: count }, (_, i) => [`packages/holdfast/src/base/${i}${ending}`, ''])),
+        Object.fromEntries(
+          Array.from({ length: count }, (_, i) => [`packages/holdfast/src/base/${i}${ending}`, '']),
+        ),
       );
-    expect(crowdedFolders(folderOf(FOLDER_FILES_MAX + 1, '.ts'))).toEqual(['packages/holdfast/src/base']);
+    expect(crowdedFolders(folderOf(FOLDER_FILES_MAX + 1, '.ts'))).toEqual([
+      'packages/holdfast/src/base',
+    ]);
     expect(crowdedFolders(folderOf(FOLDER_FILES_MAX + 1, '.test.ts'))).toEqual([]);
   });
 
   test('an import cycle that is closed by a type', () => {
     const planted = plantedTree({
       'packages/holdfast/src/base/a.ts': "import { b } from './b.ts';\nimport { c } from './c.ts';",
-      'packages/holdfast/src/base/b.ts': "import { c } from './c.ts';\nimport type { A } from './a.ts';",
+      'packages/holdfast/src/base/b.ts':
+        "import { c } from './c.ts';\nimport type { A } from './a.ts';",
       'packages/holdfast/src/base/c.ts': '',
     });
-    expect(importCycles(planted)).toEqual(['packages/holdfast/src/base/a.ts → packages/holdfast/src/base/b.ts → packages/holdfast/src/base/a.ts']);
+    expect(importCycles(planted)).toEqual([
+      'packages/holdfast/src/base/a.ts → packages/holdfast/src/base/b.ts → packages/holdfast/src/base/a.ts',
+    ]);
   });
 
   test('exports that point to a missing file, to a wrong file, or use export *', () => {
@@ -576,11 +636,8 @@ describe('control: planted faults are reported', () => {
       './gone': entryPoint('gone/index'),
       './odd': './dist/odd.js',
     };
-    expect(exportFaults(planted, LIBRARY.folder, exports).map((fault) => fault.split(':')[0])).toEqual([
-      'packages/holdfast/src/index.ts',
-      'package.json',
-      'package.json',
-      'package.json',
-    ]);
+    expect(
+      exportFaults(planted, LIBRARY.folder, exports).map((fault) => fault.split(':')[0]),
+    ).toEqual(['packages/holdfast/src/index.ts', 'package.json', 'package.json', 'package.json']);
   });
 });

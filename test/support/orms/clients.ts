@@ -8,11 +8,11 @@ import knex from 'knex';
 import { Kysely, PostgresDialect, sql } from 'kysely';
 import postgres from 'postgres';
 import postgres4 from 'postgres4';
+import type { Foreign } from '../../../packages/holdfast/src/guard/postgres/clients/foreign.ts';
 import type {
   PostgresClient,
   TransactionOf,
 } from '../../../packages/holdfast/src/guard/postgres/index.ts';
-import type { Foreign } from '../../../packages/holdfast/src/guard/postgres/clients/foreign.ts';
 import { openPool } from './database.ts';
 import { generatePrisma } from './prisma.ts';
 

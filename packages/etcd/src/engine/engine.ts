@@ -63,7 +63,7 @@ export function etcdEngine(
 }
 
 class EtcdEngine implements Engine {
-  readonly properties: Properties = { name: 'etcd', isDurable: true, batchLength };
+  readonly properties: Properties = { name: 'etcd', allowsPermanentRecords: true, batchLength };
   readonly #store: Store;
   readonly #time: Time;
   readonly #sessions = new Map<SessionId, Session>();

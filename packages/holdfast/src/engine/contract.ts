@@ -118,7 +118,7 @@ export interface Properties {
    * Whether recipes such as counters may keep their only copy of data in this engine. An engine that can lose
    * acknowledged writes while clients go on running says false, unless the user has accepted that risk.
    */
-  readonly isDurable: boolean;
+  readonly allowsPermanentRecords: boolean;
   /**
    * Whether each claim needs its own session, because the engine renews and loses claims one by one, as with Kubernetes
    * Leases.
@@ -314,9 +314,12 @@ export type Notice = {
   readonly id: ClaimId;
   readonly name: string;
 } & (
-  | { readonly state: 'held'; readonly slot?: number | undefined;
-/** Replaces the token of the result. Kubernetes Leases need this, because their waiters have no token yet. */
-readonly token?: Token }
+  | {
+      readonly state: 'held';
+      readonly slot?: number | undefined;
+      /** Replaces the token of the result. Kubernetes Leases need this, because their waiters have no token yet. */
+      readonly token?: Token;
+    }
   | { readonly state: 'ended'; readonly note?: string | undefined }
 );
 

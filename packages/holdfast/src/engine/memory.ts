@@ -35,7 +35,7 @@ export function openOnTables(
   const counters = { authority, history, lastToken: 0, lastSession: 0 };
   const saved = { counters, sessions: [], places: [], ephemeral: [] };
   return new LocalEngine({
-    properties: { name: 'memory', isDurable: true },
+    properties: { name: 'memory', allowsPermanentRecords: true },
     store,
     saved,
     clock,

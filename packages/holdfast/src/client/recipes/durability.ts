@@ -12,7 +12,7 @@ const HARMS = {
 
 /** Errors: `unsupported`. */
 export function ensureDurable({ properties }: Engine, recipe: keyof typeof HARMS): void {
-  if (properties.isDurable) return;
+  if (properties.allowsPermanentRecords) return;
   const text = `hf.${recipe}(): ${properties.name} can forget acknowledged writes, so ${HARMS[recipe]}. Keep this data in your database, or connect with { engine: { acceptLoss: true } }`;
   throw new HoldfastError('unsupported', text);
 }

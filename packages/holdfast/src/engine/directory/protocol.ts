@@ -8,7 +8,7 @@ import type { Properties } from '../contract.ts';
 import type { LocalEngine } from '../local/engine.ts';
 
 export const PROTOCOL_VERSION = 1;
-export const PROPERTIES: Properties = { name: 'directory', isDurable: true };
+export const PROPERTIES: Properties = { name: 'directory', allowsPermanentRecords: true };
 
 export interface Calls
   extends Pick<

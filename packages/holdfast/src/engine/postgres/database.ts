@@ -69,7 +69,7 @@ export class PostgresDatabase implements Database {
   constructor(options: DatabaseOptions) {
     this.properties = {
       name: 'postgres',
-      isDurable: true,
+      allowsPermanentRecords: true,
       batchLength: limitClaimedNames,
       ...(!options.channel && { warning: POOLER_WARNING }),
     };

@@ -66,7 +66,7 @@ export class RedisDatabase implements Database {
   #isClosed = false;
 
   constructor(settings: RedisSettings) {
-    this.properties = { name: 'redis', isDurable: settings.acceptLoss };
+    this.properties = { name: 'redis', allowsPermanentRecords: settings.acceptLoss };
     this.clock = settings.clock;
     this.channel = settings.channel;
     this.#settings = settings;

@@ -17,6 +17,6 @@ export function connectOnDemand(
         : new (await loadPg()).Pool(given as Record<string, unknown>);
     return await openEngine(pool, { clock: options.clock });
   };
-  const engine = new OnDemandEngine({ name: 'postgres', isDurable: true }, open);
+  const engine = new OnDemandEngine({ name: 'postgres', allowsPermanentRecords: true }, open);
   return new Client(engine, options, { ownsEngine: true });
 }

@@ -48,7 +48,7 @@ const HISTORY = 'kubernetes';
 export class LeaseAdapter implements Engine {
   readonly properties: Properties = {
     name: 'kubernetes',
-    isDurable: true,
+    allowsPermanentRecords: true,
     hasSessionPerClaim: true,
   };
   readonly records: () => Promise<never> = async () => refuse();

@@ -57,7 +57,7 @@ interface Stored {
 export async function openKeeper(hf: Client, options: KeeperOptions): Promise<Keeper> {
   checkOptions(options, { witnesses: true, key: true });
   if (!hf?.context) throw invalidArgument('hf: expected the result of `await connect(…)`');
-  if (!hf.engine.properties.isDurable)
+  if (!hf.engine.properties.allowsPermanentRecords)
     throw new HoldfastError('unsupported', 'a keeper needs an engine that loses no writes');
   const keeper = new LogKeeper(
     hf,
