@@ -42,13 +42,11 @@ async function run({ cleanup, log }: Context): Promise<Report> {
   const control: Record<string, number> = {};
   for (const [name, query] of Object.entries(RUNS)) {
     const page = await browser.newPage({ viewport: { width: 1280, height: 1200 } });
-    await page
-      .context()
-      .route('**', (route) =>
-        route.fulfill({
-          path: join('packages/console/dist/lab', new URL(route.request().url()).pathname),
-        }),
-      );
+    await page.context().route('**', (route) =>
+      route.fulfill({
+        path: join('packages/console/dist/lab', new URL(route.request().url()).pathname),
+      }),
+    );
     await page.goto(`http://localhost/index.html#/run?${query}`);
     await page.locator('.map button').nth(15).waitFor();
     control[`${name} at rest, frames a second`] = await page.evaluate<number>(COUNT_FRAMES);

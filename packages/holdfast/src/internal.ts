@@ -46,39 +46,15 @@ export { httpsGet } from './base/node/https-get.ts';
 export { removeDeadSocket } from './base/node/local-socket.ts';
 export { refProcess, systemClock, systemRandom, unrefProcess } from './base/node/system.ts';
 export { SharedReads } from './base/shared-reads.ts';
-export { compareText, parseObject } from './base/text.ts';
+export { parseObject } from './base/text.ts';
 export { withoutCredentials } from './base/url.ts';
 export { hostAndPort } from './cli/address.ts';
 export { Command } from './cli/command.ts';
 export type { EtcdCommandLine } from './cli/etcd-package.ts';
+export { type CertificateFiles, tlsFrom } from './cli/files/tls-files.ts';
 export { duration, flagOf, JSON_OPTION, oneOf, wholeNumber } from './cli/options.ts';
 export { waitForStopSignal } from './cli/signals.ts';
 export { databaseOf, isDirectory, serverUrl } from './cli/stores.ts';
-export { type CertificateFiles, tlsFrom } from './cli/tls-files.ts';
-export {
-  type Batch,
-  type ClaimId,
-  type ClaimOperation,
-  type HistoryRequest,
-  type Hold,
-  isTransient,
-  type Notice,
-  type OnRetry,
-  type OpenedSession,
-  type Operation,
-  type Page,
-  type PrefixQuery,
-  type Properties,
-  type Query,
-  type RecordUpdate,
-  type Result,
-  type SessionId,
-  type SessionRequest,
-  type Status,
-  sessionEnded,
-  type WriteOperation,
-} from './engine/contract.ts';
-export { Mailbox } from './engine/mailbox.ts';
 export type { DemoButtons } from './http/console-api.ts';
 export { CONSOLE_HEADER } from './http/console-protocol.ts';
 export { consoleSite } from './http/console-site.ts';

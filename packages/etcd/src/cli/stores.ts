@@ -66,7 +66,8 @@ function adviseUrl(error: unknown): never {
 
 export async function rotateSealKeys(url: string, options: { readonly discard: boolean }) {
   await using kv = await openStore(url);
-  if (!kv.sealer) throw new HoldfastError('unsupported', `${url} has no such keys: name a Holdfast server`);
+  if (!kv.sealer)
+    throw new HoldfastError('unsupported', `${url} has no such keys: name a Holdfast server`);
   return await kv.sealer.rotate(options);
 }
 

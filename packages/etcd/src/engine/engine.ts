@@ -14,12 +14,9 @@ import {
   type StoredRecord,
 } from 'holdfast';
 import {
-  abortError,
   type Batch,
-  engineClosed,
   type HistoryRequest,
   type Hold,
-  inBackground,
   type Notice,
   type OpenedSession,
   type Page,
@@ -31,6 +28,11 @@ import {
   type SessionRequest,
   type Status,
   sessionEnded,
+} from 'holdfast/engine';
+import {
+  abortError,
+  engineClosed,
+  inBackground,
   systemClock,
   systemRandom,
   toHex,

@@ -9,7 +9,9 @@
  *
  * All of these end with their lease. A record is stored under its own key, with its own value.
  */
-import { type Bytes, binaryString, type SessionId, utf8 } from 'holdfast/internal';
+
+import type { SessionId } from 'holdfast/engine';
+import { type Bytes, binaryString, utf8 } from 'holdfast/internal';
 import { leaseHex } from '../kv/model/lease.ts';
 import { type KeyRange, prefixRange } from '../kv/model/range.ts';
 import type { LeaseId } from '../kv/model/transaction.ts';

@@ -1,7 +1,8 @@
 /** Turns keys into queues. The order of their creation decides which claims hold a name. All functions are pure. */
 
 import type { Mode, Queue } from 'holdfast';
-import { compareText, text } from 'holdfast/internal';
+import { compareText } from 'holdfast/engine';
+import { text } from 'holdfast/internal';
 import type { Header, KeyValue } from '../kv/model/transaction.ts';
 import { describeCandidate, parseClaim, type StoredClaim, toClaim } from './claim.ts';
 import { candidateKey } from './keys.ts';

@@ -11,10 +11,10 @@ import {
   type Serving,
   serving,
 } from '../../../../test/support/servers/holdfast.ts';
-import { readClock } from '../../src/cli/stores.ts';
 import { connect } from '../../../holdfast/src/client/client.ts';
 import { openEngine } from '../../../holdfast/src/engine/open.ts';
 import { fetchSealKeys } from '../../../holdfast/src/guard/seals/fetched-seal-keys.ts';
+import { readClock } from '../../src/cli/stores.ts';
 import { parseEtcdUrl } from '../../src/kv/etcd/config.ts';
 import { connect as connectHttp2 } from '../../src/wire/net/client/client.ts';
 

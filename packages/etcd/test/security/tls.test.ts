@@ -1,7 +1,7 @@
 /**
  * Tests TLS on every listener: certificates, host names, revocation, and connections without TLS.
  */
-import { tlsFrom } from '../../../holdfast/src/cli/tls-files.ts';
+
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { rmSync, writeFileSync } from 'node:fs';
@@ -18,6 +18,7 @@ import { type Serving, serving } from '../../../../test/support/servers/holdfast
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { deferred } from '../../../holdfast/src/base/deferred.ts';
+import { tlsFrom } from '../../../holdfast/src/cli/files/tls-files.ts';
 import { connect as connectClient } from '../../../holdfast/src/client/client.ts';
 import { followCertificates } from '../../src/cli/serve/certificates.ts';
 import { openMemoryKv } from '../../src/kv/memory/kv.ts';

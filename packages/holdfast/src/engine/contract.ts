@@ -177,7 +177,7 @@ export interface SessionRequest {
   readonly namespace: string;
 }
 
-interface Origin {
+export interface Origin {
   /**
    * The name of the engine's data. Guards remember it, and refuse tokens of other authorities. Copies and backups keep
    * the name. It is absent if the user may not read it.
@@ -329,7 +329,7 @@ export type Notice = {
  */
 export type Query = ExactQuery | PrefixQuery;
 
-interface ExactQuery {
+export interface ExactQuery {
   readonly exactly: readonly string[];
   /** If false, an engine may leave out the waiters of the queues, which can be thousands. */
   readonly needsWaiters?: boolean;

@@ -1,13 +1,12 @@
 /** Opens the engine that a URL names. Only the module of that engine is loaded. */
-
 import { withoutCredentials } from '../base/url.ts';
 import { invalidArgument } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
 import { importPeer } from '../peer.ts';
+import type { PgPool } from '../postgres/driver.ts';
 import type { Engine, OnRetry } from './contract.ts';
 import type { DirectoryOptions } from './directory/options.ts';
 import type { EtcdOptions } from './etcd-options.ts';
-import type { PgPool } from './postgres/driver.ts';
 import type { PostgresOptions } from './postgres/open.ts';
 import type { RedisTarget } from './redis/drivers/connector.ts';
 import type { RedisOptions } from './redis/open.ts';

@@ -4,7 +4,8 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { abortError, onAbort, type Result, withOutcome } from 'holdfast/internal';
+import type { Result } from 'holdfast/engine';
+import { abortError, onAbort, withOutcome } from 'holdfast/internal';
 import { asTransient, mayPass } from '../store.ts';
 
 interface Caller {

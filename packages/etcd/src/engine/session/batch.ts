@@ -3,7 +3,7 @@
  * its comparisons see the state before it. So operations on the same name or key go into different ones.
  */
 import { HoldfastError } from 'holdfast';
-import type { Operation, Result } from 'holdfast/internal';
+import type { Operation, Result } from 'holdfast/engine';
 import { planOperation } from './operations.ts';
 import { isFatal, type Outcome, type Plan, TxnSize } from './sequence.ts';
 import type { Session } from './session.ts';

@@ -1,5 +1,7 @@
 /** What the opener of a session remembers of its claims, and the notices about them. */
-import { type Bytes, type ClaimId, type Mailbox, type Notice, utf8 } from 'holdfast/internal';
+
+import type { ClaimId, Mailbox, Notice } from 'holdfast/engine';
+import { type Bytes, utf8 } from 'holdfast/internal';
 import type { LeaseId, Revision } from '../../kv/model/transaction.ts';
 import type { Description } from '../claim.ts';
 import { candidateKey, claimKey } from '../keys.ts';

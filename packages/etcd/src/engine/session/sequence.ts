@@ -10,7 +10,8 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { type Bytes, EMPTY, equalBytes, type Result, sessionEnded, utf8 } from 'holdfast/internal';
+import { type Result, sessionEnded } from 'holdfast/engine';
+import { type Bytes, EMPTY, equalBytes, utf8 } from 'holdfast/internal';
 import type { Capabilities } from '../../kv/contract.ts';
 import { prefixRange } from '../../kv/model/range.ts';
 import type {

@@ -5,10 +5,10 @@ import { type FetchedSealKeys, fetchSealKeys } from '../../guard/seals/fetched-s
 import { type SealKeySet, sealKeySet } from '../../guard/seals/seal.ts';
 import { type PublicSealKey, readSealKeys, writeSealKeys } from '../../model/seal-keys.ts';
 import { Command } from '../command.ts';
-import { printResult } from '../options.ts';
-import { readFile } from '../read-file.ts';
-import { saveFile } from '../save-file.ts';
 import { loadServerStores } from '../etcd-package.ts';
+import { readFile } from '../files/read-file.ts';
+import { saveFile } from '../files/save-file.ts';
+import { printResult } from '../options.ts';
 import { serverUrl } from '../stores.ts';
 
 export const command = new Command('seal-keys')

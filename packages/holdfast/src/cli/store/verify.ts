@@ -6,8 +6,8 @@ import { checkContent, findFile } from '../../witness/metadata/commit.ts';
 import { MetadataLog } from '../../witness/metadata/log.ts';
 import { parsePolicy } from '../../witness/policy.ts';
 import { Command } from '../command.ts';
+import { readFile } from '../files/read-file.ts';
 import { checkOptionDependencies, printResult } from '../options.ts';
-import { readFile } from '../read-file.ts';
 import { verifyStore } from './formats.ts';
 
 export const command = new Command('verify')

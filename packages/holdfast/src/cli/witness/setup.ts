@@ -11,8 +11,8 @@ import { checkKeyName, generateSecretKey, parseSecretKey } from '../../witness/n
 import { parsePolicy, requiredSigners } from '../../witness/policy.ts';
 import { dealShares } from '../../witness/threshold/threshold.ts';
 import { createWitness } from '../../witness/witness.ts';
-import { readFile } from '../read-file.ts';
-import { saveFile } from '../save-file.ts';
+import { readFile } from '../files/read-file.ts';
+import { saveFile } from '../files/save-file.ts';
 
 /** Returns the paths of what it has written. */
 export async function writeTrial(
