@@ -1,4 +1,7 @@
-/** What the opener of a session knows of it, and the client's side of the short path in `sql/010-plain-batches.sql`. */
+/**
+ * The state of a session that this process has opened, and the client's side of the short path in
+ * `sql/010-plain-batches.sql`.
+ */
 import type {
   Batch,
   ClaimId,
@@ -10,7 +13,7 @@ import type {
 } from '../contract.ts';
 
 export const LOCK_MS_MAX = 1_000;
-/** Notifications carry only so many characters of a name. The short path takes no name that they would cut. */
+/** The number of characters of a name that a notification carries. Longer names do not take the short path. */
 export const TOPIC_LENGTH = 256;
 
 /** The answer of `serve_plain`. */
@@ -31,7 +34,10 @@ export class OwnSession {
   readonly #names = new Map<ClaimId, string>();
   /** The number of the last batch that was answered and flushed. */
   #answered = 0;
-  /** The last batch that was answered since, and all claims that were released since. */
+  /**
+   * The batches that were answered without a flush since `#answered`: the number of the last one, and the claims that
+   * they released.
+   */
   #unflushed: { number: number; readonly ids: ClaimId[] } | undefined;
 
   constructor({ ttlMs }: SessionRequest) {
@@ -40,7 +46,10 @@ export class OwnSession {
     this.#lockMs = Math.ceil(Math.min(LOCK_MS_MAX, ttlMs / 5));
   }
 
-  /** For each request of the general path. The database learns from them whether it has lost batches. */
+  /**
+   * The fields that each request of the general path carries. The database learns from them whether it has lost
+   * batches.
+   */
   get fields(): object {
     return { lockMs: this.#lockMs, answered: this.#answered, unflushed: this.#unflushed };
   }
@@ -63,7 +72,7 @@ export class OwnSession {
     return kinds ? [session, number, this.#lockMs, kinds, ids, names] : undefined;
   }
 
-  /** Does nothing for the answer to a second copy. */
+  /** Records the answer to a batch. A second answer to the same batch changes nothing. */
   noteAnswer({ number, operations }: Batch, results: readonly Result[], isFlushed: boolean): void {
     if (number <= (this.#unflushed?.number ?? this.#answered)) return;
     if (isFlushed) this.#answered = number;

@@ -110,7 +110,7 @@ export class GuardedDirectory {
 
   /** Afterwards no older holder changes a file. A stored commit of a crashed one is finished. */
   async fence(grants: readonly VerifiedGrant[]): Promise<void> {
-    await Promise.all(grants.map((grant) => this.#admit(grant)));
+    await Promise.all(grants.map((grant) => this.#fenceOne(grant)));
     await this.#settle();
   }
 
@@ -121,7 +121,7 @@ export class GuardedDirectory {
       if (cause.code === 'ENOENT') return undefined;
       throw fileError(cause, path);
     });
-    await this.#admit(grant);
+    await this.#fenceOne(grant);
     return data;
   }
 
@@ -229,7 +229,7 @@ export class GuardedDirectory {
     await this.#table.transact((table) => this.#finishIntent(table));
   }
 
-  async #admit(grant: VerifiedGrant): Promise<void> {
+  async #fenceOne(grant: VerifiedGrant): Promise<void> {
     const verdict = await this.#marks.raise(grant, fenceAccess(grant), this.clock.wall());
     this.#ensureAdmitted(verdict, grant);
   }

@@ -17,7 +17,7 @@ export interface Backend {
   readonly role: string;
 }
 
-export interface Connection {
+export interface MigrationConnection {
   readonly client: Client & { readonly processID: number; readonly secretKey: number };
   readonly backend: Backend;
   /** What the server has reported, such as `server_version`. */
@@ -28,14 +28,14 @@ const CONNECT_MS_MAX = 10_000;
 const POOLER_PROBES = 10;
 
 /** `options` has the form of PGOPTIONS. Errors: `unsupported` behind a pooler. */
-export async function openConnection(database: Database, options?: string): Promise<Connection> {
+export async function openConnection(database: Database, options?: string): Promise<MigrationConnection> {
   const pg = await loadPg();
   const client = new pg.Client({
     connectionString: database.url,
     connectionTimeoutMillis: CONNECT_MS_MAX,
     keepAlive: true,
     options,
-  }) as Connection['client'];
+  }) as MigrationConnection['client'];
   const settings = new Map<string, string>();
   client.connection.on('parameterStatus', ({ parameterName, parameterValue }) =>
     settings.set(parameterName, parameterValue),
@@ -60,7 +60,7 @@ export async function openConnection(database: Database, options?: string): Prom
 
 export async function withConnection<T>(
   database: Database,
-  work: (connection: Connection) => Promise<T>,
+  work: (connection: MigrationConnection) => Promise<T>,
 ): Promise<T> {
   const connection = await openConnection(database);
   try {
@@ -81,7 +81,7 @@ export function checkDatabase(database: Database): Promise<string> {
 }
 
 /** A transaction pooler either gives both connections the same idle backend, or rotates its backends. */
-async function probePooler(one: Connection, other: Connection): Promise<void> {
+async function probePooler(one: MigrationConnection, other: MigrationConnection): Promise<void> {
   if (one.backend.pid === other.backend.pid) throw poolerError();
   for (let probe = 0; probe < POOLER_PROBES; probe++) {
     for (const { client, backend } of [one, one, other]) {

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
 import { invalidArgument } from '../../model/errors.ts';
-import type { Connection } from './database.ts';
+import type { MigrationConnection } from './database.ts';
 
 export type Greeting =
   | { readonly type: 'cancel'; readonly pid: number; readonly secret: number }
@@ -38,7 +38,7 @@ export async function readGreeting(socket: Socket, signal: AbortSignal): Promise
   return { type: 'login', parameters, password };
 }
 
-export function welcome({ client, settings }: Connection): Buffer {
+export function welcome({ client, settings }: MigrationConnection): Buffer {
   return Buffer.concat([
     message('R', AUTHENTICATION.ok),
     ...[...settings].map(([name, value]) => message('S', `${name}\0${value}\0`)),

@@ -12,7 +12,7 @@ import type { GrantRecord } from '../../model/grant.ts';
 import { sqlState } from '../../postgres/driver.ts';
 import { type Schema, stepsSql, versionSql } from '../../postgres/steps.ts';
 import { compareVersion, retryWhileBusy } from '../../postgres/upgrade.ts';
-import { type Backend, type Connection, execute } from './database.ts';
+import { type Backend, type MigrationConnection, execute } from './database.ts';
 import { SOURCES } from './sql/gen/sources.ts';
 
 export type Migrator = Pick<GrantRecord, 'token' | 'sessionId' | 'authorityName'>;
@@ -38,7 +38,7 @@ export async function takeOver(client: Client, migrator: Migrator): Promise<bool
 
 /** Errors: `stale`. */
 export async function admitBackend(
-  { client, backend }: Connection,
+  { client, backend }: MigrationConnection,
   migrator: Migrator,
 ): Promise<void> {
   const entry = client.escapeLiteral(JSON.stringify([backend]));

@@ -8,7 +8,7 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import {
-  type Connection,
+  type MigrationConnection,
   type Database,
   execute,
   openConnection,
@@ -26,7 +26,7 @@ export class MigrationProxy implements Disposable {
   readonly #server = createServer({ noDelay: true }, (socket) => void this.#accept(socket));
   readonly #sockets = new Set<Socket>();
   /** Each promise resolves when the database has closed the connection. */
-  readonly #connections = new Map<Connection, Promise<void>>();
+  readonly #connections = new Map<MigrationConnection, Promise<void>>();
   #wasUsed = false;
 
   constructor(database: Database, migrator: Migrator, onRefused?: (error: HoldfastError) => void) {
@@ -119,7 +119,7 @@ export class MigrationProxy implements Disposable {
 }
 
 /** Takes the socket of an idle connection away from `pg`. Resolves when the database has closed it. */
-function join(tool: Socket, connection: Connection): Promise<void> {
+function join(tool: Socket, connection: MigrationConnection): Promise<void> {
   const server = connection.client.connection.stream.removeAllListeners('data');
   tool.write(welcome(connection));
   server.pipe(tool, { end: false }).pipe(server);

@@ -14,19 +14,19 @@ export type PostgresClient =
   | { begin: unknown }
   | { connect: unknown; totalCount: number };
 
-/** This callback returns `never`, so that it fits whatever result a client expects of its callback. */
-type Callback<Tx> = (tx: Tx) => never;
-
-/** The client's own type of transaction. Of several overloads, TypeScript matches the last ones. */
-export type TransactionOf<C> = C extends { $transaction(work: Callback<infer Tx>): unknown }
+/**
+ * The client's own type of transaction. Of several overloads, TypeScript matches the last ones. The callbacks return
+ * `never`, so that they fit any result that a client expects.
+ */
+export type TransactionOf<C> = C extends { $transaction(work: (tx: infer Tx) => never): unknown }
   ? Tx
   : C extends { connect: { (): Promise<infer Tx>; (callback: never): void } }
     ? Tx
-    : C extends { begin(options: string, work: Callback<infer Tx>): unknown }
+    : C extends { begin(options: string, work: (tx: infer Tx) => never): unknown }
       ? Tx
-      : C extends { transaction(): { execute(work: Callback<infer Tx>): unknown } }
+      : C extends { transaction(): { execute(work: (tx: infer Tx) => never): unknown } }
         ? Tx
-        : C extends { transaction(work: Callback<infer Tx>): unknown }
+        : C extends { transaction(work: (tx: infer Tx) => never): unknown }
           ? Tx
           : never;
 
