@@ -29,7 +29,7 @@ const ALONE = [
   'packages/etcd/test/grpc/garbage.test.ts',
   'packages/etcd/src/kv/mvcc/pauses.test.ts',
   // A process warns only of its first long wait.
-  'packages/holdfast/src/client/report/log.test.ts',
+  'packages/holdfast/src/client/log.test.ts',
   'test/integration/production.test.ts',
   'packages/holdfast/src/storage/file/progress-file.test.ts',
   'packages/etcd/test/storage/{handover,living-former-owner}.test.ts',

@@ -229,8 +229,6 @@ const FOLDER_FILES_MAX = 17;
  */
 const PART_OF: Readonly<Record<string, string>> = {
   'packages/holdfast/src/storage/table/savepoint.ts': './ordered-table.ts',
-  'packages/holdfast/src/client/session/claim.ts': './session.ts',
-  'packages/holdfast/src/client/report/instrumentation.ts': '../grant.ts',
   'packages/etcd/src/wire/http2/receiver.ts': './connection.ts',
   'packages/etcd/src/wire/http2/stream.ts': './connection.ts',
   'packages/etcd/src/wire/net/server/send-in-parts.ts': './grpc-server-call.ts',

@@ -52,7 +52,7 @@ interface Place extends Hold {
 }
 
 export class SmallEngine implements Engine {
-  readonly properties = { name: 'small', isDurable: false };
+  readonly properties = { name: 'small', allowsPermanentRecords: false };
   /** Stands for a full disk. */
   isFull = false;
   readonly #clock: Clock;
