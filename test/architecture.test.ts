@@ -270,7 +270,7 @@ function importFaults(tree: SourceTree): string[] {
       if (!MODULES[module]!.some((allowed) => allowed === '*' || allowed === moduleOf(path)))
         faults.push(`${file.path}: ${module} may not import ${path}`);
     }
-    const withoutTypes = file.code.replace(/^import type [^;]*;/gm, '');
+    const withoutTypes = file.code.replace(/^(import|export) type [^;]*;/gm, '');
     for (const target of file.imports.filter((name) => name.startsWith('.'))) {
       const types = withoutTypes.includes(`'${target}'`) ? [] : (TYPES_ONLY[module] ?? []);
       const allowed = [...MODULES[module]!, ...types];
