@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, type TestContext, test, vi } from 'vitest';
 import { MAIN, serving } from '../../../../../test/support/servers/holdfast.ts';
 import { eventually } from '../../../../../test/support/waiting.ts';
 import { connect } from '../../client/client.ts';
@@ -25,43 +25,43 @@ interface Ran {
   readonly said: string;
 }
 
-let directory = '';
-let children: Child[] = [];
-
-beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'holdfast-run-'));
-});
-
-afterEach(() => {
-  for (const child of children) child.kill('SIGKILL');
-  children = [];
-  rmSync(directory, { recursive: true, force: true, maxRetries: 10 });
-});
-
-function start(...args: string[]): { readonly child: Child; readonly ran: Promise<Ran> } {
-  const env = { ...process.env, HOLDFAST_URL: './locks' };
-  const child = spawn(process.execPath, [MAIN, ...args], {
-    cwd: directory,
-    env,
-    stdio: ['ignore', 'pipe', 'pipe'],
+/** Each test has a directory and processes of its own, so that the tests, which mostly wait, can run at the same time. */
+function workplace({ onTestFinished }: TestContext) {
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-run-'));
+  const children: Child[] = [];
+  onTestFinished(() => {
+    for (const child of children) child.kill('SIGKILL');
+    rmSync(directory, { recursive: true, force: true, maxRetries: 10 });
   });
-  children.push(child);
-  let [out, said] = ['', ''];
-  child.stdout.on('data', (part) => (out += part));
-  child.stderr.on('data', (part) => (said += part));
-  const ran = new Promise<Ran>((resolve) =>
-    child.once('close', (code) => resolve({ code, out, said })),
-  );
-  return { child, ran };
+
+  function start(...args: string[]): { readonly child: Child; readonly ran: Promise<Ran> } {
+    const env = { ...process.env, HOLDFAST_URL: './locks' };
+    const child = spawn(process.execPath, [MAIN, ...args], {
+      cwd: directory,
+      env,
+      stdio: ['ignore', 'pipe', 'pipe'],
+    });
+    children.push(child);
+    let [out, said] = ['', ''];
+    child.stdout.on('data', (part) => (out += part));
+    child.stderr.on('data', (part) => (said += part));
+    const ran = new Promise<Ran>((resolve) =>
+      child.once('close', (code) => resolve({ code, out, said })),
+    );
+    return { child, ran };
+  }
+
+  const holdfast = (...args: string[]): Promise<Ran> => start(...args).ran;
+  const path = (name: string): string => join(directory, name);
+  const untilExists = (name: string): Promise<void> =>
+    eventually(() => existsSync(path(name)), name, 120_000);
+
+  return { directory, children, start, holdfast, path, untilExists };
 }
 
-const holdfast = (...args: string[]): Promise<Ran> => start(...args).ran;
-const path = (name: string): string => join(directory, name);
-const untilExists = (name: string): Promise<void> =>
-  eventually(() => existsSync(path(name)), name, 120_000);
-
 describe('holdfast run', () => {
-  test('gives the command the lock in its environment, and returns its exit code', async () => {
+  test.concurrent('gives the command the lock in its environment, and returns its exit code', async (context) => {
+    const { holdfast } = workplace(context);
     const script =
       'echo "$HOLDFAST_LOCK $HOLDFAST_TOKEN $HOLDFAST_DEADLINE $HOLDFAST_GRANT"; exit 3';
     const { code, out } = await holdfast('run', 'a', '--', 'sh', '-c', script);
@@ -70,7 +70,8 @@ describe('holdfast run', () => {
     expect(Number(deadline)).toBeGreaterThan(Date.now() / 1_000 - 60);
   });
 
-  test('has an exit code for each reason', async () => {
+  test.concurrent('has an exit code for each reason', async (context) => {
+    const { holdfast } = workplace(context);
     const { out: grant } = await holdfast('take', 'taken', '--ttl', '5m');
     const scenarios: Readonly<Record<keyof typeof EXIT, readonly string[] | undefined>> = {
       free: ['who', 'nothing'],
@@ -108,9 +109,10 @@ describe('holdfast run', () => {
     expect((await holdfast('run', 'c', '--', 'sh', '-c', 'kill -9 $$')).code).toBe(128 + 9);
   });
 
-  test.runIf(process.platform === 'linux')(
+  test.concurrent.runIf(process.platform === 'linux')(
     'leaves a pipe blocking that it shares with the holder',
-    async () => {
+    async (context) => {
+      const { directory } = workplace(context);
       const run = `"${process.execPath}" "${MAIN}" run a --`;
       const holder = `${run} sh -c 'touch held; until [ -e waits ]; do sleep 0.1; done; grep flags /proc/self/fdinfo/2'`;
       const claims = `"${process.execPath}" "${MAIN}" who a --json 2>/dev/null | grep -o '"token"' | wc -l`;
@@ -122,7 +124,8 @@ describe('holdfast run', () => {
     },
   );
 
-  test('refuses to wait for a lock that a command two levels further out holds', async () => {
+  test.concurrent('refuses to wait for a lock that a command two levels further out holds', async (context) => {
+    const { holdfast } = workplace(context);
     const run = [process.execPath, MAIN, 'run', '--wait', '10s'];
     // The URL is relative, and the inner commands run in another folder.
     const elsewhere = ['sh', '-c', 'mkdir sub && cd sub && exec "$@"', 'sh'];
@@ -131,7 +134,8 @@ describe('holdfast run', () => {
     expect(code).toBe(EXIT.deadlock);
   });
 
-  test('passes a signal on to a command that has a process group of its own', async () => {
+  test.concurrent('passes a signal on to a command that has a process group of its own', async (context) => {
+    const { start, untilExists } = workplace(context);
     const { child, ran } = start(
       'run',
       'a',
@@ -147,7 +151,8 @@ describe('holdfast run', () => {
     expect((await ran).code).toBe(128 + 15);
   });
 
-  test('ends the command of a nested run together with the outer one', async () => {
+  test.concurrent('ends the command of a nested run together with the outer one', async (context) => {
+    const { start, holdfast, untilExists } = workplace(context);
     const inner = [process.execPath, MAIN, 'run', 'b', '--ttl', '5m', '--', 'timeout', '1h'];
     const job = ['sh', '-c', 'trap "" TERM; echo $$ > new; mv new pid; exec sleep 600'];
     const { ran } = start('run', 'a', '--ttl', '10s', '--', ...inner, ...job);
@@ -157,7 +162,8 @@ describe('holdfast run', () => {
     expect((await ran).code).toBe(EXIT.lost);
   });
 
-  test('says why a command cannot be started', async () => {
+  test.concurrent('says why a command cannot be started', async (context) => {
+    const { holdfast, path } = workplace(context);
     writeFileSync(path('plain'), 'true');
     writeFileSync(path('windows'), '#!/bin/sh\r\ntrue\r\n', { mode: 0o700 });
     const reasons = {
@@ -171,7 +177,8 @@ describe('holdfast run', () => {
     }
   });
 
-  test('runs one command at a time, and names the holder to others', async () => {
+  test.concurrent('runs one command at a time, and names the holder to others', async (context) => {
+    const { start, holdfast, path, untilExists } = workplace(context);
     const script = 'touch begun; while [ ! -e go ]; do sleep 0.05; done';
     const first = start('run', 'a', '--', 'sh', '-c', script);
     await untilExists('begun');
@@ -187,12 +194,14 @@ describe('holdfast run', () => {
     expect(existsSync(path('second'))).toBe(false);
   });
 
-  test('renews the lock while the command runs', async () => {
+  test.concurrent('renews the lock while the command runs', async (context) => {
+    const { holdfast } = workplace(context);
     const ran = await holdfast('run', '--ttl', '10s', 'a', '--', 'sh', '-c', 'sleep 14; echo done');
     expect(ran).toMatchObject({ code: 0, out: 'done\n' });
   });
 
-  test('passes signals on, and waits until the command has ended', async () => {
+  test.concurrent('passes signals on, and waits until the command has ended', async (context) => {
+    const { start, untilExists } = workplace(context);
     const script = `trap 'touch again' HUP; trap 'sleep 0.2; echo ended; exit 5' TERM
       touch begun; while :; do sleep 0.05; done`;
     const { child, ran } = start('run', 'a', '--', 'sh', '-c', script);
@@ -203,7 +212,8 @@ describe('holdfast run', () => {
     expect(await ran).toMatchObject({ code: 5, out: 'ended\n' });
   });
 
-  test('a program behind a script survives SIGHUP, and has time to clean up after SIGTERM', async () => {
+  test.concurrent('a program behind a script survives SIGHUP, and has time to clean up after SIGTERM', async (context) => {
+    const { start, path, untilExists } = workplace(context);
     const program = `trap 'sleep 0.5; touch cleaned; exit' TERM; touch begun; while :; do sleep 0.05; done`;
     const script = `trap 'touch again' HUP; sh -c "$0" & while :; do sleep 0.05; done`;
     const { child, ran } = start('run', 'a', '--', 'sh', '-c', script, program);
@@ -215,7 +225,8 @@ describe('holdfast run', () => {
     expect(existsSync(path('cleaned'))).toBe(true);
   });
 
-  test('a program behind a script cleans up if all processes get SIGTERM, as from systemd', async () => {
+  test.concurrent('a program behind a script cleans up if all processes get SIGTERM, as from systemd', async (context) => {
+    const { start, path, untilExists } = workplace(context);
     const program = `trap 'sleep 0.5; touch cleaned; exit' TERM; touch begun; while :; do sleep 0.05; done`;
     const script = 'echo $PPID > group; sh -c "$0"; true';
     const { ran } = start('run', 'a', '--', 'sh', '-c', script, program);
@@ -225,7 +236,8 @@ describe('holdfast run', () => {
     expect(existsSync(path('cleaned'))).toBe(true);
   });
 
-  test('the command gets one SIGTERM if `holdfast` gets it, too', async () => {
+  test.concurrent('the command gets one SIGTERM if `holdfast` gets it, too', async (context) => {
+    const { start, path, untilExists } = workplace(context);
     const script = `trap 'echo TERM' TERM; echo $PPID > group; touch begun; until [ -e end ]; do sleep 0.01; done`;
     const { child, ran } = start('run', 'a', '--', 'sh', '-c', script);
     await untilExists('begun');
@@ -242,7 +254,8 @@ describe('holdfast run', () => {
     expect((await ran).out).toBe('TERM\n');
   });
 
-  test('a signal ends the wait', async () => {
+  test.concurrent('a signal ends the wait', async (context) => {
+    const { start, holdfast, untilExists } = workplace(context);
     const first = start('run', 'a', '--', 'sh', '-c', 'touch begun; sleep 600');
     await untilExists('begun');
     const { child, ran } = start('run', 'a', '--', 'touch', 'second');
@@ -255,7 +268,8 @@ describe('holdfast run', () => {
     expect((await first.ran).code).toBe(143);
   });
 
-  test('a signal also ends the attempts to connect', async () => {
+  test.concurrent('a signal also ends the attempts to connect', async (context) => {
+    const { start } = workplace(context);
     const { child, ran } = start(
       'run',
       '--url',
@@ -271,16 +285,18 @@ describe('holdfast run', () => {
     expect((await ran).code).toBe(143);
   });
 
-  test('kills what the command leaves in the background', async () => {
+  test.concurrent('kills what the command leaves in the background', async (context) => {
+    const { holdfast, path } = workplace(context);
     const script = 'sleep 600 & echo $! > pid';
     expect((await holdfast('run', 'a', '--', 'sh', '-c', script)).code).toBe(0);
     const pid = Number(readFileSync(path('pid'), 'utf8'));
     await eventually(() => !isRunning(pid), 'its end');
   });
 
-  test.each(['SIGSTOP', 'SIGKILL'] as const)(
+  test.concurrent.for(['SIGSTOP', 'SIGKILL'] as const)(
     'ends the command before another process gets the lock, also after %s',
-    async (signal) => {
+    async (signal, context) => {
+      const { start, holdfast, untilExists } = workplace(context);
       const script = "trap '' TERM; echo $$ > new; mv new pid; while :; do sleep 0.1; done";
       const first = start('run', '--ttl', '20s', 'a', '--', 'sh', '-c', script);
       await untilExists('pid');
@@ -290,7 +306,8 @@ describe('holdfast run', () => {
     },
   );
 
-  test('ends the command when the lock is broken', async () => {
+  test.concurrent('ends the command when the lock is broken', async (context) => {
+    const { start, holdfast, untilExists } = workplace(context);
     const { ran } = start('run', '--permits', '2', 'a', '--', 'sh', '-c', 'touch begun; sleep 600');
     await untilExists('begun');
     const other = await holdfast('break', 'a', '--token', '1', '--reason', 'a test');
@@ -300,7 +317,8 @@ describe('holdfast run', () => {
   });
 });
 
-test('holdfast lead runs the command again after a loss', async () => {
+test.concurrent('holdfast lead runs the command again after a loss', async (context) => {
+  const { start, holdfast, untilExists } = workplace(context);
   const script = 'echo x >> terms; [ $(wc -l < terms) -ge 2 ] && exit 4; sleep 600';
   const { ran } = start('lead', 'e', '--value', 'here', '--', 'sh', '-c', script);
   await untilExists('terms');
@@ -311,7 +329,8 @@ test('holdfast lead runs the command again after a loss', async () => {
   expect((await ran).code).toBe(4);
 });
 
-test('holdfast lead ends on a signal between two terms', async () => {
+test.concurrent('holdfast lead ends on a signal between two terms', async (context) => {
+  const { start, path, untilExists } = workplace(context);
   const { child, ran } = start('lead', 'e', '--', 'sh', '-c', 'touch begun; sleep 600');
   await untilExists('begun');
   await using hf = await connect(path('locks'));
@@ -325,7 +344,8 @@ test('holdfast lead ends on a signal between two terms', async () => {
   expect((await ran).code).toBe(143);
 });
 
-test('a program continues a lock that holdfast take has taken', async () => {
+test.concurrent('a program continues a lock that holdfast take has taken', async (context) => {
+  const { holdfast, path } = workplace(context);
   const { out: text } = await holdfast('take', 'a', '--holder', 'ada');
   expect((await holdfast('who', 'a')).out).toContain('ada');
   expect(JSON.parse((await holdfast('renew', text, '--json')).out)).toEqual({ ttlMs: 600_000 });
@@ -336,7 +356,8 @@ test('a program continues a lock that holdfast take has taken', async () => {
   expect(await hf.lock('a').tryAcquire()).toBeDefined();
 });
 
-test('Ctrl-C ends a waiting holdfast take by the signal, so that its script stops', async () => {
+test.concurrent('Ctrl-C ends a waiting holdfast take by the signal, so that its script stops', async (context) => {
+  const { path } = workplace(context);
   await using hf = await connect(path('locks'));
   await hf.lock('a').acquire();
   const taking = spawn(process.execPath, [MAIN, 'take', 'a', '--url', path('locks')]);
@@ -347,7 +368,8 @@ test('Ctrl-C ends a waiting holdfast take by the signal, so that its script stop
   expect(await waiters()).toBe(0);
 });
 
-test('a mistyped command or option gets a suggestion', async () => {
+test.concurrent('a mistyped command or option gets a suggestion', async (context) => {
+  const { holdfast } = workplace(context);
   expect((await holdfast('--url', 'x', 'ls')).said).toContain('holdfast COMMAND --url');
   expect((await holdfast('relaese', 'x')).said).toContain('Did you mean release?');
   const { code, said } = await holdfast('run', '--shard', 'a', '--', 'true');
@@ -364,9 +386,10 @@ function isRunning(pid: number): boolean {
   }
 }
 
-test('`holdfast lead` starts its command again after an outage', async () => {
+test.concurrent('`holdfast lead` starts its command again after an outage', async (context) => {
+  const { start, untilExists } = workplace(context);
   const server = await serving(['--engine', 'memory:']);
-  onTestFinished(() => void server.child.kill('SIGKILL'));
+  context.onTestFinished(() => void server.child.kill('SIGKILL'));
   const options = ['--url', `etcd://127.0.0.1:${server.port}`, '--ttl', '6s'];
   const script =
     '[ -e ended ] && exit 7; trap "touch ended; exit" TERM; touch up; sleep 600 & wait';
@@ -378,9 +401,10 @@ test('`holdfast lead` starts its command again after an outage', async () => {
   expect((await ran).code).toBe(7);
 });
 
-test('`holdfast lead` keeps trying when another store answers at its address', async () => {
+test.concurrent('`holdfast lead` keeps trying when another store answers at its address', async (context) => {
+  const { start, path, untilExists } = workplace(context);
   const first = await serving(['--engine', path('first')]);
-  onTestFinished(() => void first.child.kill('SIGKILL'));
+  context.onTestFinished(() => void first.child.kill('SIGKILL'));
   const options = ['--url', `etcd://127.0.0.1:${first.port}`, '--ttl', '6s'];
   const script = 'trap "touch ended; exit" TERM; touch up; sleep 600 & wait';
   const { child, ran } = start('lead', 'e', ...options, '--', 'sh', '-c', script);
@@ -388,17 +412,18 @@ test('`holdfast lead` keeps trying when another store answers at its address', a
   first.child.kill('SIGKILL');
   await once(first.child, 'close');
   const second = await serving(['--engine', path('second'), '--listen', String(first.port)]);
-  onTestFinished(() => void second.child.kill('SIGKILL'));
+  context.onTestFinished(() => void second.child.kill('SIGKILL'));
   await untilExists('ended');
   expect(await Promise.race([ran, pause(3_000)])).toBeUndefined();
   child.kill('SIGTERM');
   expect((await ran).code).toBe(143);
 });
 
-test.each([
+test.concurrent.for([
   ['lead', 'e'],
   ['cron', '0 3 * * *'],
-])('`holdfast %s` says that without a URL it covers only this machine', async (...args) => {
+])('`holdfast %s` says that without a URL it covers only this machine', async (args, context) => {
+  const { directory, children } = workplace(context);
   const env = { ...process.env, HOLDFAST_URL: undefined, XDG_STATE_HOME: directory };
   const child = spawn(process.execPath, [MAIN, ...args, '--', 'true'], {
     env,
@@ -410,7 +435,8 @@ test.each([
   ).toMatch(/for several machines set --url/);
 });
 
-test('`lead` and `cron` wait for a server for longer than `run`, and end on a signal', async () => {
+test.concurrent('`lead` and `cron` wait for a server for longer than `run`, and end on a signal', async (context) => {
+  const { start, holdfast } = workplace(context);
   const url = ['--url', 'etcd://127.0.0.1:1'];
   const lead = start('lead', 'e', ...url, '--', 'true');
   const cron = start('cron', '* * * * *', ...url, '--', 'true');
@@ -420,7 +446,8 @@ test('`lead` and `cron` wait for a server for longer than `run`, and end on a si
   expect([(await lead.ran).code, (await cron.ran).code]).toEqual([143, 0]);
 });
 
-test('`holdfast run` says why it has ended the command', async () => {
+test.concurrent('`holdfast run` says why it has ended the command', async (context) => {
+  const { start, holdfast, untilExists } = workplace(context);
   const { ran } = start('run', 'a', '--', 'sh', '-c', 'touch begun; sleep 600');
   await untilExists('begun');
   await holdfast('break', 'a', '--reason', 'it hangs');
