@@ -28,7 +28,10 @@ const CONNECT_MS_MAX = 10_000;
 const POOLER_PROBES = 10;
 
 /** `options` has the form of PGOPTIONS. Errors: `unsupported` behind a pooler. */
-export async function openConnection(database: Database, options?: string): Promise<MigrationConnection> {
+export async function openConnection(
+  database: Database,
+  options?: string,
+): Promise<MigrationConnection> {
   const pg = await loadPg();
   const client = new pg.Client({
     connectionString: database.url,

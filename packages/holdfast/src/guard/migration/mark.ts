@@ -12,7 +12,7 @@ import type { GrantRecord } from '../../model/grant.ts';
 import { sqlState } from '../../postgres/driver.ts';
 import { type Schema, stepsSql, versionSql } from '../../postgres/steps.ts';
 import { compareVersion, retryWhileBusy } from '../../postgres/upgrade.ts';
-import { type Backend, type MigrationConnection, execute } from './database.ts';
+import { type Backend, execute, type MigrationConnection } from './database.ts';
 import { SOURCES } from './sql/gen/sources.ts';
 
 export type Migrator = Pick<GrantRecord, 'token' | 'sessionId' | 'authorityName'>;

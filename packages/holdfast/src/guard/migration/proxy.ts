@@ -8,9 +8,9 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import {
-  type MigrationConnection,
   type Database,
   execute,
+  type MigrationConnection,
   openConnection,
   withConnection,
 } from './database.ts';
