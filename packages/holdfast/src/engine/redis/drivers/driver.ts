@@ -1,4 +1,4 @@
-/** What both drivers provide. Their types are structural, because they are optional peers. */
+/** The interface of the drivers for `ioredis` and `redis`. Both packages are optional, so their types are not imported. */
 import { importPeer } from '../../../peer.ts';
 import type { Link } from '../link.ts';
 
@@ -7,8 +7,8 @@ export interface Address {
   readonly port: number;
 }
 
-/** What a URL says about a server. */
-export interface Settings extends Address {
+/** The settings of one server, parsed from a URL. */
+export interface DriverSettings extends Address {
   readonly family: number;
   readonly username?: string | undefined;
   readonly password?: string | undefined;
@@ -25,7 +25,7 @@ export interface Topology {
   /** The servers to ask for the primary. They are Sentinels if there is a `primaryName`. */
   readonly seeds: readonly Endpoint[];
   readonly primaryName?: string | undefined;
-  /** A server that a seed has named. An empty host stands for that of the first seed. */
+  /** Returns the endpoint of a server that a seed has named. An empty host stands for the host of the first seed. */
   locate(address: Address): Endpoint;
 }
 
