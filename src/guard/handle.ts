@@ -17,7 +17,7 @@ export function ruleOf(options: WriteOptions = {}): TokenRule {
   return checkRule(options.rule);
 }
 
-export interface Resource<Handle> {
+interface HandleSource<Handle> {
   /** Verifies the grant and fences. The handle makes all its calls through `scope`. */
   open(presented: PresentedGrant, scope: WorkScope, options: EnterOptions): Promise<Handle>;
   close?(): Promise<void>;
@@ -25,7 +25,7 @@ export interface Resource<Handle> {
 
 export function createGuard<Handle>(
   guardOptions: GuardOptions,
-  resource: Resource<Handle>,
+  resource: HandleSource<Handle>,
 ): Guard<Handle> {
   const closing = new AbortController();
   const enter: Guard<Handle>['enter'] = async (presented, work, options = {}) => {

@@ -1,4 +1,8 @@
-/** The types that all guards share, and the keys for sealed tokens. Each guard is an entry point of its own. */
+/**
+ * The contracts for guards of your own (docs/guides/write-your-own.md), the types that all guards share, and the keys for
+ * sealed tokens. Each guard of Holdfast is an entry point of its own.
+ */
+
 export type { GrantData, HeldGrant, LockKind } from '../model/grant.ts';
 export type {
   SealClaims,
@@ -6,16 +10,35 @@ export type {
   SealedToken,
 } from '../model/seal.ts';
 export { type PublicSealKey, readSealKeys } from '../model/seal-keys.ts';
+export type { DatabaseAdapter, TransactionScope } from './database/adapter.ts';
+export { type DatabaseGuard, type DatabaseGuardOptions, guardDatabase } from './database/guard.ts';
 export type { TokenRule } from './fence.ts';
+export {
+  type Gate,
+  type GateEnterOptions,
+  type GateHandle,
+  type GateOptions,
+  openGate,
+} from './gate/gate.ts';
+export type { Admission, TurnstileOptions } from './gate/turnstile.ts';
 export type {
   AdmissionEvent,
   GuardOptions,
   LockClient,
   RefusalEvent,
   SealRule,
+  WitnessOption,
 } from './grants/guard-options.ts';
 export type { GrantCarrier, PresentedGrant } from './grants/presented-grant.ts';
 export type { EnterOptions, Guard } from './guard.ts';
+export type { WriteOptions } from './handle.ts';
+export {
+  guardResource,
+  type MarkCheck,
+  type Resource,
+  type ResourceGuard,
+  type ResourceScope,
+} from './resource/guard.ts';
 export {
   type FetchedSealKeys,
   type FetchSealKeysOptions,

@@ -14,12 +14,12 @@ import { listening } from '../../../test/support/listening.ts';
 import { within } from '../../../test/support/waiting.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
+import type { TurnstileOptions } from '../gate/turnstile.ts';
+import { Turnstile } from '../gate/turnstile.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
 import { refusalOf } from './problems.ts';
 import { proxyServer } from './proxy.ts';
-import type { TurnstileOptions } from './turnstile.ts';
-import { Turnstile } from './turnstile.ts';
 
 const closing: (() => unknown)[] = [];
 afterEach(async () => {

@@ -22,6 +22,12 @@ import { EMPTY } from '../../base/bytes.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import type { Token } from '../../model/token.ts';
+import {
+  type Admission,
+  TURNSTILE_OPTIONS,
+  Turnstile,
+  type TurnstileOptions,
+} from '../gate/turnstile.ts';
 import { checkGuardOptions } from '../grants/guard-options.ts';
 import { FileMarks } from '../marks/mark-store.ts';
 import { answer, cutOffWhenStalled, waitForPipeline } from './connection.ts';
@@ -37,12 +43,6 @@ import { problemOf, refusal } from './problems.ts';
 import { type HttpRoute, RouteTable } from './routes.ts';
 import { originForm, pathAsSent, serviceAddress } from './target.ts';
 import { FENCED_HEADER, HOLDER_HEADER, TOKEN_HEADER } from './tokens.ts';
-import {
-  type Admission,
-  TURNSTILE_OPTIONS,
-  Turnstile,
-  type TurnstileOptions,
-} from './turnstile.ts';
 import { connected, forwardUntilLast, OWN_CONNECTION } from './upload.ts';
 
 const HEADERS_MS = 60_000;

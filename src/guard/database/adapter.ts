@@ -1,0 +1,58 @@
+/**
+ * The contract for a database with transactions. An adapter stores texts under keys of up to 64 ASCII characters, in a
+ * table beside the data. The library decides what the texts mean.
+ */
+
+export interface DatabaseAdapter<Tx> {
+  /** The kind of guard, for errors, reports and metrics. */
+  readonly name: string;
+  /**
+   * How many transactions can be open at once. Of two or more, the guard leaves one free for nested calls. Guards that
+   * share a pool must share their adapter.
+   */
+  readonly poolSize: number;
+  /**
+   * Begins a transaction, calls `body` once, and commits. Rolls back if `body` rejects. Resolves only after a durable commit.
+   *
+   * A failed commit has an unknown outcome, unless the adapter throws a `HoldfastError` that says otherwise.
+   */
+  transaction(body: (tx: Tx) => Promise<void>, scope: TransactionScope): Promise<unknown>;
+  /**
+   * Locks a key until the transaction ends, even if it has no text yet, and returns its text. In most databases, only a
+   * write takes such a lock. Later reads must see all that was committed before, as they do at `read committed`.
+   *
+   * A database that cannot wait throws a `HoldfastError` with the code `conflict`, here or at its `begin`. The guard then
+   * tries again.
+   */
+  lockMark(tx: Tx, key: string): Promise<string | null | undefined>;
+  /** Stores the text of a key that this transaction has locked. */
+  saveMark(tx: Tx, key: string, mark: string): Promise<unknown>;
+  /** Returns the newest committed text of a key, without a lock. */
+  readMark(tx: Tx, key: string): Promise<string | null | undefined>;
+  /** Restarts the database's idle limit, so that work which awaits something slow keeps its transaction. */
+  keepAlive?(tx: Tx): Promise<unknown>;
+  /** Makes the rest of the transaction read-only. Without it, the guard refuses the readers of a read-write lock. */
+  refuseWrites?(tx: Tx): Promise<unknown>;
+  /** For `forgetAfter`: returns the first `limit` rows whose key is above `after`, in the order of their keys. */
+  listMarks?(
+    tx: Tx,
+    after: string,
+    limit: number,
+  ): Promise<readonly { readonly key: string; readonly mark: string }[]>;
+  /** For `forgetAfter`: deletes a key that this transaction has locked. */
+  deleteMark?(tx: Tx, key: string): Promise<unknown>;
+}
+
+export interface TransactionScope {
+  /**
+   * Throws once `body` has settled. `Tx` must call it before each statement, because the work may go on after a rollback.
+   * Such a statement would run outside the transaction, where nothing fences it.
+   */
+  ensureOpen(): void;
+  /** Aborts when the guard gives up the transaction. The adapter should then close the connection, or cancel its statement. */
+  readonly signal: AbortSignal;
+  /** The database should let no statement wait longer for a row lock. */
+  readonly waitMs: number;
+  /** The database should end a transaction that is silent for so long. Otherwise a paused process blocks the next holder. */
+  readonly idleMs: number;
+}

@@ -1,0 +1,100 @@
+/**
+ * What the guard keeps in the table of an adapter: a mark for each lock, the pinned authority, and the floor of the
+ * forgotten marks. A holder's transaction locks only its own marks, so holders of different locks never wait for each other.
+ */
+import { parseToken } from '../../model/token.ts';
+import { NO_MARK } from '../fence.ts';
+import type { GrantVerifier } from '../grants/grant-verifier.ts';
+import type { LockGrant } from '../grants/verified-grant.ts';
+import type { Sweep } from '../marks/forgetting.ts';
+import { type Access, highestToken, type Mark } from '../marks/mark.ts';
+import { markKey, parseMark, raiseMark } from '../marks/mark-text.ts';
+import type { DatabaseAdapter } from './adapter.ts';
+
+const AUTHORITY = 'authority';
+const FLOOR = 'floor';
+/** Limits how long a sweep keeps rows locked. */
+const PAGE_ROWS = 100;
+
+export class DatabaseMarks<Tx> {
+  readonly #adapter: DatabaseAdapter<Tx>;
+  readonly #verifier: GrantVerifier;
+  readonly #refreshMs: number | undefined;
+
+  constructor(
+    adapter: DatabaseAdapter<Tx>,
+    verifier: GrantVerifier,
+    refreshMs: number | undefined,
+  ) {
+    this.#adapter = adapter;
+    this.#verifier = verifier;
+    this.#refreshMs = refreshMs;
+  }
+
+  /** Pins this authority if it is the first. Returns the pinned one. */
+  async pin(tx: Tx, authority: string): Promise<string> {
+    const pinned =
+      (await this.#adapter.readMark(tx, AUTHORITY)) ??
+      (await this.#adapter.lockMark(tx, AUTHORITY));
+    if (!pinned) await this.#adapter.saveMark(tx, AUTHORITY, authority);
+    return pinned || authority;
+  }
+
+  /** Errors: `stale`, `too-old`, `wrong-lock`, `grant-lost`, `corrupt`. */
+  async raise(tx: Tx, grants: readonly LockGrant[], access: Access): Promise<void> {
+    const keys = grants.map(markKey);
+    // All locks come before the first read, which fixes the snapshot in some databases.
+    const marks = await this.#lock(tx, keys);
+    const floor = keys.every((key) => marks.get(key)) ? undefined : await this.#readFloor(tx);
+    const use = { verifier: this.#verifier, access, refreshMs: this.#refreshMs };
+    for (const [index, key] of keys.entries()) {
+      const text = raiseMark(marks.get(key) ?? floor, grants[index]!, use);
+      if (text !== undefined) await this.#adapter.saveMark(tx, key, text);
+    }
+  }
+
+  /** Reads one page of the table. `last` is absent on the last page. */
+  async findUnused(
+    tx: Tx,
+    after: string,
+    sweep: Sweep,
+  ): Promise<{ keys: string[]; last: string | undefined }> {
+    const rows = await this.#adapter.listMarks!(tx, after, PAGE_ROWS);
+    const unused = rows.filter(
+      ({ key, mark }) => key !== AUTHORITY && key !== FLOOR && isUnused(parseMark(mark), sweep),
+    );
+    return { keys: unused.map(({ key }) => key), last: rows[PAGE_ROWS - 1]?.key };
+  }
+
+  /** Folds marks into the floor, except those that a holder has used since `findUnused`. */
+  async forget(tx: Tx, keys: readonly string[], sweep: Sweep): Promise<void> {
+    let highest = NO_MARK;
+    for (const [key, mark] of await this.#lock(tx, keys)) {
+      if (!isUnused(mark, sweep)) continue;
+      if (mark) highest = Math.max(highest, highestToken(mark));
+      await this.#adapter.deleteMark!(tx, key);
+    }
+    if (highest === NO_MARK) return;
+    const floor = await this.#adapter.lockMark(tx, FLOOR);
+    if (!floor || parseToken(floor) < highest)
+      await this.#adapter.saveMark(tx, FLOOR, `${highest}`);
+  }
+
+  /** Every transaction locks in the order of the keys, so that no two wait for each other. */
+  async #lock(tx: Tx, keys: readonly string[]): Promise<Map<string, Mark | undefined>> {
+    const marks = new Map<string, Mark | undefined>();
+    for (const key of [...keys].sort())
+      marks.set(key, parseMark(await this.#adapter.lockMark(tx, key)));
+    return marks;
+  }
+
+  /** A guard without `forgetAfter` reads the floor too, because another guard may forget marks. */
+  async #readFloor(tx: Tx): Promise<Mark | undefined> {
+    const floor = await this.#adapter.readMark(tx, FLOOR);
+    return floor ? { token: parseToken(floor), isFloor: true } : undefined;
+  }
+}
+
+function isUnused(mark: Mark | undefined, { beforeMs, tokenMax }: Sweep): boolean {
+  return !mark || ((mark.atMs ?? 0) < beforeMs && highestToken(mark) <= tokenMax);
+}

@@ -1,0 +1,109 @@
+/** The contract for a resource that stores marks beside its data, and can change both in one atomic step. */
+import { abortable } from '../../base/abort.ts';
+import { abortAfter } from '../../base/clock.ts';
+import { abortError, HoldfastError } from '../../model/errors.ts';
+import type { Fenceable } from '../../model/grant.ts';
+import { checkImplementation, notFencedInTime, parseWait } from '../contract.ts';
+import { checkRule, type TokenRule } from '../fence.ts';
+import { GrantVerifier } from '../grants/grant-verifier.ts';
+import { checkGuardOptions, type GuardOptions, refuseForgetting } from '../grants/guard-options.ts';
+import type { LockGrant } from '../grants/verified-grant.ts';
+import type { EnterOptions, Guard } from '../guard.ts';
+import { createGuard } from '../handle.ts';
+import { type Access, fenceAccess } from '../marks/mark.ts';
+import { markKey, parseMark, raiseMark } from '../marks/mark-text.ts';
+
+export interface Resource<Handle> {
+  /** The kind of guard, for errors, reports and metrics. */
+  readonly name: string;
+  /** Raises each mark atomically and durably. The work begins afterwards. `signal` aborts when the caller gives up. */
+  fence(marks: readonly MarkCheck[], signal: AbortSignal): Promise<void>;
+  /** Makes the object that the work gets. Each of its calls goes through `scope`. */
+  createHandle(scope: ResourceScope): Handle;
+  close?(): Promise<void>;
+}
+
+/** The rule for the mark of one lock. A grant of several locks has several, in the same order in every process. */
+export interface MarkCheck {
+  /** Where to store the mark: 64 hexadecimal digits. */
+  readonly key: string;
+  /** The name of the lock, with its namespace. */
+  readonly lock: string;
+  /**
+   * Takes the stored text, and returns the text to store. Throws if the grant is refused. A resource that loses a
+   * compare-and-swap calls it again with the newer text.
+   */
+  raise(stored: string | null | undefined): string;
+}
+
+/**
+ * Each `step` must raise its marks and touch the data in one atomic step, even if the marks stay the same. No step
+ * begins after the work has ended, the caller has aborted, or the guard was closed.
+ */
+export interface ResourceScope {
+  read<T>(step: (marks: readonly MarkCheck[]) => Promise<T>): Promise<T>;
+  write<T>(step: (marks: readonly MarkCheck[]) => Promise<T>, rule?: TokenRule): Promise<T>;
+}
+
+export interface ResourceGuard<Handle> extends Guard<Handle>, Fenceable {}
+
+/** Makes a guard of a resource. Errors: `invalid-argument`. */
+export function guardResource<Handle>(
+  resource: Resource<Handle>,
+  options: GuardOptions = {},
+): ResourceGuard<Handle> {
+  checkImplementation(resource, ['fence', 'createHandle']);
+  checkGuardOptions(options, {});
+  refuseForgetting(options, `${resource.name} cannot list its marks`);
+  const verifier = new GrantVerifier(resource.name, options);
+  const closing = new AbortController();
+
+  const toChecks = (grants: readonly LockGrant[], access?: Access): MarkCheck[] =>
+    grants.map((grant) => ({
+      key: markKey(grant),
+      lock: grant.lockName,
+      raise: (stored) =>
+        raiseMark(parseMark(stored), grant, { verifier, access: access ?? fenceAccess(grant) }) ??
+        stored!,
+    }));
+
+  async function fence(grants: readonly LockGrant[], entry: EnterOptions): Promise<void> {
+    const late = notFencedInTime(resource.name);
+    const { signal, unlink } = abortAfter(
+      verifier.clock,
+      parseWait(entry),
+      late,
+      entry.signal,
+      closing.signal,
+    );
+    try {
+      signal.throwIfAborted();
+      await abortable(resource.fence(toChecks(grants), signal), signal);
+    } catch (error) {
+      throw signal.aborted ? abortError(signal, 'rejected') : error;
+    } finally {
+      unlink();
+    }
+    for (const grant of grants) verifier.reportAdmitted(grant);
+  }
+
+  const guard = createGuard<Handle>(options, {
+    async open(presented, scope, entry) {
+      const grants = await verifier.verify(presented, { lock: entry.lock, mustKnowLock: true });
+      await fence(grants, entry);
+      return resource.createHandle({
+        read: (step) => scope.read(() => step(toChecks(grants))),
+        write: (step, rule) => scope.write(() => step(toChecks(grants, checkRule(rule)))),
+      });
+    },
+    async close() {
+      if (closing.signal.aborted) return;
+      closing.abort(new HoldfastError('closed', 'the guard has been closed'));
+      await resource.close?.();
+    },
+  });
+  return {
+    ...guard,
+    fence: async (grant, entry = {}) => fence(await verifier.verify(grant), entry),
+  };
+}

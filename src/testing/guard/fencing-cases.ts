@@ -1,0 +1,175 @@
+/** The cases about which holder a guard admits, one after the other and at the same time. */
+import assert from 'node:assert/strict';
+import { deferred } from '../../base/deferred.ts';
+import { TOKEN_MAX } from '../../model/token.ts';
+import { allowTimeFor, type Case, LOCK, OTHER_LOCK, type Scene } from './scene.ts';
+
+export const FENCING_CASES: readonly Case[] = [
+  {
+    name: 'a holder writes many times, and the next one reads the last value',
+    async run(scene) {
+      const grant = await scene.grant();
+      assert.equal(await scene.read(grant), undefined);
+      for (const value of ['one', 'two']) await scene.write(grant, value);
+      assert.equal(await scene.value(), 'two');
+    },
+  },
+  {
+    name: 'older holders are refused after a newer one has written',
+    async run(scene) {
+      const oldest = await scene.grant();
+      const [older, newer] = await scene.olderAndNewer();
+      await scene.write(oldest, 'old');
+      await scene.write(newer, 'new');
+      await scene.expectRefusal(oldest);
+      await scene.expectRefusal(older);
+      assert.equal(await scene.value(), 'new');
+    },
+  },
+  {
+    name: 'an older holder is refused after a newer one has only read',
+    async run(scene) {
+      const [older, newer] = await scene.olderAndNewer();
+      await scene.read(newer);
+      await scene.expectRefusal(older);
+      assert.equal(await scene.value(), undefined);
+    },
+  },
+  {
+    name: 'the mark outlives the guard',
+    async run(scene) {
+      const [older, newer] = await scene.olderAndNewer();
+      await scene.write(newer, 'new');
+      await scene.closeGuards();
+      await scene.open();
+      await scene.expectRefusal(older);
+      assert.equal(await scene.value(), 'new');
+    },
+  },
+  {
+    name: 'a guard sees the mark that another guard has raised',
+    needs: ['sharing'],
+    async run(scene) {
+      const [older, newer] = await scene.olderAndNewer();
+      await scene.write(older, 'old');
+      const other = await scene.open();
+      await other.enter(newer, (handle) => scene.fixture.write(handle, 'a', 'new'), { lock: LOCK });
+      await scene.expectRefusal(older);
+      assert.equal(await scene.value(), 'new');
+    },
+  },
+  {
+    name: 'each lock has a mark of its own',
+    needs: ['names'],
+    async run(scene) {
+      const older = await scene.grant(OTHER_LOCK);
+      await scene.write(await scene.grant(), 'one');
+      await scene.write(older, 'two', 'b');
+      assert.deepEqual([await scene.value('a'), await scene.value('b')], ['one', 'two']);
+    },
+  },
+  {
+    name: 'a grant of another lock, and a text that is no grant, are refused',
+    needs: ['verification'],
+    async run(scene) {
+      await scene.expectRefusal(await scene.grant(OTHER_LOCK), 'wrong-lock');
+      await scene.expectRefusal('nonsense', 'token-invalid');
+      assert.equal(await scene.value(), undefined);
+    },
+  },
+  {
+    name: 'tokens are compared as numbers, exactly, up to the highest',
+    needs: ['grantData'],
+    async run(scene) {
+      const grant = await scene.variants();
+      for (const token of [9, 10, TOKEN_MAX]) await scene.write(grant({ token }), 'new');
+      await scene.expectRefusal(grant({ token: TOKEN_MAX - 1 }));
+    },
+  },
+  {
+    name: 'the same token of another session, and a token of another authority, are refused',
+    needs: ['grantData'],
+    async run(scene) {
+      const grant = await scene.variants();
+      await scene.write(grant(), 'first');
+      await scene.expectRefusal(grant({ sessionId: 'other' }));
+      await scene.expectRefusal(grant({ authorityName: 'other', token: TOKEN_MAX }), 'wrong-lock');
+      assert.equal(await scene.value(), 'first');
+    },
+  },
+  {
+    name: 'the earlier holder of a resumed grant is refused',
+    needs: ['grantData', 'generations'],
+    async run(scene) {
+      const grant = await scene.variants();
+      await scene.write(grant(), 'first');
+      await scene.write(grant({ generation: 2 }), 'resumed');
+      await scene.expectRefusal(grant());
+      assert.equal(await scene.value(), 'resumed');
+    },
+  },
+  ...(['older', 'newer'] as const).flatMap((first) =>
+    [false, true].map(
+      (hasMark): Case => ({
+        name: `no update is lost if the ${first} holder pauses after its read, ${hasMark ? 'with' : 'without'} an earlier mark`,
+        needs: ['ordering'],
+        run: (scene) => overlap(scene, first, hasMark),
+      }),
+    ),
+  ),
+  {
+    name: 'holders that race take effect in the order of their tokens',
+    needs: ['ordering'],
+    async run(scene) {
+      const guards = [scene.guard, await scene.open()];
+      const grants = [...(await scene.olderAndNewer()), ...(await scene.olderAndNewer())];
+      const calls = grants.map((grant, index) =>
+        guards[index % 2]!.enter(grant, (handle) => scene.append(handle, `${index}`), {
+          lock: LOCK,
+        }),
+      );
+      await expectOrder(scene, calls);
+    },
+  },
+];
+
+/**
+ * Both holders try to read before either writes. A guard may refuse the older holder, or let one of them wait.
+ * With `hasMark` the older holder need not change the mark, so storing the mark cannot stand in for locking it.
+ */
+async function overlap(scene: Scene, first: 'older' | 'newer', hasMark: boolean): Promise<void> {
+  const [older, newer] = await scene.olderAndNewer();
+  const other = await scene.open();
+  if (hasMark) await scene.write(older, '-');
+  const hasRead = { older: deferred<void>(), newer: deferred<void>() };
+  const calls: Promise<void>[] = [];
+  const start = (holder: 'older' | 'newer'): Promise<void> => {
+    const [index, guard, grant] = holder === 'older' ? [0, scene.guard, older] : [1, other, newer];
+    const pause = (): Promise<void> => {
+      hasRead[holder].resolve();
+      return allowTimeFor(hasRead[holder === 'older' ? 'newer' : 'older'].promise);
+    };
+    calls[index] = guard.enter(grant, (handle) => scene.append(handle, `${index}`, pause), {
+      lock: LOCK,
+    });
+    return calls[index];
+  };
+  await Promise.race([start(first), hasRead[first].promise]);
+  void start(first === 'older' ? 'newer' : 'older');
+  await expectOrder(scene, calls);
+  await scene.expectRefusal(older);
+}
+
+/** Each call appends its index, and has a newer token than the calls before it. */
+async function expectOrder(scene: Scene, calls: readonly Promise<void>[]): Promise<void> {
+  const results = await Promise.allSettled(calls);
+  await calls.at(-1);
+  const value = (await scene.value()) ?? '';
+  assert.equal(value, [...value].sort().join(''), 'an older holder has written after a newer one');
+  for (const [index, { status }] of results.entries()) {
+    assert.ok(
+      status === 'rejected' || value.includes(`${index}`),
+      `the update ${index} is lost from "${value}"`,
+    );
+  }
+}

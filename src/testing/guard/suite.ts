@@ -1,0 +1,60 @@
+/** The suite that every guard runs, for any test runner. It does not test what survives a crash of the resource. */
+
+import { connect } from '../../client/client.ts';
+import { openMemoryEngine } from '../../engine/memory.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import type { SuiteCase } from '../suite-case.ts';
+import { within } from '../waiting.ts';
+import { CALL_CASES } from './call-cases.ts';
+import { FENCING_CASES } from './fencing-cases.ts';
+import { type Case, Scene } from './scene.ts';
+import type { GuardSubject } from './subject.ts';
+
+const CASES = [...FENCING_CASES, ...CALL_CASES];
+/** Not every test runner limits the time of a test. */
+const STEP_MS_MAX = 45_000;
+
+/** Returns the cases for a guard. Run them one after the other. Errors: `invalid-argument`. */
+export function guardSuite<Handle>(subject: GuardSubject<Handle>): SuiteCase[] {
+  checkSubject(subject);
+  const applicable = CASES.filter(
+    ({ needs = [] }) => !needs.some((feature) => subject.lacks?.[feature]),
+  );
+  return applicable.map((one) => ({ name: one.name, run: () => runCase(one, subject) }));
+}
+
+function checkSubject<Handle>(subject: GuardSubject<Handle>): void {
+  if (typeof subject?.create !== 'function')
+    throw invalidArgument('expected guardSuite({ create, lacks })');
+  const features = new Set<string>(CASES.flatMap(({ needs = [] }) => needs));
+  for (const [feature, reason] of Object.entries(subject.lacks ?? {})) {
+    if (features.has(feature) && typeof reason === 'string' && reason) continue;
+    throw invalidArgument(
+      `lacks.${feature}: expected a reason for one of ${[...features].join(', ')}`,
+    );
+  }
+}
+
+async function runCase<Handle>({ run }: Case, subject: GuardSubject<Handle>): Promise<void> {
+  const fixture = await inTime(subject.create());
+  const engine = openMemoryEngine();
+  const scene = new Scene(
+    await connect(engine),
+    fixture as Scene['fixture'],
+    !subject.lacks?.sharing,
+  );
+  const steps = [
+    () => scene.open().then(() => run(scene)),
+    () => scene.closeGuards(),
+    () => scene.hf.close(),
+    () => engine.close(),
+    async () => fixture.close?.(),
+  ];
+  const errors: unknown[] = [];
+  for (const step of steps) await inTime<unknown>(step()).catch((error) => errors.push(error));
+  if (errors.length > 0) throw errors[0];
+}
+
+function inTime<T>(step: Promise<T>): Promise<T> {
+  return within(step, 'the guard, which seems to be stuck', STEP_MS_MAX);
+}

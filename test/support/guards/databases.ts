@@ -1,0 +1,128 @@
+/** The subjects of the guard suite that keep their data in PostgreSQL, and an adapter for it with every optional method. */
+import pg from 'pg';
+import { type DatabaseAdapter, guardDatabase } from '../../../src/guard/index.ts';
+import { withConnection } from '../../../src/guard/migration/database.ts';
+import { admitBackend, takeOver } from '../../../src/guard/migration/mark.ts';
+import { guardPostgres } from '../../../src/guard/postgres/index.ts';
+import type { GuardFixture, GuardSubject } from '../../../src/testing/index.ts';
+
+export interface Sql {
+  query(text: string, values?: unknown[]): Promise<pg.QueryResult>;
+}
+
+export function pgAdapter(pool: pg.Pool): DatabaseAdapter<Sql> {
+  const lock =
+    'insert into marks values ($1) on conflict (key) do update set mark = marks.mark returning mark';
+  const save = 'insert into marks values ($1, $2) on conflict (key) do update set mark = $2';
+  const list = 'select * from marks where key > $1 order by key limit $2';
+  return {
+    name: 'pg',
+    poolSize: pool.options.max,
+    async transaction(body, { ensureOpen, signal, waitMs, idleMs }) {
+      const client = await pool.connect();
+      const disconnect = () => void client.end();
+      client.on('error', disconnect);
+      signal.addEventListener('abort', disconnect);
+      try {
+        await client.query(
+          `begin; set local lock_timeout = ${waitMs}; set local idle_in_transaction_session_timeout = ${idleMs}`,
+        );
+        await body({
+          async query(text, values) {
+            ensureOpen();
+            return await client.query(text, values);
+          },
+        });
+        await client.query('select 1; commit');
+      } catch (error) {
+        await client.query('rollback').catch(disconnect);
+        throw error;
+      } finally {
+        signal.removeEventListener('abort', disconnect);
+        client.off('error', disconnect).release();
+      }
+    },
+    lockMark: async (tx, key) => (await tx.query(lock, [key])).rows[0].mark,
+    saveMark: (tx, key, mark) => tx.query(save, [key, mark]),
+    readMark: async (tx, key) =>
+      (await tx.query('select mark from marks where key = $1', [key])).rows[0]?.mark,
+    keepAlive: (tx) => tx.query(''),
+    refuseWrites: (tx) => tx.query('set transaction read only'),
+    listMarks: async (tx, after, limit) => (await tx.query(list, [after, limit])).rows,
+    deleteMark: (tx, key) => tx.query('delete from marks where key = $1', [key]),
+  };
+}
+
+export async function readNote(tx: Sql, name: string): Promise<string | undefined> {
+  return (await tx.query('select value from notes where name = $1', [name])).rows[0]?.value;
+}
+
+export function writeNote(tx: Sql, name: string, value: string): Promise<unknown> {
+  return tx.query('insert into notes values ($1, $2) on conflict (name) do update set value = $2', [
+    name,
+    value,
+  ]);
+}
+
+/** Removes all data and marks. */
+export async function openEmptyDatabase(url: string, max = 10): Promise<pg.Pool> {
+  const pool = new pg.Pool({ connectionString: url, max }).on('error', () => {});
+  await pool.query(`drop schema if exists holdfast_guard, holdfast_migration cascade;
+    drop table if exists marks, notes;
+    create table marks (key varchar(64) primary key, mark text);
+    create table notes (name text primary key, value text)`);
+  return pool;
+}
+
+async function createFixture(
+  url: string,
+  opener: (pool: pg.Pool) => GuardFixture<Sql>['open'],
+): Promise<GuardFixture<Sql>> {
+  const pool = await openEmptyDatabase(url);
+  return { open: opener(pool), read: readNote, write: writeNote, close: () => pool.end() };
+}
+
+export function adapterSubject(
+  url: () => string,
+  adapt: typeof pgAdapter = pgAdapter,
+): GuardSubject<Sql> {
+  return {
+    create: () =>
+      createFixture(url(), (pool) => async (options) => guardDatabase(adapt(pool), options)),
+  };
+}
+
+export function postgresSubject(url: () => string): GuardSubject<Sql> {
+  return {
+    create: () => createFixture(url(), (pool) => (options) => guardPostgres(pool, options)),
+  };
+}
+
+/** The work gets a connection that was admitted as the proxy admits those of a migration tool. */
+export function migrationSubject(url: () => string): GuardSubject<Sql> {
+  const open: GuardFixture<Sql>['open'] = async () => ({
+    enter: (grant, work) =>
+      withConnection({ url: url(), hasSessionProxy: false }, async (connection) => {
+        const migrator = JSON.parse(`${grant}`);
+        await takeOver(connection.client, migrator);
+        await admitBackend(connection, migrator);
+        return await work(connection.client);
+      }),
+    close: async () => {},
+  });
+  const ownLock = '`holdfast migrate` takes the lock, and accepts no grant from outside';
+  const program = 'the work is another program, which the command starts and stops';
+  return {
+    create: () => createFixture(url(), () => open),
+    lacks: {
+      withLock: ownLock,
+      verification: ownLock,
+      generations: ownLock,
+      lifetime: program,
+      signal: program,
+      names: 'a database has one mark for its migrations',
+      rollback: 'the migration tool owns its transactions',
+      reports: 'the command prints its refusals',
+    },
+  };
+}
