@@ -73,7 +73,7 @@ for (const [files, cases, canRun = true] of SUITES) {
 }
 
 describe('the list of suites', () => {
-  const SHARED_PARTS = ['guard/grants/', 'guard/marks/', 'guard/seals/', 'guard/metrics.ts'];
+  const SHARED_PARTS = ['guard/grants/', 'guard/marks/', 'guard/seals/', 'guard/metrics.ts', 'testing/guard/suite.ts'];
   const root = new URL('..', import.meta.url);
   const covered = SUITES.flatMap(([files]) => files.split(', '));
 

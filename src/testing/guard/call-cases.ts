@@ -117,7 +117,7 @@ export const CALL_CASES: readonly Case[] = [
   },
   {
     name: 'a call that is aborted during its work outlasts the work, which writes no more',
-    needs: ['signal'],
+    needs: ['signal', 'interruption'],
     async run(scene) {
       const controller = new AbortController();
       let hasWoken = false;

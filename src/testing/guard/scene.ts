@@ -5,7 +5,6 @@ import { systemClock } from '../../base/node/system.ts';
 import type { Client } from '../../client/client.ts';
 import type { AdmissionEvent, RefusalEvent } from '../../guard/grants/guard-options.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
-import type { Guard } from '../../guard/guard.ts';
 import type { GrantData } from '../../model/grant.ts';
 import type { GuardFeature, GuardFixture, GuardUnderTest } from './subject.ts';
 
@@ -38,8 +37,8 @@ export class Scene {
   }
 
   /** The first of the open guards. Only the cases that need `withLock` call that. */
-  get guard(): Guard<unknown> {
-    return this.#guards[0] as Guard<unknown>;
+  get guard(): Required<GuardUnderTest<unknown>> {
+    return this.#guards[0] as Required<GuardUnderTest<unknown>>;
   }
 
   /** Opens a further guard, or returns the open one if a resource has only one. */

@@ -32,8 +32,9 @@ export interface GuardSuiteOptions extends Pick<GuardOptions, 'onAdmit' | 'onRef
   readonly lock: string;
 }
 
-export type GuardUnderTest<Handle> = Pick<Guard<Handle>, 'enter' | 'close'> &
-  Partial<Pick<Guard<Handle>, 'withLock'>>;
+export interface GuardUnderTest<Handle> extends Pick<Guard<Handle>, 'enter' | 'close'> {
+  withLock?<T>(name: string | readonly string[], work: (handle: Handle) => T | PromiseLike<T>): Promise<T>;
+}
 
 export type GuardFeature =
   /** The guard takes locks itself. */
@@ -52,6 +53,8 @@ export type GuardFeature =
   | 'lifetime'
   /** `enter` takes a signal. */
   | 'signal'
+  /** A handle fails after that signal has aborted. */
+  | 'interruption'
   /** The guard calls `onAdmit` and `onRefuse`. */
   | 'reports'
   /** The guard reads grants as data, so the suite can change their token, session and authority. */

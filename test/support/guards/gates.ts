@@ -100,7 +100,7 @@ export const proxySubject: GuardSubject<typeof fetch> = serviceSubject(
     const upstream = createServer(async (request, response) =>
       response.end(await handler(request)),
     );
-    const routes = ['a', 'b'].map((name) => ({ path: `/${name}`, resource: name }));
+    const routes = ['a', 'b'].map((name) => ({ path: new RegExp(`^/${name}$`), resource: name }));
     const proxy = await guardProxy(await listening(upstream, closing), { ...options, routes });
     closing.push(proxy.close);
     return proxy.server;
@@ -266,7 +266,7 @@ export const gitSubject: GuardSubject<Git> = {
 function parseRefusal(line: string): Error {
   if (/stale: /.test(line)) return new HoldfastError('stale', line);
   if (/the grant is of the/.test(line)) return new HoldfastError('wrong-lock', line);
-  if (/expected a grant/.test(line)) return new HoldfastError('token-invalid', line);
+  if (/is not a grant/.test(line)) return new HoldfastError('token-invalid', line);
   return new Error(line);
 }
 

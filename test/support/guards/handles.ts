@@ -60,7 +60,7 @@ export function redisSubject(url: () => string): GuardSubject<RedisHandle> {
 
 /** A job finishes once, so each write finishes the next job of a series. */
 export const jobSubject: GuardSubject<Jobs> = {
-  lacks: { rollback, names: 'a job with a lock of its own stores only one value' },
+  lacks: { rollback, names: 'a job with a lock of its own stores only one value', interruption: 'a job that is done must still be recorded, or it would run again' },
   async create() {
     const directory = temporaryDirectory();
     const startNext = async (jobs: Jobs) => {
