@@ -1,11 +1,14 @@
 /** The controls of the conformance suite: engines with one known bug each. */
-
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import type { Engine, Operation, RecordUpdate } from '../../../src/engine/contract.ts';
-import { checkConcurrentHistories } from '../../../src/testing/engine/concurrent.ts';
-import type { OpenEngineFixture } from '../../../src/testing/engine/fixture.ts';
-import { compareWithMachine } from '../../../src/testing/engine/histories.ts';
-import { namedCases } from '../../../src/testing/engine/suite.ts';
+import type {
+  Engine,
+  Operation,
+  RecordUpdate,
+} from '../../../packages/holdfast/src/engine/contract.ts';
+import { checkConcurrentHistories } from '../../../packages/holdfast/src/testing/engine/concurrent.ts';
+import type { OpenEngineFixture } from '../../../packages/holdfast/src/testing/engine/fixture.ts';
+import { compareWithMachine } from '../../../packages/holdfast/src/testing/engine/histories.ts';
+import { namedCases } from '../../../packages/holdfast/src/testing/engine/suite.ts';
 import { changeOperations, changeResults, ignoreNumbers, override } from '../overrides.ts';
 import { openMemory } from './memory.ts';
 

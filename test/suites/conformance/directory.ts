@@ -2,9 +2,9 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { ManualClock } from '../../../src/base/clock.ts';
-import { DirectoryEngine } from '../../../src/engine/directory/engine.ts';
-import type { EngineFixture } from '../../../src/testing/engine/fixture.ts';
+import type { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
+import { DirectoryEngine } from '../../../packages/holdfast/src/engine/directory/engine.ts';
+import type { EngineFixture } from '../../../packages/holdfast/src/testing/engine/fixture.ts';
 
 const QUOTA_BYTES = 2 ** 24;
 

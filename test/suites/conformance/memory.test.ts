@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { engineSuite } from '../../../src/testing/engine/suite.ts';
+import { engineSuite } from '../../../packages/holdfast/src/testing/engine/suite.ts';
 import { openMemory } from './memory.ts';
 
 describe('memory keeps the engine contract', () => {

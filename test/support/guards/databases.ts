@@ -1,10 +1,10 @@
 /** The subjects of the guard suite that keep their data in PostgreSQL, and an adapter for it with every optional method. */
 import pg from 'pg';
-import { type DatabaseAdapter, guardDatabase } from '../../../src/guard/index.ts';
-import { withConnection } from '../../../src/guard/migration/database.ts';
-import { admitBackend, takeOver } from '../../../src/guard/migration/mark.ts';
-import { guardPostgres } from '../../../src/guard/postgres/index.ts';
-import type { GuardFixture, GuardSubject } from '../../../src/testing/index.ts';
+import { type DatabaseAdapter, guardDatabase } from '../../../packages/holdfast/src/guard/index.ts';
+import { withConnection } from '../../../packages/holdfast/src/guard/migration/database.ts';
+import { admitBackend, takeOver } from '../../../packages/holdfast/src/guard/migration/mark.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import type { GuardFixture, GuardSubject } from '../../../packages/holdfast/src/testing/index.ts';
 
 export interface Sql {
   query(text: string, values?: unknown[]): Promise<pg.QueryResult>;

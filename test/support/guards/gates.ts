@@ -7,12 +7,20 @@ import { createInterface } from 'node:readline';
 import { Transform } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
-import { type CacheAgent, guardCache } from '../../../src/guard/cache/index.ts';
-import { guardedService, guardHttp, guardProxy, problemOf } from '../../../src/guard/http/index.ts';
-import { type GateHandle, openGate } from '../../../src/guard/index.ts';
-import { guardStream } from '../../../src/guard/stream/index.ts';
-import { HoldfastError } from '../../../src/model/errors.ts';
-import type { GuardSubject, GuardSuiteOptions } from '../../../src/testing/index.ts';
+import { type CacheAgent, guardCache } from '../../../packages/holdfast/src/guard/cache/index.ts';
+import {
+  guardedService,
+  guardHttp,
+  guardProxy,
+  problemOf,
+} from '../../../packages/holdfast/src/guard/http/index.ts';
+import { type GateHandle, openGate } from '../../../packages/holdfast/src/guard/index.ts';
+import { guardStream } from '../../../packages/holdfast/src/guard/stream/index.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
+import type {
+  GuardSubject,
+  GuardSuiteOptions,
+} from '../../../packages/holdfast/src/testing/index.ts';
 import { temporaryDirectory } from '../directory.ts';
 import { listening } from '../listening.ts';
 import { MAIN } from '../servers/holdfast.ts';

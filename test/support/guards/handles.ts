@@ -1,15 +1,22 @@
 /** The subjects of the guard suite whose work gets a handle, and no transaction. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { Redis } from 'ioredis';
-import { type Files, guardFiles } from '../../../src/guard/file/index.ts';
-import { guardResource, type MarkCheck, type ResourceScope } from '../../../src/guard/index.ts';
-import { guardJobs, type Jobs } from '../../../src/guard/job.ts';
-import { guardObjects, type Objects } from '../../../src/guard/object/index.ts';
-import { guardRedis, type RedisHandle } from '../../../src/guard/redis/index.ts';
-import type { GuardSubject } from '../../../src/testing/index.ts';
-import { type CertifiedFiles, guardMetadata } from '../../../src/witness/metadata/guard.ts';
-import { LogKeeper } from '../../../src/witness/metadata/keeper.ts';
-import { generateSecretKey, parseSecretKey } from '../../../src/witness/note.ts';
+import { type Files, guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
+import {
+  guardResource,
+  type MarkCheck,
+  type ResourceScope,
+} from '../../../packages/holdfast/src/guard/index.ts';
+import { guardJobs, type Jobs } from '../../../packages/holdfast/src/guard/job.ts';
+import { guardObjects, type Objects } from '../../../packages/holdfast/src/guard/object/index.ts';
+import { guardRedis, type RedisHandle } from '../../../packages/holdfast/src/guard/redis/index.ts';
+import type { GuardSubject } from '../../../packages/holdfast/src/testing/index.ts';
+import {
+  type CertifiedFiles,
+  guardMetadata,
+} from '../../../packages/holdfast/src/witness/metadata/guard.ts';
+import { LogKeeper } from '../../../packages/holdfast/src/witness/metadata/keeper.ts';
+import { generateSecretKey, parseSecretKey } from '../../../packages/holdfast/src/witness/note.ts';
 import { temporaryDirectory } from '../directory.ts';
 import { filesLine } from '../metadata.ts';
 import { ObjectServer } from '../servers/object-server.ts';
@@ -60,7 +67,11 @@ export function redisSubject(url: () => string): GuardSubject<RedisHandle> {
 
 /** A job finishes once, so each write finishes the next job of a series. */
 export const jobSubject: GuardSubject<Jobs> = {
-  lacks: { rollback, names: 'a job with a lock of its own stores only one value', interruption: 'a job that is done must still be recorded, or it would run again' },
+  lacks: {
+    rollback,
+    names: 'a job with a lock of its own stores only one value',
+    interruption: 'a job that is done must still be recorded, or it would run again',
+  },
   async create() {
     const directory = temporaryDirectory();
     const startNext = async (jobs: Jobs) => {

@@ -1,0 +1,195 @@
+/** Runs the shipped suite on every guard, and on guards with planted faults, which must fail it. */
+import { readdirSync, readFileSync } from 'node:fs';
+import type pg from 'pg';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import {
+  adapterSubject,
+  migrationSubject,
+  pgAdapter,
+  postgresSubject,
+  type Sql,
+} from '../../../../test/support/guards/databases.ts';
+import {
+  cacheSubject,
+  gateSubject,
+  gitSubject,
+  httpSubject,
+  proxySubject,
+  streamSubject,
+} from '../../../../test/support/guards/gates.ts';
+import {
+  fileSubject,
+  jobSubject,
+  metadataSubject,
+  objectSubject,
+  redisSubject,
+  resourceSubject,
+} from '../../../../test/support/guards/handles.ts';
+import { installed } from '../../../../test/support/servers/daemon.ts';
+import {
+  type Postgres,
+  postgresCommands,
+  startPostgres,
+} from '../../../../test/support/servers/postgres.ts';
+import { type Redis, startRedis } from '../../../../test/support/servers/redis.ts';
+import { guardSuite, type SuiteCase } from '../testing/index.ts';
+import type { DatabaseAdapter } from './index.ts';
+
+const hasPostgres = installed(...postgresCommands);
+const hasRedis = installed('redis-server');
+let postgres: Postgres;
+let redis: Redis;
+const postgresUrl = () => postgres.url;
+
+beforeAll(async () => {
+  if (hasPostgres) postgres = await startPostgres({ settings: { fsync: 'off' } });
+  if (hasRedis) redis = await startRedis();
+});
+afterAll(() => Promise.all([postgres?.stop(), redis?.stop()]));
+
+/** The files that open a guard, its cases, and whether this machine has its server. */
+const SUITES: readonly (readonly [files: string, cases: SuiteCase[], canRun?: boolean])[] = [
+  ['guard/cache/agent.ts', guardSuite(cacheSubject)],
+  ['guard/database/guard.ts', guardSuite(adapterSubject(postgresUrl)), hasPostgres],
+  ['guard/file/guard.ts', guardSuite(fileSubject)],
+  ['guard/gate/gate.ts', guardSuite(gateSubject)],
+  ['guard/git/install.ts', guardSuite(gitSubject)],
+  ['guard/http/guard.ts, guard/http/service.ts', guardSuite(httpSubject)],
+  ['guard/http/proxy.ts', guardSuite(proxySubject)],
+  ['guard/job.ts', guardSuite(jobSubject)],
+  ['guard/migration/guard.ts', guardSuite(migrationSubject(postgresUrl)), hasPostgres],
+  ['guard/object/guard.ts', guardSuite(objectSubject)],
+  ['guard/postgres/guard.ts', guardSuite(postgresSubject(postgresUrl)), hasPostgres],
+  ['guard/redis/guard.ts', guardSuite(redisSubject(() => redis.url)), hasRedis],
+  ['guard/resource/guard.ts', guardSuite(resourceSubject())],
+  ['guard/stream/guard.ts', guardSuite(streamSubject)],
+  ['witness/metadata/guard.ts', guardSuite(metadataSubject)],
+];
+
+for (const [files, cases, canRun = true] of SUITES) {
+  describe.skipIf(!canRun)(files, () => {
+    for (const { name, run } of cases) test(name, run);
+  });
+}
+
+describe('the list of suites', () => {
+  const SHARED_PARTS = [
+    'guard/grants/',
+    'guard/marks/',
+    'guard/seals/',
+    'guard/metrics.ts',
+    'testing/guard/suite.ts',
+  ];
+  const root = new URL('..', import.meta.url);
+  const covered = SUITES.flatMap(([files]) => files.split(', '));
+
+  /** A guard is a folder of `guard/`, or any file that exports a function such as `guardFiles`. */
+  function findUncovered(files: readonly string[]): string[] {
+    const sources = readdirSync(root, { recursive: true, encoding: 'utf8' })
+      .map((path) => path.replaceAll('\\', '/'))
+      .filter((path) => /(?<!\.test)\.ts$/.test(path));
+    const folders = sources.flatMap((path) => path.match(/^guard\/[^/]+\//) ?? []);
+    const openers = sources.filter((path) =>
+      /^export (async )?function guard(ed)?[A-Z]/m.test(readFileSync(new URL(path, root), 'utf8')),
+    );
+    return [...new Set([...folders, ...openers])].filter(
+      (guard) => !SHARED_PARTS.includes(guard) && !files.some((file) => file.startsWith(guard)),
+    );
+  }
+
+  test('has every guard', () => expect(findUncovered(covered)).toEqual([]));
+
+  test('control: each guard is missed if it is left out', () => {
+    for (const file of covered)
+      expect(findUncovered(covered.filter((other) => other !== file)), file).not.toEqual([]);
+  });
+});
+
+describe('control: a planted fault fails the suite', () => {
+  const runCase = (cases: SuiteCase[], pattern: RegExp) =>
+    cases.find(({ name }) => pattern.test(name))!.run();
+  type Plant = (good: DatabaseAdapter<Sql>, pool: pg.Pool) => Partial<DatabaseAdapter<Sql>>;
+  const FAULTS: readonly (readonly [
+    fault: string,
+    caughtBy: RegExp,
+    harm: RegExp,
+    plant: Plant,
+  ])[] = [
+    [
+      'no row lock',
+      /older holder pauses.*with an/,
+      /is lost/,
+      (good) => ({ lockMark: good.readMark }),
+    ],
+    [
+      'no lock on a missing row',
+      /newer holder pauses.*without/,
+      /written after a newer/,
+      () => ({
+        lockMark: async (tx, key) =>
+          (await tx.query('select mark from marks where key = $1 for update', [key])).rows[0]?.mark,
+      }),
+    ],
+    [
+      'the mark is not saved',
+      /has written/,
+      /Missing expected rejection/,
+      () => ({ saveMark: async () => {} }),
+    ],
+    [
+      'the marks are in memory',
+      /outlives/,
+      /Missing expected rejection/,
+      () => {
+        const marks = new Map<string, string>();
+        return {
+          lockMark: async (_, key) => marks.get(key),
+          saveMark: async (_, key, mark) => marks.set(key, mark),
+        };
+      },
+    ],
+    [
+      'no rollback',
+      /undone/,
+      /'x'/,
+      (good) => ({
+        transaction: (body, scope) => good.transaction((tx) => body(tx).catch(() => {}), scope),
+      }),
+    ],
+    [
+      'no transaction',
+      /older holder pauses/,
+      /is lost/,
+      (_, pool) => ({ transaction: (body) => body(pool) }),
+    ],
+    [
+      'a handle that outlives its transaction',
+      /handle fails/,
+      /Missing expected rejection/,
+      (good) => ({
+        transaction: (body, scope) => good.transaction(body, { ...scope, ensureOpen: () => {} }),
+      }),
+    ],
+  ];
+
+  test.skipIf(!hasPostgres).each(FAULTS)('%s', async (_, caughtBy, harm, plant) => {
+    const subject = adapterSubject(postgresUrl, (pool) => ({
+      ...pgAdapter(pool),
+      ...plant(pgAdapter(pool), pool),
+    }));
+    await expect(runCase(guardSuite(subject), caughtBy)).rejects.toThrow(harm);
+  });
+
+  test('a resource that checks its mark only before the work', async () => {
+    const cases = guardSuite(resourceSubject('unchecked writes'));
+    await expect(runCase(cases, /older holder pauses/)).rejects.toThrow('is lost');
+  });
+});
+
+test('a missing feature needs a known name and a reason', () => {
+  for (const lacks of [{ rollback: '' }, { fencing: 'too hard' }]) {
+    expect(() => guardSuite({ ...fileSubject, lacks: lacks as never })).toThrow(
+      'expected a reason',
+    );
+  }
+});

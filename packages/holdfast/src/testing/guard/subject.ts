@@ -1,0 +1,68 @@
+/** What the guard suite needs to know about a guard. */
+import type { Client } from '../../client/client.ts';
+import type { GuardOptions } from '../../guard/grants/guard-options.ts';
+import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
+import type { Guard } from '../../guard/guard.ts';
+
+export interface GuardSubject<Handle> {
+  /** Makes a resource without data and marks. Each case calls it once. */
+  create(): Promise<GuardFixture<Handle>>;
+  /** The features that this guard does not have, each with the reason. Their cases are left out. */
+  readonly lacks?: Readonly<Partial<Record<GuardFeature, string>>> | undefined;
+}
+
+/** One resource, with a text under each of the names `a` and `b`. The lock of `a` is `orders/a`. */
+export interface GuardFixture<Handle> {
+  /** Opens a guard as another process would: it should share nothing with the other guards but the resource. */
+  open(options: GuardSuiteOptions): Promise<GuardUnderTest<Handle>>;
+  /** Returns undefined before the first write. */
+  read(handle: Handle, name: string): Promise<string | undefined>;
+  write(handle: Handle, name: string, value: string): Promise<unknown>;
+  /**
+   * Takes and releases a lock, and returns a grant whose holder has not noticed the release. Only a guard that does not
+   * accept `String(grant)` needs it.
+   */
+  acquire?(hf: Client, lock: string): Promise<PresentedGrant>;
+  /** Removes the resource. The suite has closed the guards before. */
+  close?(): Promise<unknown>;
+}
+
+export interface GuardSuiteOptions extends Pick<GuardOptions, 'onAdmit' | 'onRefuse'> {
+  readonly hf: Client;
+  readonly lock: string;
+}
+
+export interface GuardUnderTest<Handle> extends Pick<Guard<Handle>, 'enter' | 'close'> {
+  withLock?<T>(
+    name: string | readonly string[],
+    work: (handle: Handle) => T | PromiseLike<T>,
+  ): Promise<T>;
+}
+
+export type GuardFeature =
+  /** The guard takes locks itself. */
+  | 'withLock'
+  /** `withLock` takes several names at once. */
+  | 'multiLock'
+  /** The guard protects more than one name. */
+  | 'names'
+  /** Two guards can be open on one resource at once. */
+  | 'sharing'
+  /** The guard orders the reads and writes of holders that work at the same time. */
+  | 'ordering'
+  /** The writes of failed work are undone. */
+  | 'rollback'
+  /** A handle fails after its work has ended, and the guard after `close`. */
+  | 'lifetime'
+  /** `enter` takes a signal. */
+  | 'signal'
+  /** A handle fails after that signal has aborted. */
+  | 'interruption'
+  /** The guard calls `onAdmit` and `onRefuse`. */
+  | 'reports'
+  /** The guard reads grants as data, so the suite can change their token, session and authority. */
+  | 'grantData'
+  /** The guard checks that a value is a grant of the right lock. */
+  | 'verification'
+  /** The guard tells the holders of a resumed grant apart. */
+  | 'generations';
