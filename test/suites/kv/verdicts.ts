@@ -26,7 +26,7 @@ export {
   type Verdict,
 } from '../../../packages/holdfast/src/testing/verdicts.ts';
 
-/** The methods of an engine, and what each is called with. */
+/** The methods of a store, and what each is called with. */
 export interface Requests {
   readonly range: RangeRequest;
   readonly txn: TxnRequest;
@@ -36,7 +36,7 @@ export interface Requests {
   readonly revokeLease: LeaseId;
   readonly leaseInfo: LeaseId;
   readonly compact: Revision;
-  readonly raiseEra: number;
+  readonly raiseHistory: number;
   readonly status: undefined;
 }
 

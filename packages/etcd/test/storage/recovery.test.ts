@@ -21,10 +21,9 @@ import { eventually } from '../../../../test/support/waiting.ts';
 import { putUint32, utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { restore } from '../../../holdfast/src/cli/store/formats.ts';
-import { eraByClock } from '../../../holdfast/src/model/new-history.ts';
+import { historyNumberByClock } from '../../../holdfast/src/model/new-history.ts';
 import { type Token, tokenAt } from '../../../holdfast/src/model/token.ts';
 import { Checkpoints } from '../../../holdfast/src/storage/file/checkpoint/checkpoints.ts';
-import { raiseEraFile, readEraFile } from '../../../holdfast/src/storage/file/era-file.ts';
 import {
   checkpointsIn,
   draftCheckpointFile,
@@ -48,6 +47,10 @@ import { hasReservedSegment } from '../../../holdfast/src/storage/file/journal/s
 import { loadStore } from '../../../holdfast/src/storage/file/load.ts';
 import { openStore } from '../../../holdfast/src/storage/file/open-store.ts';
 import { Ownership } from '../../../holdfast/src/storage/file/owner.ts';
+import {
+  raiseProgressFile,
+  readProgressFile,
+} from '../../../holdfast/src/storage/file/progress-file.ts';
 import { SERVER_FORMAT } from '../../src/kv/file/format.ts';
 import { type FileKv, openFileKv } from '../../src/kv/file/kv.ts';
 
@@ -63,14 +66,14 @@ afterEach(() => {
   rmSync(directory, { recursive: true, force: true });
 });
 
-async function put(engine: FileKv, name: string): Promise<void> {
-  await engine.txn({ success: [{ type: 'put', key: utf8(name), value: utf8('v') }] });
+async function put(kv: FileKv, name: string): Promise<void> {
+  await kv.txn({ success: [{ type: 'put', key: utf8(name), value: utf8('v') }] });
 }
 
 async function countKeys(): Promise<number> {
-  const engine = await openFileKv(directory);
-  const { count } = await engine.range({ key: utf8('k'), end: utf8('l'), countOnly: true });
-  await engine.close();
+  const kv = await openFileKv(directory);
+  const { count } = await kv.range({ key: utf8('k'), end: utf8('l'), countOnly: true });
+  await kv.close();
   return count;
 }
 
@@ -83,18 +86,18 @@ async function writeCheckpointBeforeSegment(): Promise<void> {
 }
 
 test('a crash between a checkpoint on a full disk and the segment behind it', async () => {
-  const engine = await openFileKv(directory);
-  for (let i = 0; i < 3; i++) await put(engine, `k${i}`);
-  await engine.close();
+  const kv = await openFileKv(directory);
+  for (let i = 0; i < 3; i++) await put(kv, `k${i}`);
+  await kv.close();
   await writeCheckpointBeforeSegment();
   expect(await countKeys()).toBe(3);
   expect(await countKeys()).toBe(3);
 });
 
 test('the same where the segment before is gone, too', async () => {
-  const engine = await openFileKv(directory);
-  await put(engine, 'k');
-  await engine.close();
+  const kv = await openFileKv(directory);
+  await put(kv, 'k');
+  await kv.close();
   await writeCheckpointBeforeSegment();
   rmSync(join(directory, segmentFile(segmentsIn(directory).at(-1)!)));
   expect(await countKeys()).toBe(1);
@@ -148,22 +151,22 @@ test('an owner whose socket was deleted by hand damages nothing that its success
 });
 
 test('a disk failure during a write does not prevent the store from closing', async () => {
-  const engine = await openFileKv(directory, { syncThread: 'pool' });
-  await put(engine, 'k');
+  const kv = await openFileKv(directory, { syncThread: 'pool' });
+  await put(kv, 'k');
   vi.spyOn(Ownership.prototype, 'ensureOwned').mockImplementation(() => {
     throw new Error('EIO');
   });
-  await expect(put(engine, 'k2')).rejects.toMatchObject({ outcome: 'unknown' });
-  await engine.close();
+  await expect(put(kv, 'k2')).rejects.toMatchObject({ outcome: 'unknown' });
+  await kv.close();
 });
 
 test('an older copy of the data beside the present file "era" is refused, again and again', async () => {
-  const engine = await openFileKv(directory, { checkpointEveryBytes: 2 ** 30 });
-  await put(engine, 'k1');
+  const kv = await openFileKv(directory, { checkpointEveryBytes: 2 ** 30 });
+  await put(kv, 'k1');
   const older = segmentsIn(directory).map((name) => join(directory, segmentFile(name)));
   const contents = older.map((path) => readFileSync(path));
-  await put(engine, 'k2');
-  await engine.close();
+  await put(kv, 'k2');
+  await kv.close();
   for (const [i, path] of older.entries()) writeFileSync(path, contents[i]!);
   const message = expect.stringContaining('come from an older copy');
   for (let start = 0; start < 3; start++) {
@@ -172,26 +175,31 @@ test('an older copy of the data beside the present file "era" is refused, again 
 });
 
 test('progress is recorded within a second, in case of a crash', async () => {
-  const engine = await openFileKv(directory);
-  await put(engine, 'k');
+  const kv = await openFileKv(directory);
+  await put(kv, 'k');
   const { position } = await loadStore(directory, SERVER_FORMAT);
-  const noted = (): number => readEraFile(directory)!.sequence;
+  const noted = (): number => readProgressFile(directory)!.sequence;
   expect(noted()).toBeLessThan(position.sequence);
   await vi.waitFor(() => expect(noted()).toBe(position.sequence), 5_000);
-  await engine.close();
+  await kv.close();
 });
 
 test('a former owner that was stopped while it wrote "era" undoes nothing', () => {
-  raiseEraFile(directory, 1, { era: 0, term: 1, sequence: 7 });
+  raiseProgressFile(directory, 1, { historyNumber: 0, term: 1, sequence: 7 });
   const before = readFileSync(join(directory, 'era'), 'utf8');
-  raiseEraFile(directory, 2, { era: 3, term: 2, sequence: 9 });
+  raiseProgressFile(directory, 2, { historyNumber: 3, term: 2, sequence: 9 });
   const after = readFileSync(join(directory, 'era'), 'utf8');
   // The line that the first owner was about to write.
   const line = (text: string, at: number): string => text.split('\n')[at]!;
   expect(line(after, 1)).toBe(line(before, 1));
   expect(line(after, 2)).not.toBe(line(before, 2));
-  raiseEraFile(directory, 1, { sequence: 8 });
-  expect(readEraFile(directory)).toEqual({ era: 3, term: 2, sequence: 9, revision: 0 });
+  raiseProgressFile(directory, 1, { sequence: 8 });
+  expect(readProgressFile(directory)).toEqual({
+    historyNumber: 3,
+    term: 2,
+    sequence: 9,
+    revision: 0,
+  });
 });
 
 test('a copy of a batch in a value does not look like a later batch when the one around it is torn', () => {
@@ -254,15 +262,15 @@ test('closing a journal waits until the segment of the next owner is reserved', 
 });
 
 test('a segment that is older than the checkpoint behind it is refused', async () => {
-  const engine = await openFileKv(directory, { checkpointEveryBytes: 2 ** 30 });
-  await put(engine, 'k1');
+  const kv = await openFileKv(directory, { checkpointEveryBytes: 2 ** 30 });
+  await put(kv, 'k1');
   const segment = join(directory, segmentFile(segmentsIn(directory).at(-1)!));
   const older = readFileSync(segment);
-  await put(engine, 'k2');
+  await put(kv, 'k2');
   const { table, position } = await loadStore(directory, SERVER_FORMAT);
   const mark = { position, segment: segmentsIn(directory).at(-1)! };
   await new Checkpoints(directory, owning(1), async () => true).write(table, mark);
-  await engine.close();
+  await kv.close();
   writeFileSync(segment, older);
   await expect(openFileKv(directory)).rejects.toMatchObject({ code: 'corrupt' });
 });
@@ -285,9 +293,9 @@ describe('a lease that is not renewed', () => {
   }
 
   async function hold(clock: Machine): Promise<() => Promise<boolean>> {
-    const engine = await openFileKv(directory, { clock });
-    const { id } = await engine.grantLease({ ttlMs: TTL_MS });
-    await engine.close();
+    const kv = await openFileKv(directory, { clock });
+    const { id } = await kv.grantLease({ ttlMs: TTL_MS });
+    await kv.close();
     return async () => {
       const next = await openFileKv(directory, { clock });
       const isAlive = next.leaseInfo(id).then(
@@ -345,9 +353,9 @@ describe('a lease that is not renewed', () => {
     const { id } = await first.grantLease({ ttlMs: TTL_MS });
     await first.close();
     for (let i = 0; i < 3; i++) {
-      const engine = await openFileKv(directory, { clock });
-      await engine.keepAlive(id);
-      await engine.close();
+      const kv = await openFileKv(directory, { clock });
+      await kv.keepAlive(id);
+      await kv.close();
       clock.advance(TTL_MS - 1);
     }
     const last = await openFileKv(directory, { clock });
@@ -366,10 +374,10 @@ test('one backup that is restored on two machines grants no token twice', async 
   const grantAfterRestore = async (machine: string): Promise<Token> => {
     const path = join(directory, machine);
     await restore(backup, path, { clock });
-    const engine = await openFileKv(path, { clock });
-    await put(engine, 'lock');
-    const { header } = await engine.range({ key: utf8('lock') });
-    await engine.close();
+    const kv = await openFileKv(path, { clock });
+    await put(kv, 'lock');
+    const { header } = await kv.range({ key: utf8('lock') });
+    await kv.close();
     return tokenAt(header, header.revision);
   };
   const first = await grantAfterRestore('first');
@@ -390,11 +398,14 @@ test('two restores repeat no token, although the store once had a clock that was
   const first = await restore(backup, join(directory, 'first'), { clock });
   clock.advance(1_000);
   const second = await restore(backup, join(directory, 'second'), { clock });
-  expect([second.era, second.revision - first.revision]).toEqual([first.era, 100_000]);
+  expect([second.historyNumber, second.revision - first.revision]).toEqual([
+    first.historyNumber,
+    100_000,
+  ]);
 });
 
 describe('a copy without the file "era" repeats no token', () => {
-  /** A copy, and the last token that the original has granted since. Its era follows from the clock. */
+  /** A copy, and the last token that the original has granted since. Its history number follows from the clock. */
   async function makeCopy(backup: Uint8Array[]): Promise<{ copy: string; last: Token }> {
     const [path, copy] = [join(directory, 'original'), join(directory, 'copy')];
     await restore(backup, path);
@@ -404,19 +415,19 @@ describe('a copy without the file "era" repeats no token', () => {
   }
 
   async function grant(path: string): Promise<Token> {
-    const engine = await openFileKv(path);
-    await put(engine, 'lock');
-    const { revision } = (await engine.status()).header;
-    await engine.close();
+    const kv = await openFileKv(path);
+    await put(kv, 'lock');
+    const { revision } = (await kv.status()).header;
+    await kv.close();
     return revision;
   }
 
   async function makeBackup(): Promise<Uint8Array[]> {
-    const engine = await openFileKv(join(directory, 'first'));
-    await put(engine, 'k');
+    const kv = await openFileKv(join(directory, 'first'));
+    await put(kv, 'k');
     const backup: Uint8Array[] = [];
-    for await (const chunk of engine.operator.backup()) backup.push(chunk.slice());
-    await engine.close();
+    for await (const chunk of kv.operator.backup()) backup.push(chunk.slice());
+    await kv.close();
     return backup;
   }
 
@@ -432,20 +443,20 @@ describe('a copy without the file "era" repeats no token', () => {
     expect(await grant(copy)).toBeGreaterThan(last);
   });
 
-  test('and its new era follows from the clock of the engine', async () => {
+  test('and its new history number follows from the clock of the store', async () => {
     const { copy } = await makeCopy(await makeBackup());
     const wallMs = Date.UTC(2040, 0, 1);
-    const engine = await openFileKv(copy, { clock: new ManualClock({ wallMs }) });
-    const { era } = (await engine.status()).header;
-    await engine.close();
-    expect(era).toBe(eraByClock(wallMs));
+    const kv = await openFileKv(copy, { clock: new ManualClock({ wallMs }) });
+    const { historyNumber } = (await kv.status()).header;
+    await kv.close();
+    expect(historyNumber).toBe(historyNumberByClock(wallMs));
   });
 });
 
 test('a fault in the middle of a change leaves nothing of it on the disk', async () => {
-  const engine = await openFileKv(directory);
-  await put(engine, 'k');
-  await engine.close();
+  const kv = await openFileKv(directory);
+  await put(kv, 'k');
+  await kv.close();
   const { store, socket } = await openStore(directory, { ...SIZES, format: SERVER_FORMAT });
   const half = store.commit((table) => {
     table.put(utf8('half'), utf8('v'));
@@ -459,42 +470,42 @@ test('a fault in the middle of a change leaves nothing of it on the disk', async
 });
 
 test('a store whose journal was deleted stops', async () => {
-  const engine = await openFileKv(directory);
-  await put(engine, 'k');
+  const kv = await openFileKv(directory);
+  await put(kv, 'k');
   rmSync(join(directory, segmentFile(segmentsIn(directory).at(-1)!)));
   await expect(
-    eventually(() => put(engine, 'more').then(() => false), 'an error'),
+    eventually(() => put(kv, 'more').then(() => false), 'an error'),
   ).rejects.toMatchObject({
     code: 'storage-failed',
     message: expect.stringContaining('deleted, moved or replaced'),
   });
-  await engine.close().catch(() => {});
+  await kv.close().catch(() => {});
 });
 
 test('a store whose directory can no longer be reached stops, and does not end its process', async () => {
-  const engine = await openFileKv(directory);
-  await put(engine, 'k');
+  const kv = await openFileKv(directory);
+  await put(kv, 'k');
   const moved = `${directory}-moved`;
   renameSync(directory, moved);
   // A path through this link fails with another error than a missing file.
   symlinkSync(directory, directory);
   try {
-    await expect(put(engine, 'k')).rejects.toMatchObject({ code: 'storage-failed' });
+    await expect(put(kv, 'k')).rejects.toMatchObject({ code: 'storage-failed' });
   } finally {
     rmSync(directory);
     renameSync(moved, directory);
-    await engine.close().catch(() => {});
+    await kv.close().catch(() => {});
   }
 });
 
 test('owners that end right after their start do not fill the disk', async () => {
-  const engines = [await openFileKv(directory, { role: 'shared' })];
-  await put(engines[0]!, 'k');
+  const stores = [await openFileKv(directory, { role: 'shared' })];
+  await put(stores[0]!, 'k');
   for (let i = 0; i < 20; i++) {
-    const unresponsiveSocket = engines.at(-1)!.socket.name;
-    engines.push(await openFileKv(directory, { role: 'shared', unresponsiveSocket }));
+    const unresponsiveSocket = stores.at(-1)!.socket.name;
+    stores.push(await openFileKv(directory, { role: 'shared', unresponsiveSocket }));
   }
   expect(segmentsIn(directory).length).toBeLessThanOrEqual(8);
-  for (const engine of engines) await engine.close().catch(() => {});
+  for (const kv of stores) await kv.close().catch(() => {});
   expect(await countKeys()).toBe(1);
 });

@@ -1,4 +1,4 @@
-/** A second restore on one day keeps the era, so only the leases show that history was lost. */
+/** A second restore on one day keeps the history number, so only the leases show that history was lost. */
 import { execSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -8,7 +8,10 @@ import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { systemClock } from '../../../holdfast/src/base/node/system.ts';
 import { restore } from '../../../holdfast/src/cli/store/formats.ts';
-import { raiseEraFile, readEraFile } from '../../../holdfast/src/storage/file/era-file.ts';
+import {
+  raiseProgressFile,
+  readProgressFile,
+} from '../../../holdfast/src/storage/file/progress-file.ts';
 import type { Kv } from '../../src/kv/contract.ts';
 import { copy } from '../../src/kv/copy.ts';
 import { openFileKv } from '../../src/kv/file/kv.ts';
@@ -38,14 +41,14 @@ test('a restored lease keeps its keys, but cannot be renewed', async () => {
   expect((await target.leaseInfo(id)).remainingTtlMs).toBeGreaterThan(60_000);
 });
 
-test('after an interrupted restore, the era does not pass that of the next restore on that day', async () => {
+test('after an interrupted restore, the history number does not pass that of the next restore on that day', async () => {
   const path = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
   onTestFinished(() => rmSync(path, { recursive: true, force: true }));
   await (await openFileKv(path)).close();
-  raiseEraFile(path, readEraFile(path)!.term, { era: 5 });
-  const engine = await openFileKv(path);
-  expect((await engine.status()).header.era).toBe(5);
-  await engine.close();
+  raiseProgressFile(path, readProgressFile(path)!.term, { historyNumber: 5 });
+  const kv = await openFileKv(path);
+  expect((await kv.status()).header.historyNumber).toBe(5);
+  await kv.close();
 });
 
 test('tokens rise after a second restore, although the clock was ahead in between', async () => {
@@ -89,10 +92,10 @@ test('a restored lease has its whole TTL, because its holder may have renewed it
 test('a store acknowledges nothing after a copy has taken the place of its directory', async () => {
   const root = mkdtempSync(join(tmpdir(), 'holdfast-restored-'));
   onTestFinished(() => rmSync(root, { recursive: true, force: true }));
-  const engine = await openFileKv(join(root, 'a'));
-  const put = () => engine.txn({ success: [{ type: 'put', key: utf8('k'), value: utf8('v') }] });
+  const kv = await openFileKv(join(root, 'a'));
+  const put = () => kv.txn({ success: [{ type: 'put', key: utf8('k'), value: utf8('v') }] });
   await put();
   execSync('mv a b && cp -a b a', { cwd: root });
   await expect(put()).rejects.toMatchObject({ code: 'storage-failed' });
-  await engine.close().catch(() => {});
+  await kv.close().catch(() => {});
 });

@@ -6,7 +6,7 @@
  */
 
 import { hostname } from 'node:os';
-// Not the global function, which the fake timers of a test may replace.
+// The global `setImmediate` is avoided, because the fake timers of a test may replace it.
 import { setImmediate } from 'node:timers';
 import { abortable, lastingController } from '../base/abort.ts';
 import { backOff } from '../base/backoff.ts';
@@ -29,6 +29,7 @@ import type { ClientContext } from './context.ts';
 import { Drain } from './drain.ts';
 import type { Grant } from './grant.ts';
 import { type WaitOptions, withLimits } from './limits.ts';
+import { type LevelLogger, type Log, retryLogger, toLogFunction } from './log.ts';
 import { checkText } from './names.ts';
 import { Reader } from './reader.ts';
 import { Barrier } from './recipes/barrier.ts';
@@ -48,7 +49,6 @@ import { type Transaction, transact } from './recipes/transact.ts';
 import { Unique } from './recipes/unique.ts';
 import { View } from './recipes/view.ts';
 import { Instrumentation, type Observer } from './report/instrumentation.ts';
-import { type LevelLogger, type Log, retryLogger, toLogFunction } from './report/log.ts';
 import { type Refusal, RefusalReporter } from './report/refusals.ts';
 import { SummaryReporter } from './report/summaries.ts';
 import type { Recurrence } from './schedule/expression.ts';
@@ -214,13 +214,13 @@ export interface CloseOptions {
 export interface ClientStats {
   /** The number of live sessions: one for each TTL in use, and for each claim with a lock-delay. */
   readonly sessions: number;
-  /** The number of grants that are held on them. */
+  /** The number of grants that these sessions hold. */
   readonly grants: number;
 }
 
-/** What `connect` returns. */
+/** A client of one engine, with a method for each recipe. `connect` creates it. */
 export class Client implements AsyncDisposable {
-  /** Where the locks are kept. Its names and keys include the namespace. */
+  /** The engine that keeps the locks. Its names and keys include the namespace. */
   readonly engine: Engine;
   readonly identity: Identity;
   /** Shows and controls all schedules of the namespace. */
@@ -234,7 +234,7 @@ export class Client implements AsyncDisposable {
   /** Settles after `#closing`; see `ClientContext.closing`. */
   #afterClose: Promise<void> | undefined;
 
-  /** `ownsEngine`: `close` closes the engine, too. @internal */
+  /** With `ownsEngine`, closing the client also closes the engine. @internal */
   constructor(
     engine: Engine,
     options: ClientOptions,
@@ -271,7 +271,7 @@ export class Client implements AsyncDisposable {
     this.schedules = new Schedules(this.#context, this.#scheduler);
   }
 
-  /** For the commands, the console and witnesses, which need more than the recipes. @internal */
+  /** The inner parts of the client. The commands, the console and witnesses need them beside the recipes. @internal */
   get context(): ClientContext {
     return this.#context;
   }
@@ -389,7 +389,7 @@ export class Client implements AsyncDisposable {
 
   /**
    * Call this with the guard's mark if a guard refuses a fresh grant. If the engine has lost a part of its history,
-   * and the mark is `trusted`, it raises its tokens. Acquire again afterwards. Errors: `era-regressed`.
+   * and the mark is `trusted`, it raises its tokens. Acquire again afterwards. Errors: `history-regressed`.
    */
   reportStale(mark: Token, options?: StaleOptions): Promise<StaleReport> {
     return reportStale(this.#context, mark, options);

@@ -3,7 +3,7 @@
  * sealed tokens. Each guard of Holdfast is an entry point of its own.
  */
 
-export type { GrantData, HeldGrant, LockKind } from '../model/grant.ts';
+export type { GrantData, GrantLike, HeldGrant, LockKind } from '../model/grant.ts';
 export type {
   SealClaims,
   SealExpectation,
@@ -45,6 +45,7 @@ export {
   fetchSealKeys,
 } from './seals/fetched-seal-keys.ts';
 export {
+  type SealKey,
   type SealKeySet,
   sealKeySet,
   verifySeal,

@@ -24,7 +24,7 @@ export const ERROR_CODES = {
   'store-in-use': 'Another process owns this store.',
   'not-found': 'There is no such store or file.',
   'storage-failed': 'The disk refused a write or a sync; the store stopped.',
-  'era-regressed':
+  'history-regressed':
     'Either the authority was restored from older data (run `holdfast advance`), or a different authority answers at its address.',
   'not-acquired':
     'The lock, permit or leadership did not become free in time, or the stock has fewer free units than requested.',
@@ -47,7 +47,7 @@ export const ERROR_CODES = {
 /** The errors of etcd's data model: for the server, and for programs that use keys and leases directly. */
 export const KEY_VALUE_ERROR_CODES = {
   'key-empty': 'A key must have at least one byte.',
-  'key-too-large': 'The key is longer than this engine stores.',
+  'key-too-large': 'The key is longer than this store allows.',
   'value-provided': 'A put that keeps the present value must not have a value.',
   'lease-provided': 'A put that keeps the present lease must not have a lease.',
   'key-not-found': 'A put that keeps the value or lease needs a key that exists.',

@@ -1,24 +1,13 @@
 /** A session in the process that opened it: a lease, the progress of its last batch, and its claims. */
 
 import { type Clock, HoldfastError, type Identity, type Mode, type Random } from 'holdfast';
-import {
-  type Batch,
-  type Hold,
-  Mailbox,
-  type Notice,
-  type Result,
-  type SessionId,
-  type SessionRequest,
-  sessionEnded,
-} from 'holdfast/engine';
-import { linkAbort, waitAtMost, withOutcome } from 'holdfast/internal';
+import { type Hold, type SessionId, type SessionRequest, sessionEnded } from 'holdfast/engine';
+import { waitAtMost, withOutcome } from 'holdfast/internal';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 import { attachesLease } from '../../kv/model/txn-contents.ts';
-import type { Description } from '../claim.ts';
-import { asTransient, ignore, type Store, type Txn } from '../store.ts';
-import { applyBatch } from './batch.ts';
+import type { Description } from '../data/claim.ts';
+import { asTransient, type Store, type Txn } from '../data/store.ts';
 import { BatchRun } from './batch-run.ts';
-import { detectEndedClaims, readNotes, watchNotes } from './ended-claims.ts';
 import { OwnClaims, type Place } from './own-claims.ts';
 import { Sequence } from './sequence.ts';
 
@@ -35,7 +24,7 @@ export interface SessionInit extends SessionRequest {
   readonly store: Store;
   readonly time: Time;
   /** The live sessions of the engine. A session removes itself. */
-  readonly sessions: Map<SessionId, Session>;
+  readonly sessions: Map<SessionId, { readonly session: Session }>;
 }
 
 /** A request outside of a batch is given up after this time. */
@@ -44,7 +33,7 @@ const ANSWER_MS_MAX = 5_000;
 export class Session {
   readonly id: SessionId;
   readonly lease: LeaseId;
-  readonly era: number;
+  readonly historyNumber: number;
   readonly tokenOffset: number;
   readonly namespace: string;
   readonly by: Identity;
@@ -52,19 +41,16 @@ export class Session {
   readonly time: Time;
   readonly claims: OwnClaims;
   readonly sequence: Sequence;
-  /** That of the last batch. */
+  /** The progress of the last batch. */
   run: BatchRun = new BatchRun();
-  readonly #sessions: Map<SessionId, Session>;
+  readonly #sessions: Map<SessionId, { readonly session: Session }>;
   readonly #answerMsMax: number;
-  #number = 0;
-  #isApplying = false;
-  #isChecking = false;
   #lost: HoldfastError | undefined;
 
   constructor(init: SessionInit) {
     this.id = init.id;
     this.lease = init.lease;
-    this.era = init.header.era;
+    this.historyNumber = init.header.historyNumber;
     this.tokenOffset = init.header.tokenOffset ?? 0;
     this.namespace = init.namespace;
     this.by = init.by;
@@ -90,52 +76,11 @@ export class Session {
     return answer;
   };
 
-  async apply(
-    { number, operations }: Batch,
-    signal: AbortSignal | undefined,
-  ): Promise<readonly Result[]> {
-    if (number === this.#number && number > 0) {
-      if (!this.#isApplying) await this.#ensureLease(signal);
-      if (number === this.#number) return await this.run.join(signal);
-    }
-    if (number !== this.#number + 1 || this.#isApplying) throw sessionEnded(this.id);
-    this.#number = number;
-    this.run = new BatchRun();
-    const results = this.run.join(signal);
-    void this.#applyAll(operations);
-    return await results;
-  }
-
-  async *notices(signal: AbortSignal): AsyncGenerator<readonly Notice[]> {
-    const mailbox = new Mailbox<Notice>();
-    const watching = linkAbort(signal);
-    this.claims.followers.add(mailbox);
-    try {
-      this.ensureLive();
-      for (const { notice } of this.claims.places) if (notice) mailbox.add(notice);
-      this.#followNotes(watching.signal).catch((error) => mailbox.fail(this.#explain(error)));
-      do yield mailbox.take();
-      while (await mailbox.wait(signal));
-    } finally {
-      this.claims.followers.delete(mailbox);
-      watching.unlink();
-      watching.controller.abort();
-    }
-  }
-
-  /** Never fails: the next renewal checks again. */
-  async checkClaims(): Promise<void> {
-    if (this.#isChecking) return;
-    this.#isChecking = true;
-    await detectEndedClaims(this).catch(() => {});
-    this.#isChecking = false;
-  }
-
   describe(mode: Mode, value: string | undefined): Description {
     const {
       by: { holder, host, pid },
       namespace,
-      era,
+      historyNumber,
       tokenOffset,
     } = this;
     return {
@@ -145,7 +90,7 @@ export class Session {
       host,
       pid,
       namespace,
-      era,
+      historyNumber,
       tokenOffset,
       sinceMs: this.time.clock.wall(),
     };
@@ -158,67 +103,40 @@ export class Session {
 
   /** Another session of the same engine. */
   sibling(id: SessionId): Session | undefined {
-    return this.#sessions.get(id);
+    return this.#sessions.get(id)?.session;
   }
 
   ensureLive(): void {
     if (this.#lost) throw this.#lost;
-    if (this.store.era > this.era) throw sessionEnded(this.id);
+    if (this.store.historyNumber > this.historyNumber) throw sessionEnded(this.id);
   }
 
   /** Stops all work for the session. Its lease stays, so that its holders stop first. */
   lose(error: unknown = sessionEnded(this.id)): void {
-    this.#lost ??= withOutcome(this.#explain(error), 'rejected');
+    this.#lost ??= withOutcome(this.explain(error), 'rejected');
     this.#sessions.delete(this.id);
     this.run.pause(this.#lost);
     for (const { waiting } of this.claims.places) waiting?.abort();
     for (const mailbox of this.claims.followers) mailbox.fail(this.#lost);
   }
 
-  async #applyAll(operations: Batch['operations']): Promise<void> {
-    const { run } = this;
-    this.#isApplying = true;
-    try {
-      const results = await applyBatch(this, operations);
-      // Only a write shows that the lease still exists.
-      if (!run.mayHaveWritten) await run.send((signal) => this.#ensureLease(signal), 'read');
-      this.#isApplying = false;
-      run.finish(results);
-    } catch (error) {
-      this.lose(error);
-    }
-  }
-
-  async #followNotes(signal: AbortSignal): Promise<void> {
-    if (this.lease === 0n) return;
-    if (!this.sequence.hasBegun) await this.#ensureLease(signal);
-    // The claims of a user without this permission are refused, with a better message.
-    const revision = await readNotes(this, this.sendOnce).catch(ignore('permission-denied'));
-    if (revision !== undefined) await watchNotes(this, revision, signal);
-  }
-
-  async #ensureLease(signal: AbortSignal | undefined): Promise<void> {
-    if (this.lease === 0n) return;
-    const found = await this.store.kv
-      .leaseInfo(this.lease, { signal })
-      .catch(ignore('lease-not-found'));
-    if (found?.header.era !== this.era) throw sessionEnded(this.id);
+  /** Returns the error that the client should get for a failure of the store. */
+  explain(error: unknown): HoldfastError {
+    const hasEnded =
+      this.store.historyNumber > this.historyNumber || HoldfastError.is(error, 'lease-not-found');
+    return hasEnded ? sessionEnded(this.id) : HoldfastError.from(asTransient(error));
   }
 
   async #txn(request: TxnRequest, signal?: AbortSignal): Promise<TxnResult> {
     this.ensureLive();
-    const readInEra = attachesLease(request) ? this.era : undefined;
-    const answer = await this.store.txn(request, { signal, readInEra }).catch((error) => {
-      throw readInEra !== undefined && HoldfastError.is(error, 'compacted')
+    const readInHistory = attachesLease(request) ? this.historyNumber : undefined;
+    const answer = await this.store.txn(request, { signal, readInHistory }).catch((error) => {
+      throw readInHistory !== undefined && HoldfastError.is(error, 'compacted')
         ? sessionEnded(this.id)
         : error;
     });
-    if (answer.header.era !== this.era) throw withOutcome(sessionEnded(this.id), 'unknown');
+    if (answer.header.historyNumber !== this.historyNumber)
+      throw withOutcome(sessionEnded(this.id), 'unknown');
     return answer;
-  }
-
-  #explain(error: unknown): HoldfastError {
-    const hasEnded = this.store.era > this.era || HoldfastError.is(error, 'lease-not-found');
-    return hasEnded ? sessionEnded(this.id) : HoldfastError.from(asTransient(error));
   }
 }

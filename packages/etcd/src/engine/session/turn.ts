@@ -19,11 +19,24 @@ import type {
   RangeOperation,
   Revision,
 } from '../../kv/model/transaction.ts';
-import { createdAt, encodeDescription, parseClaim, type StoredClaim, unchanged } from '../claim.ts';
-import { queueRange } from '../keys.ts';
-import { countHolders, findClaims, findHolders, freeSlots, isFree, lacksSlot } from '../queues.ts';
-import { readQueue } from '../read-claims.ts';
-import { type Found, inChunks, mayPass, read, type Txn } from '../store.ts';
+import {
+  createdAt,
+  encodeDescription,
+  parseClaim,
+  type StoredClaim,
+  unchanged,
+} from '../data/claim.ts';
+import { queueRange } from '../data/keys.ts';
+import {
+  countHolders,
+  findClaims,
+  findHolders,
+  freeSlots,
+  isFree,
+  lacksSlot,
+} from '../data/queues.ts';
+import { readQueue } from '../data/read-claims.ts';
+import { type Found, inChunks, mayPass, read, type Txn } from '../data/store.ts';
 import { explainLoss } from './ended-claims.ts';
 import type { Place } from './own-claims.ts';
 import type { Session } from './session.ts';
@@ -224,7 +237,7 @@ async function waitForProgress(
   const showsConfirmation =
     blocker.description.mode === 'exclusive' &&
     blocker.description.value === undefined &&
-    blocker.description.era !== undefined;
+    blocker.description.historyNumber !== undefined;
   let isOldest =
     (ahead.isWhole && blocker === claims[0]) || (showsConfirmation && isConfirmed(blocker));
   for await (const change of watchClaims(session, { claims: [blocker], revision }, signal)) {
@@ -236,7 +249,7 @@ async function waitForProgress(
 
 /** Yields the changes of claims of one queue since a revision. */
 async function* watchClaims(
-  { store, era, sendOnce }: Session,
+  { store, historyNumber, sendOnce }: Session,
   { claims, revision }: Omit<Ahead, 'isWhole'>,
   signal: AbortSignal,
 ): AsyncGenerator<'put' | 'delete'> {
@@ -245,7 +258,7 @@ async function* watchClaims(
   const keys = new Set(claims.map(({ key }) => key));
   let isNew = true;
   // etcd serves a watch that starts in the past only every 100 ms. So this one starts now, and a read covers the gap.
-  for await (const { header, events } of store.watch(range, era, signal)) {
+  for await (const { header, events } of store.watch(range, historyNumber, signal)) {
     if (isNew && header.revision > revision) {
       const { kvs } = await read(sendOnce, {
         ...range,

@@ -7,7 +7,7 @@
 import { HoldfastError } from 'holdfast';
 import { type Bytes, compareBytes } from 'holdfast/internal';
 import { IdMap } from '../../base/id-map.ts';
-import { parseSessionKey } from '../../engine/keys.ts';
+import { parseSessionKey } from '../../engine/data/keys.ts';
 import { AUTHORITY_KEY } from '../../kv/model/own-keys.ts';
 import {
   contains,
@@ -48,7 +48,7 @@ export interface RequiredAccess {
 }
 
 /**
- * Returns the access that a transaction needs, whichever branch runs. Refuses lists that exceed the engine's limit,
+ * Returns the access that a transaction needs, whichever branch runs. Refuses lists that exceed the store's limit,
  * because authorizing them takes time, too. As in etcd, a nested transaction gets the limit minus the longest list of
  * each enclosing transaction. The whole request may name at most `operationsMax` leases.
  */
@@ -149,7 +149,7 @@ export class Authorizer {
 
   /**
    * Refuses users that may write no key. They need no lease, and the records of their leases could fill the store
-   * and its history.
+   * and its past revisions.
    */
   authorizeGrant(identity: Identity): void {
     const user = this.requireUser(identity);

@@ -37,7 +37,7 @@ import { type Handler, stream } from './service.ts';
 const REFUSED_ID = -1;
 /** Estimated memory of a watch, without its keys. */
 const WATCH_BYTES = 2_560;
-/** Copies of a watch's keys in memory, here and in the engine. */
+/** Copies of a watch's keys in memory, here and in the store. */
 const KEY_COPIES = 3;
 
 export function watchService(backend: Backend): Handler[] {
@@ -92,7 +92,7 @@ async function serveFrames(
 interface RunningWatch {
   readonly id: number;
   readonly watch: ListenableWatch;
-  /** The engine of the watch. */
+  /** The store of the watch. */
   readonly view: ServiceKv;
   readonly range: KeyRange;
   readonly fragment: boolean;
@@ -288,7 +288,7 @@ class WatchStream {
   }
 
   #refuse(cancelReason: string): void {
-    const header = this.#backend.header({ revision: 0, era: 0 });
+    const header = this.#backend.header({ revision: 0, historyNumber: 0 });
     this.#send({ header, watchId: REFUSED_ID, created: true, canceled: true, cancelReason });
   }
 
@@ -330,7 +330,7 @@ class WatchStream {
     if (!this.#remove(running)) return;
     const { compactRevision } = HoldfastError.is(error, 'compacted') ? error.details : {};
     this.#send({
-      header: this.#backend.header({ revision: 0, era: 0 }),
+      header: this.#backend.header({ revision: 0, historyNumber: 0 }),
       watchId: running.id,
       canceled: true,
       compactRevision,
@@ -343,7 +343,7 @@ class WatchStream {
     const running = this.#running.get(id);
     if (!running) return;
     this.#stop(running);
-    const header = this.#backend.header({ revision: running.sentRevision, era: 0 });
+    const header = this.#backend.header({ revision: running.sentRevision, historyNumber: 0 });
     this.#send({ header, watchId: id, canceled: true });
   }
 
@@ -361,9 +361,9 @@ class WatchStream {
   }
 
   async #requestProgress(): Promise<void> {
-    // Ignore callers without a login: if the engine is remote, each progress request causes a call to it.
+    // Ignore callers without a login: if the store is remote, each progress request causes a call to it.
     if (!this.#backend.authorizer.isLoggedIn(this.#call.identity)) return;
-    const { header } = await abortable(this.#backend.engineCalls.status(), this.#call.signal);
+    const { header } = await abortable(this.#backend.kvCalls.status(), this.#call.signal);
     // The response to an earlier request answers this one, too.
     if (this.#progressRevision === header.revision) return;
     this.#progressRevision = header.revision;
@@ -439,7 +439,7 @@ class WatchStream {
       if (this.#running.get(running.id) !== running || this.#mayRead(running)) continue;
       this.#stop(running);
       this.#send({
-        header: this.#backend.header({ revision: 0, era: 0 }),
+        header: this.#backend.header({ revision: 0, historyNumber: 0 }),
         watchId: running.id,
         canceled: true,
         cancelReason: 'etcdserver: permission denied',

@@ -1,9 +1,9 @@
 /**
  * Converts between wire messages and the types of `model/`. The server decodes requests and encodes
- * results with it, the etcd engine the other way round.
+ * results with it, the client of etcd the other way round.
  *
  * `…ToModel` converts a decoded message, and `…ToWire` returns the input for `encode`. Invalid
- * requests throw a HoldfastError; engines check their own limits. Ranges are not normalised, so that
+ * requests throw a HoldfastError; stores check their own limits. Ranges are not normalised, so that
  * authorization checks exactly what the caller sent.
  */
 
@@ -67,8 +67,8 @@ export interface Identity {
 }
 
 /**
- * `raftTerm` carries the era in its upper 32 bits, which etcd's term (a count of elections) never
- * reaches. Clients of etcd see a term that only increases, and Holdfast can read the era.
+ * `raftTerm` carries the history number in its upper 32 bits, which etcd's term (a count of elections) never
+ * reaches. Clients of etcd see a term that only increases, and Holdfast can read the history number.
  */
 const TERM_SPAN = 2 ** 32;
 
@@ -77,17 +77,17 @@ export function headerToWire(header: Header, identity: Identity): ResponseHeader
     clusterId: identity.clusterId,
     memberId: identity.memberId,
     revision: header.revision,
-    raftTerm: header.era * TERM_SPAN + identity.term,
+    raftTerm: header.historyNumber * TERM_SPAN + identity.term,
     tokenOffset: header.tokenOffset ?? 0,
   };
 }
 
-/** An answer without a header counts as revision 0 of era 0. */
+/** An answer without a header counts as revision 0 of history number 0. */
 export function headerToModel(header: ResponseHeader | undefined): Header {
-  if (header === undefined) return { revision: 0, era: 0 };
+  if (header === undefined) return { revision: 0, historyNumber: 0 };
   const own = {
     revision: checkRevision(header.revision),
-    era: Math.floor(header.raftTerm / TERM_SPAN),
+    historyNumber: Math.floor(header.raftTerm / TERM_SPAN),
   };
   return header.tokenOffset ? { ...own, tokenOffset: header.tokenOffset } : own;
 }

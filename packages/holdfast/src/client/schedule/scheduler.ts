@@ -23,7 +23,7 @@ import { processName } from './definition.ts';
 import { cronOf, firstTickAfter, type Recurrence } from './expression.ts';
 import { RETRY_MS } from './recorder.ts';
 import { parseScheduleKey, parseState, SCHEDULERS, schedulesPrefix, statusOf } from './records.ts';
-import { ROUND_MS, ScheduleRunner, type Settings } from './runner.ts';
+import { ROUND_MS, ScheduleRunner, type ScheduleSettings } from './runner.ts';
 import type { Schedule } from './schedule.ts';
 import { OPEN_MAX, type Rules } from './state.ts';
 import { type Job, tickId } from './tick.ts';
@@ -35,14 +35,14 @@ export interface ScheduleOptions {
    * What happens to ticks that were due while no process could run them: `skip` them, run the newest one `once`
    * (default), or run `all`, at most `missedMax` of them.
    */
-  readonly missed?: Rules['missed'] | undefined;
+  readonly missed?: 'skip' | 'once' | 'all' | undefined;
   /** Default 100, which is also the maximum. */
   readonly missedMax?: number | undefined;
   /**
    * What happens to a tick that becomes due while the previous one runs: `skip` it (default), run `one-more` after
    * it, `cancel` the previous one, or `allow` both to run.
    */
-  readonly overlap?: Rules['overlap'] | undefined;
+  readonly overlap?: 'skip' | 'one-more' | 'cancel' | 'allow' | undefined;
   /** How often a tick is repeated after its job has thrown an error. Default 0. */
   readonly retries?: number | undefined;
   /** The pause before the first retry. It doubles with each further one. Default 10 s. */
@@ -163,7 +163,7 @@ export class Scheduler {
     return Promise.all([...this.#schedules.values()].map((schedule) => schedule.stop()));
   }
 
-  #checkMoments(name: string, settings: Settings): void {
+  #checkMoments(name: string, settings: ScheduleSettings): void {
     const { clock, log } = this.#context;
     const nowMs = clock.wall();
     firstTickAfter(settings, nowMs);
@@ -326,7 +326,11 @@ export class Scheduler {
 }
 
 /** Errors: `invalid-argument`. `firstTickAfter` checks the expression. */
-export function parseSettings(name: string, cron: string, options: ScheduleOptions): Settings {
+export function parseSettings(
+  name: string,
+  cron: string,
+  options: ScheduleOptions,
+): ScheduleSettings {
   checkOptions(options, OPTIONS);
   const { timeZone = 'UTC', missed = 'once', overlap = 'skip', missedMax = 100 } = options;
   const { retries = 0, backOff = '10s', timeLimit, jitter = 0, historyMax = 100 } = options;

@@ -5,14 +5,14 @@ import { backgroundClock } from '../../base/node/system.ts';
 import { engineClosed, HoldfastError } from '../../model/errors.ts';
 import { checkRaise } from '../../model/new-history.ts';
 import { backupTooSlow, encodeBackup } from '../../storage/backup.ts';
-import { readEraFile } from '../../storage/file/era-file.ts';
 import { ownedElsewhere, storageFailed } from '../../storage/file/errors.ts';
 import { openStore } from '../../storage/file/open-store.ts';
+import { readProgressFile } from '../../storage/file/progress-file.ts';
 import type { FileStore } from '../../storage/file/store.ts';
 import type { HistoryRequest, Status } from '../contract.ts';
 import { LocalEngine } from '../local/engine.ts';
 import { LOCKS_FORMAT } from './format.ts';
-import type { Settings } from './options.ts';
+import type { DirectorySettings } from './options.ts';
 import { endOrphanedSessions } from './processes.ts';
 import {
   type Calls,
@@ -39,7 +39,7 @@ const SWEEP_MS_PER_PROCESS = 25;
 /** Errors: `store-in-use`, unless the owner has ended or has the socket `unresponsiveSocket`. */
 export async function becomeOwner(
   path: string,
-  settings: Settings,
+  settings: DirectorySettings,
   unresponsiveSocket?: string,
 ): Promise<Membership> {
   const options = { ...FILE_SIZES, ...settings, format: LOCKS_FORMAT, unresponsiveSocket };
@@ -55,8 +55,12 @@ export async function becomeOwner(
   }
 }
 
-async function start(path: string, files: FileStore, settings: Settings): Promise<Membership> {
-  const knownToken = readEraFile(path)?.revision ?? 0;
+async function start(
+  path: string,
+  files: FileStore,
+  settings: DirectorySettings,
+): Promise<Membership> {
+  const knownToken = readProgressFile(path)?.revision ?? 0;
   const { store, saved } = await files.commit((table) => {
     const store = new DurableStore(files, table, settings);
     return { store, saved: store.begin(knownToken) };
@@ -104,7 +108,7 @@ class OwnerEngine extends LocalEngine {
   readonly #storeId: string;
   readonly #quotaBytes: number;
 
-  constructor({ files, store, saved }: Opened, { clock, random, quotaBytes }: Settings) {
+  constructor({ files, store, saved }: Opened, { clock, random, quotaBytes }: DirectorySettings) {
     super({ properties: PROPERTIES, store, saved, clock, random });
     this.#files = files;
     this.#store = store;

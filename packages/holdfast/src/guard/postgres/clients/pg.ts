@@ -5,16 +5,17 @@
 import type { EventEmitter } from 'node:events';
 import { invalidArgument } from '../../../model/errors.ts';
 import { controlError, unsuitableClient } from '../errors.ts';
-import type { Driver, Foreign, Query, Transaction } from '../transaction.ts';
+import type { Driver, Query, Transaction } from '../transaction.ts';
+import type { Foreign } from './foreign.ts';
 
 /** Calls `work` with a library's transaction object, which sends its statements to `connection`. */
 export type Wrap = (connection: Foreign, work: (tx: Foreign) => Promise<void>) => Promise<unknown>;
 
-export interface Connection {
-  /** The text may have several statements. */
+export interface BorrowedConnection {
+  /** Sends a text of the guard, which may have several statements. */
   readonly send: Query;
   readonly isBusy?: () => boolean;
-  /** The connection as the work may use it. */
+  /** The connection for the work. It passes each statement to `Transaction.checkStatement` first. */
   readonly checked: Foreign;
   /** Keeps the pool from using the connection again. */
   discard(error: unknown): void;
@@ -88,7 +89,7 @@ async function runOnClient(
 
 export async function runOnConnection(
   transaction: Transaction,
-  connection: Connection,
+  connection: BorrowedConnection,
   wrap: Wrap | undefined,
 ): Promise<void> {
   if (!transaction.isOpening) return;
@@ -104,7 +105,7 @@ export async function runOnConnection(
   await wrap(connection.checked, work).finally(() => outcome);
 }
 
-async function transact(transaction: Transaction, connection: Connection, tx: Foreign) {
+async function transact(transaction: Transaction, connection: BorrowedConnection, tx: Foreign) {
   const { opening, closing } = transaction.plan;
   const send = (...texts: string[]) =>
     transaction.unlessInterrupted(connection.send(texts.join('; ')));
@@ -139,7 +140,7 @@ function checkedClient(client: Foreign, transaction: Transaction): Foreign {
   return new Proxy(client, { get: (_, name) => (Object.hasOwn(own, name) ? own : client)[name] });
 }
 
-/** Answers a query that is not sent as `pg` would: to the callback, to the query object, or with a promise. */
+/** Answers a query without sending it. Like `pg`, it answers to the callback, to the query object, or with a promise. */
 function answer(args: readonly Foreign[], error: Error | undefined): unknown {
   const [query] = args;
   const isObject = typeof query?.submit === 'function';

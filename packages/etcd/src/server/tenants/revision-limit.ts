@@ -1,5 +1,5 @@
 /**
- * Limits what one tenant adds to the history of an etcd. etcd keeps every revision until a compaction, and refuses the
+ * Limits what one tenant adds to the past revisions of an etcd. etcd keeps every revision until a compaction, and refuses the
  * writes of all tenants once it is full.
  *
  * A put also pays for the later deletion of its key, and a grant for the end of its lease. So deletes and revocations are
@@ -28,20 +28,20 @@ const RECORD_BYTES = 64;
 const LEASE_BYTES = 512;
 /** Puts with `ignoreValue` in flight. Each reserves room for the largest value until the answer shows the real one. */
 const REWRITES_MAX = 8;
-/** The history is remembered in about this many parts. */
+/** Past revisions are counted in about this many parts. */
 const PARTS = 64;
 
-export function limitHistory(engine: Kv, bytesMax: number): Kv {
-  const history = new History(engine, bytesMax);
+export function limitRevisions(kv: Kv, bytesMax: number): Kv {
+  const past = new PastRevisions(kv, bytesMax);
   const rewrites = new ConcurrencyLimit(REWRITES_MAX);
   const txn = async (request: TxnRequest, call?: TxnOptions): Promise<TxnResult> => {
     const puts = flattenTxn(request).operations.filter((one) => one.type === 'put');
-    if (puts.length === 0) return engine.txn(request, call);
-    const most = sum(puts.map((put) => sizeOf(put, engine.capabilities.requestBytesMax)));
+    if (puts.length === 0) return kv.txn(request, call);
+    const most = sum(puts.map((put) => sizeOf(put, kv.capabilities.requestBytesMax)));
     const write = (sent: TxnRequest): Promise<TxnResult> =>
-      history.add(
+      past.add(
         most,
-        () => engine.txn(sent, call),
+        () => kv.txn(sent, call),
         (result) => writtenBytes(sent, result),
       );
     const count = puts.filter((put) => put.ignoreValue).length;
@@ -50,20 +50,20 @@ export function limitHistory(engine: Kv, bytesMax: number): Kv {
     const result = await write(withKeptValues(request)).finally(() => rewrites.leave(count));
     return withoutKeptValues(request, result);
   };
-  return overrideKv(engine, {
+  return overrideKv(kv, {
     txn,
     grantLease: (request, call) =>
-      history.add(
+      past.add(
         LEASE_BYTES,
-        () => engine.grantLease(request, call),
+        () => kv.grantLease(request, call),
         () => LEASE_BYTES,
       ),
   });
 }
 
 /** The bytes that a tenant has written and that are not compacted yet. */
-class History {
-  readonly #engine: Kv;
+class PastRevisions {
+  readonly #kv: Kv;
   readonly #bytesMax: number;
   readonly #statusReads = new SharedReads<void>();
   /** Each part was written up to the revision `end`. */
@@ -72,8 +72,8 @@ class History {
   #newBytes = 0;
   #reservedBytes = 0;
 
-  constructor(engine: Kv, bytesMax: number) {
-    this.#engine = engine;
+  constructor(kv: Kv, bytesMax: number) {
+    this.#kv = kv;
     this.#bytesMax = bytesMax;
   }
 
@@ -86,7 +86,7 @@ class History {
     if (!this.#hasRoom(most)) await this.#statusReads.get('', () => this.#dropCompacted());
     if (!this.#hasRoom(most)) {
       throw tenantFullError(
-        `its limit is ${this.#bytesMax} bytes of history, and this request needs ${most}; wait until etcd is compacted, send less at once, or raise --tenant-history`,
+        `its limit is ${this.#bytesMax} bytes of past revisions, and this request needs ${most}; wait until etcd is compacted, send less at once, or raise --tenant-revision-bytes`,
       );
     }
     this.#reservedBytes += most;
@@ -115,10 +115,10 @@ class History {
   }
 
   async #dropCompacted(): Promise<void> {
-    const { header, compactRevision } = await this.#engine.status();
+    const { header, compactRevision } = await this.#kv.status();
     this.#endPartIfFull(header);
     this.#parts = this.#parts.filter(
-      ({ end }) => end.era === header.era && end.revision > compactRevision,
+      ({ end }) => end.historyNumber === header.historyNumber && end.revision > compactRevision,
     );
   }
 }
