@@ -7,7 +7,8 @@ import { PUBLIC_ENTRY_POINTS } from './workspaces.mjs';
 
 const ENTRY_POINTS: Readonly<Record<string, string>> = {
   '.': '`connect`, and the client with its locks, elections, semaphores and schedules',
-  './guard': 'The options and types that all guards share, and sealed tokens',
+  './guard':
+    'The contracts for guards of your own, the options that all guards share, and sealed tokens',
   './guard/postgres': 'Guards transactions of Prisma, Drizzle, Kysely, Knex, `pg` and postgres.js',
   './guard/redis': 'Guards commands to Redis',
   './guard/file': 'Guards the files of a folder',

@@ -7,8 +7,8 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { bundled } from '../../../../../scripts/bundled.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { RemoteOperation } from '../gate/other-processes.ts';
-import { Turnstile } from '../gate/turnstile.ts';
+import { RemoteOperation } from './other-processes.ts';
+import { Turnstile } from './turnstile.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import { FileMarks } from '../marks/mark-store.ts';
 
@@ -34,7 +34,7 @@ afterEach(async () => {
 /** Starts a process that shares the marks. `turnstile` is its guard. `filesMax` limits its file descriptors. */
 async function start(program: string, filesMax?: number): Promise<ChildProcess> {
   const setUp = `
-    const { Turnstile } = await import('${bundled('packages/holdfast/src/guard/http/turnstile.ts')}');
+    const { Turnstile } = await import('${bundled('packages/holdfast/src/guard/gate/turnstile.ts')}');
     const { FileMarks } = await import('${bundled('packages/holdfast/src/guard/marks/mark-store.ts')}');
     const marks = FileMarks.open('${root}');
     const turnstile = new Turnstile(marks);
