@@ -77,7 +77,8 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   http: CLIENT,
   'integrations/redlock': [...CLIENT, 'engine/redis'],
   'integrations/kubernetes': [...CLIENT, 'engine'],
-  testing: [...ENGINE, 'engine/local'],
+  testing: [...ENGINE, 'engine/local', 'testing/guard'],
+  'testing/guard': [...CLIENT, 'engine', 'guard', 'testing'],
 
   storage: COMMON,
 

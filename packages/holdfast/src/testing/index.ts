@@ -8,6 +8,14 @@ export type { EngineFixture, OpenEngineFixture } from './engine/fixture.ts';
 export { type EngineSubject, engineSuite } from './engine/suite.ts';
 export type { EngineMethod, Message, Requests } from './engine-wrapper.ts';
 export { type FaultyEngine, faultyEngine } from './faults.ts';
+export type {
+  GuardFeature,
+  GuardFixture,
+  GuardSubject,
+  GuardSuiteOptions,
+  GuardUnderTest,
+} from './guard/subject.ts';
+export { guardSuite } from './guard/suite.ts';
 export type { FaultOptions, InstalledFault, PartitionOptions } from './injector.ts';
 export { PausableClock, type PausableClockOptions } from './pausable-clock.ts';
 export type { SuiteCase } from './suite-case.ts';

@@ -16,13 +16,13 @@ import { afterEach, describe, expect, it, vi } from 'vitest';
 import { listening } from '../../../../../test/support/listening.ts';
 import { deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { Turnstile } from '../gate/turnstile.ts';
 import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
 import { MarkTable } from '../marks/mark-table.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
 import { HttpGuard, type RequestHandle } from './guard.ts';
 import { problemOf, refusalOf } from './problems.ts';
 import { guardedService } from './service.ts';
-import { Turnstile } from './turnstile.ts';
 
 const closing: (() => unknown)[] = [];
 afterEach(async () => {

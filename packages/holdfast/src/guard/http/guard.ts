@@ -3,6 +3,12 @@ import type { IncomingHttpHeaders } from 'node:http';
 import { HoldfastError, invalidArgument, type Outcome } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import { checkRule, NO_MARK, type TokenRule } from '../fence.ts';
+import {
+  type Admission,
+  TURNSTILE_OPTIONS,
+  Turnstile,
+  type TurnstileOptions,
+} from '../gate/turnstile.ts';
 import type { SignedUse } from '../grants/certified-grant.ts';
 import { checkGuardOptions } from '../grants/guard-options.ts';
 import { FileMarks, type MarkStore } from '../marks/mark-store.ts';
@@ -12,12 +18,6 @@ import { type AnyRequest, headersOf } from './request.ts';
 import { checkResource, type Target } from './routes.ts';
 import { RequestVerifier, SIGNATURE_OPTIONS, type SignatureOptions } from './signatures.ts';
 import { FENCED_HEADER, presentedIn, TOKEN_HEADER } from './tokens.ts';
-import {
-  type Admission,
-  TURNSTILE_OPTIONS,
-  Turnstile,
-  type TurnstileOptions,
-} from './turnstile.ts';
 
 export interface HttpGuardOptions extends TurnstileOptions, SignatureOptions {}
 

@@ -8,9 +8,9 @@ import { afterEach, expect, it } from 'vitest';
 import { listening } from '../../../../../test/support/listening.ts';
 import { deferred } from '../../base/deferred.ts';
 import { CacheAgent } from '../cache/agent.ts';
+import { Turnstile } from '../gate/turnstile.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
 import { proxyServer } from './proxy.ts';
-import { Turnstile } from './turnstile.ts';
 
 const closing: (() => unknown)[] = [];
 afterEach(async () => {

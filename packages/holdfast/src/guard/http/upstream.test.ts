@@ -27,10 +27,10 @@ import { keepAliveMs } from '../../../../../test/support/keep-alive.ts';
 import { certificate } from '../../../../etcd/test/http2/harness.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { CacheAgent } from '../cache/agent.ts';
+import type { TurnstileOptions } from '../gate/turnstile.ts';
+import { Turnstile } from '../gate/turnstile.ts';
 import { MemoryMarks } from '../marks/mark-store.ts';
 import { proxyServer } from './proxy.ts';
-import type { TurnstileOptions } from './turnstile.ts';
-import { Turnstile } from './turnstile.ts';
 
 const closing: (() => unknown)[] = [];
 afterEach(async () => {

@@ -12,6 +12,8 @@
 import { inspect } from 'node:util';
 import type { Clock } from '../../base/clock.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { PoolShare } from '../database/pool-share.ts';
+import { Turns } from '../database/turns.ts';
 import type { TokenRule } from '../fence.ts';
 import type { GrantVerifier } from '../grants/grant-verifier.ts';
 import type { LockGrant } from '../grants/verified-grant.ts';
@@ -20,9 +22,7 @@ import { ensureComparable } from '../marks/mark.ts';
 import { databaseError, findServerError } from './errors.ts';
 import { GuardedTransaction } from './guarded-transaction.ts';
 import { call } from './literal.ts';
-import { PoolShare } from './pool-share.ts';
 import { type Driver, type Query, runStatements } from './transaction.ts';
-import { Turns } from './turns.ts';
 
 export interface TransactionSettings {
   readonly idleMs: number;

@@ -5,13 +5,13 @@ import type { Lockable, RunOptions } from '../../client/recipes/lockable.ts';
 import { parseDuration } from '../../model/duration.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { TimeLimit } from '../../model/time-limit.ts';
+import { Turns } from '../database/turns.ts';
 import type { GrantVerifier } from '../grants/grant-verifier.ts';
 import { commitError, findServerError } from './errors.ts';
 import type { FencedDatabase } from './fenced-database.ts';
 import type { GuardedTransaction } from './guarded-transaction.ts';
 import { literal } from './literal.ts';
 import { restOfWait } from './transaction-locks.ts';
-import { Turns } from './turns.ts';
 
 interface Parts {
   readonly database: FencedDatabase;

@@ -9,11 +9,11 @@ import { HoldfastError } from '../../model/errors.ts';
 import { type Key, lockKey, refuseDeadlock } from '../../model/nesting.ts';
 import type { TimeLimit } from '../../model/time-limit.ts';
 import { SERVER_ID } from '../../postgres/facts.ts';
+import { Turns, waitForTurn } from '../database/turns.ts';
 import { databaseError, findServerError } from './errors.ts';
 import type { FencedDatabase } from './fenced-database.ts';
 import type { GuardedTransaction } from './guarded-transaction.ts';
 import { call, literal } from './literal.ts';
-import { Turns, waitForTurn } from './turns.ts';
 
 export interface LockRequest<T> {
   /** The name of the lock, without the client's namespace. */

@@ -66,8 +66,9 @@ export class Turnstile {
   readonly #writersAlone = new Set<string>();
   #isClosed = false;
 
-  constructor(marks: MarkStore, options: TurnstileOptions = {}) {
-    this.verifier = new GrantVerifier('http', options);
+  /** `name` is the kind of guard, for reports. */
+  constructor(marks: MarkStore, options: TurnstileOptions = {}, name = 'http') {
+    this.verifier = new GrantVerifier(name, options);
     this.#marks = marks;
     this.#options = options;
     this.#drainMs = parseDuration(options.drain ?? '5s', 'drain');

@@ -13,12 +13,24 @@ import {
   type Key,
   type RunningWork,
 } from '../../model/nesting.ts';
-import type { GuardedTransaction } from './guarded-transaction.ts';
 import { takePlace, waitForTurn } from './turns.ts';
+
+/** A transaction that has no connection yet. */
+export interface PooledTransaction {
+  /** The names of its locks, for messages. */
+  readonly names: readonly string[];
+  readonly signal: AbortSignal;
+  /** Calls `listener` when the transaction has given up its connection. */
+  onEnd(listener: () => void): void;
+  /** Makes `run` fail with this error. */
+  stop(error: unknown): void;
+  /** While the work runs, it holds `key`, its connection. */
+  run<T>(key: Key, work: () => Promise<T>): Promise<T>;
+}
 
 interface Request {
   readonly clock: Clock;
-  readonly transaction: GuardedTransaction;
+  readonly transaction: PooledTransaction;
   readonly waitMs: number;
   /** Other processes may be waiting for this call. */
   readonly hasLease: boolean;

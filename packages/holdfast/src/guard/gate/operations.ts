@@ -1,4 +1,4 @@
-/** The operations in this process that HTTP guards have not ended yet. */
+/** The operations in this process that gates and HTTP guards have not ended yet. */
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { isOlder, type Position, refusalText, resumedText } from '../fence.ts';

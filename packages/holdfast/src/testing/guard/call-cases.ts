@@ -1,0 +1,157 @@
+/** The cases about one call of a guard: its locks, its handle, its end, and what it reports. */
+import assert from 'node:assert/strict';
+import { deferred } from '../../base/deferred.ts';
+import { allowTimeFor, type Case, LOCK, OTHER_LOCK } from './scene.ts';
+
+const FAILURE = new Error('the work has failed');
+
+export const CALL_CASES: readonly Case[] = [
+  {
+    name: 'concurrent calls of withLock all take effect, and return their results',
+    needs: ['withLock'],
+    async run(scene) {
+      const calls = [1, 2, 3].map((result) =>
+        scene.guard.withLock(LOCK, (handle) => scene.append(handle, 'x').then(() => result)),
+      );
+      assert.deepEqual(await Promise.all(calls), [1, 2, 3]);
+      assert.equal(await scene.value(), 'xxx');
+    },
+  },
+  {
+    name: 'the error of the work reaches the caller, and the next holder works',
+    needs: ['withLock'],
+    async run(scene) {
+      await assert.rejects(
+        scene.guard.withLock(LOCK, () => Promise.reject(FAILURE)),
+        FAILURE,
+      );
+      await scene.guard.withLock(LOCK, (handle) => scene.append(handle, 'x'));
+      assert.equal(await scene.value(), 'x');
+    },
+  },
+  {
+    name: 'a nested call for the same lock fails, and does not hang',
+    needs: ['withLock'],
+    async run({ guard }) {
+      const nested = async () => await guard.withLock(LOCK, () => {});
+      await assert.rejects(guard.withLock(LOCK, nested), { code: 'deadlock' });
+    },
+  },
+  {
+    name: 'a call with several locks raises the mark of each',
+    needs: ['withLock', 'multiLock', 'names'],
+    async run(scene) {
+      const older = { a: await scene.grant(), b: await scene.grant(OTHER_LOCK) };
+      await scene.guard.withLock([OTHER_LOCK, LOCK], async (handle) => {
+        for (const name of ['a', 'b']) await scene.fixture.write(handle, name, 'new');
+      });
+      for (const [name, grant] of Object.entries(older)) {
+        await assert.rejects(scene.write(grant, 'refused', name), { code: 'stale' });
+        assert.equal(await scene.value(name), 'new');
+      }
+    },
+  },
+  {
+    name: 'work that has lost its lock neither blocks the next holder nor writes',
+    needs: ['withLock'],
+    async run(scene) {
+      const [hasLost, wake] = [deferred<void>(), deferred<void>()];
+      const older = scene.guard.withLock(LOCK, (handle) =>
+        scene.append(handle, '0', async () => {
+          await scene.hf.lock(LOCK).forceRelease({ reason: 'a test of the guard' });
+          hasLost.resolve();
+          await wake.promise;
+        }),
+      );
+      await Promise.race([older, hasLost.promise]);
+      await scene.guard.withLock(LOCK, (handle) => scene.append(handle, '1')).finally(wake.resolve);
+      await assert.rejects(older, { code: /^(grant-lost|stale)$/ });
+      assert.equal(await scene.value(), '1');
+    },
+  },
+  {
+    name: 'the writes of failed work are undone',
+    needs: ['rollback'],
+    async run(scene) {
+      const work = (handle: unknown) =>
+        scene.append(handle, 'x').then(() => Promise.reject(FAILURE));
+      await assert.rejects(scene.guard.enter(await scene.grant(), work, { lock: LOCK }), FAILURE);
+      assert.equal(await scene.value(), undefined);
+    },
+  },
+  {
+    name: 'a handle fails after its work has ended',
+    needs: ['lifetime'],
+    async run(scene) {
+      const [handle] = await scene.guard.enter(await scene.grant(), (given) => [given], {
+        lock: LOCK,
+      });
+      await assert.rejects(async () => scene.fixture.write(handle, 'a', 'late'));
+      assert.equal(await scene.value(), undefined);
+    },
+  },
+  {
+    name: 'a closed guard runs no work',
+    needs: ['lifetime'],
+    async run(scene) {
+      const { guard } = scene;
+      await scene.closeGuards();
+      const call = guard.enter(await scene.grant(), () => assert.fail('the work has run'), {
+        lock: LOCK,
+      });
+      await assert.rejects(call, { code: 'closed' });
+    },
+  },
+  {
+    name: 'an aborted call runs no work',
+    needs: ['signal'],
+    async run(scene) {
+      const options = { lock: LOCK, signal: AbortSignal.abort() };
+      const call = scene.guard.enter(
+        await scene.grant(),
+        () => assert.fail('the work has run'),
+        options,
+      );
+      await assert.rejects(call, { code: 'cancelled', outcome: 'rejected' });
+    },
+  },
+  {
+    name: 'a call that is aborted during its work outlasts the work, which writes no more',
+    needs: ['signal', 'interruption'],
+    async run(scene) {
+      const controller = new AbortController();
+      let hasWoken = false;
+      const pause = async (): Promise<void> => {
+        controller.abort();
+        await allowTimeFor(call);
+        hasWoken = true;
+      };
+      const options = { lock: LOCK, signal: controller.signal };
+      const call: Promise<void> = scene.guard.enter(
+        await scene.grant(),
+        (handle) => scene.append(handle, 'x', pause),
+        options,
+      );
+      await assert.rejects(call, { code: 'cancelled' });
+      assert.ok(hasWoken, 'the call has settled before its work');
+      assert.equal(await scene.value(), undefined);
+    },
+  },
+  {
+    name: 'admissions and refusals are reported',
+    needs: ['reports', 'grantData'],
+    async run(scene) {
+      const grant = await scene.variants();
+      await scene.write(grant({ token: 34 }), 'new');
+      await scene.expectRefusal(grant({ token: 33 }));
+      assert.deepEqual([...new Set(scene.admissions.map(({ token }) => token))], [34]);
+      const refusals = scene.refusals.map(({ token, mark, error }) => [
+        token,
+        mark,
+        error.code,
+        error.outcome,
+      ]);
+      assert.deepEqual(refusals, [[33, 34, 'stale', 'rejected']]);
+    },
+  },
+];

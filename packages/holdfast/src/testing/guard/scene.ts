@@ -1,0 +1,103 @@
+/** What one case of the guard suite works with: a resource, its guards, and a client that grants locks in memory. */
+import assert from 'node:assert/strict';
+import { waitAtMost } from '../../base/clock.ts';
+import { systemClock } from '../../base/node/system.ts';
+import type { Client } from '../../client/client.ts';
+import type { AdmissionEvent, RefusalEvent } from '../../guard/grants/guard-options.ts';
+import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
+import type { GrantData } from '../../model/grant.ts';
+import type { GuardFeature, GuardFixture, GuardUnderTest } from './subject.ts';
+
+export interface Case {
+  readonly name: string;
+  readonly needs?: readonly GuardFeature[];
+  run(scene: Scene): Promise<void>;
+}
+
+export const LOCK = 'orders/a';
+export const OTHER_LOCK = 'orders/b';
+
+/** Gives another holder time for a step. A correct guard may keep that holder waiting, so the time is limited. */
+export async function allowTimeFor(step: Promise<unknown>): Promise<void> {
+  await waitAtMost(systemClock, 300, Promise.allSettled([step]));
+}
+
+export class Scene {
+  readonly hf: Client;
+  readonly fixture: GuardFixture<unknown>;
+  readonly admissions: AdmissionEvent[] = [];
+  readonly refusals: RefusalEvent[] = [];
+  readonly #guards: GuardUnderTest<unknown>[] = [];
+  readonly #canShare: boolean;
+
+  constructor(hf: Client, fixture: GuardFixture<unknown>, canShare: boolean) {
+    this.hf = hf;
+    this.fixture = fixture;
+    this.#canShare = canShare;
+  }
+
+  /** The first of the open guards. Only the cases that need `withLock` call that. */
+  get guard(): Required<GuardUnderTest<unknown>> {
+    return this.#guards[0] as Required<GuardUnderTest<unknown>>;
+  }
+
+  /** Opens a further guard, or returns the open one if a resource has only one. */
+  async open(): Promise<GuardUnderTest<unknown>> {
+    if (this.guard && !this.#canShare) return this.guard;
+    const guard = await this.fixture.open({
+      hf: this.hf,
+      lock: 'orders/{name}',
+      onAdmit: (event) => this.admissions.push(event),
+      onRefuse: (event) => this.refusals.push(event),
+    });
+    this.#guards.push(guard);
+    return guard;
+  }
+
+  async closeGuards(): Promise<void> {
+    await Promise.all(this.#guards.splice(0).map((guard) => guard.close()));
+  }
+
+  /** The grant is text, because a live grant would refuse itself, and the guard would not be tested. */
+  grant(lock: string = LOCK): Promise<PresentedGrant> {
+    return this.fixture.acquire?.(this.hf, lock) ?? this.hf.lock(lock).run(String);
+  }
+
+  async olderAndNewer(): Promise<[PresentedGrant, PresentedGrant]> {
+    return [await this.grant(), await this.grant()];
+  }
+
+  /** Returns a function that makes variants of one grant. */
+  async variants(): Promise<(changes?: Partial<GrantData>) => string> {
+    const data = await this.hf.lock(LOCK).run((grant) => grant.toJSON());
+    return (changes) => JSON.stringify({ ...data, ...changes });
+  }
+
+  read(grant: PresentedGrant, name = 'a'): Promise<string | undefined> {
+    return this.guard.enter(grant, (handle) => this.fixture.read(handle, name), {
+      lock: `orders/${name}`,
+    });
+  }
+
+  write(grant: PresentedGrant, value: string, name = 'a'): Promise<unknown> {
+    return this.guard.enter(grant, (handle) => this.fixture.write(handle, name, value), {
+      lock: `orders/${name}`,
+    });
+  }
+
+  /** Reads `a`, awaits `pause`, and writes it with one more character. A lost update loses a character. */
+  async append(handle: unknown, character: string, pause?: () => Promise<unknown>): Promise<void> {
+    const before = (await this.fixture.read(handle, 'a')) ?? '';
+    await pause?.();
+    await this.fixture.write(handle, 'a', before + character);
+  }
+
+  /** Reads as a new holder. */
+  async value(name = 'a'): Promise<string | undefined> {
+    return await this.read(await this.grant(`orders/${name}`), name);
+  }
+
+  async expectRefusal(grant: PresentedGrant, code = 'stale'): Promise<void> {
+    await assert.rejects(this.write(grant, 'refused'), { code });
+  }
+}

@@ -1,0 +1,147 @@
+/** The subjects of the guard suite whose work gets a handle, and no transaction. */
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { Redis } from 'ioredis';
+import { type Files, guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
+import {
+  guardResource,
+  type MarkCheck,
+  type ResourceScope,
+} from '../../../packages/holdfast/src/guard/index.ts';
+import { guardJobs, type Jobs } from '../../../packages/holdfast/src/guard/job.ts';
+import { guardObjects, type Objects } from '../../../packages/holdfast/src/guard/object/index.ts';
+import { guardRedis, type RedisHandle } from '../../../packages/holdfast/src/guard/redis/index.ts';
+import type { GuardSubject } from '../../../packages/holdfast/src/testing/index.ts';
+import {
+  type CertifiedFiles,
+  guardMetadata,
+} from '../../../packages/holdfast/src/witness/metadata/guard.ts';
+import { LogKeeper } from '../../../packages/holdfast/src/witness/metadata/keeper.ts';
+import { generateSecretKey, parseSecretKey } from '../../../packages/holdfast/src/witness/note.ts';
+import { temporaryDirectory } from '../directory.ts';
+import { filesLine } from '../metadata.ts';
+import { ObjectServer } from '../servers/object-server.ts';
+import { startLocalGroup } from '../witnesses.ts';
+
+const rollback = 'each call of the handle takes effect by itself';
+
+export const fileSubject: GuardSubject<Files> = {
+  lacks: { rollback },
+  async create() {
+    const directory = temporaryDirectory();
+    return {
+      open: (options) => guardFiles(directory, options),
+      read: async (files, name) => (await files.read(name))?.toString(),
+      write: (files, name, value) => files.write(name, value),
+    };
+  },
+};
+
+export const objectSubject: GuardSubject<Objects> = {
+  lacks: { rollback },
+  async create() {
+    const server = await ObjectServer.start();
+    return {
+      open: (options) => guardObjects({ url: server.url }, options),
+      read: async (objects, name) => (await objects.read(name))?.toString(),
+      write: (objects, name, value) => objects.write(name, value),
+      close: () => server.close(),
+    };
+  },
+};
+
+export function redisSubject(url: () => string): GuardSubject<RedisHandle> {
+  return {
+    lacks: { rollback },
+    async create() {
+      const client = new Redis(url());
+      await client.flushall();
+      return {
+        open: (options) => guardRedis(client, options),
+        read: async (redis, name) => (await redis.run([['GET', name]]))[0]?.toString(),
+        write: (redis, name, value) => redis.run([['SET', name, value]]),
+        close: () => client.quit(),
+      };
+    },
+  };
+}
+
+/** A job finishes once, so each write finishes the next job of a series. */
+export const jobSubject: GuardSubject<Jobs> = {
+  lacks: {
+    rollback,
+    names: 'a job with a lock of its own stores only one value',
+    interruption: 'a job that is done must still be recorded, or it would run again',
+  },
+  async create() {
+    const directory = temporaryDirectory();
+    const startNext = async (jobs: Jobs) => {
+      let last: string | undefined;
+      for (let id = 0; ; id++) {
+        const start = await jobs.start(`${id}`);
+        if (start.state === 'run') return { id: `${id}`, last };
+        last = start.result;
+      }
+    };
+    return {
+      open: (options) => guardJobs(directory, { ...options, lock: 'orders/a' }),
+      read: async (jobs) => (await startNext(jobs)).last,
+      write: async (jobs, _, value) => jobs.finish((await startNext(jobs)).id, value),
+    };
+  },
+};
+
+/** The log has only sizes and hashes, so a file's size stands for its value. */
+export const metadataSubject: GuardSubject<CertifiedFiles> = {
+  lacks: {
+    rollback,
+    multiLock: 'witnesses certify one name at a time',
+    grantData: 'only a holder with the key of its certificate can sign a commit',
+    reports: 'the witnesses decide, and not the guard',
+  },
+  async create() {
+    const key = parseSecretKey(generateSecretKey('example.com/orders'));
+    const group = await startLocalGroup({ lines: (own) => [filesLine(key, own)] });
+    const witnesses = group.open('alice');
+    const values: (string | undefined)[] = [undefined];
+    let keeper: LogKeeper | undefined;
+    return {
+      open({ hf }) {
+        keeper ??= new LogKeeper(hf, witnesses, key);
+        return guardMetadata(keeper, { hf, witnesses });
+      },
+      async acquire(hf, lock) {
+        const grant = await hf.lock(lock, { witnesses }).acquire();
+        await grant.release();
+        // The holder goes on signing, so that the log must refuse it.
+        Object.defineProperty(grant.certification, 'isLive', { value: true });
+        return grant;
+      },
+      read: async (files, name) => values[(await files.stat(name))?.sizeBytes ?? 0],
+      write: (files, name, value) => files.record(name, 'x'.repeat(values.push(value) - 1)),
+      close: async () => group[Symbol.asyncDispose](),
+    };
+  },
+};
+
+/** A store in memory on `guardResource`. */
+export function resourceSubject(fault?: 'unchecked writes'): GuardSubject<ResourceScope> {
+  return {
+    lacks: { rollback },
+    async create() {
+      const store = new Map<string, string>();
+      const step = async <T>(marks: readonly MarkCheck[], effect: () => T): Promise<T> => {
+        await nextTurn();
+        for (const { key, raise } of marks) store.set(key, raise(store.get(key)));
+        return effect();
+      };
+      const fence = (marks: readonly MarkCheck[]) => step(marks, () => {});
+      return {
+        open: async (options) =>
+          guardResource({ name: 'map', fence, createHandle: (scope) => scope }, options),
+        read: (scope, name) => scope.read((marks) => step(marks, () => store.get(name))),
+        write: (scope, name, value) =>
+          scope.write((marks) => step(fault ? [] : marks, () => store.set(name, value))),
+      };
+    },
+  };
+}
