@@ -63,7 +63,7 @@ describe('the library alone', () => {
 test('with both packages, a program reaches a server by its URL, and a bundle by `openEtcd`', async () => {
   const [project, elsewhere] = [freshDirectory('both'), freshDirectory('bundle')];
   await installPacked(project, ['@holdfast/etcd']);
-  const server = await serving(['--engine', 'memory:']);
+  const server = await serving(['--store', 'memory:']);
   onTestFinished(() => void server.child.kill('SIGKILL'));
   const url = `'etcd://127.0.0.1:${server.port}'`;
   const program = (target: string): string => `import { connect } from 'holdfast';
