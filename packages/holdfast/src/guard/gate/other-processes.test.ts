@@ -7,10 +7,10 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { bundled } from '../../../../../scripts/bundled.ts';
 import { ManualClock } from '../../base/clock.ts';
-import { RemoteOperation } from './other-processes.ts';
-import { Turnstile } from './turnstile.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import { FileMarks } from '../marks/mark-store.ts';
+import { RemoteOperation } from './other-processes.ts';
+import { Turnstile } from './turnstile.ts';
 
 const held = (token: number) => ({ lock: 'r', token });
 /** Long enough even for a busy machine. */
