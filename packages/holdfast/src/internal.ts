@@ -20,16 +20,13 @@ export {
   decodeBase64,
   EMPTY,
   equalBytes,
-  escapedLength,
   fromBinaryString,
   getInt64,
   getUint32,
   getUint48,
-  printable,
   putInt64,
   putUint32,
   putUint48,
-  startsWith,
   text,
   toHex,
   utf8,
@@ -44,7 +41,7 @@ export { collectors, type Labels, type Reading, SECONDS_BUCKETS } from './base/n
 export { generateEd25519 } from './base/node/ed25519.ts';
 export { httpsGet } from './base/node/https-get.ts';
 export { removeDeadSocket } from './base/node/local-socket.ts';
-export { refProcess, systemClock, systemRandom, unrefProcess } from './base/node/system.ts';
+export { refProcess, unrefProcess } from './base/node/system.ts';
 export { SharedReads } from './base/shared-reads.ts';
 export { parseObject } from './base/text.ts';
 export { withoutCredentials } from './base/url.ts';
@@ -60,8 +57,6 @@ export { CONSOLE_HEADER } from './http/console-protocol.ts';
 export { consoleSite } from './http/console-site.ts';
 export { toProblem } from './http/locks/problems.ts';
 export { ConcurrencyLimit, cancelledBy } from './model/concurrency-limit.ts';
-export { parseDuration } from './model/duration.ts';
-export { abortError, engineClosed, invalidArgument, withOutcome } from './model/errors.ts';
 export { AUTHORITY_NAME_LENGTH_MAX } from './model/grant.ts';
 export {
   checkRaise,
@@ -72,24 +67,15 @@ export {
   revisionByClock,
 } from './model/new-history.ts';
 export { checkOptions, type OptionNames } from './model/options.ts';
-export {
-  isKeyId,
-  NAME_LENGTH_MAX,
-  SEAL_LIFE_MS_MAX,
-  type Sealer,
-  writeSeal,
-} from './model/seal.ts';
+export { isKeyId, NAME_LENGTH_MAX, SEAL_LIFE_MS_MAX, writeSeal } from './model/seal.ts';
 export { SEAL_KEYS_PATH, writeSealKeys } from './model/seal-keys.ts';
-export { tokenAt } from './model/token.ts';
 export { VERSION } from './model/version.ts';
 export { type BackupEntry, backupTooSlow, encodeBackup, readEntries } from './storage/backup.ts';
 export { pathOf } from './storage/directory-url.ts';
-export type { DirectoryOptions } from './storage/file/directory.ts';
 export { ownedElsewhere, storageFailed } from './storage/file/errors.ts';
 export type { Format, KnownHistory } from './storage/file/format.ts';
-export { type OpenedStore, openStore, type StoreTestOptions } from './storage/file/open-store.ts';
+export { type OpenedStore, type OpenStoreOptions, openStore } from './storage/file/open-store.ts';
 export { NO_RECORD, readProgressFile } from './storage/file/progress-file.ts';
-export type { OwnershipOptions } from './storage/file/take-directory.ts';
 export { defaultQuotaBytes, parseQuota } from './storage/quota.ts';
 export { storeStoppedError } from './storage/stopped.ts';
 export { OrderedTable } from './storage/table/ordered-table.ts';

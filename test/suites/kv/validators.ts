@@ -6,6 +6,7 @@
  * restarts and faults.
  */
 
+import { printable } from '../../../packages/etcd/src/base/keys.ts';
 import { contains, interval } from '../../../packages/etcd/src/kv/model/range.ts';
 import type { KeyValue, Revision } from '../../../packages/etcd/src/kv/model/transaction.ts';
 import type {
@@ -17,7 +18,6 @@ import {
   binaryString,
   compareBytes,
   equalBytes,
-  printable,
 } from '../../../packages/holdfast/src/base/bytes.ts';
 
 export interface WatchRecord {

@@ -10,14 +10,9 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type Client, connect, HoldfastError } from 'holdfast';
+import { systemClock as clock, systemRandom as random } from 'holdfast/engine';
 import { guardFiles } from 'holdfast/guard/file';
-import {
-  Command,
-  systemClock as clock,
-  systemRandom as random,
-  sleep,
-  waitForStopSignal,
-} from 'holdfast/internal';
+import { Command, sleep, waitForStopSignal } from 'holdfast/internal';
 import { etcdEngine } from '../engine/engine.ts';
 import { openKv } from '../kv/open.ts';
 import { serve } from '../server/serve.ts';

@@ -2,7 +2,8 @@
 
 import { type Engine, HoldfastError } from 'holdfast';
 import type { CopyOptions } from 'holdfast/copy';
-import { httpsGet, isDirectory, pathOf, systemClock } from 'holdfast/internal';
+import { systemClock } from 'holdfast/engine';
+import { httpsGet, isDirectory, pathOf } from 'holdfast/internal';
 import { etcdEngine } from '../engine/engine.ts';
 import type { Kv } from '../kv/contract.ts';
 import { copy } from '../kv/copy.ts';

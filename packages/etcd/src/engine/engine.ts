@@ -14,7 +14,9 @@ import {
   type StoredRecord,
 } from 'holdfast';
 import {
+  abortError,
   type Batch,
+  engineClosed,
   type HistoryRequest,
   type Hold,
   type Notice,
@@ -28,19 +30,14 @@ import {
   type SessionRequest,
   type Status,
   sessionEnded,
-} from 'holdfast/engine';
-import {
-  abortError,
-  engineClosed,
-  inBackground,
   systemClock,
   systemRandom,
-  toHex,
-  tokenAt,
-} from 'holdfast/internal';
+} from 'holdfast/engine';
+import { inBackground, toHex } from 'holdfast/internal';
 import { advanceFrom } from '../kv/advance.ts';
 import { readOrCreateAuthorityName, writeAuthorityName } from '../kv/authority-name.ts';
 import type { Kv } from '../kv/contract.ts';
+import { tokenAt } from '../kv/model/token.ts';
 import { formatSessionId, parseSessionId } from './data/keys.ts';
 import { readHolder } from './data/read-claims.ts';
 import { followHolders, followRecords, historyOf, readQueues, readRecords } from './data/reads.ts';

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
-import { tokenAt } from '../../../holdfast/src/model/token.ts';
 import { withStore } from '../../../holdfast/src/testing/engine/test-store.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
 import { leaseHex } from '../kv/model/lease.ts';
 import { prefixRange } from '../kv/model/range.ts';
+import { tokenAt } from '../kv/model/token.ts';
 import { etcdEngine } from './engine.ts';
 
 async function setUp() {

@@ -1,8 +1,9 @@
 /** Lets tokens go on from the clock, after a loss of history that the kv could not notice. */
 
 import type { Token } from 'holdfast';
-import { historyNumberByClock, revisionByClock, tokenAt } from 'holdfast/internal';
+import { historyNumberByClock, revisionByClock } from 'holdfast/internal';
 import type { Kv } from './contract.ts';
+import { tokenAt } from './model/token.ts';
 import type { Header } from './model/transaction.ts';
 
 /** Ends all sessions. Later tokens are above the clock, above `above`, and above the token that is returned. */

@@ -14,10 +14,11 @@
  */
 
 import { HoldfastError, type Token } from 'holdfast';
-import type { Bytes, Sealer } from 'holdfast/internal';
+import type { Bytes } from 'holdfast/internal';
 import type { LeaseGrant, LeaseGrantRequest, LeaseInfo, LeaseRenewal } from './model/lease.ts';
 import type { KeyRange } from './model/range.ts';
 import type { AlarmName, KvMetricsSnapshot, Status } from './model/status.ts';
+import type { Sealer } from './model/token.ts';
 import type {
   Header,
   LeaseId,

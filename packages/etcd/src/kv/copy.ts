@@ -11,11 +11,13 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { type Bytes, compareBytes, invalidArgument, tokenAt } from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import { type Bytes, compareBytes } from 'holdfast/internal';
 import { IdMap } from '../base/id-map.ts';
 import type { Kv } from './contract.ts';
 import { AUTHORITY_KEY, HISTORY_KEY } from './model/own-keys.ts';
 import { keyAfter } from './model/range.ts';
+import { tokenAt } from './model/token.ts';
 import type { Header, KeyValue, LeaseId, Operation, Revision } from './model/transaction.ts';
 
 export interface CopyOptions {

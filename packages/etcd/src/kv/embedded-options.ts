@@ -2,15 +2,8 @@
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Clock, Duration, Random } from 'holdfast';
-import {
-  invalidArgument,
-  type OptionNames,
-  parseDuration,
-  parseQuota,
-  systemClock,
-  systemRandom,
-  VERSION,
-} from 'holdfast/internal';
+import { invalidArgument, parseDuration, systemClock, systemRandom } from 'holdfast/engine';
+import { type OptionNames, parseQuota, VERSION } from 'holdfast/internal';
 import type { LocalKvOptions } from './mvcc/local-kv.ts';
 
 export interface EmbeddedOptions {

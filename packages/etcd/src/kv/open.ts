@@ -1,5 +1,7 @@
 /** Opens the key-value store that a URL names, for a server and its tools. */
-import { checkOptions, invalidArgument, pathOf, withoutCredentials } from 'holdfast/internal';
+
+import { invalidArgument } from 'holdfast/engine';
+import { checkOptions, pathOf, withoutCredentials } from 'holdfast/internal';
 import type { Kv, OnRetry } from './contract.ts';
 import { EMBEDDED_OPTIONS } from './embedded-options.ts';
 import { type EtcdOptions, parseEtcdUrl } from './etcd/config.ts';

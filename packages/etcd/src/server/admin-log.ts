@@ -4,7 +4,8 @@
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
-import { type Bytes, printable } from 'holdfast/internal';
+import type { Bytes } from 'holdfast/internal';
+import { printable } from '../base/keys.ts';
 import type { Method } from '../wire/messages/descriptor.ts';
 import { AlarmAction, AlarmType } from '../wire/messages/gen/rpc.ts';
 import {

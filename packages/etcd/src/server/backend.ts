@@ -5,14 +5,8 @@
  */
 
 import type { Clock } from 'holdfast';
-import {
-  abortError,
-  type Bytes,
-  type LinkedAbort,
-  linkAbort,
-  systemRandom,
-  utf8,
-} from 'holdfast/internal';
+import { abortError, systemRandom } from 'holdfast/engine';
+import { type Bytes, type LinkedAbort, linkAbort, utf8 } from 'holdfast/internal';
 import { readOrCreateAuthorityName } from '../kv/authority-name.ts';
 import type { CallOptions, Kv, LeaseKeys, SynchronousKv } from '../kv/contract.ts';
 import { type LeaseInfo, randomLeaseId } from '../kv/model/lease.ts';

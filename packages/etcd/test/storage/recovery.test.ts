@@ -22,7 +22,7 @@ import { putUint32, utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { restore } from '../../../holdfast/src/cli/store/formats.ts';
 import { historyNumberByClock } from '../../../holdfast/src/model/new-history.ts';
-import { type Token, tokenAt } from '../../../holdfast/src/model/token.ts';
+import type { Token } from '../../../holdfast/src/model/token.ts';
 import { Checkpoints } from '../../../holdfast/src/storage/file/checkpoint/checkpoints.ts';
 import {
   checkpointsIn,
@@ -53,6 +53,7 @@ import {
 } from '../../../holdfast/src/storage/file/progress-file.ts';
 import { SERVER_FORMAT } from '../../src/kv/file/format.ts';
 import { type FileKv, openFileKv } from '../../src/kv/file/kv.ts';
+import { tokenAt } from '../../src/kv/model/token.ts';
 
 const SIZES = { quotaBytes: 2 ** 24, requestBytesMax: 2 ** 20 };
 let directory: string;

@@ -12,7 +12,6 @@ import {
   getInt64,
   getUint32,
   getUint48,
-  printable,
   putInt64,
   putUint32,
   putUint48,
@@ -52,12 +51,6 @@ describe('byte strings', () => {
     );
     const long = new Uint8Array(200_000).fill(0xff);
     expect(equalBytes(fromBinaryString(binaryString(long)), long)).toBe(true);
-  });
-
-  test('are shown as text only when all of it can be read', () => {
-    expect(printable(utf8('orders/42'))).toBe('orders/42');
-    expect(printable(Uint8Array.of(0x61, 0))).toBe('0x6100');
-    expect(printable(new Uint8Array(2_000_000))).toBe(`0x${'00'.repeat(512)}…`);
   });
 
   test('join in order', () => {

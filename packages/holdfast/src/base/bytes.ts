@@ -52,12 +52,6 @@ export function equalBytes(a: Bytes, b: Bytes): boolean {
   return a.length === b.length && compareBytes(a, b) === 0;
 }
 
-export function startsWith(bytes: Bytes, prefix: Bytes): boolean {
-  if (bytes.length < prefix.length) return false;
-  for (let i = 0; i < prefix.length; i++) if (bytes[i] !== prefix[i]) return false;
-  return true;
-}
-
 export function concatBytes(...parts: readonly Bytes[]): Bytes {
   let length = 0;
   for (const part of parts) length += part.length;
@@ -122,27 +116,10 @@ export function decodeBase64(value: string): Bytes | undefined {
   return bytes;
 }
 
-/** The length of a key in stores that must escape zero bytes: each of them counts twice. */
-export function escapedLength(bytes: Bytes): number {
-  let zeros = 0;
-  for (let i = 0; i < bytes.length; i++) if (bytes[i] === 0) zeros++;
-  return bytes.length + zeros;
-}
-
 export function toHex(bytes: Bytes): string {
   let out = '';
   for (const byte of bytes) out += byte.toString(16).padStart(2, '0');
   return out;
-}
-
-const PRINTED_BYTES_MAX = 512;
-
-/** Formats a key for messages: as text if it is printable ASCII, otherwise in hex. A long key is cut. */
-export function printable(bytes: Bytes): string {
-  if (bytes.length > PRINTED_BYTES_MAX)
-    return `${printable(bytes.subarray(0, PRINTED_BYTES_MAX))}…`;
-  const plain = bytes.every((byte) => byte >= 0x20 && byte < 0x7f);
-  return plain ? text(bytes) : `0x${toHex(bytes)}`;
 }
 
 /** Writes an integer below 2^48 as six big-endian bytes, which sort as the numbers do. */

@@ -1,5 +1,8 @@
 /** `holdfast/engine`: the contract of an engine, and helpers to implement it. `engineSuite` of `holdfast/testing` checks it. */
+export { systemClock, systemRandom } from '../base/node/system.ts';
 export { compareText } from '../base/text.ts';
+export { parseDuration } from '../model/duration.ts';
+export { abortError, engineClosed, invalidArgument, withOutcome } from '../model/errors.ts';
 export {
   type Batch,
   type Change,

@@ -50,30 +50,6 @@ export interface SealedToken {
   readonly validMs: number;
 }
 
-/** Asks the authority to seal the token of a lock or an election. */
-interface SealRequest {
-  readonly key: Bytes;
-  readonly lease: bigint;
-  readonly token: Token;
-}
-
-/** An authority that can sign tokens. */
-export interface Sealer {
-  /** Errors: `grant-lost` if the key is not held with this token; `lease-not-found`. */
-  seal(
-    request: SealRequest,
-    options?: { readonly signal?: AbortSignal | undefined },
-  ): Promise<SealedToken>;
-  /**
-   * Switches signing to the next key, which is already published. With `discard` the old keys are withdrawn, and guards
-   * reject their seals as soon as they fetch the keys again.
-   */
-  rotate(options?: { readonly discard?: boolean | undefined }): Promise<{
-    readonly keyId: string;
-    readonly published: readonly string[];
-  }>;
-}
-
 export interface SealExpectation {
   /** If absent, any resource is accepted, and the caller must check the claims. */
   readonly resource?: string | undefined;

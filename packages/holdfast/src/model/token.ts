@@ -5,14 +5,6 @@ export type Token = number;
 
 export const TOKEN_MAX: Token = Number.MAX_SAFE_INTEGER;
 
-/** The token of a revision, given the header of an answer. */
-export function tokenAt(
-  { tokenOffset = 0 }: { readonly tokenOffset?: number | undefined },
-  revision: number,
-): Token {
-  return revision + tokenOffset;
-}
-
 /** Accepts a token, or its decimal digits without sign or leading zeros. Errors: `token-invalid`. */
 export function parseToken(input: unknown): Token {
   const isDigits = typeof input === 'string' && /^[1-9][0-9]{0,15}$/.test(input);

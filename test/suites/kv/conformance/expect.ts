@@ -2,7 +2,7 @@
  * Assertions for the conformance suite, which does not depend on a test framework. A case fails
  * when it throws. Messages show bytes as text.
  */
-import { printable } from '../../../../packages/holdfast/src/base/bytes.ts';
+import { printable } from '../../../../packages/etcd/src/base/keys.ts';
 import {
   type ErrorCode,
   HoldfastError,

@@ -3,10 +3,10 @@
  * close.
  */
 
+import { tokenAt } from '../../../../packages/etcd/src/kv/model/token.ts';
 import type { Operation } from '../../../../packages/etcd/src/kv/model/transaction.ts';
 import { concatBytes } from '../../../../packages/holdfast/src/base/bytes.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
-import { tokenAt } from '../../../../packages/holdfast/src/model/token.ts';
 import { expectEqual, expectError, expectHoldfastError, expectTrue, fail } from './expect.ts';
 import { type ConformanceCase, group, type KvFeature } from './suite.ts';
 import type { TestStore } from './test-store.ts';

@@ -1,5 +1,6 @@
 /** `holdfast role`: roles, and the keys that they may read and write. */
-import { invalidArgument, text, utf8 } from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import { text, utf8 } from 'holdfast/internal';
 import { prefixRange } from '../../kv/model/range.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
 import { accountCommand, READ, type Verb, WRITE } from './accounts.ts';

@@ -1,5 +1,5 @@
 /** `holdfast tenant`: the tenants of a server. A user `acme/ann` belongs to the tenant `acme`. */
-import { invalidArgument } from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
 import { AuthService } from '../../wire/messages/methods.ts';
 import { accountCommand, READ, readPassword, readUsers, type Verb, WRITE } from './accounts.ts';
 

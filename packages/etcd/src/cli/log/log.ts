@@ -3,7 +3,8 @@
  * slow, lines are dropped, and a later line contains their number. Secrets are removed.
  */
 import { hostname } from 'node:os';
-import { sleep, systemClock } from 'holdfast/internal';
+import { systemClock } from 'holdfast/engine';
+import { sleep } from 'holdfast/internal';
 import type { Log, LogLevel } from '../../server/serve.ts';
 import { redacted, scrubbed } from './redaction.ts';
 

@@ -1,15 +1,13 @@
 /** `holdfast serve`: serves the etcd v3 protocol on one port, on its own store or in front of etcd. */
 
+import { invalidArgument, parseDuration, systemClock } from 'holdfast/engine';
 import {
   Command,
   databaseOf,
   duration,
   flagOf,
   hostAndPort,
-  invalidArgument,
   oneOf,
-  parseDuration,
-  systemClock,
   tlsFrom,
   waitAtMost,
   waitForStopSignal,

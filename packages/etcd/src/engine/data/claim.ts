@@ -4,7 +4,8 @@
  */
 
 import type { Claim, Identity, Mode } from 'holdfast';
-import { type Bytes, parseObject, startsWith, text, utf8 } from 'holdfast/internal';
+import { type Bytes, parseObject, text, utf8 } from 'holdfast/internal';
+import { startsWith } from '../../base/keys.ts';
 import type { Compare, Header, KeyValue, Revision } from '../../kv/model/transaction.ts';
 import { type ClaimKey, formatSessionId, parseClaimKey } from './keys.ts';
 

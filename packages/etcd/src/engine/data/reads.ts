@@ -8,8 +8,9 @@ import {
   type Query,
   type RecordUpdate,
 } from 'holdfast/engine';
-import { text, tokenAt, utf8 } from 'holdfast/internal';
+import { text, utf8 } from 'holdfast/internal';
 import { type KeyRange, keyAfter, prefixRange } from '../../kv/model/range.ts';
+import { tokenAt } from '../../kv/model/token.ts';
 import type { Header, KeyValue } from '../../kv/model/transaction.ts';
 import { parseClaim } from './claim.ts';
 import { isInternalKey, parseClaimKey, parseSessionId, queueRange } from './keys.ts';

@@ -1,8 +1,8 @@
 /** The key-value store as the adapter uses it. It numbers the histories of the contract. */
 
 import { type ErrorCode, HoldfastError } from 'holdfast';
-import { isTransient } from 'holdfast/engine';
-import { abortable, engineClosed, linkAbort } from 'holdfast/internal';
+import { engineClosed, isTransient } from 'holdfast/engine';
+import { abortable, linkAbort } from 'holdfast/internal';
 import type { Kv, TxnOptions } from '../../kv/contract.ts';
 import type {
   Header,

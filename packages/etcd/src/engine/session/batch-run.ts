@@ -4,8 +4,8 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import type { Result } from 'holdfast/engine';
-import { abortError, onAbort, withOutcome } from 'holdfast/internal';
+import { abortError, type Result, withOutcome } from 'holdfast/engine';
+import { onAbort } from 'holdfast/internal';
 import { asTransient, mayPass } from '../data/store.ts';
 
 interface Caller {

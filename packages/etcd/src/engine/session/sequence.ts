@@ -10,8 +10,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import type { SessionId } from 'holdfast/engine';
-import { type Result, sessionEnded } from 'holdfast/engine';
+import { type Result, type SessionId, sessionEnded } from 'holdfast/engine';
 import { type Bytes, EMPTY, equalBytes, utf8 } from 'holdfast/internal';
 import type { Capabilities } from '../../kv/contract.ts';
 import { prefixRange } from '../../kv/model/range.ts';

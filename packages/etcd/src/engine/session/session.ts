@@ -1,8 +1,14 @@
 /** A session in the process that opened it: a lease, the progress of its last batch, and its claims. */
 
 import { type Clock, HoldfastError, type Identity, type Mode, type Random } from 'holdfast';
-import { type Hold, type SessionId, type SessionRequest, sessionEnded } from 'holdfast/engine';
-import { waitAtMost, withOutcome } from 'holdfast/internal';
+import {
+  type Hold,
+  type SessionId,
+  type SessionRequest,
+  sessionEnded,
+  withOutcome,
+} from 'holdfast/engine';
+import { waitAtMost } from 'holdfast/internal';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 import { attachesLease } from '../../kv/model/txn-contents.ts';
 import type { Description } from '../data/claim.ts';

@@ -8,7 +8,8 @@
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
-import { abortable, abortError, parseDuration, sleep } from 'holdfast/internal';
+import { abortError, parseDuration } from 'holdfast/engine';
+import { abortable, sleep } from 'holdfast/internal';
 import type { MessageType, Method } from '../../wire/messages/descriptor.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
 import type { CallEffect } from '../../wire/messages/status.ts';

@@ -3,7 +3,8 @@
 import { unescape as decode } from 'node:querystring';
 import type { ConnectionOptions as TlsOptions } from 'node:tls';
 import type { Duration, EtcdOptions as UserOptions } from 'holdfast';
-import { clientTls, invalidArgument, type OptionNames } from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import { clientTls, type OptionNames } from 'holdfast/internal';
 import type { OnRetry } from '../contract.ts';
 
 export interface Endpoint {

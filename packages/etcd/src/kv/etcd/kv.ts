@@ -7,18 +7,13 @@
 
 import { type Clock, HoldfastError } from 'holdfast';
 import {
-  abortable,
   abortError,
-  compareBytes,
   engineClosed,
-  inBackground,
   invalidArgument,
-  refProcess,
-  type Sealer,
   systemClock,
-  unrefProcess,
   withOutcome,
-} from 'holdfast/internal';
+} from 'holdfast/engine';
+import { abortable, compareBytes, inBackground, refProcess, unrefProcess } from 'holdfast/internal';
 import {
   rangeResultToModel,
   rangeToWire,
@@ -54,6 +49,7 @@ import {
   type LeaseRenewal,
   leaseHex,
 } from '../model/lease.ts';
+import type { Sealer } from '../model/token.ts';
 import type {
   Header,
   LeaseId,

@@ -1,8 +1,8 @@
 /** The extensions of Holdfast servers to the etcd protocol: the name of the authority, and sealed tokens. */
 import { HoldfastError } from 'holdfast';
-import type { Sealer } from 'holdfast/internal';
 import { AuthorityService } from '../../wire/messages/methods.ts';
 import { attachedStatus, FAILED_PRECONDITION } from '../../wire/messages/status.ts';
+import type { Sealer } from '../model/token.ts';
 import type { Channel } from './channel.ts';
 
 /** Returns `undefined` if the server is an earlier version. */

@@ -1,10 +1,11 @@
 /** The format of a server's directory. Its records are described in `mvcc/layout.ts`. */
+
+import { invalidArgument } from 'holdfast/engine';
 import {
   type Bytes,
   type Format,
   HISTORY_NUMBER_MAX,
   historyNumberByClock,
-  invalidArgument,
   type KnownHistory,
   revisionAfterLoss,
   revisionByClock,

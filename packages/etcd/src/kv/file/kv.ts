@@ -1,22 +1,19 @@
 /** The embedded kv on files: `mvcc` on a durable store that this process owns. */
 
 import { HoldfastError } from 'holdfast';
+import { systemClock, withOutcome } from 'holdfast/engine';
 import {
   checkRaise,
-  type DirectoryOptions,
   defaultQuotaBytes,
   KEY_BYTES_MAX,
   NO_RECORD,
   type OpenedStore,
-  type OwnershipOptions,
+  type OpenStoreOptions,
   openStore,
   ownedElsewhere,
   readProgressFile,
   revisionByClock,
-  type StoreTestOptions,
   storageFailed,
-  systemClock,
-  withOutcome,
 } from 'holdfast/internal';
 import { type EmbeddedKv, embeddedKv } from '../embedded.ts';
 import { type EmbeddedOptions, embeddedOptions } from '../embedded-options.ts';
@@ -25,13 +22,15 @@ import { SERVER_FORMAT } from './format.ts';
 
 export interface FileOptions
   extends EmbeddedOptions,
-    Pick<DirectoryOptions, 'create' | 'allowFuse'> {}
+    Pick<OpenStoreOptions, 'create' | 'allowFuse'> {}
 
 /** Not part of the public API: options for tests. */
 export interface InternalFileOptions
   extends FileOptions,
-    Pick<OwnershipOptions, 'role' | 'unresponsiveSocket'>,
-    StoreTestOptions {}
+    Pick<
+      OpenStoreOptions,
+      'role' | 'unresponsiveSocket' | 'checkpointEveryBytes' | 'segmentBytes' | 'syncThread'
+    > {}
 
 export interface FileKv extends EmbeddedKv {
   readonly path: string;

@@ -1,6 +1,6 @@
 /** A store in memory. Its kv passes the same conformance suite as the others. */
+import { engineClosed } from 'holdfast/engine';
 import {
-  engineClosed,
   OrderedTable,
   type Snapshot,
   type Store,

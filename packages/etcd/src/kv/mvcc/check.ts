@@ -4,14 +4,9 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import {
-  type Bytes,
-  binaryString,
-  escapedLength,
-  fromBinaryString,
-  invalidArgument,
-  printable,
-} from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import { type Bytes, binaryString, fromBinaryString } from 'holdfast/internal';
+import { escapedLength, printable } from '../../base/keys.ts';
 import { includesKey, interval, isEmptyInterval, isSingle, type KeyRange } from '../model/range.ts';
 import type {
   Compare,

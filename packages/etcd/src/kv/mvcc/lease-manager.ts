@@ -1,7 +1,8 @@
 /** Grants, renews and revokes leases in a store, and ends them with their keys when they expire. */
 
 import { type Clock, HoldfastError, type Random } from 'holdfast';
-import { crc32c, invalidArgument, type TableReader, utf8 } from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import { crc32c, type TableReader, utf8 } from 'holdfast/internal';
 import type { CallOptions } from '../contract.ts';
 import { LEASE_ID_MAX, LEASE_TTL_MS_MAX, randomLeaseId } from '../model/lease.ts';
 import type { LeaseId, Revision } from '../model/transaction.ts';

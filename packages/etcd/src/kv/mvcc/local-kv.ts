@@ -7,17 +7,15 @@
  */
 
 import { type Clock, HoldfastError, type Random } from 'holdfast';
+import { abortError, engineClosed, withOutcome } from 'holdfast/engine';
 import {
-  abortError,
   backupTooSlow,
   checkRaise,
-  engineClosed,
   getInt64,
   revisionByClock,
   type Snapshot,
   type Store,
   waitAtMost,
-  withOutcome,
 } from 'holdfast/internal';
 import type { CallOptions, StoreHash, TxnOptions, WatchOptions } from '../contract.ts';
 import { checkHistory } from '../model/history.ts';

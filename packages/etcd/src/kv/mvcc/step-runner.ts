@@ -5,7 +5,8 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { abortError, IN_ORDER, RoundRobin } from 'holdfast/internal';
+import { abortError } from 'holdfast/engine';
+import { IN_ORDER, RoundRobin } from 'holdfast/internal';
 import { type Steps, tryInOneStep } from './steps.ts';
 
 const SLICE_MS = 0.5;

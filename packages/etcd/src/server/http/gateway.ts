@@ -7,7 +7,8 @@
 
 import { STATUS_CODES } from 'node:http';
 import { type Clock, HoldfastError } from 'holdfast';
-import { abortError, endOf, inBackground, linkAbort } from 'holdfast/internal';
+import { abortError } from 'holdfast/engine';
+import { endOf, inBackground, linkAbort } from 'holdfast/internal';
 import type { Expiring } from '../../wire/grpc/deadlines.ts';
 import { parseTimeout } from '../../wire/grpc/timeout.ts';
 import type { Method } from '../../wire/messages/descriptor.ts';

@@ -7,9 +7,9 @@
  */
 
 import type { Clock } from 'holdfast';
+import { abortError } from 'holdfast/engine';
 import {
   abortable,
-  abortError,
   ConcurrencyLimit,
   cancelledBy,
   endOf,

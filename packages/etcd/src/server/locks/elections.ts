@@ -1,7 +1,8 @@
 /** etcd's Lock and Election recipes on any store. The server waits on behalf of the client. */
 
 import { HoldfastError } from 'holdfast';
-import { type Bytes, invalidArgument } from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import type { Bytes } from 'holdfast/internal';
 import { leaseHex } from '../../kv/model/lease.ts';
 import { prefixRange } from '../../kv/model/range.ts';
 import type { Header, KeyValue, LeaseId, Revision } from '../../kv/model/transaction.ts';

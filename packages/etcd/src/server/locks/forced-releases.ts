@@ -3,7 +3,9 @@
  * transaction that deletes the claim also puts a note under the holder's lease, with the reason and
  * the user.
  */
-import { EMPTY, parseObject, printable, text } from 'holdfast/internal';
+
+import { EMPTY, parseObject, text } from 'holdfast/internal';
+import { printable } from '../../base/keys.ts';
 import type { TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 
 /** See `noteKey`. */

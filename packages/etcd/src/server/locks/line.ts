@@ -10,15 +10,8 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import {
-  abortError,
-  type Bytes,
-  concatBytes,
-  EMPTY,
-  linkAbort,
-  text,
-  utf8,
-} from 'holdfast/internal';
+import { abortError } from 'holdfast/engine';
+import { type Bytes, concatBytes, EMPTY, linkAbort, text, utf8 } from 'holdfast/internal';
 import type { CallOptions, Kv } from '../../kv/contract.ts';
 import { leaseHex } from '../../kv/model/lease.ts';
 import { prefixRange } from '../../kv/model/range.ts';

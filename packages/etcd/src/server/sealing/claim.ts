@@ -7,19 +7,12 @@
  */
 
 import { HoldfastError, type Token } from 'holdfast';
-import {
-  abortError,
-  type Bytes,
-  equalBytes,
-  invalidArgument,
-  NAME_LENGTH_MAX,
-  text,
-  tokenAt,
-  utf8,
-} from 'holdfast/internal';
+import { abortError, invalidArgument } from 'holdfast/engine';
+import { type Bytes, equalBytes, NAME_LENGTH_MAX, text, utf8 } from 'holdfast/internal';
 import { parseClaimKey } from '../../engine/data/keys.ts';
 import { readOneClaim } from '../../engine/data/read-claims.ts';
 import { leaseHex } from '../../kv/model/lease.ts';
+import { tokenAt } from '../../kv/model/token.ts';
 import type { Header, LeaseId, TxnRequest, TxnResult } from '../../kv/model/transaction.ts';
 import type { Backend } from '../backend.ts';
 import type { Call } from '../call.ts';

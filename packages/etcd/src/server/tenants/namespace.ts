@@ -6,13 +6,9 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import {
-  type Bytes,
-  concatBytes,
-  escapedLength,
-  invalidArgument,
-  startsWith,
-} from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import { type Bytes, concatBytes } from 'holdfast/internal';
+import { escapedLength, startsWith } from '../../base/keys.ts';
 import type { CallOptions, Kv, LeaseKeys } from '../../kv/contract.ts';
 import type { LeaseInfo, LeaseKeysRequest } from '../../kv/model/lease.ts';
 import { type KeyRange, prefixEnd } from '../../kv/model/range.ts';

@@ -4,7 +4,9 @@
  *
  * A delete of a range that contains such a key becomes a nested transaction, which deletes the parts around it.
  */
-import { AUTHORITY_NAME_LENGTH_MAX, equalBytes, invalidArgument } from 'holdfast/internal';
+
+import { invalidArgument } from 'holdfast/engine';
+import { AUTHORITY_NAME_LENGTH_MAX, equalBytes } from 'holdfast/internal';
 import { AUTHORITY_KEY, HISTORY_KEY } from '../../kv/model/own-keys.ts';
 import { fromKey, includesKey, interval, isEmptyInterval, keyAfter } from '../../kv/model/range.ts';
 import type {

@@ -22,7 +22,8 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { type Bytes, EMPTY, invalidArgument, utf8 } from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import { type Bytes, EMPTY, utf8 } from 'holdfast/internal';
 import { EarlyFlush } from './early-flush.ts';
 import {
   CANCEL,

@@ -8,7 +8,8 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { EMPTY, invalidArgument, REVISION_MAX } from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import { EMPTY, REVISION_MAX } from 'holdfast/internal';
 import { LEASE_ID_MAX } from '../../kv/model/lease.ts';
 import type {
   Compare,

@@ -6,7 +6,8 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { type Bytes, invalidArgument } from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import type { Bytes } from 'holdfast/internal';
 import { GatheredBytes } from './gathered-bytes.ts';
 import { tooManyFields } from './reader.ts';
 

@@ -8,7 +8,8 @@
  */
 
 import type { HoldfastError } from 'holdfast';
-import { type Bytes, binaryString, decodeBase64, invalidArgument } from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import { type Bytes, binaryString, decodeBase64 } from 'holdfast/internal';
 import type { EnumType, Field, MessageType } from './descriptor.ts';
 import { JsonNumber, type JsonValue, parseJson } from './json-text.ts';
 import { isLong } from './parts.ts';

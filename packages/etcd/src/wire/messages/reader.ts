@@ -8,7 +8,8 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { type Bytes, copyBytes, EMPTY, invalidArgument } from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import { type Bytes, copyBytes, EMPTY } from 'holdfast/internal';
 
 const DEPTH_MAX = 100;
 const NO_LIMIT = 2 ** 30;

@@ -6,7 +6,8 @@
  */
 
 import type { HoldfastError } from 'holdfast';
-import { type Bytes, invalidArgument } from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import type { Bytes } from 'holdfast/internal';
 import { split, splitHigh, splitLow } from './reader.ts';
 
 const SLAB_BYTES = 65_536;

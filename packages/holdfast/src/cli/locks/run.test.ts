@@ -109,7 +109,7 @@ describe('holdfast run', () => {
     expect((await holdfast('run', 'c', '--', 'sh', '-c', 'kill -9 $$')).code).toBe(128 + 9);
   });
 
-  test.concurrent.runIf(process.platform === 'linux')(
+  test.runIf(process.platform === 'linux').concurrent(
     'leaves a pipe blocking that it shares with the holder',
     async (context) => {
       const { directory } = workplace(context);

@@ -11,10 +11,12 @@
  */
 
 import { HoldfastError, type Token } from 'holdfast';
-import { type Bytes, text, tokenAt, withOutcome } from 'holdfast/internal';
+import { withOutcome } from 'holdfast/engine';
+import { type Bytes, text } from 'holdfast/internal';
 import { headerToModel } from '../../../wire/messages/convert.ts';
 import type { ResponseHeader } from '../../../wire/messages/gen/rpc.ts';
 import { HISTORY_KEY } from '../../model/own-keys.ts';
+import { tokenAt } from '../../model/token.ts';
 import type { Compare, Header, KeyValue, Revision } from '../../model/transaction.ts';
 
 /** The state of the client when it sent a request. */

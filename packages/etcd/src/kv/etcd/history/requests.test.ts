@@ -13,10 +13,11 @@ import {
   type ClientOptions,
   connect,
 } from '../../../../../holdfast/src/client/client.ts';
-import { type Token, tokenAt } from '../../../../../holdfast/src/model/token.ts';
+import type { Token } from '../../../../../holdfast/src/model/token.ts';
 import { etcdEngine } from '../../../engine/engine.ts';
 import type { Kv } from '../../contract.ts';
 import { leaseHex } from '../../model/lease.ts';
+import { tokenAt } from '../../model/token.ts';
 import { open } from '../open.ts';
 import { HistoryRequests } from './requests.ts';
 

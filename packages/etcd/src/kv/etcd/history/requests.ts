@@ -1,12 +1,13 @@
 /** Reads and raises the history number of the cluster, and repeats requests that fail because it was raised. */
 
 import { type Clock, HoldfastError, type Token } from 'holdfast';
-import { checkRaise, revisionByClock, tokenAt, utf8 } from 'holdfast/internal';
+import { checkRaise, revisionByClock, utf8 } from 'holdfast/internal';
 import { headerToModel, txnToWire } from '../../../wire/messages/convert.ts';
 import type { ResponseHeader } from '../../../wire/messages/gen/rpc.ts';
 import { AuthorityService, KVService } from '../../../wire/messages/methods.ts';
 import type { RaiseOptions } from '../../contract.ts';
 import { HISTORY_KEY } from '../../model/own-keys.ts';
+import { tokenAt } from '../../model/token.ts';
 import type { Compare, Header, Revision, TxnRequest, TxnResult } from '../../model/transaction.ts';
 import type { Channel } from '../channel.ts';
 import { type HistoryRaised, historyIn, withHistory } from './comparison.ts';

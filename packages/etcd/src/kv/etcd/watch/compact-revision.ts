@@ -1,6 +1,7 @@
 /** Finds the oldest readable revision of etcd, which its error for a compacted revision does not name. */
 import type { Clock } from 'holdfast';
-import { deferred, engineClosed } from 'holdfast/internal';
+import { engineClosed } from 'holdfast/engine';
+import { deferred } from 'holdfast/internal';
 import { KVService, WatchService } from '../../../wire/messages/methods.ts';
 import { HISTORY_KEY } from '../../model/own-keys.ts';
 import type { Revision } from '../../model/transaction.ts';

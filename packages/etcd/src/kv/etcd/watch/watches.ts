@@ -7,7 +7,7 @@
  * reader is cancelled at the server and created again later.
  */
 import { type Clock, HoldfastError } from 'holdfast';
-import { engineClosed } from 'holdfast/internal';
+import { engineClosed } from 'holdfast/engine';
 import { eventToModel, watchToWire } from '../../../wire/messages/convert.ts';
 import type {
   ResponseHeader,

@@ -6,7 +6,8 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { abortError, type Deferred, deferred, onAbort } from 'holdfast/internal';
+import { abortError } from 'holdfast/engine';
+import { type Deferred, deferred, onAbort } from 'holdfast/internal';
 import { AsyncQueue } from '../../../base/queue.ts';
 import type { Header } from '../transaction.ts';
 import {

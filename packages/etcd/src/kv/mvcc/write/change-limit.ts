@@ -1,7 +1,8 @@
 /** Limits how much one request changes, because all other requests wait for it. */
 
 import type { HoldfastError } from 'holdfast';
-import { type Bytes, invalidArgument } from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import type { Bytes } from 'holdfast/internal';
 
 /** The largest change in one revision, including the former values. The log stores it in one record. */
 const BYTES_MAX = 64 * 1024 * 1024;

@@ -8,14 +8,8 @@
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
-import {
-  abortError,
-  onAbort,
-  type Store,
-  storeStoppedError,
-  type Table,
-  withOutcome,
-} from 'holdfast/internal';
+import { abortError, withOutcome } from 'holdfast/engine';
+import { onAbort, type Store, storeStoppedError, type Table } from 'holdfast/internal';
 import type { CallOptions } from '../../contract.ts';
 import type { Revision } from '../../model/transaction.ts';
 import { encodeState, type RevisionChanges, STATE_KEY, type State } from '../layout.ts';

@@ -6,14 +6,8 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import {
-  type Bytes,
-  copyBytes,
-  EMPTY,
-  equalBytes,
-  invalidArgument,
-  type Table,
-} from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import { type Bytes, copyBytes, EMPTY, equalBytes, type Table } from 'holdfast/internal';
 import type { LeaseKeys } from '../../contract.ts';
 import {
   contains,

@@ -6,7 +6,8 @@
 import type { Socket } from 'node:net';
 import type { TLSSocket, ConnectionOptions as TlsConnectOptions } from 'node:tls';
 import { type Clock, HoldfastError } from 'holdfast';
-import { type Bytes, type Deferred, deferred, invalidArgument, tlsAdvice } from 'holdfast/internal';
+import { invalidArgument } from 'holdfast/engine';
+import { type Bytes, type Deferred, deferred, tlsAdvice } from 'holdfast/internal';
 import { AsyncQueue } from '../../../base/queue.ts';
 import { Connection } from '../../http2/connection.ts';
 import { CANCEL, ENHANCE_YOUR_CALM, errorName, REFUSED_STREAM } from '../../http2/errors.ts';

@@ -6,7 +6,8 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import { abortError, type Bytes, EMPTY } from 'holdfast/internal';
+import { abortError } from 'holdfast/engine';
+import { type Bytes, EMPTY } from 'holdfast/internal';
 import { AsyncQueue } from '../../../base/queue.ts';
 import type { DeadlineSlot, Expiring } from '../../grpc/deadlines.ts';
 import { MessageReader, wholeMessage } from '../../grpc/message-reader.ts';

@@ -14,14 +14,8 @@
  */
 
 import { type Clock, HoldfastError } from 'holdfast';
-import {
-  abortError,
-  type Bytes,
-  inBackground,
-  refProcess,
-  systemClock,
-  unrefProcess,
-} from 'holdfast/internal';
+import { abortError, systemClock } from 'holdfast/engine';
+import { type Bytes, inBackground, refProcess, unrefProcess } from 'holdfast/internal';
 import type { Metadata } from '../../grpc/metadata.ts';
 import { clientHeaders } from '../../grpc/request.ts';
 import { formatTimeout } from '../../grpc/timeout.ts';

@@ -17,7 +17,7 @@
  * cancellations abort `call.signal`.
  */
 import type { Clock } from 'holdfast';
-import { systemClock } from 'holdfast/internal';
+import { systemClock } from 'holdfast/engine';
 import {
   type RequestHead,
   type RequestRefusal,

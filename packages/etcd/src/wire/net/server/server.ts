@@ -21,7 +21,8 @@ import {
 } from 'node:tls';
 import { isDeepStrictEqual } from 'node:util';
 import { type Clock, HoldfastError } from 'holdfast';
-import { removeDeadSocket, systemClock } from 'holdfast/internal';
+import { systemClock } from 'holdfast/engine';
+import { removeDeadSocket } from 'holdfast/internal';
 import type { Limits } from '../../http2/limits.ts';
 import { BufferPool } from '../../http2/output.ts';
 import { inputKeyOf, rawSocket, transportOf } from '../limits/client-group.ts';
