@@ -63,6 +63,7 @@ export class HttpGuard {
   readonly #turnstile: Turnstile;
   readonly #signatures: RequestVerifier | undefined;
 
+  /** @internal */
   constructor(marks: MarkStore, options: HttpGuardOptions = {}) {
     this.#turnstile = new Turnstile(marks, options);
     const { witnesses } = options;

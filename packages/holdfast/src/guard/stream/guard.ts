@@ -143,6 +143,7 @@ export class StreamGuard {
   #preamble: Promise<void> | undefined;
   #failure: Error | undefined;
 
+  /** @internal */
   constructor(device: Duplex, marks: MarkStore, options: Omit<StreamGuardOptions, 'marks'>) {
     this.#drainMs = parseDuration(options.drain ?? '5s', 'drain');
     this.#device = device;
