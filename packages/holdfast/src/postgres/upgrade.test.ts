@@ -48,7 +48,9 @@ const printSql = (...args: string[]): string =>
 test.each(['engine/postgres', 'guard/postgres', 'guard/migration'])(
   'the steps of %s are numbered from 1, without a gap',
   (folder) => {
-    const files = readdirSync(`packages/holdfast/src/${folder}/sql`).filter((name) => name.endsWith('.sql'));
+    const files = readdirSync(`packages/holdfast/src/${folder}/sql`).filter((name) =>
+      name.endsWith('.sql'),
+    );
     const numbers = files.map((_, at) => `${String(at + 1).padStart(3, '0')}-`);
     expect(files.sort().map((name) => name.slice(0, 4))).toEqual(numbers);
   },

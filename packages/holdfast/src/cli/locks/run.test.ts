@@ -109,9 +109,9 @@ describe('holdfast run', () => {
     expect((await holdfast('run', 'c', '--', 'sh', '-c', 'kill -9 $$')).code).toBe(128 + 9);
   });
 
-  test.runIf(process.platform === 'linux').concurrent(
-    'leaves a pipe blocking that it shares with the holder',
-    async (context) => {
+  test
+    .runIf(process.platform === 'linux')
+    .concurrent('leaves a pipe blocking that it shares with the holder', async (context) => {
       const { directory } = workplace(context);
       const run = `"${process.execPath}" "${MAIN}" run a --`;
       const holder = `${run} sh -c 'touch held; until [ -e waits ]; do sleep 0.1; done; grep flags /proc/self/fdinfo/2'`;
@@ -121,8 +121,7 @@ describe('holdfast run', () => {
       const script = `(${holder} & ${waiter}) 2>&1 | cat`;
       const { stdout } = await promisify(execFile)('sh', ['-c', script], { cwd: directory, env });
       expect(Number.parseInt(/flags:\s*(\d+)/.exec(stdout)![1]!, 8) & constants.O_NONBLOCK).toBe(0);
-    },
-  );
+    });
 
   test.concurrent('refuses to wait for a lock that a command two levels further out holds', async (context) => {
     const { holdfast } = workplace(context);
