@@ -1,7 +1,9 @@
 /** Adapts a handler of web requests to `node:http`, and so to Express and Fastify. */
+
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
+import type { ReadableStream as NodeStream } from 'node:stream/web';
 
 export type Handler = (request: Request) => Promise<Response>;
 
@@ -25,7 +27,7 @@ export function toNodeHandler(handler: Handler): NodeHandler {
       // The unread rest of a body would block the next request.
       if (request.bodyUsed && !incoming.complete) outgoing.shouldKeepAlive = false;
       outgoing.writeHead(status, Object.fromEntries(headers));
-      await pipeline(body ? Readable.fromWeb(body) : [], outgoing);
+      await pipeline(body ? Readable.fromWeb(body as NodeStream) : [], outgoing);
     } catch {
       if (outgoing.headersSent) outgoing.destroy();
       else outgoing.writeHead(request ? 500 : 400).end();
@@ -42,7 +44,13 @@ function toRequest(incoming: Parameters<NodeHandler>[0], signal: AbortSignal): R
   const body = method === 'GET' || method === 'HEAD' ? null : readBody(incoming);
   // Only the origin, so that a forged host cannot change the path that the application has checked.
   const { origin } = new URL(`http://${incoming.headers.host ?? 'localhost'}`);
-  return new Request(origin + url, { method, headers, signal, body, duplex: 'half' });
+  return new Request(origin + url, {
+    method,
+    headers,
+    signal,
+    body,
+    duplex: 'half',
+  } as RequestInit);
 }
 
 async function* readBody(incoming: Parameters<NodeHandler>[0]): AsyncGenerator<Uint8Array> {

@@ -19,5 +19,8 @@ export async function httpsGet(
     throw advice ? new Error(`${cause.message.trim()}: ${advice}`, { cause }) : cause;
   })) as [IncomingMessage];
   const headers = response.headers as Record<string, string>;
-  return new Response(Readable.toWeb(response), { status: response.statusCode!, headers });
+  return new Response(Readable.toWeb(response) as ReadableStream, {
+    status: response.statusCode!,
+    headers,
+  });
 }
