@@ -5,7 +5,8 @@ COPY . ./
 RUN npm ci --ignore-scripts --no-audit --no-fund
 # The library with its command, and the server.
 RUN npm run pack --silent
-RUN npm install --global --prefix /opt/holdfast --ignore-scripts ./holdfast-*.tgz
+# With the optional peers of `--metrics` and of threshold signatures.
+RUN npm install --global --prefix /opt/holdfast --ignore-scripts ./holdfast-*.tgz prom-client@15 @noble/curves@2
 
 FROM node:22-bookworm-slim
 COPY --from=build /opt/holdfast /opt/holdfast

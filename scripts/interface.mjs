@@ -27,7 +27,7 @@ export async function reportInterface({ shouldWrite = false } = {}) {
 /** API Extractor takes one entry point, so each of ours becomes a namespace, such as `holdfast_guard_redis`. */
 function allEntryPoints() {
   const lines = PUBLIC_ENTRY_POINTS.map(({ name: path, types }) => {
-    const name = path.replace('@', '').replace(/\W/g, '_');
+    const name = path.replace(/\W/g, '_');
     return `import * as ${name} from '../../${types.replace(/d\.ts$/, 'js')}';\nexport { ${name} };\n`;
   });
   return lines.join('');

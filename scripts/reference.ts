@@ -22,7 +22,6 @@ const ENTRY_POINTS: Readonly<Record<string, string>> = {
   './offline': 'Coordination for machines that are often offline',
   './engine': 'The contract of an engine, to write your own',
   './testing': 'An engine in memory, faults and clocks for your tests',
-  '@holdfast/etcd': 'The engine for etcd, for programs that are bundled',
   './copy': 'Copies the data of one engine to another',
   './node-cron': 'Runs tasks of node-cron once across processes',
   './redlock': 'The interface of redlock 5, with tokens',

@@ -22,5 +22,7 @@ export const ETCD = readPackage('packages/etcd');
 export const PUBLISHED = [LIBRARY, ETCD];
 
 export const ENTRY_POINTS = PUBLISHED.flatMap(({ entryPoints }) => entryPoints);
-/** What users may import. Each package has one more entry point, which only the other package imports. */
-export const PUBLIC_ENTRY_POINTS = ENTRY_POINTS.filter(({ name }) => !name.endsWith('/internal'));
+/** What users may import. The other entry points only serve the two packages. */
+export const PUBLIC_ENTRY_POINTS = LIBRARY.entryPoints.filter(
+  ({ name }) => !name.endsWith('/internal'),
+);

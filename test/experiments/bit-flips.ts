@@ -19,8 +19,8 @@ import { type Random, seededRandom } from '../../packages/holdfast/src/base/rand
 import { bundled } from '../../scripts/bundled.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 
-/** The kinds of files, and the share of the flips that each gets. */
-const KINDS = { checkpoint: 0.5, journal: 1, historyNumber: 0.1 } as const;
+/** The kinds of files, by the start of their names, and the share of the flips that each gets. */
+const KINDS = { checkpoint: 0.5, journal: 1, era: 0.1 } as const;
 type Kind = keyof typeof KINDS;
 type Mode = 'checked' | 'careless';
 

@@ -1,10 +1,12 @@
 /** Installs the packed library alone, and together with the etcd package. */
+
 import { spawnSync } from 'node:child_process';
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { buildSync } from 'esbuild';
 import { beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { installPacked } from '../../scripts/packed.mjs';
+import { ETCD } from '../../scripts/workspaces.mjs';
 import { freshDirectory } from '../support/servers/daemon.ts';
 import { serving } from '../support/servers/holdfast.ts';
 
@@ -60,21 +62,19 @@ describe('the library alone', () => {
   });
 });
 
-test('with both packages, a program reaches a server by its URL, and a bundle by `openEtcd`', async () => {
-  const [project, elsewhere] = [freshDirectory('both'), freshDirectory('bundle')];
+test('with both packages, a program and its bundle reach a server, unless the versions differ', async () => {
+  const project = freshDirectory('both');
   await installPacked(project, ['@holdfast/etcd']);
   const server = await serving(['--store', 'memory:']);
   onTestFinished(() => void server.child.kill('SIGKILL'));
-  const url = `'etcd://127.0.0.1:${server.port}'`;
-  const program = (target: string): string => `import { connect } from 'holdfast';
-    const hf = await connect(${target});
+  const contents = `import { connect } from 'holdfast';
+    const hf = await connect('etcd://127.0.0.1:${server.port}');
     await hf.lock('a').run(() => console.log('held'));
     await hf.close();`;
   const held = { stdout: 'held\n', stderr: '', status: 0 };
-  expect(node(project, '--input-type=module', '-e', program(url))).toMatchObject(held);
+  expect(node(project, '--input-type=module', '-e', contents)).toMatchObject(held);
 
-  const contents = `import { openEtcd } from '@holdfast/etcd'; ${program(`await openEtcd(${url})`)}`;
-  const outfile = join(elsewhere, 'program.mjs');
+  const outfile = join(project, 'program.mjs');
   buildSync({
     stdin: { contents, resolveDir: project },
     outfile,
@@ -83,5 +83,9 @@ test('with both packages, a program reaches a server by its URL, and a bundle by
     platform: 'node',
     logLevel: 'error',
   });
-  expect(node(elsewhere, outfile)).toMatchObject(held);
+  expect(node(project, outfile)).toMatchObject(held);
+
+  const entry = join(project, 'node_modules/@holdfast/etcd/dist/index.js');
+  writeFileSync(entry, readFileSync(entry, 'utf8').replace(ETCD.manifest.version, '0.9.0'));
+  expect(node(project, outfile).stderr).toContain('it has the version 0.9.0');
 });

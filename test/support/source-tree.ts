@@ -5,7 +5,7 @@
 
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
-import { LIBRARY } from '../../scripts/workspaces.mjs';
+import { ETCD, LIBRARY } from '../../scripts/workspaces.mjs';
 
 const FOLDERS = ['packages', 'test', 'scripts', 'bench', 'examples'] as const;
 
@@ -63,7 +63,8 @@ export function references(file: SourceFile, tree: SourceTree): string[] {
   return quoted
     .flatMap((name) => [resolveFrom(file.path, name), posix.normalize(name)])
     .filter((path) => tree.has(path))
-    .concat(importedFromLibrary(file, tree));
+    .concat(importedFromLibrary(file, tree))
+    .concat(file.code.includes(`'${ETCD.manifest.name}'`) ? ETCD.entryPoints[0]!.source : []);
 }
 
 /** The files that define the names which a file imports from entry points of the library. */

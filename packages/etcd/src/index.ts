@@ -1,13 +1,24 @@
-/**
- * The public API of `@holdfast/etcd`. `connect('etcd://…')` finds this package by itself. Import it where a bundler must
- * include it: `connect(await openEtcd('etcd://…'))`.
- */
-import type { Engine, EtcdOptions } from 'holdfast';
-import { checkOptions } from 'holdfast/internal';
-import { open, URL_OPTIONS } from './engine/open.ts';
+/** **Unstable.** What the library loads from this package: the engine for `etcd://`, and a part of the command `holdfast`. */
+import { type EtcdCommandLine, VERSION as LIBRARY_VERSION } from 'holdfast/internal';
 
-/** Connects to etcd or to a Holdfast server. Close the engine after its clients. Errors: `invalid-argument`, `unavailable`. */
-export async function openEtcd(url: string, options: EtcdOptions = {}): Promise<Engine> {
-  checkOptions<EtcdOptions>(options, URL_OPTIONS);
-  return await open(url, options);
+export { open, URL_OPTIONS } from './engine/open.ts';
+
+const VERSION = '1.0.0-rc.1';
+
+// npm does not compare the versions of peers that are installed globally.
+if (VERSION !== LIBRARY_VERSION) {
+  throw new Error(
+    `it has the version ${VERSION}, and must have that of holdfast, ${LIBRARY_VERSION}`,
+  );
 }
+
+export const commandLine: EtcdCommandLine = {
+  commands: {
+    serve: () => import('./cli/serve/serve.ts'),
+    user: () => import('./cli/accounts/user.ts'),
+    role: () => import('./cli/accounts/role.ts'),
+    tenant: () => import('./cli/accounts/tenant.ts'),
+    demo: () => import('./cli/demo.ts'),
+  },
+  loadStores: () => import('./cli/stores.ts'),
+};

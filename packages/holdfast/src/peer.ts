@@ -2,16 +2,15 @@
 import { errorMessage, HoldfastError } from './model/errors.ts';
 
 /**
- * Imports a package, or says how to install it. `purpose` names what needs it, such as `postgres://`. The path is not a
+ * Imports a package, or says how to install it. `purpose` names what needs it, such as `postgres://`. The name is not a
  * literal here, so bundlers do not treat it as a dependency. Errors: `unsupported`.
  */
-export async function importPeer<T>(path: string, purpose: string): Promise<T> {
+export async function importPeer<T>(name: string, purpose: string): Promise<T> {
   try {
     // Some bundlers find the package all the same. Their copy cannot load in an ES module if it calls `require`.
-    const module = await import(path).catch(() => import(/* webpackIgnore: true */ path));
+    const module = await import(name).catch(() => import(/* webpackIgnore: true */ name));
     return module.default ?? module;
   } catch (cause) {
-    const name = path.split('/', path.startsWith('@') ? 2 : 1).join('/');
     throw new HoldfastError(
       'unsupported',
       `${purpose} needs the package "${name}" beside holdfast or your bundle (npm install ${name}): ${errorMessage(cause)}`,

@@ -20,7 +20,7 @@ export const SERVER_MS_MAX = 120_000;
 const ANSWER_MS_MAX = 3_000;
 
 /** Waits long for a busy server, because an operator would only try again. */
-function openStore(url: string, create = false): Promise<Kv> {
+function openServerKv(url: string, create = false): Promise<Kv> {
   return openKv(url, isDirectory(url) ? { create } : { callTimeout: SERVER_MS_MAX });
 }
 
@@ -28,11 +28,11 @@ export async function openAsEngine(
   url: string,
   { create }: { readonly create: boolean },
 ): Promise<Engine> {
-  return etcdEngine(await openStore(url, create));
+  return etcdEngine(await openServerKv(url, create));
 }
 
 export async function openToCopy(url: string): Promise<Engine> {
-  const kv = await openStore(url);
+  const kv = await openServerKv(url);
   try {
     await kv.checkCopy?.();
     return etcdEngine(kv);
@@ -43,8 +43,8 @@ export async function openToCopy(url: string): Promise<Engine> {
 }
 
 export async function copyKeys(from: string, to: string, options: CopyOptions) {
-  await using source = await openStore(from);
-  await using target = await openStore(to, true);
+  await using source = await openServerKv(from);
+  await using target = await openServerKv(to, true);
   const { keys, leases } = await copy(source, target, options);
   return { keys, leases };
 }
@@ -66,7 +66,7 @@ function adviseUrl(error: unknown): never {
 }
 
 export async function rotateSealKeys(url: string, options: { readonly discard: boolean }) {
-  await using kv = await openStore(url);
+  await using kv = await openServerKv(url);
   if (!kv.sealer)
     throw new HoldfastError('unsupported', `${url} has no such keys: name a Holdfast server`);
   return await kv.sealer.rotate(options);

@@ -56,9 +56,6 @@ export async function loadServerStores(): Promise<ServerStores> {
 }
 
 async function loadCommandLine(purpose: string): Promise<EtcdCommandLine> {
-  const etcd: { commandLine: EtcdCommandLine } = await importPeer(
-    '@holdfast/etcd/internal',
-    purpose,
-  );
+  const etcd: { commandLine: EtcdCommandLine } = await importPeer('@holdfast/etcd', purpose);
   return etcd.commandLine;
 }

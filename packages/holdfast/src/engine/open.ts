@@ -23,7 +23,7 @@ interface EngineModule {
   readonly URL_OPTIONS: Readonly<Record<string, true>>;
 }
 
-const loadEtcd = () => importPeer('@holdfast/etcd/internal', 'etcd://');
+const loadEtcd = () => importPeer('@holdfast/etcd', 'etcd://');
 
 const ENGINES: Readonly<Record<string, () => Promise<unknown>>> = {
   memory: () => import('./memory.ts'),

@@ -79,7 +79,8 @@ async function examine(
     for (const directory of guards) findings.push(await checkGuard(directory, grant));
     findings.push(...(await checkTrouble(hf)));
   } catch (error) {
-    const advice = isDirectory(url) ? DIRECTORY_ADVICE : SERVER_ADVICE;
+    const serverAdvice = HoldfastError.is(error, 'unsupported') ? error.message : SERVER_ADVICE;
+    const advice = isDirectory(url) ? DIRECTORY_ADVICE : serverAdvice;
     findings.push(fault('locks', HoldfastError.from(error).message, advice));
   }
   return findings;

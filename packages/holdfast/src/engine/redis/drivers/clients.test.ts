@@ -188,9 +188,9 @@ describe.skipIf(!installed('redis-server'))('connect', () => {
     ).toContain('false');
   });
 
-  it('loads nothing from kv/, wire/ or server/', async () => {
+  it('loads nothing from the etcd package', async () => {
     const loaded = await listLoadedModules(server.url);
     expect(loaded).toContain('engine/redis/open.ts');
-    expect(loaded.filter((name) => /^(kv|wire|server)\//.test(name))).toEqual([]);
+    expect(loaded.filter((name) => name.includes('/packages/etcd/'))).toEqual([]);
   });
 });
