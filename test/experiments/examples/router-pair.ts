@@ -1,12 +1,15 @@
 /** The router with the address is cut off from the other one and from the witness. The kernels report which has it. */
 
 import { writeFileSync } from 'node:fs';
+import { setTimeout as pause } from 'node:timers/promises';
 import { eventually } from '../../support/waiting.ts';
 import { AddressLog } from '../gateway/address-log.ts';
 import { keepalivedConfig } from '../gateway/routers.ts';
 import { HOST_NEEDS, startHosts } from '../support/hosts.ts';
 import { PATIENCE_MS } from './support/program.ts';
 import { defineStory } from './support/story.ts';
+
+const SETTLE_MS = 5_000;
 
 export const story = defineStory({
   name: 'router-pair',
@@ -47,6 +50,9 @@ export const story = defineStory({
     }
     const holders = () => log.holders(address);
     await eventually(() => holders().length === 1, 'the first gateway', PATIENCE_MS);
+    // With keepalived, a router that has started later may still take the address, because its priority is higher.
+    await pause(SETTLE_MS);
+    await eventually(() => holders().length === 1, 'one gateway', PATIENCE_MS);
     const leader = holders()[0]!;
     network.partition([leader]);
     app.say('has the address, and is cut off from the other two machines', `router-${leader + 1}`);
