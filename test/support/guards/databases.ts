@@ -1,9 +1,13 @@
 /** The subjects of the guard suite that keep their data in PostgreSQL, and an adapter for it with every optional method. */
 import pg from 'pg';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { type DatabaseAdapter, guardDatabase } from '../../../packages/holdfast/src/guard/index.ts';
 import { withConnection } from '../../../packages/holdfast/src/guard/migration/database.ts';
 import { admitBackend, takeOver } from '../../../packages/holdfast/src/guard/migration/mark.ts';
-import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import {
+  guardPostgres,
+  refuseTransactionControl,
+} from '../../../packages/holdfast/src/guard/postgres/index.ts';
 import type { GuardFixture, GuardSubject } from '../../../packages/holdfast/src/testing/index.ts';
 
 export interface Sql {
@@ -17,29 +21,34 @@ export function pgAdapter(pool: pg.Pool): DatabaseAdapter<Sql> {
   const list = 'select * from marks where key > $1 order by key limit $2';
   return {
     name: 'pg',
+    pool,
     poolSize: pool.options.max,
     async transaction(body, { ensureOpen, signal, waitMs, idleMs }) {
       const client = await pool.connect();
       const disconnect = () => void client.end();
-      client.on('error', disconnect);
+      const lost = deferred<never>();
+      lost.promise.catch(disconnect);
+      client.on('error', lost.reject);
       signal.addEventListener('abort', disconnect);
       try {
         await client.query(
           `begin; set local lock_timeout = ${waitMs}; set local idle_in_transaction_session_timeout = ${idleMs}`,
         );
-        await body({
+        const working = body({
           async query(text, values) {
             ensureOpen();
+            refuseTransactionControl(text);
             return await client.query(text, values);
           },
         });
+        await Promise.race([working, lost.promise]);
         await client.query('select 1; commit');
       } catch (error) {
         await client.query('rollback').catch(disconnect);
         throw error;
       } finally {
         signal.removeEventListener('abort', disconnect);
-        client.off('error', disconnect).release();
+        client.off('error', lost.reject).release();
       }
     },
     lockMark: async (tx, key) => (await tx.query(lock, [key])).rows[0].mark,
@@ -79,7 +88,13 @@ async function createFixture(
   opener: (pool: pg.Pool) => GuardFixture<Sql>['open'],
 ): Promise<GuardFixture<Sql>> {
   const pool = await openEmptyDatabase(url);
-  return { open: opener(pool), read: readNote, write: writeNote, close: () => pool.end() };
+  return {
+    open: opener(pool),
+    read: readNote,
+    write: writeNote,
+    commit: (tx) => tx.query('commit'),
+    close: () => pool.end(),
+  };
 }
 
 export function adapterSubject(

@@ -145,3 +145,35 @@ export function resourceSubject(fault?: 'unchecked writes'): GuardSubject<Resour
     },
   };
 }
+
+/** A faulty store, in which `gap` lies between the check of a mark and the write. */
+export function tornSubject(
+  fault: 'writes after it has raised the mark' | 'has no compare-and-swap',
+  gap: () => Promise<unknown>,
+): GuardSubject<ResourceScope> {
+  return {
+    lacks: { rollback },
+    async create() {
+      let stored: { mark?: string; value?: string } = {};
+      const step = async ([check]: readonly MarkCheck[], changes?: { value: string }) => {
+        const raised = { ...stored, mark: check!.raise(stored.mark) };
+        if (fault === 'has no compare-and-swap') {
+          await gap();
+          stored = raised;
+        } else {
+          stored = raised;
+          if (changes) await gap();
+        }
+        stored = { ...stored, ...changes };
+        return stored.value;
+      };
+      const fence = async (marks: readonly MarkCheck[]) => void (await step(marks));
+      return {
+        open: async (options) =>
+          guardResource({ name: 'torn', fence, createHandle: (scope) => scope }, options),
+        read: (scope) => scope.read(step),
+        write: (scope, _, value) => scope.write((marks) => step(marks, { value })),
+      };
+    },
+  };
+}

@@ -35,6 +35,7 @@ export type { WriteOptions } from './handle.ts';
 export {
   guardResource,
   type MarkCheck,
+  type MarkChecks,
   type Resource,
   type ResourceGuard,
   type ResourceScope,

@@ -1,5 +1,6 @@
 /** Runs the shipped suite on every guard, and on guards with planted faults, which must fail it. */
 import { readdirSync, readFileSync } from 'node:fs';
+import { setTimeout as pause } from 'node:timers/promises';
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import {
@@ -24,6 +25,7 @@ import {
   objectSubject,
   redisSubject,
   resourceSubject,
+  tornSubject,
 } from '../../../../test/support/guards/handles.ts';
 import { installed } from '../../../../test/support/servers/daemon.ts';
 import {
@@ -178,6 +180,17 @@ describe('control: a planted fault fails the suite', () => {
       ...plant(pgAdapter(pool), pool),
     }));
     await expect(runCase(guardSuite(subject), caughtBy)).rejects.toThrow(harm);
+  });
+
+  test.each([
+    ['writes after it has raised the mark', 'millisecond'],
+    ['has no compare-and-swap', 'millisecond'],
+    ['has no compare-and-swap', 'microtask'],
+  ] as const)('a resource that %s, with a gap of a %s', async (fault, gap) => {
+    const subject = tornSubject(fault, () => (gap === 'microtask' ? Promise.resolve() : pause(1)));
+    await expect(runCase(guardSuite(subject), /continuously/)).rejects.toThrow(
+      'after a newer one has read',
+    );
   });
 
   test('a resource that checks its mark only before the work', async () => {

@@ -6,13 +6,15 @@
 export interface DatabaseAdapter<Tx> {
   /** The kind of guard, for errors, reports and metrics. */
   readonly name: string;
-  /**
-   * How many transactions can be open at once. Of two or more, the guard leaves one free for nested calls. Guards that
-   * share a pool must share their adapter.
-   */
+  /** The object that owns the connections, such as the driver's pool. Guards with the same one share `poolSize`. */
+  readonly pool: object;
+  /** How many transactions can be open at once. Of two or more, the guards leave one free for nested calls. */
   readonly poolSize: number;
   /**
    * Begins a transaction, calls `body` once, and commits. Rolls back if `body` rejects. Resolves only after a durable commit.
+   *
+   * `Tx` must refuse whatever would end the transaction, such as `commit`, because nothing would fence the later writes.
+   * If the connection is lost, the call rejects without waiting for `body`, so that hung work does not fill the pool.
    *
    * A failed commit has an unknown outcome, unless the adapter throws a `HoldfastError` that says otherwise.
    */
@@ -29,7 +31,10 @@ export interface DatabaseAdapter<Tx> {
   saveMark(tx: Tx, key: string, mark: string): Promise<unknown>;
   /** Returns the newest committed text of a key, without a lock. */
   readMark(tx: Tx, key: string): Promise<string | null | undefined>;
-  /** Restarts the database's idle limit, so that work which awaits something slow keeps its transaction. */
+  /**
+   * Restarts the database's idle limit, so that work which awaits something slow keeps its transaction. It is called only
+   * for a grant that this process holds, and possibly while a statement runs.
+   */
   keepAlive?(tx: Tx): Promise<unknown>;
   /** Makes the rest of the transaction read-only. Without it, the guard refuses the readers of a read-write lock. */
   refuseWrites?(tx: Tx): Promise<unknown>;
@@ -49,7 +54,7 @@ export interface TransactionScope {
    * Such a statement would run outside the transaction, where nothing fences it.
    */
   ensureOpen(): void;
-  /** Aborts when the guard gives up the transaction. The adapter should then close the connection, or cancel its statement. */
+  /** Aborts when the guard gives up the transaction. The adapter must then stop its running statement in the database. */
   readonly signal: AbortSignal;
   /** The database should let no statement wait longer for a row lock. */
   readonly waitMs: number;

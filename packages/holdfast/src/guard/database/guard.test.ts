@@ -25,6 +25,7 @@ import {
   type DatabaseGuard,
   type DatabaseGuardOptions,
   guardDatabase,
+  type PresentedGrant,
 } from '../index.ts';
 
 /** A grant whose holder never notices its loss. */
@@ -42,7 +43,7 @@ const fails = (call: Promise<unknown>, code: string, outcome = 'rejected') =>
 /** Keeps a transaction open. The returned function lets it write and commit. */
 async function stayInside(
   guard: DatabaseGuard<Sql>,
-  grant = held(1),
+  grant: PresentedGrant = held(1),
 ): Promise<() => Promise<unknown>> {
   const [entered, wake] = [deferred<void>(), deferred<void>()];
   const call = guard.enter(grant, async (tx) => {
@@ -100,6 +101,22 @@ describe.skipIf(!installed(...postgresCommands))(
       await db.enter(held(2), write('new'));
       await expect(wake()).rejects.toThrow();
       expect(await value()).toBe('new');
+    });
+
+    test('hung work under a received grant keeps its row and its connection only for the idle limit', async () => {
+      const { hf, open, value } = await start(1);
+      const db = open({ idleTimeout: '500ms', lock: 'a' });
+      const wake = await stayInside(db, await hf.lock('a').run(String));
+      await db.withLock('a', write('new'), { wait: '5s' });
+      await fails(wake(), 'unavailable');
+      expect(await value()).toBe('new');
+    });
+
+    test('two adapters on one pool together leave a connection free', async () => {
+      const { open, pool } = await start(2);
+      const work = () => pause(200).then(() => pool.totalCount - pool.idleCount);
+      const inUse = await Promise.all(['a', 'b'].map((lock) => open().enter(held(1, lock), work)));
+      expect(inUse).toEqual([1, 1]);
     });
 
     test('wait, signal and close end the wait for an earlier holder', async () => {
@@ -282,6 +299,7 @@ describe.skipIf(!installed(...postgresCommands))(
       const { db, open, pool } = await start();
       const missing = undefined as never;
       expect(() => open({}, { lockMark: missing })).toThrow('lockMark');
+      expect(() => open({}, { pool: missing })).toThrow('pool:');
       expect(() => open({}, { poolSize: missing })).toThrow('poolSize');
       expect(() => open({ forgetAfter: '1h' }, { listMarks: missing })).toThrow('lacks listMarks');
       await db.fence(held(5));

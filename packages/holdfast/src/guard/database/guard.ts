@@ -41,6 +41,8 @@ export function guardDatabase<Tx>(
   options: DatabaseGuardOptions = {},
 ): DatabaseGuard<Tx> {
   checkImplementation(adapter, ['transaction', 'lockMark', 'saveMark', 'readMark']);
+  if (Object(adapter.pool) !== adapter.pool)
+    throw invalidArgument('pool: expected the object that owns the connections');
   if (!(adapter.poolSize >= 1)) throw invalidArgument('poolSize: expected 1 or more');
   checkGuardOptions(options, { idleTimeout: true });
   if (!adapter.listMarks || !adapter.deleteMark) {
@@ -96,7 +98,7 @@ class GuardedDatabase<Tx> {
     this.#idleMs = parseIdleTimeout(options);
     this.#forgetting = Forgetting.after(options.forgetAfter);
     this.#marks = new DatabaseMarks(adapter, verifier, this.#forgetting?.intervalMs);
-    this.#pool = PoolShare.of(adapter, adapter.poolSize);
+    this.#pool = PoolShare.of(adapter.pool, adapter.poolSize);
     this.#turns = new Turns(verifier.clock);
   }
 

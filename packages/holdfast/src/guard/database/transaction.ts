@@ -184,10 +184,16 @@ export class AdapterTransaction<Tx> implements PooledTransaction {
     else this.#decision.reject(new HoldfastError('cancelled', 'the work has failed'));
   }
 
-  /** A paused process sends nothing, so the database can tell it from slow work. */
+  /**
+   * A paused process sends nothing, so the database can tell it from slow work. The end of a received grant cannot be
+   * observed, so only the idle limit keeps its hung work from blocking all later holders.
+   */
   #keepAlive(): void {
-    if (!this.#adapter.keepAlive || !this.#isOpen) return;
-    const send = async () => this.#adapter.keepAlive?.(this.tx);
+    if (!this.#adapter.keepAlive || !this.#plan.grants[0]?.ensureHeld || !this.#isOpen) return;
+    const send = async () => {
+      this.#ensureOpen();
+      await this.#adapter.keepAlive?.(this.tx);
+    };
     // If the connection is lost, the next statement or the commit reports that.
     const repeat = () => this.#keepAlive();
     this.#setTimer(

@@ -180,11 +180,17 @@ export function lockOf(
 
 /** Whether the pattern gives this lock for some resource. */
 export function matchesLock(pattern: string, lock: string): boolean {
+  return lock === pattern || resourceOf(pattern, lock) !== undefined;
+}
+
+/** The one resource for which the pattern gives this lock. Undefined if it does so for none, or for all. */
+export function resourceOf(pattern: string, lock: string): string | undefined {
   const parts = pattern.split(NAME);
-  if (parts.length === 1) return lock === pattern;
+  if (parts.length === 1) return undefined;
   const start = parts[0]!.length;
   const nameLength = (lock.length - parts.join('').length) / (parts.length - 1);
-  return nameLength > 0 && parts.join(lock.slice(start, start + nameLength)) === lock;
+  const name = lock.slice(start, start + nameLength);
+  return nameLength > 0 && parts.join(name) === lock ? name : undefined;
 }
 
 /** Refuses placeholders that would be taken literally. Errors: `invalid-argument`. */

@@ -8,4 +8,5 @@ export {
   type PostgresGuardOptions,
 } from './guard.ts';
 export { type ProtectOptions, protectTable, unprotectTable } from './setup.ts';
+export { refuseTransactionControl } from './transaction-control.ts';
 export type { PostgresLockOptions, WorkContext } from './with-lock.ts';

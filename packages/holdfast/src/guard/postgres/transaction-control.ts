@@ -1,4 +1,6 @@
 /** Finds the statements of an SQL text that begin or end a transaction. */
+import { invalidArgument } from '../../model/errors.ts';
+import { controlError } from './errors.ts';
 
 /** `rollback to SAVEPOINT` is not one of them. */
 const CONTROL =
@@ -20,6 +22,13 @@ const QUOTE_OR_COMMENT = new RegExp(
 /** The body of a function can be written without quotes. Its `end` is no commit. */
 const FUNCTION_BODY =
   /\b(create|replace)\s+(function|procedure)\b[^;]*?\bbegin\s+atomic\b(.*?;)??\s*end\b/gis;
+
+/** For adapters of `guardDatabase`: refuses a text that begins or ends a transaction of PostgreSQL. Errors: `invalid-argument`. */
+export function refuseTransactionControl(text: string): void {
+  if (typeof text !== 'string') throw invalidArgument('expected the statement as a string');
+  const control = findTransactionControl(text);
+  if (control) throw controlError(control);
+}
 
 /** Returns the first such statement, without its comments and quoted parts. */
 export function findTransactionControl(text: string): string | undefined {

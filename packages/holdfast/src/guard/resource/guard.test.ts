@@ -1,5 +1,7 @@
 /** What `guardResource` does beyond the common cases of `../suite.test.ts`. */
 import { expect, test } from 'vitest';
+import { connect } from '../../client/client.ts';
+import { openMemoryEngine } from '../../engine/memory.ts';
 import { guardResource, type MarkCheck } from '../index.ts';
 
 const grant = { lock: 'a', token: 5, ensureHeld: () => {} };
@@ -33,3 +35,45 @@ test('wait and close end a fence that gets no answer', async () => {
   await guard.close();
   await closed;
 });
+
+test.each([
+  ['first', 'rejected'],
+  ['repeated', 'unknown'],
+])('a write whose %s attempt is refused has the outcome %s', async (attempt, outcome) => {
+  let stored: string | undefined;
+  const fence = async ([check]: readonly MarkCheck[]) => {
+    stored = check!.raise(stored);
+  };
+  const guard = guardResource({ name: 'one', fence, createHandle: (scope) => scope });
+  const step = async (marks: readonly MarkCheck[]) => {
+    if (attempt === 'repeated') await fence(marks);
+    await guard.fence({ ...grant, token: 6 });
+    await fence(marks);
+  };
+  await expect(guard.enter(grant, (scope) => scope.write(step))).rejects.toMatchObject({
+    code: 'stale',
+    outcome,
+  });
+});
+
+test.each([
+  { namespace: 'shop', lock: undefined, taken: ['a', 'b'], resource: 'b' },
+  { namespace: undefined, lock: 'orders/{name}', taken: ['orders/a', 'orders/b'], resource: 'b' },
+  { namespace: undefined, lock: 'orders', taken: ['a', 'orders'], resource: undefined },
+])(
+  'a name gets the check of its lock, with the namespace $namespace and the lock $lock',
+  async ({ namespace, lock, taken, resource }) => {
+    await using engine = openMemoryEngine();
+    await using hf = await connect(engine, { namespace });
+    const guard = guardResource(
+      { name: 'none', fence: async () => {}, createHandle: (scope) => scope },
+      { hf, lock },
+    );
+    await guard.withLock(taken, (scope) =>
+      scope.read(async (marks) => {
+        expect(marks.of('b')).toMatchObject({ key: marks[1]!.key, resource });
+        if (resource) expect(() => marks.of('c')).toThrow('is protected by');
+      }),
+    );
+  },
+);

@@ -1,12 +1,19 @@
 /** The contract for a resource that stores marks beside its data, and can change both in one atomic step. */
 import { abortable } from '../../base/abort.ts';
 import { abortAfter } from '../../base/clock.ts';
-import { abortError, HoldfastError } from '../../model/errors.ts';
+import type { Client } from '../../client/client.ts';
+import { abortError, HoldfastError, withOutcome } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
 import { checkImplementation, notFencedInTime, parseWait } from '../contract.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
-import { GrantVerifier } from '../grants/grant-verifier.ts';
-import { checkGuardOptions, type GuardOptions, refuseForgetting } from '../grants/guard-options.ts';
+import { GrantVerifier, pickGrant } from '../grants/grant-verifier.ts';
+import {
+  checkGuardOptions,
+  type GuardOptions,
+  lockOf,
+  refuseForgetting,
+  resourceOf,
+} from '../grants/guard-options.ts';
 import type { LockGrant } from '../grants/verified-grant.ts';
 import type { EnterOptions, Guard } from '../guard.ts';
 import { createGuard } from '../handle.ts';
@@ -27,8 +34,8 @@ export interface Resource<Handle> {
 export interface MarkCheck {
   /** Where to store the mark: 64 hexadecimal digits. */
   readonly key: string;
-  /** The name of the lock, with its namespace. */
-  readonly lock: string;
+  /** The name that this lock protects: `42` for `orders/42` under `lock: 'orders/{name}'`. Undefined for all names or none. */
+  readonly resource: string | undefined;
   /**
    * Takes the stored text, and returns the text to store. Throws if the grant is refused. A resource that loses a
    * compare-and-swap calls it again with the newer text.
@@ -36,13 +43,21 @@ export interface MarkCheck {
   raise(stored: string | null | undefined): string;
 }
 
+export interface MarkChecks extends ReadonlyArray<MarkCheck> {
+  /**
+   * Picks the check of the lock that protects a name. Without the option `lock`, that lock has the same name, in the
+   * namespace of `hf`. Errors: `wrong-lock`.
+   */
+  of(resource: string): MarkCheck;
+}
+
 /**
  * Each `step` must raise its marks and touch the data in one atomic step, even if the marks stay the same. No step
  * begins after the work has ended, the caller has aborted, or the guard was closed.
  */
 export interface ResourceScope {
-  read<T>(step: (marks: readonly MarkCheck[]) => Promise<T>): Promise<T>;
-  write<T>(step: (marks: readonly MarkCheck[]) => Promise<T>, rule?: TokenRule): Promise<T>;
+  read<T>(step: (marks: MarkChecks) => Promise<T>): Promise<T>;
+  write<T>(step: (marks: MarkChecks) => Promise<T>, rule?: TokenRule): Promise<T>;
 }
 
 export interface ResourceGuard<Handle> extends Guard<Handle>, Fenceable {}
@@ -58,14 +73,44 @@ export function guardResource<Handle>(
   const verifier = new GrantVerifier(resource.name, options);
   const closing = new AbortController();
 
-  const toChecks = (grants: readonly LockGrant[], access?: Access): MarkCheck[] =>
-    grants.map((grant) => ({
+  const namespace = (options.hf as Partial<Client> | undefined)?.context?.namespace ?? '';
+  const declared = { ...options, lock: options.lock ?? `${namespace}{name}` };
+
+  function toChecks(
+    grants: readonly LockGrant[],
+    access?: Access,
+    onRaise?: () => void,
+  ): MarkChecks {
+    const toCheck = (grant: LockGrant): MarkCheck => ({
       key: markKey(grant),
-      lock: grant.lockName,
-      raise: (stored) =>
-        raiseMark(parseMark(stored), grant, { verifier, access: access ?? fenceAccess(grant) }) ??
-        stored!,
-    }));
+      resource: resourceOf(declared.lock, grant.lockName),
+      raise(stored) {
+        const use = { verifier, access: access ?? fenceAccess(grant) };
+        const raised = raiseMark(parseMark(stored), grant, use);
+        onRaise?.();
+        return raised ?? stored!;
+      },
+    });
+    const of = (name: string) => toCheck(pickGrant(grants, lockOf(declared, name)));
+    return Object.assign(grants.map(toCheck), { of });
+  }
+
+  /** A compare-and-swap may succeed and lose its answer. So the refusal of a later attempt does not prove that nothing was stored. */
+  async function write<T>(
+    grants: readonly LockGrant[],
+    step: (marks: MarkChecks) => Promise<T>,
+    rule?: TokenRule,
+  ): Promise<T> {
+    let hasRaised = false;
+    const marks = toChecks(grants, checkRule(rule), () => {
+      hasRaised = true;
+    });
+    try {
+      return await step(marks);
+    } catch (error) {
+      throw hasRaised ? withOutcome(error, 'unknown') : error;
+    }
+  }
 
   async function fence(grants: readonly LockGrant[], entry: EnterOptions): Promise<void> {
     const late = notFencedInTime(resource.name);
@@ -93,7 +138,7 @@ export function guardResource<Handle>(
       await fence(grants, entry);
       return resource.createHandle({
         read: (step) => scope.read(() => step(toChecks(grants))),
-        write: (step, rule) => scope.write(() => step(toChecks(grants, checkRule(rule)))),
+        write: (step, rule) => scope.write(() => write(grants, step, rule)),
       });
     },
     async close() {

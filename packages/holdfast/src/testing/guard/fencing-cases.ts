@@ -1,8 +1,15 @@
 /** The cases about which holder a guard admits, one after the other and at the same time. */
 import assert from 'node:assert/strict';
+import { sleep } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
+import { systemClock } from '../../base/node/system.ts';
 import { TOKEN_MAX } from '../../model/token.ts';
 import { allowTimeFor, type Case, LOCK, OTHER_LOCK, type Scene } from './scene.ts';
+import type { GuardUnderTest } from './subject.ts';
+
+/** A slow resource gets only the minimum of each repetition, and a fast one as many as fit into the time. */
+const TAKEOVERS = { min: 4, max: 32, ms: 1_500 };
+const WRITES = { min: 6, max: 50, ms: 20 };
 
 export const FENCING_CASES: readonly Case[] = [
   {
@@ -131,7 +138,84 @@ export const FENCING_CASES: readonly Case[] = [
       await expectOrder(scene, calls);
     },
   },
+  {
+    name: 'what a newer holder has read stays, although an older one writes continuously',
+    needs: ['ordering'],
+    async run(scene) {
+      const other = await scene.open();
+      await repeat(TAKEOVERS, (round) => takeOver(scene, other, round));
+    },
+  },
+  {
+    name: 'no update is lost if the work tries to commit by itself',
+    needs: ['ordering', 'rollback', 'transactionControl'],
+    async run(scene) {
+      const { fixture } = scene;
+      assert.ok(
+        fixture.commit,
+        'give the fixture a `commit`, or a reason in lacks.transactionControl',
+      );
+      const commit = async (handle: unknown) => fixture.commit?.(handle);
+      const [older, newer] = await scene.olderAndNewer();
+      const other = await scene.open();
+      const hasRead = deferred<void>();
+      const second = hasRead.promise.then(() =>
+        other.enter(newer, (handle) => scene.append(handle, '1'), { lock: LOCK }),
+      );
+      const work = async (handle: unknown): Promise<void> => {
+        await commit(handle).catch(() => {});
+        await scene.append(handle, '0', () => {
+          hasRead.resolve();
+          return allowTimeFor(second);
+        });
+      };
+      const first = scene.guard.enter(older, work, { lock: LOCK }).finally(hasRead.resolve);
+      await expectOrder(scene, [first, second]);
+    },
+  },
 ];
+
+/** Finds a gap between the check of a mark and the write. The writes are limited, because a guard may wait for their end. */
+async function takeOver(
+  scene: Scene,
+  other: GuardUnderTest<unknown>,
+  round: number,
+): Promise<void> {
+  const { fixture } = scene;
+  const [older, newer] = await scene.olderAndNewer();
+  const writeMs = deferred<number>();
+  const keepWriting = (handle: unknown) =>
+    repeat(WRITES, async (index) => {
+      const startMs = systemClock.now();
+      await fixture.write(handle, 'a', `${round}.${index}`);
+      writeMs.resolve(systemClock.now() - startMs);
+    });
+  const writing = scene.guard.enter(older, keepWriting, { lock: LOCK });
+  await Promise.race([writing, writeMs.promise]);
+  await waitForOffset(round, await writeMs.promise);
+  const readTwice = async (handle: unknown) => {
+    const first = await fixture.read(handle, 'a');
+    await allowTimeFor(writing);
+    return [first, await fixture.read(handle, 'a')];
+  };
+  const [first, second] = await other.enter(newer, readTwice, { lock: LOCK });
+  await Promise.allSettled([writing]);
+  assert.equal(second, first, 'an older holder has written after a newer one has read');
+}
+
+/** Odd rounds wait for a part of one write. Even rounds count microtasks, because a store in memory lets no timer run. */
+async function waitForOffset(round: number, writeMs: number): Promise<void> {
+  if (round % 2 === 1) await sleep(systemClock, (writeMs * (round % 5)) / 5);
+  else for (let turn = 0; turn < round / 2; turn++) await Promise.resolve();
+}
+
+async function repeat(
+  { min, max, ms }: typeof WRITES,
+  step: (index: number) => Promise<void>,
+): Promise<void> {
+  const endMs = systemClock.now() + ms;
+  for (let index = 0; index < (systemClock.now() < endMs ? max : min); index++) await step(index);
+}
 
 /**
  * Both holders try to read before either writes. A guard may refuse the older holder, or let one of them wait.

@@ -18,6 +18,8 @@ export interface GuardFixture<Handle> {
   /** Returns undefined before the first write. */
   read(handle: Handle, name: string): Promise<string | undefined>;
   write(handle: Handle, name: string, value: string): Promise<unknown>;
+  /** Tries to commit as careless work would. A guard needs it unless it lacks `rollback` or `transactionControl`. */
+  commit?(handle: Handle): Promise<unknown>;
   /**
    * Takes and releases a lock, and returns a grant whose holder has not noticed the release. Only a guard that does not
    * accept `String(grant)` needs it.
@@ -52,6 +54,8 @@ export type GuardFeature =
   | 'ordering'
   /** The writes of failed work are undone. */
   | 'rollback'
+  /** The work can ask its handle to end the transaction, as with the statement `commit`. */
+  | 'transactionControl'
   /** A handle fails after its work has ended, and the guard after `close`. */
   | 'lifetime'
   /** `enter` takes a signal. */
