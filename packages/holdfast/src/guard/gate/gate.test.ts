@@ -1,6 +1,5 @@
 /** What a gate does beyond the common cases of `../suite.test.ts`. */
-import { once } from 'node:events';
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { temporaryDirectory } from '../../../../../test/support/directory.ts';
 import { type GateHandle, openGate } from '../index.ts';
 
@@ -15,13 +14,14 @@ test('a fence leaves a single-use token unused', async () => {
   await expect(enter('single-use')).rejects.toMatchObject({ code: 'stale' });
 });
 
-test('a newer holder aborts older work, whose outcome is unknown', async () => {
+test('a newer holder stops older work between its effects, and cuts none short', async () => {
   await using gate = await openGate(temporaryDirectory(), { drain: '10ms' });
   let newer: Promise<number> | undefined;
-  const work = async ({ signal, ensure }: GateHandle) => {
+  const work = async (handle: GateHandle) => {
+    expect(handle).not.toHaveProperty('signal');
     newer = gate.enter(held(6), ({ token }) => token, { resource });
-    await once(signal, 'abort');
-    ensure();
+    await vi.waitFor(() => expect(handle.ensure).toThrow(), 10_000);
+    handle.ensure();
   };
   await expect(gate.enter(held(5), work, { resource })).rejects.toMatchObject({
     code: 'stale',

@@ -27,7 +27,11 @@ export interface GateEnterOptions {
   readonly rule?: TokenRule | 'fence' | undefined;
 }
 
-export type GateHandle = Omit<Admission, 'cancel' | 'leave'>;
+/**
+ * Call `ensure` between two effects. There is no signal, because an aborted request may still take effect after the gate
+ * has let the next holder in.
+ */
+export type GateHandle = Omit<Admission, 'cancel' | 'leave' | 'signal'>;
 
 export interface Gate extends AsyncDisposable {
   /**
@@ -55,7 +59,12 @@ export async function openGate(marks: string | URL, options: GateOptions = {}): 
       throw invalidArgument('expected enter(grant, work, { resource })');
     checkOptions(entry, { resource: 'string', rule: true });
     const use = entry.rule === 'fence' ? entry.rule : checkRule(entry.rule);
-    const { cancel, leave, ...handle } = await turnstile.enter(grant, entry.resource, use);
+    const {
+      cancel,
+      leave,
+      signal: _,
+      ...handle
+    } = await turnstile.enter(grant, entry.resource, use);
     try {
       return await work(handle);
     } catch (error) {

@@ -22,6 +22,24 @@ test('a single-use token writes once, and a reader never', async () => {
   });
 });
 
+test('the grant of another engine is refused, also for a name without a mark', async () => {
+  const store = new Map<string, string>();
+  const fence = async (marks: readonly MarkCheck[]) => {
+    for (const { key, raise } of marks) store.set(key, raise(store.get(key)));
+  };
+  const open = () => guardResource({ name: 'map', fence, createHandle: () => {} });
+  await open().fence({ ...grant, authority: 'first' });
+  await expect(open().fence({ ...grant, lock: 'b', authority: 'other' })).rejects.toMatchObject({
+    code: 'wrong-lock',
+  });
+  await open().fence({ ...grant, lock: 'b', authority: 'first' });
+});
+
+test('a semaphore is refused, because its holders would share the mark of a name', () => {
+  const resource = { name: 'map', fence: async () => {}, createHandle: () => {} };
+  expect(() => guardResource(resource, { kind: 'semaphore' })).toThrow('use a lock');
+});
+
 test('wait and close end a fence that gets no answer', async () => {
   const guard = guardResource({
     name: 'silent',

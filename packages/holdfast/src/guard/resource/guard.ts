@@ -12,12 +12,13 @@ import {
   type GuardOptions,
   lockOf,
   refuseForgetting,
+  refuseSemaphore,
   resourceOf,
 } from '../grants/guard-options.ts';
 import type { LockGrant } from '../grants/verified-grant.ts';
 import type { EnterOptions, Guard } from '../guard.ts';
 import { createGuard } from '../handle.ts';
-import { type Access, fenceAccess } from '../marks/mark.ts';
+import { type Access, ensureComparable, fenceAccess } from '../marks/mark.ts';
 import { markKey, parseMark, raiseMark } from '../marks/mark-text.ts';
 
 export interface Resource<Handle> {
@@ -62,6 +63,9 @@ export interface ResourceScope {
 
 export interface ResourceGuard<Handle> extends Guard<Handle>, Fenceable {}
 
+/** The name of the engine is stored like a mark, under a key that no lock has. */
+const AUTHORITY_KEY = '0'.repeat(64);
+
 /** Makes a guard of a resource. Errors: `invalid-argument`. */
 export function guardResource<Handle>(
   resource: Resource<Handle>,
@@ -70,8 +74,10 @@ export function guardResource<Handle>(
   checkImplementation(resource, ['fence', 'createHandle']);
   checkGuardOptions(options, {});
   refuseForgetting(options, `${resource.name} cannot list its marks`);
+  refuseSemaphore(options, resource.name);
   const verifier = new GrantVerifier(resource.name, options);
   const closing = new AbortController();
+  let pinned: string | undefined;
 
   const namespace = (options.hf as Partial<Client> | undefined)?.context?.namespace ?? '';
   const declared = { ...options, lock: options.lock ?? `${namespace}{name}` };
@@ -112,6 +118,18 @@ export function guardResource<Handle>(
     }
   }
 
+  /** Without one pin for the whole resource, a process with the wrong engine would take every name that has no mark yet. */
+  async function pinAuthority(grant: LockGrant, signal: AbortSignal): Promise<void> {
+    const { authority } = grant;
+    if (!authority || authority === pinned) return;
+    const raise: MarkCheck['raise'] = (stored) => {
+      ensureComparable({ authority: stored ?? undefined }, grant);
+      return authority;
+    };
+    await resource.fence([{ key: AUTHORITY_KEY, resource: undefined, raise }], signal);
+    pinned = authority;
+  }
+
   async function fence(grants: readonly LockGrant[], entry: EnterOptions): Promise<void> {
     const late = notFencedInTime(resource.name);
     const { signal, unlink } = abortAfter(
@@ -123,6 +141,7 @@ export function guardResource<Handle>(
     );
     try {
       signal.throwIfAborted();
+      await abortable(pinAuthority(grants[0]!, signal), signal);
       await abortable(resource.fence(toChecks(grants), signal), signal);
     } catch (error) {
       throw signal.aborted ? abortError(signal, 'rejected') : error;
