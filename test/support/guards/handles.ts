@@ -154,18 +154,19 @@ export function tornSubject(
   return {
     lacks: { rollback },
     async create() {
-      let stored: { mark?: string; value?: string } = {};
+      const stored: Record<string, { mark?: string; value?: string }> = {};
       const step = async ([check]: readonly MarkCheck[], changes?: { value: string }) => {
-        const raised = { ...stored, mark: check!.raise(stored.mark) };
+        const { key, raise } = check!;
+        const raised = { ...stored[key], mark: raise(stored[key]?.mark) };
         if (fault === 'has no compare-and-swap') {
           await gap();
-          stored = raised;
+          stored[key] = raised;
         } else {
-          stored = raised;
+          stored[key] = raised;
           if (changes) await gap();
         }
-        stored = { ...stored, ...changes };
-        return stored.value;
+        stored[key] = { ...stored[key], ...changes };
+        return stored[key].value;
       };
       const fence = async (marks: readonly MarkCheck[]) => void (await step(marks));
       return {

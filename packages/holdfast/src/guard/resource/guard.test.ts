@@ -1,5 +1,7 @@
 /** What `guardResource` does beyond the common cases of `../suite.test.ts`. */
+
 import { expect, test } from 'vitest';
+import { temporaryDirectory } from '../../../../../test/support/directory.ts';
 import { connect } from '../../client/client.ts';
 import { openMemoryEngine } from '../../engine/memory.ts';
 import { guardResource, type MarkCheck } from '../index.ts';
@@ -27,12 +29,14 @@ test('the grant of another engine is refused, also for a name without a mark', a
   const fence = async (marks: readonly MarkCheck[]) => {
     for (const { key, raise } of marks) store.set(key, raise(store.get(key)));
   };
+  await using first = await connect(temporaryDirectory());
+  await using other = await connect(temporaryDirectory());
   const open = () => guardResource({ name: 'map', fence, createHandle: () => {} });
-  await open().fence({ ...grant, authority: 'first' });
-  await expect(open().fence({ ...grant, lock: 'b', authority: 'other' })).rejects.toMatchObject({
+  await open().fence(await first.lock('a').acquire());
+  await expect(open().fence(await other.lock('b').acquire())).rejects.toMatchObject({
     code: 'wrong-lock',
   });
-  await open().fence({ ...grant, lock: 'b', authority: 'first' });
+  await open().fence(await first.lock('b').acquire());
 });
 
 test('a semaphore is refused, because its holders would share the mark of a name', () => {
