@@ -30,7 +30,12 @@ function bundle(from, to, format) {
     `--outfile=${join(TO, to)}`,
     ...['--bundle', '--minify', '--log-level=warning', '--jsx=automatic'],
     // The console uses pure parts of the packages. Their entry points also name code for Node.js, which the bundler drops.
-    ...['--conditions=holdfast/source', '--external:node:*', '--external:commander'],
+    ...[
+      '--conditions=holdfast/source',
+      '--external:node:*',
+      '--external:commander',
+      '--external:pg',
+    ],
     ...['--jsx-import-source=preact', ...(format ? [`--format=${format}`, '--target=es2023'] : [])],
   );
 }

@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs';
 import { generatePrisma } from '../../support/orms/prisma.ts';
 
 const PROGRAM = `
-import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { guardPostgres } from 'holdfast/guard/postgres';
 import type { Prisma, PrismaClient } from './client.ts';
 
 declare const prisma: PrismaClient;

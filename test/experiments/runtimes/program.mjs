@@ -34,8 +34,8 @@ async function tryPostgres(url) {
 /** Two holders write in turn. Then the first one writes again: through the guard, and as the control without it. */
 async function writeLate(hf, guard, { write, read, unguarded }) {
   // As text, the grant does not learn of its end, so only the resource can refuse it.
-  const stale = await guard.withLock('seat', async (handle, grant) => {
-    await write(handle, 'first');
+  const stale = await hf.lock('seat').run(async (grant) => {
+    await guard.enter(grant, (handle) => write(handle, 'first'));
     return String(grant);
   });
   await guard.withLock('seat', (handle) => write(handle, 'second'));

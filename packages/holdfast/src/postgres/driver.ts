@@ -44,8 +44,12 @@ export interface PgModule {
 }
 
 /** Errors: `unsupported` if the package cannot be loaded. */
-export function loadPg(): Promise<PgModule> {
-  return importPeer('pg', 'postgres://');
+export async function loadPg(): Promise<PgModule> {
+  // Next.js follows this constant, and so copies `pg` into a standalone build.
+  // Because of the `catch`, no bundler fails where `pg` is missing.
+  const name: string = 'pg';
+  const module = await import(name).catch(() => importPeer(name, 'postgres://'));
+  return module.default ?? module;
 }
 
 /** The SQLSTATE of an error that the server reported. */
