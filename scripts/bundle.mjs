@@ -4,24 +4,34 @@
  * fast.
  */
 
-import { readdirSync, readFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { writeCommonJs } from './commonjs.mjs';
 import { LIBRARY } from './workspaces.mjs';
 
-/** The bundlers of applications would leave the console's files behind. They must have been built. */
+/**
+ * The bundlers of applications would leave the console's files behind, so their text becomes a module. That is CommonJS,
+ * which both forms of the package can load. The files must have been built.
+ */
 const embedConsole = {
   name: 'embed-console',
-  setup: ({ onLoad }) =>
-    onLoad({ filter: /console-assets\.ts$/ }, () => {
-      const files = readdirSync('packages/console/dist', { recursive: true })
+  setup({ onStart, onResolve }) {
+    const [built, parts] = ['packages/console/dist', `${LIBRARY.folder}/dist/parts`];
+    onStart(() => {
+      const files = readdirSync(built, { recursive: true })
         .filter((name) => name !== 'lab')
-        .map((name) => [
-          name.replaceAll('\\', '/'),
-          readFileSync(`packages/console/dist/${name}`, 'utf8'),
-        ]);
-      return {
-        contents: `export const readAsset = async (file) => (${JSON.stringify(Object.fromEntries(files))})[file];`,
-      };
-    }),
+        .map((name) => [name.replaceAll('\\', '/'), readFileSync(`${built}/${name}`, 'utf8')]);
+      mkdirSync(parts, { recursive: true });
+      writeFileSync(
+        `${parts}/console-assets.cjs`,
+        `exports.readAsset = async (file) => (${JSON.stringify(Object.fromEntries(files))})[file];`,
+      );
+    });
+    // Several entry points serve the console, so the importer is one of the shared parts.
+    onResolve({ filter: /console-assets\.ts$/ }, () => ({
+      path: './console-assets.cjs',
+      external: true,
+    }));
+  },
 };
 
 /**
@@ -94,6 +104,7 @@ export async function bundle({ folder, manifest, entryPoints }) {
         plugins: [embedConsole, keepCoreTogether, embedCronParser],
       }),
     });
+    await writeCommonJs({ entryPoints });
     return undefined;
   } catch (error) {
     return error.message;

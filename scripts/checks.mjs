@@ -21,7 +21,7 @@ const PACKAGE_CHECKS = {
   build: () => pack().then(() => undefined),
   'public interface': reportInterface,
   publint: () => checkTarballs('publint', '--strict'),
-  attw: () => checkTarballs('attw', '--ignore-rules', 'cjs-resolves-to-esm'),
+  attw: () => checkTarballs('attw'),
   'installed package': checkConsumer,
 };
 

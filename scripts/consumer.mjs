@@ -26,6 +26,7 @@ export async function checkConsumer() {
     const steps = [
       ['import.mjs'],
       ['require.cjs'],
+      ['one-copy.cjs'],
       ['loaded.mjs'],
       ['job.mjs'],
       ['console.mjs'],
@@ -58,6 +59,10 @@ function writeProject(folder, entries) {
     'require.cjs',
     ...names.map(([n, e]) => `const ${n} = require('${e}');`),
     ...names.map(check),
+  );
+  file(
+    'one-copy.cjs',
+    `import('holdfast').then(({ Client }) => require('node:assert').equal(Client, require('holdfast').Client));`,
   );
   // The hook sees imports, and the cache has what was required.
   file(

@@ -11,7 +11,7 @@ export interface Package {
     readonly name: string;
     readonly version: string;
     readonly description: string;
-    readonly exports: Readonly<Record<string, Readonly<Record<string, string>> | string>>;
+    readonly exports: Readonly<Record<string, Readonly<Record<string, unknown>> | string>>;
     readonly dependencies: Readonly<Record<string, string>>;
     readonly peerDependencies: Readonly<Record<string, string>>;
   };

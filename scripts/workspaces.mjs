@@ -8,11 +8,11 @@ const ROOT = fileURLToPath(new URL('..', import.meta.url)).replace(/\.cache.(ben
 function readPackage(folder) {
   const manifest = JSON.parse(readFileSync(`${ROOT}${folder}/package.json`, 'utf8'));
   const entryPoints = Object.entries(manifest.exports)
-    .filter(([, target]) => target.types)
+    .filter(([, target]) => target.default)
     .map(([path, target]) => ({
       name: manifest.name + path.slice(1),
       source: folder + target['holdfast/source'].slice(1),
-      types: folder + target.types.slice(1),
+      types: folder + target.default.slice(1).replace(/js$/, 'd.ts'),
     }));
   return { folder, manifest, entryPoints };
 }

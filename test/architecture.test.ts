@@ -23,7 +23,7 @@ import {
  * What every module that is not pure may import: basic types, and access to the clock, random
  * numbers and the file system.
  */
-const COMMON = ['base', 'base/node', 'model', 'peer.ts'] as const;
+const COMMON = ['base', 'base/node', 'model', 'peer.ts', 'test-authority.ts'] as const;
 const ENGINE = [...COMMON, 'engine/contract.ts', 'engine/pages.ts', 'engine'] as const;
 const KV = [...COMMON, 'etcd/base', 'etcd/kv/model', 'etcd/kv/contract.ts', 'etcd/kv'] as const;
 const CLIENT = [...COMMON, 'engine/contract.ts', 'client', 'client/schedule'] as const;
@@ -38,6 +38,7 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   base: [],
   'base/node': ['base'],
   model: ['base'],
+  'test-authority.ts': ['base', 'base/node'],
   'peer.ts': ['model'],
   postgres: COMMON,
 
@@ -373,11 +374,11 @@ function exportFaults(
   const faults: string[] = [];
   for (const [name, target] of Object.entries(exports)) {
     if (name === './package.json') continue;
-    const source = typeof target === 'string' ? '' : (target['holdfast/source'] ?? '');
+    const source = typeof target === 'string' ? '' : String(target['holdfast/source']);
     const built = source.replace('./src/', './dist/').replace(/\.ts$/, '');
     const wanted = {
       'holdfast/source': source,
-      types: `${built}.d.ts`,
+      require: { 'module-sync': `${built}.js`, default: `${built}.cjs` },
       default: `${built}.js`,
     };
     if (JSON.stringify(target) !== JSON.stringify(wanted)) {
@@ -653,9 +654,9 @@ describe('control: planted faults are reported', () => {
     const planted = plantedTree({
       'packages/holdfast/src/index.ts': "export * from './a.ts';",
     });
-    const entryPoint = (path: string): Readonly<Record<string, string>> => ({
+    const entryPoint = (path: string) => ({
       'holdfast/source': `./src/${path}.ts`,
-      types: `./dist/${path}.d.ts`,
+      require: { 'module-sync': `./dist/${path}.js`, default: `./dist/${path}.cjs` },
       default: `./dist/${path}.js`,
     });
     const exports = {

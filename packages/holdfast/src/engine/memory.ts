@@ -1,4 +1,5 @@
 /** The engine of `memory:`, for tests and simulations. Its tokens count from 1, and its data ends with the process. */
+
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { toHex } from '../base/bytes.ts';
 import type { Clock } from '../base/clock.ts';
@@ -6,6 +7,7 @@ import { systemClock, systemRandom } from '../base/node/system.ts';
 import type { Random } from '../base/random.ts';
 import { compareText } from '../base/text.ts';
 import type { OptionNames } from '../model/options.ts';
+import { newTestAuthority } from '../test-authority.ts';
 import type { Engine, PrefixQuery } from './contract.ts';
 import { LocalEngine } from './local/engine.ts';
 import type { LocalStore, RecordRow, Tables } from './local/tables.ts';
@@ -20,9 +22,15 @@ export const URL_OPTIONS: OptionNames<MemoryOptions> = { clock: true, random: tr
 const COMMITS_PER_TURN = 256;
 
 export async function open(_url: string, options?: MemoryOptions): Promise<Engine> {
-  return openMemoryEngine(options);
+  return openTestEngine(options);
 }
 
+/** An engine for one test. Its grants leave nothing in a guarded database that hinders another engine. */
+export function openTestEngine(options?: MemoryOptions): Engine {
+  return openOnTables(new MemoryTables(), options, newTestAuthority());
+}
+
+/** Guards treat this engine like a durable one, which the tests of guards need. */
 export function openMemoryEngine(options?: MemoryOptions): Engine {
   return openOnTables(new MemoryTables(), options);
 }
@@ -30,8 +38,9 @@ export function openMemoryEngine(options?: MemoryOptions): Engine {
 export function openOnTables(
   store: MemoryTables,
   { clock = systemClock, random = systemRandom }: MemoryOptions = {},
+  authority: string = toHex(random.bytes(8)),
 ): Engine {
-  const [authority, history] = [toHex(random.bytes(8)), toHex(random.bytes(8))];
+  const history = toHex(random.bytes(8));
   const counters = { authority, history, lastToken: 0, lastSession: 0 };
   const saved = { counters, sessions: [], places: [], ephemeral: [] };
   return new LocalEngine({

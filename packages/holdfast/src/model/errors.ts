@@ -170,11 +170,16 @@ function isHoldfastError(error: unknown, code?: ErrorCode): error is HoldfastErr
 
 /** The message of any thrown value. */
 export function errorMessage(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
+  return isError(error) ? error.message : String(error);
+}
+
+/** In Jest, the errors of Node.js come from another realm, where `instanceof` does not recognize them. */
+function isError(value: unknown): value is Error {
+  return value instanceof Error || /Error|DOMException/.test(Object.prototype.toString.call(value));
 }
 
 function fromForeign(error: unknown, outcome: Outcome): HoldfastError {
-  const aborted = error instanceof Error && error.name === 'AbortError';
+  const aborted = isError(error) && error.name === 'AbortError';
   const message = errorMessage(error);
   return new HoldfastError(aborted ? 'cancelled' : 'internal', message, { outcome, cause: error });
 }
@@ -183,7 +188,7 @@ function fromForeign(error: unknown, outcome: Outcome): HoldfastError {
 export function abortError(signal: AbortSignal, outcome: Outcome): HoldfastError {
   const { reason } = signal;
   if (HoldfastError.is(reason)) return withOutcome(reason, outcome);
-  const timeout = reason instanceof Error && reason.name === 'TimeoutError';
+  const timeout = isError(reason) && reason.name === 'TimeoutError';
   return new HoldfastError(
     timeout ? 'deadline-exceeded' : 'cancelled',
     timeout ? 'no answer came in time' : 'the caller aborted',

@@ -3,7 +3,7 @@
 export { type Clock, ManualClock } from '../base/clock.ts';
 export { type Random, seededRandom } from '../base/random.ts';
 export type { MemoryOptions } from '../engine/memory.ts';
-export { openMemoryEngine } from '../engine/memory.ts';
+export { openTestEngine as openMemoryEngine } from '../engine/memory.ts';
 export type { EngineFixture, OpenEngineFixture } from './engine/fixture.ts';
 export { type EngineSubject, engineSuite } from './engine/suite.ts';
 export type { EngineMethod, Message, Requests } from './engine-wrapper.ts';

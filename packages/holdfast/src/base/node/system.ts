@@ -5,25 +5,49 @@
  * `node:crypto` and `node:fs` are loaded at their first use: importing them takes a third of the time of
  * `import 'holdfast'`.
  */
+
 import { uptime } from 'node:os';
+import { performance } from 'node:perf_hooks';
+import { clearTimeout, setInterval, setTimeout } from 'node:timers';
 import { type Clock, inBackground, sleepAwareClock } from '../clock.ts';
 import { fromUint32, type Random } from '../random.ts';
 
-// The global is a getter, which costs as much as reading the clock.
-const { performance } = globalThis;
+interface Timers {
+  readonly setTimeout: (fire: () => void, delayMs: number) => NodeJS.Timeout;
+  readonly clearTimeout: (timer: NodeJS.Timeout) => void;
+  readonly performance: { now(): number };
+  readonly Date: { now(): number };
+}
 
-const machineClock = sleepAwareClock({
-  monotonicMs: () => performance.now(),
-  uptimeMs: () => uptime() * 1_000,
-  wallMs: () => Date.now(),
-  setTimer: (delayMs, fire, background) => {
-    const timer = setTimeout(fire, delayMs);
-    if (background) timer.unref();
-    return () => clearTimeout(timer);
-  },
-});
+function clockOn(source: Timers): Clock {
+  let { performance } = source;
+  let offsetMs = 0;
+  const clock = sleepAwareClock({
+    monotonicMs() {
+      // Fake timers bring their own `performance`, which begins at zero. This clock must not go back.
+      if (source.performance !== performance) {
+        offsetMs += Math.ceil(performance.now() - source.performance.now());
+        ({ performance } = source);
+      }
+      return offsetMs + performance.now();
+    },
+    uptimeMs: () => uptime() * 1_000,
+    wallMs: () => source.Date.now(),
+    setTimer(delayMs, fire, background) {
+      const { setTimeout, clearTimeout } = source;
+      const timer = setTimeout(fire, delayMs);
+      if (background) timer.unref();
+      return () => clearTimeout(timer);
+    },
+  });
+  return { ...clock, bootId };
+}
 
-export const systemClock: Clock = { ...machineClock, bootId };
+/** The clock of the machine. It reads the globals at each use, so the fake timers of a test drive it. */
+export const systemClock: Clock = clockOn(globalThis);
+
+/** Fake timers do not drive this clock. It limits waits for a database, which answers in real time. */
+export const realClock: Clock = clockOn({ setTimeout, clearTimeout, performance, Date });
 
 let knownBootId: string | undefined;
 

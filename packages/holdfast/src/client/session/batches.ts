@@ -23,8 +23,10 @@ interface Entry {
 
 type BatchContext = Pick<SessionContext, 'engine' | 'clock' | 'requests'>;
 
-// `nextTick` is read once, because the fake timers of a test may replace it later.
-const { nextTick } = process;
+// `nextTick` is read once, because the fake timers of a test may replace it later. A fake one, which has a
+// `clock`, would hold each batch until the test moves time.
+const nextTick: (run: (value?: unknown) => void) => void =
+  'clock' in process.nextTick ? (run) => run() : process.nextTick;
 
 export class Batches {
   readonly #context: BatchContext;

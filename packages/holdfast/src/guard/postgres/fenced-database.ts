@@ -9,9 +9,11 @@
  *       │ ── result ────────▶ │ ── result ─────────▶ │ ── lend resolves ──▶ │ commit
  *       │ ◀──────── result ── │ ◀───────── result ── │ ◀────── committed ── │
  */
+
 import { inspect } from 'node:util';
 import type { Clock } from '../../base/clock.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { isTestAuthority } from '../../test-authority.ts';
 import { PoolShare } from '../database/pool-share.ts';
 import { Turns } from '../database/turns.ts';
 import type { TokenRule } from '../fence.ts';
@@ -227,10 +229,17 @@ export class FencedDatabase {
     { rule, waitMs }: Admission,
     sqlFunction: 'enter' | 'admit',
   ): string {
-    const { resource, token, holder, generation = 0, session, authority, isReader = false } = grant;
+    const { token, holder, generation = 0, session, authority, isReader = false } = grant;
+    const isTest = isTestAuthority(authority);
+    const namespace = isTest ? `~${authority}/` : (grant.namespace ?? '');
+    const resource = isTest ? `.holdfast/test//${namespace}${grant.resource}` : grant.resource;
     const graceMs = Math.ceil(Math.min(GRACE_MS, (waitMs ?? WAIT_MS) / 2));
     const makeWay = call('make_way', resource, token, generation, authority, isReader, graceMs);
-    const { namespace = '', isPermanent = false } = grant;
+    const isWriter = !isReader && rule !== 'fence';
+    const before = isTest
+      ? [makeWay, call('begin_test', resource, grant.resource, isWriter, waitMs ?? WAIT_MS)]
+      : [makeWay];
+    const { isPermanent = false } = grant;
     const shown = [
       resource,
       token,
@@ -242,7 +251,7 @@ export class FencedDatabase {
     ];
     const limits = [waitMs && waitMs - graceMs];
     if (sqlFunction === 'enter') limits.push(this.settings.idleMs);
-    return `select ${makeWay}, ${call(sqlFunction, ...shown, namespace, isPermanent, ...limits)}::text as answer`;
+    return `select ${before.join(', ')}, ${call(sqlFunction, ...shown, namespace, isPermanent, ...limits)}::text as answer`;
   }
 
   /** Converts a refusal by the SQL functions into the error that all guards use, and reports it. */

@@ -1,5 +1,6 @@
 /** The guard for PostgreSQL. It runs work in a transaction that no other holder of its lock can overtake. */
 
+import { realClock } from '../../base/node/system.ts';
 import type { Client, CloseOptions } from '../../client/client.ts';
 import type { Recurrence } from '../../client/schedule/expression.ts';
 import type { Schedule } from '../../client/schedule/schedule.ts';
@@ -130,7 +131,7 @@ export async function guardPostgres<C extends PostgresClient>(
     poolSize: 'number',
   });
   const keepMs = parseDurationStrict(options.rememberFor ?? '30d', 'rememberFor');
-  const verifier = new GrantVerifier('postgres', options);
+  const verifier = new GrantVerifier('postgres', { ...options, clock: options.clock ?? realClock });
   const driver = chooseDriver(client);
   const database = new FencedDatabase(driver, verifier, parseSettings(options, driver));
   await prepareDatabase(driver, verifier.clock);

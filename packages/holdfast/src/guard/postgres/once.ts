@@ -1,6 +1,8 @@
 /** Work that takes effect once. Its id is stored in its transaction, so it is safe to repeat after any failure. */
+
 import { sleep } from '../../base/clock.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
+import { isTestAuthority } from '../../test-authority.ts';
 import { databaseError, findServerError } from './errors.ts';
 import type { Admission, FencedDatabase } from './fenced-database.ts';
 import type { GuardedTransaction } from './guarded-transaction.ts';
@@ -34,6 +36,9 @@ export async function runOnce(
 ): Promise<unknown> {
   const { clock } = database;
   const locks = admission.grants.map(({ lockName }) => lockName);
+  const { authority } = admission.grants[0]!;
+  // A tick that a test has run at a fake date must still run for the application, and in the next test.
+  if (isTestAuthority(authority)) locks.push(authority);
   const claim = `select case when ${call('claim', locks, id, keepMs)}
     then extract(epoch from pg_catalog.pg_postmaster_start_time())::text end as answer`;
   let untilMs: number | undefined;

@@ -1,9 +1,11 @@
 /** What keeps transaction locks and leases apart: the check of the claim, and the pin of the engine. */
+
 import { execFileSync } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
 import type pg from 'pg';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { locate } from '../../../../../scripts/packages.mjs';
+import { temporaryDirectory } from '../../../../../test/support/directory.ts';
 import { openPool } from '../../../../../test/support/orms/database.ts';
 import {
   hasPostgres,
@@ -141,7 +143,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
       const url = await createDatabase();
       const [local, foreign] = [
         await open(url),
-        await open(url, { hf: await startClient('memory:') }),
+        await open(url, { hf: await startClient(temporaryDirectory()) }),
       ];
       const [first, second] = isFirst ? [local, foreign] : [foreign, local];
       await first.db.withLock('a', nothing);
@@ -154,7 +156,10 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     const { db, pool } = await openWithEngine(url);
     await db.withLock('a', nothing);
     await pool.query('delete from holdfast_guard.authority');
-    await (await open(url, { hf: await startClient('memory:') })).db.withLock('a', nothing);
+    await (await open(url, { hf: await startClient(temporaryDirectory()) })).db.withLock(
+      'a',
+      nothing,
+    );
     await expect(db.withLock('a', nothing)).rejects.toMatchObject(WRONG_LOCK);
   });
 
@@ -177,7 +182,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
       namespace: 'crm/',
       engine: { schema: 'crm_locks' },
     });
-    const elsewhere = await startClient('memory:', { namespace: 'mail/' });
+    const elsewhere = await startClient(temporaryDirectory(), { namespace: 'mail/' });
     const third = { hf: elsewhere, ...(await open(url, { hf: elsewhere })) };
     for (const { hf, db } of [first, second, third, first]) {
       await db.withLock('orders/1', nothing);
@@ -185,7 +190,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     }
     await expect(first.db.withLock('crm/a', nothing)).rejects.toMatchObject(WRONG_LOCK);
     const intruder = await open(url, {
-      hf: await startClient('memory:', { namespace: 'orders/' }),
+      hf: await startClient(temporaryDirectory(), { namespace: 'orders/' }),
     });
     await expect(intruder.db.withLock('2', nothing)).rejects.toMatchObject(WRONG_LOCK);
   });
@@ -213,7 +218,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     const { hf, db, pool } = await openWithEngine(url);
     const stale = await hf.lock('a').run(String, { guards: [db] });
     await db.withLock('a', nothing);
-    const moved = await startClient('memory:');
+    const moved = await startClient(temporaryDirectory());
     await copy(hf.engine, moved.engine);
     const refusal = await open(url, { hf: moved }).catch((error) => error);
     await pool.query('alter schema holdfast rename to gone');

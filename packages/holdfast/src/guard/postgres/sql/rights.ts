@@ -8,7 +8,7 @@ import { ownerSql } from '../../../postgres/steps.ts';
 
 const APP_FUNCTIONS = [
   ...['admit', 'enter', 'claim', 'expire', 'forget', 'create_floor'],
-  ...['hold', 'pin_engine', 'refuse_copy'],
+  ...['hold', 'pin_engine', 'refuse_copy', 'begin_test'],
 ];
 const PUBLIC_FUNCTIONS = [
   ...['mark_of', 'probe', 'require_pass', 'protect_statement', 'protect_row'],

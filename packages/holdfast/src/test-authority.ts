@@ -1,0 +1,24 @@
+/**
+ * Recognizes the engines that the tests of this process keep in memory. Each of them counts its tokens from 1 and ends with
+ * its test. So database guards keep their marks and ticks apart, where they cannot lock the application or the next test out.
+ */
+import { toHex } from './base/bytes.ts';
+import { systemRandom } from './base/node/system.ts';
+
+/** Differs from process to process, so that a grant that another process has sent is never taken for that of a test. */
+let prefix: string | undefined;
+let count = 0;
+
+export function newTestAuthority(): string {
+  prefix ??= `memory-${toHex(systemRandom.bytes(8))}-`;
+  return prefix + ++count;
+}
+
+/** In production, `memory:` is a mistake in the settings, which guards must refuse like any second engine. */
+export function isTestAuthority(authority: string | undefined): authority is string {
+  return (
+    prefix !== undefined &&
+    authority?.startsWith(prefix) === true &&
+    process.env.NODE_ENV !== 'production'
+  );
+}

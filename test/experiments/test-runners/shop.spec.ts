@@ -1,0 +1,79 @@
+/** A user's tests, which all share one development database. For Vitest, `jest` is replaced by `vi`. */
+import { Test, type TestingModule } from '@nestjs/testing';
+import { Client, connect } from 'holdfast';
+import { Sale, Shop, ShopModule } from './shop';
+
+const HOUR_MS = 3_600_000;
+let app: TestingModule;
+let shop: Shop;
+
+async function start(url: string | undefined) {
+  app = await Test.createTestingModule({ imports: [ShopModule] })
+    .overrideProvider(Client)
+    .useValue(await connect(url))
+    .compile();
+  shop = (await app.init()).get(Shop);
+  await shop.dataSource.manager.clear(Sale);
+}
+
+afterEach(async () => {
+  await app.close();
+  jest.useRealTimers();
+});
+
+describe.each(['before', 'after'])('%s the application has used the database', () => {
+  describe('under fake timers', () => {
+    beforeEach(async () => {
+      jest.useFakeTimers({ now: new Date('2030-01-01T01:59:00Z'), doNotFake: ['nextTick'] });
+      await start('memory:');
+    });
+
+    test('a seat is sold once', async () => {
+      expect(await Promise.all([shop.book('7'), shop.book('7')])).toEqual(['sold', 'taken']);
+    });
+
+    test('a stale holder cannot book', async () => {
+      const stale = await shop.hf.lock('seats/7').run(String);
+      await shop.book('7');
+      const late = shop.db.enter(stale, (tx) => tx.insert(Sale, { seat: '7' }), {
+        lock: 'seats/7',
+      });
+      await expect(late).rejects.toMatchObject({ code: 'stale' });
+    });
+
+    test('a nested booking is a deadlock', async () => {
+      const nested = shop.db.withLock('seats/7', async () => await shop.book('7'));
+      await expect(nested).rejects.toMatchObject({ code: 'deadlock' });
+    });
+
+    test('a wait ends', async () => {
+      await shop.hf.lock('a').acquire();
+      const waiting = shop.hf
+        .lock('a')
+        .acquire({ wait: '5m' })
+        .catch(({ code }) => code);
+      await jest.advanceTimersByTimeAsync(6 * 60_000);
+      expect(await waiting).toBe('not-acquired');
+    });
+
+    test('the night reopens the seats', async () => {
+      await shop.book('7');
+      await jest.advanceTimersByTimeAsync(10 * 60_000);
+      await shop.reopening.stop();
+      expect(await shop.book('7')).toBe('sold');
+    });
+  });
+
+  test('the application itself books', async () => {
+    await start(process.env.DATABASE_URL);
+    expect(await shop.book('7')).toBe('sold');
+    await shop.hf.lock('seats/7').run(() => {}, { guards: [shop.db] });
+  });
+});
+
+test('two nights have two reports', async () => {
+  jest.useFakeTimers({ now: new Date('2030-01-01T02:59:00Z'), doNotFake: ['nextTick'] });
+  await start('memory:');
+  await jest.advanceTimersByTimeAsync(25 * HOUR_MS);
+  expect(shop.reports).toBe(2);
+}, 120_000);

@@ -1,0 +1,59 @@
+/** A user's NestJS service. `prove test-runners` copies it into projects that have installed the packed package. */
+import { Injectable, Module } from '@nestjs/common';
+import { TypeOrmModule } from '@nestjs/typeorm';
+import { Client, connect, type Schedule } from 'holdfast';
+import { guardPostgres, type PostgresGuard } from 'holdfast/guard/postgres';
+import { Cron, HoldfastModule } from 'holdfast/nestjs';
+import { Column, DataSource, Entity, type EntityManager, PrimaryGeneratedColumn } from 'typeorm';
+
+@Entity()
+export class Sale {
+  @PrimaryGeneratedColumn() id!: number;
+  @Column() seat!: string;
+}
+
+@Injectable()
+export class Shop {
+  db!: PostgresGuard<EntityManager>;
+  reopening!: Schedule;
+  reports = 0;
+
+  constructor(
+    readonly hf: Client,
+    readonly dataSource: DataSource,
+  ) {}
+
+  async onModuleInit() {
+    this.db = await guardPostgres(this.dataSource, { hf: this.hf });
+    this.reopening = this.db.schedule('reopen', '0 2 * * *', (tx) =>
+      tx.delete(Sale, { seat: '7' }),
+    );
+  }
+
+  book(seat: string) {
+    return this.db.withLock(`seats/${seat}`, async (tx) => {
+      if (await tx.existsBy(Sale, { seat })) return 'taken';
+      await tx.insert(Sale, { seat });
+      return 'sold';
+    });
+  }
+
+  @Cron('0 3 * * *', { name: 'report' })
+  report() {
+    this.reports++;
+  }
+}
+
+@Module({
+  imports: [
+    TypeOrmModule.forRoot({
+      type: 'postgres',
+      url: process.env.DATABASE_URL,
+      entities: [Sale],
+      synchronize: true,
+    }),
+    HoldfastModule.forRootAsync({ useFactory: () => connect(process.env.DATABASE_URL) }),
+  ],
+  providers: [Shop],
+})
+export class ShopModule {}
