@@ -1,7 +1,8 @@
 /** The subjects of the guard suite that keep their data in PostgreSQL, and an adapter for it with every optional method. */
 import pg from 'pg';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
-import { type DatabaseAdapter, guardDatabase } from '../../../packages/holdfast/src/guard/index.ts';
+import { assembleGuard } from '../../../packages/holdfast/src/guard/database/guard.ts';
+import type { DatabaseAdapter } from '../../../packages/holdfast/src/guard/index.ts';
 import { withConnection } from '../../../packages/holdfast/src/guard/migration/database.ts';
 import { admitBackend, takeOver } from '../../../packages/holdfast/src/guard/migration/mark.ts';
 import {
@@ -97,13 +98,14 @@ async function createFixture(
   };
 }
 
+/** Leaves out the probe, so that the suite itself must find a planted fault. */
 export function adapterSubject(
   url: () => string,
   adapt: typeof pgAdapter = pgAdapter,
 ): GuardSubject<Sql> {
   return {
     create: () =>
-      createFixture(url(), (pool) => async (options) => guardDatabase(adapt(pool), options)),
+      createFixture(url(), (pool) => async (options) => assembleGuard(adapt(pool), options).guard),
   };
 }
 

@@ -11,7 +11,15 @@ export type {
 } from '../model/seal.ts';
 export { type PublicSealKey, readSealKeys } from '../model/seal-keys.ts';
 export type { DatabaseAdapter, TransactionScope } from './database/adapter.ts';
-export { type DatabaseGuard, type DatabaseGuardOptions, guardDatabase } from './database/guard.ts';
+export {
+  type DatabaseFenceOptions,
+  type DatabaseGuard,
+  type DatabaseGuardOptions,
+  type DatabaseLockOptions,
+  guardDatabase,
+} from './database/guard.ts';
+export type { WorkContext } from './database/joined-calls.ts';
+export type { TransactionScheduler } from './database/schedule.ts';
 export type { TokenRule } from './fence.ts';
 export {
   type Gate,

@@ -29,22 +29,30 @@ export interface DatabaseAdapter<Tx> {
   lockMark(tx: Tx, key: string): Promise<string | null | undefined>;
   /** Stores the text of a key that this transaction has locked. */
   saveMark(tx: Tx, key: string, mark: string): Promise<unknown>;
-  /** Returns the newest committed text of a key, without a lock. */
+  /** Returns the newest text of a key that is committed or that this transaction has saved, without a lock. */
   readMark(tx: Tx, key: string): Promise<string | null | undefined>;
   /**
    * Restarts the database's idle limit, so that work which awaits something slow keeps its transaction. It is called only
-   * for a grant that this process holds, and possibly while a statement runs.
+   * for a grant that this process holds, and possibly while a statement runs. Without it, the database is taken to have no
+   * idle limit, and the guard itself ends silent work under a received grant.
    */
   keepAlive?(tx: Tx): Promise<unknown>;
+  /** Surrounds the work of each call, also of a joined one: to set an async context, flush changes, or translate errors. */
+  aroundWork?<T>(tx: Tx, work: () => Promise<T>): Promise<T>;
+  /**
+   * For `fence(grant, { within })`: returns a `Tx` for the marks in a transaction that the application has begun. Throws
+   * `invalid-argument` unless that is open, and its later reads will see what the previous holder has committed.
+   */
+  adopt?(transaction: unknown): Promise<Tx>;
   /** Makes the rest of the transaction read-only. Without it, the guard refuses the readers of a read-write lock. */
   refuseWrites?(tx: Tx): Promise<unknown>;
-  /** For `forgetAfter`: returns the first `limit` rows whose key is above `after`, in the order of their keys. */
+  /** For `forgetAfter` and `schedule`: returns the first `limit` rows whose key is above `after`, in the order of their keys. */
   listMarks?(
     tx: Tx,
     after: string,
     limit: number,
   ): Promise<readonly { readonly key: string; readonly mark: string }[]>;
-  /** For `forgetAfter`: deletes a key that this transaction has locked. */
+  /** For `forgetAfter` and `schedule`: deletes a key that this transaction has locked. */
   deleteMark?(tx: Tx, key: string): Promise<unknown>;
 }
 

@@ -27,6 +27,7 @@ import {
   guardDatabase,
   type PresentedGrant,
 } from '../index.ts';
+import { assembleGuard } from './guard.ts';
 
 /** A grant whose holder never notices its loss. */
 const held = (token: number, lock: string | string[] = 'a') => ({
@@ -81,7 +82,7 @@ describe.skipIf(!installed(...postgresCommands))(
         options: DatabaseGuardOptions = {},
         changes: Partial<DatabaseAdapter<Sql>> = {},
       ) => {
-        guards.push(guardDatabase({ ...good, ...changes }, { hf, ...options }));
+        guards.push(assembleGuard({ ...good, ...changes }, { hf, ...options }).guard);
         return guards.at(-1)!;
       };
       const countRows = async () => (await pool.query('select from marks')).rowCount;
@@ -293,6 +294,68 @@ describe.skipIf(!installed(...postgresCommands))(
       await open({ clock, forgetAfter: '1h' }, { listMarks }).fence(held(2, 'd'));
       await eventually(async () => (await countRows())! < 4, 'the sweep');
       await fails(db.fence(held(8)), 'stale');
+    });
+
+    test('opening refuses an adapter that does not commit, or does not roll back', async () => {
+      const { good, pool } = await start();
+      const faults: (typeof good.transaction)[] = [
+        (body) => body(pool),
+        (body, scope) =>
+          good.transaction((tx) => body(tx).then(() => Promise.reject()), scope).catch(nothing),
+      ];
+      for (const transaction of faults) {
+        await Promise.all([1, 2, 3].map(() => guardDatabase(good)));
+        await fails(guardDatabase({ ...good, transaction }), 'unsupported');
+      }
+    });
+
+    test('a tick commits once although the answer to its commit is lost', async () => {
+      const { good, hf, open, value } = await start();
+      let losesAnswer = false;
+      const db = open(
+        {},
+        {
+          async transaction(...args) {
+            await good.transaction(...args);
+            if (!losesAnswer) return;
+            losesAnswer = false;
+            throw new Error('connection reset');
+          },
+        },
+      );
+      const append = async (tx: Sql, { attempt, name }: { attempt: number; name: string }) => {
+        await writeNote(tx, 'a', `${(await readNote(tx, 'a')) ?? ''}${name} `);
+        losesAnswer = attempt === 1;
+      };
+      const retry = { retries: 1, backOff: '10ms' } as const;
+      await db.schedule('once', '0 0 1 1 *', append, retry).run();
+      await hf
+        .schedule('control', '0 0 1 1 *', (tick) => db.enter(tick, (tx) => append(tx, tick)), retry)
+        .run();
+      expect(await value()).toBe('once control control ');
+    });
+
+    test('a tick is repeated after a lost connection, but not after an error of its job', async () => {
+      const { db } = await start();
+      let runs = 0;
+      const schedule = db.schedule('a', '0 0 1 1 *', async (tx) => {
+        if (++runs > 1) throw new HoldfastError('unavailable', 'another service is down');
+        await tx.query('select pg_terminate_backend(pg_backend_pid())').catch(() => pause(200));
+      });
+      await schedule.run().catch(nothing);
+      expect(runs).toBe(2);
+    });
+
+    test('a transaction cannot commit after a savepoint has undone a joined mark', async () => {
+      const { db, value } = await start();
+      const call = db.withLock('a', async (tx) => {
+        await tx.query('savepoint s');
+        await db.withLock('b', nothing, { within: tx });
+        await tx.query('rollback to s');
+        await writeNote(tx, 'a', 'x');
+      });
+      await expect(call).rejects.toThrow('has released "b"');
+      expect(await value()).toBeUndefined();
     });
 
     test('an incomplete adapter and a damaged mark are refused', async () => {

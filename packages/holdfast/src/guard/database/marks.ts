@@ -13,8 +13,11 @@ import type { DatabaseAdapter } from './adapter.ts';
 
 const AUTHORITY = 'authority';
 const FLOOR = 'floor';
+const MARK_KEY = /^[0-9a-f]{64}$/;
+/** The keys of all marks sort before this one, and those of ticks after it. */
+const MARKS_END = 'g';
 /** Limits how long a sweep keeps rows locked. */
-const PAGE_ROWS = 100;
+export const PAGE_ROWS = 100;
 
 export class DatabaseMarks<Tx> {
   readonly #adapter: DatabaseAdapter<Tx>;
@@ -53,6 +56,11 @@ export class DatabaseMarks<Tx> {
     }
   }
 
+  /** Whether this grant is the newest writer. */
+  async isRaised(tx: Tx, grant: LockGrant): Promise<boolean> {
+    return parseMark(await this.#adapter.readMark(tx, markKey(grant)))?.token === grant.token;
+  }
+
   /** Reads one page of the table. `last` is absent on the last page. */
   async findUnused(
     tx: Tx,
@@ -61,9 +69,13 @@ export class DatabaseMarks<Tx> {
   ): Promise<{ keys: string[]; last: string | undefined }> {
     const rows = await this.#adapter.listMarks!(tx, after, PAGE_ROWS);
     const unused = rows.filter(
-      ({ key, mark }) => key !== AUTHORITY && key !== FLOOR && isUnused(parseMark(mark), sweep),
+      ({ key, mark }) => MARK_KEY.test(key) && isUnused(parseMark(mark), sweep),
     );
-    return { keys: unused.map(({ key }) => key), last: rows[PAGE_ROWS - 1]?.key };
+    const last = rows[PAGE_ROWS - 1]?.key;
+    return {
+      keys: unused.map(({ key }) => key),
+      last: last && last < MARKS_END ? last : undefined,
+    };
   }
 
   /** Folds marks into the floor, except those that a holder has used since `findUnused`. */

@@ -7,6 +7,7 @@
 import { abortable, onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
+import type { Grant } from '../../client/grant.ts';
 import { abortError, errorMessage, HoldfastError, type Outcome } from '../../model/errors.ts';
 import { type Key, RunningWork } from '../../model/nesting.ts';
 import type { LockGrant } from '../grants/verified-grant.ts';
@@ -28,12 +29,19 @@ export interface TransactionPlan {
 }
 
 export class AdapterTransaction<Tx> implements PooledTransaction {
+  /** Runs after the work. If it fails, the transaction is rolled back. */
+  beforeCommit: (() => Promise<void>) | undefined;
   readonly #adapter: DatabaseAdapter<Tx>;
   readonly #plan: TransactionPlan;
   readonly #stopping = new AbortController();
   /** Settles the callback of the adapter: it resolves for a commit, and rejects for a rollback. */
   readonly #decision = deferred<void>();
   readonly #endListeners: (() => void)[] = [];
+  readonly #running = new RunningWork();
+  /** The grants of the calls that have joined. */
+  readonly #joined: Grant[] = [];
+  #workError: unknown;
+  #usedAtMs = 0;
   #phase: 'opening' | 'working' | 'committing' | 'rolling back' = 'opening';
   #tx: Tx | undefined;
   #cancelTimer = (): void => {};
@@ -51,6 +59,16 @@ export class AdapterTransaction<Tx> implements PooledTransaction {
     return this.#plan.signal;
   }
 
+  /** Aborts when the transaction is given up. */
+  get stopSignal(): AbortSignal {
+    return this.#stopping.signal;
+  }
+
+  /** What the user's work has thrown of its own accord. */
+  get workError(): unknown {
+    return this.#workError;
+  }
+
   /** Exists while the work runs. */
   get tx(): Tx {
     return this.#tx as Tx;
@@ -66,9 +84,25 @@ export class AdapterTransaction<Tx> implements PooledTransaction {
     this.#end();
   }
 
+  stopWith(signal: AbortSignal | undefined): (() => void) | undefined {
+    if (signal?.aborted) throw abortError(signal, 'rejected');
+    return signal && onAbort(signal, () => this.stop(abortError(signal, this.#outcome)));
+  }
+
+  /** Keeps a further grant until the transaction ends, and stops if the grant ends first. */
+  keep(grant: Grant): void {
+    const release = () => void grant.release().catch(() => {});
+    if (this.#isOpen) this.onEnd(release);
+    else release();
+    this.ensureUsable();
+    this.#joined.push(grant);
+    for (const key of grant.claim.keys) this.#running.add(key);
+    grant.onEnd(() => this.#checkGrant());
+  }
+
   /** Settles after the work has. */
   async run<T>(key: Key, work: () => Promise<T>): Promise<T> {
-    const running = new RunningWork();
+    const running = this.#running;
     this.onEnd(running.end);
     try {
       this.#watch();
@@ -77,12 +111,16 @@ export class AdapterTransaction<Tx> implements PooledTransaction {
       await Promise.race([opened.promise, ended]);
       let result: T;
       try {
-        this.#ensureOpen();
+        this.ensureUsable();
         result = await running.run([key], work);
-        this.#ensureOpen();
+        await this.beforeCommit?.();
+        this.ensureUsable();
       } catch (error) {
         // Stopped work fails with a cancelled statement, and the caller needs the reason for the stop.
-        this.#stopping.signal.throwIfAborted();
+        const { aborted, reason } = this.#stopping.signal;
+        const isOfJoinedCall =
+          HoldfastError.is(reason, 'invalid-argument') && reason.cause === error;
+        if (aborted) throw isOfJoinedCall ? error : reason;
         this.#finish('rolling back');
         await ended.catch(() => {});
         throw error;
@@ -95,6 +133,20 @@ export class AdapterTransaction<Tx> implements PooledTransaction {
     }
   }
 
+  /** Runs work of the user. */
+  work<T>(work: (tx: Tx) => T | PromiseLike<T>): Promise<T> {
+    if (!this.#adapter.keepAlive && !this.#plan.grants[0]?.ensureHeld) this.#limitSilence();
+    const run = async (): Promise<T> => {
+      try {
+        return await work(this.tx);
+      } catch (error) {
+        if (error !== this.#stopping.signal.reason) this.#workError = error;
+        throw error;
+      }
+    };
+    return this.#adapter.aroundWork?.(this.tx, run) ?? run();
+  }
+
   /** Runs statements of the guard. Unlike those of the user, they are not awaited after a stop. */
   async prepare<T>(statements: (tx: Tx) => Promise<T>): Promise<T> {
     try {
@@ -104,7 +156,8 @@ export class AdapterTransaction<Tx> implements PooledTransaction {
     }
   }
 
-  readonly #ensureOpen = (): void => {
+  readonly ensureUsable = (): void => {
+    this.#usedAtMs = this.#plan.clock.now();
     this.#checkGrant();
     this.#stopping.signal.throwIfAborted();
     if (this.#isOpen) return;
@@ -126,9 +179,8 @@ export class AdapterTransaction<Tx> implements PooledTransaction {
 
   #watch(): void {
     const { signal, grants } = this.#plan;
-    if (signal.aborted) throw abortError(signal, 'rejected');
-    this.#ensureOpen();
-    this.onEnd(onAbort(signal, () => this.stop(abortError(signal, this.#outcome))));
+    this.onEnd(this.stopWith(signal)!);
+    this.ensureUsable();
     const unlink = grants[0]?.onEnd?.(() => this.#checkGrant());
     if (unlink) this.onEnd(unlink);
   }
@@ -136,7 +188,9 @@ export class AdapterTransaction<Tx> implements PooledTransaction {
   /** The end of a grant does not stop a commit that is on its way: the database decides about that. */
   #checkGrant(): void {
     try {
-      if (this.#isOpen) this.#plan.grants[0]?.ensureHeld?.();
+      if (!this.#isOpen) return;
+      this.#plan.grants[0]?.ensureHeld?.();
+      for (const grant of this.#joined) grant.ensureHeld();
     } catch (error) {
       this.stop(error);
     }
@@ -157,7 +211,7 @@ export class AdapterTransaction<Tx> implements PooledTransaction {
     };
     try {
       await this.#adapter.transaction(body, {
-        ensureOpen: this.#ensureOpen,
+        ensureOpen: this.ensureUsable,
         signal,
         waitMs,
         idleMs,
@@ -191,7 +245,7 @@ export class AdapterTransaction<Tx> implements PooledTransaction {
   #keepAlive(): void {
     if (!this.#adapter.keepAlive || !this.#plan.grants[0]?.ensureHeld || !this.#isOpen) return;
     const send = async () => {
-      this.#ensureOpen();
+      this.ensureUsable();
       await this.#adapter.keepAlive?.(this.tx);
     };
     // If the connection is lost, the next statement or the commit reports that.
@@ -200,6 +254,18 @@ export class AdapterTransaction<Tx> implements PooledTransaction {
       this.#plan.idleMs / KEEP_ALIVES_PER_IDLE_LIMIT,
       () => void send().then(repeat, repeat),
     );
+  }
+
+  /** Stands in for the idle limit of a database that has none. */
+  #limitSilence(): void {
+    const { clock, idleMs } = this.#plan;
+    const check = (): void => {
+      const leftMs = this.#usedAtMs + idleMs - clock.now();
+      const text = `the work under a received grant has begun no statement for ${idleMs} ms, and was rolled back: await slow things before enter, or raise idleTimeout`;
+      if (leftMs > 0) this.#setTimer(leftMs, check);
+      else this.stop(new HoldfastError('deadline-exceeded', text));
+    };
+    if (this.#isOpen) this.#setTimer(idleMs, check);
   }
 
   #setTimer(ms: number, wake: () => void): void {
@@ -215,7 +281,7 @@ export class AdapterTransaction<Tx> implements PooledTransaction {
 }
 
 /** An adapter that throws a `HoldfastError` knows the code and the outcome better. */
-function adapterError(name: string, cause: unknown, outcome: Outcome): HoldfastError {
+export function adapterError(name: string, cause: unknown, outcome: Outcome): HoldfastError {
   if (HoldfastError.is(cause)) return cause;
   const problem =
     outcome === 'unknown'

@@ -2,14 +2,12 @@
 
 import { realClock } from '../../base/node/system.ts';
 import type { Client, CloseOptions } from '../../client/client.ts';
-import type { Recurrence } from '../../client/schedule/expression.ts';
-import type { Schedule } from '../../client/schedule/schedule.ts';
-import type { ScheduleOptions } from '../../client/schedule/scheduler.ts';
-import { atomicJobs, type Tick } from '../../client/schedule/tick.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../../model/duration.ts';
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
+import type { WorkContext } from '../database/joined-calls.ts';
+import { scheduleOf, type TransactionScheduler } from '../database/schedule.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions } from '../grants/guard-options.ts';
@@ -30,7 +28,7 @@ import { runOnce } from './once.ts';
 import { prepareDatabase } from './setup.ts';
 import type { Driver } from './transaction.ts';
 import { TransactionLocks } from './transaction-locks.ts';
-import { Locker, type PostgresLockOptions, type WorkContext } from './with-lock.ts';
+import { Locker, type PostgresLockOptions } from './with-lock.ts';
 
 const ISOLATIONS = ['read committed', 'repeatable read', 'serializable'] as const;
 
@@ -73,7 +71,7 @@ export interface OnceOptions {
 }
 
 /** The work gets a transaction, which is committed when the work returns, and rolled back when it throws. */
-export interface PostgresGuard<Tx> extends Fenceable, AsyncDisposable {
+export interface PostgresGuard<Tx> extends TransactionScheduler<Tx>, Fenceable, AsyncDisposable {
   withLock<T>(
     name: string | readonly string[],
     work: (tx: Tx, context: WorkContext) => T | PromiseLike<T>,
@@ -101,13 +99,6 @@ export interface PostgresGuard<Tx> extends Fenceable, AsyncDisposable {
     options?: PostgresEnterOptions,
   ): Promise<T>;
   fence(grant: PresentedGrant, options?: PostgresFenceOptions<Tx>): Promise<void>;
-  /** Like `hf.schedule`. Each tick takes effect once, also if the database restarts during it. */
-  schedule(
-    name: string,
-    when: Recurrence,
-    job: (tx: Tx, tick: Tick) => unknown,
-    options?: ScheduleOptions,
-  ): Schedule;
   /** Closes neither `hf` nor the client of the database. `drain` applies to the locks of a guard without `hf`. */
   close(options?: CloseOptions): Promise<void>;
 }
@@ -201,27 +192,15 @@ export async function guardPostgres<C extends PostgresClient>(
       const grants = await verifier.verify(presented, { lock, mustKnowLock: true });
       await database.admitWithin({ grants, rule: 'reusable', ...limits }, send);
     },
-    schedule(name, when, job, scheduleOptions) {
-      if (!hf) throw invalidArgument('schedule takes locks: open the guard with { hf }');
-      if (!hf.schedule)
-        throw new HoldfastError(
-          'unsupported',
-          'Kubernetes Leases keep no schedules: connect `hf` to the database',
-        );
-      if (typeof job !== 'function') {
-        throw invalidArgument('expected schedule(name, when, job, options)');
-      }
-      // A tick waits for the database until its signal aborts.
-      const run = (tick: Tick) =>
-        enter(
-          tick,
-          ({ tx }) => awaitWork(() => job(tx as Tx, tick)),
-          { once: tick.id, signal: tick.signal },
-          Infinity,
-        );
-      atomicJobs.add(run);
-      return hf.schedule(name, when, run, scheduleOptions);
-    },
+    // A tick waits for the database until its signal aborts.
+    schedule: scheduleOf<Tx>(hf, (tick, work) =>
+      enter(
+        tick,
+        ({ tx }) => awaitWork(() => work(tx as Tx)),
+        { once: tick.id, signal: tick.signal },
+        Infinity,
+      ),
+    ),
     close,
     [Symbol.asyncDispose]: () => close(),
   };

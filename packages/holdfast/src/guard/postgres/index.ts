@@ -1,3 +1,4 @@
+export type { WorkContext } from '../database/joined-calls.ts';
 export type { PostgresClient, TransactionOf } from './clients/index.ts';
 export {
   guardPostgres,
@@ -9,4 +10,4 @@ export {
 } from './guard.ts';
 export { type ProtectOptions, protectTable, unprotectTable } from './setup.ts';
 export { refuseTransactionControl } from './transaction-control.ts';
-export type { PostgresLockOptions, WorkContext } from './with-lock.ts';
+export type { PostgresLockOptions } from './with-lock.ts';

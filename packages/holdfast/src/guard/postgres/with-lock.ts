@@ -3,22 +3,23 @@ import type { Client } from '../../client/client.ts';
 import type { Grant } from '../../client/grant.ts';
 import type { RunOptions } from '../../client/recipes/lockable.ts';
 import { parseDuration } from '../../model/duration.ts';
-import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import { TimeLimit } from '../../model/time-limit.ts';
+import {
+  afterWorkHasBegun,
+  findOuter,
+  type JoinedCalls,
+  type WorkContext,
+} from '../database/joined-calls.ts';
 import type { GrantVerifier } from '../grants/grant-verifier.ts';
 import { type GuardOptions, matchesLock } from '../grants/guard-options.ts';
 import { checkWork, chooseLock } from '../guard.ts';
 import { awaitWork } from './clients/postgres-js.ts';
 import type { FencedDatabase } from './fenced-database.ts';
 import type { GuardedTransaction } from './guarded-transaction.ts';
-import { JoinedLocks } from './joined-locks.ts';
+import { joinLocks } from './joined-locks.ts';
 import type { TransactionLocks } from './transaction-locks.ts';
-
-export interface WorkContext {
-  /** Aborts when the transaction can no longer commit: the lock or the connection was lost, or a limit has ended. */
-  readonly signal: AbortSignal;
-}
 
 export interface PostgresLockOptions<Tx> extends Omit<RunOptions, 'within'> {
   /**
@@ -57,11 +58,10 @@ const OPTIONS = {
   guards: true,
   onWait: 'function',
 } as const;
-const LOSSES: readonly string[] = ['deadline-exceeded', 'unavailable', 'cancelled', 'closed'];
 
 export class Locker {
   readonly #parts: LockerParts;
-  readonly #joined = new WeakMap<GuardedTransaction, JoinedLocks>();
+  readonly #joined = new WeakMap<GuardedTransaction, JoinedCalls>();
 
   constructor(parts: LockerParts) {
     this.#parts = parts;
@@ -88,13 +88,10 @@ export class Locker {
     };
     try {
       return await (outer
-        ? this.#join(outer, options).run(names, step, options)
+        ? this.#join(outer, options).run(names, () => step(outer), options)
         : this.#run(names, step, options));
     } catch (error) {
-      // The transaction was rolled back, but the work may have had other effects, such as those of a nested call.
-      const isLoss =
-        hasBegun && error !== workError && HoldfastError.is(error) && LOSSES.includes(error.code);
-      throw isLoss ? withOutcome(error, 'unknown') : error;
+      throw hasBegun && error !== workError ? afterWorkHasBegun(error) : error;
     }
   }
 
@@ -159,21 +156,14 @@ export class Locker {
   }
 
   #findOuter(within: unknown): GuardedTransaction | undefined {
-    if (within === undefined || typeof (within as Grant)?.ensureHeld === 'function')
-      return undefined;
-    const outer = this.#parts.database.find(within);
-    if (!outer) {
-      throw invalidArgument(
-        'within: expected a grant, or the tx that this guard has passed to enclosing work (not a nested transaction of it). In a transaction of your own, take the lock first, and call fence(grant, { within: tx })',
-      );
-    }
-    if (this.#parts.isReadCommitted) return outer;
+    const outer = findOuter(within, this.#parts.database);
+    if (!outer || this.#parts.isReadCommitted) return outer;
     throw invalidArgument(
       'within: above "read committed", the transaction would not see what the last holder of a second lock has written. Take all locks at once: withLock([a, b], work)',
     );
   }
 
-  #join(outer: GuardedTransaction, options: Options): JoinedLocks {
+  #join(outer: GuardedTransaction, options: Options): JoinedCalls {
     if ((options.once ?? options.guards ?? options.onWait) !== undefined) {
       throw invalidArgument(
         'once, guards and onWait do not apply within a transaction: pass them to the outer call',
@@ -182,7 +172,7 @@ export class Locker {
     const { database, verifier, transactionLocks } = this.#parts;
     const joined =
       this.#joined.get(outer) ??
-      new JoinedLocks(outer, {
+      joinLocks(outer, {
         database,
         verifier,
         namespace: (this.#parts.options.hf as Partial<Client>).context?.namespace ?? '',
