@@ -11,6 +11,8 @@ const ENTRY_POINTS: Readonly<Record<string, string>> = {
     'The contracts for guards of your own, the options that all guards share, and sealed tokens',
   './guard/postgres': 'Guards transactions of Prisma, Drizzle, Kysely, Knex, `pg` and postgres.js',
   './guard/redis': 'Guards commands to Redis',
+  './guard/sqlite': 'Guards transactions of SQLite',
+  './guard/mongodb': 'Guards transactions of MongoDB',
   './guard/file': 'Guards the files of a folder',
   './guard/http': 'Guards HTTP handlers and services',
   './guard/object': 'Guards objects in a store like S3',

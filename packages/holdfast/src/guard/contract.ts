@@ -28,3 +28,9 @@ export function notFencedInTime(guard: string): HoldfastError {
   const text = `${guard}: the mark was not raised in time. Is an earlier holder still inside, or is no connection free?`;
   return new HoldfastError('deadline-exceeded', text);
 }
+
+/** The error for a statement of the work that would begin or end a transaction. */
+export function controlError(statement: string): HoldfastError {
+  const text = `${JSON.stringify(statement.trim().slice(0, 40))} is not allowed here: the guard commits when the work returns, and rolls back when it throws. Use a savepoint, or run this after the transaction`;
+  return new HoldfastError('invalid-argument', text);
+}

@@ -28,26 +28,41 @@ import {
   tornSubject,
 } from '../../../../test/support/guards/handles.ts';
 import { installed } from '../../../../test/support/servers/daemon.ts';
+import { type Mongo, startMongo } from '../../../../test/support/servers/mongodb.ts';
 import {
   type Postgres,
   postgresCommands,
   startPostgres,
 } from '../../../../test/support/servers/postgres.ts';
 import { type Redis, startRedis } from '../../../../test/support/servers/redis.ts';
+import { buildBetterSqlite } from '../../../../test/support/stores/better-sqlite3.ts';
+import { storeSuite, withScene } from '../../../../test/support/stores/cases.ts';
+import {
+  createMongoFixture,
+  createMongooseFixture,
+  MONGO_CASES,
+  MONGOOSE_CASES,
+} from '../../../../test/support/stores/mongodb-cases.ts';
+import { createSqliteFixture, SQLITE_CASES } from '../../../../test/support/stores/sqlite-cases.ts';
 import { guardSuite, type SuiteCase } from '../testing/index.ts';
 import type { DatabaseAdapter } from './index.ts';
 
 const hasPostgres = installed(...postgresCommands);
 const hasRedis = installed('redis-server');
+const hasMongo = installed('mongod');
+const hasCompiler = installed('g++', 'make');
 let postgres: Postgres;
 let redis: Redis;
+let mongo: Mongo;
 const postgresUrl = () => postgres.url;
 
 beforeAll(async () => {
   if (hasPostgres) postgres = await startPostgres({ settings: { fsync: 'off' } });
   if (hasRedis) redis = await startRedis();
-});
-afterAll(() => Promise.all([postgres?.stop(), redis?.stop()]));
+  if (hasMongo) mongo = await startMongo();
+  if (hasCompiler) await buildBetterSqlite();
+}, 600_000);
+afterAll(() => Promise.all([postgres?.stop(), redis?.stop(), mongo?.stop()]));
 
 /** The files that open a guard, its cases, and whether this machine has its server. */
 const SUITES: readonly (readonly [files: string, cases: SuiteCase[], canRun?: boolean])[] = [
@@ -60,10 +75,16 @@ const SUITES: readonly (readonly [files: string, cases: SuiteCase[], canRun?: bo
   ['guard/http/proxy.ts', guardSuite(proxySubject)],
   ['guard/job.ts', guardSuite(jobSubject)],
   ['guard/migration/guard.ts', guardSuite(migrationSubject(postgresUrl)), hasPostgres],
+  [
+    'guard/mongodb/guard.ts',
+    storeSuite(() => createMongoFixture(mongo.url), MONGO_CASES),
+    hasMongo,
+  ],
   ['guard/object/guard.ts', guardSuite(objectSubject)],
   ['guard/postgres/guard.ts', guardSuite(postgresSubject(postgresUrl)), hasPostgres],
   ['guard/redis/guard.ts', guardSuite(redisSubject(() => redis.url)), hasRedis],
   ['guard/resource/guard.ts', guardSuite(resourceSubject())],
+  ['guard/sqlite/guard.ts', storeSuite(createSqliteFixture, SQLITE_CASES), hasCompiler],
   ['guard/stream/guard.ts', guardSuite(streamSubject)],
   ['witness/metadata/guard.ts', guardSuite(metadataSubject)],
 ];
@@ -73,6 +94,12 @@ for (const [files, cases, canRun = true] of SUITES) {
     for (const { name, run } of cases) test(name, run);
   });
 }
+
+// `prove orms` runs the whole suite with Mongoose, and with node:sqlite.
+describe.skipIf(!hasMongo)('guard/mongodb/guard.ts with Mongoose', () => {
+  for (const [name, run] of Object.entries(MONGOOSE_CASES))
+    test(name, async () => withScene(await createMongooseFixture(mongo.url), run));
+});
 
 describe('the list of suites', () => {
   const SHARED_PARTS = [

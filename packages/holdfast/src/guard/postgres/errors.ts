@@ -122,11 +122,6 @@ export function endedError(): HoldfastError {
   return new HoldfastError('closed', text);
 }
 
-export function controlError(statement: string): HoldfastError {
-  const text = `${JSON.stringify(statement.trim().slice(0, 40))} is not allowed here: the guard commits when the work returns, and rolls back when it throws. Use a savepoint, or run this after the transaction`;
-  return new HoldfastError('invalid-argument', text);
-}
-
 /** Node's error for a host with several addresses has a code and no message. */
 function describe(error: unknown): string {
   return errorMessage(error) || String((error as Wrapper).code);

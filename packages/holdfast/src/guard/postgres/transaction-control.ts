@@ -1,6 +1,6 @@
 /** Finds the statements of an SQL text that begin or end a transaction. */
 import { invalidArgument } from '../../model/errors.ts';
-import { controlError } from './errors.ts';
+import { controlError } from '../contract.ts';
 
 /** `rollback to SAVEPOINT` is not one of them. */
 const CONTROL =

@@ -14,9 +14,9 @@ import type { Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../postgres/facts.ts';
+import { controlError } from '../contract.ts';
 import {
   commitError,
-  controlError,
   databaseError,
   endedError,
   findServerError,

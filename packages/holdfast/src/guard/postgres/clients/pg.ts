@@ -4,7 +4,8 @@
  */
 import type { EventEmitter } from 'node:events';
 import { invalidArgument } from '../../../model/errors.ts';
-import { controlError, unsuitableClient } from '../errors.ts';
+import { controlError } from '../../contract.ts';
+import { unsuitableClient } from '../errors.ts';
 import type { Driver, Query, Transaction } from '../transaction.ts';
 import type { Foreign } from './foreign.ts';
 

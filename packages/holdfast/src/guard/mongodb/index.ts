@@ -1,0 +1,3 @@
+/** The guard for MongoDB, with the official driver or Mongoose. */
+export type { MongoDatabase, MongooseConnection, SessionOf } from './clients.ts';
+export { guardMongo } from './guard.ts';

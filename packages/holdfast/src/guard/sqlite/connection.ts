@@ -1,0 +1,60 @@
+/** The driver for better-sqlite3 and node:sqlite, which differ only in a few names. */
+import { realpathSync } from 'node:fs';
+
+/** A `Database` of better-sqlite3, or a `DatabaseSync` of node:sqlite from Node.js 22.16 on. */
+export type SqliteDatabase = {
+  prepare(sql: string): { all(...values: never[]): unknown[] };
+  exec(sql: string): unknown;
+  close(): unknown;
+} & (
+  | { readonly inTransaction: boolean; readonly memory: boolean; readonly name: string }
+  | { readonly isTransaction: boolean; location(): string | null }
+);
+
+export interface Statement {
+  all(...values: unknown[]): Record<string, string>[];
+  run(...values: unknown[]): unknown;
+}
+
+const SQLITE_BUSY = 5;
+
+export function isDatabase(given: unknown): given is SqliteDatabase {
+  const database = Object(given);
+  return (
+    typeof database.prepare === 'function' &&
+    ('inTransaction' in database || 'isTransaction' in database)
+  );
+}
+
+export function isBusy(error: unknown): boolean {
+  const { code, errcode } = Object(error);
+  return String(code).startsWith('SQLITE_BUSY') || (errcode & 0xff) === SQLITE_BUSY;
+}
+
+export class Connection {
+  readonly database: SqliteDatabase;
+  readonly #statements = new Map<string, Statement>();
+
+  constructor(database: SqliteDatabase) {
+    this.database = database;
+  }
+
+  get isInTransaction(): boolean {
+    const { database } = this;
+    return 'inTransaction' in database ? database.inTransaction : database.isTransaction;
+  }
+
+  /** A database in memory has no file. */
+  findFile(): string | undefined {
+    const { database } = this;
+    const path = 'location' in database ? database.location() : !database.memory && database.name;
+    return path ? realpathSync(path) : undefined;
+  }
+
+  /** Prepares each statement of the guard only once. */
+  prepare(sql: string): Statement {
+    const statement = this.#statements.get(sql) ?? (this.database.prepare(sql) as Statement);
+    this.#statements.set(sql, statement);
+    return statement;
+  }
+}

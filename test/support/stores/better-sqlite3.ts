@@ -1,0 +1,50 @@
+/** Compiles the addon of better-sqlite3 on first use, because this repository runs no install scripts. */
+import { execFile } from 'node:child_process';
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+} from 'node:fs';
+import { createRequire } from 'node:module';
+import { dirname, join, resolve } from 'node:path';
+import { promisify } from 'node:util';
+
+const BUILD_MS_MAX = 600_000;
+const require = createRequire(import.meta.url);
+
+/** Returns the path for the option `nativeBinding`. Only a benchmark needs the optimized build, which takes minutes. */
+export async function buildBetterSqlite({
+  isOptimized = false,
+}: {
+  isOptimized?: boolean;
+} = {}): Promise<string> {
+  const manifest = require.resolve('better-sqlite3/package.json');
+  const level = isOptimized ? '-O2' : '-O0';
+  const cache = resolve(manifest, '../../../.cache/better-sqlite3');
+  const addon = join(
+    cache,
+    `${require(manifest).version}-${process.versions.modules}${level}.node`,
+  );
+  if (existsSync(addon)) return addon;
+  mkdirSync(cache, { recursive: true });
+  // Each process builds in a folder of its own, because several may begin at once.
+  const cwd = mkdtempSync(join(cache, 'build-'));
+  try {
+    cpSync(dirname(manifest), cwd, { recursive: true });
+    const prefix = resolve(realpathSync(process.execPath), '../..');
+    const headers = existsSync(join(prefix, 'include/node/node.h'))
+      ? { npm_config_nodedir: prefix }
+      : {};
+    const env = { ...process.env, ...headers, CFLAGS: level, CXXFLAGS: level };
+    // npm gives scripts the node-gyp that it comes with.
+    await promisify(execFile)('npm', ['run', 'build-release'], { cwd, env, timeout: BUILD_MS_MAX });
+    renameSync(join(cwd, 'build/Release/better_sqlite3.node'), addon);
+    return addon;
+  } finally {
+    rmSync(cwd, { recursive: true, force: true });
+  }
+}

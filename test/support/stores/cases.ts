@@ -1,0 +1,209 @@
+/** What a database guard promises to ordinary code, beyond the guard suite. The cases need no test runner. */
+import assert from 'node:assert/strict';
+import { setTimeout as pause } from 'node:timers/promises';
+import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import { openMemoryEngine } from '../../../packages/holdfast/src/engine/memory.ts';
+import { type Client, connect } from '../../../packages/holdfast/src/index.ts';
+import { guardSuite, type SuiteCase } from '../../../packages/holdfast/src/testing/index.ts';
+import { eventually } from '../waiting.ts';
+import type { Notes } from './notes.ts';
+
+/** An empty database. */
+export interface Fixture<Tx> extends Notes<Tx> {
+  commit(tx: Tx): Promise<unknown>;
+  /** The keys in the guard's table. */
+  listKeys(): Promise<string[]>;
+}
+
+type Scene<F extends Fixture<unknown>> = F & {
+  readonly hf: Client;
+  readonly db: Awaited<ReturnType<F['guard']>>;
+};
+
+export type Cases<F extends Fixture<unknown>> = Readonly<
+  Record<string, (scene: Scene<F>) => Promise<void>>
+>;
+
+/** A grant whose holder never notices its loss. */
+export function held(
+  token: number,
+  lock = 'a',
+): { lock: string; token: number; ensureHeld(): void } {
+  return { lock, token, ensureHeld() {} };
+}
+
+const FAILURE = new Error('the work has failed');
+const YEARLY = '0 0 1 1 *';
+const nothing = (): void => {};
+
+const COMMON: Cases<Fixture<unknown>> = {
+  async 'a joined lock commits with its caller, and is held until then'({
+    db,
+    hf,
+    write,
+    readAll,
+  }) {
+    const older = await hf.lock('b').run(String);
+    await db.withLock('a', async (tx) => {
+      await write(tx, 'a', 'debit');
+      await db.withLock(['a', 'b'], (inner) => write(inner, 'b', 'credit'), { within: tx });
+      assert.deepEqual(await readAll(), {});
+      assert.equal(await hf.lock('b').tryAcquire(), undefined);
+    });
+    assert.deepEqual(await readAll(), { a: 'debit', b: 'credit' });
+    await assert.rejects(db.enter(older, nothing, { lock: 'b' }), { code: 'stale' });
+    await db.withLock('b', nothing, { wait: '5s' });
+  },
+  async 'nothing commits if joined work fails, is not awaited, or loses its lock'({
+    db,
+    hf,
+    write,
+    readAll,
+  }) {
+    const fail = (within: unknown) => db.withLock('b', () => Promise.reject(FAILURE), { within });
+    const ends: [(tx: unknown) => unknown, object][] = [
+      [fail, FAILURE],
+      [(tx) => fail(tx).catch(nothing), /had joined it has failed/],
+      [(within) => void db.withLock('b', () => pause(50), { within }).catch(nothing), /still runs/],
+      [
+        () =>
+          hf
+            .lock('b')
+            .forceRelease({ reason: 'a test' })
+            .then(() => pause(50)),
+        { code: 'grant-lost' },
+      ],
+    ];
+    for (const [end, error] of ends) {
+      const work = async (tx: unknown) => {
+        await db.withLock('b', () => write(tx, 'b', 'credit'), { within: tx });
+        await end(tx);
+      };
+      await assert.rejects(db.withLock('a', work), error);
+    }
+    assert.deepEqual(await readAll(), {});
+  },
+  async 'a fenced transaction of the application keeps newer holders out, and refuses older ones'({
+    db,
+    transaction,
+    read,
+    write,
+  }) {
+    await db.enter(held(2), nothing);
+    const [ended, newer] = await transaction(async (within) => {
+      await db.fence(held(2), { within });
+      const reading = db.enter(held(3), (tx) => read(tx, 'a'));
+      await pause(200);
+      await write(within, 'a', 'own');
+      return [within, reading];
+    });
+    assert.equal(await newer, 'own');
+    await assert.rejects(
+      transaction((within) => db.fence(held(2), { within })),
+      { code: 'stale' },
+    );
+    for (const within of [ended, {}, null])
+      await assert.rejects(db.fence(held(4), { within }), { code: 'invalid-argument' });
+  },
+  async 'timeLimit ends hung work, which then writes nothing'({ db, write, readAll }) {
+    let kept: unknown;
+    const hang = (tx: unknown) => {
+      kept = tx;
+      return write(tx, 'b', 'hung').then(() => new Promise(nothing));
+    };
+    await assert.rejects(db.withLock('a', hang, { timeLimit: '100ms' }), {
+      code: 'deadline-exceeded',
+      outcome: 'unknown',
+    });
+    const next = async (tx: unknown) => {
+      await assert.rejects(async () => write(kept, 'b', 'late'));
+      await write(tx, 'a', 'new');
+    };
+    await db.withLock('a', next, { wait: '5s' });
+    assert.deepEqual(await readAll(), { a: 'new' });
+  },
+  async 'idleTimeout ends silent work under a received grant, and not under a held one'({
+    hf,
+    guard,
+    write,
+    readAll,
+  }) {
+    const db = await guard({ hf, idleTimeout: '200ms', lock: 'a' });
+    const [entered, wake] = [deferred<void>(), deferred<void>()];
+    const hung = db.enter(await hf.lock('a').run(String), async (tx) => {
+      entered.resolve();
+      await wake.promise;
+      await write(tx, 'a', 'late');
+    });
+    await entered.promise;
+    await db.withLock('a', (tx) => pause(400).then(() => write(tx, 'a', 'slow')), { wait: '5s' });
+    wake.resolve();
+    await assert.rejects(hung, { code: 'deadline-exceeded' });
+    assert.deepEqual(await readAll(), { a: 'slow' });
+  },
+  async 'ticks commit, and their rows are removed after rememberFor'({
+    hf,
+    guard,
+    write,
+    readAll,
+    listKeys,
+  }) {
+    const countTicks = async () =>
+      (await listKeys()).filter((key) => key.startsWith('tick')).length;
+    const tick = async (name: string, rememberFor: '1h' | '1s') => {
+      const db = await guard({ hf, rememberFor });
+      await db.schedule(name, YEARLY, (tx) => write(tx, name, 'done')).run();
+    };
+    await tick('a', '1h');
+    await tick('b', '1h');
+    await pause(1_100);
+    assert.equal(await countTicks(), 2);
+    await tick('c', '1s');
+    await eventually(async () => (await countTicks()) === 1, 'the removal of old ticks');
+    assert.deepEqual(await readAll(), { a: 'done', b: 'done', c: 'done' });
+  },
+  async 'unused marks are forgotten, and their tokens stay refused'({ db, guard, listKeys }) {
+    const clock = new ManualClock();
+    await (await guard({ clock })).fence(held(7));
+    await clock.advance(7_200_000);
+    await (await guard({ clock, forgetAfter: '1h' })).fence(held(3, 'used'));
+    await eventually(async () => (await listKeys()).includes('floor'), 'the sweep');
+    await assert.rejects(db.fence(held(6)), { code: 'too-old' });
+    await db.fence(held(3, 'used'));
+  },
+};
+
+/** The guard suite, the common cases, and the client's own. */
+export function storeSuite<F extends Fixture<unknown>>(
+  create: () => Promise<F>,
+  own: Cases<F>,
+): SuiteCase[] {
+  const suite = guardSuite({
+    create: () => create().then((fixture) => ({ ...fixture, open: fixture.guard })),
+  });
+  const cases = Object.entries({ ...COMMON, ...own } as Cases<F>);
+  return [
+    ...suite,
+    ...cases.map(([name, run]) => ({ name, run: async () => withScene(await create(), run) })),
+  ];
+}
+
+export async function withScene<F extends Fixture<unknown>, T>(
+  fixture: F,
+  run: (scene: Scene<F>) => Promise<T>,
+): Promise<T> {
+  const engine = openMemoryEngine();
+  const hf = await connect(engine, { log: nothing });
+  const parts: { close(): Promise<unknown> }[] = [hf, engine];
+  const guard: Notes['guard'] = async (options) => {
+    const opened = await fixture.guard(options);
+    parts.push(opened);
+    return opened;
+  };
+  try {
+    return await run({ ...fixture, hf, guard, db: await guard({ hf }) } as Scene<F>);
+  } finally {
+    for (const part of [...parts, fixture]) await part.close();
+  }
+}

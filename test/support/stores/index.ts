@@ -1,0 +1,18 @@
+/** The databases that have a guard. */
+import type { Store } from './notes.ts';
+
+/** A process loads only the client that it uses. */
+export const STORES = {
+  postgres: async (): Promise<Store> => (await import('./postgres.ts')).store,
+  mysql: async (): Promise<Store> => (await import('./mysql.ts')).store,
+  sqlite: async (): Promise<Store> => (await import('./sqlite.ts')).store,
+  mongodb: async (): Promise<Store> => (await import('./mongodb.ts')).store,
+} as const;
+
+export type StoreName = keyof typeof STORES;
+
+export const STORE_PACKAGES = {
+  mongod: 'conda-forge:mongodb',
+  'g++': 'g++',
+  make: 'make',
+} as const;

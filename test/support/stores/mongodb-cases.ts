@@ -1,0 +1,172 @@
+/** The cases for both clients of MongoDB. */
+import assert from 'node:assert/strict';
+import { setTimeout as pause } from 'node:timers/promises';
+import { type ClientSession, MongoClient } from 'mongodb';
+import { type Model, Mongoose, type mongo } from 'mongoose';
+import { guardMongo } from '../../../packages/holdfast/src/guard/mongodb/index.ts';
+import { startMongo } from '../servers/mongodb.ts';
+import { type Cases, type Fixture, held } from './cases.ts';
+import { mongoNotes } from './mongodb.ts';
+
+interface MongoFixture extends Fixture<ClientSession> {
+  readonly client: MongoClient;
+}
+
+interface MongooseFixture extends Fixture<mongo.ClientSession> {
+  readonly mongoose: Mongoose;
+  readonly Note: Model<{ _id: string; value: string }>;
+}
+
+export async function createMongoFixture(url: string): Promise<MongoFixture> {
+  const client = new MongoClient(url);
+  const collection = (name: string) => client.db().collection<{ _id: string }>(name);
+  for (const name of ['notes', 'holdfast_marks']) await collection(name).deleteMany();
+  return {
+    ...(await mongoNotes(client)),
+    client,
+    commit: (session) => session.commitTransaction(),
+    listKeys: () => collection('holdfast_marks').distinct('_id'),
+  };
+}
+
+export async function createMongooseFixture(url: string): Promise<MongooseFixture> {
+  const { readAll, listKeys, close } = await createMongoFixture(url);
+  const mongoose = await new Mongoose().connect(url);
+  const Note = mongoose.model<{ _id: string; value: string }>(
+    'Note',
+    new mongoose.Schema({ _id: String, value: String }),
+  );
+  await Note.init();
+  return {
+    mongoose,
+    Note,
+    readAll,
+    listKeys,
+    guard: (options) => guardMongo(mongoose, options),
+    transaction: (work) => mongoose.connection.transaction(work),
+    read: async (session, name) => (await Note.findById(name).session(session))?.value,
+    write: async (session, _id, value) =>
+      await Note.updateOne({ _id }, { value }, { session, upsert: true }),
+    commit: (session) => session.commitTransaction(),
+    close: () => Promise.all([close(), mongoose.disconnect()]),
+  };
+}
+
+function failNext(client: MongoClient, command: string, data: object): Promise<unknown> {
+  return client.db('admin').command({
+    configureFailPoint: 'failCommand',
+    mode: { times: 1 },
+    data: { failCommands: [command], ...data },
+  });
+}
+
+export const MONGO_CASES: Cases<MongoFixture> = {
+  async 'operations that race with a rollback write nothing'({ db, write, readAll }) {
+    const writes: Promise<unknown>[] = [];
+    const work = (session: ClientSession) => {
+      for (let ms = 0; ms < 30; ms++)
+        writes.push(
+          pause(ms)
+            .then(() => write(session, `${ms}`, 'x'))
+            .catch(() => {}),
+        );
+      return pause(5).then(() => assert.fail('the work has failed'));
+    };
+    await assert.rejects(db.withLock('a', work), /the work has failed/);
+    await Promise.all(writes);
+    assert.deepEqual(await readAll(), {});
+  },
+  async 'work that catches a failed operation commits nothing'({ db, client, write, readAll }) {
+    const work = async (session: ClientSession) => {
+      await write(session, 'a', 'x');
+      await assert.rejects(
+        client.db().collection<{ _id: string }>('notes').insertOne({ _id: 'a' }, { session }),
+      );
+      await assert.rejects(write(session, 'b', 'x'));
+    };
+    await assert.rejects(db.enter(held(1), work), { code: 'unavailable', outcome: 'rejected' });
+    assert.deepEqual(await readAll(), {});
+  },
+  async 'a lock cannot join a snapshot from before its last holder'({ db, write }) {
+    const work = async (within: ClientSession) => {
+      await db.withLock('b', (session) => write(session, 'b', 'new'));
+      await db.withLock('b', () => assert.fail('the work has run'), { within });
+    };
+    await assert.rejects(db.withLock('a', work), { code: 'conflict' });
+  },
+  async 'an abort during a slow operation of the guard or of the work frees the mark'({
+    db,
+    client,
+    write,
+  }) {
+    for (const command of ['findAndModify', 'update']) {
+      await failNext(client, command, { blockConnection: true, blockTimeMS: 20_000 });
+      const signal = AbortSignal.timeout(300);
+      const sinceMs = performance.now();
+      await assert.rejects(db.enter(held(1), (session) => write(session, 'a', 'x'), { signal }));
+      await db.enter(held(1), () => {}, { wait: '5s' });
+      assert.ok(performance.now() - sinceMs < 10_000);
+    }
+  },
+  async 'a tick commits once after a lost connection and an unconfirmed commit'({
+    db,
+    client,
+    read,
+    write,
+    readAll,
+  }) {
+    let runs = 0;
+    const job = async (session: ClientSession) => {
+      if (++runs === 1) await failNext(client, 'update', { closeConnection: true });
+      else
+        await failNext(client, 'commitTransaction', {
+          writeConcernError: { code: 64, errmsg: 'timed out' },
+        });
+      await write(session, 'a', `${(await read(session, 'a')) ?? ''}x`);
+    };
+    await db.schedule('a', '0 0 1 1 *', job).run();
+    assert.deepEqual([runs, await readAll()], [2, { a: 'x' }]);
+    await assert.rejects(db.enter(held(1, 'b'), job), { code: 'unavailable', outcome: 'unknown' });
+  },
+  async 'a server without a replica set and other clients are refused'() {
+    await using server = await startMongo({ isStandalone: true });
+    await using client = new MongoClient(server.url);
+    await assert.rejects(guardMongo(client.db()), { code: 'unsupported', message: /--replSet/ });
+    // @ts-expect-error: a client names no database for the marks
+    await assert.rejects(guardMongo(client), { code: 'unsupported', message: /client\.db/ });
+    await assert.rejects(guardMongo(new Mongoose()), { code: 'unsupported' });
+  },
+};
+
+export const MONGOOSE_CASES: Cases<MongooseFixture> = {
+  async 'a document is not saved after its transaction, until it leaves its session'({
+    db,
+    Note,
+    readAll,
+  }) {
+    const note = await db.withLock('a', (session) =>
+      new Note({ _id: 'a', value: 'x' }).save({ session }),
+    );
+    assert.equal(JSON.parse(JSON.stringify(note)).value, 'x');
+    await assert.rejects(note.set({ value: 'late' }).save(), { code: 'closed' });
+    assert.deepEqual(await readAll(), { a: 'x' });
+    note.$session(null);
+    await note.save();
+    assert.deepEqual(await readAll(), { a: 'late' });
+  },
+  async 'models find the session by themselves only with transactionAsyncLocalStorage'({
+    mongoose,
+    hf,
+    Note,
+    readAll,
+  }) {
+    await using db = await guardMongo(mongoose.connection, { hf });
+    for (const isOn of [true, false]) {
+      mongoose.set('transactionAsyncLocalStorage', isOn);
+      const work = () =>
+        Note.create({ _id: 'a', value: 'x' }).then(() => assert.fail('the work has failed'));
+      await assert.rejects(db.withLock('a', work), /the work has failed/);
+      assert.deepEqual(await readAll(), isOn ? {} : { a: 'x' });
+    }
+  },
+};

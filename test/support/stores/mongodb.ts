@@ -1,0 +1,40 @@
+/** Notes in MongoDB, through the official driver. */
+import { type ClientSession, MongoClient } from 'mongodb';
+import { guardMongo } from '../../../packages/holdfast/src/guard/mongodb/index.ts';
+import { startMongo } from '../servers/mongodb.ts';
+import type { Notes, Store } from './notes.ts';
+
+export async function mongoNotes(client: MongoClient): Promise<Notes<ClientSession>> {
+  const notes = await client.db().createCollection<{ _id: string; value: string }>('notes');
+  const transaction: Notes<ClientSession>['transaction'] = (work) =>
+    client.withSession((session) =>
+      session.withTransaction(work, { writeConcern: { w: 'majority' } }),
+    );
+  return {
+    guard: (options) => guardMongo(client.db(), options),
+    transaction,
+    read: async (session, _id) => (await notes.findOne({ _id }, { session }))?.value,
+    write: (session, _id, value) =>
+      notes.updateOne({ _id }, { $set: { value } }, { session, upsert: true }),
+    async readAll() {
+      const rows = await transaction((session) => notes.find({}, { session }).toArray());
+      return Object.fromEntries(rows.map(({ _id, value }) => [_id, value]));
+    },
+    close: () => client.close(),
+  };
+}
+
+export const store: Store = {
+  async start({ cleanup }, lifetimeSeconds) {
+    const server = await startMongo({ lifetimeSeconds });
+    cleanup(() => server.stop());
+    return server.url;
+  },
+  open(url, onStatement) {
+    const client = new MongoClient(url, { monitorCommands: onStatement !== undefined });
+    client.on('commandStarted', ({ commandName, command }) =>
+      onStatement?.(`${commandName} ${command[commandName]}`),
+    );
+    return mongoNotes(client);
+  },
+};

@@ -1,0 +1,56 @@
+/** Notes in MySQL, through mysql2. */
+import {
+  createConnection,
+  createPool,
+  type PoolConnection,
+  type RowDataPacket,
+} from 'mysql2/promise';
+import { guardMysql } from '../../../packages/holdfast/src/guard/mysql/index.ts';
+import { startMysql } from '../servers/mysql.ts';
+import { byName, type Notes, type Store } from './notes.ts';
+
+const CREATE = 'create table notes (name varchar(100) primary key, value text)';
+const READ = 'select value from notes where name = ?';
+const WRITE = 'insert into notes values (?, ?) on duplicate key update value = ?';
+
+export const store: Store = {
+  async start({ cleanup }) {
+    const server = await startMysql('MySQL');
+    cleanup(() => server.stop());
+    const connection = await createConnection(server.url);
+    await connection.query(CREATE).finally(() => connection.end());
+    return server.url;
+  },
+  async open(uri, onStatement): Promise<Notes<PoolConnection>> {
+    const pool = createPool({ uri, connectionLimit: 20 });
+    pool.pool.on('connection', (connection) => {
+      if (!onStatement) return;
+      connection.query = new Proxy(connection.query, {
+        apply(query, self, args) {
+          onStatement(args[0].sql ?? args[0]);
+          return Reflect.apply(query, self, args);
+        },
+      });
+    });
+    return {
+      guard: (options) => guardMysql(pool, options),
+      async transaction(work) {
+        const tx = await pool.getConnection();
+        try {
+          await tx.beginTransaction();
+          const result = await work(tx);
+          await tx.commit();
+          tx.release();
+          return result;
+        } catch (error) {
+          tx.destroy();
+          throw error;
+        }
+      },
+      read: async (tx, name) => (await tx.query<RowDataPacket[]>(READ, [name]))[0][0]?.value,
+      write: (tx, name, value) => tx.query(WRITE, [name, value, value]),
+      readAll: async () => byName((await pool.query<RowDataPacket[]>('select * from notes'))[0]),
+      close: () => pool.end(),
+    };
+  },
+};

@@ -1,0 +1,59 @@
+/** Notes in SQLite. They use only what better-sqlite3 and node:sqlite have in common. */
+import { join } from 'node:path';
+import Database from 'better-sqlite3';
+import { guardSqlite } from '../../../packages/holdfast/src/guard/sqlite/index.ts';
+import { buildBetterSqlite } from './better-sqlite3.ts';
+import { byName, type Notes, type Store } from './notes.ts';
+
+const WRITE = 'insert into notes values (?, ?) on conflict do update set value = excluded.value';
+
+export function sqliteNotes(connect: () => Database.Database): Notes<Database.Database> {
+  const open = () => {
+    const database = connect();
+    database.exec('pragma synchronous = full');
+    return database;
+  };
+  const own = open();
+  own.exec(
+    'pragma journal_mode = wal; create table if not exists notes (name text primary key, value text)',
+  );
+  let last: Promise<unknown> = Promise.resolve();
+  const transact: Notes<Database.Database>['transaction'] = async (work) => {
+    own.exec('begin');
+    try {
+      const result = await work(own);
+      own.exec('commit');
+      return result;
+    } catch (error) {
+      own.exec('rollback');
+      throw error;
+    }
+  };
+  return {
+    guard: (options) => guardSqlite(open, options),
+    transaction(work) {
+      const result = last.then(() => transact(work));
+      last = result.catch(() => {});
+      return result;
+    },
+    read: async (tx, name) =>
+      byName(tx.prepare('select * from notes where name = ?').all(name))[name],
+    write: async (tx, name, value) => tx.prepare(WRITE).run(name, value),
+    readAll: async () => byName(own.prepare('select * from notes').all()),
+    close: async () => own.close(),
+  };
+}
+
+export const store: Store = {
+  async start({ scratch }) {
+    const path = join(scratch, 'notes.db');
+    await (await store.open(path)).close();
+    return path;
+  },
+  async open(path, onStatement) {
+    const nativeBinding = await buildBetterSqlite();
+    return sqliteNotes(
+      () => new Database(path, { nativeBinding, verbose: (text) => onStatement?.(String(text)) }),
+    );
+  },
+};
