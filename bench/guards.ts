@@ -9,6 +9,7 @@ import { open as openFile, rename } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import { type AddressInfo, createConnection, createServer as createDevice } from 'node:net';
 import { createInterface } from 'node:readline';
+import Database from 'better-sqlite3';
 import { Redis } from 'ioredis';
 import pg from 'pg';
 import { guardFiles } from '../packages/holdfast/src/guard/file/index.ts';
@@ -23,6 +24,10 @@ import { listen } from '../test/support/listening.ts';
 import { ObjectServer } from '../test/support/servers/object-server.ts';
 import { startPostgres } from '../test/support/servers/postgres.ts';
 import { startRedis } from '../test/support/servers/redis.ts';
+import { buildBetterSqlite } from '../test/support/stores/better-sqlite3.ts';
+import { STORE_PACKAGES, STORES } from '../test/support/stores/index.ts';
+import type { Notes } from '../test/support/stores/notes.ts';
+import { sqliteNotes } from '../test/support/stores/sqlite.ts';
 import { type Cycle, measureRate } from './support/cycles.ts';
 import { noteIn } from './support/lock-clients.ts';
 
@@ -39,13 +44,24 @@ const TOKEN = 42;
 const GRANT = { lock: 'r', token: TOKEN };
 
 export const experiment: Experiment = {
-  about: 'a guarded against a plain write, for each guard',
-  needs: { initdb: 'postgresql-15', 'redis-server': 'redis-server' },
+  about: 'a guarded against a plain write, for each guard: --guard NAME',
+  needs: { ...STORE_PACKAGES, initdb: 'postgresql-15', 'redis-server': 'redis-server' },
   async run(context) {
     const ms = context.options.quick ? 150 : 700;
     const results: Record<string, number | string> = {};
     const note = noteIn(results, context);
-    for (const make of [redis, file, http, proxy, object, stream, postgres]) {
+    for (const make of [
+      redis,
+      file,
+      http,
+      proxy,
+      object,
+      stream,
+      postgres,
+      mysql,
+      sqlite,
+      mongodb,
+    ]) {
       if ((context.options.guard ?? make.name) !== make.name) continue;
       for (const pair of await make(context)) {
         results[`${pair.name}: the plain write`] = pair.against;
@@ -107,6 +123,44 @@ async function postgres(context: Context): Promise<Pair[]> {
   return [
     { name: 'postgres', against, plain, guarded: guarded('t') },
     { name: 'postgres, protected table', against, plain, guarded: guarded('p') },
+  ];
+}
+
+async function mysql(context: Context): Promise<Pair[]> {
+  const store = await STORES.mysql();
+  return await pairTransactions(context, 'mysql', await store.open(await store.start(context)));
+}
+
+async function sqlite(context: Context): Promise<Pair[]> {
+  const nativeBinding = await buildBetterSqlite({ isOptimized: true });
+  const notes = sqliteNotes(() => new Database(`${context.scratch}/notes.db`, { nativeBinding }));
+  return await pairTransactions(context, 'sqlite', notes);
+}
+
+async function mongodb(context: Context): Promise<Pair[]> {
+  const store = await STORES.mongodb();
+  return await pairTransactions(context, 'mongodb', await store.open(await store.start(context)));
+}
+
+async function pairTransactions(context: Context, name: string, notes: Notes): Promise<Pair[]> {
+  context.cleanup(() => notes.close());
+  const guard = await notes.guard({});
+  context.cleanup(() => guard.close());
+  let count = 0;
+  const update = (i: number) => (tx: unknown) => notes.write(tx, `r${i}`, `${++count}`);
+  // As with `withLock`, each transaction has a new token.
+  const guarded: Cycle = (i) => {
+    const lock = `r${i}`;
+    const grant = { lock, token: ++count, holder: 'bench', sessionId: '1', authorityName: 'a' };
+    return guard.enter(grant, update(i), { lock });
+  };
+  return [
+    {
+      name,
+      against: 'begin, update, durable commit',
+      plain: (i) => notes.transaction(update(i)),
+      guarded,
+    },
   ];
 }
 

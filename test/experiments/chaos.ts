@@ -1,11 +1,12 @@
 /**
  * Real processes move money under locks and guards and share a schedule, through the public interface only. They are paused,
  * killed and deployed anew, and their engine restarts and fails over. No money may be lost or doubled, and work must go on
- * after each fault. The money is in a PostgreSQL of its own, which has no faults. No tick may be doubled. A tick may be
+ * after each fault. The money is in a database of its own, which has no faults. No tick may be doubled. A tick may be
  * missing only if it was due while a Redis recovered from the loss of all its data.
  *
  * `--engine` names an engine to start (`support/engines.ts`). With a URL instead, only the processes have faults. The short
- * form makes each fault once. The long one goes on for five minutes on each engine, or for `--seconds`.
+ * form makes each fault once. The long one goes on for five minutes on each engine, or for `--seconds`. `--bank` names the
+ * database. Without `--engine` and `--bank`, the money is in PostgreSQL, and then in MySQL and in MongoDB with the locks in Redis.
  *
  * Control: the same processes and locks, without the guard. A paused holder then overwrites newer balances.
  */
@@ -13,6 +14,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
 import { withoutCredentials } from '../../packages/holdfast/src/base/url.ts';
 import type { Context, Experiment } from '../../scripts/experiment.ts';
+import { STORE_PACKAGES, type StoreName } from '../support/stores/index.ts';
 import { type Audit, openBank } from './chaos/bank.ts';
 import { Fleet } from './chaos/fleet.ts';
 import {
@@ -24,24 +26,25 @@ import {
   withEngine,
 } from './support/engines.ts';
 
+const BANKS = ['postgres', 'mysql', 'mongodb'] as const;
 const LONG_SECONDS = 300;
 /** A late write does no harm if the balances happen to be the same again. */
 const CONTROL_PAUSES_MAX = 3;
 
 export const experiment: Experiment = {
   about: 'processes move money under pauses, kills, deployments and failovers: none is lost',
-  needs: { ...ENGINE_PACKAGES, ...REDIS_PACKAGES },
+  needs: { ...ENGINE_PACKAGES, ...REDIS_PACKAGES, mongod: STORE_PACKAGES.mongod },
   async run(context) {
     const results: Record<string, number> = {};
     const control: Record<string, number> = {};
     let ok = true;
     let broke = true;
-    for (const target of chooseEngines(context, ['redis', 'valkey'])) {
-      const name = withoutCredentials(target);
+    for (const [target, store] of chooseRuns(context)) {
+      const name = `${withoutCredentials(target)}, money in ${store}`;
       context.log(`on ${name}`);
       await withEngine(context, target, async (engine, own) => {
-        const { events, audit, skipped } = await runGuarded(own, engine);
-        const harm = await runUnguarded(own, engine);
+        const { events, audit, skipped } = await runGuarded(own, engine, store);
+        const harm = await runUnguarded(own, engine, store);
         for (const [what, count] of Object.entries({ ...events, ...audit }))
           results[`${name}: ${what}`] = count;
         if (engine.totalLosses) results[`${name}: ticks skipped after a total loss`] = skipped;
@@ -56,10 +59,19 @@ export const experiment: Experiment = {
   },
 };
 
+function chooseRuns(context: Context): (readonly [engine: string, store: StoreName])[] {
+  const { bank, engine } = context.options;
+  const store = BANKS.find((name) => name === (bank ?? 'postgres'));
+  if (!store) throw new Error(`--bank is one of ${BANKS.join(', ')}`);
+  const runs = chooseEngines(context, ['redis', 'valkey']).map((name) => [name, store] as const);
+  return bank || engine ? runs : [...runs, ['redis', 'mysql'], ['redis', 'mongodb']];
+}
+
 /** Each of `events` must have occurred. Throws if the work does not go on after a fault. */
 async function runGuarded(
   context: Context,
   engine: RunningEngine,
+  store: StoreName,
 ): Promise<{
   readonly events: Record<string, number>;
   readonly audit: Audit;
@@ -67,9 +79,10 @@ async function runGuarded(
 }> {
   const { long, options, seed, log } = context;
   const random = seededRandom(seed);
-  const bank = await openBank(context);
+  const bank = await openBank(context, store);
   const fleet = await Fleet.start(context, {
     engineUrl: engine.url,
+    store,
     bankUrl: bank.url,
     isGuarded: true,
   });
@@ -113,10 +126,15 @@ async function runGuarded(
   };
 }
 
-async function runUnguarded(context: Context, engine: RunningEngine): Promise<Audit> {
-  const bank = await openBank(context);
+async function runUnguarded(
+  context: Context,
+  engine: RunningEngine,
+  store: StoreName,
+): Promise<Audit> {
+  const bank = await openBank(context, store);
   const fleet = await Fleet.start(context, {
     engineUrl: engine.url,
+    store,
     bankUrl: bank.url,
     isGuarded: false,
   });

@@ -6,6 +6,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { type Client, connect } from '../../packages/holdfast/src/index.ts';
 import type { Context, Experiment } from '../../scripts/experiment.ts';
+import { STORE_PACKAGES } from '../support/stores/index.ts';
 import { FORMS, LOCK } from './interleavings/forms.ts';
 import { type Details, openAuthority, type TaskRun, Worker } from './interleavings/worker.ts';
 
@@ -38,7 +39,12 @@ interface Result {
 export const experiment: Experiment = {
   about:
     'withLock, with the old holder stopped at each step and resumed at each of the new one: --guard NAME',
-  needs: { initdb: 'postgresql-15', 'redis-server': 'redis-server', weed: 'conda-forge:seaweedfs' },
+  needs: {
+    ...STORE_PACKAGES,
+    initdb: 'postgresql-15',
+    'redis-server': 'redis-server',
+    weed: 'conda-forge:seaweedfs',
+  },
   async run(context) {
     const forms = Object.entries(FORMS).filter(
       ([name]) => (context.options.guard ?? name) === name,

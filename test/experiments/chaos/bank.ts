@@ -1,9 +1,8 @@
 /** The database with the money. It has no constraint that would keep a late or doubled write out. */
-import pg from 'pg';
 import type { Context } from '../../../scripts/experiment.ts';
-import { startPostgres } from '../../support/servers/postgres.ts';
+import { STORES, type StoreName } from '../../support/stores/index.ts';
 import { eventually } from '../../support/waiting.ts';
-import { ACCOUNTS } from './messages.ts';
+import { ACCOUNTS, type Transfer } from './messages.ts';
 
 /** All are 0 in a sound bank. */
 export type Audit = Readonly<
@@ -29,46 +28,58 @@ export interface Bank {
   countSkippedTicks(): Promise<number>;
 }
 
-const SCHEMA = `
-  create table accounts as select generate_series(0, ${ACCOUNTS - 1}) as id, 0 as balance;
-  create table transfers (id text, source int, target int, amount int);
-  create table ticks (second bigint);
-  create table excused (second bigint);
-  create view gaps as select generate_series(min(second), max(second)) as second from ticks except table ticks`;
+type Rows = Readonly<Record<string, string>>;
 
-const AUDIT = `
-  select
-    (select sum(abs(balance
-        + (select coalesce(sum(amount), 0) from transfers where source = accounts.id)
-        - (select coalesce(sum(amount), 0) from transfers where target = accounts.id)))
-      from accounts)::int as "money lost or made",
-    (select count(*) from (select unnest($1::text[]) except select id from transfers) missing)::int
-      as "confirmed transfers missing",
-    (select count(*) - count(distinct id) from transfers)::int as "transfers doubled",
-    (select count(*) from gaps where second not in (table excused))::int as "ticks missing",
-    (select count(*) - count(distinct second) from ticks)::int as "ticks doubled"`;
+/** With this limit, the transaction of a paused process ends before its lease. */
+const PAUSE_SECONDS = 1;
 
-export async function openBank({ cleanup }: Context): Promise<Bank> {
-  const server = await startPostgres();
-  cleanup(() => server.stop());
-  const client = new pg.Client(server.url);
-  await client.connect();
-  cleanup(() => client.end());
-  await client.query(SCHEMA);
-  const audit: Bank['audit'] = async (confirmed) =>
-    (await client.query(AUDIT, [confirmed])).rows[0];
+export async function openBank(context: Context, name: StoreName): Promise<Bank> {
+  const store = await STORES[name]();
+  const url = await store.start(context, PAUSE_SECONDS);
+  const { readAll, close } = await store.open(url);
+  context.cleanup(close);
+  const excused = new Set<number>();
+  const audit: Bank['audit'] = async (confirmed) => auditRows(await readAll(), confirmed, excused);
   const hasAllTicks = async (): Promise<boolean> => (await audit([]))['ticks missing'] === 0;
-  const read = async (sql: string): Promise<number> =>
-    Number((await client.query(`select (${sql}) as value`)).rows[0].value);
   return {
-    url: server.url,
+    url,
     audit,
-    lastTick: () => read('select max(second) from ticks'),
-    async excuseTicksAfter(second) {
-      const range = [second + 1, Math.floor(Date.now() / 1_000)];
-      await client.query('insert into excused select generate_series($1::bigint, $2)', range);
+    lastTick: async () => Math.max(...parseAll<number>(await readAll(), 'tick/')),
+    async excuseTicksAfter(last) {
+      for (let second = last + 1; second <= Date.now() / 1_000; second++) excused.add(second);
     },
-    countSkippedTicks: () => read('select count(*) from gaps where second in (table excused)'),
+    countSkippedTicks: async () =>
+      findGaps(parseAll(await readAll(), 'tick/')).filter((second) => excused.has(second)).length,
     waitForMissedTicks: () => eventually(hasAllTicks, 'missed ticks').catch(() => {}),
   };
+}
+
+function auditRows(rows: Rows, confirmed: readonly string[], excused: ReadonlySet<number>): Audit {
+  const transfers = parseAll<Transfer>(rows, 'transfer/');
+  const ticks = parseAll<number>(rows, 'tick/');
+  const ids = new Set(transfers.map(({ id }) => id));
+  const errors = Array.from({ length: ACCOUNTS }, (_, id) => Number(rows[`account/${id}`] ?? 0));
+  for (const { source, target, amount } of transfers) {
+    errors[source]! += amount;
+    errors[target]! -= amount;
+  }
+  return {
+    'money lost or made': errors.reduce((sum, error) => sum + Math.abs(error), 0),
+    'confirmed transfers missing': confirmed.filter((id) => !ids.has(id)).length,
+    'transfers doubled': transfers.length - ids.size,
+    'ticks missing': findGaps(ticks).filter((second) => !excused.has(second)).length,
+    'ticks doubled': ticks.length - new Set(ticks).size,
+  };
+}
+
+function parseAll<T>(rows: Rows, prefix: string): T[] {
+  return Object.entries(rows)
+    .filter(([name]) => name.startsWith(prefix))
+    .map(([, value]) => JSON.parse(value));
+}
+
+function findGaps(seconds: readonly number[]): number[] {
+  const first = Math.min(...seconds);
+  const all = Array.from({ length: Math.max(...seconds) - first }, (_, index) => first + index);
+  return all.filter((second) => !seconds.includes(second));
 }

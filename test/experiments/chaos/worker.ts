@@ -4,24 +4,22 @@
  */
 import { randomInt, randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
-import pg from 'pg';
-import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
 import {
   connect,
   type Grant,
   HoldfastError,
   type Tick,
 } from '../../../packages/holdfast/src/index.ts';
+import { STORES } from '../../support/stores/index.ts';
 import {
   ACCOUNTS,
   type Command,
   type Event,
   type Settings,
+  type Transfer,
   TTL_MS,
   type Work,
 } from './messages.ts';
-
-type Database = Pick<pg.Pool, 'query'>;
 
 /** What a holder must expect after a pause or an outage. */
 const EXPECTED_CODES: readonly string[] = [
@@ -30,11 +28,8 @@ const EXPECTED_CODES: readonly string[] = [
   'deadline-exceeded',
   'unavailable',
 ];
-const WRITE = `
-  with logged as (insert into transfers values ($1, $2, $3, $4))
-  update accounts set balance = case id when $2 then $5::int else $6::int end where id in ($2, $3)`;
 
-const { engineUrl, bankUrl, namespace, isGuarded }: Settings = JSON.parse(
+const { engineUrl, store, bankUrl, namespace, isGuarded }: Settings = JSON.parse(
   process.env.CHAOS_SETTINGS!,
 );
 let command: Command = {};
@@ -47,24 +42,31 @@ process.on('SIGTERM', () => {
 });
 process.on('disconnect', () => process.exit());
 
-const pool = new pg.Pool({ connectionString: bankUrl }).on('error', () => {});
+const bank = await (await STORES[store]()).open(bankUrl);
 const hf = await connect(engineUrl, {
   namespace,
   ttl: TTL_MS,
   wait: '1m',
   log: (_level, message) => report({ type: 'log', message }),
 });
-const db = isGuarded ? await guardPostgres(pool, { hf, idleTimeout: TTL_MS }) : undefined;
+const db = isGuarded ? await bank.guard({ hf, idleTimeout: TTL_MS }) : undefined;
 const everyTick = { missed: 'all', retries: 10 } as const;
 if (db) db.schedule('ticks', '* * * * * *', recordTick, everyTick);
-else hf.schedule('ticks', '* * * * * *', (tick) => recordTick(pool, tick), everyTick);
+else
+  hf.schedule(
+    'ticks',
+    '* * * * * *',
+    (tick) => bank.transaction((tx) => recordTick(tx, tick)),
+    everyTick,
+  );
 
 while (!isStopping) {
   await transfer().catch(reportFailure);
   await pause(randomInt(50));
 }
 await hf.close({ drain: '10s' });
-await pool.end();
+await db?.close();
+await bank.close();
 process.disconnect();
 
 async function transfer(): Promise<void> {
@@ -72,24 +74,32 @@ async function transfer(): Promise<void> {
   const target = (source + randomInt(1, ACCOUNTS)) % ACCOUNTS;
   const [id, amount] = [randomUUID(), randomInt(1, 100)];
   const work = async (grant: Grant): Promise<void> => {
-    const { rows } = await pool.query('select balance from accounts order by id');
-    const values = [
-      id,
-      source,
-      target,
-      amount,
-      rows[source].balance - amount,
-      rows[target].balance + amount,
-    ];
+    // In this order, the transactions of the control cannot deadlock.
+    const accounts = [source, target].sort();
+    const balances = new Map<number, number>();
+    await bank.transaction(async (tx) => {
+      for (const account of accounts)
+        balances.set(account, Number((await bank.read(tx, `account/${account}`)) ?? 0));
+    });
+    const write = async (tx: unknown): Promise<void> => {
+      for (const [account, balance] of balances) {
+        await bank.write(
+          tx,
+          `account/${account}`,
+          `${balance + (account === source ? -amount : amount)}`,
+        );
+      }
+      await append(tx, 'transfer', { id, source, target, amount });
+    };
     // The text does not know that its grant is lost, so the database alone must refuse it.
     const text = String(grant);
     grant.ensureHeld();
     pauseIfAsked('transfer');
     if (db)
-      await db.enter(text, (tx) => tx.query(WRITE, values), {
+      await db.enter(text, write, {
         lock: `${namespace}accounts/${source}`,
       });
-    else await pool.query(WRITE, values);
+    else await bank.transaction(write);
     report({ type: 'transfer', id });
   };
   await hf
@@ -97,10 +107,15 @@ async function transfer(): Promise<void> {
     .run(work, { guards: db ? [db] : [] });
 }
 
-async function recordTick(database: Database, { scheduledAt }: Tick): Promise<void> {
+async function recordTick(tx: unknown, { scheduledAt }: Tick): Promise<void> {
   pauseIfAsked('tick');
-  await database.query('insert into ticks values ($1)', [scheduledAt.getTime() / 1_000]);
+  await append(tx, 'tick', scheduledAt.getTime() / 1_000);
   report({ type: 'tick' });
+}
+
+/** Each write gets a new name, so that a doubled one shows. */
+function append(tx: unknown, work: Work, value: Transfer | number): Promise<unknown> {
+  return bank.write(tx, `${work}/${randomUUID()}`, JSON.stringify(value));
 }
 
 function pauseIfAsked(work: Work): void {

@@ -1,4 +1,4 @@
-/** The four forms of `withLock`, each with a text that can be read and written. */
+/** The forms of `withLock`, each with a text that can be read and written. */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Redis } from 'ioredis';
@@ -12,6 +12,7 @@ import type { Context } from '../../../scripts/experiment.ts';
 import { startPostgres } from '../../support/servers/postgres.ts';
 import { startRedis } from '../../support/servers/redis.ts';
 import { startSeaweedFS } from '../../support/servers/seaweedfs.ts';
+import { STORES, type StoreName } from '../../support/stores/index.ts';
 
 export const LOCK = 'text';
 
@@ -113,6 +114,11 @@ export const FORMS: Readonly<Record<string, Form>> = {
     },
   },
 
+  mysql: databaseForm('mysql', '10s'),
+  // Nothing ends the transaction of a stopped process, so its successor must give up.
+  sqlite: databaseForm('sqlite', '1s'),
+  mongodb: databaseForm('mongodb', '10s'),
+
   object: {
     canBlock: false,
     async start(context) {
@@ -139,3 +145,34 @@ export const FORMS: Readonly<Record<string, Form>> = {
     },
   },
 };
+
+function databaseForm(name: StoreName, wait: string): Form {
+  return {
+    canBlock: true,
+    start: async (context) => (await STORES[name]()).start(context, 1),
+    async open(address, hf, step) {
+      const sent = new Set<string>();
+      const notes = await (await STORES[name]()).open(address, (text) => {
+        // A holder that waits repeats its statements. Those, and keep-alives, come at no fixed step.
+        if (sent.has(text) || /^(abortTransaction|do 0)/.test(text)) return;
+        sent.add(text);
+        step(
+          text
+            .trim()
+            .split(/[\s,]+/, 2)
+            .join(' '),
+        );
+      });
+      const guard = await notes.guard({ hf, idleTimeout: '1s' });
+      return {
+        update(change) {
+          sent.clear();
+          const work = async (tx: unknown) =>
+            notes.write(tx, 'text', change(String(await notes.read(tx, 'text'))));
+          return guard.withLock(LOCK, work, { wait });
+        },
+        peek: async () => String((await notes.readAll()).text),
+      };
+    },
+  };
+}
