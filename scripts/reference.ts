@@ -10,6 +10,7 @@ const ENTRY_POINTS: Readonly<Record<string, string>> = {
   './guard':
     'The contracts for guards of your own, the options that all guards share, and sealed tokens',
   './guard/postgres': 'Guards transactions of Prisma, Drizzle, Kysely, Knex, `pg` and postgres.js',
+  './guard/mysql': 'Guards transactions of MySQL and MariaDB',
   './guard/redis': 'Guards commands to Redis',
   './guard/file': 'Guards the files of a folder',
   './guard/http': 'Guards HTTP handlers and services',

@@ -8,7 +8,7 @@ import knex from 'knex';
 import { Kysely, PostgresDialect, sql } from 'kysely';
 import postgres from 'postgres';
 import postgres4 from 'postgres4';
-import type { Foreign } from '../../../packages/holdfast/src/guard/postgres/clients/foreign.ts';
+import type { Foreign } from '../../../packages/holdfast/src/guard/orms/foreign.ts';
 import type {
   PostgresClient,
   TransactionOf,

@@ -78,6 +78,7 @@ describe('the list of suites', () => {
   const SHARED_PARTS = [
     'guard/grants/',
     'guard/marks/',
+    'guard/orms/',
     'guard/seals/',
     'guard/metrics.ts',
     'testing/guard/suite.ts',

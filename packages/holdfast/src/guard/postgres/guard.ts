@@ -16,12 +16,8 @@ import { checkGuardOptions, type GuardOptions } from '../grants/guard-options.ts
 import type { PresentedGrant } from '../grants/presented-grant.ts';
 import type { EnterOptions } from '../guard.ts';
 import { Forgetting } from '../marks/forgetting.ts';
-import {
-  chooseDriver,
-  chooseSender,
-  type PostgresClient,
-  type TransactionOf,
-} from './clients/index.ts';
+import { chooseSender } from '../orms/index.ts';
+import { chooseDriver, type PostgresClient, type TransactionOf } from './clients/index.ts';
 import { awaitWork } from './clients/postgres-js.ts';
 import { probeClient } from './clients/probe.ts';
 import { FencedDatabase, type TransactionSettings, WAIT_MS } from './fenced-database.ts';
@@ -117,7 +113,7 @@ const POOL_SIZE = 10;
 const ENTER_OPTIONS = { lock: 'string', wait: true, signal: true } as const;
 
 /**
- * Guards the database of a client: Prisma, Drizzle, Kysely, Knex, a pool of `pg`, or postgres.js. Installs the guard's
+ * Guards the database of a client: Prisma, TypeORM, Sequelize, MikroORM, Drizzle, Kysely, Knex, a pool of `pg`, or postgres.js. Installs the guard's
  * schema if it is missing. Without `hf`, the locks are kept in the same database. Errors: `permission-denied` if the role may not; `unsupported`, `unavailable`.
  */
 export async function guardPostgres<C extends PostgresClient>(
@@ -132,7 +128,7 @@ export async function guardPostgres<C extends PostgresClient>(
   });
   const keepMs = parseDurationStrict(options.rememberFor ?? '30d', 'rememberFor');
   const verifier = new GrantVerifier('postgres', { ...options, clock: options.clock ?? realClock });
-  const driver = chooseDriver(client);
+  const driver = await chooseDriver(client);
   const database = new FencedDatabase(driver, verifier, parseSettings(options, driver));
   await prepareDatabase(driver, verifier.clock);
   const usualIsolation = await probeClient(driver, verifier.clock);

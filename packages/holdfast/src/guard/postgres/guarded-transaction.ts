@@ -1,8 +1,10 @@
 /** A transaction in which the user's work runs under locks: what stops it, and what ends with it. */
+
 import { onAbort } from '../../base/abort.ts';
 import { abortError } from '../../model/errors.ts';
 import { type Key, RunningWork } from '../../model/nesting.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
+import { runWork } from '../orms/work.ts';
 import { call } from './literal.ts';
 import {
   type Answer,
@@ -89,7 +91,7 @@ export class GuardedTransaction {
       return await this.#transaction.run(this.#driver, async (connection) => {
         this.#connection = connection;
         this.ensureUsable();
-        const result = await this.#work.run([key], work);
+        const result = await this.#work.run([key], () => runWork(connection.tx, work));
         if (this.beforeCommit) await this.beforeCommit();
         return result;
       });

@@ -1,3 +1,4 @@
+export type { OrmClient, OrmTransaction } from '../orms/index.ts';
 export type { PostgresClient, TransactionOf } from './clients/index.ts';
 export {
   guardPostgres,

@@ -46,7 +46,7 @@ export async function unprotectTable(client: PostgresClient, table: string): Pro
 }
 
 async function changeProtection(client: PostgresClient, change: string): Promise<void> {
-  const driver = chooseDriver(client);
+  const driver = await chooseDriver(client);
   await ensureInstalled(driver, systemClock);
   await runStatements(driver, systemClock, (query) => query(`select ${change}::text`));
 }

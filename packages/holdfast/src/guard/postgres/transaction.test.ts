@@ -34,7 +34,7 @@ import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';
-import type { Foreign } from './clients/foreign.ts';
+import type { Foreign } from '../orms/foreign.ts';
 import {
   guardPostgres,
   type PostgresClient,

@@ -2,27 +2,19 @@
  * Runs a transaction of Kysely. Kysely hides its client of `pg` and does not listen to its errors, so a connection that
  * the database closes would end the process. The guard catches them one level below, at the protocol connection.
  */
+
 import type { EventEmitter } from 'node:events';
+import type { KyselyBridge } from '../../orms/bridge.ts';
+import type { Foreign } from '../../orms/foreign.ts';
+import { compile } from '../../orms/kysely.ts';
 import { unsuitableClient } from '../errors.ts';
 import type { Answer, Driver, Transaction } from '../transaction.ts';
-import type { Foreign } from './foreign.ts';
-import { runOnConnection, type Wrap } from './pg.ts';
+import { runOnConnection } from './pg.ts';
 
-/** Adding a plugin makes Kysely create a separate executor, which the guard may change. */
-const NO_CHANGE = {
-  transformQuery: ({ node }: Foreign) => node,
-  transformResult: async ({ result }: Foreign) => result,
-};
-
-export function kyselyDriver(db: Foreign): Driver {
+export function kyselyDriver({ provide, wrap, pool, poolSize, reveal }: KyselyBridge): Driver {
   const wires = new WeakMap<object, EventEmitter>();
-  const wrap: Wrap = (connection, work) => {
-    const own = db.withPlugin(NO_CHANGE);
-    own.getExecutor().provideConnection = (use: Foreign) => use(connection);
-    return own.transaction().execute(work);
-  };
   const transact = (transaction: Transaction) =>
-    db.getExecutor().provideConnection(async (connection: Foreign) => {
+    provide(async (connection: Foreign) => {
       const execute = (sql: unknown) => connection.executeQuery(compile(sql));
       const wire = wires.get(connection) ?? (await findWire(execute));
       wires.set(connection, wire);
@@ -36,7 +28,7 @@ export function kyselyDriver(db: Foreign): Driver {
       const checked = checkedConnection(connection, transaction);
       await runOnConnection(transaction, { send, checked, discard }, wrap).finally(stopListening);
     });
-  return { transact, pool: db.getExecutor().adapter };
+  return { transact, pool, poolSize, reveal };
 }
 
 /** Kysely drops the rows of a text with several statements. The answer is the last value that arrives. */
@@ -48,11 +40,6 @@ async function readAnswer(wire: EventEmitter, running: Promise<unknown>): Promis
   wire.on('dataRow', onRow);
   await running.finally(() => wire.off('dataRow', onRow));
   return answer;
-}
-
-export function compile(sql: unknown): object {
-  const query = { kind: 'RawNode', sqlFragments: [sql], parameters: [] };
-  return { query, sql, parameters: [], queryId: { queryId: 'holdfast' } };
 }
 
 /**

@@ -1,15 +1,15 @@
 /**
- * Runs a transaction on a connection of `pg`, with as many round trips as a plain one. Drizzle, Knex and Kysely put
+ * Runs a transaction on a connection of `pg`, with as many round trips as a plain one. ORMs and query builders put
  * their own transaction object on top of that connection.
  */
+
 import type { EventEmitter } from 'node:events';
 import { invalidArgument } from '../../../model/errors.ts';
+import type { DriverBridge, Wrap } from '../../orms/bridge.ts';
+import type { Foreign } from '../../orms/foreign.ts';
+import { hasTriedToEnd } from '../../orms/index.ts';
 import { controlError, unsuitableClient } from '../errors.ts';
 import type { Driver, Query, Transaction } from '../transaction.ts';
-import type { Foreign } from './foreign.ts';
-
-/** Calls `work` with a library's transaction object, which sends its statements to `connection`. */
-export type Wrap = (connection: Foreign, work: (tx: Foreign) => Promise<void>) => Promise<unknown>;
 
 export interface BorrowedConnection {
   /** Sends a text of the guard, which may have several statements. */
@@ -40,26 +40,12 @@ function outliveErrors(client: EventEmitter): void {
 
 function ignore(): void {}
 
-export function knexDriver(knex: Foreign): Driver {
-  const wrap: Wrap = (connection, work) => knex.transaction(work, { connection });
+export function bridgeDriver({ acquire, wrap, pool, poolSize, reveal }: DriverBridge): Driver {
   const transact = async (transaction: Transaction): Promise<void> => {
-    const client = await knex.client.acquireConnection();
-    const release = (isBroken: boolean): void => {
-      if (isBroken) {
-        client.__knex__disposed = 'its transaction could not be rolled back';
-        client.end().catch(() => {});
-      }
-      knex.client.releaseConnection(client);
-    };
-    await runOnClient(transaction, client, { wrap, release });
+    const { connection, release } = await acquire();
+    await runOnClient(transaction, connection, { wrap, release });
   };
-  const reveal = async (): Promise<object> => {
-    const { connectionConfigProvider: provide, connectionSettings } = knex.client;
-    if (!provide) return connectionSettings;
-    // A provider usually has passwords that expire.
-    return { ...(await provide()), password: async () => (await provide()).password };
-  };
-  return { transact, pool: knex.client, poolSize: knex.client.pool?.max, reveal };
+  return { transact, pool, poolSize, reveal };
 }
 
 async function runOnClient(
@@ -109,9 +95,8 @@ async function transact(transaction: Transaction, connection: BorrowedConnection
   const { opening, closing } = transaction.plan;
   const send = (...texts: string[]) =>
     transaction.unlessInterrupted(connection.send(texts.join('; ')));
-  // Knex hides from the work that its `rollback` was refused.
   const ensureUsable = (): void => {
-    if (tx.isCompleted?.()) throw controlError('commit or rollback');
+    if (hasTriedToEnd(tx)) throw controlError('commit or rollback');
   };
   try {
     const answer = await send('begin', ...opening);

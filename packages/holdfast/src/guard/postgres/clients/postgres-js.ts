@@ -5,10 +5,10 @@
 import { readFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { finished } from 'node:stream/promises';
+import type { Wrap } from '../../orms/bridge.ts';
+import type { Foreign } from '../../orms/foreign.ts';
 import { endedError, findServerError } from '../errors.ts';
 import type { Driver, Transaction } from '../transaction.ts';
-import type { Foreign } from './foreign.ts';
-import type { Wrap } from './pg.ts';
 
 export function postgresJsDriver(sql: Foreign, wrap: Wrap = (tx, work) => work(tx)): Driver {
   const transact = async (transaction: Transaction): Promise<void> => {

@@ -1,21 +1,19 @@
 /** Runs an interactive transaction of Prisma. */
+
+import type { Foreign } from '../../orms/foreign.ts';
+import { transactWithPrisma } from '../../orms/prisma.ts';
 import { findServerError } from '../errors.ts';
 import type { Answer, Driver, Transaction } from '../transaction.ts';
-import type { Foreign } from './foreign.ts';
-
-/** The guard has limits of its own. Those of Prisma, 2 s and 5 s, would end the wait for a paused holder too early. */
-const NO_LIMITS = { maxWait: 2 ** 31 - 1, timeout: 2 ** 31 - 1 };
 
 export function prismaDriver(prisma: Foreign): Driver {
   const transact = async (transaction: Transaction): Promise<void> => {
     const { opening, closing } = transaction.plan;
     const ownTexts = new Set<unknown>();
     const running = new Set<Promise<unknown>>();
-    const $allOperations = async ({ args, query }: Foreign): Promise<unknown> => {
-      const text = args?.strings?.join(' ') ?? args?.[0];
+    const intercept = async (text: unknown, send: () => Promise<unknown>): Promise<unknown> => {
       const refusal = !ownTexts.has(text) && transaction.checkStatement(text);
       if (refusal) throw refusal;
-      const operation = Promise.resolve(query(args));
+      const operation = send();
       running.add(operation);
       return await operation.finally(() => running.delete(operation));
     };
@@ -39,7 +37,7 @@ export function prismaDriver(prisma: Foreign): Driver {
         throw error;
       }
     };
-    await prisma.$extends({ query: { $allOperations } }).$transaction(run, NO_LIMITS);
+    await transactWithPrisma(prisma, intercept, run);
   };
   // The adapter has the pool of `pg` that it was given, or the settings for its own.
   const { externalPool, config } = prisma._engineConfig?.adapter ?? {};

@@ -11,6 +11,7 @@ const UNSUPPORTED = { code: 'unsupported' };
 
 it('refuses a client that only has the members of a known one', async () => {
   const entityManager = { begin: async () => {}, commit: async () => {} };
+  // @ts-expect-error
   await expect(guardPostgres(entityManager)).rejects.toMatchObject(UNSUPPORTED);
   const idle = { $connect() {}, $transaction: async () => {}, $extends: () => idle };
   await expect(guardPostgres(idle)).rejects.toThrow('has not run the transaction');

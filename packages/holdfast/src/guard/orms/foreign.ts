@@ -1,4 +1,4 @@
-/** The type of objects that belong to a database client. Only the drivers in this folder may look into them. */
+/** The type of objects that belong to a database client. Only bridges and drivers may look into them. */
 
 // biome-ignore lint/suspicious/noExplicitAny: clients, transactions and results belong to libraries that are not imported.
 export type Foreign = any;

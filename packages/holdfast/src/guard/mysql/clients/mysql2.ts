@@ -1,0 +1,122 @@
+/** Lends connections of `mysql2`, from its own pool or from that of an ORM. */
+import { EventEmitter } from 'node:events';
+import { deferred } from '../../../base/deferred.ts';
+import type { DriverBridge, Wrap } from '../../orms/bridge.ts';
+import type { Foreign } from '../../orms/foreign.ts';
+import type { Connection, Driver, StatementGate } from '../driver.ts';
+import { controlError } from '../statements.ts';
+
+/** These end the transaction or give its connection away. A statement of `prepare` would outlive it; `execute` prepares, too. */
+const REFUSED = new Set<unknown>([
+  'release',
+  'end',
+  'close',
+  'destroy',
+  'changeUser',
+  'reset',
+  'prepare',
+]);
+
+export function poolDriver(pool: Foreign, wrap: Wrap): Driver {
+  const promised = pool.promise();
+  const acquire = async () => {
+    const { connection } = await promised.getConnection();
+    return { connection, release: () => connection.release() };
+  };
+  return mysql2Driver({
+    driver: 'mysql2',
+    pool,
+    poolSize: pool.config.connectionLimit,
+    acquire,
+    wrap,
+  });
+}
+
+export function mysql2Driver({ pool, poolSize, acquire, wrap }: DriverBridge): Driver {
+  async function borrow<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
+    const { connection, release } = await acquire();
+    const broken = deferred<never>();
+    let isBroken = false;
+    const destroy = (cause: unknown = new Error('the connection was closed')): void => {
+      isBroken = true;
+      connection.destroy();
+      connection.stream.destroy();
+      broken.reject(cause);
+    };
+    // A destroyed connection never answers its running statement.
+    const pending = new Set<(error: unknown) => void>();
+    broken.promise.catch((error) => pending.forEach((fail) => void fail(error)));
+    const send: Send = (start) => {
+      if (isBroken) return broken.promise;
+      const { promise, resolve, reject } = deferred<Foreign[]>();
+      start((error, ...results) => (error ? reject(error) : resolve(results)));
+      pending.add(reject);
+      return promise.finally(() => pending.delete(reject));
+    };
+    connection.on('error', destroy);
+    try {
+      return await use({
+        id: connection.threadId,
+        destroy,
+        query: async (sql) =>
+          (
+            await send((done) =>
+              connection.query({ sql, rowsAsArray: false, nestTables: false }, done),
+            )
+          )[0],
+        wrap(gate, transact) {
+          broken.promise.catch((error) => gate.lose(error));
+          return wrap(checkedConnection(connection, gate, send), transact);
+        },
+      });
+    } finally {
+      if (!isBroken) connection.off('error', destroy);
+      release(isBroken);
+    }
+  }
+  return { pool, poolSize, borrow };
+}
+
+type Start = (done: (error?: unknown, ...results: unknown[]) => void) => void;
+type Send = (start: Start) => Promise<Foreign[]>;
+
+function checkedConnection(connection: Foreign, gate: StatementGate, send: Send): Foreign {
+  const run = async (statement: Foreign, start: Start) => {
+    const text = statement?.sql ?? statement;
+    return gate.isLibraryControl(text) ? [{}] : await gate.run(text, () => send(start));
+  };
+  const call = (method: string, args: Foreign[]): EventEmitter => {
+    const at = args.findIndex((one) => typeof one === 'function');
+    if (at >= 0) {
+      run(args[0], (done) => connection[method](...args.slice(0, at), done)).then(
+        (results) => args[at](null, ...results),
+        args[at],
+      );
+      return new EventEmitter();
+    }
+    // Without a callback, the caller streams the rows from the query object.
+    const query = connection.constructor.createQuery(
+      args[0],
+      args[1],
+      undefined,
+      connection.config,
+    );
+    let isReported = false;
+    query.on('error', () => {
+      isReported = true;
+    });
+    run(query, (done) => connection.query(query.on('error', done).on('end', done))).catch(
+      (error) => isReported || query.emit('error', error),
+    );
+    return query;
+  };
+  return new Proxy(connection, {
+    get(_, name) {
+      if (name === 'query' || name === 'execute') return (...args: Foreign[]) => call(name, args);
+      if (!REFUSED.has(name)) return connection[name];
+      return () => {
+        throw controlError(`${String(name)}()`);
+      };
+    },
+  });
+}

@@ -1,0 +1,30 @@
+/** Lends the connection of an interactive transaction of Prisma. The guard ends that one, and runs its own in its place. */
+import type { Foreign } from '../../orms/foreign.ts';
+import { transactWithPrisma } from '../../orms/prisma.ts';
+import type { Connection, Driver, StatementGate } from '../driver.ts';
+
+/** Tells the guard's statements from those of the work. */
+const OWN = '/* holdfast */ ';
+
+export function prismaDriver(prisma: Foreign): Driver {
+  function borrow<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
+    let gate: StatementGate | undefined;
+    const intercept = (text: string | undefined, send: () => Promise<unknown>) =>
+      text?.startsWith(OWN) ? send() : gate!.run(text ?? '', send);
+    return transactWithPrisma(prisma, intercept, async (tx) => {
+      const query = async (text: string) =>
+        text.startsWith('select')
+          ? tx.$queryRawUnsafe(OWN + text)
+          : tx.$executeRawUnsafe(OWN + text);
+      await query('rollback and no chain no release');
+      return await use({
+        query,
+        wrap(given, transact) {
+          gate = given;
+          return transact(tx);
+        },
+      });
+    });
+  }
+  return { pool: prisma._engineConfig?.adapter ?? prisma, borrow };
+}

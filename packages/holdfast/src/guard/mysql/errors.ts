@@ -1,0 +1,35 @@
+/** Converts the errors of MySQL and MariaDB, however the client has wrapped them. */
+import { type ErrorCode, errorMessage, HoldfastError } from '../../model/errors.ts';
+import type { Foreign } from '../orms/foreign.ts';
+
+const CODES: Readonly<Record<number, ErrorCode>> = {
+  1044: 'permission-denied',
+  1045: 'unauthenticated',
+  // The connection has no database, or an unknown one.
+  1046: 'invalid-argument',
+  1049: 'invalid-argument',
+  1142: 'permission-denied',
+  // The wait for a row lock has ended.
+  1205: 'deadline-exceeded',
+  // A deadlock.
+  1213: 'conflict',
+};
+
+export function findErrorNumber(error: Foreign): number {
+  for (let at = error, depth = 0; at && depth < 5; depth++) {
+    const number = Number(at.errno ?? at.originalCode ?? at.meta?.code);
+    if (number) return number;
+    at = at.meta?.driverAdapterError ?? at.original ?? at.cause;
+  }
+  return 0;
+}
+
+/** Converts an error of a transaction that has not committed. */
+export function databaseError(cause: unknown, context = 'MySQL'): HoldfastError {
+  if (HoldfastError.is(cause)) return cause;
+  return new HoldfastError(
+    CODES[findErrorNumber(cause)] ?? 'unavailable',
+    `${context}: ${errorMessage(cause)}`,
+    { cause },
+  );
+}

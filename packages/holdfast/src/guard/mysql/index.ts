@@ -1,0 +1,3 @@
+export type { OrmClient, OrmTransaction } from '../orms/index.ts';
+export type { MysqlClient, MysqlTransaction } from './clients/index.ts';
+export { guardMysql, type MysqlGuardOptions } from './guard.ts';

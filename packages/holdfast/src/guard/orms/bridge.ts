@@ -1,0 +1,37 @@
+/**
+ * A bridge connects an ORM or a query builder to the guards for PostgreSQL and MySQL. The guard borrows a connection from
+ * the library's pool, and the library makes its own transaction object on a view of it that checks every statement.
+ */
+import type { Foreign } from './foreign.ts';
+
+/**
+ * Calls `transact` with a library's transaction object, which sends its statements to `connection`. The guard skips the
+ * library's `begin`, `commit` and `rollback`, and sends its own within `transact`.
+ */
+export type Wrap = (
+  connection: Foreign,
+  transact: (tx: Foreign) => Promise<void>,
+) => Promise<unknown>;
+
+interface Library {
+  /** Undefined for other databases and drivers. */
+  readonly driver: 'pg' | 'mysql2' | undefined;
+  /** Identifies the pool. */
+  readonly pool: object;
+  readonly poolSize?: number | undefined;
+  /** Returns a pool of the driver, or the settings for one. It is absent if the library hides them. */
+  readonly reveal?: (() => object | Promise<object>) | undefined;
+  readonly wrap: Wrap;
+}
+
+/** For a library that lends the connections of its driver. */
+export interface DriverBridge extends Library {
+  acquire(): Promise<{ readonly connection: Foreign; release(isBroken: boolean): unknown }>;
+}
+
+/** Kysely lends only connections of its own kind. */
+export interface KyselyBridge extends Library {
+  provide<T>(use: (connection: Foreign) => Promise<T>): Promise<T>;
+}
+
+export type Bridge = DriverBridge | KyselyBridge;

@@ -1,0 +1,30 @@
+/** The bridge to Knex. */
+import type { DriverBridge } from './bridge.ts';
+import type { Foreign } from './foreign.ts';
+
+export function knexBridge(knex: Foreign): DriverBridge {
+  const { client } = knex;
+  return {
+    driver: (['pg', 'mysql2'] as const).find((name) => name === client.driverName),
+    pool: client,
+    poolSize: client.pool?.max,
+    async reveal() {
+      const { connectionConfigProvider: provide, connectionSettings } = client;
+      if (!provide) return connectionSettings;
+      // A provider usually has passwords that expire.
+      return { ...(await provide()), password: async () => (await provide()).password };
+    },
+    async acquire() {
+      const connection = await client.acquireConnection();
+      const release = (isBroken: boolean): void => {
+        if (isBroken) {
+          connection.__knex__disposed = 'its transaction could not be rolled back';
+          client.destroyRawConnection(connection).catch(() => {});
+        }
+        client.releaseConnection(connection);
+      };
+      return { connection, release };
+    },
+    wrap: (connection, transact) => knex.transaction(transact, { connection }),
+  };
+}

@@ -1,0 +1,36 @@
+/** The bridge to Kysely. */
+import type { KyselyBridge } from './bridge.ts';
+import type { Foreign } from './foreign.ts';
+
+/** Adding a plugin makes Kysely create a separate executor, which the guard may change. */
+const NO_CHANGE = {
+  transformQuery: ({ node }: Foreign) => node,
+  transformResult: async ({ result }: Foreign) => result,
+};
+/** Kysely hides its dialect, but shows how that writes a name and a parameter. */
+const DRIVERS: Readonly<Record<string, KyselyBridge['driver']>> = {
+  'select $1 as "a"': 'pg',
+  'select ? as `a`': 'mysql2',
+};
+
+export function kyselyBridge(db: Foreign): KyselyBridge {
+  const sample = db.withoutPlugins().selectNoFrom((build: Foreign) => build.val(1).as('a'));
+  return {
+    driver: DRIVERS[sample.compile().sql],
+    pool: db.getExecutor().adapter,
+    provide: (use) => db.getExecutor().provideConnection(use),
+    wrap: (connection, transact) => bindKysely(db, connection).transaction().execute(transact),
+  };
+}
+
+/** Returns a copy of `db` that uses only this connection. */
+export function bindKysely(db: Foreign, connection: Foreign): Foreign {
+  const own = db.withPlugin(NO_CHANGE);
+  own.getExecutor().provideConnection = (use: Foreign) => use(connection);
+  return own;
+}
+
+export function compile(sql: unknown): object {
+  const query = { kind: 'RawNode', sqlFragments: [sql], parameters: [] };
+  return { query, sql, parameters: [], queryId: { queryId: 'holdfast' } };
+}

@@ -1,0 +1,77 @@
+/**
+ * The bridge to MikroORM, which stands on Knex in version 6 and on Kysely in version 7. The work gets a fork with an empty
+ * identity map, because entities that were loaded before the lock may be out of date.
+ */
+import type { Bridge, KyselyBridge } from './bridge.ts';
+import type { Foreign } from './foreign.ts';
+import { knexBridge } from './knex.ts';
+import { bindKysely, kyselyBridge } from './kysely.ts';
+import { transactWithEvents } from './work.ts';
+
+export async function mikroOrmBridge(em: Foreign): Promise<Bridge | undefined> {
+  const source = em.getConnection('write');
+  if (!em.execute || em.isInTransaction()) return undefined;
+  await source.ensureConnection();
+  const builder = source.getKnex ? knexBridge(source.getKnex()) : bridgeVersion7(em, source);
+  return {
+    ...builder,
+    wrap: (connection, transact) =>
+      builder.wrap(connection, (transaction) => transactOnFork(em, transaction, transact)),
+  };
+}
+
+/** MikroORM needs the savepoints of a transaction that is controlled by hand. */
+function bridgeVersion7(em: Foreign, source: Foreign): KyselyBridge {
+  const db = source.getClient();
+  return {
+    ...kyselyBridge(db),
+    poolSize: em.config.get('pool')?.max,
+    reveal: source.getNativeClient?.bind(source),
+    wrap: async (connection, transact) =>
+      transact(await bindKysely(db, connection).startTransaction().execute()),
+  };
+}
+
+/** The fork keeps its ended transaction, so that a late flush fails. Without one, it would write through the pool. */
+function transactOnFork(
+  root: Foreign,
+  transaction: Foreign,
+  transact: (tx: object) => Promise<void>,
+): Promise<void> {
+  const parent = root.fork({ disableTransactions: false });
+  const em = parent.fork({ cloneEventManager: true });
+  em.setTransactionContext(transaction);
+  const uow = em.getUnitOfWork();
+  return transactWithEvents(em, transact, {
+    notify: async (moment, step) =>
+      em
+        .getEventManager()
+        .dispatchEvent(`${moment.toLowerCase()}Transaction${step}`, { em, uow, transaction }),
+    around: (work) => runInContext(parent, em, work),
+    async refresh() {
+      await em.flush();
+      for (const entity of uow.getIdentityMap().values()) await em.refresh(entity);
+    },
+  });
+}
+
+/**
+ * Only `transactional` makes injected entity managers and repositories use a fork. It also flushes. Here it is given the
+ * fork and the transaction that exist already.
+ */
+async function runInContext<T>(parent: Foreign, em: Foreign, work: () => Promise<T>): Promise<T> {
+  const transaction = em.getTransactionContext();
+  const transactional = async (run: Foreign, { sessionContext }: Foreign) => {
+    delete em.getConnection;
+    if (sessionContext) await em.getConnection().applySessionContext(transaction, sessionContext);
+    return await run(transaction);
+  };
+  em.getConnection = () => ({ transactional });
+  parent.fork = () => em;
+  return await parent.transactional(() => {
+    delete parent.fork;
+    // MikroORM hands the entities to the parent afterwards.
+    parent.setTransactionContext(transaction);
+    return work();
+  });
+}
