@@ -10,13 +10,15 @@ interface WorkHooks {
 /** By the ORM's transaction object. */
 export const workHooks = new WeakMap<object, WorkHooks>();
 
-export function runWork<T>(tx: object, work: () => Promise<T>): Promise<T> {
-  return workHooks.get(tx)?.around(work) ?? work();
-}
+const started = new WeakSet<object>();
 
-/** After a further lock has joined a transaction, entities that were loaded without that lock may be out of date. */
-export async function refreshEntities(tx: object): Promise<void> {
-  await workHooks.get(tx)?.refresh?.();
+/** A second call is that of a joined lock. Entities that were loaded without that lock may be out of date. */
+export function runWork<T>(tx: object, work: () => Promise<T>): Promise<T> {
+  const hooks = workHooks.get(tx);
+  if (!hooks) return work();
+  if (started.has(tx)) return hooks.refresh?.().then(work) ?? work();
+  started.add(tx);
+  return hooks.around(work);
 }
 
 interface Subscribed extends Partial<WorkHooks> {
@@ -29,11 +31,9 @@ export async function transactWithEvents(
   transact: (tx: object) => Promise<void>,
   { notify, around = (work) => work(), ...hooks }: Subscribed,
 ): Promise<void> {
-  let hasStarted = false;
   workHooks.set(tx, {
     ...hooks,
     async around(work) {
-      hasStarted = true;
       await notify('Before', 'Start');
       await notify('After', 'Start');
       const result = await around(work);
@@ -45,11 +45,11 @@ export async function transactWithEvents(
     await transact(tx);
   } catch (error) {
     // The caller needs the reason for the rollback, not the error of a subscriber.
-    if (hasStarted)
+    if (started.has(tx))
       await notify('Before', 'Rollback')
         .then(() => notify('After', 'Rollback'))
         .catch(() => {});
     throw error;
   }
-  if (hasStarted) await notify('After', 'Commit');
+  if (started.has(tx)) await notify('After', 'Commit');
 }

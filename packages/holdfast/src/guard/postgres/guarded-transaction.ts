@@ -5,6 +5,7 @@ import { abortError } from '../../model/errors.ts';
 import { type Key, RunningWork } from '../../model/nesting.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
 import { runWork } from '../orms/work.ts';
+import { awaitWork } from './clients/postgres-js.ts';
 import { call } from './literal.ts';
 import {
   type Answer,
@@ -91,7 +92,7 @@ export class GuardedTransaction {
       return await this.#transaction.run(this.#driver, async (connection) => {
         this.#connection = connection;
         this.ensureUsable();
-        const result = await this.#work.run([key], () => runWork(connection.tx, work));
+        const result = await this.#work.run([key], work);
         if (this.beforeCommit) await this.beforeCommit();
         return result;
       });
@@ -100,6 +101,11 @@ export class GuardedTransaction {
       const ending = this.#end();
       if (ending.length > 0) await Promise.all(ending);
     }
+  }
+
+  /** Calls the user's work as the client's own transaction would. */
+  work<Tx, T>(work: (tx: Tx) => T | PromiseLike<T>): Promise<T> {
+    return runWork(this.tx, () => awaitWork(() => work(this.tx as Tx)));
   }
 
   /** Runs a statement of the guard during the work. */
