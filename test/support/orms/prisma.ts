@@ -1,25 +1,31 @@
 /** Generates the Prisma client of `schema.prisma`, once for each schema and version. */
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { existsSync, readFileSync, renameSync, rmSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 
 const SCHEMA = 'test/support/orms/schema.prisma';
 
 /** Returns the folder of the client. */
-export function generatePrisma(): string {
-  const hash = createHash('sha256');
-  for (const file of [SCHEMA, 'node_modules/prisma/package.json']) hash.update(readFileSync(file));
+export function generatePrisma(provider: 'postgresql' | 'mysql' = 'postgresql'): string {
+  const { version } = JSON.parse(readFileSync('node_modules/prisma/package.json', 'utf8'));
+  // Version 6 requires a URL, and version 7 forbids it.
+  const url = version.startsWith('6.') ? '\n  url = env("DATABASE_URL")' : '';
+  const schema = readFileSync(SCHEMA, 'utf8').replace('"postgresql"', `"${provider}"${url}`);
+  const hash = createHash('sha256').update(schema + version);
   const folder = resolve(`.cache/prisma-${hash.digest('hex').slice(0, 12)}`);
   if (existsSync(folder)) return folder;
   const own = `${folder}.${process.pid}`;
   // Without these, Prisma looks for updates, and downloads a program that only migrations need.
   const offline = { CHECKPOINT_DISABLE: '1', PRISMA_SCHEMA_ENGINE_BINARY: '/usr/bin/true' };
   const env = { ...process.env, ...offline, PRISMA_OUTPUT: own };
-  execFileSync('node_modules/.bin/prisma', ['generate', '--schema', SCHEMA], {
+  mkdirSync('.cache', { recursive: true });
+  writeFileSync(`${own}.prisma`, schema);
+  execFileSync('node_modules/.bin/prisma', ['generate', '--schema', `${own}.prisma`], {
     env,
     stdio: 'pipe',
   });
+  rmSync(`${own}.prisma`);
   try {
     renameSync(own, folder);
   } catch {

@@ -1,8 +1,11 @@
 /** A transaction in which the user's work runs under locks: what stops it, and what ends with it. */
+
 import { onAbort } from '../../base/abort.ts';
 import { abortError } from '../../model/errors.ts';
 import { type Key, RunningWork } from '../../model/nesting.ts';
 import type { VerifiedGrant } from '../grants/verified-grant.ts';
+import { runWork } from '../orms/work.ts';
+import { awaitWork } from './clients/postgres-js.ts';
 import { call } from './literal.ts';
 import {
   type Answer,
@@ -98,6 +101,11 @@ export class GuardedTransaction {
       const ending = this.#end();
       if (ending.length > 0) await Promise.all(ending);
     }
+  }
+
+  /** Calls the user's work as the client's own transaction would. */
+  work<Tx, T>(work: (tx: Tx) => T | PromiseLike<T>): Promise<T> {
+    return runWork(this.tx, () => awaitWork(() => work(this.tx as Tx)));
   }
 
   /** Runs a statement of the guard during the work. */

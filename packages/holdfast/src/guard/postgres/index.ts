@@ -1,4 +1,5 @@
 export type { WorkContext } from '../database/joined-calls.ts';
+export type { OrmClient, OrmTransaction } from '../orms/index.ts';
 export type { PostgresClient, TransactionOf } from './clients/index.ts';
 export {
   guardPostgres,

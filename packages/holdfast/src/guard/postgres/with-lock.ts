@@ -15,7 +15,6 @@ import {
 import type { GrantVerifier } from '../grants/grant-verifier.ts';
 import { type GuardOptions, matchesLock } from '../grants/guard-options.ts';
 import { checkWork, chooseLock } from '../guard.ts';
-import { awaitWork } from './clients/postgres-js.ts';
 import type { FencedDatabase } from './fenced-database.ts';
 import type { GuardedTransaction } from './guarded-transaction.ts';
 import { joinLocks } from './joined-locks.ts';
@@ -80,7 +79,7 @@ export class Locker {
       if (!outer && options.timeLimit === undefined)
         open.onLongSilence = () => this.#warnOfSilence(open);
       try {
-        return await awaitWork(() => work(open.tx as Tx, contextOf(open)));
+        return await open.work((tx: Tx) => work(tx, contextOf(open)));
       } catch (error) {
         if (error !== open.stopReason) workError = error;
         throw error;
