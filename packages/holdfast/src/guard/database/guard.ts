@@ -1,4 +1,5 @@
 /** The guard over a `DatabaseAdapter`. It runs work in a transaction that begins by locking and raising the marks. */
+import { realClock } from '../../base/node/system.ts';
 import type { Grant } from '../../client/grant.ts';
 import type { RunOptions } from '../../client/recipes/lockable.ts';
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
@@ -96,7 +97,10 @@ export function assembleGuard<Tx>(
   const canSweep = adapter.listMarks && adapter.deleteMark;
   const lack = `the adapter ${adapter.name} lacks listMarks or deleteMark`;
   if (!canSweep) refuseForgetting(options, lack);
-  const verifier = new GrantVerifier(adapter.name, options);
+  const verifier = new GrantVerifier(adapter.name, {
+    ...options,
+    clock: options.clock ?? realClock,
+  });
   const database = new GuardedDatabase(adapter, verifier, {
     idleMs: parseIdleTimeout(options),
     forgetting: Forgetting.after(options.forgetAfter),

@@ -2,7 +2,9 @@
  * What the guard keeps in the table of an adapter: a mark for each lock, the pinned authority, and the floor of the
  * forgotten marks. A holder's transaction locks only its own marks, so holders of different locks never wait for each other.
  */
+
 import { parseToken } from '../../model/token.ts';
+import { isTestAuthority } from '../../test-authority.ts';
 import { NO_MARK } from '../fence.ts';
 import type { GrantVerifier } from '../grants/grant-verifier.ts';
 import type { LockGrant } from '../grants/verified-grant.ts';
@@ -36,6 +38,7 @@ export class DatabaseMarks<Tx> {
 
   /** Pins this authority if it is the first. Returns the pinned one. */
   async pin(tx: Tx, authority: string): Promise<string> {
+    if (isTestAuthority(authority)) return authority;
     const pinned =
       (await this.#adapter.readMark(tx, AUTHORITY)) ??
       (await this.#adapter.lockMark(tx, AUTHORITY));
@@ -48,6 +51,7 @@ export class DatabaseMarks<Tx> {
     const keys = grants.map(markKey);
     // All locks come before the first read, which fixes the snapshot in some databases.
     const marks = await this.#lock(tx, keys);
+    if (isTestAuthority(grants[0]!.authority)) return await this.#raiseForTest(tx, grants, access);
     const floor = keys.every((key) => marks.get(key)) ? undefined : await this.#readFloor(tx);
     const use = { verifier: this.#verifier, access, refreshMs: this.#refreshMs };
     for (const [index, key] of keys.entries()) {
@@ -56,9 +60,21 @@ export class DatabaseMarks<Tx> {
     }
   }
 
+  /** The application's marks stay locked and unchanged. Beside each of them, one more mark belongs to the latest test. */
+  async #raiseForTest(tx: Tx, grants: readonly LockGrant[], access: Access): Promise<void> {
+    for (const grant of grants) {
+      const key = testKey(grant);
+      const stored = parseMark(await this.#adapter.lockMark(tx, key));
+      const own = stored?.authority === grant.authority ? stored : undefined;
+      const text = raiseMark(own, grant, { verifier: this.#verifier, access });
+      if (text !== undefined) await this.#adapter.saveMark(tx, key, text);
+    }
+  }
+
   /** Whether this grant is the newest writer. */
   async isRaised(tx: Tx, grant: LockGrant): Promise<boolean> {
-    return parseMark(await this.#adapter.readMark(tx, markKey(grant)))?.token === grant.token;
+    const key = isTestAuthority(grant.authority) ? testKey(grant) : markKey(grant);
+    return parseMark(await this.#adapter.readMark(tx, key))?.token === grant.token;
   }
 
   /** Reads one page of the table. `last` is absent on the last page. */
@@ -105,6 +121,10 @@ export class DatabaseMarks<Tx> {
     const floor = await this.#adapter.readMark(tx, FLOOR);
     return floor ? { token: parseToken(floor), isFloor: true } : undefined;
   }
+}
+
+function testKey(grant: LockGrant): string {
+  return markKey({ ...grant, resource: `.holdfast/test//${grant.resource}` });
 }
 
 function isUnused(mark: Mark | undefined, { beforeMs, tokenMax }: Sweep): boolean {

@@ -2,10 +2,12 @@
  * Commits each tick once. The table of the adapter has a row for each committed tick. Its key begins with the moment of
  * the tick, so the oldest rows come first. Its text is the time of the commit, which is much later after a backfill.
  */
+
 import { createHash } from 'node:crypto';
 import { sleep } from '../../base/clock.ts';
 import type { Tick } from '../../client/schedule/tick.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
+import { isTestAuthority } from '../../test-authority.ts';
 import type { GuardedDatabase } from './guarded-database.ts';
 import { PAGE_ROWS } from './marks.ts';
 import type { AdapterTransaction } from './transaction.ts';
@@ -32,7 +34,12 @@ export class Ticks<Tx> {
     const { verifier } = this.#database;
     const { signal } = tick;
     const grants = await verifier.verify(tick, { mustKnowLock: true });
-    const hash = createHash('sha256').update(grants[0].resource).digest('hex');
+    const { resource, authority } = grants[0];
+    // A tick that a test has run at a fake date must still run for the application, and in the next test.
+    const scope = isTestAuthority(authority) ? authority : '';
+    const hash = createHash('sha256')
+      .update(scope + resource)
+      .digest('hex');
     const key = keyAt(tick.scheduledAt.getTime()) + hash.slice(0, 40);
     let runs = 0;
     let result: unknown;
