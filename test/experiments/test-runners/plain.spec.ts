@@ -17,7 +17,7 @@ test('a schedule runs, and more locks than one turn of the engine takes', async 
 });
 
 test('a directory grants a lock', async () => {
-  const hf = await require('holdfast').connect(mkdtempSync('locks-'));
+  const hf = await require('holdfast').connect(mkdtempSync('./locks-'));
   expect(await hf.lock('a').run(() => 'held')).toBe('held');
   await hf.close();
 });

@@ -7,10 +7,10 @@ const HOUR_MS = 3_600_000;
 let app: TestingModule;
 let shop: Shop;
 
-async function start(url: string | undefined, ttl?: string) {
+async function start(url: string | undefined) {
   app = await Test.createTestingModule({ imports: [ShopModule] })
     .overrideProvider(Client)
-    .useValue(await connect(url, { ttl }))
+    .useValue(await connect(url))
     .compile();
   shop = (await app.init()).get(Shop);
   await shop.dataSource.manager.clear(Sale);
@@ -73,7 +73,7 @@ describe.each(['before', 'after'])('%s the application has used the database', (
 
 test('two nights have two reports', async () => {
   jest.useFakeTimers({ now: new Date('2030-01-01T02:59:00Z'), doNotFake: ['nextTick'] });
-  await start('memory:', '1h');
+  await start('memory:');
   await jest.advanceTimersByTimeAsync(25 * HOUR_MS);
   expect(shop.reports).toBe(2);
 }, 120_000);

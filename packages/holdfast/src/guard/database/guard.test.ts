@@ -89,6 +89,25 @@ describe.skipIf(!installed(...postgresCommands))(
       return { pool, hf, good, open, db: open(), value: () => readNote(pool, 'a'), countRows };
     }
 
+    test('tests on `memory:` and the application use one database in turn, each with its fence', async () => {
+      const { hf, db, open } = await start();
+      const takeTurn = async (client: typeof hf) => {
+        const guard = open({ hf: client, lock: 'a' });
+        const stale = await client.lock('a').run(String);
+        await guard.withLock('a', write('new'));
+        await fails(guard.enter(stale, write('old')), 'stale');
+        return stale;
+      };
+      await using first = await connect('memory:');
+      await using second = await connect('memory:');
+      await takeTurn(first);
+      await takeTurn(first);
+      await takeTurn(hf);
+      const stale = await takeTurn(hf);
+      await takeTurn(second);
+      await fails(db.enter(stale, write('old'), { lock: 'a' }), 'stale');
+    });
+
     test('slow work outlasts the idle limit and its wait', async () => {
       const { open, value } = await start();
       const slow = (tx: Sql) => pause(2_500).then(() => writeNote(tx, 'a', 'slow'));
