@@ -106,6 +106,17 @@ const COMMON: Cases<Fixture<unknown>> = {
     for (const within of [ended, {}, null])
       await assert.rejects(db.fence(held(4), { within }), { code: 'invalid-argument' });
   },
+  async 'a mark is not weakened by a refused grant, or by one that names no session'({
+    db,
+    transaction,
+  }) {
+    const inSession = (sessionId: string) => ({ ...held(5), sessionId });
+    await db.enter(inSession('1'), nothing);
+    await db.enter(held(5), nothing);
+    await assert.rejects(db.enter(held(1), nothing), { code: 'stale' });
+    await transaction((within) => assert.rejects(db.fence(held(1), { within }), { code: 'stale' }));
+    await assert.rejects(db.enter(inSession('2'), nothing), { code: 'stale' });
+  },
   async 'timeLimit ends hung work, which then writes nothing'({ db, write, readAll }) {
     let kept: unknown;
     const hang = (tx: unknown) => {
@@ -170,6 +181,7 @@ const COMMON: Cases<Fixture<unknown>> = {
     await (await guard({ clock, forgetAfter: '1h' })).fence(held(3, 'used'));
     await eventually(async () => (await listKeys()).includes('floor'), 'the sweep');
     await assert.rejects(db.fence(held(6)), { code: 'too-old' });
+    await assert.rejects(db.enter(held(6), nothing), { code: 'too-old' });
     await db.fence(held(3, 'used'));
   },
 };

@@ -158,7 +158,7 @@ export class GuardedDatabase<Tx> {
 
   async #admit(tx: Tx, grants: VerifiedGrants, hasWork: boolean): Promise<void> {
     const [grant] = grants;
-    await this.#marks.raise(
+    await this.#marks.raiseEagerly(
       tx,
       grants,
       hasWork && !grant.isReader ? 'reusable' : fenceAccess(grant),

@@ -3,6 +3,7 @@
  * forgotten marks. A holder's transaction locks only its own marks, so holders of different locks never wait for each other.
  */
 
+import { isDeepStrictEqual } from 'node:util';
 import { parseToken } from '../../model/token.ts';
 import { isTestAuthority } from '../../test-authority.ts';
 import { NO_MARK } from '../fence.ts';
@@ -58,6 +59,26 @@ export class DatabaseMarks<Tx> {
       const text = raiseMark(marks.get(key) ?? floor, grants[index]!, use);
       if (text !== undefined) await this.#adapter.saveMark(tx, key, text);
     }
+  }
+
+  /**
+   * Like `raise`, but may store the mark of a new holder before it has compared it. So the caller must roll back after
+   * a failure, which the guard cannot ensure in a transaction of the application.
+   */
+  async raiseEagerly(tx: Tx, grants: readonly LockGrant[], access: Access): Promise<void> {
+    const grant = grants[0]!;
+    const isUsual =
+      grants.length === 1 && access === 'reusable' && !isTestAuthority(grant.authority);
+    if (!this.#adapter.swapMark || !isUsual) return await this.raise(tx, grants, access);
+    const key = markKey(grant);
+    const verifier = this.#verifier;
+    // The mark is written in any case, so it always gets the present time.
+    const use = { verifier, access, atMs: verifier.clock.wall(), refreshMs: -Infinity };
+    const expected = raiseMark(undefined, grant, use)!;
+    const stored = parseMark(await this.#adapter.swapMark(tx, key, expected));
+    const text = raiseMark(stored ?? (await this.#readFloor(tx)), grant, use)!;
+    if (!isDeepStrictEqual(JSON.parse(text), JSON.parse(expected)))
+      await this.#adapter.saveMark(tx, key, text);
   }
 
   /** The application's marks stay locked and unchanged. Beside each of them, one more mark belongs to the latest test. */

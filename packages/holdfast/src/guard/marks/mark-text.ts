@@ -30,6 +30,7 @@ export function parseMark(text: string | null | undefined): TextMark | undefined
 interface Use {
   readonly verifier: GrantVerifier;
   readonly access: Access;
+  readonly atMs?: number;
   /** A mark of this age is stored again, so that it is not forgotten while it is in use. */
   readonly refreshMs?: number | undefined;
 }
@@ -38,10 +39,9 @@ interface Use {
 export function raiseMark(
   stored: TextMark | undefined,
   grant: VerifiedGrant,
-  { verifier, access, refreshMs = Infinity }: Use,
+  { verifier, access, refreshMs = Infinity, atMs = verifier.clock.wall() }: Use,
 ): string | undefined {
   ensureComparable(stored ?? {}, grant);
-  const atMs = verifier.clock.wall();
   const { admitted, raised, mark } = compareWithMark(stored, grant, access, atMs);
   if (!admitted) throw verifier.reportRefused(grant, mark);
   if (!raised && atMs - (mark.atMs ?? 0) <= refreshMs) return undefined;

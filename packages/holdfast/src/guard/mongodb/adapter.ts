@@ -26,6 +26,13 @@ export function mongoAdapter({ db, mongoose }: Driver): DatabaseAdapter<Session>
     lastRequests.set(session, request);
     return request.catch(explainRollback);
   };
+  const lock = async (session: Session, _id: string, change: object) => {
+    // An update that changes nothing takes no lock.
+    const update = { ...change, $inc: { uses: 1 } };
+    return (
+      await track(session, marks.findOneAndUpdate({ _id }, update, { session, upsert: true }))
+    )?.mark;
+  };
   return {
     name: 'mongodb',
     pool: db.client,
@@ -59,15 +66,8 @@ export function mongoAdapter({ db, mongoose }: Driver): DatabaseAdapter<Session>
       if ((own as Partial<Session>)?.inTransaction?.()) return own as Session;
       throw invalidArgument('within: expected a session whose transaction has begun');
     },
-    async lockMark(session, _id) {
-      // An update that changes nothing takes no lock.
-      const request = marks.findOneAndUpdate(
-        { _id },
-        { $inc: { uses: 1 } },
-        { session, upsert: true },
-      );
-      return (await track(session, request))?.mark;
-    },
+    lockMark: (session, _id) => lock(session, _id, {}),
+    swapMark: (session, _id, mark) => lock(session, _id, { $set: { mark } }),
     readMark: async (session, _id) =>
       (await track(session, marks.findOne({ _id }, { session })))?.mark,
     saveMark: (session, _id, mark) =>

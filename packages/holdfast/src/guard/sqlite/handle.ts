@@ -30,7 +30,7 @@ export class Handle<D extends object> {
   /** Wraps the database, a statement or an iterator. */
   #wrap<T extends object>(target: T): T {
     // The properties of better-sqlite3 are frozen, so a proxy of the target itself could not replace them.
-    const proxy: T = new Proxy(Object.create(target), {
+    const proxy: T = new Proxy(Object.create(Object.getPrototypeOf(target)), {
       get: (_, key) => {
         const value: unknown = Reflect.get(target, key);
         if (value === this.#database) return this.tx;
