@@ -5,10 +5,11 @@
 
 import type { EventEmitter } from 'node:events';
 import { invalidArgument } from '../../../model/errors.ts';
+import { controlError } from '../../contract.ts';
 import type { DriverBridge, Wrap } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { hasTriedToEnd } from '../../orms/index.ts';
-import { controlError, unsuitableClient } from '../errors.ts';
+import { unsuitableClient } from '../errors.ts';
 import type { Driver, Query, Transaction } from '../transaction.ts';
 
 export interface BorrowedConnection {
