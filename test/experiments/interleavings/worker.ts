@@ -130,7 +130,9 @@ export class Worker {
   }
 
   #rejectAll(): void {
-    const error = new Error(`${this.name} has ended`);
+    const error = new Error(
+      `${this.name} has ended with ${this.#child.signalCode ?? this.#child.exitCode}`,
+    );
     this.#ready.reject(error);
     for (const { paused, done } of this.#runs.values()) {
       paused.reject(error);
