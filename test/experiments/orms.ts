@@ -1,30 +1,52 @@
 /**
- * Runs one suite on each client of the PostgreSQL guard, directly and through PgBouncer. The schema comes from
- * `holdfast sql`, and no role is a superuser. The locks are in the same database.
+ * Runs the same faults and the guard suite with each client of each database. On PostgreSQL, the clients also go through
+ * PgBouncer, the schema comes from `holdfast sql`, no role is a superuser, and the locks are in the same database. On MySQL
+ * and MariaDB, the locks are in Redis.
+ *
+ * `--installed` leaves out Prisma 6 and MikroORM 7. `--clients Knex,Prisma` runs only these. `--long` adds the tests of the drivers.
  */
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
-import type pg from 'pg';
+import { createPool, type RowDataPacket } from 'mysql2/promise';
 import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
-import { guardPostgres } from '../../packages/holdfast/src/guard/postgres/index.ts';
 import { type Client, connect, HoldfastError } from '../../packages/holdfast/src/index.ts';
-import type { Context, Experiment } from '../../scripts/experiment.ts';
+import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../scripts/source.mjs';
 import { asRole, customersOf, prepareShop } from '../support/orms/database.ts';
+import { CREATE_SALES } from '../support/orms/mysql-clients.ts';
+import { startMysql } from '../support/servers/mysql.ts';
 import { startPgBouncer, startPostgres } from '../support/servers/postgres.ts';
+import { startRedis } from '../support/servers/redis.ts';
+import { STORE_PACKAGES } from '../support/stores/index.ts';
 import { eventually } from '../support/waiting.ts';
+import { proveOtherMajors } from './orms/other-majors.ts';
 import { checkPrismaTypes } from './orms/prisma-types.ts';
-import { book, describeFailure, IDLE_MS, openShops, type Shop } from './orms/shop.ts';
+import {
+  book,
+  clientsOf,
+  describeFailure,
+  IDLE_MS,
+  openGuard,
+  openShops,
+  type Shop,
+} from './orms/shop.ts';
+import { proveStores } from './orms/stores.ts';
+import { runGuardSuite } from './orms/suite.ts';
 import { nextMessage, startChild } from './support/child.ts';
 
-interface World {
+interface Database {
+  readonly adminUrl: string;
+  /** For the locks, and for the data directly and through PgBouncer. */
+  readonly urls: readonly [string, string, ...string[]];
+  customersOf(seat: string): Promise<string[]>;
+  restart(): Promise<void>;
+}
+
+interface World extends Database {
   readonly context: Context;
   readonly hf: Client;
-  readonly owner: pg.Pool;
+  readonly clients: readonly string[];
   readonly shops: readonly Shop[];
-  /** For the locks, and for the data directly and through PgBouncer. */
-  readonly urls: readonly [string, string, string];
-  restart(): Promise<void>;
 }
 
 /** What one shop has seen, with the guard and in the control. */
@@ -50,30 +72,138 @@ const PARTS: Readonly<Record<string, { run(world: World): Promise<Seen[]>; expec
   'scheduled transaction': { run: restartDuringTick, expected: ['done: ann', 'failed: no sale'] },
 };
 
+/** MySQL has no transaction locks, so the paused holder has lost a lease. */
+const MYSQL_PARTS: typeof PARTS = {
+  booking: PARTS.booking!,
+  'stale holder': PARTS['stale holder, after a lease']!,
+  'paused holder': {
+    run: pauseHolder,
+    expected: ['grant-lost, unknown; then taken: new', 'sold: new,old'],
+  },
+  'scheduled transaction': PARTS['scheduled transaction']!,
+};
+
 export const experiment: Experiment = {
   about:
-    'Prisma, Drizzle, Kysely, Knex, pg and postgres.js: one sale of a seat, one effect of a tick',
-  needs: { initdb: 'postgresql-15', pgbouncer: 'pgbouncer' },
+    'each client of PostgreSQL, MySQL, MariaDB, SQLite and MongoDB: one sale of a seat, one effect of a tick',
+  needs: {
+    initdb: 'postgresql-15',
+    pgbouncer: 'pgbouncer',
+    mariadbd: 'mariadb-server',
+    'redis-server': 'redis-server',
+    ...STORE_PACKAGES,
+  },
   async run(context) {
+    const { clients, installed } = context.options;
     const types = checkPrismaTypes();
-    const results: Record<string, string> = { 'types of Prisma': types };
-    const control: Record<string, string> = {};
-    const world = await openWorld(context);
-    let ok = types === 'ok';
-    for (const [part, { run, expected }] of Object.entries(PARTS)) {
-      const seen = await run(world);
-      for (const [side, report] of [results, control].entries()) {
-        const wrong = [...seen.entries()].filter(([, one]) => one[side] !== expected[side]);
-        for (const [i, one] of wrong) context.log(`${part}, ${world.shops[i]!.name}: ${one[side]}`);
-        report[part] = `${seen.length - wrong.length} of ${seen.length} × ${expected[side]}`;
-        ok &&= wrong.length === 0;
-      }
-    }
-    return { ok, results, control };
+    const total = { ok: types === 'ok', results: { 'types of Prisma': types }, control: {} };
+    const add = (prefix: string, report: Report): void => {
+      total.ok &&= report.ok;
+      for (const side of ['results', 'control'] as const)
+        for (const [key, value] of Object.entries(report[side]))
+          Object.assign(total[side], { [prefix + key]: value });
+    };
+    // Loading a client blocks the event loop, so all are opened before any is tried.
+    const worlds = {
+      PostgreSQL: await openWorld(context, await openPostgres(context)),
+      MariaDB: await openWorld(context, await openMysql(context, 'MariaDB')),
+      MySQL: await openWorld(context, await openMysql(context, 'MySQL')),
+    };
+    await Promise.all(
+      Object.entries(worlds).map(async ([name, world]) =>
+        add(`${name}: `, await prove(world, name === 'PostgreSQL' ? PARTS : MYSQL_PARTS)),
+      ),
+    );
+    if (context.long) add('tests: ', runTests(context));
+    if (!clients) add('', await proveStores(context));
+    if (!clients && !installed) add('Prisma 6, MikroORM 7: ', await proveOtherMajors(context));
+    return total;
   },
 };
 
-async function openWorld(context: Context): Promise<World> {
+async function prove(world: World, parts: typeof PARTS): Promise<Report> {
+  const { context, clients } = world;
+  const failures = await Promise.all(
+    clients.map((client) => runGuardSuite(world.adminUrl, client)),
+  );
+  for (const failure of failures.flat()) context.log(failure);
+  const passed = failures.filter((list) => list.length === 0).length;
+  const results: Record<string, string> = {
+    'guard suite': `${passed} of ${clients.length} clients pass`,
+  };
+  const control: Record<string, string> = {};
+  let ok = passed === clients.length;
+  for (const [part, { run, expected }] of Object.entries(parts)) {
+    const seen = await run(world);
+    for (const [side, report] of [results, control].entries()) {
+      const wrong = [...seen.entries()].filter(([, one]) => one[side] !== expected[side]);
+      for (const [i, one] of wrong) context.log(`${part}, ${world.shops[i]!.name}: ${one[side]}`);
+      report[part] = `${seen.length - wrong.length} of ${seen.length} × ${expected[side]}`;
+      ok &&= wrong.length === 0;
+    }
+  }
+  return { ok, results, control };
+}
+
+function runTests({ options, log }: Context): Report {
+  const pattern = String(options.clients ?? '.').replaceAll(',', '|');
+  const run = (HOLDFAST_TEST_MYSQL: string, ...files: string[]): boolean => {
+    const env = { ...process.env, HOLDFAST_TEST_MYSQL };
+    const ran = spawnSync('node_modules/.bin/vitest', ['run', ...files, '-t', pattern], {
+      env,
+      timeout: 300_000,
+    });
+    if (ran.status !== 0) log(`${ran.stdout}${ran.stderr}`);
+    return ran.status === 0;
+  };
+  const results = {
+    PostgreSQL: run(
+      '',
+      'guard/orms',
+      'guard/postgres/transaction.test',
+      'guard/postgres/with-lock.test',
+    ),
+    MariaDB: run('MariaDB', 'guard/mysql'),
+    MySQL: run('MySQL', 'guard/mysql'),
+  };
+  return { ok: Object.values(results).every(Boolean), results, control: {} };
+}
+
+async function openWorld(context: Context, database: Database): Promise<World> {
+  const [locks, ...urls] = database.urls;
+  const wanted = context.options.clients?.toString().split(',');
+  const clients = Object.keys(clientsOf(urls[0])).filter((name) => wanted?.includes(name) ?? true);
+  if (clients.length === 0)
+    throw new Error('--clients: name one that serves both PostgreSQL and MySQL');
+  // The lease outlasts the restart. Otherwise the schedule itself would run the tick again.
+  const hf = await connect(locks, { ttl: '60s', log: () => {} });
+  const shops = await openShops(hf, clients, urls);
+  context.cleanup(() => Promise.all([hf.close(), ...shops.map(({ orm }) => orm.close())]));
+  return { ...database, context, hf, clients, shops };
+}
+
+async function openMysql(context: Context, product: 'MariaDB' | 'MySQL'): Promise<Database> {
+  let server = await startMysql(product);
+  context.cleanup(() => server.stop());
+  const redis = await startRedis();
+  context.cleanup(() => redis.stop());
+  const admin = createPool(server.url);
+  context.cleanup(() => admin.end());
+  await admin.query(CREATE_SALES);
+  const select = 'select customer from sales where seat = ? order by id';
+  return {
+    adminUrl: server.url,
+    urls: [redis.url, server.url],
+    customersOf: async (seat) =>
+      (await admin.query<RowDataPacket[]>(select, [seat]))[0].map((row) => row.customer),
+    async restart() {
+      await server.kill();
+      server = await server.restart();
+    },
+  };
+}
+
+async function openPostgres(context: Context): Promise<Database> {
   let server = await startPostgres();
   context.cleanup(() => server.stop());
   const command = [
@@ -87,30 +217,28 @@ async function openWorld(context: Context): Promise<World> {
   const migration = execFileSync(process.execPath, [...SOURCE_FLAGS, ...command]);
   const owner = await prepareShop(server, String(migration));
   context.cleanup(() => owner.end());
-  const pooler = await startPgBouncer(server, { role: 'app', poolSize: 30 });
+  const pooler = await startPgBouncer(server, { role: 'app', poolSize: 40 });
   context.cleanup(() => pooler.stop());
   const urls = [asRole(server.url, 'app'), asRole(server.url, 'app'), pooler.url] as const;
-  // The lease outlasts the restart. Otherwise the schedule itself would run the tick again.
-  const hf = await connect(urls[0], { ttl: '60s', log: () => {} });
-  const shops = await openShops(hf, urls[1], urls[2]);
-  context.cleanup(() => Promise.all([hf.close(), ...shops.map(({ orm }) => orm.close())]));
   const restart = async (): Promise<void> => {
     await server.kill();
     server = await server.restart();
   };
-  return { context, hf, owner, shops, urls, restart };
+  return { adminUrl: server.url, urls, restart, customersOf: (seat) => customersOf(owner, seat) };
 }
 
 type Action = (shop: Shop, seat: string, isGuarded: boolean) => Promise<unknown>;
 
 /** Runs an action with and without the guard in all shops at once. Adds the customers of its seat to each result. */
-function compare({ shops, owner }: World, part: string, action: Action): Promise<Seen[]> {
+function compare(world: World, part: string, action: Action): Promise<Seen[]> {
   const observe = async (shop: Shop, isGuarded: boolean): Promise<string> => {
     const seat = `${part}${isGuarded ? '' : ', control'}/${shop.name}`;
     const result = await action(shop, seat, isGuarded).catch(describeFailure);
-    return `${result}: ${(await customersOf(owner, seat)).join() || 'no sale'}`;
+    return `${result}: ${(await world.customersOf(seat)).join() || 'no sale'}`;
   };
-  return Promise.all(shops.map((shop) => Promise.all([observe(shop, true), observe(shop, false)])));
+  return Promise.all(
+    world.shops.map((shop) => Promise.all([observe(shop, true), observe(shop, false)])),
+  );
 }
 
 /** Three requests want one seat. The first keeps its lock while it awaits for longer than `idleTimeout`. The control has no lock. */
@@ -148,11 +276,10 @@ function writeLate(world: World, successor: 'lease' | 'transaction'): Promise<Se
 /** Another process is stopped between its read and its write. It resumes only when all successors have committed. */
 async function pauseHolder(world: World): Promise<Seen[]> {
   const { context, shops, urls } = world;
-  const [child] = await startChild(
-    context,
-    new URL('orms/paused-holder.ts', import.meta.url),
-    urls,
-  );
+  const [child] = await startChild(context, new URL('orms/paused-holder.ts', import.meta.url), [
+    world.clients.join(),
+    ...urls,
+  ]);
   const outcomes = nextMessage<string[]>(child);
   let successors = 0;
   return await compare(world, 'paused', async (shop, seat, isGuarded) => {
@@ -170,7 +297,7 @@ async function restartDuringTick(world: World): Promise<Seen[]> {
   const restarted = deferred<void>();
   const working = new Set<string>();
   const seen = compare(world, 'tick', async ({ orm }, seat, isGuarded) => {
-    const db = await guardPostgres(orm.client, { hf, idleTimeout: '1m' });
+    const db = await openGuard(world.adminUrl, orm, { hf, idleTimeout: '1m' });
     const job = async (tx: unknown): Promise<void> => {
       await orm.sell(tx, { seat, customer: 'ann' });
       working.add(seat);

@@ -3,10 +3,10 @@ import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
 import { book, describeFailure, openShops } from './shop.ts';
 
-const [locks = '', direct = '', pooled = ''] = process.argv.slice(2);
+const [clients = '', locks = '', ...urls] = process.argv.slice(2);
 process.on('disconnect', () => process.exit());
 const hf = await connect(locks, { ttl: '5s', log: () => {} });
-const shops = await openShops(hf, direct, pooled);
+const shops = await openShops(hf, clients.split(','), urls);
 const resumed = deferred<void>();
 let readers = 0;
 

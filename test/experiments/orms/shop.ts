@@ -1,10 +1,14 @@
-/** What both processes of the experiment `orms` have: each client, directly and through PgBouncer. */
+/** What both processes of the experiment `orms` have: each client with its guard. */
+
+import type { DatabaseGuardOptions } from '../../../packages/holdfast/src/guard/index.ts';
+import { guardMysql } from '../../../packages/holdfast/src/guard/mysql/index.ts';
 import {
   guardPostgres,
   type PostgresGuard,
 } from '../../../packages/holdfast/src/guard/postgres/index.ts';
 import { type Client, HoldfastError } from '../../../packages/holdfast/src/index.ts';
 import { ORMS, type Orm } from '../../support/orms/clients.ts';
+import { MYSQL_ORMS } from '../../support/orms/mysql-clients.ts';
 
 export const IDLE_MS = 4_000;
 
@@ -14,13 +18,33 @@ export interface Shop {
   readonly db: PostgresGuard<unknown>;
 }
 
-export async function openShops(hf: Client, direct: string, pooled: string): Promise<Shop[]> {
+/** The experiment uses only what the clients and guards of both databases have in common. */
+export function clientsOf(url: string): typeof ORMS {
+  return url.startsWith('mysql:') ? (MYSQL_ORMS as typeof ORMS) : ORMS;
+}
+
+export function openGuard(
+  url: string,
+  { client }: Orm,
+  options: DatabaseGuardOptions,
+): Promise<PostgresGuard<unknown>> {
+  return (
+    url.startsWith('mysql:') ? (guardMysql as unknown as typeof guardPostgres) : guardPostgres
+  )(client, options);
+}
+
+/** A second URL is that of PgBouncer. */
+export async function openShops(
+  hf: Client,
+  clients: readonly string[],
+  urls: readonly string[],
+): Promise<Shop[]> {
   const shops: Shop[] = [];
-  for (const [client, open] of Object.entries(ORMS)) {
-    for (const url of [direct, pooled]) {
-      const orm = await open(url, 3);
-      const db = await guardPostgres(orm.client, { hf, idleTimeout: IDLE_MS });
-      shops.push({ name: url === direct ? client : `${client}, PgBouncer`, orm, db });
+  for (const client of clients) {
+    for (const url of urls) {
+      const orm = await clientsOf(url)[client]!(url, 3);
+      const db = await openGuard(url, orm, { hf, idleTimeout: IDLE_MS });
+      shops.push({ name: url === urls[0] ? client : `${client}, PgBouncer`, orm, db });
     }
   }
   return shops;

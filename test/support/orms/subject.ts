@@ -5,19 +5,27 @@ import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/ind
 import type { GuardSubject } from '../../../packages/holdfast/src/testing/index.ts';
 import type { Library, Sale } from './libraries.ts';
 
-/** The database has the table `sales`, and `reset` removes its rows and the marks. */
+const MARKS = {
+  postgres: ['holdfast_guard.mark', 'holdfast_guard.authority'],
+  mysql: ['holdfast_marks'],
+};
+
+/** The client's database must have the table `sales`. */
 export function ormSubject(
-  database: 'postgres' | 'mysql',
-  orm: Library<unknown>,
-  reset: () => Promise<unknown>,
+  database: keyof typeof MARKS,
+  getOrm: () => Library<unknown>,
 ): GuardSubject<unknown> {
-  const client = orm.client as OrmClient;
   return {
     async create() {
-      await reset();
+      const orm = getOrm();
+      const client = orm.client as OrmClient;
+      const open = (options = {}) =>
+        database === 'mysql' ? guardMysql(client, options) : guardPostgres(client, options);
+      await (await open()).close();
+      for (const table of ['sales', ...MARKS[database]])
+        await orm.raw(client, `delete from ${table}`);
       return {
-        open: (options) =>
-          database === 'mysql' ? guardMysql(client, options) : guardPostgres(client, options),
+        open,
         read: async (tx, seat) => ((await orm.find(tx, seat))[0] as Sale | undefined)?.customer,
         async write(tx, seat, customer) {
           await orm.raw(tx, `delete from sales where seat = '${seat}'`);

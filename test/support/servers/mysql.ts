@@ -10,7 +10,7 @@ import { locate } from '../../../scripts/packages.mjs';
 import { installProgram } from '../../experiments/support/conda.ts';
 import { COMMAND_MS_MAX, type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
 
-const CACHE = fileURLToPath(new URL('../../../.cache', import.meta.url));
+const CACHE = fileURLToPath(new URL('../../../.cache/runtimes', import.meta.url));
 
 export interface Mysql extends Daemon {
   /** `mysql://root@127.0.0.1:PORT/test` */

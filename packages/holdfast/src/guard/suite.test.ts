@@ -1,4 +1,5 @@
 /** Runs the shipped suite on every guard, and on guards with planted faults, which must fail it. */
+
 import { readdirSync, readFileSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import type pg from 'pg';
@@ -27,8 +28,15 @@ import {
   resourceSubject,
   tornSubject,
 } from '../../../../test/support/guards/handles.ts';
+import {
+  CREATE_SALES,
+  MYSQL_ORMS,
+  type MysqlOrm,
+} from '../../../../test/support/orms/mysql-clients.ts';
+import { ormSubject } from '../../../../test/support/orms/subject.ts';
 import { installed } from '../../../../test/support/servers/daemon.ts';
 import { type Mongo, startMongo } from '../../../../test/support/servers/mongodb.ts';
+import { startMysql } from '../../../../test/support/servers/mysql.ts';
 import {
   type Postgres,
   postgresCommands,
@@ -64,6 +72,17 @@ beforeAll(async () => {
 }, 600_000);
 afterAll(() => Promise.all([postgres?.stop(), redis?.stop(), mongo?.stop()]));
 
+const hasMysql = installed('mariadbd');
+let mysql2: MysqlOrm;
+
+beforeAll(async () => {
+  if (!hasMysql) return;
+  const server = await startMysql();
+  mysql2 = await MYSQL_ORMS.mysql2!(server.url, 10);
+  await mysql2.raw(mysql2.client, CREATE_SALES);
+  return () => mysql2.close().finally(server.stop);
+});
+
 /** The files that open a guard, its cases, and whether this machine has its server. */
 const SUITES: readonly (readonly [files: string, cases: SuiteCase[], canRun?: boolean])[] = [
   ['guard/cache/agent.ts', guardSuite(cacheSubject)],
@@ -80,6 +99,7 @@ const SUITES: readonly (readonly [files: string, cases: SuiteCase[], canRun?: bo
     storeSuite(() => createMongoFixture(mongo.url), MONGO_CASES),
     hasMongo,
   ],
+  ['guard/mysql/guard.ts', guardSuite(ormSubject('mysql', () => mysql2)), hasMysql],
   ['guard/object/guard.ts', guardSuite(objectSubject)],
   ['guard/postgres/guard.ts', guardSuite(postgresSubject(postgresUrl)), hasPostgres],
   ['guard/redis/guard.ts', guardSuite(redisSubject(() => redis.url)), hasRedis],

@@ -1,4 +1,4 @@
-/** Each client on a real server. `prove orms` runs this file with all clients, and on MySQL too. */
+/** Each client on a real server. `prove orms --long` runs this file with all clients, and on MySQL too. */
 import { execFileSync } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
 import { createPool, type Pool, type RowDataPacket } from 'mysql2/promise';

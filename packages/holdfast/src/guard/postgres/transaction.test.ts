@@ -283,7 +283,7 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
   it('has the isolation of its guard, and is not accepted in place of the client', async () => {
     const strict = await guardPostgres(orm.client, { isolation: 'serializable' });
     await strict.enter(grant, async (tx) => {
-      await expect(guardPostgres(tx)).rejects.toThrow('takes no open transaction');
+      await expect(guardPostgres(tx as never)).rejects.toThrow('takes no open transaction');
       await orm.raw(
         tx,
         `insert into sales values (0, '1', current_setting('transaction_isolation'))`,

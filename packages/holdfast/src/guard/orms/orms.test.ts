@@ -1,0 +1,106 @@
+/** What ORMs do around their own transactions must also happen around those of the guard. */
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { Sequelize } from 'sequelize';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { customersOf, openPool } from '../../../../../test/support/orms/database.ts';
+import {
+  type Library,
+  openMikroOrm,
+  openSequelize,
+  openTypeorm,
+} from '../../../../../test/support/orms/libraries.ts';
+import { hasPostgres, usePostgres } from '../../../../../test/support/postgres-engine.ts';
+import { guardMysql } from '../mysql/index.ts';
+import { guardPostgres } from '../postgres/index.ts';
+
+const ANN = { seat: '1', customer: 'ann' };
+const fail = () => Promise.reject(new Error('no'));
+
+describe.skipIf(!hasPostgres)('the work', () => {
+  const { servers } = usePostgres();
+
+  async function setUp<L extends Library>(open: (url: string, max: number) => Promise<L>) {
+    const pool = openPool(servers.direct.url);
+    await pool.query(
+      'drop table if exists sales; create table sales (id serial primary key, seat text, customer text)',
+    );
+    const orm = await open(servers.direct.url, 3);
+    const db = await guardPostgres<L['client']>(orm.client);
+    onTestFinished(() =>
+      db
+        .close()
+        .then(orm.close)
+        .then(() => pool.end()),
+    );
+    await expect(guardMysql(orm.client)).rejects.toMatchObject({ code: 'unsupported' });
+    return { orm, db, pool, customers: () => customersOf(pool, '1') };
+  }
+
+  it('of MikroORM is flushed before the commit, also through an injected manager, and never later', async () => {
+    const { orm, db, customers } = await setUp(openMikroOrm);
+    await expect(
+      db.withLock('a', () => orm.client.em.insert(orm.sales, { ...ANN }).then(fail)),
+    ).rejects.toThrow(/^no$/);
+    const { em, sale } = await db.withLock('a', (em) => ({
+      em,
+      sale: orm.client.em.create(orm.sales, ANN),
+    }));
+    sale.customer = 'late';
+    await expect(em.flush()).rejects.toThrow();
+    expect(await customers()).toEqual(['ann']);
+  });
+
+  it('of MikroORM sees no entity from before its lock', async () => {
+    const { orm, db, pool } = await setUp(openMikroOrm);
+    const rename = (name: string) => pool.query('update sales set customer = $1', [name]);
+    const request = orm.client.em.fork();
+    const read = async (em: typeof request) => (await em.findOneOrFail(orm.sales, 1)).customer;
+    await orm.sell(request, ANN);
+    await read(request);
+    await rename('bob');
+    expect(await read(request), 'control').toBe('ann');
+    const ofRequest = await guardPostgres(request);
+    expect(await ofRequest.withLock('a', read).finally(ofRequest.close)).toBe('bob');
+    await db.withLock('a', async (em) => {
+      await read(em);
+      await rename('cy');
+      expect(await db.withLock('b', read, { within: em })).toBe('cy');
+    });
+  });
+
+  it('of TypeORM includes what subscribers write before the commit', async () => {
+    const { orm, db, customers } = await setUp(openTypeorm);
+    const seen: unknown[] = [];
+    orm.client.subscribers.push({
+      beforeTransactionCommit: async ({ manager }) => await orm.sell(manager, ANN),
+      afterTransactionCommit: async () => seen.push(await customers()),
+      afterTransactionRollback: () => void seen.push('rollback'),
+    });
+    await db.withLock('a', () => {});
+    await expect(db.withLock('a', fail)).rejects.toThrow(/^no$/);
+    expect(seen).toEqual([['ann'], 'rollback']);
+  });
+
+  it('of Sequelize needs no `transaction` under `useCLS`, and has `afterCommit`', async () => {
+    const { orm, db, customers } = await setUp(openSequelize);
+    const sellAndFail = () =>
+      expect(db.withLock('a', () => orm.sell(orm.client, ANN).then(fail))).rejects.toThrow(/^no$/);
+    await sellAndFail();
+    expect(await customers(), 'control').toEqual(['ann']);
+    const storage = new AsyncLocalStorage<Map<string, unknown>>();
+    Sequelize.useCLS({
+      bind() {},
+      run: (work: () => void) => storage.run(new Map(), work),
+      get: (key: string) => storage.getStore()?.get(key),
+      set: (key: string, value: unknown) => storage.getStore()?.set(key, value),
+    });
+    onTestFinished(() => void Object.assign(Sequelize, { _cls: undefined }));
+    await sellAndFail();
+    const seen: string[] = [];
+    await db.withLock('a', (tx) => {
+      tx.afterCommit(async () => void seen.push(...(await customers())));
+      return orm.sell(tx, { ...ANN, customer: 'bob' });
+    });
+    expect(seen).toEqual(['ann', 'bob']);
+  });
+});

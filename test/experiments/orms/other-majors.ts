@@ -1,0 +1,69 @@
+/**
+ * Runs the experiment with Prisma 6 and MikroORM 7, on Node.js 24. They cannot be installed beside the pinned majors, so
+ * they get a copy of the sources below `.cache`, where Node.js still finds all other packages.
+ */
+import { execFile } from 'node:child_process';
+import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { delimiter, dirname, join, resolve } from 'node:path';
+import { promisify } from 'node:util';
+import type { Context, Report } from '../../../scripts/experiment.ts';
+import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
+import { installProgram } from '../support/conda.ts';
+
+const [PRISMA, MIKRO_ORM] = ['6.19.3', '7.2.16'];
+const PACKAGES = [
+  ...['prisma', '@prisma/client', '@prisma/adapter-pg', '@prisma/adapter-mariadb'].map(
+    (name) => `${name}@${PRISMA}`,
+  ),
+  ...['core', 'postgresql', 'mysql'].map((name) => `@mikro-orm/${name}@${MIKRO_ORM}`),
+];
+const STEP_MS_MAX = 600_000;
+
+export async function proveOtherMajors({ log, long }: Context): Promise<Report> {
+  const cwd = resolve(`.cache/orms-${PRISMA}-${MIKRO_ORM}`);
+  const node = installProgram(resolve('.cache/runtimes'), 'nodejs=24', 'node');
+  const env = { ...process.env, PATH: [dirname(node), process.env.PATH].join(delimiter) };
+  const run = (program: string, args: string[]) =>
+    promisify(execFile)(program, args, { cwd, env, timeout: STEP_MS_MAX });
+  if (!existsSync(join(cwd, '.cache'))) {
+    mkdirSync(cwd, { recursive: true });
+    writeFileSync(join(cwd, 'package.json'), '{ "type": "module" }');
+    await run('npm', [
+      'install',
+      '--ignore-scripts',
+      '--no-audit',
+      '--prefer-offline',
+      ...PACKAGES,
+    ]);
+    mkdirSync(join(cwd, '.cache'));
+    symlinkSync(resolve('.cache/runtimes'), join(cwd, '.cache/runtimes'));
+    for (const tool of ['tsc', 'vitest'])
+      symlinkSync(resolve('node_modules/.bin', tool), join(cwd, 'node_modules/.bin', tool));
+  }
+  for (const path of [
+    'packages',
+    'scripts',
+    'test',
+    'bench',
+    'examples',
+    'tsconfig.json',
+    'vitest.config.ts',
+  ]) {
+    rmSync(join(cwd, path), { recursive: true, force: true });
+    cpSync(path, join(cwd, path), { recursive: true });
+  }
+  const args = [
+    'scripts/runner.ts',
+    'prove',
+    'orms',
+    '--clients',
+    'Prisma,MikroORM',
+    '--json',
+    ...(long ? ['--long'] : []),
+  ];
+  const { stdout, stderr } = await run(node, [...SOURCE_FLAGS, ...args]).catch((error) => error);
+  const line = String(stdout).match(/^\{"name".*/m)?.[0];
+  const report: Report = line ? JSON.parse(line) : { ok: false, results: {}, control: {} };
+  if (!report.ok) log(stdout + stderr);
+  return report;
+}
