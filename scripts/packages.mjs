@@ -8,7 +8,9 @@ import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-const CONDA_PREFIX = fileURLToPath(new URL('../.cache/conda-forge', import.meta.url));
+/** Benchmarks run this file from a compiled copy. */
+const ROOT = fileURLToPath(new URL('..', import.meta.url)).replace(/\.cache\/bench\/$/, '');
+const CONDA_PREFIX = join(ROOT, '.cache/conda-forge');
 /** The scripts of Debian packages start and enable their services through programs that this folder replaces. */
 const NO_SERVICES = fileURLToPath(new URL('no-services', import.meta.url));
 const CONDA = 'conda-forge:';
