@@ -22,7 +22,7 @@ const SECTIONS: Readonly<Record<string, readonly string[]>> = {
   Coordinate: inFolder('guides', 'locks schedules leader limits unique-names migrations'),
   'Protect a resource': inFolder(
     'guides',
-    'database sqlite mongodb files redis object-stores http-services queues caches devices write-your-own',
+    'database mysql sqlite mongodb files redis object-stores http-services queues caches devices write-your-own',
   ),
   'More guides': [
     ...inFolder('guides', 'frameworks testing console command-line other-languages'),

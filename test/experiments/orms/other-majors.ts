@@ -36,7 +36,8 @@ export async function proveOtherMajors({ log, long }: Context): Promise<Report> 
       ...PACKAGES,
     ]);
     mkdirSync(join(cwd, '.cache'));
-    symlinkSync(resolve('.cache/runtimes'), join(cwd, '.cache/runtimes'));
+    for (const path of ['.cache/runtimes', '.cache/conda-forge'])
+      symlinkSync(resolve(path), join(cwd, path));
     for (const tool of ['tsc', 'vitest'])
       symlinkSync(resolve('node_modules/.bin', tool), join(cwd, 'node_modules/.bin', tool));
   }

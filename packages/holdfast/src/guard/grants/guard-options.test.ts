@@ -22,7 +22,7 @@ const store = { url: 'http://127.0.0.1:1/bucket', fetch: unreachable };
 
 /** Opens each guard with these options beside its own. */
 const GUARDS: Readonly<Record<string, (options: object) => unknown>> = {
-  postgres: (options) => guardPostgres({ begin: unreachable }, options),
+  postgres: (options) => guardPostgres({ begin: unreachable, unsafe: unreachable }, options),
   file: (options) => guardFiles('/nowhere/at/all', { lock: 'a', ...options }),
   object: (options) => guardObjects(store, { lock: 'a', ...options }),
   redis: (options) => guardRedis(unreachable, options),

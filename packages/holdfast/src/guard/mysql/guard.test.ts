@@ -122,6 +122,15 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     expect(await customers()).toEqual([]);
   });
 
+  it('reports a lost connection as such, although the client wraps the error', async () => {
+    const killed = db.withLock('a', (tx) => orm.raw(tx, 'do sleep(40)')).catch((error) => error);
+    const find = () =>
+      select("select id from information_schema.processlist where info = 'do sleep(40)'");
+    await expect.poll(find, { timeout: 10_000 }).toHaveLength(1);
+    await admin.query(`kill ${(await find())[0]!.id}`);
+    expect(await killed).toMatchObject({ name: 'HoldfastError', code: 'unavailable' });
+  });
+
   it('ends the running statement at the time limit', async () => {
     const hung = db.withLock('a', (tx) => sell(tx).then(() => orm.raw(tx, 'do sleep(50)')), {
       timeLimit: '300ms',
@@ -223,6 +232,19 @@ describe.skipIf(lacking)('the guard', () => {
     });
     await guardMysql(owner);
     await guardMysql(app);
+  });
+
+  it('forgets unused marks, and still refuses their tokens', async () => {
+    const db = await guardMysql(admin, { hf, forgetAfter: '200ms' });
+    onTestFinished(db.close);
+    const old = await hf.lock('unused').run(String);
+    await db.withLock('unused', () => {});
+    const find = () => select("select 1 from holdfast_marks where mark like '%unused%'");
+    expect(await find()).toHaveLength(1);
+    await expect.poll(() => db.withLock('a', find), { timeout: 10_000 }).toEqual([]);
+    await expect(db.enter(old, () => {}, { lock: 'unused' })).rejects.toMatchObject({
+      code: 'too-old',
+    });
   });
 
   it('keeps the connection from the work', async () => {

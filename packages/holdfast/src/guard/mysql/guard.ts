@@ -53,8 +53,8 @@ export async function guardMysql<C extends MysqlClient>(
 }
 
 function createAdapter(database: Database, poolSize: number): DatabaseAdapter<Foreign> {
-  const open = new WeakMap<object, Marks>();
-  const marksOf = (tx: object): Marks => open.get(tx) ?? (tx as SnapshotMarks);
+  const open = new WeakMap<object, { transaction: Transaction; marks: Marks }>();
+  const marksOf = (tx: object): Marks => open.get(tx)?.marks ?? (tx as SnapshotMarks);
   return {
     name: 'mysql',
     pool: database.driver.pool,
@@ -63,13 +63,18 @@ function createAdapter(database: Database, poolSize: number): DatabaseAdapter<Fo
       database.driver.borrow((connection) => {
         const transaction = new Transaction(database, connection, scope);
         return transaction.transact((tx) => {
-          open.set(tx, new Marks(transaction.query));
+          open.set(tx, { transaction, marks: new Marks(transaction.query) });
           return body(tx);
         });
       }),
     async aroundWork(tx, work) {
       await marksOf(tx).raiseVersions();
-      return await runWork(tx, work);
+      try {
+        return await runWork(tx, work);
+      } catch (error) {
+        // ORMs wrap the error of a deadlock or a lost connection, after which a tick must be repeated.
+        throw open.get(tx)?.transaction.loss ?? error;
+      }
     },
     adopt,
     lockMark: (tx, key) => marksOf(tx).lock(key),

@@ -5,7 +5,9 @@ import { databaseError } from './errors.ts';
 
 /** `version` rises with every transaction that works under the lock. It reveals a snapshot that misses one of them. */
 const CREATE = `create table if not exists holdfast_marks (name varchar(64) primary key, mark text, version bigint not null default 0) engine = InnoDB character set utf8mb4 collate utf8mb4_bin`;
-const TABLES = `select table_name as name, engine as kind from information_schema.tables where table_schema = database() and engine is not null`;
+/** Prisma 6 cannot read a column with a binary collation. */
+const asText = (column: string) => `convert(${column} using utf8mb4)`;
+const TABLES = `select ${asText('table_name')} as name, engine as kind from information_schema.tables where table_schema = database() and engine is not null`;
 
 /** Errors: `unsupported`, `permission-denied`. */
 export async function prepareTables(query: Query, unprotected: readonly string[]): Promise<void> {
@@ -55,9 +57,9 @@ export class Marks {
 
   async list(after: string, limit: number): Promise<{ key: string; mark: string }[]> {
     const rows = await this.query(
-      `select name, mark from holdfast_marks where name > ${literal(after)} and mark is not null order by name limit ${limit}`,
+      `select ${asText('name')} as id, ${asText('mark')} as mark from holdfast_marks where name > ${literal(after)} and mark is not null order by name limit ${limit}`,
     );
-    return rows.map(({ name, mark }) => ({ key: toText(name), mark: toText(mark) }));
+    return rows.map(({ id, mark }) => ({ key: toText(id), mark: toText(mark) }));
   }
 
   delete(key: string): Promise<unknown> {
@@ -84,7 +86,7 @@ export class Marks {
 
   protected async select(key: string, lock = ''): Promise<Row | undefined> {
     const [row] = await this.query(
-      `select mark, version from holdfast_marks where name = ${literal(key)} ${lock}`,
+      `select ${asText('mark')} as mark, version from holdfast_marks where name = ${literal(key)} ${lock}`,
     );
     return (
       row && {

@@ -64,6 +64,11 @@ export class Transaction implements StatementGate {
     return await result;
   }
 
+  /** Why the transaction has ended early, if it has. */
+  get loss(): HoldfastError | undefined {
+    return this.#loss;
+  }
+
   isLibraryControl(text: string): boolean {
     return !this.#isWorking && LIBRARY_CONTROL.test(text);
   }

@@ -251,9 +251,11 @@ export class Transaction {
    * stop is kept.
    */
   #onWorkFailure(error: unknown): void {
+    // Sequelize keeps the cause in `original`.
+    const { original, cause = original } = Object(error);
     const isConsequence =
       this.#isInterrupted ||
-      (error as Error | undefined)?.cause === this.#failure?.error ||
+      cause === this.#failure?.error ||
       ['57014', '25P02'].includes(findServerError(error)?.state ?? '');
     if (!this.#failure || !isConsequence) this.#failure = { error };
   }
