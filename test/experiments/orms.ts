@@ -3,7 +3,8 @@
  * PgBouncer, the schema comes from `holdfast sql`, no role is a superuser, and the locks are in the same database. On MySQL
  * and MariaDB, the locks are in Redis.
  *
- * `--installed` leaves out Prisma 6 and MikroORM 7. `--clients Knex,Prisma` runs only these. `--long` adds the tests of the drivers.
+ * `--installed` leaves out Prisma 6 and MikroORM 7. `--clients Knex,Prisma` runs only these. `--long` adds the tests of the drivers,
+ * for the clients that `--tests` names.
  */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -146,7 +147,7 @@ async function prove(world: World, parts: typeof PARTS): Promise<Report> {
 }
 
 function runTests({ options, log }: Context): Report {
-  const pattern = String(options.clients ?? '.').replaceAll(',', '|');
+  const pattern = String(options.tests ?? options.clients ?? '.').replaceAll(',', '|');
   const run = (HOLDFAST_TEST_MYSQL: string, ...files: string[]): boolean => {
     const env = { ...process.env, HOLDFAST_TEST_MYSQL };
     const ran = spawnSync('node_modules/.bin/vitest', ['run', ...files, '-t', pattern], {

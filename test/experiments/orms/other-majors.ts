@@ -60,7 +60,8 @@ export async function proveOtherMajors({ log, long }: Context): Promise<Report> 
     '--clients',
     'Prisma,MikroORM',
     '--json',
-    ...(long ? ['--long'] : []),
+    // The tests of the drivers break connections in a pool of one, which Prisma 6 never replaces.
+    ...(long ? ['--long', '--tests', 'MikroORM'] : []),
   ];
   const { stdout, stderr } = await run(node, [...SOURCE_FLAGS, ...args]).catch((error) => error);
   const line = String(stdout).match(/^\{"name".*/m)?.[0];

@@ -68,15 +68,16 @@ export async function openPrisma(adapter: { readonly provider: string }): Promis
   const folder = generatePrisma(adapter.provider === 'mysql' ? 'mysql' : 'postgresql');
   const { Prisma, PrismaClient } = await import(`${folder}/client.ts`);
   const client = new PrismaClient({ adapter });
-  const canNest = !Prisma.prismaVersion.client.startsWith('6.');
+  const isVersion6 = Prisma.prismaVersion.client.startsWith('6.');
   return {
     client,
     find: (tx: Foreign, seat) => tx.sale.findMany({ where: { seat } }),
     sell: (tx: Foreign, data) => tx.sale.create({ data }),
     raw: (tx: Foreign, statement) => tx.$executeRawUnsafe(statement),
-    ...(canNest && { nest: (tx: Foreign, work) => tx.$transaction(work) }),
+    ...(!isVersion6 && { nest: (tx: Foreign, work) => tx.$transaction(work) }),
     transact: (work) => client.$transaction(work),
-    close: () => client.$disconnect(),
+    // Version 6 never releases a connection whose rollback has failed, and would wait for it here.
+    close: async () => (isVersion6 ? void client.$disconnect() : await client.$disconnect()),
   };
 }
 
