@@ -36,7 +36,8 @@ export async function proveOtherMajors({ log, long }: Context): Promise<Report> 
       ...PACKAGES,
     ]);
     mkdirSync(join(cwd, '.cache'));
-    symlinkSync(resolve('.cache/runtimes'), join(cwd, '.cache/runtimes'));
+    for (const path of ['.cache/runtimes', '.cache/conda-forge'])
+      symlinkSync(resolve(path), join(cwd, path));
     for (const tool of ['tsc', 'vitest'])
       symlinkSync(resolve('node_modules/.bin', tool), join(cwd, 'node_modules/.bin', tool));
   }
@@ -59,7 +60,8 @@ export async function proveOtherMajors({ log, long }: Context): Promise<Report> 
     '--clients',
     'Prisma,MikroORM',
     '--json',
-    ...(long ? ['--long'] : []),
+    // The tests of the drivers break connections in a pool of one, which Prisma 6 never replaces.
+    ...(long ? ['--long', '--tests', 'MikroORM'] : []),
   ];
   const { stdout, stderr } = await run(node, [...SOURCE_FLAGS, ...args]).catch((error) => error);
   const line = String(stdout).match(/^\{"name".*/m)?.[0];
