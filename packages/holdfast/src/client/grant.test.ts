@@ -1,5 +1,5 @@
 /** The end of grants. */
-import { expect, it } from 'vitest';
+import { expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../../../test/suites/recipes/world.ts';
 import { GRANTS, NEVER_ARRIVES, setUp } from '../../../../test/support/clients.ts';
 import { onMethod } from '../testing/verdicts.ts';
@@ -85,4 +85,32 @@ it('a grant that is acquired while the client closes is lost', async () => {
     expect([grant.held, grant.signal.aborted]).toEqual([false, true]);
   }
   expect(grants).toBeGreaterThan(0);
+});
+
+it('a holder learns of a waiter for any of its names, and reads nothing while none comes', async () => {
+  const { hf, other, link, pass, finish } = await setUp();
+  const [follow, read] = [vi.spyOn(link, 'followHolders'), vi.spyOn(link, 'queues')];
+  const grant = await hf.locks(['a', 'b']).acquire();
+  await pass(60_000);
+  expect(follow).not.toHaveBeenCalled();
+  const wanted = grant.wanted();
+  const call = trackSettlement(wanted);
+  await other.lock('b').tryAcquire();
+  await pass(60_000);
+  expect([call.settled, read.mock.calls.length]).toEqual([false, 2]);
+  const next = other.lock('b').run(() => {});
+  expect(await finish(wanted, 0)).toBe(true);
+  expect(await finish(grant.wanted(), 0), 'a waiter that came before the call').toBe(true);
+  expect(follow.mock.calls.filter(([, signal]) => !signal.aborted)).toEqual([]);
+  await finish(Promise.all([grant.release(), next]));
+});
+
+it('`wanted` resolves with false when the grant ends or the client closes', async () => {
+  const { hf, finish } = await setUp();
+  const [a, b] = [await hf.lock('a').acquire(), await hf.lock('b').acquire()];
+  const [released, closed] = [a.wanted(), b.wanted()];
+  await a.release();
+  expect([await released, await a.wanted()]).toEqual([false, false]);
+  await finish(hf.close());
+  expect(await closed).toBe(false);
 });

@@ -8,7 +8,7 @@
  * Most methods are bound, so a grant can be destructured: `({ token, signal, ensureHeld }) => …`.
  */
 
-import { abortable, onAbort } from '../base/abort.ts';
+import { abortable, linkAbort, onAbort } from '../base/abort.ts';
 import { waitAtMost } from '../base/clock.ts';
 import type { Certification } from '../model/certification.ts';
 import type { Duration } from '../model/duration.ts';
@@ -226,6 +226,31 @@ export class Grant implements AsyncDisposable {
   /** Throws `grant-lost` if the grant is no longer held. Synchronous; reads the clock. */
   readonly ensureHeld = (): void => {
     if (!this.held) throw this.#loss();
+  };
+
+  /**
+   * Resolves with true as soon as another call waits for the lock, or with false when the grant ends. The engine watches
+   * the queue only during this call. Errors: `unsupported` on Kubernetes Leases.
+   */
+  readonly wanted = async (): Promise<boolean> => {
+    const { engine, reader } = this.context;
+    if (engine.properties.hasHiddenWaiters) {
+      const text = `"${this.name}": ${engine.properties.name} does not show waiters, so \`wanted\` needs another engine`;
+      throw new HoldfastError('unsupported', text);
+    }
+    const { controller, signal: until, unlink } = linkAbort(this.endSignal);
+    const watch = (signal: AbortSignal): Promise<void> =>
+      Promise.race(this.claim.names.map((name) => reader.waitForWaiter(name, signal))).finally(() =>
+        controller.abort(),
+      );
+    try {
+      await withLimits(this.context, {}, watch, { until });
+    } catch (error) {
+      if (this.held) throw error;
+    } finally {
+      unlink();
+    }
+    return this.held;
   };
 
   /**

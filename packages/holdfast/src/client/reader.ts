@@ -87,6 +87,13 @@ export class Reader {
     return this.#requests.follow((attempt) => this.#engine.followRecords(prefix, attempt), signal);
   }
 
+  /** Waits until the queue of a name has a waiter. */
+  async waitForWaiter(name: string, signal: AbortSignal): Promise<void> {
+    for await (const _ of this.followHolders(name, signal)) {
+      if ((await this.queue(name, signal)).waiters.length > 0) return;
+    }
+  }
+
   /** Waits until a record is deleted or replaced. Thousands of calls may wait for one, so they share a stream. */
   waitForChange(
     { key, version }: StoredRecord,

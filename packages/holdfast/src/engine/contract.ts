@@ -70,8 +70,8 @@ export interface Engine extends AsyncDisposable {
   records(query: Query, signal?: AbortSignal): Promise<Page<StoredRecord>>;
 
   /**
-   * Streams the holders of a name, now and after changes. The stream may skip and repeat states. All streams end when
-   * `signal` aborts.
+   * Streams the holders of a name, now and after changes. It also yields when a claim begins to wait in a queue that had
+   * no waiters. The stream may skip and repeat states. All streams end when `signal` aborts.
    */
   followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]>;
 
@@ -124,6 +124,8 @@ export interface Properties {
    * Leases.
    */
   readonly hasSessionPerClaim?: boolean;
+  /** Whether queues show only their holders, as with Kubernetes Leases. */
+  readonly hasHiddenWaiters?: boolean;
   /**
    * Returns how many of these operations the client may send at once, at least one. An engine sets it if a full batch
    * may be too much.

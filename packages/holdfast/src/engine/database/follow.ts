@@ -27,7 +27,7 @@ export function followHolders(
     const { answer, dueMs } = await listener.database.call('holders', { name });
     const previous = last;
     last = JSON.stringify(answer);
-    return { answer: last === previous ? undefined : answer, dueMs };
+    return { answer: last === previous ? undefined : answer.holders, dueMs };
   };
   return follow(listener, { kind: 'holders', topic: name, read }, signal);
 }

@@ -30,7 +30,8 @@ export interface Calls {
   queues: [Query, Page<Queue>];
   records: [Query, Page<StoredRecord>];
   follow: [Address & { channel: string }, true];
-  holders: [{ name: string }, Claim[]];
+  /** `firstWaiter` is a token. It makes the answer change when a claim begins to wait. */
+  holders: [{ name: string }, { holders: Claim[]; firstWaiter: number | null }];
   changes: [{ prefix: string; cursor: unknown }, RecordUpdate & { cursor: unknown }];
   status: [object, Status];
   history: [HistoryRequest, Status];

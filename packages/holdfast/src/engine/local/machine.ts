@@ -219,6 +219,7 @@ export class Machine {
       if (this.#isFree(name, mode)) this.#markHeld(place, wallMs);
       else this.#tables.savePlace(place);
       this.#addPlace(place);
+      if (this.#queues.get(name)!.waiters.size === 1) this.#onEvent({ type: 'holders', name });
       return place;
     });
     return { type: 'claimed', token, notices: noticesOf(places) };

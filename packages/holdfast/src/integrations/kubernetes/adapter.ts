@@ -50,6 +50,7 @@ export class LeaseAdapter implements Engine {
     name: 'kubernetes',
     allowsPermanentRecords: true,
     hasSessionPerClaim: true,
+    hasHiddenWaiters: true,
   };
   readonly records: () => Promise<never> = async () => refuse();
   readonly status: () => Promise<never> = this.records;

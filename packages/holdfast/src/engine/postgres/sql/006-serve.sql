@@ -31,7 +31,9 @@ begin
     when 'renew' then done.answer := holdfast.renew(request);
     when 'records' then done.answer := holdfast.read_records(request);
     when 'changes' then done.answer := holdfast.read_changes(request ->> 'prefix', request -> 'cursor');
-    when 'holders' then done.answer := holdfast.read_claims(request ->> 'name', 'held', false);
+    when 'holders' then
+      done.answer := jsonb_build_object('holders', holdfast.read_claims(request ->> 'name', 'held', false), 'firstWaiter',
+        (select c.token from holdfast.claim c where c.name = request ->> 'name' and c.state = 'waiting' order by c.token limit 1));
     when 'queues' then done.answer := holdfast.read_queues(request);
     when 'status' then done.answer := holdfast.status();
     when 'open' then done.answer := holdfast.open_session(request);

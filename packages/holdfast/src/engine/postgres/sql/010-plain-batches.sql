@@ -66,7 +66,9 @@ begin
       elsif substr(kinds, i, 1) = 'w' then
         insert into holdfast.claim (name, state, token, session, id, mode)
         values (queue, 'waiting', drawn + i, me, ids[i], '"exclusive"')
-        returning exists (select from holdfast.claim where name = queue and state = 'held') into has_holder;
+        returning exists (select from holdfast.claim where name = queue and state = 'held'),
+          exists (select from holdfast.follower where kind = 'holders' and topic = queue)
+        into has_holder, is_followed;
         tokens[i] := -(drawn + i);
         if not has_holder then due := least(due, holdfast.next_poll(array[queue])); end if;
       else

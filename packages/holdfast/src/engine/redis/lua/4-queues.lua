@@ -55,8 +55,8 @@ local function enter(claim, place, state)
       markSlot(queue, place.slot, 'x')
     end
     place.heldSinceMs = place.heldSinceMs or wallMs
-    tellFollowers('holders', place.name)
   end
+  if state == 'held' or queue.waiting == 0 then tellFollowers('holders', place.name) end
   place.state, queue[state] = state, queue[state] + 1
   save('q' .. place.name, queue)
   setEntry(queueEntry(claim, place), true)

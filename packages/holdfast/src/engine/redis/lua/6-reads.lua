@@ -101,3 +101,11 @@ local function readChanges(prefix, cursor)
   return format('{"history":"%s","cursor":%s,"isWhole":%s,"hasMore":%s,"records":%s,"deleted":%s}', meta.history,
     quote(cursor), tostring(isWhole), tostring(cursor.isScanning or cursor.changes < meta.changes), list(records), list(deleted))
 end
+
+-- Reads the holders of a name for its followers, with the token of the first waiter.
+local function readHolders(name)
+  local holders = readClaims(name, 'held')
+  local entry = entries(queuePrefix(name, 'waiting'), 1)[1]
+  local firstWaiter = entry and format('%d', tonumber(resolve(name, entry).token)) or 'null'
+  return '{"holders":' .. holders .. ',"firstWaiter":' .. firstWaiter .. '}'
+end

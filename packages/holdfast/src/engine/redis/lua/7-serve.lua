@@ -28,7 +28,7 @@ local function dispatch(kind, id)
   if kind == 'end' then return 'true' end
   if kind == 'queues' then return readPage('q', request) end
   if kind == 'records' then return readPage('r', request) end
-  if kind == 'holders' then return readClaims(request.name, 'held') end
+  if kind == 'holders' then return readHolders(request.name) end
   if kind == 'changes' then return readChanges(request.prefix, request.cursor) end
   if kind == 'follow' then
     follow(request.kind, request.topic, request.channel)

@@ -249,4 +249,13 @@ export const CLAIMS: Cases = {
     await second.session.claim(store.a);
     await store.until(() => items.at(-1)!.length === 1, 'a new holder');
   },
+
+  async 'a follower hears of the first waiter'(store) {
+    await store.claim(store.a);
+    const { items } = store.follow((signal) => store.other.followHolders(store.a, signal));
+    await store.until(() => items.length > 0, 'the first state');
+    const seen = items.length;
+    await store.claim(store.a);
+    await store.until(() => items.length > seen, 'the waiter');
+  },
 };
