@@ -73,7 +73,7 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
     'postgres',
   ],
   witness: [...CLIENT, 'engine/pages.ts', 'engine/open.ts', 'guard'],
-  integrations: [...CLIENT, 'guard', 'cli/run'],
+  integrations: [...CLIENT, 'engine/pages.ts', 'guard', 'cli/run'],
   http: CLIENT,
   'integrations/redlock': [...CLIENT, 'engine/redis'],
   'integrations/kubernetes': [...CLIENT, 'engine'],

@@ -25,7 +25,10 @@ const SECTIONS: Readonly<Record<string, readonly string[]>> = {
     'database files redis object-stores http-services queues caches devices write-your-own',
   ),
   'More guides': [
-    ...inFolder('guides', 'frameworks testing console command-line other-languages'),
+    ...inFolder(
+      'guides',
+      'frameworks web-locks verrou tus testing console command-line other-languages',
+    ),
     'guides/',
   ],
   'Coming from': ['from/redlock', 'from/'],

@@ -44,6 +44,8 @@ export interface ClaimRequest extends SessionTerms, Pick<AcquireOptions, 'within
   readonly wait: boolean;
   /** The time on the client's clock at which the call times out. */
   readonly untilMs?: number | undefined;
+  /** Called when the claim is in the queue and must wait. */
+  readonly onQueued?: ((claim: OwnClaim) => void) | undefined;
 }
 
 /** Returns a claim that holds all its names, or `undefined` if one is taken and the request may not wait. */
@@ -114,6 +116,7 @@ async function waitForTurn(
   signal: AbortSignal,
 ): Promise<void> {
   refuseSelfDeadlock(context, request, claim);
+  request.onQueued?.(claim);
   const turn = new Promise<void>((resolve) => {
     claim.onChange = resolve;
   });

@@ -58,12 +58,13 @@ export type TryResult<T> =
 export interface RunOptions extends AcquireOptions, FenceOptions, TimeLimitOption {}
 
 /** Describes one lock: what to claim from the engine, and which class of grant to return. @internal */
-export interface LockTerms<G extends Grant> extends ExclusiveOptions {
+export interface LockTerms<G extends Grant>
+  extends ExclusiveOptions,
+    Pick<ClaimRequest, 'value' | 'onQueued'> {
   readonly kind: RecipeKind;
   /** The names as the user gave them, without the client's namespace. */
   readonly names: readonly string[];
   readonly mode: Mode;
-  readonly value?: string;
   readonly delayMs?: number;
   readonly toGrant: (init: GrantInit) => G;
 }
@@ -350,7 +351,7 @@ function toClaimRequest(
   terms: LockTerms<Grant>,
   options: AcquireOptions,
 ): ClaimRequest {
-  const { mode, value, delayMs } = terms;
+  const { mode, value, delayMs, onQueued } = terms;
   const { ttl = terms.ttl, within, onWait, wait } = options;
   return {
     name: joinNames(terms),
@@ -361,6 +362,7 @@ function toClaimRequest(
     ttl,
     within,
     onWait,
+    onQueued,
     wait: mayWait(options),
     untilMs: wait ? clock.now() + parseDuration(wait, 'wait') : undefined,
   };

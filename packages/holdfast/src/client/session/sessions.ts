@@ -6,7 +6,7 @@
 import { abortable, onAbort } from '../../base/abort.ts';
 import { abortAfter, inBackground, waitAtMost } from '../../base/clock.ts';
 import { SharedCalls } from '../../base/shared-calls.ts';
-import type { OpenedSession, Operation, SessionRequest } from '../../engine/contract.ts';
+import type { Identity, OpenedSession, Operation, SessionRequest } from '../../engine/contract.ts';
 import type { Certification } from '../../model/certification.ts';
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
@@ -48,7 +48,7 @@ interface SessionKind {
 
 export const TTL_MS_DEFAULT = 10_000;
 /** About 285 years, which is the limit of etcd. */
-const TTL_MS_MAX = 9e12;
+export const TTL_MS_MAX = 9e12;
 /** `close` waits at most this long for `lastWrites`, because it needs the rest of its time to end the sessions. */
 const LAST_WRITES_MS_MAX = 500;
 /** Idle sessions are limited, because each TTL needs its own, and a program may compute another TTL for each call. */
@@ -111,9 +111,16 @@ export class Sessions {
     return session;
   }
 
-  /** Opens a session that is not renewed. After one `send` has failed, that session can send nothing more. */
-  async openUnrenewed(ttlMs: number, signal: AbortSignal): Promise<UnrenewedSession> {
-    const opened = await this.#request({ ttlMs, life: 'ttl' }, signal, this.#ttlMs);
+  /**
+   * Opens a session that is not renewed. After one `send` has failed, that session can send nothing more. Its claims
+   * show `by` as their holder.
+   */
+  async openUnrenewed(
+    ttlMs: number,
+    signal: AbortSignal,
+    by: Identity = this.#context.identity,
+  ): Promise<UnrenewedSession> {
+    const opened = await this.#request({ ttlMs, life: 'ttl', by }, signal, this.#ttlMs);
     const batches = new Batches(this.#context, { id: opened.id, ttlMs: this.#ttlMs }, () => {});
     const abandon = (error: unknown): never => {
       batches.abandon(HoldfastError.from(error));
@@ -165,7 +172,8 @@ export class Sessions {
     const watchdog = hasWatchdog ? await this.#startWatchdog() : undefined;
     await abortable(this.#tidy(ttlMs), signal);
     const life = delayMs > 0 ? 'ttl' : 'process';
-    const opened = await this.#request({ ttlMs: Math.ceil(ttlMs + delayMs), life }, signal, ttlMs);
+    const terms = { ttlMs: Math.ceil(ttlMs + delayMs), life, by: this.#context.identity } as const;
+    const opened = await this.#request(terms, signal, ttlMs);
     const init = {
       ...opened,
       ttlMs: opened.ttlMs - delayMs,
@@ -223,14 +231,14 @@ export class Sessions {
 
   /** Asks the engine for a new session. `patienceMs` takes the place of the TTL in setting the pace of retries. */
   #request(
-    terms: Pick<SessionRequest, 'ttlMs' | 'life'>,
+    terms: Omit<SessionRequest, 'namespace'>,
     signal: AbortSignal,
     patienceMs: number,
   ): Promise<OpenedSession & { readonly sentAtMs: number }> {
-    const { engine, requests, clock, identity: by, namespace } = this.#context;
+    const { engine, requests, clock, namespace } = this.#context;
     const open = async (limit: AbortSignal) => {
       const sentAtMs = clock.now();
-      return { ...(await engine.open({ ...terms, by, namespace }, limit)), sentAtMs };
+      return { ...(await engine.open({ ...terms, namespace }, limit)), sentAtMs };
     };
     return requests.retry(open, signal, { ttlMs: patienceMs });
   }

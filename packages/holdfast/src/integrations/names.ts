@@ -1,0 +1,19 @@
+/**
+ * Other libraries allow any text as the name of a lock. Characters that Holdfast would refuse become `%uXXXX`. Ordinary
+ * names stay as they are, so that `hf.lock` and guards mean the same lock by them.
+ */
+
+const EMPTY = '%u';
+const TO_ESCAPE = /\0|\p{Surrogate}|^\/|\/$|\.(?=holdfast(\/|$))|%(?=u)/gu;
+
+export function escapeName(name: string): string {
+  const toEscape = (one: string): string => `%u${one.charCodeAt(0).toString(16).padStart(4, '0')}`;
+  return name.replace(TO_ESCAPE, toEscape) || EMPTY;
+}
+
+export function unescapeName(name: string): string {
+  if (name === EMPTY) return '';
+  return name.replace(/%u([0-9a-f]{4})/g, (_, hex) =>
+    String.fromCharCode(Number.parseInt(hex, 16)),
+  );
+}

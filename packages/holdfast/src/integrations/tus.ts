@@ -1,0 +1,64 @@
+/** A `Locker` for `@tus/server`, so that a client can resume its upload at any replica. */
+import type { Client } from '../client/client.ts';
+import type { Grant } from '../client/grant.ts';
+import { type Duration, parseDurationStrict } from '../model/duration.ts';
+import { HoldfastError } from '../model/errors.ts';
+import { checkOptions } from '../model/options.ts';
+import { checkClient } from './check-client.ts';
+import { escapeName } from './names.ts';
+
+export interface TusLockerOptions {
+  /** How long a request waits for its upload. It should exceed the TTL and tus's `lockDrainTimeout`. Default 30 s. */
+  readonly wait?: Duration | undefined;
+}
+
+export interface TusLocker {
+  newLock(id: string): TusLock;
+}
+
+export interface TusLock {
+  /** Calls `requestRelease` once, when another request waits for the upload or the lock is lost. */
+  lock(signal: AbortSignal, requestRelease: () => unknown): Promise<void>;
+  unlock(): Promise<void>;
+}
+
+/** tus answers a request with these fields of an error. Its clients try again after this status. */
+const TIMEOUT_RESPONSE = { status_code: 500, body: 'the upload was not free in time\n' };
+
+/** Returns a value for the option `locker` of a tus server. The lock of an upload is named `tus/<id>`. */
+export function holdfastLocker(hf: Client, options: TusLockerOptions = {}): TusLocker {
+  checkClient(hf);
+  checkOptions(options, { wait: true });
+  const waitMs = parseDurationStrict(options.wait ?? '30s', 'wait');
+  return { newLock: (id) => createLock(hf, escapeName(`tus/${id}`), waitMs) };
+}
+
+function createLock(hf: Client, name: string, wait: number): TusLock {
+  let grant: Grant | undefined;
+  return {
+    async lock(signal, requestRelease) {
+      try {
+        grant = await hf.lock(name).acquire({ wait, signal });
+      } catch (error) {
+        // The message names the holder's host, which tus would otherwise send to the uploader.
+        throw HoldfastError.is(error, 'not-acquired')
+          ? Object.assign(error, TIMEOUT_RESPONSE)
+          : error;
+      }
+      giveWay(grant, requestRelease).catch((error) =>
+        hf.context.log('error', `"${name}" cannot give way to a waiter: ${error}`, { error }),
+      );
+    },
+    async unlock() {
+      await grant?.release();
+    },
+  };
+}
+
+async function giveWay(grant: Grant, requestRelease: () => unknown): Promise<void> {
+  try {
+    await grant.wanted();
+  } finally {
+    if (grant.lossReason !== 'released') await requestRelease();
+  }
+}

@@ -1,0 +1,180 @@
+/** Web Locks, verrou and tus on each engine, in two processes. */
+import { type ChildProcess, fork } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Verrou } from '@verrou/core';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { RECHECK_MS } from '../../../packages/holdfast/src/engine/database/listener.ts';
+import { guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
+import { type Client, connect } from '../../../packages/holdfast/src/index.ts';
+import { holdfastStore } from '../../../packages/holdfast/src/integrations/verrou.ts';
+import { webLocks } from '../../../packages/holdfast/src/integrations/web-locks/index.ts';
+import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
+import { temporaryDirectory } from '../../support/directory.ts';
+import { installed } from '../../support/servers/daemon.ts';
+import { startEtcd } from '../../support/servers/etcd.ts';
+import { postgresCommands, startPostgres } from '../../support/servers/postgres.ts';
+import { startRedis } from '../../support/servers/redis.ts';
+import { eventually } from '../../support/waiting.ts';
+import type { Actions } from './peer.ts';
+import { beginPatch, createUpload, readOffset, serveUploads } from './uploads.ts';
+import { registerVerrouSuite } from './verrou-suite.ts';
+
+async function startDirectory() {
+  const url = mkdtempSync(join(tmpdir(), 'holdfast-interfaces-'));
+  return { url, stop: () => rmSync(url, { recursive: true, force: true }) };
+}
+
+/** These cases of verrou expect a lock to expire within a second, which the leases of etcd do not. */
+const SHORT_TTLS = [
+  'exists returns false if lock is expired',
+  'custom ttl should be used',
+  'able to acquire a lock that is expired',
+  'extend extends the lock ttl',
+];
+
+const ENGINES = [
+  ['a directory', [], startDirectory, []],
+  ['PostgreSQL (needs it)', postgresCommands, startPostgres, []],
+  ['Redis (needs it)', ['redis-server'], startRedis, []],
+  ['etcd (needs it)', ['etcd'], startEtcd, SHORT_TTLS],
+] as const;
+
+function openVerrou(hf: Client) {
+  return new Verrou({ default: 'holdfast', stores: { holdfast: { driver: holdfastStore(hf) } } });
+}
+
+for (const [title, programs, start, skipped] of ENGINES) {
+  describe.skipIf(!installed(...programs))(`on ${title}`, () => {
+    const closing: (() => unknown)[] = [];
+    let hf: Client;
+    let child: ChildProcess;
+
+    beforeAll(async () => {
+      const server = await start();
+      closing.push(() => server.stop());
+      const url = server.url.replace('http:', 'etcd:');
+      hf = await connect(url, { holder: 'test' });
+      child = fork(join(import.meta.dirname, 'peer.ts'), [url], { execArgv: SOURCE_FLAGS });
+      closing.push(
+        () => hf.close(),
+        () => child.kill('SIGKILL'),
+      );
+      await once(child, 'message');
+    });
+    afterAll(async () => {
+      for (const close of closing.reverse()) await close();
+    });
+
+    async function peer<A extends keyof Actions>(
+      action: A,
+      ...args: Parameters<Actions[A]>
+    ): Promise<Awaited<ReturnType<Actions[A]>>> {
+      child.send([action, args]);
+      const [{ value, error }] = await once(child, 'message');
+      if (error) throw new Error(error);
+      return value;
+    }
+
+    test.each(['exclusive', 'shared'] as const)(
+      'a holder is notified of a waiter in %s mode before it would read again',
+      async (mode) => {
+        const grant = await hf.lock(`wanted-${mode}`).acquire();
+        const wanted = grant.wanted();
+        expect(await Promise.race([wanted, sleep(200, 'silent')])).toBe('silent');
+        const next = peer('hold', grant.name, mode);
+        expect(await Promise.race([wanted, sleep(RECHECK_MS / 2, 'silent')])).toBe(true);
+        await Promise.all([grant.release(), next]);
+      },
+    );
+
+    test('Web Locks: readers of two processes share a lock, and a writer waits until it is cancelled', async () => {
+      const [locks, name, cancel] = [webLocks(hf), '/read\0', new AbortController()];
+      await peer('hold', name, 'shared');
+      expect(await locks.request(name, { mode: 'shared' }, (lock) => lock.name)).toBe(name);
+      expect(await locks.request(name, { ifAvailable: true }, (lock) => lock)).toBeNull();
+      const writer = locks.request(name, { signal: cancel.signal }, () => {});
+      const { held, pending } = await locks.query();
+      expect(held).toContainEqual({ name, mode: 'shared', clientId: 'peer' });
+      expect(pending).toEqual([{ name, mode: 'exclusive', clientId: 'test' }]);
+      cancel.abort('enough');
+      await expect(writer).rejects.toBe('enough');
+    });
+
+    test('Web Locks: `steal` overtakes the waiters, and tokens still rise', async () => {
+      const locks = webLocks(hf);
+      await peer('hold', 'line', 'exclusive');
+      const ran: number[] = [];
+      const run = (steal: boolean) =>
+        locks.request('line', { steal }, ({ token }) => ran.push(token));
+      const waiters = [run(false), run(false), run(false)];
+      expect((await locks.query()).pending).toHaveLength(3);
+      expect(await run(true)).toBe(1);
+      await Promise.all(waiters);
+      expect(ran).toHaveLength(4);
+      expect(ran).toEqual(ran.toSorted((a, b) => a - b));
+    });
+
+    test.each([
+      ['a guard refuses the process whose lock was stolen', true, ['stale', 'thief']],
+      ['control: if the thief bypasses the guard, its write is lost', false, ['written', 'peer']],
+    ])('Web Locks: %s', async (_, isGuarded, expected) => {
+      const folder = temporaryDirectory();
+      const file = join(folder, 'file');
+      await using files = await guardFiles(folder, { lock: 'file', kind: 'read-write-lock' });
+      const old = await peer('hold', 'file', 'exclusive');
+      await webLocks(hf).request('file', { steal: true }, ({ grant }) =>
+        isGuarded
+          ? files.enter(grant, (dir) => dir.write('file', 'thief'))
+          : writeFileSync(file, 'thief'),
+      );
+      const late = await peer('write', folder, 'file', old).then(
+        () => 'written',
+        (error) => error.message,
+      );
+      expect([late, readFileSync(file, 'utf8')]).toEqual(expected);
+    });
+
+    test('verrou: a lock outlives its client, and another process restores it by its owner', async () => {
+      const first = await connect(hf.engine);
+      const lock = openVerrou(first).createLock('order', '1m');
+      await lock.acquire();
+      await first.close();
+      const saved = lock.serialize();
+      await expect(peer('release', { ...saved, owner: 'other' })).rejects.toThrow(
+        'E_LOCK_NOT_OWNED',
+      );
+      await Promise.all([
+        peer('extend', saved, '1h'),
+        openVerrou(hf).restoreLock(saved).extend('1h'),
+      ]);
+      expect((await hf.lock('order').inspect()).holder?.ttlLeftMs).toBeGreaterThan(3_000_000);
+      await peer('release', saved);
+      expect(await openVerrou(hf).restoreLock(saved).isLocked()).toBe(false);
+    });
+
+    test.each([
+      ['a second server resumes an upload that the first is holding', true, 'headtail'],
+      ["control: with tus's own locker, the first server goes on writing", false, 'headLATE'],
+    ])('tus: %s', async (_, hasLocker, expected) => {
+      const folder = temporaryDirectory();
+      const first = await peer('serveUploads', folder, hasLocker);
+      const second = await serveUploads(folder, hasLocker ? hf : undefined, closing);
+      const id = await createUpload(first, 8);
+      const readUpload = () => readFileSync(join(folder, id), 'utf8');
+      const stalled = beginPatch(first, id, 0);
+      stalled.body.write('head');
+      await eventually(() => readUpload() === 'head', 'the first half');
+      const resumed = beginPatch(second, id, await readOffset(second, id));
+      resumed.body.end('tail');
+      expect(await resumed.status).toBe(204);
+      stalled.body.end('LATE');
+      expect([await stalled.status, readUpload()]).toEqual([204, expected]);
+    });
+
+    describe.concurrent("verrou's own suite", () => registerVerrouSuite(() => hf, skipped));
+  });
+}

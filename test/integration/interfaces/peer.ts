@@ -1,0 +1,42 @@
+/** The other process of the tests. It calls the action that a message names, and sends the result back. */
+import { LockFactory } from '@verrou/core';
+import type { SerializedLock } from '@verrou/core/types';
+import { guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
+import { connect } from '../../../packages/holdfast/src/index.ts';
+import { holdfastStore } from '../../../packages/holdfast/src/integrations/verrou.ts';
+import { webLocks } from '../../../packages/holdfast/src/integrations/web-locks/index.ts';
+import { serveUploads } from './uploads.ts';
+
+const hf = await connect(process.argv[2], { holder: 'peer' });
+const verrou = new LockFactory(holdfastStore(hf).factory());
+
+const ACTIONS = {
+  /** Holds a Web Lock for ever, and returns its grant. */
+  hold: (name: string, mode: 'shared' | 'exclusive') =>
+    new Promise<string>((resolve, reject) => {
+      webLocks(hf)
+        .request(name, { mode }, ({ grant }) => new Promise(() => resolve(String(grant))))
+        .catch(reject);
+    }),
+  /** The grant is text, so only the guard can refuse it. */
+  async write(folder: string, lock: string, grant: string) {
+    await using files = await guardFiles(folder, { lock, kind: 'read-write-lock' });
+    await files.enter(grant, (dir) => dir.write('file', 'peer'));
+  },
+  extend: (lock: SerializedLock, ttl: string) => verrou.restoreLock(lock).extend(ttl),
+  release: (lock: SerializedLock) => verrou.restoreLock(lock).release(),
+  serveUploads: (folder: string, hasLocker: boolean) =>
+    serveUploads(folder, hasLocker ? hf : undefined, []),
+};
+
+export type Actions = typeof ACTIONS;
+
+process.on('disconnect', () => process.exit());
+process.on('message', async ([action, args]: [keyof Actions, unknown[]]) => {
+  try {
+    process.send!({ value: await Reflect.apply(ACTIONS[action], undefined, args) });
+  } catch (error) {
+    process.send!({ error: (error as { code?: string }).code ?? String(error) });
+  }
+});
+process.send!('ready');
