@@ -2,7 +2,9 @@
  * What the guard keeps in the table of an adapter: a mark for each lock, the pinned authority, and the floor of the
  * forgotten marks. A holder's transaction locks only its own marks, so holders of different locks never wait for each other.
  */
+
 import { parseToken } from '../../model/token.ts';
+import { isTestAuthority } from '../../test-authority.ts';
 import { NO_MARK } from '../fence.ts';
 import type { GrantVerifier } from '../grants/grant-verifier.ts';
 import type { LockGrant } from '../grants/verified-grant.ts';
@@ -13,8 +15,11 @@ import type { DatabaseAdapter } from './adapter.ts';
 
 const AUTHORITY = 'authority';
 const FLOOR = 'floor';
+const MARK_KEY = /^[0-9a-f]{64}$/;
+/** The keys of all marks sort before this one, and those of ticks after it. */
+const MARKS_END = 'g';
 /** Limits how long a sweep keeps rows locked. */
-const PAGE_ROWS = 100;
+export const PAGE_ROWS = 100;
 
 export class DatabaseMarks<Tx> {
   readonly #adapter: DatabaseAdapter<Tx>;
@@ -33,6 +38,7 @@ export class DatabaseMarks<Tx> {
 
   /** Pins this authority if it is the first. Returns the pinned one. */
   async pin(tx: Tx, authority: string): Promise<string> {
+    if (isTestAuthority(authority)) return authority;
     const pinned =
       (await this.#adapter.readMark(tx, AUTHORITY)) ??
       (await this.#adapter.lockMark(tx, AUTHORITY));
@@ -45,12 +51,30 @@ export class DatabaseMarks<Tx> {
     const keys = grants.map(markKey);
     // All locks come before the first read, which fixes the snapshot in some databases.
     const marks = await this.#lock(tx, keys);
+    if (isTestAuthority(grants[0]!.authority)) return await this.#raiseForTest(tx, grants, access);
     const floor = keys.every((key) => marks.get(key)) ? undefined : await this.#readFloor(tx);
     const use = { verifier: this.#verifier, access, refreshMs: this.#refreshMs };
     for (const [index, key] of keys.entries()) {
       const text = raiseMark(marks.get(key) ?? floor, grants[index]!, use);
       if (text !== undefined) await this.#adapter.saveMark(tx, key, text);
     }
+  }
+
+  /** The application's marks stay locked and unchanged. Beside each of them, one more mark belongs to the latest test. */
+  async #raiseForTest(tx: Tx, grants: readonly LockGrant[], access: Access): Promise<void> {
+    for (const grant of grants) {
+      const key = testKey(grant);
+      const stored = parseMark(await this.#adapter.lockMark(tx, key));
+      const own = stored?.authority === grant.authority ? stored : undefined;
+      const text = raiseMark(own, grant, { verifier: this.#verifier, access });
+      if (text !== undefined) await this.#adapter.saveMark(tx, key, text);
+    }
+  }
+
+  /** Whether this grant is the newest writer. */
+  async isRaised(tx: Tx, grant: LockGrant): Promise<boolean> {
+    const key = isTestAuthority(grant.authority) ? testKey(grant) : markKey(grant);
+    return parseMark(await this.#adapter.readMark(tx, key))?.token === grant.token;
   }
 
   /** Reads one page of the table. `last` is absent on the last page. */
@@ -61,9 +85,13 @@ export class DatabaseMarks<Tx> {
   ): Promise<{ keys: string[]; last: string | undefined }> {
     const rows = await this.#adapter.listMarks!(tx, after, PAGE_ROWS);
     const unused = rows.filter(
-      ({ key, mark }) => key !== AUTHORITY && key !== FLOOR && isUnused(parseMark(mark), sweep),
+      ({ key, mark }) => MARK_KEY.test(key) && isUnused(parseMark(mark), sweep),
     );
-    return { keys: unused.map(({ key }) => key), last: rows[PAGE_ROWS - 1]?.key };
+    const last = rows[PAGE_ROWS - 1]?.key;
+    return {
+      keys: unused.map(({ key }) => key),
+      last: last && last < MARKS_END ? last : undefined,
+    };
   }
 
   /** Folds marks into the floor, except those that a holder has used since `findUnused`. */
@@ -93,6 +121,10 @@ export class DatabaseMarks<Tx> {
     const floor = await this.#adapter.readMark(tx, FLOOR);
     return floor ? { token: parseToken(floor), isFloor: true } : undefined;
   }
+}
+
+function testKey(grant: LockGrant): string {
+  return markKey({ ...grant, resource: `.holdfast/test//${grant.resource}` });
 }
 
 function isUnused(mark: Mark | undefined, { beforeMs, tokenMax }: Sweep): boolean {

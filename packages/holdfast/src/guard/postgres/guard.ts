@@ -2,27 +2,20 @@
 
 import { realClock } from '../../base/node/system.ts';
 import type { Client, CloseOptions } from '../../client/client.ts';
-import type { Recurrence } from '../../client/schedule/expression.ts';
-import type { Schedule } from '../../client/schedule/schedule.ts';
-import type { ScheduleOptions } from '../../client/schedule/scheduler.ts';
-import { atomicJobs, type Tick } from '../../client/schedule/tick.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../../model/duration.ts';
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
+import type { WorkContext } from '../database/joined-calls.ts';
+import { scheduleOf, type TransactionScheduler } from '../database/schedule.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions } from '../grants/guard-options.ts';
 import type { PresentedGrant } from '../grants/presented-grant.ts';
 import type { EnterOptions } from '../guard.ts';
 import { Forgetting } from '../marks/forgetting.ts';
-import {
-  chooseDriver,
-  chooseSender,
-  type PostgresClient,
-  type TransactionOf,
-} from './clients/index.ts';
-import { awaitWork } from './clients/postgres-js.ts';
+import { chooseSender } from '../orms/index.ts';
+import { chooseDriver, type PostgresClient, type TransactionOf } from './clients/index.ts';
 import { probeClient } from './clients/probe.ts';
 import { FencedDatabase, type TransactionSettings, WAIT_MS } from './fenced-database.ts';
 import type { GuardedTransaction } from './guarded-transaction.ts';
@@ -30,7 +23,7 @@ import { runOnce } from './once.ts';
 import { prepareDatabase } from './setup.ts';
 import type { Driver } from './transaction.ts';
 import { TransactionLocks } from './transaction-locks.ts';
-import { Locker, type PostgresLockOptions, type WorkContext } from './with-lock.ts';
+import { Locker, type PostgresLockOptions } from './with-lock.ts';
 
 const ISOLATIONS = ['read committed', 'repeatable read', 'serializable'] as const;
 
@@ -73,7 +66,7 @@ export interface OnceOptions {
 }
 
 /** The work gets a transaction, which is committed when the work returns, and rolled back when it throws. */
-export interface PostgresGuard<Tx> extends Fenceable, AsyncDisposable {
+export interface PostgresGuard<Tx> extends TransactionScheduler<Tx>, Fenceable, AsyncDisposable {
   withLock<T>(
     name: string | readonly string[],
     work: (tx: Tx, context: WorkContext) => T | PromiseLike<T>,
@@ -101,13 +94,6 @@ export interface PostgresGuard<Tx> extends Fenceable, AsyncDisposable {
     options?: PostgresEnterOptions,
   ): Promise<T>;
   fence(grant: PresentedGrant, options?: PostgresFenceOptions<Tx>): Promise<void>;
-  /** Like `hf.schedule`. Each tick takes effect once, also if the database restarts during it. */
-  schedule(
-    name: string,
-    when: Recurrence,
-    job: (tx: Tx, tick: Tick) => unknown,
-    options?: ScheduleOptions,
-  ): Schedule;
   /** Closes neither `hf` nor the client of the database. `drain` applies to the locks of a guard without `hf`. */
   close(options?: CloseOptions): Promise<void>;
 }
@@ -117,7 +103,7 @@ const POOL_SIZE = 10;
 const ENTER_OPTIONS = { lock: 'string', wait: true, signal: true } as const;
 
 /**
- * Guards the database of a client: Prisma, Drizzle, Kysely, Knex, a pool of `pg`, or postgres.js. Installs the guard's
+ * Guards the database of a client: Prisma, TypeORM, Sequelize, MikroORM, Drizzle, Kysely, Knex, a pool of `pg`, or postgres.js. Installs the guard's
  * schema if it is missing. Without `hf`, the locks are kept in the same database. Errors: `permission-denied` if the role may not; `unsupported`, `unavailable`.
  */
 export async function guardPostgres<C extends PostgresClient>(
@@ -132,7 +118,7 @@ export async function guardPostgres<C extends PostgresClient>(
   });
   const keepMs = parseDurationStrict(options.rememberFor ?? '30d', 'rememberFor');
   const verifier = new GrantVerifier('postgres', { ...options, clock: options.clock ?? realClock });
-  const driver = chooseDriver(client);
+  const driver = await chooseDriver(client);
   const database = new FencedDatabase(driver, verifier, parseSettings(options, driver));
   await prepareDatabase(driver, verifier.clock);
   const usualIsolation = await probeClient(driver, verifier.clock);
@@ -186,7 +172,7 @@ export async function guardPostgres<C extends PostgresClient>(
     ) {
       checkOptions(entry, { ...ENTER_OPTIONS, rule: true, once: 'string' });
       if (typeof work !== 'function') throw invalidArgument('expected enter(grant, work, options)');
-      return await enter(presented, ({ tx }) => awaitWork(() => work(tx as Tx)), entry);
+      return await enter(presented, (open) => open.work(work), entry);
     },
     withLock: locker.withLock.bind(locker),
     async fence(presented, entry: PostgresFenceOptions<unknown> = {}) {
@@ -201,27 +187,10 @@ export async function guardPostgres<C extends PostgresClient>(
       const grants = await verifier.verify(presented, { lock, mustKnowLock: true });
       await database.admitWithin({ grants, rule: 'reusable', ...limits }, send);
     },
-    schedule(name, when, job, scheduleOptions) {
-      if (!hf) throw invalidArgument('schedule takes locks: open the guard with { hf }');
-      if (!hf.schedule)
-        throw new HoldfastError(
-          'unsupported',
-          'Kubernetes Leases keep no schedules: connect `hf` to the database',
-        );
-      if (typeof job !== 'function') {
-        throw invalidArgument('expected schedule(name, when, job, options)');
-      }
-      // A tick waits for the database until its signal aborts.
-      const run = (tick: Tick) =>
-        enter(
-          tick,
-          ({ tx }) => awaitWork(() => job(tx as Tx, tick)),
-          { once: tick.id, signal: tick.signal },
-          Infinity,
-        );
-      atomicJobs.add(run);
-      return hf.schedule(name, when, run, scheduleOptions);
-    },
+    // A tick waits for the database until its signal aborts.
+    schedule: scheduleOf<Tx>(hf, (tick, work) =>
+      enter(tick, (open) => open.work(work), { once: tick.id, signal: tick.signal }, Infinity),
+    ),
     close,
     [Symbol.asyncDispose]: () => close(),
   };
