@@ -1,0 +1,23 @@
+/** Keeps the table of tested clients true. */
+import { readFileSync } from 'node:fs';
+import { expect, test } from 'vitest';
+import { listFiles } from '../../scripts/markdown.ts';
+import { findPins, readTestedClients } from '../support/client-versions.ts';
+
+const clients = readTestedClients();
+
+test.each(clients)('the table has the versions of $name in package.json', ({ name, pinned }) => {
+  expect(pinned).toEqual(findPins(name).map(({ version }) => version));
+});
+
+test('the table has every client that the tests of the guards import', () => {
+  const imported = ['orms', 'stores', 'guards']
+    .flatMap((folder) => listFiles(`test/support/${folder}`))
+    .flatMap(
+      (file) =>
+        readFileSync(file, 'utf8').match(/(?<=from '|import\(')(@[\w-]+\/)?[\w-]+(?=['/])/g) ?? [],
+    );
+  const listed = clients.flatMap(({ name }) => findPins(name)).map(({ alias }) => alias);
+  expect(imported).toContain('knex');
+  expect(imported.filter((name) => name !== 'vitest' && !listed.includes(name))).toEqual([]);
+});
