@@ -23,6 +23,9 @@ export async function buildBetterSqlite({
   isOptimized?: boolean;
 } = {}): Promise<string> {
   const manifest = require.resolve('better-sqlite3/package.json');
+  // From version 13 on, the package contains its addons.
+  const prebuilt = resolve(manifest, `../prebuilds/${process.platform}-${process.arch}.node`);
+  if (existsSync(prebuilt)) return prebuilt;
   const level = isOptimized ? '-O2' : '-O0';
   const cache = resolve(manifest, '../../../.cache/better-sqlite3');
   const addon = join(
