@@ -49,7 +49,7 @@ async function run(context: Context): Promise<Report> {
   }
   for (const file of listFiles(join(copy.folder, 'node_modules/knex/lib')))
     writeFileSync(file, readFileSync(file, 'utf8').replace(/\bacquireConnection\b/g, 'borrow'));
-  const { hasPassed, output } = await copy.run('node', SUITES['prove orms']);
+  const { hasPassed, output } = await copy.run('node', [...SUITES['prove orms'], '--clients=Knex']);
   const failure = output.match(/\S*acquireConnection is not a function/)?.[0];
   const broke = !hasPassed && failure !== undefined;
   return { ok: ok && broke, results, control: { broke, 'with a changed Knex': failure ?? output } };
