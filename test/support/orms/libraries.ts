@@ -149,9 +149,11 @@ export async function openMikroOrm(clientUrl: string, max: number) {
     logger() {},
   });
   const managerOf = (tx: typeof orm.em) => (Object.is(tx, orm) ? orm.em.fork() : tx);
+  // Some tests pass the transaction of another instance, which has its own schema.
+  const salesOf = (tx: typeof orm.em) => tx.config.get('entities')[0] as typeof sales;
   const opened = library(orm, {
     find: (tx, seat) => managerOf(tx).find(sales, { seat }),
-    sell: (tx, sale) => managerOf(tx).insert(sales, { ...sale }),
+    sell: (tx, sale) => managerOf(tx).insert(salesOf(tx), { ...sale }),
     raw: (tx, statement) => managerOf(tx).execute(statement),
     nest: (tx, work) => tx.transactional(work),
     transact: (work) => orm.em.fork().transactional(work),
