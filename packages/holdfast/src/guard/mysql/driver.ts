@@ -1,6 +1,6 @@
 /** What the guard for MySQL needs from a client. */
 
-export type Rows = readonly Readonly<Record<string, unknown>>[];
+type Rows = readonly Readonly<Record<string, unknown>>[];
 export type Query = (text: string) => Promise<Rows>;
 
 export interface Driver {
