@@ -1,4 +1,5 @@
 /** The guard over a `DatabaseAdapter`. It runs work in a transaction that begins by locking and raising the marks. */
+
 import { realClock } from '../../base/node/system.ts';
 import type { Grant } from '../../client/grant.ts';
 import type { RunOptions } from '../../client/recipes/lockable.ts';
@@ -13,6 +14,7 @@ import type { PresentedGrant } from '../grants/presented-grant.ts';
 import type { EnterOptions, Guard } from '../guard.ts';
 import { Forgetting } from '../marks/forgetting.ts';
 import type { DatabaseAdapter } from './adapter.ts';
+import { withAfterCommit } from './after-commit.ts';
 import { GuardedDatabase } from './guarded-database.ts';
 import type { WorkContext } from './joined-calls.ts';
 import { probeAdapter } from './probe.ts';
@@ -112,13 +114,13 @@ export function assembleGuard<Tx>(
   );
   const close = () => database.close();
   const guard: DatabaseGuard<Tx> = {
-    withLock: locker.withLock.bind(locker),
-    async enter(presented, work, entry = {}) {
+    withLock: withAfterCommit(locker.withLock.bind(locker)),
+    enter: withAfterCommit<Guard<Tx>['enter']>(async (presented, work, entry = {}) => {
       checkOptions(entry, ENTER_OPTIONS);
       if (typeof work !== 'function') throw invalidArgument('expected enter(grant, work, options)');
       const grants = await verifier.verify(presented, { lock: entry.lock, mustKnowLock: true });
       return await database.enter(grants, entry, (open) => open.work(work));
-    },
+    }),
     async fence(presented, entry: DatabaseFenceOptions<unknown> = {}) {
       checkOptions(entry, { ...ENTER_OPTIONS, within: true });
       const { lock, within } = entry;

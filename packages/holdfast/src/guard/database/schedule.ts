@@ -1,10 +1,12 @@
 /** Schedules whose job is a transaction. The transaction also stores its tick, so it is safe to repeat after any failure. */
+
 import type { Recurrence } from '../../client/schedule/expression.ts';
 import type { Schedule } from '../../client/schedule/schedule.ts';
 import type { ScheduleOptions } from '../../client/schedule/scheduler.ts';
 import { atomicJobs, type Tick } from '../../client/schedule/tick.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { LockClient } from '../grants/guard-options.ts';
+import { withAfterCommit } from './after-commit.ts';
 
 export interface TransactionScheduler<Tx> {
   /** Like `hf.schedule`. Each tick takes effect once, also if the database restarts during it. */
@@ -31,7 +33,7 @@ export function scheduleOf<Tx>(
     }
     if (typeof job !== 'function')
       throw invalidArgument('expected schedule(name, when, job, options)');
-    const run = (tick: Tick) => commitOnce(tick, (tx) => job(tx, tick));
+    const run = (tick: Tick) => withAfterCommit(commitOnce)(tick, (tx) => job(tx, tick));
     atomicJobs.add(run);
     return hf.schedule(name, when, run, options);
   };

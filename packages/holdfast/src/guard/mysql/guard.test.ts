@@ -265,22 +265,27 @@ describe.skipIf(lacking)('the guard', () => {
   it.each<[string, (tx: Foreign) => AsyncIterable<unknown>]>([
     ['mysql2', (tx) => tx.connection.query('select * from stock').stream()],
     ['Kysely', (tx) => tx.selectFrom('stock').selectAll().stream()],
-  ])('streams the rows of %s, but not after the end', async (name, stream) => {
+    ['Knex', (tx) => tx('stock').stream()],
+    ['TypeORM', (tx) => tx.queryRunner.stream('select * from stock')],
+  ])('refuses a stream of %s, which would block the transaction', async (name, stream) => {
     const orm = await MYSQL_ORMS[name]!(server.url, 1);
     onTestFinished(async () => void (await orm.close()));
-    const count = async (tx: unknown, max = Infinity) => {
-      let rows = 0;
-      for await (const _ of stream(tx)) if (++rows === max) break;
-      return rows;
-    };
     const db = await guardMysql(orm.client, { hf });
-    const [ended, ...counts] = await db.withLock('a', async (tx) => [
-      tx,
-      await count(tx, 2),
-      await count(tx),
-    ]);
-    expect(counts).toEqual([2, 50]);
-    await expect(count(ended)).rejects.toThrow();
+    const streaming = db.withLock('a', async (tx) => {
+      for await (const _ of await stream(tx)) await orm.raw(tx, 'do 1');
+    });
+    await expect(streaming).rejects.toThrow('in pages');
+    await db.withLock('a', (tx) => orm.raw(tx, 'do 1'));
+  });
+
+  it('runs `afterCommit` without the connection and the lock, and passes its error on', async () => {
+    const orm = await MYSQL_ORMS.Sequelize!(server.url, 1);
+    onTestFinished(async () => void (await orm.close()));
+    const db = await guardMysql(orm.client, { hf });
+    const hook = () => db.withLock('a', () => Promise.reject(new Error('no')), { wait: '1s' });
+    const work = (tx: Foreign) => tx.afterCommit(hook);
+    await expect(db.withLock('a', work)).rejects.toThrow(/^no$/);
+    await expect(hf.lock('b').run((grant) => db.enter(grant, work))).rejects.toThrow(/^no$/);
   });
 
   it('commits a tick once, although the server crashes during it', async () => {

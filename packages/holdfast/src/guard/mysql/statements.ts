@@ -34,3 +34,10 @@ export function controlError(statement: string): HoldfastError {
     `${JSON.stringify(statement.trim().slice(0, 40))} is not allowed here, because it could end the transaction. The guard commits when the work returns, and rolls back when it throws. Use a savepoint, or run this outside the work`,
   );
 }
+
+/** An unread result blocks its connection: for the work's other statements, and for those that keep the transaction alive. */
+export function streamError(): HoldfastError {
+  return invalidArgument(
+    'a stream, or a query without a callback, is not allowed here, because it would block the transaction. Await the query, and read a large result in pages',
+  );
+}

@@ -2,11 +2,14 @@
  * The bridge to MikroORM, which stands on Knex in version 6 and on Kysely in version 7. The work gets a fork with an empty
  * identity map, because entities that were loaded before the lock may be out of date.
  */
+import { controlError } from '../contract.ts';
 import type { Bridge, KyselyBridge } from './bridge.ts';
 import type { Foreign } from './foreign.ts';
 import { knexBridge } from './knex.ts';
 import { bindKysely, kyselyBridge } from './kysely.ts';
 import { transactWithEvents } from './work.ts';
+
+const CONTROL: readonly PropertyKey[] = ['begin', 'commit', 'rollback'];
 
 export async function mikroOrmBridge(em: Foreign): Promise<Bridge | undefined> {
   const source = em.getConnection('write');
@@ -41,6 +44,7 @@ function transactOnFork(
   const parent = root.fork({ disableTransactions: false });
   const em = parent.fork({ cloneEventManager: true });
   em.setTransactionContext(transaction);
+  confine(em);
   const uow = em.getUnitOfWork();
   return transactWithEvents(em, transact, {
     notify: async (moment, step) =>
@@ -56,13 +60,35 @@ function transactOnFork(
 }
 
 /**
+ * Keeps a manager and its forks in their transaction. `begin` would replace it with one from the pool, and `commit` and
+ * `rollback` would drop it. These are refused at the connection, which also gets the calls of injected managers.
+ */
+function confine(em: Foreign): Foreign {
+  const { fork, getConnection } = em;
+  const refuse = (name: string) => (): never => {
+    throw controlError(name);
+  };
+  const get = (connection: Foreign, key: PropertyKey): unknown => {
+    if (CONTROL.includes(key)) return refuse(`em.${String(key)}()`);
+    const value = connection[key];
+    return typeof value === 'function' ? value.bind(connection) : value;
+  };
+  em.getConnection = (type: unknown) => new Proxy(getConnection.call(em, type), { get });
+  em.resetTransactionContext = refuse('suspending the transaction');
+  em.fork = (options: object) =>
+    confine(fork.call(em, { ...options, keepTransactionContext: true }));
+  return em;
+}
+
+/**
  * Only `transactional` makes injected entity managers and repositories use a fork. It also flushes. Here it is given the
  * fork and the transaction that exist already.
  */
 async function runInContext<T>(parent: Foreign, em: Foreign, work: () => Promise<T>): Promise<T> {
   const transaction = em.getTransactionContext();
+  const { getConnection } = em;
   const transactional = async (run: Foreign, { sessionContext }: Foreign) => {
-    delete em.getConnection;
+    em.getConnection = getConnection;
     if (sessionContext) await em.getConnection().applySessionContext(transaction, sessionContext);
     return await run(transaction);
   };

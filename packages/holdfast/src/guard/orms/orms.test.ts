@@ -68,6 +68,36 @@ describe.skipIf(!hasPostgres)('the work', () => {
     });
   });
 
+  it('of MikroORM cannot leave its transaction', async () => {
+    const { orm, db, customers } = await setUp(openMikroOrm);
+    type Manager = typeof orm.client.em;
+    const escapes: ((em: Manager) => Promise<unknown>)[] = [
+      (em) => em.begin().then(() => em.commit()),
+      (em) => em.rollback(),
+      () => orm.client.em.rollback(),
+      (em) => em.transactional((inner) => inner.rollback()),
+      (em) => em.transactional(() => {}, { propagation: 'requires_new' as never }),
+    ];
+    for (const leave of escapes) {
+      const failing = db.withLock('a', async (em) => {
+        await expect(leave(em)).rejects.toThrow('not allowed');
+        await orm.sell(em, ANN);
+        await orm.sell(em.fork(), ANN);
+        await fail();
+      });
+      await expect(failing).rejects.toThrow(/^no$/);
+    }
+    expect(await customers()).toEqual([]);
+  });
+
+  it('has given up its connection when `afterCommit` runs, whose error stays its own', async () => {
+    const { db } = await setUp(openSequelize);
+    const calls = ['a', 'b'].map((name) =>
+      db.withLock(name, (tx) => tx.afterCommit(() => db.withLock(name, fail, { wait: '2s' }))),
+    );
+    await Promise.all(calls.map((call) => expect(call).rejects.toThrow(/^no$/)));
+  });
+
   it('of TypeORM includes what subscribers write before the commit', async () => {
     const { orm, db, customers } = await setUp(openTypeorm);
     const seen: unknown[] = [];

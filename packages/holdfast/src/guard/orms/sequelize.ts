@@ -1,4 +1,5 @@
 /** The bridge to Sequelize. The work gets a `Transaction`, which is also that of its context under `Sequelize.useCLS`. */
+import { afterCommit } from '../database/after-commit.ts';
 import type { DriverBridge } from './bridge.ts';
 import type { Foreign } from './foreign.ts';
 import { workHooks } from './work.ts';
@@ -44,7 +45,8 @@ export function sequelizeBridge(sequelize: Foreign): DriverBridge {
         if (!tx.finished) await tx.rollback();
         throw error;
       }
-      await tx.commit();
+      // The guard skips this statement, so only the hooks run.
+      afterCommit.set(tx, () => tx.commit());
     },
   };
 }

@@ -1,4 +1,5 @@
 /** What an ORM does around the work in its own transactions: it sets an async context, flushes, and calls subscribers. */
+import { afterCommit } from '../database/after-commit.ts';
 
 interface WorkHooks {
   /** Runs the work, after the guard has fenced and before it commits. */
@@ -51,5 +52,5 @@ export async function transactWithEvents(
         .catch(() => {});
     throw error;
   }
-  if (started.has(tx)) await notify('After', 'Commit');
+  afterCommit.set(tx, () => notify('After', 'Commit'));
 }

@@ -6,6 +6,7 @@ import { type Duration, parseDuration, parseDurationStrict } from '../../model/d
 import { invalidArgument } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
+import { withAfterCommit } from '../database/after-commit.ts';
 import type { WorkContext } from '../database/joined-calls.ts';
 import { scheduleOf, type TransactionScheduler } from '../database/schedule.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
@@ -165,16 +166,19 @@ export async function guardPostgres<C extends PostgresClient>(
     await database.close();
   };
   return {
-    async enter<T>(
-      presented: PresentedGrant,
-      work: (tx: Tx) => T | PromiseLike<T>,
-      entry: PostgresEnterOptions & Partial<OnceOptions> = {},
-    ) {
-      checkOptions(entry, { ...ENTER_OPTIONS, rule: true, once: 'string' });
-      if (typeof work !== 'function') throw invalidArgument('expected enter(grant, work, options)');
-      return await enter(presented, (open) => open.work(work), entry);
-    },
-    withLock: locker.withLock.bind(locker),
+    enter: withAfterCommit(
+      async <T>(
+        presented: PresentedGrant,
+        work: (tx: Tx) => T | PromiseLike<T>,
+        entry: PostgresEnterOptions & Partial<OnceOptions> = {},
+      ) => {
+        checkOptions(entry, { ...ENTER_OPTIONS, rule: true, once: 'string' });
+        if (typeof work !== 'function')
+          throw invalidArgument('expected enter(grant, work, options)');
+        return await enter(presented, (open) => open.work(work), entry);
+      },
+    ),
+    withLock: withAfterCommit(locker.withLock.bind(locker)),
     async fence(presented, entry: PostgresFenceOptions<unknown> = {}) {
       checkOptions(entry, { ...ENTER_OPTIONS, within: true });
       const { lock, signal, within } = entry;

@@ -1,8 +1,10 @@
 /** Lends connections of Kysely, which hides those of `mysql2`. */
+
 import type { KyselyBridge } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { compile } from '../../orms/kysely.ts';
 import type { Connection, Driver, StatementGate } from '../driver.ts';
+import { streamError } from '../statements.ts';
 
 export function kyselyDriver({ pool, poolSize, provide, wrap }: KyselyBridge): Driver {
   const adapt = (connection: Foreign): Connection => ({
@@ -18,23 +20,8 @@ function checkedConnection(connection: Foreign, gate: StatementGate): object {
       if (gate.isLibraryControl(query.sql)) return { rows: [] };
       return await gate.run(query.sql, () => connection.executeQuery(query, ...rest));
     },
-    /** Each step has a turn of its own, so that a stream which the work abandons does not block the gate. */
-    async *streamQuery(query: Foreign, ...rest: unknown[]) {
-      const stream: AsyncGenerator = connection.streamQuery(query, ...rest);
-      try {
-        for (;;) {
-          const { done, value } = await gate.run(query.sql, () => stream.next());
-          if (done) return;
-          yield value;
-        }
-      } finally {
-        // The rest of the result may be an error that has ended the transaction.
-        await gate.run('', () => drain(stream)).finally(() => stream.return(undefined));
-      }
+    streamQuery() {
+      throw streamError();
     },
   };
-}
-
-async function drain(stream: AsyncGenerator): Promise<void> {
-  while (!(await stream.next()).done);
 }

@@ -1,10 +1,11 @@
 /** Lends connections of `mysql2`, from its own pool or from that of an ORM. */
 import { EventEmitter } from 'node:events';
+import { Readable } from 'node:stream';
 import { deferred } from '../../../base/deferred.ts';
 import type { DriverBridge, Wrap } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import type { Connection, Driver, StatementGate } from '../driver.ts';
-import { controlError } from '../statements.ts';
+import { controlError, streamError } from '../statements.ts';
 
 /** These end the transaction or give its connection away. A statement of `prepare` would outlive it; `execute` prepares, too. */
 const REFUSED = new Set<unknown>([
@@ -87,28 +88,12 @@ function checkedConnection(connection: Foreign, gate: StatementGate, send: Send)
   };
   const call = (method: string, args: Foreign[]): EventEmitter => {
     const at = args.findIndex((one) => typeof one === 'function');
-    if (at >= 0) {
-      run(args[0], (done) => connection[method](...args.slice(0, at), done)).then(
-        (results) => args[at](null, ...results),
-        args[at],
-      );
-      return new EventEmitter();
-    }
-    // Without a callback, the caller streams the rows from the query object.
-    const query = connection.constructor.createQuery(
-      args[0],
-      args[1],
-      undefined,
-      connection.config,
+    if (at < 0) return refuseStream(gate);
+    run(args[0], (done) => connection[method](...args.slice(0, at), done)).then(
+      (results) => args[at](null, ...results),
+      args[at],
     );
-    let isReported = false;
-    query.on('error', () => {
-      isReported = true;
-    });
-    run(query, (done) => connection.query(query.on('error', done).on('end', done))).catch(
-      (error) => isReported || query.emit('error', error),
-    );
-    return query;
+    return new EventEmitter();
   };
   return new Proxy(connection, {
     get(_, name) {
@@ -118,5 +103,17 @@ function checkedConnection(connection: Foreign, gate: StatementGate, send: Send)
         throw controlError(`${String(name)}()`);
       };
     },
+  });
+}
+
+/** Knex would swallow a thrown error, and wait for rows. So the transaction fails, and the stream when it is read. */
+function refuseStream(gate: StatementGate): EventEmitter {
+  gate.lose(streamError());
+  const refuse = (): never => {
+    throw streamError();
+  };
+  return Object.assign(new EventEmitter(), {
+    stream: () => new Readable({ read: refuse }),
+    on: refuse,
   });
 }
