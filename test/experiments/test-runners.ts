@@ -41,7 +41,7 @@ const CONTROLS = {
     harm: /Received: 0/,
   },
   'with tests that pin their engine': {
-    from: 'process.env.NODE_ENV!=="production"',
+    from: 'authority?.startsWith(prefix)===true',
     to: 'false',
     tests: 'before.*(sold once|itself books)',
     harm: /was here before/,

@@ -14,11 +14,6 @@ export function newTestAuthority(): string {
   return prefix + ++count;
 }
 
-/** In production, `memory:` is a mistake in the settings, which guards must refuse like any second engine. */
 export function isTestAuthority(authority: string | undefined): authority is string {
-  return (
-    prefix !== undefined &&
-    authority?.startsWith(prefix) === true &&
-    process.env.NODE_ENV !== 'production'
-  );
+  return prefix !== undefined && authority?.startsWith(prefix) === true;
 }

@@ -21,8 +21,11 @@ export const URL_OPTIONS: OptionNames<MemoryOptions> = { clock: true, random: tr
 /** A loop of calls must let timers run, or its session would never be renewed. */
 const COMMITS_PER_TURN = 256;
 
+/** Outside a test runner, `memory:` may be a mistake in the settings, which guards must refuse like any second engine. */
 export async function open(_url: string, options?: MemoryOptions): Promise<Engine> {
-  return openTestEngine(options);
+  const { NODE_ENV, JEST_WORKER_ID, VITEST, NODE_TEST_CONTEXT } = process.env;
+  const isTest = NODE_ENV === 'test' || JEST_WORKER_ID || VITEST || NODE_TEST_CONTEXT;
+  return isTest ? openTestEngine(options) : openMemoryEngine(options);
 }
 
 /** An engine for one test. Its grants leave nothing in a guarded database that hinders another engine. */

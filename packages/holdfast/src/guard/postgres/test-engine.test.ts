@@ -38,8 +38,9 @@ describe.skipIf(!hasPostgres)('an engine in memory', () => {
       code: 'stale',
     });
 
-    vi.stubEnv('NODE_ENV', 'production');
+    for (const name of ['NODE_ENV', 'VITEST']) vi.stubEnv(name, undefined);
     onTestFinished(() => void vi.unstubAllEnvs());
-    await expect(test.db.withLock('a', () => {})).rejects.toMatchObject({ code: 'wrong-lock' });
+    const replica = await open('memory:');
+    await expect(replica.db.withLock('a', () => {})).rejects.toMatchObject({ code: 'wrong-lock' });
   });
 });
