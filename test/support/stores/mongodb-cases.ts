@@ -154,6 +154,33 @@ export const MONGOOSE_CASES: Cases<MongooseFixture> = {
     await note.save();
     assert.deepEqual(await readAll(), { a: 'late' });
   },
+  async 'a document is saved again after a rollback'({ db, Note, readAll }) {
+    const note = (await Note.create({ _id: 'a', value: 'old' })).set({ value: 'new' });
+    const save = (session: mongo.ClientSession) => note.save({ session });
+    await assert.rejects(
+      db.withLock('a', (session) => save(session).then(() => assert.fail('the work has failed'))),
+      /the work has failed/,
+    );
+    await db.withLock('a', save);
+    assert.deepEqual(await readAll(), { a: 'new' });
+  },
+  async 'models cannot leave the session for a transaction of their own'({
+    db,
+    mongoose,
+    Note,
+    readAll,
+  }) {
+    mongoose.set('transactionAsyncLocalStorage', true);
+    const create = (_id: string) =>
+      mongoose.connection.transaction(() => Note.create({ _id, value: 'x' }));
+    await assert.rejects(
+      db.withLock('a', () => create('a')),
+      { code: 'invalid-argument' },
+    );
+    await db.withLock('a', () => db.withLock('b', () => Note.create({ _id: 'b', value: 'x' })));
+    await create('c');
+    assert.deepEqual(await readAll(), { b: 'x', c: 'x' });
+  },
   async 'models find the session by themselves only with transactionAsyncLocalStorage'({
     mongoose,
     hf,

@@ -6,6 +6,7 @@
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { DatabaseAdapter } from '../database/adapter.ts';
 import type { Driver, Session } from './clients.ts';
+import { runWithSession, trackDocuments } from './mongoose.ts';
 import { lendSession } from './session.ts';
 
 export const COLLECTION = 'holdfast_marks';
@@ -40,10 +41,13 @@ export function mongoAdapter({ db, mongoose }: Driver): DatabaseAdapter<Session>
     async transaction(body, { ensureOpen, signal }) {
       const session = db.client.startSession();
       const lent = lendSession(session, ensureOpen);
-      try {
+      const transact = async (): Promise<void> => {
         session.startTransaction(TRANSACTION);
         await body(lent);
         await session.commitTransaction().catch(explainRollback);
+      };
+      try {
+        await (mongoose ? trackDocuments(mongoose, session, transact) : transact());
       } finally {
         if (signal.aborted) {
           // An abort would wait for the running operation. Before the first answer, the driver would not even send it.
@@ -57,7 +61,7 @@ export function mongoAdapter({ db, mongoose }: Driver): DatabaseAdapter<Session>
     },
     async aroundWork(session, work) {
       try {
-        return await (mongoose?.transactionAsyncLocalStorage?.run({ session }, work) ?? work());
+        return await runWithSession(mongoose, session, work);
       } catch (error) {
         return explainRollback(error);
       }

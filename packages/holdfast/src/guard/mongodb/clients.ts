@@ -1,5 +1,4 @@
 /** The drivers for `mongodb` and Mongoose. Both lead to a `Db` of the official driver, which the guard never imports. */
-import type { AsyncLocalStorage } from 'node:async_hooks';
 import { HoldfastError } from '../../model/errors.ts';
 
 export interface MongooseConnection {
@@ -51,10 +50,7 @@ export interface Db {
 
 export interface Driver {
   readonly db: Db;
-  /** Mongoose has this storage if its option of the same name is on. Its models then find their session in it. */
-  readonly mongoose?: {
-    readonly transactionAsyncLocalStorage?: AsyncLocalStorage<{ session: Session }>;
-  };
+  readonly mongoose: MongooseConnection | undefined;
 }
 
 /** Errors: `unsupported`. */
@@ -63,7 +59,8 @@ export async function chooseDriver(database: MongoDatabase): Promise<Driver> {
   const isMongoose = typeof given.asPromise === 'function';
   if (isMongoose) await given.asPromise();
   const db = isMongoose ? given.db : given;
-  if (db?.databaseName && db.client?.startSession) return { db, mongoose: given.base };
+  if (db?.databaseName && db.client?.startSession)
+    return { db, mongoose: isMongoose ? given : undefined };
   throw new HoldfastError(
     'unsupported',
     'guardMongo: expected `client.db(name)` of mongodb, or Mongoose after its `connect`',

@@ -247,6 +247,20 @@ describe.skipIf(lacking)('the guard', () => {
     });
   });
 
+  it('sends the values that a query had when it was called', async () => {
+    const row = { customer: '' };
+    await (await guardMysql(admin, { hf })).withLock('a', (tx) =>
+      Promise.all(
+        ['ann', 'bob'].flatMap((customer) => {
+          row.customer = customer;
+          const sql = 'insert into sales set ?';
+          return [tx.query(sql, row), tx.query({ sql, values: [row] })];
+        }),
+      ),
+    );
+    expect(await customers()).toEqual(['ann', 'ann', 'bob', 'bob']);
+  });
+
   it('keeps the connection from the work', async () => {
     await (await guardMysql(admin, { hf })).withLock('a', async (tx) => {
       for (const method of [

@@ -53,8 +53,13 @@ function transactOnFork(
         .dispatchEvent(`${moment.toLowerCase()}Transaction${step}`, { em, uow, transaction }),
     around: (work) => runInContext(parent, em, work),
     async refresh() {
-      await em.flush();
-      for (const entity of uow.getIdentityMap().values()) await em.refresh(entity);
+      // Within `transactional`, injected managers use a further fork with its own identity map.
+      const current = em.fork({ useContext: true }).getContext(false);
+      const managers = new Set(current.isInTransaction() ? [current, em] : [em]);
+      for (const manager of managers) await manager.flush();
+      for (const manager of managers)
+        for (const entity of manager.getUnitOfWork().getIdentityMap().values())
+          await manager.refresh(entity);
     },
   });
 }
@@ -70,6 +75,16 @@ function confine(em: Foreign): Foreign {
   };
   const get = (connection: Foreign, key: PropertyKey): unknown => {
     if (CONTROL.includes(key)) return refuse(`em.${String(key)}()`);
+    // Without a transaction as its fourth argument, `execute` would use the pool.
+    if (key === 'execute')
+      return (...[query, values, method, transaction, ...rest]: unknown[]) =>
+        connection.execute(
+          query,
+          values,
+          method,
+          transaction ?? em.getTransactionContext(),
+          ...rest,
+        );
     const value = connection[key];
     return typeof value === 'function' ? value.bind(connection) : value;
   };

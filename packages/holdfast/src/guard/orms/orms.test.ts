@@ -1,6 +1,7 @@
 /** What ORMs do around their own transactions must also happen around those of the guard. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { Sequelize } from 'sequelize';
+import { DataSource, EntitySchema } from 'typeorm';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { customersOf, openPool } from '../../../../../test/support/orms/database.ts';
 import {
@@ -88,6 +89,57 @@ describe.skipIf(!hasPostgres)('the work', () => {
       await expect(failing).rejects.toThrow(/^no$/);
     }
     expect(await customers()).toEqual([]);
+  });
+
+  it('of MikroORM includes raw statements on its connection', async () => {
+    const { db, customers } = await setUp(openMikroOrm);
+    const insert = "insert into sales (seat, customer) values ('1', 'ann')";
+    await expect(
+      db.withLock('a', (em) => em.getConnection().execute(insert).then(fail)),
+    ).rejects.toThrow(/^no$/);
+    expect(await customers()).toEqual([]);
+  });
+
+  it('of MikroORM sees no entity from before a lock that joins within `transactional`', async () => {
+    const { orm, db, pool } = await setUp(openMikroOrm);
+    const read = async () => (await orm.client.em.findOneOrFail(orm.sales, 1)).customer;
+    await orm.sell(orm.client, ANN);
+    await db.withLock('a', (em) =>
+      em.transactional(async () => {
+        await read();
+        await pool.query("update sales set customer = 'bob'");
+        expect(await db.withLock('b', read, { within: em })).toBe('bob');
+      }),
+    );
+  });
+
+  it('of TypeORM returns entities whose lazy relations load, and writes nothing later', async () => {
+    class Part {
+      declare id: number;
+      declare parent: Promise<Part>;
+    }
+    const schema = new EntitySchema<Part>({
+      name: 'Part',
+      target: Part,
+      columns: { id: { type: Number, primary: true } },
+      relations: { parent: { type: 'many-to-one', target: 'Part', lazy: true } },
+    });
+    const source = await new DataSource({
+      type: 'postgres',
+      url: servers.direct.url,
+      entities: [schema],
+      synchronize: true,
+    }).initialize();
+    const db = await guardPostgres(source);
+    onTestFinished(() => db.close().then(() => source.destroy()));
+    await source.query('insert into part values (1, null), (2, 1)');
+    const { tx, part } = await db.withLock('a', async (tx) => ({
+      tx,
+      part: await tx.findOneByOrFail(Part, { id: 2 }),
+    }));
+    expect((await part.parent).id).toBe(1);
+    await expect(tx.save(Part, { id: 3 })).rejects.toThrow();
+    await expect(tx.delete(Part, 2)).rejects.toThrow();
   });
 
   it('has given up its connection when `afterCommit` runs, whose error stays its own', async () => {

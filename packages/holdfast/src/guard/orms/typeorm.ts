@@ -38,6 +38,9 @@ export function typeormBridge(source: Foreign): DriverBridge {
             Object.assign(runner, { isTransactionActive: false, transactionDepth: 0 });
           return runner.broadcaster.broadcast(`${moment}Transaction${step}`);
         },
+      }).finally(() => {
+        // Lazy relations of the work's entities then load through the pool.
+        runner.isReleased = true;
       });
     },
   };

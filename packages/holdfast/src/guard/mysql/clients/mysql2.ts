@@ -89,7 +89,12 @@ function checkedConnection(connection: Foreign, gate: StatementGate, send: Send)
   const call = (method: string, args: Foreign[]): EventEmitter => {
     const at = args.findIndex((one) => typeof one === 'function');
     if (at < 0) return refuseStream(gate);
-    run(args[0], (done) => connection[method](...args.slice(0, at), done)).then(
+    const given = args
+      .slice(0, at)
+      .map((one, index) =>
+        index === 0 && one?.sql ? { ...one, sql: one.sql, values: copy(one.values) } : copy(one),
+      );
+    run(given[0], (done) => connection[method](...given, done)).then(
       (results) => args[at](null, ...results),
       args[at],
     );
@@ -104,6 +109,17 @@ function checkedConnection(connection: Foreign, gate: StatementGate, send: Send)
       };
     },
   });
+}
+
+/** `mysql2` reads the values of a query at once, so callers may reuse them. The guard sends the query later. */
+function copy(value: Foreign): Foreign {
+  if (Array.isArray(value)) return value.map(copy);
+  if (value instanceof Date) return new Date(value);
+  if (Buffer.isBuffer(value)) return Buffer.from(value);
+  if (!value || Object.getPrototypeOf(value) !== Object.prototype) return value;
+  const copied = { ...value };
+  for (const key of Object.keys(copied)) copied[key] = copy(copied[key]);
+  return copied;
 }
 
 /** Knex would swallow a thrown error, and wait for rows. So the transaction fails, and the stream when it is read. */
