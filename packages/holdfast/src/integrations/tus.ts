@@ -23,12 +23,17 @@ export interface TusLock {
 }
 
 /** tus answers a request with these fields of an error. Its clients try again after this status. */
-const TIMEOUT_RESPONSE = { status_code: 500, body: 'the upload was not free in time\n' };
+const FAILURE_RESPONSE = { status_code: 500, body: 'the upload could not be locked\n' };
 
 /** Returns a value for the option `locker` of a tus server. The lock of an upload is named `tus/<id>`. */
 export function holdfastLocker(hf: Client, options: TusLockerOptions = {}): TusLocker {
   checkClient(hf);
   checkOptions(options, { wait: true });
+  const engine = hf.context.engine.properties;
+  if (engine.hasHiddenWaiters) {
+    const text = `${engine.name} does not show waiters, so tus needs another engine`;
+    throw new HoldfastError('unsupported', text);
+  }
   const waitMs = parseDurationStrict(options.wait ?? '30s', 'wait');
   return { newLock: (id) => createLock(hf, escapeName(`tus/${id}`), waitMs) };
 }
@@ -40,14 +45,10 @@ function createLock(hf: Client, name: string, wait: number): TusLock {
       try {
         grant = await hf.lock(name).acquire({ wait, signal });
       } catch (error) {
-        // The message names the holder's host, which tus would otherwise send to the uploader.
-        throw HoldfastError.is(error, 'not-acquired')
-          ? Object.assign(error, TIMEOUT_RESPONSE)
-          : error;
+        // The message may name hosts, and tus would otherwise send it to the uploader.
+        throw Object.assign(HoldfastError.from(error), FAILURE_RESPONSE);
       }
-      giveWay(grant, requestRelease).catch((error) =>
-        hf.context.log('error', `"${name}" cannot give way to a waiter: ${error}`, { error }),
-      );
+      giveWay(grant, requestRelease);
     },
     async unlock() {
       await grant?.release();
@@ -55,10 +56,16 @@ function createLock(hf: Client, name: string, wait: number): TusLock {
   };
 }
 
-async function giveWay(grant: Grant, requestRelease: () => unknown): Promise<void> {
-  try {
-    await grant.wanted();
-  } finally {
-    if (grant.lossReason !== 'released') await requestRelease();
-  }
+function giveWay(grant: Grant, requestRelease: () => unknown): void {
+  const report = (error: unknown): void =>
+    grant.context.log('error', `"${grant.name}" cannot give way to a waiter: ${error}`, { error });
+  grant
+    .wanted()
+    .catch((error) => {
+      // The lock is still held after a failed watch, so the upload goes on.
+      report(error);
+      return new Promise<void>((resolve) => grant.onEnd(resolve));
+    })
+    .then(() => grant.lossReason !== 'released' && requestRelease())
+    .catch(report);
 }
