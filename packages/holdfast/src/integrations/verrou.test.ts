@@ -30,3 +30,12 @@ test('an extension without an answer fails in time, and leaves the lock with its
     generation: 2,
   });
 });
+
+test('an extension is not used up by waiting for the end of the previous session', async () => {
+  const { hf, link, finish } = await setUp();
+  const store = holdfastStore(hf).factory();
+  await store.save('a', 'ann', 3_000);
+  link.inject(onMethod('end', NEVER_ANSWERED, 1));
+  await finish(store.extend('a', 'ann', 3_000));
+  expect(await store.save('a', 'bob', 3_000)).toBe(false);
+});

@@ -3,10 +3,12 @@
  * lock is moved to an unrenewed session of its own, whose holder name contains the owner.
  */
 import { E_LOCK_NOT_OWNED } from '@verrou/core';
+import { waitAtMost } from '../base/clock.ts';
 import type { Client } from '../client/client.ts';
 import type { ClientContext } from '../client/context.ts';
 import { withLimits } from '../client/limits.ts';
 import { checkName, checkText } from '../client/names.ts';
+import { CONFIRMATION_MS } from '../client/session/requests.ts';
 import { parseTtl, TTL_MS_MAX, type UnrenewedSession } from '../client/session/sessions.ts';
 import { applyOnce } from '../client/write.ts';
 import type { Claim, Hold } from '../engine/contract.ts';
@@ -105,8 +107,10 @@ class StoreCall {
   async #change(from: Holder, apply: (hold: Hold) => Promise<boolean>): Promise<boolean> {
     const { name, token, generation, holder, session: id } = from;
     if (await apply({ name, token, generation })) {
+      const { clock, sessions } = this.#context;
+      // The wait is short, because the TTL of an extension is already running.
       if (holder?.startsWith(OWNER_PREFIX))
-        await this.#context.sessions.endUnrenewed({ id, ttlMs: CALL_MS_MAX });
+        await waitAtMost(clock, CONFIRMATION_MS, sessions.endUnrenewed({ id, ttlMs: CALL_MS_MAX }));
       return true;
     }
     const [next] = await this.readHolders();
