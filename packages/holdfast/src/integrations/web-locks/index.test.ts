@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { setUp } from '../../../../../test/support/clients.ts';
+import { NEVER_ARRIVES, setUp } from '../../../../../test/support/clients.ts';
 import { webLocks } from './index.ts';
 
 const forEver = () => new Promise(() => {});
@@ -57,4 +57,13 @@ test('a query shows only the locks of its namespace', async () => {
     held: [{ name: 'a', mode: 'exclusive', clientId: 'hf' }],
     pending: [],
   });
+});
+
+test('a query fails in time if the engine does not answer, also behind a request', async () => {
+  const { hf, link, finish } = await setUp();
+  const { request, query } = webLocks(hf);
+  link.inject(() => NEVER_ARRIVES);
+  await expect(finish(query(), 10_000)).rejects.toMatchObject({ code: 'unavailable' });
+  request('a', () => {}).catch(() => {});
+  await expect(finish(query(), 10_000)).rejects.toMatchObject({ code: 'unavailable' });
 });

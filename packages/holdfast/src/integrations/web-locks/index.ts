@@ -59,6 +59,9 @@ export interface LockManager {
   query(): Promise<{ held: WebLockInfo[]; pending: WebLockInfo[] }>;
 }
 
+/** The standard gives `query` no signal, so it has a limit. */
+const QUERY_MS_MAX = 10_000;
+
 /** Returns a lock manager. A name means the same lock as in `hf.lock(name)` and `hf.readWriteLock(name)`. */
 export function webLocks(hf: Client): LockManager {
   checkClient(hf);
@@ -76,10 +79,11 @@ export function webLocks(hf: Client): LockManager {
       const grant = await take(hf.context, request, resolve).finally(resolve);
       return await (grant ? hold(grant, request, (lock) => callback(lock)) : callback(null));
     },
-    async query() {
-      await Promise.all(arrivals);
-      return await withLimits(hf.context, {}, (signal) => listLocks(hf.context, signal));
-    },
+    query: () =>
+      withLimits(hf.context, { wait: QUERY_MS_MAX }, async (signal) => {
+        await abortable(Promise.all(arrivals), signal);
+        return await listLocks(hf.context, signal);
+      }),
   };
 }
 
