@@ -25,7 +25,8 @@ const COMMITS_PER_TURN = 256;
 export async function open(_url: string, options?: MemoryOptions): Promise<Engine> {
   const { NODE_ENV, JEST_WORKER_ID, VITEST, NODE_TEST_CONTEXT } = process.env;
   const isTest = NODE_ENV === 'test' || JEST_WORKER_ID || VITEST || NODE_TEST_CONTEXT;
-  return isTest ? openTestEngine(options) : openMemoryEngine(options);
+  // The package jest-worker also sets its variable in programs that are not tests.
+  return isTest && NODE_ENV !== 'production' ? openTestEngine(options) : openMemoryEngine(options);
 }
 
 /** An engine for one test. Its grants leave nothing in a guarded database that hinders another engine. */
