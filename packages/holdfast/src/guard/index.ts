@@ -11,6 +11,27 @@ export type {
 } from '../model/seal.ts';
 export { type PublicSealKey, readSealKeys } from '../model/seal-keys.ts';
 export type { DatabaseAdapter, TransactionScope } from './database/adapter.ts';
+export type {
+  AsJson,
+  DurableCalls,
+  EffectAttempt,
+  EffectOptions,
+  EffectRecovery,
+  JobOptions,
+  JobRules,
+  JobRun,
+  OnceOptions,
+  ScheduleJobOptions,
+} from './database/durable/calls.ts';
+export type {
+  DurableWaitOptions,
+  EffectReport,
+  EffectResolution,
+  Effects,
+  JobReport,
+  Jobs,
+  ResolveEffectOptions,
+} from './database/durable/reports.ts';
 export {
   type DatabaseFenceOptions,
   type DatabaseGuard,
