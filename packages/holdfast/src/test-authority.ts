@@ -9,6 +9,9 @@ import { systemRandom } from './base/node/system.ts';
 let prefix: string | undefined;
 let count = 0;
 
+/** By the `properties` of a test's engine, which its wrappers share. Calls without a grant find the authority here. */
+export const testAuthorities = new WeakMap<object, string>();
+
 export function newTestAuthority(): string {
   prefix ??= `memory-${toHex(systemRandom.bytes(8))}-`;
   return prefix + ++count;

@@ -161,17 +161,17 @@ const COMMON: Cases<Fixture<unknown>> = {
     listKeys,
   }) {
     const countTicks = async () =>
-      (await listKeys()).filter((key) => key.startsWith('tick')).length;
+      (await listKeys()).filter((key) => key.startsWith('item')).length;
     const tick = async (name: string, rememberFor: '1h' | '1s') => {
       const db = await guard({ hf, rememberFor });
       await db.schedule(name, YEARLY, (tx) => write(tx, name, 'done')).run();
     };
     await tick('a', '1h');
-    await tick('b', '1h');
-    await pause(1_100);
+    await tick('b', '1s');
     assert.equal(await countTicks(), 2);
-    await tick('c', '1s');
-    await eventually(async () => (await countTicks()) === 1, 'the removal of old ticks');
+    await pause(1_100);
+    await tick('c', '1h');
+    await eventually(async () => (await countTicks()) === 2, 'the removal of the old tick');
     assert.deepEqual(await readAll(), { a: 'done', b: 'done', c: 'done' });
   },
   async 'unused marks are forgotten, and their tokens stay refused'({ db, guard, listKeys }) {

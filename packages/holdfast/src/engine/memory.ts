@@ -7,7 +7,7 @@ import { systemClock, systemRandom } from '../base/node/system.ts';
 import type { Random } from '../base/random.ts';
 import { compareText } from '../base/text.ts';
 import type { OptionNames } from '../model/options.ts';
-import { newTestAuthority } from '../test-authority.ts';
+import { newTestAuthority, testAuthorities } from '../test-authority.ts';
 import type { Engine, PrefixQuery } from './contract.ts';
 import { LocalEngine } from './local/engine.ts';
 import type { LocalStore, RecordRow, Tables } from './local/tables.ts';
@@ -31,7 +31,10 @@ export async function open(_url: string, options?: MemoryOptions): Promise<Engin
 
 /** An engine for one test. Its grants leave nothing in a guarded database that hinders another engine. */
 export function openTestEngine(options?: MemoryOptions): Engine {
-  return openOnTables(new MemoryTables(), options, newTestAuthority());
+  const authority = newTestAuthority();
+  const engine = openOnTables(new MemoryTables(), options, authority);
+  testAuthorities.set(engine.properties, authority);
+  return engine;
 }
 
 /** Guards treat this engine like a durable one, which the tests of guards need. */

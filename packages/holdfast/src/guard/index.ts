@@ -40,7 +40,6 @@ export {
   guardDatabase,
 } from './database/guard.ts';
 export type { WorkContext } from './database/joined-calls.ts';
-export type { TransactionScheduler } from './database/schedule.ts';
 export type { TokenRule } from './fence.ts';
 export {
   type Gate,

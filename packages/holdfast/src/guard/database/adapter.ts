@@ -1,6 +1,6 @@
 /**
  * The contract for a database with transactions. An adapter stores texts under keys of up to 64 ASCII characters, in a
- * table beside the data. The library decides what the texts mean.
+ * table beside the data. The library decides what the texts mean. Those of `once`, `job` and `effect` can exceed 64 KiB.
  */
 
 export interface DatabaseAdapter<Tx> {
@@ -34,8 +34,8 @@ export interface DatabaseAdapter<Tx> {
   /** Returns the newest text of a key that is committed or that this transaction has saved, without a lock. */
   readMark(tx: Tx, key: string): Promise<string | null | undefined>;
   /**
-   * Restarts the database's idle limit, so that work which awaits something slow keeps its transaction. It is called only
-   * for a grant that this process holds, and possibly while a statement runs. Without it, the database is taken to have no
+   * Restarts the database's idle limit, so that work which awaits something slow keeps its transaction. It is not called
+   * under a received grant, but possibly while a statement runs. Without it, the database is taken to have no
    * idle limit, and the guard itself ends silent work under a received grant.
    */
   keepAlive?(tx: Tx): Promise<unknown>;
@@ -48,13 +48,13 @@ export interface DatabaseAdapter<Tx> {
   adopt?(transaction: unknown): Promise<Tx>;
   /** Makes the rest of the transaction read-only. Without it, the guard refuses the readers of a read-write lock. */
   refuseWrites?(tx: Tx): Promise<unknown>;
-  /** For `forgetAfter` and `schedule`: returns the first `limit` rows whose key is above `after`, in the order of their keys. */
+  /** For `forgetAfter`, `once`, jobs, effects and schedules: returns the first `limit` rows whose key is above `after`, in the order of their keys. */
   listMarks?(
     tx: Tx,
     after: string,
     limit: number,
   ): Promise<readonly { readonly key: string; readonly mark: string }[]>;
-  /** For `forgetAfter` and `schedule`: deletes a key that this transaction has locked. */
+  /** For `forgetAfter`, `once`, jobs, effects and schedules: deletes a key that this transaction has locked. */
   deleteMark?(tx: Tx, key: string): Promise<unknown>;
 }
 

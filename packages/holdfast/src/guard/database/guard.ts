@@ -4,7 +4,7 @@ import { realClock } from '../../base/node/system.ts';
 import type { Grant } from '../../client/grant.ts';
 import type { RunOptions } from '../../client/recipes/lockable.ts';
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { invalidArgument } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
 import { checkImplementation, LIMIT_MS_MAX } from '../contract.ts';
@@ -14,12 +14,14 @@ import type { PresentedGrant } from '../grants/presented-grant.ts';
 import type { EnterOptions, Guard } from '../guard.ts';
 import { Forgetting } from '../marks/forgetting.ts';
 import type { DatabaseAdapter } from './adapter.ts';
+import { adapterPort, ensureCanSweep } from './adapter-port.ts';
 import { withAfterCommit } from './after-commit.ts';
+import { assembleCalls } from './durable/assemble.ts';
+import type { DurableCalls } from './durable/calls.ts';
+import { Rows } from './durable/rows.ts';
 import { GuardedDatabase } from './guarded-database.ts';
 import type { WorkContext } from './joined-calls.ts';
 import { probeAdapter } from './probe.ts';
-import { scheduleOf, type TransactionScheduler } from './schedule.ts';
-import { Ticks } from './ticks.ts';
 import { Locker } from './with-lock.ts';
 
 export interface DatabaseGuardOptions extends GuardOptions {
@@ -28,7 +30,7 @@ export interface DatabaseGuardOptions extends GuardOptions {
    * under a received grant may be silent only for so long. @default '10s'
    */
   readonly idleTimeout?: Duration | undefined;
-  /** How long committed ticks are kept. After that, a backfill can run them again. @default '30d' */
+  /** How long finished ticks, jobs, effects and results of `once` are kept. After that, their ids can run again. @default '30d' */
   readonly rememberFor?: Duration | undefined;
 }
 
@@ -53,10 +55,7 @@ export interface DatabaseFenceOptions<Own> extends EnterOptions {
  * The work gets a transaction, which is committed when the work returns. It is rolled back, together with its mark, when
  * the work throws, the caller aborts, the grant ends, or the guard is closed. `fence` commits a mark by itself.
  */
-export interface DatabaseGuard<Tx, Own = Tx>
-  extends Guard<Tx>,
-    TransactionScheduler<Tx>,
-    Fenceable {
+export interface DatabaseGuard<Tx, Own = Tx> extends Guard<Tx>, DurableCalls<Tx>, Fenceable {
   withLock<T>(
     name: string | readonly string[],
     work: (tx: Tx, grant: Grant) => T | PromiseLike<T>,
@@ -108,11 +107,9 @@ export function assembleGuard<Tx>(
     forgetting: Forgetting.after(options.forgetAfter),
   });
   const locker = new Locker(database, options);
-  const ticks = new Ticks(
-    database,
-    parseDurationStrict(options.rememberFor ?? '30d', 'rememberFor'),
-  );
-  const close = () => database.close();
+  const rows = new Rows(adapterPort(database), verifier, options);
+  const calls = assembleCalls(rows);
+  const close = () => rows.close().then(() => database.close());
   const guard: DatabaseGuard<Tx> = {
     withLock: withAfterCommit(locker.withLock.bind(locker)),
     enter: withAfterCommit<Guard<Tx>['enter']>(async (presented, work, entry = {}) => {
@@ -129,10 +126,14 @@ export function assembleGuard<Tx>(
         ? database.enter(grants, entry)
         : database.admitWithin(within, grants, entry));
     },
+    ...calls,
     schedule(...args) {
-      if (!canSweep)
-        throw new HoldfastError('unsupported', `schedule cannot remove old ticks: ${lack}`);
-      return scheduleOf<Tx>(options.hf, (tick, work) => ticks.commitOnce(tick, work))(...args);
+      ensureCanSweep(adapter);
+      return calls.schedule(...args);
+    },
+    scheduleJob(...args) {
+      ensureCanSweep(adapter);
+      return calls.scheduleJob(...args);
     },
     close,
     [Symbol.asyncDispose]: close,

@@ -20,7 +20,12 @@ const RETRY_MS = 20;
 const SWEEP_STEP_MS_MAX = 5_000;
 const SWEEP_WAIT_MS = 1_000;
 
-type Limits = Pick<TransactionPlan, 'waitMs' | 'signal'>;
+type Limits = Pick<TransactionPlan, 'waitMs' | 'signal'> & Pick<Entry, 'idleMs'>;
+
+interface Entry extends EnterOptions {
+  /** Shortens the idle limit of the guard. */
+  readonly idleMs?: number | undefined;
+}
 
 /** The two parts of a transaction. Only `prepare`, the guard's own part, is repeated after a `conflict`. */
 interface Steps<Tx, T> {
@@ -41,7 +46,7 @@ export class GuardedDatabase<Tx> {
   readonly #closing = new AbortController();
   #authority: string | undefined;
   readonly #open = new WeakMap<object, AdapterTransaction<Tx>>();
-  readonly #background = new Map<string, Promise<unknown>>();
+  #sweeping: Promise<void> | undefined;
 
   constructor(
     adapter: DatabaseAdapter<Tx>,
@@ -60,7 +65,7 @@ export class GuardedDatabase<Tx> {
   /** Without `work`, only fences. `wait` limits all steps before the work together. */
   async enter<T = void>(
     grants: VerifiedGrants,
-    entry: EnterOptions,
+    entry: Entry,
     work?: (open: AdapterTransaction<Tx>) => Promise<T>,
   ): Promise<T> {
     const { clock } = this.verifier;
@@ -83,11 +88,35 @@ export class GuardedDatabase<Tx> {
     try {
       await this.#checkAuthority(grants[0], { waitMs, signal });
       const turn = { key: `${token} ${generation} ${resource}`, name, signal, timeoutError };
-      await this.#turns.run(turn, () => this.#transact({ waitMs, signal }, steps));
+      await this.#turns.run(turn, () =>
+        this.#transact({ waitMs, signal, idleMs: entry.idleMs }, steps),
+      );
       this.#sweepIfDue();
       return result as T;
     } finally {
       endWait();
+      unlink();
+    }
+  }
+
+  /** For work that a row of its own keeps apart from other callers. */
+  async runWithoutGrant<T>(
+    entry: Entry,
+    work: (open: AdapterTransaction<Tx>) => Promise<T>,
+  ): Promise<T> {
+    const { signal, unlink } = linkAbort(entry.signal, this.#closing.signal);
+    let result: T | undefined;
+    const steps: Steps<Tx, void> = {
+      prepare: async () => {},
+      work: async (open) => {
+        this.#open.set(Object(open.tx), open);
+        result = await work(open);
+      },
+    };
+    try {
+      await this.#transact({ waitMs: parseWait(entry), signal, idleMs: entry.idleMs }, steps);
+      return result as T;
+    } finally {
       unlink();
     }
   }
@@ -141,19 +170,13 @@ export class GuardedDatabase<Tx> {
     return this.#transact({ waitMs, signal }, { prepare }).finally(unlink);
   }
 
-  sweepStep<T>(prepare: (tx: Tx) => Promise<T>): Promise<T> {
+  #sweepStep<T>(prepare: (tx: Tx) => Promise<T>): Promise<T> {
     return this.runStatements(prepare, { waitMs: SWEEP_WAIT_MS, limitMs: SWEEP_STEP_MS_MAX });
-  }
-
-  /** Starts a sweep, unless one of this kind is running. After a failure, the rows stay until the next sweep. */
-  inBackground(kind: string, sweep: () => Promise<void>): void {
-    const finish = () => this.#background.delete(kind);
-    if (!this.#background.has(kind)) this.#background.set(kind, sweep().then(finish, finish));
   }
 
   async close(): Promise<void> {
     this.#closing.abort(new HoldfastError('closed', 'the guard has been closed'));
-    await Promise.all(this.#background.values());
+    await this.#sweeping;
   }
 
   async #admit(tx: Tx, grants: VerifiedGrants, hasWork: boolean): Promise<void> {
@@ -195,7 +218,12 @@ export class GuardedDatabase<Tx> {
 
   async #transact<T>(limits: Limits, { grants = [], prepare, work }: Steps<Tx, T>): Promise<T> {
     const { clock } = this.verifier;
-    const plan = { ...limits, clock, grants, idleMs: this.#idleMs };
+    const plan = {
+      ...limits,
+      clock,
+      grants,
+      idleMs: Math.ceil(Math.min(this.#idleMs, limits.idleMs ?? Infinity)),
+    };
     for (let isPrepared = false; ; ) {
       const transaction = new AdapterTransaction(this.adapter, plan);
       const request = { clock, transaction, waitMs: limits.waitMs, hasLease: grants.length > 0 };
@@ -217,18 +245,23 @@ export class GuardedDatabase<Tx> {
   #sweepIfDue(): void {
     const nowMs = this.verifier.clock.wall();
     const due = this.#forgetting?.dueSweep(nowMs);
-    if (!due) return;
-    this.inBackground('marks', () =>
-      this.#sweep(due).finally(() => this.#forgetting?.finishSweep(nowMs)),
-    );
+    if (!due || this.#sweeping) return;
+    // After a failure, the marks stay until the next sweep.
+    const finish = (): void => {
+      this.#forgetting?.finishSweep(nowMs);
+      this.#sweeping = undefined;
+    };
+    this.#sweeping = this.#sweep(due).then(finish, finish);
   }
 
   async #sweep(sweep: Sweep): Promise<void> {
     for (let after = ''; ; ) {
-      const { keys, last } = await this.sweepStep((tx) => this.#marks.findUnused(tx, after, sweep));
+      const { keys, last } = await this.#sweepStep((tx) =>
+        this.#marks.findUnused(tx, after, sweep),
+      );
       // A holder may keep one of these rows locked, which must not end the sweep of the later pages.
       if (keys.length > 0)
-        await this.sweepStep((tx) => this.#marks.forget(tx, keys, sweep)).catch(() => {});
+        await this.#sweepStep((tx) => this.#marks.forget(tx, keys, sweep)).catch(() => {});
       if (last === undefined) return;
       after = last;
     }

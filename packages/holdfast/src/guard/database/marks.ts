@@ -17,10 +17,10 @@ import type { DatabaseAdapter } from './adapter.ts';
 const AUTHORITY = 'authority';
 const FLOOR = 'floor';
 const MARK_KEY = /^[0-9a-f]{64}$/;
-/** The keys of all marks sort before this one, and those of ticks after it. */
+/** The keys of all marks sort before this one, and those of `durable/table.ts` after it. */
 const MARKS_END = 'g';
 /** Limits how long a sweep keeps rows locked. */
-export const PAGE_ROWS = 100;
+const PAGE_ROWS = 100;
 
 export class DatabaseMarks<Tx> {
   readonly #adapter: DatabaseAdapter<Tx>;

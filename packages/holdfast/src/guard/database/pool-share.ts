@@ -108,7 +108,8 @@ export class PoolShare {
     const stuck = new Set([...this.#nested.values()].flat().filter((work) => work.has(this.#key)));
     if (own.length === 0 || stuck.size < this.#size) return false;
     const cycle = request.transaction.names;
-    const text = `"${cycle.join('", "')}" would never get a connection: all ${this.#size} of the pool belong to transactions that wait for nested calls. Join the enclosing transaction with { within: tx }, or enlarge the pool`;
+    const subject = cycle.length > 0 ? `"${cycle.join('", "')}"` : 'this call';
+    const text = `${subject} would never get a connection: all ${this.#size} of the pool belong to transactions that wait for nested calls. Join the enclosing transaction with { within: tx }, or enlarge the pool`;
     throw new HoldfastError('deadlock', text, { cycle });
   }
 }

@@ -135,7 +135,7 @@ export class AdapterTransaction<Tx> implements PooledTransaction {
 
   /** Runs work of the user. */
   work<T>(work: (tx: Tx) => T | PromiseLike<T>): Promise<T> {
-    if (!this.#adapter.keepAlive && !this.#plan.grants[0]?.ensureHeld) this.#limitSilence();
+    if (!this.#adapter.keepAlive && this.#hasReceivedGrant) this.#limitSilence();
     const run = async (): Promise<T> => {
       try {
         return await work(this.tx);
@@ -171,6 +171,10 @@ export class AdapterTransaction<Tx> implements PooledTransaction {
     return (
       !this.#stopping.signal.aborted && (this.#phase === 'opening' || this.#phase === 'working')
     );
+  }
+
+  get #hasReceivedGrant(): boolean {
+    return this.#plan.grants.length > 0 && !this.#plan.grants[0]!.ensureHeld;
   }
 
   get #outcome(): Outcome {
@@ -243,7 +247,7 @@ export class AdapterTransaction<Tx> implements PooledTransaction {
    * observed, so only the idle limit keeps its hung work from blocking all later holders.
    */
   #keepAlive(): void {
-    if (!this.#adapter.keepAlive || !this.#plan.grants[0]?.ensureHeld || !this.#isOpen) return;
+    if (!this.#adapter.keepAlive || this.#hasReceivedGrant || !this.#isOpen) return;
     const send = async () => {
       this.ensureUsable();
       await this.#adapter.keepAlive?.(this.tx);

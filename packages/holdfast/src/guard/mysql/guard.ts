@@ -1,5 +1,5 @@
 /** The guard for MySQL and MariaDB: an adapter for `guardDatabase`, with any of their clients. */
-import { invalidArgument } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { DatabaseAdapter } from '../database/adapter.ts';
 import { type DatabaseGuard, type DatabaseGuardOptions, guardDatabase } from '../database/guard.ts';
 import { checkGuardOptions } from '../grants/guard-options.ts';
@@ -73,7 +73,9 @@ function createAdapter(database: Database, poolSize: number): DatabaseAdapter<Fo
         return await runWork(tx, work);
       } catch (error) {
         // ORMs wrap the error of a deadlock or a lost connection, after which a tick must be repeated.
-        throw open.get(tx)?.transaction.loss ?? error;
+        const loss = open.get(tx)?.transaction.loss;
+        // The copy tells the guard that the work has not failed of its own accord.
+        throw loss ? new HoldfastError(loss.code, loss.message, { cause: loss.cause }) : error;
       }
     },
     adopt,

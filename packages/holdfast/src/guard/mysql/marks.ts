@@ -4,7 +4,7 @@ import { literal, type Query, toText } from './driver.ts';
 import { databaseError } from './errors.ts';
 
 /** `version` rises with every transaction that works under the lock. It reveals a snapshot that misses one of them. */
-const CREATE = `create table if not exists holdfast_marks (name varchar(64) primary key, mark text, version bigint not null default 0) engine = InnoDB character set utf8mb4 collate utf8mb4_bin`;
+const CREATE = `create table if not exists holdfast_marks (name varchar(64) primary key, mark mediumtext, version bigint not null default 0) engine = InnoDB character set utf8mb4 collate utf8mb4_bin`;
 /** Prisma 6 cannot read a column with a binary collation. */
 const asText = (column: string) => `convert(${column} using utf8mb4)`;
 const TABLES = `select ${asText('table_name')} as name, engine as kind from information_schema.tables where table_schema = database() and engine is not null`;

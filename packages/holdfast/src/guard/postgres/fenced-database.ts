@@ -38,6 +38,8 @@ export interface Admission {
   readonly grants: readonly LockGrant[];
   readonly rule: TokenRule | 'fence';
   readonly waitMs: number | undefined;
+  /** How long an earlier holder gets to commit, in place of `GRACE_MS`. */
+  readonly graceMs?: number | undefined;
   /** Ends the wait for the admission, and later stops the work. */
   readonly signal: AbortSignal | undefined;
 }
@@ -47,16 +49,17 @@ export interface Opening {
   readonly names: readonly string[];
   readonly statements: readonly string[];
   readonly hasLease: boolean;
+  /** The idle limit that `statements` set, if it is not that of the guard. */
+  readonly idleMs?: number;
   readonly waitMs: number | undefined;
 }
 
 /** How long a transaction may wait for a connection, beyond its wait for an earlier holder. */
 const CONNECT_MS = 5_000;
 /** How long a grant waits for the transaction of an earlier holder, if neither `wait` nor `lock_timeout` is set. */
-export const WAIT_MS = 60_000;
+const WAIT_MS = 60_000;
 /** An earlier holder gets this long to commit, or half of a shorter `wait`, before a newer one ends its backend. */
 const GRACE_MS = 1_000;
-const EXPIRE_EVERY_MS = 60_000;
 
 const COMMIT_DURABLY = `select pg_catalog.set_config('synchronous_commit', 'on', true)
   where pg_catalog.current_setting('synchronous_commit') = 'off'`;
@@ -71,8 +74,6 @@ export class FencedDatabase {
   readonly #turns: Turns;
   readonly #open = new WeakMap<object, GuardedTransaction>();
   #sweep: Promise<void> | undefined;
-  #expiry: Promise<void> | undefined;
-  #expireAtMs = -Infinity;
   #isClosed = false;
 
   constructor(driver: Driver, verifier: GrantVerifier, settings: TransactionSettings) {
@@ -127,13 +128,13 @@ export class FencedDatabase {
    * stop the transaction.
    */
   async transact<T>(
-    { names, statements, hasLease, waitMs = WAIT_MS }: Opening,
+    { names, statements, hasLease, waitMs = WAIT_MS, idleMs = this.settings.idleMs }: Opening,
     watch: (open: GuardedTransaction) => void,
     work: (open: GuardedTransaction) => Promise<T>,
   ): Promise<T> {
     if (this.#isClosed) throw new HoldfastError('closed', 'the guard has been closed');
     const { clock } = this;
-    const { idleMs, isolation } = this.settings;
+    const { isolation } = this.settings;
     const opening = isolation
       ? [`set transaction isolation level ${isolation}`, ...statements]
       : statements;
@@ -156,19 +157,9 @@ export class FencedDatabase {
     return runStatements(this.#driver, this.clock, (query) => query(text));
   }
 
-  /** Removes expired ids of `once` in the background. After a failure, they stay until the next time. */
-  expireIds(): void {
-    if (this.#expiry || this.#isClosed || this.clock.now() < this.#expireAtMs) return;
-    const finish = (isComplete: unknown): void => {
-      if (isComplete !== 'false') this.#expireAtMs = this.clock.now() + EXPIRE_EVERY_MS;
-      this.#expiry = undefined;
-    };
-    this.#expiry = this.query(`select ${call('expire')}::text as answer`).then(finish, finish);
-  }
-
   async close(): Promise<void> {
     this.#isClosed = true;
-    await Promise.all([this.#sweep, this.#expiry]);
+    await this.#sweep;
   }
 
   async #admit({ grants }: Admission, send: (grant: LockGrant) => Promise<unknown>): Promise<void> {
@@ -226,14 +217,14 @@ export class FencedDatabase {
 
   #admissionSql(
     grant: LockGrant,
-    { rule, waitMs }: Admission,
+    { rule, waitMs, graceMs: graceMsMax = GRACE_MS }: Admission,
     sqlFunction: 'enter' | 'admit',
   ): string {
     const { token, holder, generation = 0, session, authority, isReader = false } = grant;
     const isTest = isTestAuthority(authority);
     const namespace = isTest ? `~${authority}/` : (grant.namespace ?? '');
     const resource = isTest ? `.holdfast/test//${namespace}${grant.resource}` : grant.resource;
-    const graceMs = Math.ceil(Math.min(GRACE_MS, (waitMs ?? WAIT_MS) / 2));
+    const graceMs = Math.ceil(Math.min(graceMsMax, (waitMs ?? WAIT_MS) / 2));
     const makeWay = call('make_way', resource, token, generation, authority, isReader, graceMs);
     const isWriter = !isReader && rule !== 'fence';
     const before = isTest

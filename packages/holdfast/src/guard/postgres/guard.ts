@@ -7,8 +7,10 @@ import { invalidArgument } from '../../model/errors.ts';
 import type { Fenceable } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
 import { withAfterCommit } from '../database/after-commit.ts';
+import { assembleCalls } from '../database/durable/assemble.ts';
+import type { DurableCalls } from '../database/durable/calls.ts';
+import { Rows } from '../database/durable/rows.ts';
 import type { WorkContext } from '../database/joined-calls.ts';
-import { scheduleOf, type TransactionScheduler } from '../database/schedule.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
 import { GrantVerifier } from '../grants/grant-verifier.ts';
 import { checkGuardOptions, type GuardOptions } from '../grants/guard-options.ts';
@@ -18,9 +20,9 @@ import { Forgetting } from '../marks/forgetting.ts';
 import { chooseSender } from '../orms/index.ts';
 import { chooseDriver, type PostgresClient, type TransactionOf } from './clients/index.ts';
 import { probeClient } from './clients/probe.ts';
-import { FencedDatabase, type TransactionSettings, WAIT_MS } from './fenced-database.ts';
+import { FencedDatabase, type TransactionSettings } from './fenced-database.ts';
 import type { GuardedTransaction } from './guarded-transaction.ts';
-import { runOnce } from './once.ts';
+import { postgresPort } from './port.ts';
 import { prepareDatabase } from './setup.ts';
 import type { Driver } from './transaction.ts';
 import { TransactionLocks } from './transaction-locks.ts';
@@ -36,7 +38,7 @@ export interface PostgresGuardOptions extends GuardOptions {
   readonly idleTimeout?: Duration | undefined;
   /** The isolation level of the guard's transactions. Default: the level of the database. */
   readonly isolation?: 'read committed' | 'repeatable read' | 'serializable' | undefined;
-  /** How long the ids of `once` and of ticks are kept. After that, their work can run again. @default '30d' */
+  /** How long finished ticks, jobs, effects and results of `once` are kept. After that, their ids can run again. @default '30d' */
   readonly rememberFor?: Duration | undefined;
   /**
    * The number of connections of the client's pool. The guard leaves one of them free. Only Kysely needs this, because
@@ -58,21 +60,8 @@ export interface PostgresFenceOptions<Tx> extends EnterOptions {
   readonly within?: Tx | ((sql: string) => unknown) | { query(sql: string): unknown } | undefined;
 }
 
-export interface OnceOptions {
-  /**
-   * An id that is stored in the transaction. If work with this id and this lock has committed before, the call does
-   * nothing and returns `undefined`. A transaction that loses its connection is repeated.
-   */
-  readonly once: string | undefined;
-}
-
 /** The work gets a transaction, which is committed when the work returns, and rolled back when it throws. */
-export interface PostgresGuard<Tx> extends TransactionScheduler<Tx>, Fenceable, AsyncDisposable {
-  withLock<T>(
-    name: string | readonly string[],
-    work: (tx: Tx, context: WorkContext) => T | PromiseLike<T>,
-    options: PostgresLockOptions<never> & OnceOptions,
-  ): Promise<T | undefined>;
+export interface PostgresGuard<Tx> extends DurableCalls<Tx>, Fenceable, AsyncDisposable {
   /**
    * Takes the lock, runs the work, and releases the lock. The call settles after the work, and keeps the lock until
    * then, unless it has a `timeLimit`. If the lock is lost after the work has begun, the outcome is unknown. There may be
@@ -83,11 +72,6 @@ export interface PostgresGuard<Tx> extends TransactionScheduler<Tx>, Fenceable, 
     work: (tx: Tx, context: WorkContext) => T | PromiseLike<T>,
     options?: PostgresLockOptions<Tx>,
   ): Promise<T>;
-  enter<T>(
-    grant: PresentedGrant,
-    work: (tx: Tx) => T | PromiseLike<T>,
-    options: PostgresEnterOptions & OnceOptions,
-  ): Promise<T | undefined>;
   /** Runs the work under a grant that this or another process holds. Errors: `stale`, `too-old`, `wrong-lock`, `token-invalid`. */
   enter<T>(
     grant: PresentedGrant,
@@ -117,7 +101,6 @@ export async function guardPostgres<C extends PostgresClient>(
     rememberFor: true,
     poolSize: 'number',
   });
-  const keepMs = parseDurationStrict(options.rememberFor ?? '30d', 'rememberFor');
   const verifier = new GrantVerifier('postgres', { ...options, clock: options.clock ?? realClock });
   const driver = await chooseDriver(client);
   const database = new FencedDatabase(driver, verifier, parseSettings(options, driver));
@@ -136,21 +119,12 @@ export async function guardPostgres<C extends PostgresClient>(
   async function enter<T>(
     presented: PresentedGrant,
     work: (open: GuardedTransaction) => Promise<T>,
-    entry: PostgresEnterOptions & Partial<OnceOptions>,
-    retryMs?: number,
+    entry: PostgresEnterOptions,
   ): Promise<T> {
-    const { once: id, signal } = entry;
+    const { signal } = entry;
     const [rule, waitMs] = [checkRule(entry.rule), parseWait(entry)];
     const grants = await verifier.verify(presented, { lock: entry.lock, mustKnowLock: true });
-    const admission = { grants, rule, waitMs, signal };
-    if (id === undefined) return await database.enter(admission, work);
-    // Work that has committed before gives `undefined`, which the public overloads with `once` declare.
-    return (await runOnce(database, admission, {
-      id,
-      work,
-      keepMs,
-      retryMs: retryMs ?? waitMs ?? WAIT_MS,
-    })) as T;
+    return await database.enter({ grants, rule, waitMs, signal }, work);
   }
 
   const locker = new Locker({
@@ -159,9 +133,13 @@ export async function guardPostgres<C extends PostgresClient>(
     verifier,
     transactionLocks,
     isReadCommitted: (options.isolation ?? usualIsolation) === 'read committed',
-    enter: (grant, work, { wait, signal, once }) => enter(grant, work, { wait, signal, once }),
+    enter,
   });
+  const rows = new Rows(postgresPort<Tx>(database), verifier, { ...options, hf });
   const close = async (closeOptions?: CloseOptions): Promise<void> => {
+    // Jobs record their end while they still have their locks, unless they get time to finish.
+    if (closeOptions?.drain !== undefined) await own?.close(closeOptions);
+    await rows.close();
     await own?.close(closeOptions);
     await database.close();
   };
@@ -170,9 +148,9 @@ export async function guardPostgres<C extends PostgresClient>(
       async <T>(
         presented: PresentedGrant,
         work: (tx: Tx) => T | PromiseLike<T>,
-        entry: PostgresEnterOptions & Partial<OnceOptions> = {},
+        entry: PostgresEnterOptions = {},
       ) => {
-        checkOptions(entry, { ...ENTER_OPTIONS, rule: true, once: 'string' });
+        checkOptions(entry, { ...ENTER_OPTIONS, rule: true });
         if (typeof work !== 'function')
           throw invalidArgument('expected enter(grant, work, options)');
         return await enter(presented, (open) => open.work(work), entry);
@@ -191,10 +169,7 @@ export async function guardPostgres<C extends PostgresClient>(
       const grants = await verifier.verify(presented, { lock, mustKnowLock: true });
       await database.admitWithin({ grants, rule: 'reusable', ...limits }, send);
     },
-    // A tick waits for the database until its signal aborts.
-    schedule: scheduleOf<Tx>(hf, (tick, work) =>
-      enter(tick, (open) => open.work(work), { once: tick.id, signal: tick.signal }, Infinity),
-    ),
+    ...assembleCalls(rows),
     close,
     [Symbol.asyncDispose]: () => close(),
   };

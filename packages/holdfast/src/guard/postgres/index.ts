@@ -3,7 +3,6 @@ export type { OrmClient, OrmTransaction } from '../orms/index.ts';
 export type { PostgresClient, TransactionOf } from './clients/index.ts';
 export {
   guardPostgres,
-  type OnceOptions,
   type PostgresEnterOptions,
   type PostgresFenceOptions,
   type PostgresGuard,

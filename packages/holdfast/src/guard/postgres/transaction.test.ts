@@ -82,7 +82,7 @@ afterAll(async () => {
 });
 
 beforeEach(async () => {
-  await owner.query(`delete from sales; delete from holdfast_guard.mark; delete from holdfast_guard.done;
+  await owner.query(`delete from sales; delete from holdfast_guard.mark; delete from holdfast_guard.work;
     delete from holdfast_guard.authority; drop table if exists seat;
     create table seat (id text primary key, owner text); grant select, insert, delete on seat to app`);
 });
@@ -250,7 +250,7 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
       await sell(tx);
       if (++runs === 1) await pool.query(end).then(() => pause(100));
     };
-    await db.enter(grant, work, { once: 'a' });
+    await db.once('a', work, { grant });
     expect([runs, await customers()]).toEqual([2, ['ann']]);
   });
 
@@ -263,8 +263,8 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
     for (const when of ['before', 'after']) {
       cutter.when = when;
       const work = (tx: unknown) => sell(tx, when).then(() => 'sold');
-      expect(await cut.enter(grant, work, { once: when })).toBe('sold');
-      expect(await cut.enter(grant, work, { once: when })).toBeUndefined();
+      expect(await cut.once(when, work)).toBe('sold');
+      expect(await cut.once(when, work)).toBe('sold');
     }
     expect(await customers()).toEqual(['ann', 'before', 'after']);
   });
@@ -297,31 +297,35 @@ describe.skipIf(lacking)('work that takes effect once', () => {
   const sell = (tx: pg.PoolClient) =>
     tx.query(`insert into sales (seat, customer) values ('1', 'ann')`);
 
-  it('runs once for each lock and id, and again after it has failed', async () => {
+  it('runs once for each id, and again after it has failed', async () => {
     const failure = new HoldfastError('unavailable', 'another service');
     let runs = 0;
-    const failing = guard.enter(held('r', 5), () => Promise.reject(++runs && failure), {
-      once: 'a',
-    });
+    const failing = guard.once('a', () => Promise.reject(++runs && failure));
     await expect(failing).rejects.toBe(failure);
     expect(runs).toBe(1);
-    await Promise.all([...'rrrs'].map((lock) => guard.enter(held(lock, 5), sell, { once: 'a' })));
+    await Promise.all([...'rrrs'].map((id) => guard.once(id, sell)));
     expect(await customers()).toHaveLength(2);
   });
 
   it('keeps ids for `rememberFor`', async () => {
     const brief = await guardPostgres(pool, { rememberFor: '1ms' });
-    await guard.enter(held('r', 5), sell, { once: 'kept' });
-    await brief.enter(held('r', 5), () => pause(3), { once: 'expired' });
+    await guard.once('kept', sell);
+    await brief.once('expired', () => pause(3));
     await brief.close();
-    const { rows } = await owner.query('select id from holdfast_guard.done');
+    await pause(3);
+    const sweeper = await guardPostgres(pool);
+    await sweeper.once('kept', sell);
+    await sweeper.close();
+    const { rows } = await owner.query(
+      `select value::json->>'name' as id from holdfast_guard.work where key like 'item%'`,
+    );
     expect(rows).toEqual([{ id: 'kept' }]);
   });
 
   it('is not repeated after `idleTimeout`', async () => {
     const hasty = await guardPostgres(pool, { idleTimeout: '250ms' });
     let runs = 0;
-    const slow = hasty.enter(held('r', 5), () => ++runs && block(600), { once: 'a' });
+    const slow = hasty.once('a', () => ++runs && block(600));
     await expect(slow).rejects.toMatchObject({ code: 'deadline-exceeded' });
     expect(runs).toBe(1);
   });
@@ -333,7 +337,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
       if (steps.push('begin') === 1) await pause(300, cut(tx));
       steps.push('end');
     };
-    await guard.enter(held('r', 5), work, { once: 'a' });
+    await guard.once('a', work);
     expect(steps).toEqual(['begin', 'end', 'begin', 'end']);
   });
 
@@ -341,7 +345,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
     await using strict = await guardPostgres(pool, { isolation: 'serializable' });
     let runs = 0;
     const enter = (lock: string) =>
-      strict.enter(held(lock, 5), () => pause(300, ++runs), { once: 'a' });
+      strict.once(lock, () => pause(300, ++runs), { grant: held(lock, 5) });
     await Promise.all([...'abcd'].map(enter));
     expect(runs).toBe(4);
   });
@@ -364,7 +368,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
 
   it('is given up if it ends its connection each time', async () => {
     const end = (tx: pg.PoolClient) => tx.query('select pg_terminate_backend(pg_backend_pid())');
-    const failing = guard.enter(held('r', 5), end, { once: 'a' });
+    const failing = guard.once('a', end);
     await expect(failing).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
   });
 

@@ -29,7 +29,7 @@ export interface PostgresLockOptions<Tx> extends Omit<RunOptions, 'within'> {
 }
 
 type Names = string | readonly string[];
-type Options = PostgresLockOptions<unknown> & { readonly once?: string | undefined };
+type Options = PostgresLockOptions<unknown>;
 type Work<Tx, T> = (tx: Tx, context: WorkContext) => T | PromiseLike<T>;
 type Step<T> = (open: GuardedTransaction) => Promise<T>;
 
@@ -40,11 +40,7 @@ export interface LockerParts {
   /** There are no transaction locks if `hf` is not a full client, as with Kubernetes Leases. */
   readonly transactionLocks: TransactionLocks | undefined;
   readonly isReadCommitted: boolean;
-  enter<T>(
-    grant: Grant,
-    step: Step<T>,
-    options: Pick<Options, 'wait' | 'signal' | 'once'>,
-  ): Promise<T>;
+  enter<T>(grant: Grant, step: Step<T>, options: Pick<Options, 'wait' | 'signal'>): Promise<T>;
 }
 
 const OPTIONS = {
@@ -53,7 +49,6 @@ const OPTIONS = {
   timeLimit: true,
   ttl: true,
   within: true,
-  once: 'string',
   guards: true,
   onWait: 'function',
 } as const;
@@ -96,8 +91,8 @@ export class Locker {
 
   #run<T>(names: Names, step: Step<T>, options: Options): Promise<T> {
     const { transactionLocks, database } = this.#parts;
-    const { wait, signal, timeLimit, within, once, guards, onWait } = options;
-    const needsLease = (within ?? once ?? guards ?? onWait) !== undefined;
+    const { wait, signal, timeLimit, within, guards, onWait } = options;
+    const needsLease = (within ?? guards ?? onWait) !== undefined;
     if (needsLease || !this.#canHoldInTransaction(names))
       return this.#underLease(names, step, options);
     return transactionLocks!.run({
@@ -119,13 +114,13 @@ export class Locker {
     });
   }
 
-  #underLease<T>(names: Names, step: Step<T>, { once, ...options }: Options): Promise<T> {
+  #underLease<T>(names: Names, step: Step<T>, options: Options): Promise<T> {
     const use = (grant: Grant, begin: () => void): Promise<T> => {
       const start: Step<T> = (open) => {
         begin();
         return step(open);
       };
-      return this.#parts.enter(grant, start, { wait: options.wait, signal: grant.signal, once });
+      return this.#parts.enter(grant, start, { wait: options.wait, signal: grant.signal });
     };
     return chooseLock(this.#parts.options, names).use(use, options as RunOptions);
   }
@@ -163,9 +158,9 @@ export class Locker {
   }
 
   #join(outer: GuardedTransaction, options: Options): JoinedCalls {
-    if ((options.once ?? options.guards ?? options.onWait) !== undefined) {
+    if ((options.guards ?? options.onWait) !== undefined) {
       throw invalidArgument(
-        'once, guards and onWait do not apply within a transaction: pass them to the outer call',
+        'guards and onWait do not apply within a transaction: pass them to the outer call',
       );
     }
     const { database, verifier, transactionLocks } = this.#parts;

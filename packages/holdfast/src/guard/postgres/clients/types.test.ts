@@ -27,7 +27,7 @@ it("the work gets the client's own type of transaction", () => {
 
 it('only work with `once` may have no result', () => {
   const always = (db: PostgresGuard<unknown>) => db.withLock('a', async () => 1, { wait: '1s' });
-  const once = (db: PostgresGuard<unknown>) => db.withLock('a', async () => 1, { once: 'a' });
+  const once = (db: PostgresGuard<unknown>) => db.once('a', async () => 1);
   expectTypeOf(always).returns.toEqualTypeOf<Promise<number>>();
-  expectTypeOf(once).returns.toEqualTypeOf<Promise<number | undefined>>();
+  expectTypeOf(once).returns.toEqualTypeOf<Promise<number>>();
 });

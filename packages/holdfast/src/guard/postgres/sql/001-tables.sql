@@ -46,10 +46,6 @@ create table holdfast_guard.engine (
 -- The highest token of all forgotten marks.
 create table holdfast_guard.floor (is_only boolean primary key default true check (is_only), token bigint not null);
 
--- The work that was committed with the option "once". The key is a hash of its locks and its id.
-create table holdfast_guard.done (key bytea primary key, id text not null, expires_at timestamptz not null);
-create index on holdfast_guard.done (expires_at);
-
 -- Always empty. It only carries the trigger refuse_alone.
 create unlogged table holdfast_guard.alone (at timestamptz not null);
 

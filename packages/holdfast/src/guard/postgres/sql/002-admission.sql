@@ -364,28 +364,6 @@ begin
 end
 $body$;
 
--- Records that this transaction does the work with this id. Returns false if another one has committed it.
-create function holdfast_guard.claim(locks text[], id text, keep_ms float8) returns boolean
-language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = 60000 as $body$
-begin
-  insert into holdfast_guard.done
-  values (sha256(convert_to((locks || id)::text, 'UTF8')), id, clock_timestamp() + keep_ms * interval '1 ms')
-  on conflict do nothing;
-  return found;
-end
-$body$;
-
--- Removes expired ids of `once`, and returns whether none is left. It must not run as serializable, where it would
--- conflict with every call of `claim`.
-create function holdfast_guard.expire() returns boolean
-language sql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $body$
-  with removed as (
-    delete from holdfast_guard.done where ctid = any (array(
-      select d.ctid from holdfast_guard.done d where d.expires_at < now() limit 10000 for update skip locked))
-    returning 1
-  ) select count(*) < 10000 from removed
-$body$;
-
 -- Tests that the caller may show grants, that an older token is refused, and that the triggers are enabled.
 -- Leaves no data behind.
 create function holdfast_guard.probe() returns text

@@ -7,8 +7,9 @@
 import { ownerSql } from '../../../postgres/steps.ts';
 
 const APP_FUNCTIONS = [
-  ...['admit', 'enter', 'claim', 'expire', 'forget', 'create_floor'],
+  ...['admit', 'enter', 'forget', 'create_floor'],
   ...['hold', 'pin_engine', 'refuse_copy', 'begin_test'],
+  ...['begin_work', 'swap_work', 'read_work', 'list_work', 'delete_work'],
 ];
 const PUBLIC_FUNCTIONS = [
   ...['mark_of', 'probe', 'require_pass', 'protect_statement', 'protect_row'],

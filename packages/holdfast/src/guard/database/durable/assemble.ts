@@ -1,0 +1,23 @@
+/** Puts together the calls that all database guards share. */
+import { withAfterCommit } from '../after-commit.ts';
+import type { DurableCalls } from './calls.ts';
+import { runEffect } from './effect.ts';
+import { runJob } from './job.ts';
+import { runOnce } from './once.ts';
+import { operateEffects, operateJobs } from './operator.ts';
+import type { Rows } from './rows.ts';
+import { scheduleJobs, scheduleTransactions } from './schedule.ts';
+
+export function assembleCalls<Tx>(rows: Rows<Tx>): DurableCalls<Tx> {
+  return {
+    once: withAfterCommit<DurableCalls<Tx>['once']>((id, work, options) =>
+      runOnce(rows, { id, work }, options),
+    ),
+    job: (id, work, options) => runJob(rows, { id, work: work as never }, options),
+    effect: (id, options) => runEffect(rows, { id }, options),
+    schedule: scheduleTransactions(rows),
+    scheduleJob: scheduleJobs(rows),
+    jobs: operateJobs(rows),
+    effects: operateEffects(rows),
+  };
+}
