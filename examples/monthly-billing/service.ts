@@ -4,30 +4,40 @@ import { guardPostgres } from 'holdfast/guard/postgres';
 import pg from 'pg';
 
 const CUSTOMERS = ['ada', 'ben', 'eva'];
+const { PROVIDER_URL = 'http://127.0.0.1:8080' } = process.env;
 
 const hf = await connect(process.env.DATABASE_URL, { ttl: '3s' });
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
 pool.on('error', console.error);
-const db = await guardPostgres(pool, { hf });
+const db = await guardPostgres(pool, { hf, rememberFor: '90d' }); // longer than a month
 await db.withLock('schema', (tx) =>
-  tx.query('create table if not exists bills (month text, customer text)'),
+  tx.query('create table if not exists bills (month text, customer text, payment text)'),
 );
 
-db.schedule(
-  'billing',
-  '0 2 1 * *',
-  async (tx, tick) => {
-    const month = tick.scheduledAt.toISOString().slice(0, 7);
-    // A run by hand is a tick of its own, and must not bill the month again.
-    const { rowCount } = await tx.query('select from bills where month = $1', [month]);
-    if (rowCount) return console.log(`finds ${month} billed`);
-    console.log(`bills ${month}, attempt ${tick.attempt}`);
-    for (const customer of CUSTOMERS) {
-      await tx.query('insert into bills values ($1, $2)', [month, customer]);
-    }
-  },
-  { timeZone: 'UTC' },
-);
+async function pay(customer: string, key: string, signal: AbortSignal): Promise<string> {
+  const headers = { 'idempotency-key': key };
+  const answer = await fetch(PROVIDER_URL, { method: 'POST', headers, body: customer, signal });
+  if (!answer.ok) throw new Error(`the provider has answered ${answer.status}`);
+  return await answer.text();
+}
+
+db.scheduleJob('billing', '0 2 1 * *', async (job, tick) => {
+  const month = tick.scheduledAt.toISOString().slice(0, 7);
+  // The checkpoint is the last customer, not a position, because customers may join or leave during the run.
+  for (const customer of CUSTOMERS.filter((name) => name > (job.checkpoint ?? ''))) {
+    console.log(`bills ${customer} for ${month}`);
+    // The id names the month, because a run by hand is a tick of its own, and must not bill again.
+    await db.effect(`bill/${month}/${customer}`, {
+      call: ({ key, signal }) => pay(customer, key, signal),
+      async store(tx, payment) {
+        await tx.query('insert into bills values ($1, $2, $3)', [month, customer, payment]);
+      },
+      recover: () => 'call-again', // The provider knows the key, and charges only once.
+      timeLimit: '3s',
+    });
+    await job.commit(customer);
+  }
+});
 console.log('waits for the first of the month');
 
 process.once('SIGTERM', async () => {

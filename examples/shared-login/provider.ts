@@ -1,14 +1,14 @@
-// Stands for an OAuth provider that replaces the refresh token at each use.
+// Stands for a strict OAuth provider that replaces the refresh token at each use.
 import { randomUUID } from 'node:crypto';
 import { createServer } from 'node:http';
 import { text } from 'node:stream/consumers';
 
 const port = Number(process.env.PORT ?? 8080);
-let valid = ['first-login'];
+let valid: string | undefined = 'first-login';
 
 createServer(async (request, response) => {
   const shown = await text(request);
-  // The previous token stays valid, because answers get lost. Any other may be stolen, and ends the login.
-  valid = valid.includes(shown) ? [randomUUID(), shown] : [];
-  response.writeHead(valid[0] ? 200 : 401).end(valid[0]);
+  // An old token may be stolen, so it ends the login.
+  valid = shown === valid ? randomUUID() : undefined;
+  response.writeHead(valid ? 200 : 401).end(valid);
 }).listen(port, '127.0.0.1', () => console.log(`listens on ${port}`));

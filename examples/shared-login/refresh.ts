@@ -1,17 +1,38 @@
-// Refreshes a login that several processes share in one file.
+// Refreshes a login that several processes share.
 import { connect } from 'holdfast';
-import { guardFiles } from 'holdfast/guard/file';
+import { guardPostgres } from 'holdfast/guard/postgres';
+import pg from 'pg';
 
 const { PROVIDER_URL = 'http://127.0.0.1:8080' } = process.env;
 
-await using hf = await connect('./locks', { ttl: '3s' });
-await using login = await guardFiles('./login', { hf, lock: 'login' });
+const hf = await connect(process.env.DATABASE_URL, { ttl: '3s' });
+const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
+pool.on('error', console.error);
+const db = await guardPostgres(pool, { hf });
+await db.withLock('schema', (tx) =>
+  tx.query("create table if not exists login as select 1 as version, 'first-login' as token"),
+);
 
-await login.withLock('login', async (files) => {
-  const body = String((await files.read('refresh-token')) ?? 'first-login');
-  const answer = await fetch(PROVIDER_URL, { method: 'POST', body });
-  if (!answer.ok) throw new Error('the provider has ended the login');
-  const next = await answer.text();
-  await files.write('refresh-token', next);
+const [{ version, token }] = (await pool.query('select version, token from login')).rows;
+
+// All processes that have read this version share one call.
+await db.effect(`refresh/${version}`, {
+  async call() {
+    // The request gets no signal, because even a late answer has the only valid token.
+    const answer = await fetch(PROVIDER_URL, { method: 'POST', body: token });
+    const next = await answer.text();
+    if (!answer.ok) throw new Error('the provider has ended the login');
+    return next;
+  },
+  async store(tx, next) {
+    await tx.query('update login set token = $1, version = version + 1 where version = $2', [
+      next,
+      version,
+    ]);
+  },
+  timeLimit: '3s',
 });
 console.log('has refreshed the login');
+
+await hf.close();
+await pool.end();

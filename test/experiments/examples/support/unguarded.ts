@@ -2,6 +2,7 @@
  * For the controls: what a careful program does with a lock but without fencing. These functions stand in for the guards.
  * They take the same locks, and use transactions and records in the same places, but compare no tokens.
  */
+import { randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { createServer, type IncomingMessage, request, type ServerResponse } from 'node:http';
@@ -52,7 +53,7 @@ export async function guardJobs(folder: string, options: Options): Promise<objec
 }
 
 export function guardPostgres(client: Pool | { transaction: Enter }, options: Options): object {
-  return lockOnly(options, async (work) => {
+  const transact: Enter = async (work) => {
     if ('transaction' in client) return await client.transaction(work);
     const tx = await client.connect();
     try {
@@ -63,7 +64,46 @@ export function guardPostgres(client: Pool | { transaction: Enter }, options: Op
     } finally {
       tx.release(true);
     }
-  });
+  };
+  return { ...lockOnly(options, transact), ...lockedJobs(client as Pool, options, transact) };
+}
+
+interface Effect {
+  call(attempt: { key: string }): Promise<unknown>;
+  store(tx: unknown, answer: unknown): Promise<unknown>;
+}
+
+/** A job stores its checkpoint in the transaction of its work, and an effect has a lock around its call. */
+function lockedJobs(pool: Pool, { hf }: Options, transact: Enter): object {
+  async function job(id: string, work: Work): Promise<unknown> {
+    await using grant = await hf.lock(id).acquire();
+    await pool.query(
+      'create table if not exists checkpoints (at serial, id text, checkpoint jsonb)',
+    );
+    const { rows } = await pool.query(
+      'select checkpoint from checkpoints where id = $1 order by at desc',
+      [id],
+    );
+    const commit = (checkpoint: unknown, step?: Work) =>
+      transact(async (tx) => {
+        await step?.(tx);
+        await (tx as Pool).query('insert into checkpoints values (default, $1, $2)', [
+          id,
+          JSON.stringify(checkpoint),
+        ]);
+      });
+    return await work({ checkpoint: rows[0]?.checkpoint, signal: grant.signal, commit });
+  }
+  return {
+    job,
+    scheduleJob: (name: string, when: string, work: Work) =>
+      hf.schedule(name, when, (tick) => job(tick.id, (run) => work(run, tick))),
+    async effect(id: string, { call, store }: Effect) {
+      await using _ = await hf.lock(id).acquire();
+      const answer = await call({ key: randomUUID() });
+      await transact((tx) => store(tx, answer));
+    },
+  };
 }
 
 export function guardRedis(client: Redis, options: Options): object {
