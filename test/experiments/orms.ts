@@ -86,7 +86,7 @@ const MYSQL_PARTS: typeof PARTS = {
 
 export const experiment: Experiment = {
   about:
-    'each client of PostgreSQL, MySQL, MariaDB, SQLite and MongoDB: one sale of a seat, one effect of a tick',
+    'no client of PostgreSQL, MySQL, MariaDB, SQLite or MongoDB loses an update under its guard',
   needs: {
     initdb: 'postgresql-15',
     pgbouncer: 'pgbouncer',

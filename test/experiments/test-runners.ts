@@ -49,8 +49,7 @@ const CONTROLS = {
 };
 
 export const experiment: Experiment = {
-  about:
-    'NestJS projects test a fenced booking and a nightly schedule under the fake timers of Jest and Vitest',
+  about: 'NestJS projects test a booking and a schedule under the fake timers of Jest and Vitest',
   needs: { initdb: 'postgresql-15' },
   run,
 };
