@@ -19,7 +19,10 @@ const SECTIONS: Readonly<Record<string, readonly string[]>> = {
     'benchmarks',
     'laboratory',
   ],
-  Coordinate: inFolder('guides', 'locks schedules leader limits unique-names migrations'),
+  Coordinate: inFolder(
+    'guides',
+    'locks schedules jobs effects leader limits unique-names migrations',
+  ),
   'Protect a resource': inFolder(
     'guides',
     'database mysql sqlite mongodb files redis object-stores http-services queues caches devices write-your-own',
