@@ -19,7 +19,6 @@ const ENTRY_POINTS: Readonly<Record<string, string>> = {
   './guard/object': 'Guards objects in a store like S3',
   './guard/stream': 'Guards a device or socket',
   './guard/cache': 'Guards purges of Varnish and nginx',
-  './guard/job': 'Guards the results of jobs',
   './http': 'HTTP handlers to mount in your own server',
   './witness': 'Grants that several witnesses sign',
   './offline': 'Coordination for machines that are often offline',

@@ -1,27 +1,30 @@
 // The elected instance of a bot answers each line of inbox.txt.
 import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { connect } from 'holdfast';
-import { guardJobs } from 'holdfast/guard/job';
+import Database from 'better-sqlite3';
+import { connect, HoldfastError } from 'holdfast';
+import { guardSqlite } from 'holdfast/guard/sqlite';
 
 await using hf = await connect('./locks', { ttl: '3s' });
 // A record must last as long as its message, and this inbox is never emptied.
-await using records = await guardJobs('./answered', { lock: 'bot', rememberFor: '36500d' });
+await using db = await guardSqlite(() => new Database('bot.db'), { hf, rememberFor: '36500d' });
 
-await hf.election('bot').lead((leadership) =>
-  records.enter(leadership, async (jobs) => {
-    while (!leadership.signal.aborted) {
-      const messages = (await readFile('inbox.txt', 'utf8')).trim().split('\n');
-      for (const [line, message] of messages.entries()) {
-        const { state } = await jobs.start(`message-${line}`);
-        if (state === 'done') continue;
-        await answer(message);
-        await jobs.finish(`message-${line}`);
-      }
+await hf.election('bot').lead(async ({ signal }) => {
+  for (let line = 0; !signal.aborted; ) {
+    const message = (await readFile('inbox.txt', 'utf8')).trim().split('\n')[line];
+    if (message === undefined) {
       await sleep(1_000);
+      continue;
     }
-  }),
-);
+    try {
+      await db.effect(`message-${line}`, { call: () => answer(message), timeLimit: '10s' });
+    } catch (error) {
+      if (!['in-doubt', 'cancelled'].includes(HoldfastError.from(error).code)) throw error;
+      console.log(`skips "${message}", which may already have an answer`);
+    }
+    line++;
+  }
+});
 
 /** Stands for the calls to a language model and a chat service. */
 async function answer(message: string): Promise<void> {

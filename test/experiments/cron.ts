@@ -4,7 +4,7 @@
  * with different time zones must agree about the ticks. `--part processes` runs one part only, and `--engine postgres` its
  * processes on a real server.
  *
- * Control: the same effects without the job guard. A process that was stopped then writes its bill late, although
+ * Control: the same effects without the file guard. A process that was stopped then writes its bill late, although
  * another one has taken over the tick.
  */
 

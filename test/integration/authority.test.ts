@@ -20,7 +20,6 @@ import type { Grant } from '../../packages/holdfast/src/client/grant.ts';
 import { copy } from '../../packages/holdfast/src/engine/copy.ts';
 import { openMemoryEngine } from '../../packages/holdfast/src/engine/memory.ts';
 import { type FileGuard, guardFiles } from '../../packages/holdfast/src/guard/file/index.ts';
-import { guardJobs } from '../../packages/holdfast/src/guard/job.ts';
 
 let root: string;
 const closing: (() => Promise<unknown>)[] = [];
@@ -90,16 +89,13 @@ describe('locks that were deleted while the guarded data stayed', () => {
 it('a copy of the store is the same authority, with higher tokens', async () => {
   const [source, target] = [openMemoryEngine(), openMemoryEngine()];
   closing.push(() => Promise.all([source.close(), target.close()]));
-  await using guard = await guardJobs(root, { lock: 'x' });
+  await using guard = await guardFiles(join(root, 'data'), { lock: 'x' });
   const hf = await connect(source);
-  await guard.enter(await hf.lock('x').acquire(), (jobs) => jobs.start('job'));
+  await guard.enter(await hf.lock('x').acquire(), (dir) => dir.write('a.txt', 'old'));
   await hf.close();
   await copy(source, target);
   const grant = await (await client(target)).lock('x').acquire();
-  expect(await guard.enter(grant, (jobs) => jobs.start('job'))).toEqual({
-    state: 'run',
-    attempt: 2,
-  });
+  expect(String(await guard.enter(grant, (dir) => dir.read('a.txt')))).toBe('old');
 });
 
 describe('a server with users', () => {

@@ -16,7 +16,6 @@ import { CacheAgent } from '../src/guard/cache/agent.ts';
 import { guardFiles } from '../src/guard/file/index.ts';
 import { Turnstile } from '../src/guard/gate/turnstile.ts';
 import type { SealRule } from '../src/guard/grants/guard-options.ts';
-import { guardJobs } from '../src/guard/job.ts';
 import { MemoryMarks } from '../src/guard/marks/mark-store.ts';
 import { guardObjects, type ObjectGuard } from '../src/guard/object/index.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../src/guard/seals/seal.ts';
@@ -86,10 +85,6 @@ const OPERATIONS: Readonly<Record<string, (seal: SealRule, as: string) => Promis
   'entry of a request': async (seal, as) => {
     const turnstile = new Turnstile(new MemoryMarks(), { seal });
     (await turnstile.enter(as, 'r')).leave();
-  },
-  'start of a job': async (seal, as) => {
-    await using guard = await guardJobs(directory, { seal });
-    await guard.enter(as, (jobs) => jobs.start('r'));
   },
   'purge of a cache': async (seal, as) => {
     const options = { origin: 'http://127.0.0.1:1', caches: [], seal };

@@ -22,7 +22,8 @@ const [PROGRAM, BULLMQ, PG_BOSS] = [...PAGE.matchAll(/```ts\n(.*?)```/gs)].map((
 /** The tests bring their own slow work, and their own jobs. */
 const COMMON = PROGRAM!.replace(/^(const sumUp|await Promise\.all).*$/gm, '');
 
-const ONCE = /function once.*?\n}\n/s;
+/** Replaces `db.once` by the function `once` that this code defines. */
+const withOnce = (code: string) => COMMON.replaceAll('db.once(', 'once(') + code;
 /** BullMQ reports the results of workers that have lost their job. */
 const QUIET = { error: () => {} };
 const PACKAGES = { connect, guardPostgres, pg, Queue, Worker, PgBoss };
@@ -150,16 +151,15 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
 
   test('control: without `once` they take effect twice', async () => {
     const unguarded = 'const once = (step, work) => work(pool);\n';
-    const common = COMMON.replace(ONCE, unguarded);
+    const common = withOnce(unguarded);
     await runQueue(common + BULLMQ!);
     expect(await countEffects()).toEqual([2, 2]);
   });
 
   test('a worker that was paused within a step has no second effect', async () => {
-    const paused = COMMON.replace('{ hf }', "{ hf, idleTimeout: '1s' }").replace(
-      '(step, work,',
-      '(step, (tx) => pause(step).then(() => work(tx)),',
-    );
+    const paused = withOnce(
+      'const once = (step, work) => db.once(step, (tx) => pause(step).then(() => work(tx)));',
+    ).replace('{ hf }', "{ hf, idleTimeout: '1s' }");
     await pauseWithinStep(paused);
     expect(await countEffects()).toEqual([1, 1]);
   });
@@ -170,7 +170,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
         await pause(step);
         await work(pool);
       });\n`;
-    await pauseWithinStep(COMMON.replace(ONCE, locked));
+    await pauseWithinStep(withOnce(locked));
     expect((await countEffects())[0]).toBe(2);
   });
 });

@@ -1,12 +1,12 @@
 /**
- * A process with the schedules of the experiment `cron`. Each tick writes two bills: one after the job guard has
+ * A process with the schedules of the experiment `cron`. Each tick writes two bills: one after the file guard has
  * accepted the end of the job, and one without asking it (the control).
  */
 import { appendFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { connect } from '../../../packages/holdfast/src/client/client.ts';
-import { guardJobs } from '../../../packages/holdfast/src/guard/job.ts';
+import { guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
 
 const [folder = '', url = '', name = '', ...schedules] = process.argv.slice(2);
 
@@ -17,17 +17,17 @@ const hf = await connect(url, {
   log: () => {},
 });
 for (const lock of schedules) {
-  const guard = await guardJobs(join(folder, `jobs-${lock}`), { lock });
+  const guard = await guardFiles(join(folder, `jobs-${lock}`), { lock });
   hf.schedule(
     lock,
     '* * * * * *',
     (tick) =>
-      guard.enter(tick, async (jobs) => {
-        const start = await jobs.start(tick.id);
-        if (start.state === 'done') return;
+      guard.enter(tick, async (records) => {
+        const record = `${tick.scheduledAt.getTime()}`;
+        if (await records.read(record)) return;
         await pause(Math.random() * 600);
         appendFileSync(join(folder, 'unguarded'), `${tick.id}\n`);
-        await jobs.finish(tick.id);
+        await records.write(record, 'done');
         appendFileSync(join(folder, 'guarded'), `${tick.id}\n`);
       }),
     { missed: 'all', historyMax: 1_000 },

@@ -7,7 +7,6 @@ import {
   type MarkCheck,
   type ResourceScope,
 } from '../../../packages/holdfast/src/guard/index.ts';
-import { guardJobs, type Jobs } from '../../../packages/holdfast/src/guard/job.ts';
 import { guardObjects, type Objects } from '../../../packages/holdfast/src/guard/object/index.ts';
 import { guardRedis, type RedisHandle } from '../../../packages/holdfast/src/guard/redis/index.ts';
 import type { GuardSubject } from '../../../packages/holdfast/src/testing/index.ts';
@@ -64,31 +63,6 @@ export function redisSubject(url: () => string): GuardSubject<RedisHandle> {
     },
   };
 }
-
-/** A job finishes once, so each write finishes the next job of a series. */
-export const jobSubject: GuardSubject<Jobs> = {
-  lacks: {
-    rollback,
-    names: 'a job with a lock of its own stores only one value',
-    interruption: 'a job that is done must still be recorded, or it would run again',
-  },
-  async create() {
-    const directory = temporaryDirectory();
-    const startNext = async (jobs: Jobs) => {
-      let last: string | undefined;
-      for (let id = 0; ; id++) {
-        const start = await jobs.start(`${id}`);
-        if (start.state === 'run') return { id: `${id}`, last };
-        last = start.result;
-      }
-    };
-    return {
-      open: (options) => guardJobs(directory, { ...options, lock: 'orders/a' }),
-      read: async (jobs) => (await startNext(jobs)).last,
-      write: async (jobs, _, value) => jobs.finish((await startNext(jobs)).id, value),
-    };
-  },
-};
 
 /** The log has only sizes and hashes, so a file's size stands for its value. */
 export const metadataSubject: GuardSubject<CertifiedFiles> = {

@@ -21,7 +21,6 @@ import {
 } from '../../../../test/support/guards/gates.ts';
 import {
   fileSubject,
-  jobSubject,
   metadataSubject,
   objectSubject,
   redisSubject,
@@ -92,7 +91,6 @@ const SUITES: readonly (readonly [files: string, cases: SuiteCase[], canRun?: bo
   ['guard/git/install.ts', guardSuite(gitSubject)],
   ['guard/http/guard.ts, guard/http/service.ts', guardSuite(httpSubject)],
   ['guard/http/proxy.ts', guardSuite(proxySubject)],
-  ['guard/job.ts', guardSuite(jobSubject)],
   ['guard/migration/guard.ts', guardSuite(migrationSubject(postgresUrl)), hasPostgres],
   [
     'guard/mongodb/guard.ts',

@@ -45,11 +45,13 @@ export async function guardFiles(folder: string, options: Options): Promise<obje
   return lockOnly(options, (work) => work({ read, write }));
 }
 
-export async function guardJobs(folder: string, options: Options): Promise<object> {
-  await mkdir(folder, { recursive: true });
-  const start = (id: string) => ({ state: existsSync(join(folder, id)) ? 'done' : 'run' });
-  const finish = (id: string) => writeFile(join(folder, id), '');
-  return lockOnly(options, (work) => work({ start, finish }));
+export function guardSqlite(_open: unknown, options: Options): object {
+  async function effect(id: string, { call }: Effect): Promise<void> {
+    if (existsSync(id)) return;
+    await call({ key: id });
+    await writeFile(id, '');
+  }
+  return { ...lockOnly(options, (work) => work({})), effect };
 }
 
 export function guardPostgres(client: Pool | { transaction: Enter }, options: Options): object {

@@ -11,7 +11,6 @@ import { connect } from '../../client/client.ts';
 import { guardCache } from '../cache/index.ts';
 import { type FileGuardOptions, type Files, guardFiles } from '../file/index.ts';
 import { guardProxy } from '../http/index.ts';
-import { guardJobs } from '../job.ts';
 import { guardObjects } from '../object/index.ts';
 import { guardPostgres } from '../postgres/index.ts';
 import { guardRedis } from '../redis/index.ts';
@@ -107,14 +106,13 @@ test('the first certified grant closes a directory to guards without witnesses',
 });
 
 test('all other guards refuse the option', async () => {
-  const { witnesses, directory } = await start();
+  const { witnesses } = await start();
   const options = { witnesses, lock: 'a' } as never;
   const url = 'http://127.0.0.1:1';
   const client = {} as never;
   for (const open of [
     () => guardProxy(url, options),
     () => guardCache(url, options),
-    () => guardJobs(directory, options),
     () => guardStream(new PassThrough(), options),
     () => guardRedis(client, options),
     () => guardObjects(client, options),

@@ -11,7 +11,6 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { bundled } from '../../../../../scripts/bundled.ts';
 import { guardFiles } from '../file/index.ts';
 import { guardHttp, HttpGuard } from '../http/guard.ts';
-import { guardJobs } from '../job.ts';
 import { FileMarks, MemoryMarks } from '../marks/mark-store.ts';
 import { guardStream } from '../stream/guard.ts';
 import type { GuardOptions } from './guard-options.ts';
@@ -67,10 +66,6 @@ const KINDS: Record<string, () => Act> = {
     } finally {
       await guard.close();
     }
-  },
-  job: () => async (options, grant) => {
-    await using guard = await guardJobs(root, options);
-    await guard.enter(grant as never, (jobs) => jobs.start('printer'));
   },
 };
 

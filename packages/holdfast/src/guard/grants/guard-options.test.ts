@@ -7,7 +7,6 @@ import { nginxCache } from '../cache/targets.ts';
 import { guardFiles } from '../file/guard.ts';
 import { guardHttp } from '../http/guard.ts';
 import { guardProxy } from '../http/proxy.ts';
-import { guardJobs } from '../job.ts';
 import { guardObjects } from '../object/guard.ts';
 import { guardPostgres } from '../postgres/guard.ts';
 import { guardRedis } from '../redis/index.ts';
@@ -30,7 +29,6 @@ const GUARDS: Readonly<Record<string, (options: object) => unknown>> = {
   proxy: (options) => guardProxy('http://a', { marks, ...options }),
   stream: (options) => guardStream(device, { marks, resource: 'a', ...options }),
   cache: (options) => guardCache('http://a', { marks, caches: [], ...options }),
-  job: (options) => guardJobs('/dev/null/jobs', options),
 };
 
 const refusalOf = (name: string): object => ({

@@ -150,6 +150,19 @@ describe.skipIf(!hasPostgres)('the work', () => {
     await Promise.all(calls.map((call) => expect(call).rejects.toThrow(/^no$/)));
   });
 
+  it('runs `afterCommit` once for once, a checkpoint and an effect', async () => {
+    const { db } = await setUp(openSequelize);
+    let hooks = 0;
+    const store = (tx: { afterCommit(hook: () => void): void }) =>
+      void tx.afterCommit(() => hooks++);
+    for (let round = 0; round < 2; round++) {
+      await db.once('o', store);
+      await db.job('j', (job) => job.commit(1, store));
+      await db.effect('e', { call: () => 1, store });
+    }
+    expect(hooks).toBe(3);
+  });
+
   it('of TypeORM includes what subscribers write before the commit', async () => {
     const { orm, db, customers } = await setUp(openTypeorm);
     const seen: unknown[] = [];

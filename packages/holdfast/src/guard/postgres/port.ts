@@ -11,7 +11,9 @@ const UPTIME = `extract(epoch from pg_catalog.clock_timestamp() - pg_catalog.pg_
 
 export function postgresPort<Tx>(database: FencedDatabase): Port<Tx> {
   return async ({ grants, signal, hasWork, ttlMs }, body) => {
-    const run = (open: GuardedTransaction) => body(wrapTransaction(open));
+    // The errors of the guard's statements are converted last, because the transaction can tell a pause from an outage.
+    const ownErrors = new Set<unknown>();
+    const run = (open: GuardedTransaction) => body(wrapTransaction(open, ownErrors));
     const { idleMs: usualMs } = database.settings;
     try {
       if (grants)
@@ -35,16 +37,22 @@ export function postgresPort<Tx>(database: FencedDatabase): Port<Tx> {
         run,
       );
     } catch (error) {
-      throw findServerError(error)?.state === '40001' ? databaseError(error) : error;
+      const state = findServerError(error)?.state;
+      if (state !== '40001' && !ownErrors.has(error)) throw error;
+      throw state === '25P02' ? commitError(error) : databaseError(error);
     }
   };
 }
 
-function wrapTransaction<Tx>(open: GuardedTransaction): PortTransaction<Tx> {
+function wrapTransaction<Tx>(
+  open: GuardedTransaction,
+  ownErrors: Set<unknown>,
+): PortTransaction<Tx> {
   let workError: unknown;
   const select = (expression: string) =>
     open.query(`select ${expression}::text as answer`).catch((error) => {
-      throw findServerError(error)?.state === '25P02' ? commitError(error) : databaseError(error);
+      ownErrors.add(error);
+      throw error;
     });
   const swap = (key: string, text?: string) => select(call('swap_work', key, text));
   return {

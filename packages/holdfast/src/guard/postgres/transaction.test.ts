@@ -269,6 +269,19 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
     expect(await customers()).toEqual(['ann', 'before', 'after']);
   });
 
+  it('saves the intent and the answer of an effect, although their commits are not confirmed', async () => {
+    const cutter = await startCutter();
+    const cut = await openAt(cutter.url);
+    let calls = 0;
+    const call = () => {
+      cutter.when = 'after';
+      return `call ${++calls}`;
+    };
+    cutter.when = 'after';
+    await cut.effect('e', { call, store: async (tx, answer) => void (await sell(tx, answer)) });
+    expect([calls, await customers(), await cut.effects.list()]).toEqual([1, ['call 1'], []]);
+  });
+
   it('stops waiting for an earlier holder after `wait`, and at its signal', async () => {
     await guard.enter(grant, async () => {
       const late = { code: 'deadline-exceeded', outcome: 'rejected' };
@@ -320,6 +333,48 @@ describe.skipIf(lacking)('work that takes effect once', () => {
       `select value::json->>'name' as id from holdfast_guard.work where key like 'item%'`,
     );
     expect(rows).toEqual([{ id: 'kept' }]);
+  });
+
+  it.each(['read committed', 'repeatable read', 'serializable'] as const)(
+    'is shared by two guards, of which one has a single connection through PgBouncer, at %s',
+    async (isolation) => {
+      await using hf = await connect('memory:', { log: () => {} });
+      const single = new pg.Pool({ connectionString: pooler.url, max: 1 });
+      await using _ = { [Symbol.asyncDispose]: () => single.end() };
+      await using a = await guardPostgres(single, { hf, isolation });
+      await using b = await guardPostgres(pool, { hf, isolation });
+      const store = async (tx: pg.PoolClient) => void (await sell(tx));
+      const calls = [a, b].flatMap((db) => [
+        db.once('o', store),
+        db.job('j', (job) => job.commit(1, store)),
+        db.effect('e', { call: () => 1, store }),
+      ]);
+      await Promise.all(calls);
+      const nested = a.once('outer', async () => await a.effect('inner', { call: () => 1, store }));
+      await expect(nested).rejects.toMatchObject({ code: 'deadlock' });
+      expect(await customers()).toHaveLength(3);
+    },
+  );
+
+  it('stores each page of a job once, after a lost confirmation and a database that went back', async () => {
+    const cutter = await startCutter();
+    const cut = new pg.Pool({ connectionString: cutter.url }).on('error', () => {});
+    await using _ = { [Symbol.asyncDispose]: () => cut.end() };
+    await using hf = await connect('memory:', { log: () => {} });
+    await using db = await guardPostgres(cut, { hf });
+    await db.job('j', async (job) => {
+      for (let page = job.checkpoint ?? 0; page < 3; page++) {
+        await job.commit(page + 1, async (tx) => {
+          await tx.query(`insert into sales (seat, customer) values ('1', '${page}')`);
+          if (page === 0) cutter.when = 'after';
+        });
+        if (page === 0) await owner.query('create table saved as table holdfast_guard.work');
+        if (page !== 1 || job.attempt > 1) continue;
+        await owner.query(`delete from sales where customer = '1';
+          update holdfast_guard.work w set value = s.value from saved s where s.key = w.key; drop table saved`);
+      }
+    });
+    expect(await customers()).toEqual(['0', '1', '2']);
   });
 
   it('is not repeated after `idleTimeout`', async () => {

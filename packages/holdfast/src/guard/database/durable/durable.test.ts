@@ -3,6 +3,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
+import { installed } from '../../../../../../test/support/servers/daemon.ts';
+import { postgresCommands } from '../../../../../../test/support/servers/postgres.ts';
 import { STORES, type StoreName } from '../../../../../../test/support/stores/index.ts';
 import type { Notes } from '../../../../../../test/support/stores/notes.ts';
 import { eventually } from '../../../../../../test/support/waiting.ts';
@@ -14,6 +16,12 @@ import type { DatabaseGuardOptions, EffectAttempt, JobRun } from '../../index.ts
 type Guard = Awaited<ReturnType<Notes['guard']>>;
 type Run = JobRun<unknown>;
 
+const NEEDS = {
+  postgres: postgresCommands,
+  mysql: ['mariadbd'],
+  sqlite: ['g++', 'make'],
+  mongodb: ['mongod'],
+};
 const YEARLY = '0 0 1 1 *';
 const log = () => {};
 const fail = (): never => {
@@ -32,7 +40,10 @@ function hang<T = void>() {
   return { work, begun: begun.promise, end: result.resolve };
 }
 
-for (const name of Object.keys(STORES) as StoreName[]) describe(name, () => defineTests(name));
+for (const name of Object.keys(STORES) as StoreName[])
+  describe.skipIf(!installed(...NEEDS[name]))(`${name} (needs ${NEEDS[name]})`, () =>
+    defineTests(name),
+  );
 
 function defineTests(name: StoreName): void {
   const engine = openMemoryEngine();
@@ -169,11 +180,11 @@ function defineTests(name: StoreName): void {
     await refuses(
       db.job(
         'lost',
-        () =>
+        (job) =>
           hf
             .lock('lost')
             .forceRelease({ reason: 'test' })
-            .then(() => pause(20)),
+            .then(() => eventually(() => job.signal.aborted, 'the loss')),
         rules,
       ),
       'job-failed',

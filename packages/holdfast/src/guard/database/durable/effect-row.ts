@@ -32,7 +32,7 @@ export function idempotencyKey(name: string): string {
   return hashName(name).replace(/(.{8})(.{4}).(.{3}).(.{3})/, '$1-$2-4$3-8$4-');
 }
 
-export function isCalling({ state, lastError, deadlineAtMs }: EffectRow, nowMs: number): boolean {
+function isCalling({ state, lastError, deadlineAtMs }: EffectRow, nowMs: number): boolean {
   return state === 'called' && lastError === undefined && nowMs < deadlineAtMs;
 }
 

@@ -25,9 +25,9 @@ it("the work gets the client's own type of transaction", () => {
   expectTypeOf<pg.Client>().not.toExtend<PostgresClient>();
 });
 
-it('only work with `once` may have no result', () => {
+it('the result of `once` has the type of its JSON', () => {
   const always = (db: PostgresGuard<unknown>) => db.withLock('a', async () => 1, { wait: '1s' });
-  const once = (db: PostgresGuard<unknown>) => db.once('a', async () => 1);
+  const once = (db: PostgresGuard<unknown>) => db.once('a', async () => ({ at: new Date() }));
   expectTypeOf(always).returns.toEqualTypeOf<Promise<number>>();
-  expectTypeOf(once).returns.toEqualTypeOf<Promise<number>>();
+  expectTypeOf(once).returns.toEqualTypeOf<Promise<{ at: string }>>();
 });
