@@ -22,8 +22,7 @@ const [PROGRAM, BULLMQ, PG_BOSS] = [...PAGE.matchAll(/```ts\n(.*?)```/gs)].map((
 /** The tests bring their own slow work, and their own jobs. */
 const COMMON = PROGRAM!.replace(/^(const sumUp|await Promise\.all).*$/gm, '');
 
-/** Replaces `db.once` by the function `once` that this code defines. */
-const withOnce = (code: string) => COMMON.replaceAll('db.once(', 'once(') + code;
+const ONCE = /function once.*?\n}\n/s;
 /** BullMQ reports the results of workers that have lost their job. */
 const QUIET = { error: () => {} };
 const PACKAGES = { connect, guardPostgres, pg, Queue, Worker, PgBoss };
@@ -151,15 +150,16 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
 
   test('control: without `once` they take effect twice', async () => {
     const unguarded = 'const once = (step, work) => work(pool);\n';
-    const common = withOnce(unguarded);
+    const common = COMMON.replace(ONCE, unguarded);
     await runQueue(common + BULLMQ!);
     expect(await countEffects()).toEqual([2, 2]);
   });
 
   test('a worker that was paused within a step has no second effect', async () => {
-    const paused = withOnce(
-      'const once = (step, work) => db.once(step, (tx) => pause(step).then(() => work(tx)));',
-    ).replace('{ hf }', "{ hf, idleTimeout: '1s' }");
+    const paused = COMMON.replace('{ hf }', "{ hf, idleTimeout: '1s' }").replace(
+      '(step, work,',
+      '(step, (tx) => pause(step).then(() => work(tx)),',
+    );
     await pauseWithinStep(paused);
     expect(await countEffects()).toEqual([1, 1]);
   });
@@ -170,7 +170,7 @@ describe.skipIf(!isInstalled)('a job that was started twice (needs PostgreSQL an
         await pause(step);
         await work(pool);
       });\n`;
-    await pauseWithinStep(withOnce(locked));
+    await pauseWithinStep(COMMON.replace(ONCE, locked));
     expect((await countEffects())[0]).toBe(2);
   });
 });

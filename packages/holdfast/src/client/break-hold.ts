@@ -1,7 +1,7 @@
 /** Takes a lock from one of its holders. */
 import type { Hold } from '../engine/contract.ts';
+import { checkText } from '../model/names.ts';
 import type { ClientContext } from './context.ts';
-import { checkText } from './names.ts';
 import { applyOnce } from './write.ts';
 
 const NOTE_LENGTH_MAX = 500;

@@ -23,6 +23,7 @@ import {
 } from '../engine/open.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { checkText } from '../model/names.ts';
 import { checkOptions, type OptionNames, refuseOptions } from '../model/options.ts';
 import type { Token } from '../model/token.ts';
 import type { ClientContext } from './context.ts';
@@ -30,7 +31,6 @@ import { Drain } from './drain.ts';
 import type { Grant } from './grant.ts';
 import { type WaitOptions, withLimits } from './limits.ts';
 import { type LevelLogger, type Log, retryLogger, toLogFunction } from './log.ts';
-import { checkText } from './names.ts';
 import { Reader } from './reader.ts';
 import { Barrier } from './recipes/barrier.ts';
 import { Cell } from './recipes/cell.ts';

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { checkName } from '../client/names.ts';
+import { checkName } from '../model/names.ts';
 import { escapeName, unescapeName } from './names.ts';
 
 test('any text becomes a valid name of its own', () => {

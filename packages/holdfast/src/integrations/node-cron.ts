@@ -1,8 +1,8 @@
 import type { Client } from '../client/client.ts';
 import type { Grant } from '../client/grant.ts';
-import { reservedKey } from '../client/names.ts';
 import { transact } from '../client/recipes/transact.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { reservedKey } from '../model/names.ts';
 
 /** The interface that `node-cron` expects. A key is `<name of the task>:<moment>`. */
 export interface NodeCronCoordinator {

@@ -7,11 +7,11 @@ import { waitAtMost } from '../base/clock.ts';
 import type { Client } from '../client/client.ts';
 import type { ClientContext } from '../client/context.ts';
 import { withLimits } from '../client/limits.ts';
-import { checkName, checkText } from '../client/names.ts';
 import { CONFIRMATION_MS } from '../client/session/requests.ts';
 import { parseTtl, TTL_MS_MAX, type UnrenewedSession } from '../client/session/sessions.ts';
 import { applyOnce } from '../client/write.ts';
 import type { Claim, Hold } from '../engine/contract.ts';
+import { checkName, checkText } from '../model/names.ts';
 import { checkClient } from './check-client.ts';
 import { escapeName } from './names.ts';
 

@@ -1,11 +1,11 @@
 /** Reads and prints the queues of an engine. */
 import { compareText } from '../../base/text.ts';
 import type { Client } from '../../client/client.ts';
-import { reservedKey } from '../../client/names.ts';
 import { claimantName, displayName, kindOf } from '../../client/report/describe-queue.ts';
 import type { Claim, Page, Query, Queue } from '../../engine/contract.ts';
 import { readPages } from '../../engine/pages.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { reservedKey } from '../../model/names.ts';
 import { request } from '../requests.ts';
 
 /** All locks, elections, semaphores and groups whose names begin with `prefix`, sorted by name. */

@@ -3,8 +3,8 @@ import { inspect } from 'node:util';
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { openMemoryEngine } from '../../engine/memory.ts';
 import { parsePresented } from '../../guard/grants/presented-grant.ts';
+import { reservedKey } from '../../model/names.ts';
 import { Client, type ClientOptions, connect } from '../client.ts';
-import { reservedKey } from '../names.ts';
 
 let hf: Client;
 beforeEach(async () => {

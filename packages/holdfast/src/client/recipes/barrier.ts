@@ -1,8 +1,8 @@
 /** A barrier that one process closes and opens for all others. It is closed while its record exists. */
 import { HoldfastError } from '../../model/errors.ts';
+import { checkName, reservedKey } from '../../model/names.ts';
 import type { ClientContext } from '../context.ts';
 import { hasTimedOut, mayWait, type WaitOptions, withLimits } from '../limits.ts';
-import { checkName, reservedKey } from '../names.ts';
 import { write } from '../write.ts';
 import { transact } from './transact.ts';
 

@@ -1,11 +1,11 @@
 /** A single record with compare-and-set. */
 import type { StoredRecord } from '../../engine/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
+import { checkText } from '../../model/names.ts';
 import { checkWork } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
 import type { ClientContext } from '../context.ts';
 import { type WaitOptions, withLimits } from '../limits.ts';
-import { checkText } from '../names.ts';
 import { write } from '../write.ts';
 import { checkKey, type Transaction, transact } from './transact.ts';
 

@@ -2,9 +2,9 @@
 import type { StoredRecord } from '../../engine/contract.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { checkName, reservedKey } from '../../model/names.ts';
 import type { ClientContext } from '../context.ts';
 import { type WaitOptions, withLimits } from '../limits.ts';
-import { checkName, reservedKey } from '../names.ts';
 import { commit, type Transaction } from './transact.ts';
 
 /** The changes of one client to one counter run in sequence, so that they do not conflict with each other. */

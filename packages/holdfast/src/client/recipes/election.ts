@@ -5,6 +5,7 @@ import { sleep } from '../../base/clock.ts';
 import type { Claim } from '../../engine/contract.ts';
 import { checkWitnesses } from '../../model/certification.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { checkName, checkText } from '../../model/names.ts';
 import { checkOptions, checkWork, type OptionNames } from '../../model/options.ts';
 import type { TimeLimitOption } from '../../model/time-limit.ts';
 import type { Token } from '../../model/token.ts';
@@ -19,7 +20,6 @@ import {
   whileOpen,
   withLimits,
 } from '../limits.ts';
-import { checkName, checkText } from '../names.ts';
 import {
   type ExclusiveOptions,
   type FenceOptions,

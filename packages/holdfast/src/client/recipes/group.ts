@@ -5,6 +5,7 @@
  * a member whose session was lost.
  */
 import type { Claim } from '../../engine/contract.ts';
+import { checkName, checkText, reservedKey } from '../../model/names.ts';
 import type { OptionNames } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
 import { acquire } from '../acquire.ts';
@@ -17,7 +18,6 @@ import {
   whileOpen,
   withLimits,
 } from '../limits.ts';
-import { checkName, checkText, reservedKey } from '../names.ts';
 import type { TtlOptions } from './lockable.ts';
 
 export interface Member {

@@ -4,13 +4,13 @@ import type { Claim } from '../../engine/contract.ts';
 import { checkWitnesses } from '../../model/certification.ts';
 import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { checkName } from '../../model/names.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { TryOptions } from '../acquire.ts';
 import { breakHold } from '../break-hold.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant } from '../grant.ts';
 import { WAIT_OPTIONS, type WaitOptions, withLimits } from '../limits.ts';
-import { checkName } from '../names.ts';
 import { ANSWER_MS_MAX } from '../session/requests.ts';
 import { type ExclusiveOptions, Lockable } from './lockable.ts';
 

@@ -1,11 +1,11 @@
 /** Several locks at once, all or nothing. Single locks of the same names wait in the same queues. */
 import { LIMITS } from '../../engine/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
+import { checkName } from '../../model/names.ts';
 import type { SealedToken } from '../../model/seal.ts';
 import type { Token } from '../../model/token.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant, type GrantInit } from '../grant.ts';
-import { checkName } from '../names.ts';
 import type { SealOptions } from '../seals.ts';
 import { Lockable, type TtlOptions } from './lockable.ts';
 

@@ -5,10 +5,10 @@
  * token above r has acted. Readers do not raise the mark of writers, because earlier readers may still read.
  */
 import { invalidArgument } from '../../model/errors.ts';
+import { checkName } from '../../model/names.ts';
 import type { AcquireOptions, TryOptions } from '../acquire.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant } from '../grant.ts';
-import { checkName } from '../names.ts';
 import { Lockable, type RunOptions, type TtlOptions } from './lockable.ts';
 
 export type ReadWriteMode = 'read' | 'write';

@@ -2,11 +2,11 @@
 import type { Hold } from '../../engine/contract.ts';
 import type { Duration } from '../../model/duration.ts';
 import { HoldfastError, withOutcome } from '../../model/errors.ts';
+import { checkName } from '../../model/names.ts';
 import type { ClientContext } from '../context.ts';
 import { type DetachedGrant, endedError, parseDetached } from '../detach.ts';
 import { Grant } from '../grant.ts';
 import { WAIT_OPTIONS, type WaitOptions, withLimits } from '../limits.ts';
-import { checkName } from '../names.ts';
 import type { Session } from '../session/session.ts';
 import { applyOnce, isUnsent } from '../write.ts';
 import { Permit } from './semaphore.ts';

@@ -1,9 +1,9 @@
 /** A semaphore with a fixed number of permits. Each permit has a slot, and the tokens of each slot rise. */
 import { invalidArgument } from '../../model/errors.ts';
 import type { GrantRecord } from '../../model/grant.ts';
+import { checkName } from '../../model/names.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant } from '../grant.ts';
-import { checkName } from '../names.ts';
 import { Lockable, type TtlOptions } from './lockable.ts';
 
 const PERMITS_MAX = 2 ** 31 - 1;

@@ -12,9 +12,9 @@ import { toHex } from '../../base/bytes.ts';
 import { parseObject } from '../../base/text.ts';
 import type { StoredRecord } from '../../engine/contract.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
+import { checkName, reservedKey } from '../../model/names.ts';
 import type { ClientContext } from '../context.ts';
 import { hasTimedOut, type WaitOptions, withLimits } from '../limits.ts';
-import { checkName, reservedKey } from '../names.ts';
 import { checkAmount, Share } from '../offline/share.ts';
 import { type Commit, commit, type Transaction, transact } from './transact.ts';
 

@@ -7,12 +7,12 @@ import { abortable } from '../../base/abort.ts';
 import { backOff } from '../../base/backoff.ts';
 import type { Change, StoredRecord } from '../../engine/contract.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { checkText } from '../../model/names.ts';
 import { checkWork } from '../../model/options.ts';
 import type { Token } from '../../model/token.ts';
 import type { ClientContext } from '../context.ts';
 import { Grant } from '../grant.ts';
 import { hasTimedOut, type WaitOptions, withLimits } from '../limits.ts';
-import { checkText } from '../names.ts';
 import type { Session } from '../session/session.ts';
 import { write } from '../write.ts';
 

@@ -6,10 +6,10 @@
 import { parseObject } from '../../base/text.ts';
 import type { StoredRecord } from '../../engine/contract.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
+import { checkName, reservedKey } from '../../model/names.ts';
 import type { Token } from '../../model/token.ts';
 import type { ClientContext } from '../context.ts';
 import { type WaitOptions, withLimits } from '../limits.ts';
-import { checkName, reservedKey } from '../names.ts';
 import { commit, type Transaction, transact } from './transact.ts';
 
 export interface UniqueClaim {

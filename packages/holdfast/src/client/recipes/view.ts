@@ -3,9 +3,9 @@ import { abortable, type LinkedAbort, linkAbort } from '../../base/abort.ts';
 import { compareText } from '../../base/text.ts';
 import type { RecordUpdate, StoredRecord } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { checkText } from '../../model/names.ts';
 import type { ClientContext } from '../context.ts';
 import { type FollowOptions, type WaitOptions, whileOpen, withLimits } from '../limits.ts';
-import { checkText } from '../names.ts';
 
 export class View implements AsyncDisposable {
   readonly #context: ClientContext;

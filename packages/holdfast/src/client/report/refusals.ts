@@ -9,9 +9,9 @@
 import { abortable } from '../../base/abort.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
 import type { HoldfastError } from '../../model/errors.ts';
+import { reservedKey } from '../../model/names.ts';
 import type { Token } from '../../model/token.ts';
 import { withLimits } from '../limits.ts';
-import { reservedKey } from '../names.ts';
 import type { Reader } from '../reader.ts';
 import type { SessionContext } from '../session/context.ts';
 import { ANSWER_MS_MAX } from '../session/requests.ts';

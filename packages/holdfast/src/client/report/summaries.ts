@@ -4,7 +4,7 @@
  */
 import { abortAfter, inBackground, sleep } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { reservedKey } from '../names.ts';
+import { reservedKey } from '../../model/names.ts';
 import type { SessionContext } from '../session/context.ts';
 import type { Sessions } from '../session/sessions.ts';
 

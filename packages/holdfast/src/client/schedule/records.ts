@@ -10,7 +10,7 @@ import { isFlatObject, parseObject } from '../../base/text.ts';
 import { decodeComponent } from '../../base/url.ts';
 import type { StoredRecord } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { reservedKey } from '../names.ts';
+import { reservedKey } from '../../model/names.ts';
 import { LATE_MS_MAX, type OpenTick, type ScheduleState, type TickReport } from './state.ts';
 
 /** The group of the processes that have schedules. The prefix keeps it apart from the groups of an application. */

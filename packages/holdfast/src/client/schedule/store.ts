@@ -2,11 +2,11 @@
 import { isFlatObject, parseObject } from '../../base/text.ts';
 import { LIMITS, type StoredRecord } from '../../engine/contract.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { reservedKey } from '../../model/names.ts';
 import type { ClientContext } from '../context.ts';
 import type { Grant } from '../grant.ts';
 import type { WaitOptions } from '../limits.ts';
 import { withLimits } from '../limits.ts';
-import { reservedKey } from '../names.ts';
 import { commit, type Transaction } from '../recipes/transact.ts';
 import {
   paddedMs,

@@ -7,9 +7,9 @@
 
 import { createHash, createHmac } from 'node:crypto';
 import type { ClientContext } from '../../client/context.ts';
-import { checkName, reservedKey } from '../../client/names.ts';
 import type { Change } from '../../engine/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
+import { checkName, reservedKey } from '../../model/names.ts';
 import type { Token } from '../../model/token.ts';
 
 /** The same for all copies of one request. */

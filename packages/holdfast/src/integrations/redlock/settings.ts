@@ -1,8 +1,9 @@
 /** The settings of redlock, and the checks of its arguments. All errors are `invalid-argument`. */
-import { checkText } from '../../client/names.ts';
+
 import { LIMITS } from '../../engine/contract.ts';
 import type { RedisOptions } from '../../engine/redis/open.ts';
 import { invalidArgument } from '../../model/errors.ts';
+import { checkText } from '../../model/names.ts';
 import { checkOptions } from '../../model/options.ts';
 import { NAME_LENGTH_MAX } from '../../model/seal.ts';
 import type { RedlockClient } from './keys.ts';

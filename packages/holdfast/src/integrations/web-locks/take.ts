@@ -7,10 +7,10 @@ import { breakHold } from '../../client/break-hold.ts';
 import type { ClientContext } from '../../client/context.ts';
 import { Grant } from '../../client/grant.ts';
 import { withLimits } from '../../client/limits.ts';
-import { checkName } from '../../client/names.ts';
 import { Lockable } from '../../client/recipes/lockable.ts';
 import type { OwnClaim } from '../../client/session/session.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { checkName } from '../../model/names.ts';
 import { escapeName } from '../names.ts';
 
 export interface LockRequest {

@@ -1,5 +1,4 @@
 /** A call to the outside, in four steps that each outlive the process: intent, call, answer, store. */
-import { randomUUID } from 'node:crypto';
 import { abortable, linkAbort } from '../../../base/abort.ts';
 import { parseDurationStrict } from '../../../model/duration.ts';
 import {
@@ -125,7 +124,7 @@ class Effect<Tx> {
     const { clock, context } = this.#rows;
     const { job, id } = this.#subject;
     const { wait, signal } = this.#options;
-    const intent = randomUUID();
+    const intent = this.#rows.createWriteId();
     let before: EffectRow | undefined;
     const stored = await this.#update({ wait, signal }, async ({ row, save, texts }) => {
       if (

@@ -1,5 +1,4 @@
 /** Runs a job to its end: takes its lock, enters its row, and repeats attempts that have failed or lost the lock. */
-import { randomUUID } from 'node:crypto';
 import { linkAbort, onAbort } from '../../../base/abort.ts';
 import type { Grant } from '../../../client/grant.ts';
 import { describeError } from '../../../client/schedule/run-job.ts';
@@ -95,7 +94,7 @@ export async function runJobUnder<Tx, T>(rows: Rows<Tx>, job: Job<Tx>, grant: Gr
   });
   try {
     for (;;) {
-      run = randomUUID();
+      run = rows.createWriteId();
       const entered = await enter(rows, job, { ...request, wait, run, holder: grant.holder });
       if (entered.state !== 'open') return readOutcome(id, entered);
       hasEntered = true;

@@ -1,6 +1,4 @@
 /** The calls with which operators list and change jobs and effects. */
-import { randomUUID } from 'node:crypto';
-import { WAIT_OPTIONS } from '../../../client/limits.ts';
 import { HoldfastError, invalidArgument } from '../../../model/errors.ts';
 import { checkOptions } from '../../../model/options.ts';
 import { type EffectRow, reportEffect, resolveEffect } from './effect-row.ts';
@@ -9,6 +7,8 @@ import type { DurableWaitOptions, Effects, Jobs } from './reports.ts';
 import type { Rows } from './rows.ts';
 import type { Row } from './table.ts';
 import { decodeValue } from './values.ts';
+
+const WAIT_OPTIONS = { wait: true, signal: true } as const;
 
 export function operateJobs<Tx>(rows: Rows<Tx>): Jobs {
   const moveTo =
@@ -80,7 +80,7 @@ async function change<Tx, R extends Row>(
   decide: (row: R) => R | string,
 ): Promise<R> {
   checkOptions(options, WAIT_OPTIONS);
-  const decision = randomUUID();
+  const decision = rows.createWriteId();
   const outcome = await rows.update<R, R | string>({ kind, id }, options, async ({ row, save }) => {
     if (!row) throw new HoldfastError('not-found', `there is no ${kind} "${id}"`);
     const next = row.decision === decision ? row : decide(row);

@@ -1,12 +1,14 @@
 /** Runs the transactions on the rows of one guard. Each reads its row first, so it is safe to repeat after any failure. */
 import { linkAbort } from '../../../base/abort.ts';
+import { toHex } from '../../../base/bytes.ts';
 import { type Clock, sleep, waitAtMost } from '../../../base/clock.ts';
 import { deferred } from '../../../base/deferred.ts';
+import { systemRandom } from '../../../base/node/system.ts';
 import type { Client } from '../../../client/client.ts';
 import type { ClientContext } from '../../../client/context.ts';
-import { checkName } from '../../../client/names.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../../../model/duration.ts';
 import { abortError, HoldfastError, invalidArgument, withOutcome } from '../../../model/errors.ts';
+import { checkName } from '../../../model/names.ts';
 import { testAuthorities } from '../../../test-authority.ts';
 import type { GrantVerifier } from '../../grants/grant-verifier.ts';
 import type { GuardOptions } from '../../grants/guard-options.ts';
@@ -82,6 +84,11 @@ export class Rows<Tx> {
   checkId(id: string): void {
     this.closing.throwIfAborted();
     checkName(id, this.context?.namespace ?? '');
+  }
+
+  /** Lets a writer recognize its own change of a row. */
+  createWriteId(): string {
+    return toHex(systemRandom.bytes(16));
   }
 
   /** Runs `change` on the locked row of an id. */

@@ -2,8 +2,8 @@
  * Checks the names of locks and the keys of records. The keys that Holdfast uses itself begin with `.holdfast/`, after
  * the namespace.
  */
-import { invalidArgument } from '../model/errors.ts';
-import { NAME_LENGTH_MAX } from '../model/seal.ts';
+import { invalidArgument } from './errors.ts';
+import { NAME_LENGTH_MAX } from './seal.ts';
 
 const RESERVED = '.holdfast/';
 
