@@ -1,5 +1,5 @@
 /** The old instance resumes while the new one works on a message. The control also records finished messages. */
-import { buildBetterSqlite } from '../../support/stores/better-sqlite3.ts';
+import { provideBetterSqlite } from '../../support/stores/better-sqlite3.ts';
 import { defineStory, withoutGuard } from './support/story.ts';
 
 export const story = defineStory({
@@ -9,7 +9,7 @@ export const story = defineStory({
   expected: { 'answers to "hello"': 1 },
   controls: [withoutGuard('bot.ts', 'sqlite', { 'answers to "hello"': 2 })],
   async drive(app) {
-    await buildBetterSqlite();
+    Object.assign(app.env, await provideBetterSqlite(app.path('addons')));
     const old = app.start('old', 'bot.ts', { pauseAt: { line: 'db.effect' } });
     await old.paused();
     const next = app.start('new', 'bot.ts');

@@ -10,7 +10,7 @@ import {
   rmSync,
 } from 'node:fs';
 import { createRequire } from 'node:module';
-import { dirname, join, resolve } from 'node:path';
+import { dirname, join, relative, resolve } from 'node:path';
 import { promisify } from 'node:util';
 
 const BUILD_MS_MAX = 600_000;
@@ -50,4 +50,19 @@ export async function buildBetterSqlite({
   } finally {
     rmSync(cwd, { recursive: true, force: true });
   }
+}
+
+/** Copies the addon into a folder. Returns the environment in which a program finds it without `nativeBinding`. */
+export async function provideBetterSqlite(folder: string): Promise<Record<string, string>> {
+  const { versions, platform, arch } = process;
+  cpSync(
+    await buildBetterSqlite(),
+    join(folder, versions.node, platform, arch, 'better_sqlite3.node'),
+  );
+  return {
+    NODE_BINDINGS_COMPILED_DIR: relative(
+      dirname(require.resolve('better-sqlite3/package.json')),
+      folder,
+    ),
+  };
 }
