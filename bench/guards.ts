@@ -5,19 +5,21 @@
  */
 
 import { once } from 'node:events';
-import { open as openFile, rename } from 'node:fs/promises';
+import { mkdtemp, open as openFile, rename } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import { type AddressInfo, createConnection, createServer as createDevice } from 'node:net';
 import { createInterface } from 'node:readline';
 import Database from 'better-sqlite3';
 import { Redis } from 'ioredis';
 import pg from 'pg';
+import { deferred } from '../packages/holdfast/src/base/deferred.ts';
 import { guardFiles } from '../packages/holdfast/src/guard/file/index.ts';
 import { guardHttp, guardProxy } from '../packages/holdfast/src/guard/http/index.ts';
 import { guardObjects } from '../packages/holdfast/src/guard/object/index.ts';
 import { guardPostgres } from '../packages/holdfast/src/guard/postgres/index.ts';
 import { guardRedis } from '../packages/holdfast/src/guard/redis/index.ts';
 import { guardStream } from '../packages/holdfast/src/guard/stream/index.ts';
+import { connect } from '../packages/holdfast/src/index.ts';
 import type { Context, Experiment } from '../scripts/experiment.ts';
 import { quantile } from '../test/experiments/support/child.ts';
 import { listen } from '../test/support/listening.ts';
@@ -25,7 +27,7 @@ import { ObjectServer } from '../test/support/servers/object-server.ts';
 import { startPostgres } from '../test/support/servers/postgres.ts';
 import { startRedis } from '../test/support/servers/redis.ts';
 import { buildBetterSqlite } from '../test/support/stores/better-sqlite3.ts';
-import { STORE_PACKAGES, STORES } from '../test/support/stores/index.ts';
+import { STORE_PACKAGES, STORES, type StoreName } from '../test/support/stores/index.ts';
 import type { Notes } from '../test/support/stores/notes.ts';
 import { sqliteNotes } from '../test/support/stores/sqlite.ts';
 import { type Cycle, measureRate } from './support/cycles.ts';
@@ -37,9 +39,12 @@ interface Pair {
   readonly guarded: Cycle;
   /** Describes the plain write. */
   readonly against: string;
+  /** The lowest wanted ratio of the two rates. */
+  readonly target?: number;
 }
 
 const AT_ONCE = [1, 16] as const;
+const CHECKPOINT_RATIO_MIN = 0.8;
 const TOKEN = 42;
 const GRANT = { lock: 'r', token: TOKEN };
 
@@ -50,6 +55,7 @@ export const experiment: Experiment = {
     const ms = context.options.quick ? 150 : 700;
     const results: Record<string, number | string> = {};
     const note = noteIn(results, context);
+    let meetsTargets = true;
     for (const make of [
       redis,
       file,
@@ -61,6 +67,7 @@ export const experiment: Experiment = {
       mysql,
       sqlite,
       mongodb,
+      checkpoints,
     ]) {
       if ((context.options.guard ?? make.name) !== make.name) continue;
       for (const pair of await make(context)) {
@@ -69,10 +76,11 @@ export const experiment: Experiment = {
           const [plain, guarded] = await measureInTurns([pair.plain, pair.guarded], atOnce, ms);
           note(`${pair.name}, ${atOnce} at once: guarded/s`, guarded!);
           note(`${pair.name}, ${atOnce} at once: × plain`, guarded! / plain!);
+          meetsTargets &&= guarded! / plain! >= (pair.target ?? 0);
         }
       }
     }
-    return { ok: true, results, control: {} };
+    return { ok: true, meetsTargets, results, control: {} };
   },
 };
 
@@ -126,23 +134,30 @@ async function postgres(context: Context): Promise<Pair[]> {
   ];
 }
 
-async function mysql(context: Context): Promise<Pair[]> {
-  const store = await STORES.mysql();
-  return await pairTransactions(context, 'mysql', await store.open(await store.start(context)));
+function mysql(context: Context): Promise<Pair[]> {
+  return pairTransactions(context, 'mysql');
 }
 
-async function sqlite(context: Context): Promise<Pair[]> {
-  const nativeBinding = await buildBetterSqlite({ isOptimized: true });
-  const notes = sqliteNotes(() => new Database(`${context.scratch}/notes.db`, { nativeBinding }));
-  return await pairTransactions(context, 'sqlite', notes);
+function sqlite(context: Context): Promise<Pair[]> {
+  return pairTransactions(context, 'sqlite');
 }
 
-async function mongodb(context: Context): Promise<Pair[]> {
-  const store = await STORES.mongodb();
-  return await pairTransactions(context, 'mongodb', await store.open(await store.start(context)));
+function mongodb(context: Context): Promise<Pair[]> {
+  return pairTransactions(context, 'mongodb');
 }
 
-async function pairTransactions(context: Context, name: string, notes: Notes): Promise<Pair[]> {
+async function openNotes(context: Context, name: StoreName): Promise<Notes> {
+  if (name === 'sqlite') {
+    const nativeBinding = await buildBetterSqlite({ isOptimized: true });
+    const folder = await mkdtemp(`${context.scratch}/sqlite-`);
+    return sqliteNotes(() => new Database(`${folder}/notes.db`, { nativeBinding }));
+  }
+  const store = await STORES[name]();
+  return await store.open((await store.start(context)).address);
+}
+
+async function pairTransactions(context: Context, name: StoreName): Promise<Pair[]> {
+  const notes = await openNotes(context, name);
   context.cleanup(() => notes.close());
   const guard = await notes.guard({});
   context.cleanup(() => guard.close());
@@ -162,6 +177,50 @@ async function pairTransactions(context: Context, name: string, notes: Notes): P
       guarded,
     },
   ];
+}
+
+async function checkpoints(context: Context): Promise<Pair[]> {
+  const pairs: Pair[] = [];
+  for (const name of Object.keys(STORES) as StoreName[])
+    pairs.push(await pairCheckpoint(context, name));
+  return pairs;
+}
+
+/** Both sides keep their locks throughout, so that only the transactions are measured. */
+async function pairCheckpoint(context: Context, name: StoreName): Promise<Pair> {
+  const notes = await openNotes(context, name);
+  context.cleanup(() => notes.close());
+  const hf = await connect(`${context.scratch}/locks-${name}`);
+  context.cleanup(() => hf.close());
+  const guard = await notes.guard({ hf });
+  context.cleanup(() => guard.close());
+  let count = 0;
+  const sides: Record<'enter' | 'commit', () => Promise<unknown>>[] = [];
+  for (let i = 0; i < Math.max(...AT_ONCE); i++) {
+    const update = (tx: unknown) => notes.write(tx, `r${i}`, `${++count}`);
+    const grant = await hf.lock(`r${i}`).acquire();
+    const [began, measured] = [deferred<void>(), deferred<void>()];
+    const done = guard.job(`job${i}`, (job) => {
+      sides[i] = {
+        enter: () => guard.enter(grant, update),
+        commit: () => job.commit(count, update),
+      };
+      began.resolve();
+      return measured.promise;
+    });
+    context.cleanup(() => {
+      measured.resolve();
+      return done;
+    });
+    await Promise.race([began.promise, done]);
+  }
+  return {
+    name: `${name} checkpoint`,
+    against: 'the same update in a guarded transaction',
+    target: CHECKPOINT_RATIO_MIN,
+    plain: (i) => sides[i]!.enter(),
+    guarded: (i) => sides[i]!.commit(),
+  };
 }
 
 async function redis(context: Context): Promise<Pair[]> {

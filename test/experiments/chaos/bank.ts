@@ -35,7 +35,7 @@ const PAUSE_SECONDS = 1;
 
 export async function openBank(context: Context, name: StoreName): Promise<Bank> {
   const store = await STORES[name]();
-  const url = await store.start(context, PAUSE_SECONDS);
+  const { address: url } = await store.start(context, PAUSE_SECONDS);
   const { readAll, close } = await store.open(url);
   context.cleanup(close);
   const excused = new Set<number>();

@@ -5,6 +5,8 @@ import { type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts'
 export interface Mongo extends Daemon {
   /** Names the database `test`. */
   readonly url: string;
+  /** Starts on the same files and port after `kill()`. */
+  restart(): Promise<Mongo>;
 }
 
 interface MongoOptions {
@@ -42,7 +44,7 @@ export async function startMongo({
       await admin.command({ replSetInitiate: { _id: 'test', members: [{ _id: 0, host }] } });
     return isWritablePrimary;
   };
-  return {
+  const restart = async (): Promise<Mongo> => ({
     ...(await startDaemon({
       command: 'mongod',
       args,
@@ -52,5 +54,7 @@ export async function startMongo({
       stopSignal: 'SIGKILL',
     })),
     url,
-  };
+    restart,
+  });
+  return await restart();
 }

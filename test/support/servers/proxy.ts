@@ -16,6 +16,10 @@ export interface TcpProxy extends AsyncDisposable {
   silence(at?: number): void;
   /** The bytes that were sent into silenced connections. A full buffer stops the count. */
   readonly swallowedBytes: number;
+  /** Forwards the next `count` requests that match, and closes their connections in place of the answers. */
+  loseAnswers(request: RegExp, count: number): void;
+  /** The number of answers that the server has sent and `loseAnswers` has dropped. */
+  lostAnswers: number;
   close(): Promise<void>;
 }
 
@@ -23,6 +27,7 @@ export interface TcpProxy extends AsyncDisposable {
 export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<TcpProxy> {
   const pairs = new Set<readonly Socket[]>();
   const bytesAtSilence = new Map<Socket, number>();
+  let losing: { readonly request: RegExp; count: number } | undefined;
   const select = (at?: number): Socket[] =>
     [...pairs].filter((_, index) => at === undefined || index === at).flat();
   const server = createServer({ noDelay: true }, (inbound) => {
@@ -45,6 +50,17 @@ export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<
       });
       (delayMs > 0 ? one.pipe(delay(delayMs)) : one).pipe(other);
     }
+    inbound.on('data', (chunk: Buffer) => {
+      if (!losing?.count || !losing.request.test(chunk.toString('latin1'))) return;
+      losing.count--;
+      outbound
+        .unpipe()
+        .resume()
+        .once('data', () => {
+          proxy.lostAnswers++;
+          outbound.destroy();
+        });
+    });
   });
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
@@ -60,6 +76,10 @@ export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<
       return pairs.size;
     },
     refused: 0,
+    lostAnswers: 0,
+    loseAnswers: (request, count) => {
+      losing = { request, count };
+    },
     cut: (at) => {
       for (const socket of select(at)) socket.destroy();
     },

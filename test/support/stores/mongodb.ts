@@ -26,9 +26,15 @@ export async function mongoNotes(client: MongoClient): Promise<Notes<ClientSessi
 
 export const store: Store = {
   async start({ cleanup }, lifetimeSeconds) {
-    const server = await startMongo({ lifetimeSeconds });
+    let server = await startMongo({ lifetimeSeconds });
     cleanup(() => server.stop());
-    return server.url;
+    return {
+      address: server.url,
+      async restart() {
+        await server.kill();
+        server = await server.restart();
+      },
+    };
   },
   open(url, onStatement) {
     const client = new MongoClient(url, { monitorCommands: onStatement !== undefined });

@@ -15,11 +15,17 @@ const WRITE = 'insert into notes values (?, ?) on duplicate key update value = ?
 
 export const store: Store = {
   async start({ cleanup }) {
-    const server = await startMysql('MySQL');
+    let server = await startMysql('MySQL');
     cleanup(() => server.stop());
     const connection = await createConnection(server.url);
     await connection.query(CREATE).finally(() => connection.end());
-    return server.url;
+    return {
+      address: server.url,
+      async restart() {
+        await server.kill();
+        server = await server.restart();
+      },
+    };
   },
   async open(uri, onStatement): Promise<Notes<PoolConnection>> {
     const pool = createPool({ uri, connectionLimit: 20 });

@@ -24,9 +24,18 @@ export interface Notes<Tx = unknown> {
   close(): Promise<unknown>;
 }
 
+export interface RunningStore {
+  readonly address: string;
+  /** Crashes the server, and starts it again on the same files and port. SQLite has no server. */
+  restart?(): Promise<void>;
+}
+
 export interface Store {
-  /** Makes an empty database, and returns its address. `pauseSeconds` is for a server that has its own limit for a paused holder. */
-  start(context: Pick<Context, 'cleanup' | 'scratch'>, pauseSeconds?: number): Promise<string>;
+  /** Makes an empty database. `pauseSeconds` is for a server that has its own limit for a paused holder. */
+  start(
+    context: Pick<Context, 'cleanup' | 'scratch'>,
+    pauseSeconds?: number,
+  ): Promise<RunningStore>;
   /** Calls `onStatement` before each request to the database. */
   open(address: string, onStatement?: (text: string) => void): Promise<Notes>;
 }

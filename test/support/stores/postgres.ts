@@ -1,19 +1,38 @@
 /** Notes in PostgreSQL, through pg. */
+import { existsSync } from 'node:fs';
 import pg from 'pg';
 import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
 import { openEmptyDatabase, readNote, writeNote } from '../guards/databases.ts';
 import { startPostgres } from '../servers/postgres.ts';
+import { eventually } from '../waiting.ts';
 import { byName, type Notes, type Store } from './notes.ts';
 
 export const store: Store = {
   async start({ cleanup }) {
-    const server = await startPostgres();
+    let server = await startPostgres();
     cleanup(() => server.stop());
     await (await openEmptyDatabase(server.url)).end();
-    return server.url;
+    return {
+      address: server.url,
+      async restart() {
+        // Unlike SIGKILL, this crash also ends the backends, beside which no server would start.
+        server.signal('SIGQUIT');
+        await eventually(() => !existsSync(`/proc/${server.pid}`), 'the end of PostgreSQL');
+        server = await server.restart();
+      },
+    };
   },
-  async open(connectionString): Promise<Notes<pg.PoolClient>> {
+  async open(connectionString, onStatement): Promise<Notes<pg.PoolClient>> {
     const pool = new pg.Pool({ connectionString }).on('error', () => {});
+    pool.on('connect', (client) => {
+      if (!onStatement) return;
+      client.query = new Proxy(client.query, {
+        apply(query, self, args) {
+          onStatement(args[0].text ?? args[0]);
+          return Reflect.apply(query, self, args);
+        },
+      });
+    });
     return {
       guard: (options) => guardPostgres(pool, options),
       async transaction(work) {

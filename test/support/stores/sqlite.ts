@@ -48,7 +48,7 @@ export const store: Store = {
   async start({ scratch }) {
     const path = join(scratch, 'notes.db');
     await (await store.open(path)).close();
-    return path;
+    return { address: path };
   },
   async open(path, onStatement) {
     const nativeBinding = await buildBetterSqlite();
