@@ -127,12 +127,9 @@ function createTask({ provider }: Scene, type: EffectTask['type']): EffectTask {
   return { type, id: randomUUID(), provider: provider.url };
 }
 
-/** The first effect of a process can have more steps than its later ones. */
 async function findSteps(scene: Scene): Promise<readonly string[]> {
-  const run = () =>
-    within(scene.caller.run(createTask(scene, 'effect')), 'an undisturbed effect', STUCK_MS);
-  await run();
-  const { steps, error } = await run();
+  const running = scene.caller.run(createTask(scene, 'effect'));
+  const { steps, error } = await within(running, 'an undisturbed effect', STUCK_MS);
   if (error) throw new Error(error);
   return steps;
 }

@@ -60,11 +60,8 @@ async function prove(stage: Stage): Promise<Report> {
 
 async function findSteps(stage: Stage): Promise<readonly string[]> {
   const replica = await stage.startReplica();
-  const run = (id: string) =>
-    within(replica.run({ type: 'job', id, pages: 1 }), 'an undisturbed job', STUCK_MS);
-  // The first job has more steps, such as pinning the authority.
-  await run('first');
-  const { steps, error } = await run('alone');
+  const running = replica.run({ type: 'job', id: 'alone', pages: 1 });
+  const { steps, error } = await within(running, 'an undisturbed job', STUCK_MS);
   if (error) throw new Error(error);
   await replica.kill();
   return steps;

@@ -1,7 +1,7 @@
 /** Three processes that call the same job, and the faults that strike its holder. A killed process is replaced. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { eventually, within } from '../../support/waiting.ts';
-import { type ImportTask, type Outcome, TTL_MS } from './messages.ts';
+import { type ImportTask, type Outcome, TTL_MS, UNAWARE } from './messages.ts';
 import type { Fault } from './plan.ts';
 import type { Replica } from './replica.ts';
 import { STUCK_MS, type Stage } from './stage.ts';
@@ -28,7 +28,8 @@ export class Import {
     // Each breakpoint is set before the previous fault lets the job go on.
     let proceed = () => this.#add(PROCESSES);
     for (const fault of faults) {
-      const victim = await this.#stage.stopAt(fault.step, proceed);
+      const content = fault.kind === 'unnoticed SIGSTOP' ? UNAWARE : '';
+      const victim = await this.#stage.stopAt(fault.step, proceed, content);
       proceed = () => this.#strike(victim, fault);
     }
     await proceed();
@@ -54,7 +55,7 @@ export class Import {
 
   async #strike(victim: Replica, fault: Fault): Promise<void> {
     if (fault.kind === 'SIGKILL') await this.#kill(victim, fault);
-    else if (fault.kind === 'SIGSTOP') this.#track(this.#resumeLate(victim));
+    else if (fault.kind.endsWith('SIGSTOP')) this.#track(this.#resumeLate(victim));
     else if (fault.kind === 'lost answer') await this.#stage.loseAnswer(victim);
     else await this.#restart(victim);
     this.happened.push(fault);
@@ -77,7 +78,6 @@ export class Import {
   /** SQLite recovers from its log when all its processes have died. */
   async #restart(victim: Replica): Promise<void> {
     const { database } = this.#stage;
-    await Promise.all(this.#pending);
     if (database.restart) {
       // The holder goes on while the database is down.
       await Promise.all([database.restart(), pause(50).then(() => victim.resume())]);
@@ -87,7 +87,7 @@ export class Import {
     }
   }
 
-  /** Returns how long it took until a process committed a checkpoint. */
+  /** Returns how long it took until a process made progress. */
   async #waitForProgress(msMax = Infinity): Promise<number> {
     const fromMs = performance.now();
     const replicas = new Set<Replica>();

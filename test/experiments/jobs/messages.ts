@@ -5,6 +5,9 @@ export const TTL_MS = 1_000;
 /** Matches a commit in a statement, and in the protocols of the three servers. */
 export const COMMIT = /\bcommit(Transaction)?\b/;
 
+/** The content of a breakpoint after which the process does not notice that it has lost its lock. */
+export const UNAWARE = 'unaware';
+
 export interface Settings {
   readonly store: StoreName;
   readonly address: string;

@@ -2,7 +2,7 @@
 import { COMMIT } from './messages.ts';
 
 export interface Fault {
-  readonly kind: 'SIGKILL' | 'SIGSTOP' | 'lost answer' | 'restart';
+  readonly kind: 'SIGKILL' | 'SIGSTOP' | 'unnoticed SIGSTOP' | 'lost answer' | 'restart';
   readonly step: string;
 }
 
@@ -18,18 +18,21 @@ export function planFaults(steps: readonly string[], pages: number, hasServer: b
   const inPhase = (phase: string): Fault[] => {
     const found = steps.filter((step) => step.startsWith(`${phase}:`));
     if (!found.some((step) => COMMIT.test(step))) throw new Error(`"${phase}" has no commit`);
-    return found.flatMap((step) => listFaults(step, hasServer));
+    return [
+      { kind: 'unnoticed SIGSTOP', step: `${phase}: start` },
+      ...found.flatMap((step) => listFaults(step, hasServer)),
+    ];
   };
   // A process enters the job only after another one has lost it.
   const takeover: Fault = { kind: 'SIGSTOP', step: 'page 0: start' };
   const faults: Fault[] = [
-    ...inPhase('page 0'),
     { kind: 'restart', step: 'page 0: commit' },
+    ...inPhase('page 0'),
     ...inPhase('entry').flatMap((fault) => [takeover, fault]),
   ];
   const spread = faults.map(({ kind, step }, i) => {
     const page = Math.floor((pages * (i + 1)) / (faults.length + 1));
     return { kind, step: step.replace('page 0', `page ${page}`) };
   });
-  return [...spread, ...inPhase('finish')];
+  return [...spread, ...inPhase('finish'), ...listFaults('release: start', hasServer)];
 }

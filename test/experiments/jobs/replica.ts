@@ -11,7 +11,7 @@ import type { Message, Outcome, Settings, Task } from './messages.ts';
 export class Replica {
   /** The way to the database, if that has a server. */
   readonly proxy: TcpProxy | undefined;
-  /** When the process last committed a checkpoint. */
+  /** When the process last committed a checkpoint, or found no page left. */
   progressAtMs = 0;
   readonly #child: ChildProcess;
   readonly #ready = deferred<void>();

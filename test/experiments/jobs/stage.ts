@@ -44,9 +44,9 @@ export class Stage {
   }
 
   /** Sets a breakpoint, runs `proceed`, and returns the first process that has stopped at the step. */
-  async stopAt(step: string, proceed: () => unknown): Promise<Replica> {
+  async stopAt(step: string, proceed: () => unknown, content = ''): Promise<Replica> {
     this.#stopped = deferred();
-    writeFileSync(join(this.#settings.breakpoints, step), '');
+    writeFileSync(join(this.#settings.breakpoints, step), content);
     await proceed();
     const replica = await within(this.#stopped.promise, `the step "${step}"`, STUCK_MS);
     await replica.waitUntilStopped();

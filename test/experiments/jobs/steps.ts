@@ -2,17 +2,23 @@
  * Names the steps of a worker process, and stops the process at a breakpoint. Each request to the database is a step, so
  * the experiments follow the library when its statements change.
  */
-import { existsSync, unlinkSync } from 'node:fs';
+import { existsSync, readFileSync, unlinkSync } from 'node:fs';
 import { join } from 'node:path';
-import { COMMIT, type Message } from './messages.ts';
+import { setTimeout as pause } from 'node:timers/promises';
+import type { Grant } from '../../../packages/holdfast/src/index.ts';
+import { COMMIT, type Message, UNAWARE } from './messages.ts';
 
 /** Keep-alives and rollbacks come at no fixed step. */
 const IRREGULAR = /^(--|do 0|rollback|abortTransaction|killSessions)/;
+const SILENCE_MS = 100;
 
 export class Steps {
   readonly reached: string[] = [];
+  /** The newest grant of the job's lock. */
+  grant: Grant | undefined;
   readonly #breakpoints: string;
   readonly #counts = new Map<string, number>();
+  #statements = 0;
   #phase: string | undefined;
 
   constructor(breakpoints: string) {
@@ -31,7 +37,12 @@ export class Steps {
     this.#phase = undefined;
   }
 
+  async waitForSilence(): Promise<void> {
+    for (let seen = -1; seen < this.#statements; await pause(SILENCE_MS)) seen = this.#statements;
+  }
+
   onStatement(text: string): void {
+    this.#statements++;
     if (!IRREGULAR.test(text)) this.#reach(COMMIT.test(text) ? 'commit' : /\w+/.exec(text)![0]);
   }
 
@@ -41,7 +52,9 @@ export class Steps {
     this.#counts.set(name, count);
     const step = `${this.#phase}: ${name}${count > 1 ? ` ${count}` : ''}`;
     this.reached.push(step);
-    if (!claim(join(this.#breakpoints, step))) return;
+    const breakpoint = claim(join(this.#breakpoints, step));
+    if (breakpoint === undefined) return;
+    if (breakpoint === UNAWARE) hideLoss(this.grant!);
     // The next breakpoint in this phase is meant for the successor.
     this.end();
     process.send!({ type: 'stopped' } satisfies Message);
@@ -49,13 +62,20 @@ export class Steps {
   }
 }
 
-/** Only one process can remove the file. */
-function claim(path: string): boolean {
-  if (!existsSync(path)) return false;
+/** Makes a grant claim to be held for ever, so that only the database can refuse it. */
+function hideLoss(grant: Grant): void {
+  grant.claim.onChange = () => {};
+  Object.defineProperty(grant, 'held', { value: true });
+}
+
+/** Returns the content of the file to the one process that removes it. */
+function claim(path: string): string | undefined {
+  if (!existsSync(path)) return undefined;
   try {
+    const content = readFileSync(path, 'utf8');
     unlinkSync(path);
-    return true;
+    return content;
   } catch {
-    return false;
+    return undefined;
   }
 }

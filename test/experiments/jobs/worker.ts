@@ -14,6 +14,8 @@ import {
 import { Steps } from './steps.ts';
 
 const CALL_MS_MAX = 500;
+/** The many deaths after the last page make no progress, so each counts as a failure. */
+const retries = 100;
 const wait = '10m';
 
 process.once('disconnect', () => process.exit());
@@ -21,9 +23,14 @@ const settings: Settings = JSON.parse(process.argv[2]!);
 const steps = new Steps(settings.breakpoints);
 const send = (message: Message): void => void process.send!(message);
 const hf = await connect(settings.authority, { ttl: TTL_MS, log: () => {} });
+let jobId: string | undefined;
+observeLock();
 const store = await STORES[settings.store]();
 const notes = await store.open(settings.address, (text) => steps.onStatement(text));
 const db = await notes.guard({ hf, idleTimeout: TTL_MS });
+// The first call of a process pins the authority and starts a sweep, whose requests must not pass for steps of a task.
+await db.once(randomUUID(), () => {}, { lock: randomUUID() });
+await steps.waitForSilence();
 
 process.on('message', async (task: Task) => {
   const outcome = await run(task).then(
@@ -35,10 +42,32 @@ process.on('message', async (task: Task) => {
 });
 send({ type: 'ready' });
 
+/** Begins a phase when the library has taken the lock of the job, and another before it releases the lock. */
+function observeLock(): void {
+  const createLock = hf.lock.bind(hf);
+  hf.lock = ((name: string) => {
+    const lock = createLock(name);
+    if (name !== jobId) return lock;
+    const use = lock.use.bind(lock);
+    lock.use = (work, options) =>
+      use(async (grant, ...rest) => {
+        steps.grant = grant;
+        steps.begin('entry');
+        const result = await work(grant, ...rest);
+        send({ type: 'progress' });
+        steps.begin('release');
+        return result;
+      }, options);
+    return lock;
+  }) as typeof hf.lock;
+}
+
 async function run(task: Task): Promise<unknown> {
   switch (task.type) {
     case 'job':
+      jobId = task.id;
       return await db.job(task.id, (job: JobRun<unknown, number>) => importPages(job, task), {
+        retries,
         wait,
       });
     case 'scheduled job':
@@ -71,8 +100,6 @@ async function importPages(job: JobRun<unknown, number>, { pages }: ImportTask):
   } finally {
     steps.end();
   }
-  // Without progress between them, the many deaths after the last page would rightly make the job fail.
-  await job.commit(pages);
   send({ type: 'progress' });
   steps.begin('finish');
   return randomUUID();
