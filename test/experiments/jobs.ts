@@ -8,7 +8,7 @@ import { STORE_PACKAGES } from '../support/stores/index.ts';
 import { eventually, within } from '../support/waiting.ts';
 import { Import, PROCESSES } from './jobs/import.ts';
 import { type ImportTask, TTL_MS } from './jobs/messages.ts';
-import { planFaults } from './jobs/plan.ts';
+import { type JobSteps, planFaults } from './jobs/plan.ts';
 import { proveOnStores, STUCK_MS, type Stage } from './jobs/stage.ts';
 import { quantile } from './support/child.ts';
 
@@ -26,7 +26,7 @@ export const experiment: Experiment = {
 
 async function prove(stage: Stage): Promise<Report> {
   const steps = await findSteps(stage);
-  stage.context.log(steps.join(', '));
+  stage.context.log(steps.first.join(', '));
   const faults = planFaults(steps, PAGES, stage.hasServer);
   const job = new Import(stage, { type: 'job', id: 'import', pages: PAGES });
   const outcomes = await job.run(faults).finally(() => job.killAll());
@@ -45,7 +45,7 @@ async function prove(stage: Stage): Promise<Report> {
       control.twice > 0,
     meetsTargets: slowestMs <= TAKEOVER_MS_MAX,
     results: {
-      steps: steps.length,
+      steps: new Set(job.happened.map(({ step }) => step.replace(/^page \d+/, 'page'))).size,
       ...counts,
       'pages stored once': pages.once,
       'pages stored twice': pages.twice,
@@ -58,12 +58,21 @@ async function prove(stage: Stage): Promise<Report> {
   };
 }
 
-async function findSteps(stage: Stage): Promise<readonly string[]> {
-  const replica = await stage.startReplica();
-  const running = replica.run({ type: 'job', id: 'alone', pages: 1 });
-  const { steps, error } = await within(running, 'an undisturbed job', STUCK_MS);
-  if (error) throw new Error(error);
-  await replica.kill();
+async function findSteps(stage: Stage): Promise<JobSteps> {
+  const [old, successor] = await Promise.all([stage.startReplica(), stage.startReplica()]);
+  const record = async (id: string) => {
+    const { steps, error } = await within(
+      successor.run({ type: 'job', id, pages: 1 }),
+      'a job of one page',
+      STUCK_MS,
+    );
+    if (error) throw new Error(error);
+    return steps;
+  };
+  await stage.runUntil(old, { type: 'job', id: 'later', pages: 1 }, 'page 0: start');
+  await old.kill();
+  const steps = { first: await record('first'), later: await record('later') };
+  await successor.kill();
   return steps;
 }
 

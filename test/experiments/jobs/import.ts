@@ -75,15 +75,18 @@ export class Import {
     victim.resume();
   }
 
-  /** SQLite recovers from its log when all its processes have died. */
+  /** SQLite has no server, so all processes that call the job die at once. */
   async #restart(victim: Replica): Promise<void> {
     const { database } = this.#stage;
     if (database.restart) {
+      // A replacement cannot open its guard while the database is down.
+      await Promise.all(this.#pending);
       // The holder goes on while the database is down.
       await Promise.all([database.restart(), pause(50).then(() => victim.resume())]);
     } else {
+      const count = this.#calls.size;
       await this.killAll();
-      await this.#add(PROCESSES);
+      await this.#add(count);
     }
   }
 

@@ -11,7 +11,7 @@ import type { Message, Outcome, Settings, Task } from './messages.ts';
 export class Replica {
   /** The way to the database, if that has a server. */
   readonly proxy: TcpProxy | undefined;
-  /** When the process last committed a checkpoint, or found no page left. */
+  /** When the process last committed a checkpoint, found no page left, or reached a breakpoint. */
   progressAtMs = 0;
   readonly #child: ChildProcess;
   readonly #ready = deferred<void>();
@@ -30,8 +30,8 @@ export class Replica {
     this.#child.on('message', (message: Message) => {
       if (message.type === 'done') this.#done.resolve(message.outcome);
       else if (message.type === 'ready') this.#ready.resolve();
-      else if (message.type === 'progress') this.progressAtMs = performance.now();
-      else onStop();
+      else this.progressAtMs = performance.now();
+      if (message.type === 'stopped') onStop();
     });
   }
 

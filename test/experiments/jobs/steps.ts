@@ -8,8 +8,8 @@ import { setTimeout as pause } from 'node:timers/promises';
 import type { Grant } from '../../../packages/holdfast/src/index.ts';
 import { COMMIT, type Message, UNAWARE } from './messages.ts';
 
-/** Keep-alives and rollbacks come at no fixed step. */
-const IRREGULAR = /^(--|do 0|rollback|abortTransaction|killSessions)/;
+const KEEP_ALIVE = /^(--|do 0)/;
+const ROLLBACK = /^(rollback|abortTransaction|killSessions)/;
 const SILENCE_MS = 100;
 
 export class Steps {
@@ -43,7 +43,10 @@ export class Steps {
 
   onStatement(text: string): void {
     this.#statements++;
-    if (!IRREGULAR.test(text)) this.#reach(COMMIT.test(text) ? 'commit' : /\w+/.exec(text)![0]);
+    // A repeated transaction has the same steps again.
+    if (ROLLBACK.test(text)) this.#counts.clear();
+    else if (!KEEP_ALIVE.test(text))
+      this.#reach(COMMIT.test(text) ? 'commit' : /\w+/.exec(text)![0]);
   }
 
   #reach(name: string): void {
@@ -62,10 +65,10 @@ export class Steps {
   }
 }
 
-/** Makes a grant claim to be held for ever, so that only the database can refuse it. */
+/** Makes a grant claim to be held until its release, so that only the database can refuse it. */
 function hideLoss(grant: Grant): void {
   grant.claim.onChange = () => {};
-  Object.defineProperty(grant, 'held', { value: true });
+  Object.defineProperty(grant, 'held', { get: () => !grant.endSignal.aborted });
 }
 
 /** Returns the content of the file to the one process that removes it. */

@@ -13,7 +13,7 @@ import {
 } from './messages.ts';
 import { Steps } from './steps.ts';
 
-const CALL_MS_MAX = 500;
+const CALL_LIMIT = '1s';
 /** The many deaths after the last page make no progress, so each counts as a failure. */
 const retries = 100;
 const wait = '10m';
@@ -134,7 +134,7 @@ function runEffect(task: EffectTask): Promise<unknown> {
     },
     ...(hasKey && { recover: () => 'call-again' as const }),
     lock: `login/${task.id}`,
-    timeLimit: CALL_MS_MAX,
+    timeLimit: CALL_LIMIT,
     wait,
   });
 }
