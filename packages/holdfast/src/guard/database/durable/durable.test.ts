@@ -79,7 +79,7 @@ function defineTests(name: StoreName): void {
     cleanups.push(() => rm(folder, { recursive: true }));
     const store = await STORES[name]();
     notes = await store.open(
-      await store.start({ cleanup: (step) => void cleanups.push(step), scratch: folder }),
+      (await store.start({ cleanup: (step) => void cleanups.push(step), scratch: folder })).address,
     );
     cleanups.push(() => notes.close());
   }, 120_000);
@@ -125,6 +125,32 @@ function defineTests(name: StoreName): void {
     expect(await written()).toBeUndefined();
     await db.once('a', () => '"'.repeat(32_767));
     expect(await db.once('a', fail)).toHaveLength(32_767);
+  });
+
+  it('a job whose entry is refused as stale takes its lock again, but not for ever', async () => {
+    const fenceAhead = async (lock: string, by: number) => {
+      const old = await hf.lock(lock).run((grant) => grant.toJSON());
+      await db.fence({ ...old, token: old.token + by }, { lock: namespace + lock });
+    };
+    await fenceAhead('j', 2);
+    expect(await db.job('j', importPages())).toBe(4);
+    await fenceAhead('k', 1_000_000);
+    await refuses(db.job('k', fail), 'stale');
+  });
+
+  it('an effect that loses its lock during store takes it again', async () => {
+    const call = vi.fn(() => 'a');
+    let runs = 0;
+    const store = async (tx: unknown, answer: string) => {
+      if (++runs === 1)
+        await hf
+          .lock('l')
+          .forceRelease({ reason: 'test' })
+          .then(() => pause(20));
+      await append(answer)(tx);
+    };
+    await db.effect('e', { call, store, lock: 'l' });
+    expect([call.mock.calls.length, runs, await written()]).toEqual([1, 2, 'a']);
   });
 
   it('a call that waits for itself fails, and a wait for another one ends', async () => {

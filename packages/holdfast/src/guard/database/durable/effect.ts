@@ -41,6 +41,9 @@ const OPTIONS = {
 } as const;
 /** How often one caller tries, even if `recover` would allow more. */
 const CALLS_MAX = 3;
+/** `store` itself may be what loses the lock each time. */
+const STORES_MAX = 3;
+const LOSSES: readonly string[] = ['grant-lost', 'session-lost', 'stale'];
 const POLL_MS_MAX = 500;
 /** A timer that is later than this reveals a pause. The process then gets as long to read an answer that has arrived. */
 const PAUSE_MS = 250;
@@ -261,7 +264,19 @@ class Effect<Tx> {
     return newest;
   }
 
-  #store(answered: EffectRow): Promise<EffectRow> {
+  /** Takes a lost lock again, because no other caller may come to store the answer. */
+  async #store(answered: EffectRow): Promise<EffectRow> {
+    for (let tries = 1; ; tries++) {
+      try {
+        return await this.#tryStore(answered);
+      } catch (error) {
+        const isLost = HoldfastError.is(error) && LOSSES.includes(error.code);
+        if (!isLost || this.#options.lock === undefined || tries === STORES_MAX) throw error;
+      }
+    }
+  }
+
+  #tryStore(answered: EffectRow): Promise<EffectRow> {
     const { store } = this.#options;
     return this.#underLock((request) =>
       this.#update(request, async ({ row: stored, save, work }) => {

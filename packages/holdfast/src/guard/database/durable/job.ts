@@ -29,6 +29,7 @@ interface Job<Tx> extends Rules {
 const RULES = { retries: 'number', backOff: true, stalledAfter: true } as const;
 const NEW_JOB = { state: 'open', isOpen: true, checkpoint: '', commits: 0, failures: 0 } as const;
 const DOUBLINGS_MAX = 6;
+const REFUSALS_MAX = 3;
 const LEAVE_MS_MAX = 2_000;
 
 export function parseRules({ retries = 3, backOff = '1s', stalledAfter = '15m' }: JobRules): Rules {
@@ -55,6 +56,7 @@ export async function runJob<Tx, T>(
   const lock = chooseLock(rows.options, id);
   const { signal, unlink } = linkAbort(options.signal, rows.closing);
   let hasHeld = false;
+  let refusals = 0;
   try {
     for (;;) {
       let isLost: boolean | undefined;
@@ -72,6 +74,8 @@ export async function runJob<Tx, T>(
         if (signal.aborted) throw abortError(signal, hasHeld ? 'unknown' : 'rejected');
         // A caller that has lost the lock, or its place in the queue, waits again like all others.
         if (isLost ?? HoldfastError.is(error, 'session-lost')) continue;
+        // A refused entry reveals a loss too, unless the marks are ahead of the engine and refuse every token.
+        if (HoldfastError.is(error, 'stale') && ++refusals < REFUSALS_MAX) continue;
         throw hasHeld && isLost === undefined ? withOutcome(error, 'unknown') : error;
       }
     }
