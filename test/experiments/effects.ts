@@ -2,12 +2,13 @@
  * A process refreshes a login at an HTTP provider, and is killed and paused at each step. A second process asks for the
  * same effect meanwhile. Without `recover`, the provider must never get two calls; with an idempotency key, each effect
  * must happen once. Only an answer that no living process or database has may be in doubt. The control locks the call.
+ * The short form runs on PostgreSQL, and the long one on all four databases.
  */
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Experiment, Report } from '../../scripts/experiment.ts';
 import { STORE_PACKAGES } from '../support/stores/index.ts';
-import { within } from '../support/waiting.ts';
+import { eventually, within } from '../support/waiting.ts';
 import { COMMIT, type EffectTask, type Outcome, TTL_MS } from './jobs/messages.ts';
 import { type Fault, listFaults } from './jobs/plan.ts';
 import { type Login, type Provider, startProvider } from './jobs/provider.ts';
@@ -41,7 +42,7 @@ export const experiment: Experiment = {
   about:
     'an effect whose caller is killed and paused at each step is never repeated blindly: --guard NAME',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql-15' },
-  run: (context) => proveOnStores(context, prove),
+  run: (context) => proveOnStores(context, prove, context.long ? undefined : 'postgres'),
 };
 
 async function prove(stage: Stage): Promise<Report> {
@@ -144,7 +145,13 @@ async function runCases(
     const task = createTask(scene, type);
     const what = `the ${type} after ${fault.kind} at "${fault.step}"`;
     const outcomes = await within(strike(scene, task, fault), what, STUCK_MS);
-    outcomes.push(await within(scene.successor.run(task), what, STUCK_MS));
+    const askAgain = async (): Promise<boolean> => {
+      const outcome = await within(scene.successor.run(task), what, STUCK_MS);
+      outcomes.push(outcome);
+      // A resumed process may report the doubt while its late call is still running.
+      return fault.kind !== 'SIGSTOP' || outcome.code !== 'in-doubt';
+    };
+    await eventually(askAgain, `the answer of ${what}`);
     cases.push({ task, fault, outcomes });
   }
   const rows = await scene.stage.readRows();

@@ -88,13 +88,14 @@ export class Stage {
   }
 }
 
-/** Runs a proof on the database of `--guard`, or on all at once, because it mostly waits for leases to expire. */
+/** Runs a proof on the database of `--guard` or `only`. Otherwise it runs on all at once, because it mostly waits for leases to expire. */
 export async function proveOnStores(
   context: Context,
   prove: (stage: Stage) => Promise<Report>,
+  only?: StoreName,
 ): Promise<Report> {
   const all = Object.keys(STORES) as StoreName[];
-  const names = all.filter((name) => (context.options.guard ?? name) === name);
+  const names = all.filter((name) => (context.options.guard ?? only ?? name) === name);
   if (names.length === 0) throw new Error(`--guard is one of ${all.join(', ')}`);
   const stages: Stage[] = [];
   for (const name of names) stages.push(await openStage(context, name));
