@@ -10,7 +10,7 @@ export const PROCESSES = 3;
 
 export class Import {
   readonly happened: Fault[] = [];
-  /** The times from a SIGKILL during a page to the first checkpoint of the successor. */
+  /** The times from a kill or a pause during a page to the first checkpoint of the successor. */
   readonly takeoversMs: number[] = [];
   readonly #stage: Stage;
   readonly #task: ImportTask;
@@ -27,10 +27,14 @@ export class Import {
   async run(faults: readonly Fault[]): Promise<Outcome[]> {
     // Each breakpoint is set before the previous fault lets the job go on.
     let proceed = () => this.#add(PROCESSES);
-    for (const fault of faults) {
+    for (const [i, fault] of faults.entries()) {
       const content = fault.kind === 'unnoticed SIGSTOP' ? UNAWARE : '';
       const victim = await this.#stage.stopAt(fault.step, proceed, content);
-      proceed = () => this.#strike(victim, fault);
+      proceed = () => {
+        if (this.#isMeasured(fault, faults[i + 1]))
+          this.#track(this.#waitForProgress().then((ms) => this.takeoversMs.push(ms)));
+        return this.#strike(victim, fault);
+      };
     }
     await proceed();
     await Promise.all(this.#pending);
@@ -53,18 +57,23 @@ export class Import {
     }
   }
 
+  /** Leaves out takeovers that the next fault interrupts, and those that SQLite delays until the end of the pause. */
+  #isMeasured({ kind, step }: Fault, next: Fault | undefined): boolean {
+    if (!step.startsWith('page') || !next?.step.startsWith('page')) return false;
+    if (kind === 'SIGSTOP') return this.#stage.hasServer || step.endsWith('start');
+    return kind === 'SIGKILL';
+  }
+
   async #strike(victim: Replica, fault: Fault): Promise<void> {
-    if (fault.kind === 'SIGKILL') await this.#kill(victim, fault);
+    if (fault.kind === 'SIGKILL') await this.#kill(victim);
     else if (fault.kind.endsWith('SIGSTOP')) this.#track(this.#resumeLate(victim));
     else if (fault.kind === 'lost answer') await this.#stage.loseAnswer(victim);
     else await this.#restart(victim);
     this.happened.push(fault);
   }
 
-  async #kill(victim: Replica, { step }: Fault): Promise<void> {
+  async #kill(victim: Replica): Promise<void> {
     this.#calls.delete(victim);
-    if (step.startsWith('page'))
-      this.#track(this.#waitForProgress().then((ms) => this.takeoversMs.push(ms)));
     await victim.kill();
     this.#track(this.#add(1));
   }
