@@ -36,6 +36,42 @@ groups:
           summary: "{{ $labels.job }}: processes wait for each other's locks"
           description: The console and holdfast doctor name the locks and their holders.
 
+      - alert: HoldfastEffectInDoubt
+        expr: max by (job) (holdfast_findings{kind=~"effect-in-doubt|late-answer"}) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: a call to the outside needs a decision"
+          description: Ask its provider what has happened, and resolve it in the console or with holdfast effects.
+
+      - alert: HoldfastJobFailed
+        expr: max by (job) (holdfast_findings{kind="failed-job"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: a job has used up its retries"
+          description: The console and holdfast jobs show its last error, and can restart it.
+
+      - alert: HoldfastJobStalled
+        expr: max by (job) (holdfast_findings{kind="stalled-job"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: a job makes no progress"
+          description: No process calls it, or its holder hangs. The console and holdfast jobs name it.
+
+      - alert: HoldfastFindingsUnread
+        expr: max by (job) (holdfast_findings{kind="unread"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: the engine or a database cannot be read completely"
+          description: Alerts on deadlocks, jobs and effects may be missing. The console and holdfast doctor say why.
+
       - alert: HoldfastGrantsLost
         expr: sum by (instance) (increase(holdfast_lost_total[10m])) > 5
         labels:

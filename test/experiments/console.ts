@@ -2,11 +2,13 @@
  * Opens the console in Chromium.
  *
  * - On each engine, a busy and healthy application shows no trouble. Then four troubles must each be named within 10 s.
+ * - A worker is killed during a payment. The console must name the stalled job and the effect in doubt. The effect is
+ *   resolved in the browser, and the next worker pays no customer twice. The control lacks `guards`, and misses both.
  * - In each framework, a read-only console gets every action in many forms, and must change nothing. The control gets
  *   the same requests with `allowActions`, and loses its lock.
  * - axe-core checks every view, wide and narrow, light and dark. `--screenshots FOLDER` saves them.
  *
- * `--only redis,views,next` selects parts. Next.js is kept in `.cache/console`.
+ * `--only redis,work,views,next` selects parts. Next.js is kept in `.cache/console`.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import axe from 'axe-core';
@@ -14,6 +16,7 @@ import type { Page } from 'playwright-core';
 import { CONSOLE_HEADER } from '../../packages/holdfast/src/http/console-protocol.ts';
 import type { Client } from '../../packages/holdfast/src/index.ts';
 import type { Context, Experiment } from '../../scripts/experiment.ts';
+import { startBilling } from './console/billing.ts';
 import { DESKTOP, openBrowser, openClient, startConsole } from './console/browser.ts';
 import { FRAMEWORKS, LOGIN } from './console/frameworks.ts';
 import { EU, EXPECTED, startWorkload } from './console/workload.ts';
@@ -39,6 +42,11 @@ const VIEWS = {
   changes: 'a.row',
   server: '.rows .row',
 };
+const AFTER_KILL = {
+  'stalled-job': /"billing.2026-12" has stalled, at 2 .*worker-1/,
+  'effect-in-doubt': /"billing.2026-12.customer-3"/,
+};
+const RECEIPT = 'receipt-7731';
 const OVERFLOWS = `[...document.querySelectorAll('html, nav, main, .rows, .queue')].some((part) => part.scrollWidth > part.clientWidth)`;
 
 interface Trial extends Context {
@@ -51,13 +59,14 @@ interface Trial extends Context {
 
 const PARTS = [
   ...['directory', 'postgres', 'redis'].map((engine) => [engine, engine, findTroubles] as const),
+  ['work', 'postgres', resolveEffect] as const,
   ['views', 'server', checkViews] as const,
   ...Object.keys(FRAMEWORKS).map((name) => [name, 'directory', attackMounted] as const),
 ];
 
 export const experiment: Experiment = {
   about:
-    'the console names troubles within 10 s, is accessible, and changes nothing if it is read-only',
+    'the console names troubles within 10 s, resolves an effect, is accessible, and changes nothing if it is read-only',
   needs: { chromium: 'chromium', initdb: 'postgresql-15', 'redis-server': 'redis-server' },
   async run(context) {
     const { only } = context.options;
@@ -113,9 +122,83 @@ async function findTroubles(trial: Trial): Promise<void> {
   await Promise.all([workload.causeTroubles(), ...Object.entries(EXPECTED).map(waitForKind)]);
 }
 
-/** On a server, which has all views. */
+async function resolveEffect(trial: Trial): Promise<void> {
+  const { page, url, check } = trial;
+  const billing = await startBilling(trial, url);
+  const address = await startConsole(trial, url, { guards: [billing.db], allowActions: true });
+  await page.goto(address);
+  await page.getByText('Nothing needs attention').waitFor();
+  const worker = billing.startWorker();
+  await Promise.race([billing.thirdPayment, worker]);
+  worker.child.kill('SIGKILL');
+  const killedMs = Date.now();
+  for (const [kind, text] of Object.entries(AFTER_KILL)) {
+    await page.locator(`.trouble.${kind}`).getByText(text).waitFor();
+    const tookMs = Date.now() - killedMs;
+    check(`${kind} named after ms`, tookMs, tookMs <= NAMED_MS_MAX);
+  }
+
+  await page.goto(await startConsole(trial, url));
+  await page.locator('.stats').waitFor();
+  trial.control['without guards, the dead billing run goes unnoticed'] = await page
+    .getByText('Nothing needs attention')
+    .isVisible();
+
+  await page.goto(address);
+  const traffic: Promise<string>[] = [];
+  page.on('response', (response) =>
+    traffic.push(
+      Promise.resolve(response.url()),
+      response.text().catch(() => ''),
+    ),
+  );
+  await repairInBrowser(trial);
+  const isStored = (await billing.startWorker()).stdout === RECEIPT;
+  check('the next worker gets the typed answer', Number(isStored), isStored);
+  check('payments of 3 customers', billing.countPayments(), billing.countPayments() === 3);
+  await page.getByRole('link', { name: 'Overview' }).click();
+  await page.getByText('Nothing needs attention').waitFor();
+  page.removeAllListeners('response');
+  const leaks = (await Promise.all(traffic)).filter((text) => text.includes(RECEIPT)).length;
+  check('URLs and responses with the answer', leaks, leaks === 0);
+}
+
+/** Cancels and restarts the job, and gives the effect its answer. */
+async function repairInBrowser(trial: Trial): Promise<void> {
+  const { page, check, log } = trial;
+  const faults: string[] = [];
+  const inspect = async (view: string, loaded: string): Promise<void> => {
+    await page.locator(loaded).first().waitFor();
+    faults.push(...(await inspectView(trial, view)));
+  };
+  await page.evaluate(axe.source);
+  for (const name of ['Jobs', 'Effects', 'Overview']) {
+    await page.getByRole('link', { name, exact: true }).click();
+    await inspect(
+      `work-${name.toLowerCase()}`,
+      name === 'Overview' ? '.trouble' : `a.row[href*=${name.toLowerCase()}]`,
+    );
+  }
+  await page.locator('.stalled-job a').click();
+  await inspect('work-job', 'main button');
+  await page.getByRole('button', { name: 'Cancel the job' }).click();
+  await page.locator('.facts').getByText('cancelled').waitFor();
+  await page.getByRole('button', { name: 'Restart' }).click();
+  await page.getByText('The job runs again').waitFor();
+  await page.goBack();
+  await page.locator('.effect-in-doubt a').click();
+  await page.getByLabel('It has happened').check();
+  await inspect('work-effect', 'textarea');
+  await page.getByLabel('as JSON').fill(JSON.stringify(RECEIPT));
+  await page.getByRole('button', { name: 'Resolve' }).click();
+  await page.locator('.facts').getByText('answered').waitFor();
+  for (const fault of faults) log(fault);
+  check('serious findings of axe-core, and overflows', faults.length, faults.length === 0);
+}
+
+/** On a server, which has all views but those of jobs and effects. */
 async function checkViews(trial: Trial): Promise<void> {
-  const { page, url, check, options, log } = trial;
+  const { page, url, check, log } = trial;
   await (await startWorkload(trial, url)).causeTroubles();
   const address = `${url.replace('etcd', 'http')}/console/`;
   await page.goto(address);
@@ -125,16 +208,9 @@ async function checkViews(trial: Trial): Promise<void> {
     await page.goto(`${address}#/${view}`);
     await page.locator(loaded).first().waitFor({ state: 'attached' });
     if (loaded === '.claim p') await page.getByRole('button', { name: 'Break the lock' }).click();
-    for (const size of [PHONE, DESKTOP]) {
-      await page.setViewportSize(size);
-      for (const colorScheme of ['dark', 'light'] as const) {
-        await page.emulateMedia({ colorScheme });
-        const name = `${size.width}-${colorScheme}-${String(at).padStart(2, '0')}-${view.split('/')[0]}`;
-        faults.push(...(await findFaults(page)).map((fault) => `${name}: ${fault}`));
-        if (options.screenshots)
-          await page.screenshot({ path: `${options.screenshots}/${name}.png` });
-      }
-    }
+    faults.push(
+      ...(await inspectView(trial, `${String(at).padStart(2, '0')}-${view.split('/')[0]}`)),
+    );
   }
   for (const fault of faults) log(fault);
   check('serious findings of axe-core, and overflows', faults.length, faults.length === 0);
@@ -142,6 +218,22 @@ async function checkViews(trial: Trial): Promise<void> {
   trial.control['axe-core finds a planted fault'] = (await findFaults(page)).some((fault) =>
     fault.startsWith('image-alt'),
   );
+}
+
+/** Returns the faults of the present view in each size and color scheme. */
+async function inspectView({ page, options }: Trial, view: string): Promise<string[]> {
+  const faults: string[] = [];
+  for (const size of [PHONE, DESKTOP]) {
+    await page.setViewportSize(size);
+    for (const colorScheme of ['dark', 'light'] as const) {
+      await page.emulateMedia({ colorScheme });
+      const name = `${size.width}-${colorScheme}-${view}`;
+      faults.push(...(await findFaults(page)).map((fault) => `${name}: ${fault}`));
+      if (options.screenshots)
+        await page.screenshot({ path: `${options.screenshots}/${name}.png` });
+    }
+  }
+  return faults;
 }
 
 async function findFaults(page: Page): Promise<string[]> {
@@ -175,6 +267,14 @@ async function attackMounted(trial: Trial): Promise<void> {
   await sendEverything(`${origin}/admin/locks`, token);
   const isChanged = (await readState(hf)) !== before;
   check('changes by a read-only console', Number(isChanged), !isChanged);
+
+  // This console has no database, and says so only after it has parsed the body.
+  const { status } = await fetch(`${origin}/admin/control?api=resolve-effect&decision=answer`, {
+    method: 'POST',
+    headers: { [CONSOLE_HEADER]: '1', cookie: LOGIN },
+    body: JSON.stringify(RECEIPT),
+  });
+  check('the answer of an effect reaches the handler', Number(status === 404), status === 404);
 
   await sendEverything(`${origin}/admin/control`, token);
   trial.control[`${part}: the lock is broken`] =

@@ -180,7 +180,7 @@ test('control: a missing metric and a missing label are reported', () => {
 
 test.skipIf(!installed('promtool'))('promtool accepts the rules (needs promtool)', () => {
   const { status, stdout, stderr } = spawnSync('promtool', ['check', 'rules', ALERTS]);
-  expect(`${stdout}${stderr}`).toMatch(/SUCCESS: 16 rules found/);
+  expect(`${stdout}${stderr}`).toMatch(/SUCCESS: 20 rules found/);
   expect(status).toBe(0);
 });
 

@@ -5,9 +5,9 @@ import { useEffect } from 'preact/hooks';
 import { errorMessage } from '../../holdfast/src/model/errors.ts';
 import { about, isServer, read } from './api.ts';
 
-/** Shows its children only to users that may change the lock or the schedule. */
+/** Shows its children only to users that may change the named thing. */
 export function IfAllowed(props: {
-  readonly kind: 'lock' | 'schedule';
+  readonly kind: 'lock' | 'schedule' | 'job' | 'effect';
   readonly name: string;
   readonly children: ComponentChildren;
 }): JSX.Element {

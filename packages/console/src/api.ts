@@ -31,8 +31,8 @@ export async function read<N extends keyof Reads>(
   return (await (await send(name, query, { signal: stop ?? null })).json()) as Reads[N];
 }
 
-export async function act(action: Action, query: Query): Promise<unknown> {
-  const response = await send(action, query, { method: 'POST' });
+export async function act(action: Action, query: Query, body?: string): Promise<unknown> {
+  const response = await send(action, query, { method: 'POST', body: body ?? null });
   actionCount.value++;
   return await response.json();
 }

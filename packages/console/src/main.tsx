@@ -10,6 +10,8 @@ import type { Page } from './route.ts';
 import { login, loginRequired, signOut } from './session.ts';
 import { failure, isLive, pollSurvey, resetSurvey, survey } from './survey.ts';
 import { ChangesPage } from './views/changes.tsx';
+import { Effects } from './views/effects.tsx';
+import { Jobs } from './views/jobs.tsx';
 import { Keys } from './views/keys.tsx';
 import { Leases } from './views/leases.tsx';
 import { Locks } from './views/locks.tsx';
@@ -24,6 +26,8 @@ const TITLES: Partial<Record<Page, string>> = {
   overview: 'Overview',
   locks: 'Locks',
   schedules: 'Schedules',
+  jobs: 'Jobs',
+  effects: 'Effects',
   refusals: 'Refused writes',
   leases: 'Leases',
   keys: 'Keys',
@@ -36,6 +40,8 @@ const VIEWS: Readonly<Record<Page, () => JSX.Element>> = {
   locks: Locks,
   queue: QueuePage,
   schedules: Schedules,
+  jobs: Jobs,
+  effects: Effects,
   refusals: Refusals,
   leases: Leases,
   keys: Keys,
@@ -44,9 +50,11 @@ const VIEWS: Readonly<Record<Page, () => JSX.Element>> = {
 };
 
 const SERVER_PAGES: readonly string[] = ['leases', 'keys', 'changes', 'server'] satisfies Page[];
+/** A server does not know the databases of its clients. */
+const DATABASE_PAGES: readonly string[] = ['jobs', 'effects'] satisfies Page[];
 
 function isAvailable(page: string): boolean {
-  return isServer.value || !SERVER_PAGES.includes(page);
+  return !(isServer.value ? DATABASE_PAGES : SERVER_PAGES).includes(page);
 }
 
 function Frame(): JSX.Element {

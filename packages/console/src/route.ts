@@ -9,6 +9,8 @@ const PAGES = [
   'locks',
   'queue',
   'schedules',
+  'jobs',
+  'effects',
   'refusals',
   'leases',
   'keys',

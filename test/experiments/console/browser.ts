@@ -1,7 +1,7 @@
 /** Chromium, and a console for it to open. */
 import { chromium, type Page } from 'playwright-core';
 import { listenAt } from '../../../packages/holdfast/src/cli/metrics-server.ts';
-import { consoleHandler } from '../../../packages/holdfast/src/http/index.ts';
+import { type ConsoleOptions, consoleHandler } from '../../../packages/holdfast/src/http/index.ts';
 import { loopbackServer } from '../../../packages/holdfast/src/http/loopback-server.ts';
 import { type Client, type ClientOptions, connect } from '../../../packages/holdfast/src/index.ts';
 import { buildConsole } from '../../../scripts/console.mjs';
@@ -34,8 +34,12 @@ export async function openClient(
 }
 
 /** Returns its address. */
-export async function startConsole(context: Context, url: string): Promise<string> {
-  const server = loopbackServer(consoleHandler(await openClient(context, url)));
+export async function startConsole(
+  context: Context,
+  url: string,
+  options?: ConsoleOptions,
+): Promise<string> {
+  const server = loopbackServer(consoleHandler(await openClient(context, url), options));
   context.cleanup(() => server.close().closeAllConnections());
   return `http://${await listenAt(server)}/`;
 }

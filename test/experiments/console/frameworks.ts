@@ -41,7 +41,12 @@ export const FRAMEWORKS: Readonly<
       headers.cookie === LOGIN ? next() : void reply.code(401).send(),
     );
     for (const [path, handler] of await makeHandlers(context, url))
-      app.all(path, (request, reply) => toNodeHandler(handler)(request.raw, reply.hijack().raw));
+      app.all(path, (request, reply) =>
+        toNodeHandler(handler)(
+          Object.assign(request.raw, { body: request.body }),
+          reply.hijack().raw,
+        ),
+      );
     return await app.listen({ host: '127.0.0.1', port: 0 });
   },
   next: startNext,

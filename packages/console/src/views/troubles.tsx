@@ -6,21 +6,26 @@ import type { Trouble } from '../../../holdfast/src/http/console-protocol.ts';
 import { linkTo } from '../navigation.ts';
 import type { Page } from '../route.ts';
 
-const KINDS: Readonly<Record<FindingKind, readonly [title: string, page: Page]>> = {
-  deadlock: ['Possible deadlock', 'queue'],
-  'refused-write': ['Refused write', 'refusals'],
-  'failing-schedule': ['Failing schedule', 'schedules'],
-  'overdue-schedule': ['Overdue schedule', 'schedules'],
-  'long-wait': ['Long wait', 'queue'],
-  'hot-lock': ['Hot lock', 'queue'],
-};
+const KINDS: Readonly<Record<FindingKind, readonly [title: string, page: Page, plural?: string]>> =
+  {
+    deadlock: ['Possible deadlock', 'queue'],
+    'effect-in-doubt': ['Effect in doubt', 'effects', 'effects in doubt'],
+    'late-answer': ['Late answer', 'effects'],
+    'failed-job': ['Failed job', 'jobs'],
+    'stalled-job': ['Stalled job', 'jobs'],
+    'refused-write': ['Refused write', 'refusals'],
+    'failing-schedule': ['Failing schedule', 'schedules'],
+    'overdue-schedule': ['Overdue schedule', 'schedules'],
+    'long-wait': ['Long wait', 'queue'],
+    'hot-lock': ['Hot lock', 'queue'],
+  };
 
 export function TroubleCard({ count, first }: Trouble): JSX.Element {
   const { kind } = first[0]!;
-  const [title, page] = KINDS[kind];
+  const [title, page, plural = `${title.toLowerCase()}s`] = KINDS[kind];
   return (
     <section class={`card trouble ${kind}`}>
-      <h2>{count > 1 ? `${count} ${title.toLowerCase()}s` : title}</h2>
+      <h2>{count > 1 ? `${count} ${plural}` : title}</h2>
       <ul class="plain">
         {first.map(({ name, text, cycle }, at) => (
           <li key={at}>

@@ -27,3 +27,11 @@ export function isFlatObject(value: unknown): value is object {
     fields.every((field) => field === null || typeof field !== 'object')
   );
 }
+
+/** Escapes the characters that could control a terminal or reorder a line. JSON on one line keeps its meaning. */
+export function escapeControls(text: string): string {
+  return text.replace(
+    /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/gu,
+    (found) => `\\u${found.charCodeAt(0).toString(16).padStart(4, '0')}`,
+  );
+}

@@ -9,9 +9,10 @@ import { listenAt } from './metrics-server.ts';
 import { URL_OPTION, wholeNumber } from './options.ts';
 import { waitForStopSignal } from './signals.ts';
 import { isDirectory } from './stores.ts';
+import { DATABASE_OPTION, findDatabase } from './work/database.ts';
 
 export const command = new Command('console')
-  .description(`show locks, schedules and refused writes in a browser
+  .description(`show locks, schedules, jobs, effects and refused writes in a browser
 
   holdfast console ./locks
   holdfast console postgres://app@db/shop --allow-actions
@@ -24,15 +25,18 @@ tunnel such as ssh -L.`)
     '--namespace <prefix>',
     'that of the clients, to see their schedules, hot locks and refused writes',
   )
-  .option('--allow-actions', 'let it break locks, and run, pause, resume and back-fill schedules')
+  .option(...DATABASE_OPTION)
+  .option('--allow-actions', 'let it break locks, control schedules and jobs, and resolve effects')
   .handle(async ({ port, namespace, allowActions = false, ...values }) => {
+    await using database = findDatabase(values);
+    const guards = database ? [database] : [];
     await using hf = await openToRead(values, { namespace });
     const url = urlOf(values);
     // A query may contain a password, too.
     const shown = isDirectory(url) ? pathOf(url) : describeTarget(url).replace(/\?.*/s, '');
     const about = { isServer: false, url: shown, label: shown };
     const server = loopbackServer(
-      consoleSite('/', { clientFor: () => hf, about, mayChange: () => allowActions }),
+      consoleSite('/', { clientFor: () => hf, about, guards, mayChange: () => allowActions }),
     );
     const address = await listenAt(server, `127.0.0.1:${port}`);
     const stopped = waitForStopSignal();

@@ -28,7 +28,7 @@ async function main(args: readonly string[]): Promise<number> {
 function refusePasswords(args: readonly string[]): void {
   if (!args.some((arg) => /^(--[\w-]+=)?[a-z+]+:\/\/[^/?]*:[^/?]*@/i.test(arg))) return;
   const text =
-    'other users can see a password in an argument: write the URL without it, and set HOLDFAST_PASSWORD (for PostgreSQL PGPASSWORD; for Redis without users, write redis://default@HOST)';
+    'other users can see a password in an argument: write the URL without it, and set HOLDFAST_PASSWORD (for PostgreSQL PGPASSWORD; for Redis without users, write redis://default@HOST). The whole URL of --database can be in HOLDFAST_DATABASE';
   throw invalidArgument(text);
 }
 

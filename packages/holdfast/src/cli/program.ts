@@ -26,6 +26,10 @@ const GROUPS: Readonly<Record<string, typeof EVERYDAY>> = {
     token: () => import('./locks/token.ts'),
     cooldown: () => import('./locks/cooldown.ts'),
   },
+  Work: {
+    jobs: () => import('./work/jobs.ts'),
+    effects: () => import('./work/effects.ts'),
+  },
   Values: {
     get: () => import('./keys/get.ts'),
     put: () => import('./keys/put.ts'),

@@ -1,6 +1,7 @@
-/** The data and the actions of the console. They stay within the namespace of its client. */
+/** The data and the actions of the console. They stay within the namespace of its client, and the databases of its guards. */
 import { utf8 } from '../base/bytes.ts';
 import { abortAfter, inBackground } from '../base/clock.ts';
+import { readBody } from '../base/read-body.ts';
 import { breakHold } from '../client/break-hold.ts';
 import type { Client } from '../client/client.ts';
 import { withLimits } from '../client/limits.ts';
@@ -8,6 +9,8 @@ import { checkText } from '../client/names.ts';
 import { checkRequestSize } from '../client/reader.ts';
 import { parseSchedules, schedulesPrefix, stateKey } from '../client/schedule/records.ts';
 import { addTick } from '../client/schedule/store.ts';
+import { parseResolution } from '../client/survey/resolution.ts';
+import { readWork, type WorkSource } from '../client/survey/work.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { parseToken } from '../model/token.ts';
 import { type About, type Action, type Reads, SCHEDULES_MAX } from './console-protocol.ts';
@@ -19,7 +22,8 @@ export type DemoButtons = ReadonlyMap<string, () => Promise<string>>;
 export interface ConsoleSource {
   /** A server makes a client for each request, with the namespace that the user has entered. */
   clientFor(namespace: string): Client;
-  readonly about: Omit<About, 'namespace' | 'demoButtons'>;
+  readonly about: Omit<About, 'namespace' | 'databases' | 'demoButtons'>;
+  readonly guards?: readonly WorkSource[];
   readonly demoButtons?: DemoButtons | undefined;
   /** Whether the user may change what a server keeps under this key. */
   mayChange(key: string, request: Request): boolean | Promise<boolean>;
@@ -29,7 +33,7 @@ interface Call {
   readonly source: ConsoleSource;
   readonly request: Request;
   readonly hf: Client;
-  /** Of a schedule, or of a lock with its namespace. */
+  /** The name of a schedule or of a lock with its namespace, or the id of a job or an effect. */
   readonly name: string;
   readonly query: URLSearchParams;
   readonly signal: AbortSignal;
@@ -37,7 +41,9 @@ interface Call {
 
 type Route<T = unknown> = (call: Call) => T | Promise<T>;
 
-const WAIT = '10s';
+const WAIT_MS = 10_000;
+/** Limits the memory of a request. The guard has its own limit for an answer. */
+const BODY_BYTES_MAX = 1 << 20;
 /** The page then asks again, so a stream does not long outlive a login. */
 const STREAM_MS_MAX = 60_000;
 
@@ -45,9 +51,11 @@ const READS: { readonly [Name in keyof Reads]: Route<Reads[Name]> } = {
   about: ({ source, hf }) => ({
     ...source.about,
     namespace: hf.context.namespace,
+    databases: source.guards?.length ?? 0,
     demoButtons: [...(source.demoButtons?.keys() ?? [])],
   }),
-  overview: ({ hf, query }) => readOverview(hf.context, query.has('queues')),
+  overview: ({ hf: { context }, source: { guards }, query }) =>
+    readOverview({ context, guards }, query.has('queues')),
   queue: (call) => call.hf.context.reader.queue(checkLockName(call), call.signal),
   async schedules({ hf, signal }) {
     const { namespace } = hf.context;
@@ -60,6 +68,7 @@ const READS: { readonly [Name in keyof Reads]: Route<Reads[Name]> } = {
   },
   ticks: ({ hf, name, query, signal }) =>
     hf.schedules.history(name, { limit: Number(query.get('limit')) || undefined, signal }),
+  work: ({ hf, source }) => readWork(source.guards ?? [], hf.context.clock, WAIT_MS),
   'may-change': (call) => mayChange(call, call.query.get('kind') === 'lock'),
 };
 
@@ -84,6 +93,16 @@ const ACTIONS: Readonly<Record<Action, Route>> = {
       generation: Number(generation),
     };
     return breakHold(hf.context, { ...hold, reason, by: 'the console' }, signal);
+  },
+  'cancel-job': (call) => findGuard(call).jobs.cancel(call.name, { signal: call.signal }),
+  'restart-job': (call) => findGuard(call).jobs.restart(call.name, { signal: call.signal }),
+  async 'resolve-effect'(call) {
+    const { name, query, signal } = call;
+    const resolution = await parseResolution(query.get('decision'), () => readAnswer(call));
+    await findGuard(call).effects.resolve(name, resolution, {
+      attempts: Number(query.get('attempts')),
+      signal,
+    });
   },
   demo: ({ source, name }) => source.demoButtons?.get(name)?.(),
 };
@@ -111,7 +130,7 @@ export async function serveApi(
   const route = findRoute(request.method, path);
   const answer = await withLimits(
     call.hf.context,
-    { wait: WAIT, signal: call.signal },
+    { wait: WAIT_MS, signal: call.signal },
     async (signal) => route({ ...call, signal }),
   );
   return Response.json(answer ?? null);
@@ -125,7 +144,7 @@ function findRoute(method: string, path: string): Route {
     if (!(await mayChange(call, path === 'break')))
       throw new HoldfastError('permission-denied', 'you may not change this');
     const answer = await ACTIONS[path as Action](call);
-    forgetSurvey(call.hf.context);
+    forgetSurvey({ context: call.hf.context, guards: call.source.guards });
     return answer;
   };
 }
@@ -133,6 +152,26 @@ function findRoute(method: string, path: string): Route {
 async function mayChange({ source, request, hf, name }: Call, isLock: boolean): Promise<boolean> {
   const key = isLock ? `${name}/` : stateKey(hf.context.namespace, name);
   return (await source.mayChange(key, request)) === true;
+}
+
+function findGuard({ source, query }: Call): WorkSource {
+  const guard = source.guards?.find((_, index) => `${index}` === query.get('database'));
+  if (guard) return guard;
+  throw new HoldfastError('not-found', 'the console has no such database');
+}
+
+/** The answer of an effect is the body of the request, because servers and proxies log URLs. */
+async function readAnswer({ request, signal }: Call): Promise<string> {
+  const body = await readBody(request, signal, BODY_BYTES_MAX);
+  if (!body)
+    throw new HoldfastError(
+      'request-too-large',
+      `the request has more than ${BODY_BYTES_MAX} bytes`,
+    );
+  if (body.length > 0) return new TextDecoder().decode(body);
+  throw invalidArgument(
+    'the answer has not arrived: the route of the console must pass on the body of a request',
+  );
 }
 
 function checkLockName({ hf, name }: Call): string {

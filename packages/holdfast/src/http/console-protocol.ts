@@ -1,6 +1,7 @@
-/** What the console's page and its handler agree on. Arguments are in the query, and answers are JSON. */
+/** What the console's page and its handler agree on. Responses are JSON. Arguments are in the query, except for the answer of an effect. */
 import type { StoredSchedule } from '../client/schedule/records.ts';
 import type { Contention, Finding, Lasting, Observations } from '../client/survey/findings.ts';
+import type { Work } from '../client/survey/work.ts';
 import type { Queue } from '../engine/contract.ts';
 
 /** Each request with `?api` must have it. A page of another site cannot send it without a preflight, which fails. */
@@ -15,6 +16,8 @@ export interface About {
   /** Tells people which engine they see. */
   readonly label: string;
   readonly namespace: string;
+  /** How many guards the console reads jobs and effects from. */
+  readonly databases: number;
   readonly hasLaboratory?: boolean;
   readonly demoButtons: readonly string[];
 }
@@ -58,8 +61,18 @@ export interface Reads {
   };
   /** The newest first. Any client may have written them, so the page checks them. */
   readonly ticks: readonly unknown[];
+  readonly work: Work;
   readonly 'may-change': boolean;
 }
 
 /** `POST ?api=NAME` */
-export type Action = 'run' | 'pause' | 'resume' | 'backfill' | 'break' | 'demo';
+export type Action =
+  | 'run'
+  | 'pause'
+  | 'resume'
+  | 'backfill'
+  | 'break'
+  | 'cancel-job'
+  | 'restart-job'
+  | 'resolve-effect'
+  | 'demo';

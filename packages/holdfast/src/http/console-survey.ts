@@ -2,6 +2,7 @@
 import type { ClientContext } from '../client/context.ts';
 import { ADVICE, listLongest } from '../client/survey/findings.ts';
 import { type Survey, survey } from '../client/survey/survey.ts';
+import type { WorkSource } from '../client/survey/work.ts';
 import type { Overview } from './console-protocol.ts';
 
 /** The pause between surveys grows with their cost, so that an open console takes little of the engine's time. */
@@ -9,12 +10,22 @@ const PAUSE_MS = { min: 1_000, perLock: 1, perSurveyMs: 4 };
 const TOP = 5;
 const ROWS_MAX = 1_000;
 
-const latest = new WeakMap<ClientContext, { readonly result: Promise<Survey>; untilMs: number }>();
+interface Scope {
+  readonly context: ClientContext;
+  readonly guards: readonly WorkSource[] | undefined;
+}
 
-export async function readOverview(context: ClientContext, hasQueues: boolean): Promise<Overview> {
-  const { clock } = context;
-  const known = latest.get(context);
-  const shared = known && clock.now() < known.untilMs ? known : startSurvey(context);
+const latest = new WeakMap<object, { readonly result: Promise<Survey>; untilMs: number }>();
+
+/** Two consoles of one client may show different databases. Each has its own list of guards. */
+function keyOf({ context, guards }: Scope): object {
+  return guards?.length ? guards : context;
+}
+
+export async function readOverview(scope: Scope, hasQueues: boolean): Promise<Overview> {
+  const { clock } = scope.context;
+  const known = latest.get(keyOf(scope));
+  const shared = known && clock.now() < known.untilMs ? known : startSurvey(scope);
   const seen = await shared.result;
   const { queues, findings } = seen;
   return {
@@ -37,14 +48,15 @@ export async function readOverview(context: ClientContext, hasQueues: boolean): 
 }
 
 /** After an action, whose effect the page should show at once. */
-export function forgetSurvey(context: ClientContext): void {
-  latest.delete(context);
+export function forgetSurvey(scope: Scope): void {
+  latest.delete(keyOf(scope));
 }
 
-function startSurvey(context: ClientContext) {
+function startSurvey(scope: Scope) {
+  const { context, guards } = scope;
   const { clock } = context;
   const beganMs = clock.now();
-  const shared = { result: survey(context), untilMs: Number.POSITIVE_INFINITY };
+  const shared = { result: survey(context, { guards }), untilMs: Number.POSITIVE_INFINITY };
   const keep = (ms: number): void => {
     shared.untilMs = clock.now() + Math.max(PAUSE_MS.min, ms);
   };
@@ -53,6 +65,6 @@ function startSurvey(context: ClientContext) {
       keep(queues.length * PAUSE_MS.perLock + (clock.now() - beganMs) * PAUSE_MS.perSurveyMs),
     () => keep(0),
   );
-  latest.set(context, shared);
+  latest.set(keyOf(scope), shared);
   return shared;
 }

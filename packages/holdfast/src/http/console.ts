@@ -4,6 +4,7 @@
  */
 
 import type { Client } from '../client/client.ts';
+import { checkGuards, type WorkSource } from '../client/survey/work.ts';
 import { type ErrorCode, HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
 import { type ConsoleSource, serveApi } from './console-api.ts';
@@ -11,8 +12,10 @@ import { CONSOLE_HEADER } from './console-protocol.ts';
 import type { Handler } from './node-handler.ts';
 
 export interface ConsoleOptions {
-  /** Whether a request may break locks, and run, pause, resume and back-fill schedules. Default: false. */
+  /** Whether a request may break locks, control schedules and jobs, and resolve effects. Default: false. */
   readonly allowActions?: boolean | ((request: Request) => boolean | Promise<boolean>) | undefined;
+  /** The database guards whose jobs and effects are shown. */
+  readonly guards?: readonly WorkSource[] | undefined;
   /** Shown on every page, such as the name of the database. Default: the kind of engine. */
   readonly label?: string | undefined;
 }
@@ -53,12 +56,13 @@ const STATUSES: Partial<Record<ErrorCode, number>> = {
 export function consoleHandler(hf: Client, options: ConsoleOptions = {}): Handler {
   if (!hf?.context)
     throw invalidArgument('consoleHandler: expected the client of `await connect(…)`');
-  checkOptions(options, { allowActions: true, label: 'string' });
+  checkOptions(options, { allowActions: true, guards: true, label: 'string' });
   const { allowActions = false, label = hf.engine.properties.name } = options;
   if (!['boolean', 'function'].includes(typeof allowActions))
     throw invalidArgument('allowActions: expected a boolean or a function');
   const source: ConsoleSource = {
     clientFor: () => hf,
+    guards: checkGuards(options.guards),
     about: { isServer: false, label },
     mayChange: (_, request) =>
       typeof allowActions === 'function' ? allowActions(request) : allowActions,

@@ -1,5 +1,6 @@
 /** Handlers from `Request` to `Response`, which an application mounts behind its own login. */
 
+export type { WorkSource } from '../client/survey/work.ts';
 export { type ConsoleOptions, consoleHandler } from './console.ts';
 export { type LockApiOptions, lockApiHandler } from './locks/handler.ts';
 export { type Handler, type NodeHandler, toNodeHandler } from './node-handler.ts';

@@ -1,5 +1,6 @@
 /** `holdfast doctor`: looks for what keeps locks and guards from working, and says what to do. */
 import { existsSync } from 'node:fs';
+import { escapeControls } from '../../base/text.ts';
 import type { Client } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { VERSION } from '../../model/version.ts';
@@ -10,13 +11,14 @@ import { EXIT } from '../exit-codes.ts';
 import { table } from '../locks/list-locks.ts';
 import { repeated, URL_OPTION } from '../options.ts';
 import { isDirectory, isRedis } from '../stores.ts';
+import { DATABASE_OPTION, findDatabase } from '../work/database.ts';
 import { checkClock } from './clock.ts';
 import { checkDirectory } from './directory.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
 import { checkGuard, type FreshGrant } from './guards.ts';
 import { checkPostgres } from './postgres.ts';
 import { checkRedis } from './redis.ts';
-import { checkTrouble } from './trouble.ts';
+import { checkTrouble, checkWork } from './trouble.ts';
 
 const WAIT = '10s';
 const CYCLES = 10;
@@ -35,7 +37,7 @@ export const command = new Command('doctor')
   holdfast doctor --guard ./orders                      also whether this guard accepts new locks
 
 Checks versions, clock, disk, file system, connection poolers, latency and guards, and what a Redis can forget. It also
-finds deadlocks, hot locks, long waits, refused writes, and failing and overdue schedules. A state is
+finds deadlocks, hot locks, long waits, refused writes, failing and overdue schedules, stalled and failed jobs, and effects in doubt. A state is
 "ok", "warning" or "fault". With a fault, the exit code is ${EXIT.unavailable}.`)
   .option(
     '--guard <dir>',
@@ -47,11 +49,14 @@ finds deadlocks, hot locks, long waits, refused writes, and failing and overdue 
     'that of the clients, to see their schedules, hot locks and refused writes',
   )
   .option('--json', 'print an array: [{"check":"disk","state":"ok","text":"…"}]')
+  .option(...DATABASE_OPTION)
   .option(...URL_OPTION)
   .handle(async (values) => {
+    await using database = findDatabase(values);
     const findings = await examine(urlOf(values), values.namespace, values.guard ?? []);
+    if (database) findings.push(...(await checkWork(database)));
     const rows = findings.map(({ state, check, text }) => [state, check, text]);
-    if (values.json) console.log(JSON.stringify(findings));
+    if (values.json) console.log(escapeControls(JSON.stringify(findings)));
     else console.log(table(rows));
     const steps = findings.flatMap(({ check, advice }) => (advice ? `\n${check}: ${advice}` : []));
     if (!values.json) for (const step of new Set(steps)) console.log(step);

@@ -1,5 +1,5 @@
 /** Reads and prints the queues of an engine. */
-import { compareText } from '../../base/text.ts';
+import { compareText, escapeControls } from '../../base/text.ts';
 import type { Client } from '../../client/client.ts';
 import { reservedKey } from '../../client/names.ts';
 import { claimantName, displayName, kindOf } from '../../client/report/describe-queue.ts';
@@ -59,8 +59,9 @@ export function claimJson(claim: Claim): object {
   return { holder: claimantName(claim), token, sinceMs: heldSinceMs ?? sinceMs, value };
 }
 
-/** Aligns columns, with two spaces between them. */
-export function table(rows: readonly (readonly string[])[]): string {
+/** Aligns columns, with two spaces between them. Other programs have written the cells, so control characters are escaped. */
+export function table(cells: readonly (readonly string[])[]): string {
+  const rows = cells.map((row) => row.map(escapeControls));
   const widths =
     rows[0]?.map((_, column) => Math.max(...rows.map((row) => row[column]!.length))) ?? [];
   const line = (row: readonly string[]): string =>

@@ -7,10 +7,19 @@ import type { RefusalRecord } from '../report/refusal-record.ts';
 import { type StoredSchedule, statusOf } from '../schedule/records.ts';
 import { LATE_MS_MAX } from '../schedule/state.ts';
 import { type CycleStep, findCycles, findStuck } from './deadlocks.ts';
+import type { EffectRow, JobRow } from './work-rows.ts';
 
 /** What to do about each kind, the most urgent first. */
 export const ADVICE = {
   deadlock: 'Break one of the locks. Then take them in one order, or together with hf.locks().',
+  'effect-in-doubt':
+    'Ask the provider whether the call has happened. Then resolve the effect: give its answer, allow another call, or abandon it.',
+  'late-answer':
+    'The call may have happened twice, or after it was abandoned. Check that at the provider, and then abandon the late answer.',
+  'failed-job':
+    'Remove the cause of its last error, and restart the job. It goes on from its checkpoint.',
+  'stalled-job':
+    'Check that a process calls this job, and that its holder does not hang. Cancel a job that is no longer needed.',
   'refused-write':
     'The data is safe. Look for long pauses of that process, and for a TTL that is too short.',
   'failing-schedule': 'The history of the schedule shows the errors.',
@@ -22,9 +31,17 @@ export const ADVICE = {
 
 export type FindingKind = keyof typeof ADVICE;
 
+/** The states of jobs and effects that need attention. */
+export const WORK_FINDINGS: { readonly [State in (JobRow | EffectRow)['state']]?: FindingKind } = {
+  'in-doubt': 'effect-in-doubt',
+  'late-answer': 'late-answer',
+  failed: 'failed-job',
+  stalled: 'stalled-job',
+};
+
 export interface Finding {
   readonly kind: FindingKind;
-  /** The lock with its namespace, the schedule, or the resource. */
+  /** The lock with its namespace, the schedule, the resource, or the id of the job or effect. */
   readonly name: string;
   readonly text: string;
   readonly cycle?: readonly CycleStep[];
@@ -69,6 +86,26 @@ export function listFindings(seen: Observations): Finding[] {
     ...findLongWaits(seen).filter(({ name }) => !inCycles.has(name)),
     ...contention.flatMap(checkContention),
   ];
+}
+
+export function listWorkFindings(rows: readonly (JobRow | EffectRow)[]): Finding[] {
+  return rows.flatMap((row) => {
+    const { id, state, holder, lastError } = row;
+    const kind = WORK_FINDINGS[state];
+    if (!kind) return [];
+    const what =
+      'progress' in row
+        ? `has ${state}, ${row.progress}`
+        : state === 'in-doubt'
+          ? 'may or may not have happened'
+          : 'has got a late answer';
+    const parts = [
+      `"${id}" ${what}`,
+      holder && `last held by ${holder}`,
+      lastError && `last error: ${lastError}`,
+    ];
+    return { kind, name: id, text: parts.filter(Boolean).join('; ') };
+  });
 }
 
 /** The oldest holder or waiter of each lock, the longest first. Elections and groups last by design, and are left out. */

@@ -4,12 +4,19 @@ import type { Page, PrefixQuery, Queue, StoredRecord } from '../../engine/contra
 import { readPages } from '../../engine/pages.ts';
 import { errorMessage } from '../../model/errors.ts';
 import type { ClientContext } from '../context.ts';
-import { type WaitOptions, withLimits } from '../limits.ts';
+import { withLimits } from '../limits.ts';
 import { reservedKey } from '../names.ts';
 import { REPORTED_MAX, SUMMARY_EVERY_MS, type Waits } from '../report/summaries.ts';
 import { parseSchedules, schedulesPrefix } from '../schedule/records.ts';
 import { findStuck, STUCK_QUEUES_MAX } from './deadlocks.ts';
-import { type Contention, type Finding, listFindings, type Observations } from './findings.ts';
+import {
+  type Contention,
+  type Finding,
+  listFindings,
+  listWorkFindings,
+  type Observations,
+} from './findings.ts';
+import { readWork, type WorkSource } from './work.ts';
 
 const ITEMS_MAX = 20_000;
 
@@ -19,10 +26,15 @@ export interface Survey extends Observations {
   readonly gaps: readonly string[];
 }
 
+interface SurveyOptions {
+  readonly waitMs?: number;
+  readonly guards?: readonly WorkSource[] | undefined;
+}
+
 /** Errors: those of reading the locks. */
 export function survey(
   context: ClientContext,
-  options: WaitOptions = { wait: '10s' },
+  { waitMs = 10_000, guards = [] }: SurveyOptions = {},
 ): Promise<Survey> {
   const { engine, requests, reader, namespace, clock } = context;
   const gaps: string[] = [];
@@ -41,7 +53,7 @@ export function survey(
     }
     return items;
   };
-  return withLimits(context, options, async (signal) => {
+  return withLimits(context, { wait: waitMs }, async (signal) => {
     const readRecords = <T>(
       what: string,
       prefix: string,
@@ -55,7 +67,7 @@ export function survey(
         });
     // Before the reads, so that a slow survey makes no lock seem stuck.
     const atMs = clock.wall();
-    const [queues, contention, schedules, refusals] = await Promise.all([
+    const [queues, contention, schedules, refusals, work] = await Promise.all([
       readAll('locks', namespace, (query) =>
         requests.retry((limit) => engine.queues(query, limit), signal),
       ),
@@ -64,11 +76,14 @@ export function survey(
         parseSchedules(records, namespace),
       ),
       readRecords('refused writes', namespace + reservedKey('refused', ''), parseRefusals),
+      // A silent database must not hold back the findings on locks for long.
+      readWork(guards, clock, waitMs / 2),
     ]);
     if (findStuck(queues, atMs).length > STUCK_QUEUES_MAX)
       gaps.push(`only ${STUCK_QUEUES_MAX} locks were searched for deadlocks`);
     const seen = { atMs, queues, contention, schedules, refusals };
-    return { ...seen, findings: listFindings(seen), gaps };
+    const findings = [...listFindings(seen), ...listWorkFindings([...work.effects, ...work.jobs])];
+    return { ...seen, findings, gaps: [...gaps, ...work.gaps] };
   });
 }
 

@@ -1,0 +1,116 @@
+/**
+ * Connects to each kind of database through its optional peer. Unlike an application, a command creates and upgrades
+ * nothing: its address may be mistyped, and its version may be newer than that of the application.
+ */
+import { existsSync } from 'node:fs';
+import type { WorkSource } from '../../client/survey/work.ts';
+import type { DatabaseAdapter } from '../../guard/database/adapter.ts';
+import type { SqliteDatabase } from '../../guard/sqlite/connection.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { importPeer } from '../../peer.ts';
+
+export interface Connection {
+  /** Returns `undefined` if the database lacks the tables of a guard. */
+  findGuard(): Promise<WorkSource | undefined>;
+  close(): Promise<unknown>;
+}
+
+const ANSWER_MS_MAX = 10_000;
+const POOL_SIZE = 3;
+
+/** Errors: `invalid-argument`. */
+export function findDriver(url: string): (url: string) => Promise<Connection> {
+  if (/^postgres(ql)?:/i.test(url)) return connectPostgres;
+  if (/^mysql:/i.test(url)) return connectMysql;
+  if (/^mongodb(\+srv)?:/i.test(url)) return connectMongo;
+  if (/^sqlite:./i.test(url)) return connectSqlite;
+  throw invalidArgument('--database: expected postgres://…, mysql://…, mongodb://… or sqlite:PATH');
+}
+
+async function connectPostgres(connectionString: string): Promise<Connection> {
+  const { Pool } = await importPeer<typeof import('pg')>('pg', 'postgres://');
+  const { findPostgresWork } = await import('../../guard/postgres/guard.ts');
+  const pool = new Pool({
+    connectionString,
+    max: POOL_SIZE,
+    connectionTimeoutMillis: ANSWER_MS_MAX,
+  }).on('error', () => {});
+  return { findGuard: () => findPostgresWork(pool), close: () => pool.end() };
+}
+
+async function connectMysql(uri: string): Promise<Connection> {
+  const { createPool } = await importPeer<typeof import('mysql2')>('mysql2', 'mysql://');
+  const { chooseDriver } = await import('../../guard/mysql/clients/index.ts');
+  const { openAdapter } = await import('../../guard/mysql/guard.ts');
+  const pool = createPool({
+    uri,
+    connectionLimit: POOL_SIZE,
+    connectTimeout: ANSWER_MS_MAX,
+  }).promise();
+  return {
+    async findGuard() {
+      const [tables] = await pool.query({
+        sql: `show tables like 'holdfast_marks'`,
+        timeout: ANSWER_MS_MAX,
+      });
+      if ((tables as unknown[]).length === 0) return undefined;
+      return await assemble(await openAdapter(await chooseDriver(pool), POOL_SIZE));
+    },
+    close: () => pool.end(),
+  };
+}
+
+async function connectMongo(url: string): Promise<Connection> {
+  const { MongoClient } = await importPeer<typeof import('mongodb')>('mongodb', 'mongodb://');
+  const { chooseDriver } = await import('../../guard/mongodb/clients.ts');
+  const { COLLECTION, mongoAdapter } = await import('../../guard/mongodb/adapter.ts');
+  const client = new MongoClient(url, {
+    serverSelectionTimeoutMS: ANSWER_MS_MAX,
+    socketTimeoutMS: ANSWER_MS_MAX,
+  });
+  return {
+    async findGuard() {
+      const db = (await client.connect()).db();
+      const found = await db
+        .listCollections({ name: COLLECTION }, { nameOnly: true, authorizedCollections: true })
+        .toArray();
+      return found.length > 0 ? await assemble(mongoAdapter(await chooseDriver(db))) : undefined;
+    },
+    close: () => client.close(),
+  };
+}
+
+async function connectSqlite(url: string): Promise<Connection> {
+  const path = url.replace(/^sqlite:(\/\/)?/i, '');
+  if (!existsSync(path)) throw new HoldfastError('not-found', 'there is no such file');
+  const { SqliteAdapter } = await import('../../guard/sqlite/adapter.ts');
+  const sqlite = await import('../../guard/sqlite/connection.ts');
+  const database = new (await loadSqlite())(path);
+  return {
+    async findGuard() {
+      database.exec(`pragma busy_timeout = ${ANSWER_MS_MAX}`);
+      const tables = database
+        .prepare(`select 1 from sqlite_master where name = 'holdfast_marks'`)
+        .all();
+      if (tables.length === 0) return undefined;
+      // From here on the guard waits, without blocking the event loop.
+      database.exec('pragma busy_timeout = 0');
+      return await assemble(new SqliteAdapter(new sqlite.Connection(database), database));
+    },
+    close: async () => database.close(),
+  };
+}
+
+async function loadSqlite(): Promise<new (path: string) => SqliteDatabase> {
+  const { DatabaseSync } = Object(process.getBuiltinModule('node:sqlite'));
+  // Before Node.js 22.16, node:sqlite is missing or lacks what the guard needs.
+  return DatabaseSync?.prototype.location
+    ? DatabaseSync
+    : await importPeer('better-sqlite3', 'sqlite:');
+}
+
+/** Leaves out the probe of `guardDatabase`, which writes. */
+async function assemble<Tx>(adapter: DatabaseAdapter<Tx>): Promise<WorkSource> {
+  const { assembleGuard } = await import('../../guard/database/guard.ts');
+  return assembleGuard(adapter, {}).guard;
+}
