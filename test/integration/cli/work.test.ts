@@ -18,10 +18,19 @@ import { connect } from '../../../packages/holdfast/src/index.ts';
 import { findingMetrics } from '../../../packages/holdfast/src/integrations/metrics.ts';
 import { failed, runCommand } from '../../support/commands.ts';
 import { temporaryDirectory } from '../../support/directory.ts';
-import { freePort } from '../../support/servers/daemon.ts';
+import { freePort, installed } from '../../support/servers/daemon.ts';
+import { startMysql } from '../../support/servers/mysql.ts';
+import { postgresCommands } from '../../support/servers/postgres.ts';
 import { buildBetterSqlite } from '../../support/stores/better-sqlite3.ts';
 import { STORES, type StoreName } from '../../support/stores/index.ts';
 
+const NEEDS = {
+  postgres: postgresCommands,
+  mysql: ['mariadbd'],
+  sqlite: ['g++', 'make'],
+  mongodb: ['mongod'],
+};
+const lacksSqlite = !installed(...NEEDS.sqlite);
 const SECRET = 'tok_secret';
 const HOSTILE = '\u001b[2J\u009b1m\u202e\r';
 const CONTROLS = /(?!\n)[\p{Cc}\u202e]/u;
@@ -29,6 +38,7 @@ const fail = (): Promise<never> => Promise.reject(new Error(`no paper${HOSTILE}`
 
 // The command loads better-sqlite3 without the option `nativeBinding`, so the addon must be where that package searches.
 beforeAll(async () => {
+  if (lacksSqlite) return;
   const addon = await buildBetterSqlite();
   const root = dirname(createRequire(import.meta.url).resolve('better-sqlite3/package.json'));
   const compiled = mkdtempSync(join(tmpdir(), 'holdfast-addon-'));
@@ -42,10 +52,20 @@ beforeAll(async () => {
   };
 }, 600_000);
 
+/** The store would install MySQL, which takes minutes. */
+async function startMariaDb(): Promise<string> {
+  const server = await startMysql();
+  onTestFinished(() => server.stop());
+  return server.url;
+}
+
 async function startDatabase(name: StoreName) {
   const store = await STORES[name]();
   const cleanup = (end: () => unknown): void => onTestFinished(async () => void (await end()));
-  const address = await store.start({ cleanup, scratch: temporaryDirectory() });
+  const address =
+    name === 'mysql'
+      ? await startMariaDb()
+      : await store.start({ cleanup, scratch: temporaryDirectory() });
   const url = name === 'sqlite' ? `sqlite:${address}` : address;
   /** Leaves a failed job, an effect in doubt, and an effect with an answer that is not stored. */
   const startApplication = async () => {
@@ -88,7 +108,8 @@ async function ask(handler: Handler, query: string, init: RequestInit = {}) {
 test.for(Object.keys(STORES) as StoreName[])(
   'the commands list, cancel, restart and resolve on %s',
   { timeout: 180_000 },
-  async (name) => {
+  async (name, { skip }) => {
+    skip(!installed(...NEEDS[name]), `needs ${NEEDS[name].join(', ')}`);
     const { url, startApplication } = await startDatabase(name);
     const run = (line: string, input?: string) => holdfast(`${line} --database ${url}`, input);
     // The second command would find any table that the first one has created.
@@ -150,60 +171,68 @@ test('a wrong database is reported without its password, and is not created', as
   expect(readdirSync(folder)).toEqual([]);
 });
 
-test('the console acts only if it may, and only on the chosen database', async () => {
-  const { hf, db: first } = await (await startDatabase('sqlite')).startApplication();
-  const { db } = await (await startDatabase('sqlite')).startApplication();
-  const guards = [first, db];
-  const [viewer, admin] = [
-    consoleHandler(hf, { guards }),
-    consoleHandler(hf, { guards, allowActions: true }),
-  ];
-  const before = await ask(viewer, 'work');
-  expect(before.text).toContain('answered');
-  expect(before.text).not.toContain(SECRET);
-  expect((await ask(viewer, 'overview')).text).toMatch(/effect-in-doubt.*failed-job/);
-  expect((await ask(consoleHandler(hf), 'overview')).text).not.toContain('failed-job');
+test.skipIf(lacksSqlite)(
+  'the console acts only if it may, and only on the chosen database',
+  async () => {
+    const { hf, db: first } = await (await startDatabase('sqlite')).startApplication();
+    const { db } = await (await startDatabase('sqlite')).startApplication();
+    const guards = [first, db];
+    const [viewer, admin] = [
+      consoleHandler(hf, { guards }),
+      consoleHandler(hf, { guards, allowActions: true }),
+    ];
+    const before = await ask(viewer, 'work');
+    expect(before.text).toContain('answered');
+    expect(before.text).not.toContain(SECRET);
+    expect((await ask(viewer, 'overview')).text).toMatch(/effect-in-doubt.*failed-job/);
+    expect((await ask(consoleHandler(hf), 'overview')).text).not.toContain('failed-job');
 
-  const post = { method: 'POST', body: `"${SECRET}"` };
-  const resolve = 'resolve-effect&name=pay&decision=answer';
-  const actions = ['restart-job&name=import', 'cancel-job&name=import', `${resolve}&attempts=1`];
-  for (const action of actions) {
-    expect((await ask(viewer, `${action}&database=1`, post)).status).toBe(403);
-    expect((await ask(admin, `${action}&database=1`, { ...post, headers: {} })).status).toBe(403);
-    expect((await ask(admin, `${action}&database=1`)).status).toBe(404);
-    expect((await ask(admin, `${action}&database=length`, post)).status).toBe(404);
-  }
-  expect((await ask(admin, `${resolve}&database=1&attempts=2`, post)).status).toBe(409);
-  for (const body of ['', SECRET, '1'.repeat(2 << 20)]) {
-    expect(
-      await ask(admin, `${resolve}&database=1&attempts=1&answer=1`, { ...post, body }),
-    ).toEqual({ status: 400, text: expect.not.stringContaining(SECRET) });
-  }
-  expect(await ask(viewer, 'work')).toEqual(before);
+    const post = { method: 'POST', body: `"${SECRET}"` };
+    const resolve = 'resolve-effect&name=pay&decision=answer';
+    const actions = ['restart-job&name=import', 'cancel-job&name=import', `${resolve}&attempts=1`];
+    for (const action of actions) {
+      expect((await ask(viewer, `${action}&database=1`, post)).status).toBe(403);
+      expect((await ask(admin, `${action}&database=1`, { ...post, headers: {} })).status).toBe(403);
+      expect((await ask(admin, `${action}&database=1`)).status).toBe(404);
+      expect((await ask(admin, `${action}&database=length`, post)).status).toBe(404);
+    }
+    expect((await ask(admin, `${resolve}&database=1&attempts=2`, post)).status).toBe(409);
+    for (const body of ['', SECRET, '1'.repeat(2 << 20)]) {
+      expect(
+        await ask(admin, `${resolve}&database=1&attempts=1&answer=1`, { ...post, body }),
+      ).toEqual({ status: 400, text: expect.not.stringContaining(SECRET) });
+    }
+    expect(await ask(viewer, 'work')).toEqual(before);
 
-  for (const action of actions)
-    expect((await ask(admin, `${action}&database=1`, post)).status).toBe(200);
-  expect(await db.effect('pay', { call: fail })).toBe(SECRET);
-  expect([await first.jobs.list(), await db.jobs.list()]).toMatchObject([
-    [{ state: 'failed' }],
-    [{ state: 'cancelled' }],
-  ]);
-});
+    for (const action of actions)
+      expect((await ask(admin, `${action}&database=1`, post)).status).toBe(200);
+    expect(await db.effect('pay', { call: fail })).toBe(SECRET);
+    expect([await first.jobs.list(), await db.jobs.list()]).toMatchObject([
+      [{ state: 'failed' }],
+      [{ state: 'cancelled' }],
+    ]);
+  },
+);
 
-test('the metrics count findings, and databases that cannot be read', async () => {
-  const { hf, db } = await (await startDatabase('sqlite')).startApplication();
-  const registry = new Registry();
-  expect(() => findingMetrics(registry, hf, { guards: [hf as never] })).toThrow('database guards');
-  findingMetrics(registry, hf, { guards: [db] });
-  const found = expect.poll(async () => (await registry.metrics()).match(/[\w-]+(?="} 1$)/gm), {
-    timeout: 20_000,
-  });
-  await found.toEqual(['effect-in-doubt', 'failed-job']);
-  await db.jobs.restart('import');
-  await found.toEqual(['effect-in-doubt', 'stalled-job']);
-  await db.close();
-  await found.toEqual(['unread']);
-});
+test.skipIf(lacksSqlite)(
+  'the metrics count findings, and databases that cannot be read',
+  async () => {
+    const { hf, db } = await (await startDatabase('sqlite')).startApplication();
+    const registry = new Registry();
+    expect(() => findingMetrics(registry, hf, { guards: [hf as never] })).toThrow(
+      'database guards',
+    );
+    findingMetrics(registry, hf, { guards: [db] });
+    const found = expect.poll(async () => (await registry.metrics()).match(/[\w-]+(?="} 1$)/gm), {
+      timeout: 20_000,
+    });
+    await found.toEqual(['effect-in-doubt', 'failed-job']);
+    await db.jobs.restart('import');
+    await found.toEqual(['effect-in-doubt', 'stalled-job']);
+    await db.close();
+    await found.toEqual(['unread']);
+  },
+);
 
 test('a silent database and a list that lacks open jobs are gaps', async () => {
   const listing = (jobs: unknown) =>

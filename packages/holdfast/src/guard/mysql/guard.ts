@@ -7,7 +7,7 @@ import type { Foreign } from '../orms/foreign.ts';
 import { chooseSender } from '../orms/index.ts';
 import { runWork } from '../orms/work.ts';
 import { chooseDriver, type MysqlClient, type MysqlTransaction } from './clients/index.ts';
-import { type Query, toText } from './driver.ts';
+import { type Driver, type Query, toText } from './driver.ts';
 import { databaseError } from './errors.ts';
 import { Marks, prepareTables, SnapshotMarks } from './marks.ts';
 import { type Database, isInTransaction, Transaction } from './transaction.ts';
@@ -43,13 +43,25 @@ export async function guardMysql<C extends MysqlClient>(
   const { poolSize = driver.poolSize || POOL_SIZE, unprotectedTables = [], ...common } = options;
   if (!Array.isArray(unprotectedTables))
     throw invalidArgument('unprotectedTables: expected a list of names');
+  const adapter = await openAdapter(driver, poolSize, (query) =>
+    prepareTables(query, unprotectedTables),
+  );
+  return await guardDatabase(adapter, common);
+}
+
+/** Without `prepare`, it changes nothing in the database. */
+export async function openAdapter(
+  driver: Driver,
+  poolSize: number,
+  prepare?: (query: Query) => Promise<void>,
+): Promise<DatabaseAdapter<Foreign>> {
   const preparing = driver.borrow(async ({ query }) => {
-    await prepareTables(query, unprotectedTables);
+    await prepare?.(query);
     return toText((await query('select @@session.sql_mode as mode'))[0]?.mode);
   });
   const mode = await preparing.catch((error) => Promise.reject(databaseError(error)));
   const database = { driver, hasBackslashEscapes: !mode.includes('NO_BACKSLASH_ESCAPES') };
-  return await guardDatabase(createAdapter(database, poolSize), common);
+  return createAdapter(database, poolSize);
 }
 
 function createAdapter(database: Database, poolSize: number): DatabaseAdapter<Foreign> {

@@ -21,7 +21,7 @@ import { probeClient } from './clients/probe.ts';
 import { FencedDatabase, type TransactionSettings, WAIT_MS } from './fenced-database.ts';
 import type { GuardedTransaction } from './guarded-transaction.ts';
 import { runOnce } from './once.ts';
-import { prepareDatabase } from './setup.ts';
+import { hasSchema, prepareDatabase } from './setup.ts';
 import type { Driver } from './transaction.ts';
 import { TransactionLocks } from './transaction-locks.ts';
 import { Locker, type PostgresLockOptions } from './with-lock.ts';
@@ -198,6 +198,17 @@ export async function guardPostgres<C extends PostgresClient>(
     close,
     [Symbol.asyncDispose]: () => close(),
   };
+}
+
+/** The jobs and effects of a database, or `undefined` if it has no guard. Installs and upgrades nothing. */
+export async function findPostgresWork(
+  client: PostgresClient,
+): Promise<Pick<DurableCalls<unknown>, 'jobs' | 'effects'> | undefined> {
+  const driver = await chooseDriver(client);
+  if (!(await hasSchema(driver, realClock))) return undefined;
+  const verifier = new GrantVerifier('postgres', { clock: realClock });
+  const database = new FencedDatabase(driver, verifier, parseSettings({}, driver));
+  return assembleCalls(new Rows(postgresPort(database), verifier, {}));
 }
 
 /** A client whose engine is in the guarded database. It connects when it is first used. */

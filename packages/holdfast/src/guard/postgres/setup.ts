@@ -12,6 +12,8 @@ import { HAS_WRONG_RIGHTS } from './sql/rights.ts';
 import { GUARD_SCHEMA, tryInstallSql } from './sql/schema.ts';
 import { type Driver, type Query, runStatements } from './transaction.ts';
 
+const READ_VERSION = `select ${versionSql(GUARD_SCHEMA.name)} as answer`;
+
 export interface ProtectOptions {
   /** The lock of the table, or of each row: `orders/{id}`, where `id` is a column. */
   readonly lock: string;
@@ -62,6 +64,17 @@ export async function prepareDatabase(driver: Driver, clock: Clock): Promise<voi
   });
 }
 
+/** Errors: `unsupported` if this version cannot use the schema as it is. */
+export async function hasSchema(driver: Driver, clock: Clock): Promise<boolean> {
+  const version = await runStatements(driver, clock, (query) => query(READ_VERSION));
+  if (!version) return false;
+  if (compareVersion(GUARD_SCHEMA, version) !== 'older') return true;
+  throw new HoldfastError(
+    'unsupported',
+    'the schema holdfast_guard is older than this command: use the version of your application',
+  );
+}
+
 /** Has transactions of its own, because a step keeps its tables locked until the commit. */
 function ensureInstalled(driver: Driver, clock: Clock): Promise<void> {
   return retryWhileBusy(GUARD_SCHEMA, () => runStatements(driver, clock, install), {
@@ -71,7 +84,7 @@ function ensureInstalled(driver: Driver, clock: Clock): Promise<void> {
 
 async function install(query: Query): Promise<void> {
   const isReady = async (): Promise<boolean> => {
-    const version = await query(`select ${versionSql(GUARD_SCHEMA.name)} as answer`);
+    const version = await query(READ_VERSION);
     const age = compareVersion(GUARD_SCHEMA, version);
     // Only a newer version knows which rights its schema needs.
     if (age !== 'same') return age === 'newer';
