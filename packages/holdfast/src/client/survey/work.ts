@@ -37,7 +37,9 @@ export async function readWork(
       const place = guards.length > 1 ? ` in database ${database + 1}` : '';
       const { signal, unlink } = abortAfter(clock, waitMs, undefined);
       try {
-        const lists = Promise.all([guard.jobs.list({ signal }), guard.effects.list({ signal })]);
+        // The guard gives up first, because its error has the reason.
+        const limit = { wait: Math.ceil(0.9 * waitMs), signal };
+        const lists = Promise.all([guard.jobs.list(limit), guard.effects.list(limit)]);
         const [jobs, effects] = await abortable(lists, signal);
         const isCut = [jobs, effects].some(mayLackOpenRows);
         return {
