@@ -10,6 +10,15 @@ export type {
   SealedToken,
 } from '../model/seal.ts';
 export { type PublicSealKey, readSealKeys } from '../model/seal-keys.ts';
+export type {
+  DurableWaitOptions,
+  EffectReport,
+  EffectResolution,
+  Effects,
+  JobReport,
+  Jobs,
+  ResolveEffectOptions,
+} from '../model/work.ts';
 export type { DatabaseAdapter, TransactionScope } from './database/adapter.ts';
 export type {
   AsJson,
@@ -23,15 +32,6 @@ export type {
   OnceOptions,
   ScheduleJobOptions,
 } from './database/durable/calls.ts';
-export type {
-  DurableWaitOptions,
-  EffectReport,
-  EffectResolution,
-  Effects,
-  JobReport,
-  Jobs,
-  ResolveEffectOptions,
-} from './database/durable/reports.ts';
 export {
   type DatabaseFenceOptions,
   type DatabaseGuard,

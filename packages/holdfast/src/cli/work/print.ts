@@ -1,11 +1,7 @@
 /** Prints a list of jobs or effects, with advice on those that need attention. */
 import { escapeControls } from '../../base/text.ts';
 import { ADVICE, WORK_FINDINGS } from '../../client/survey/findings.ts';
-import {
-  type EffectReport,
-  type JobReport,
-  REPORTS_MAX,
-} from '../../guard/database/durable/reports.ts';
+import { type EffectReport, type JobReport, REPORTS_MAX } from '../../model/work.ts';
 import { table } from '../locks/list-locks.ts';
 
 interface Listing<T> {

@@ -1,7 +1,7 @@
 /** Reads a person's decision on an effect in doubt, for the console and the command. */
 
-import type { EffectResolution } from '../../guard/database/durable/reports.ts';
 import { invalidArgument } from '../../model/errors.ts';
+import type { EffectResolution } from '../../model/work.ts';
 
 /** Errors: `invalid-argument`. No error quotes the input, because an answer can be a secret. */
 export async function parseResolution(

@@ -1,5 +1,5 @@
 /** Jobs and effects as the console and the command show them. Pure, also for browsers. */
-import type { EffectReport, JobReport } from '../../guard/database/durable/reports.ts';
+import type { EffectReport, JobReport } from '../../model/work.ts';
 
 const CHECKPOINT_LENGTH_MAX = 80;
 

@@ -1,8 +1,8 @@
 /** Reads the jobs and effects of guarded databases. The engine does not know them. */
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
-import { type Effects, type Jobs, REPORTS_MAX } from '../../guard/database/durable/reports.ts';
 import { errorMessage, invalidArgument } from '../../model/errors.ts';
+import { type Effects, type Jobs, REPORTS_MAX } from '../../model/work.ts';
 import { type EffectRow, type JobRow, summarizeJob } from './work-rows.ts';
 
 /** The part of a database guard that the console and the metrics use. */

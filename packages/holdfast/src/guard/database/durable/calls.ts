@@ -4,8 +4,8 @@ import type { Schedule } from '../../../client/schedule/schedule.ts';
 import type { ScheduleOptions } from '../../../client/schedule/scheduler.ts';
 import type { Tick } from '../../../client/schedule/tick.ts';
 import type { Duration } from '../../../model/duration.ts';
+import type { DurableWaitOptions, Effects, Jobs } from '../../../model/work.ts';
 import type { PresentedGrant } from '../../grants/presented-grant.ts';
-import type { DurableWaitOptions, Effects, Jobs } from './reports.ts';
 
 /** A value after it was stored as JSON: a `Date` has become a string. */
 export type AsJson<T> = T extends { toJSON(): infer J }

@@ -4,7 +4,7 @@
  *     unused, call-again ── intent ──▶ called ── answer ──▶ answered ── store ──▶ done
  *                ▲── no effect, or operator ─┴─ operator ──▶ abandoned
  */
-import type { EffectReport, EffectResolution } from './reports.ts';
+import type { EffectReport, EffectResolution } from '../../../model/work.ts';
 import { hashName, type Row } from './table.ts';
 import { encodeValue } from './values.ts';
 

@@ -1,6 +1,6 @@
 /** The row of a job, and the rules by which it changes. */
 import { HoldfastError } from '../../../model/errors.ts';
-import type { JobReport } from './reports.ts';
+import type { JobReport } from '../../../model/work.ts';
 import type { Row } from './table.ts';
 import { decodeValue } from './values.ts';
 

@@ -7,12 +7,12 @@ import type { ClientContext } from '../../../client/context.ts';
 import { checkName } from '../../../client/names.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../../../model/duration.ts';
 import { abortError, HoldfastError, invalidArgument, withOutcome } from '../../../model/errors.ts';
+import type { DurableWaitOptions } from '../../../model/work.ts';
 import { testAuthorities } from '../../../test-authority.ts';
 import type { GrantVerifier } from '../../grants/grant-verifier.ts';
 import type { GuardOptions } from '../../grants/guard-options.ts';
 import { Turns } from '../turns.ts';
 import type { Port, PortRequest, PortTransaction, Texts } from './port.ts';
-import type { DurableWaitOptions } from './reports.ts';
 import {
   listRows,
   parseRow,

@@ -7,8 +7,8 @@
  *     until<kind><countdown><hash>   while it is due to expire; the latest expiry comes first
  */
 import { createHash } from 'node:crypto';
+import { REPORTS_MAX } from '../../../model/work.ts';
 import type { Texts } from './port.ts';
-import { REPORTS_MAX } from './reports.ts';
 
 const KINDS = ['once', 'job', 'effect'] as const;
 const HASH_LENGTH = 32;

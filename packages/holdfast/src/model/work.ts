@@ -1,5 +1,5 @@
 /** What operators see of jobs and effects, and what they can do. None of these calls needs the engine. */
-import type { Duration } from '../../../model/duration.ts';
+import type { Duration } from './duration.ts';
 
 /** A list of this length may be incomplete. */
 export const REPORTS_MAX = 200;
