@@ -122,6 +122,9 @@ test.for(Object.keys(STORES) as StoreName[])(
 
     const { db, locks } = await startApplication();
     expect(await ofConsole.jobs.list()).toHaveLength(1);
+    await using ofShop = findDatabase({ database: url, namespace: 'shop/' })!;
+    expect(await ofShop.jobs.list()).toEqual([]);
+    await expect(ofShop.jobs.cancel('import')).rejects.toMatchObject({ code: 'not-found' });
     for (const [line, expected] of [
       ['jobs', /import +failed +at 7 after 1 commit .*api-1.*no paper[\s\S]*restart the job/],
       ['effects', /pay +in-doubt[\s\S]*Ask the provider/],

@@ -28,7 +28,7 @@ tunnel such as ssh -L.`)
   .option(...DATABASE_OPTION)
   .option('--allow-actions', 'let it break locks, control schedules and jobs, and resolve effects')
   .handle(async ({ port, namespace, allowActions = false, ...values }) => {
-    await using database = findDatabase(values);
+    await using database = findDatabase({ ...values, namespace });
     const guards = database ? [database] : [];
     await using hf = await openToRead(values, { namespace });
     const url = urlOf(values);

@@ -5,6 +5,9 @@ import { systemClock } from '../../base/node/system.ts';
 import { escapeControls } from '../../base/text.ts';
 import { withoutCredentials } from '../../base/url.ts';
 import type { WorkSource } from '../../client/survey/work.ts';
+import { operateEffects, operateJobs } from '../../guard/database/durable/operator.ts';
+import { Rows } from '../../guard/database/durable/rows.ts';
+import { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { type Connection, findDriver } from './drivers.ts';
 
@@ -22,6 +25,8 @@ const CLOSE_MS = 2_000;
 
 interface DatabaseValues {
   readonly database?: string | undefined;
+  /** Without one, the ids of all namespaces are listed, each after its namespace. */
+  readonly namespace?: string | undefined;
   readonly url?: string | undefined;
 }
 
@@ -29,10 +34,11 @@ interface DatabaseValues {
 export function findDatabase({
   database = process.env.HOLDFAST_DATABASE,
   url = process.env.HOLDFAST_URL,
+  namespace,
 }: DatabaseValues): Database | undefined {
-  if (database !== undefined) return new Database(database, { mayLackGuard: false });
+  if (database !== undefined) return new Database(database, { namespace, mayLackGuard: false });
   return url && /^postgres(ql)?:/i.test(url)
-    ? new Database(url, { mayLackGuard: true })
+    ? new Database(url, { namespace, mayLackGuard: true })
     : undefined;
 }
 
@@ -64,11 +70,13 @@ export async function withDatabase<T>(
 /** Connects at its first use, and again after a failure, so that a console outlasts an outage. */
 class Database implements WorkSource, AsyncDisposable {
   readonly #url: string;
+  readonly #namespace: string | undefined;
   readonly #connect: (url: string) => Promise<Connection>;
   /** A PostgreSQL that has only locks has no jobs. A database that was named for its jobs is the wrong one. */
   readonly #mayLackGuard: boolean;
   #opening: Promise<WorkSource> | undefined;
   #connection: Connection | undefined;
+  #rows: Rows<unknown> | undefined;
 
   readonly jobs: WorkSource['jobs'] = {
     list: (options) => this.#list(({ jobs }) => jobs.list(options)),
@@ -80,8 +88,12 @@ class Database implements WorkSource, AsyncDisposable {
     resolve: async (...args) => (await this.open()).effects.resolve(...args),
   };
 
-  constructor(url: string, { mayLackGuard }: { readonly mayLackGuard: boolean }) {
+  constructor(
+    url: string,
+    { namespace, mayLackGuard }: { namespace: string | undefined; mayLackGuard: boolean },
+  ) {
     this.#url = url;
+    this.#namespace = namespace;
     this.#connect = findDriver(url);
     this.#mayLackGuard = mayLackGuard;
   }
@@ -98,15 +110,18 @@ class Database implements WorkSource, AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    await this.#rows?.close();
     // The result of the command is known, and a failure to disconnect must not replace it.
     await waitAtMost(systemClock, CLOSE_MS, this.#connection?.close()).catch(() => {});
   }
 
   async #openGuard(): Promise<WorkSource> {
     this.#connection ??= await this.#connect(this.#url);
-    const guard = await this.#connection.findGuard();
-    if (guard) return guard;
-    throw new HoldfastError('not-found', 'no guard has used this database; is --database right?');
+    const port = await this.#connection.findPort();
+    if (!port)
+      throw new HoldfastError('not-found', 'no guard has used this database; is --database right?');
+    this.#rows = new Rows(port, new GrantVerifier('database', {}), { namespace: this.#namespace });
+    return { jobs: operateJobs(this.#rows), effects: operateEffects(this.#rows) };
   }
 
   #list<T>(list: (guard: WorkSource) => Promise<T[]>): Promise<T[]> {

@@ -3,15 +3,16 @@
  * nothing: its address may be mistyped, and its version may be newer than that of the application.
  */
 import { existsSync } from 'node:fs';
-import type { WorkSource } from '../../client/survey/work.ts';
 import type { DatabaseAdapter } from '../../guard/database/adapter.ts';
+import type { Port } from '../../guard/database/durable/port.ts';
 import type { SqliteDatabase } from '../../guard/sqlite/connection.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { importPeer } from '../../peer.ts';
 
+/** Its sockets time out or are unreferenced, so that a silent server cannot keep the process running. */
 export interface Connection {
   /** Returns `undefined` if the database lacks the tables of a guard. */
-  findGuard(): Promise<WorkSource | undefined>;
+  findPort(): Promise<Port<unknown> | undefined>;
   close(): Promise<unknown>;
 }
 
@@ -29,13 +30,15 @@ export function findDriver(url: string): (url: string) => Promise<Connection> {
 
 async function connectPostgres(connectionString: string): Promise<Connection> {
   const { Pool } = await importPeer<typeof import('pg')>('pg', 'postgres://');
-  const { findPostgresWork } = await import('../../guard/postgres/guard.ts');
+  const { findPostgresPort } = await import('../../guard/postgres/guard.ts');
   const pool = new Pool({
     connectionString,
     max: POOL_SIZE,
     connectionTimeoutMillis: ANSWER_MS_MAX,
-  }).on('error', () => {});
-  return { findGuard: () => findPostgresWork(pool), close: () => pool.end() };
+    query_timeout: ANSWER_MS_MAX,
+  });
+  pool.on('error', () => {}).on('acquire', (client) => Object(client).unref());
+  return { findPort: () => findPostgresPort(pool), close: () => pool.end() };
 }
 
 async function connectMysql(uri: string): Promise<Connection> {
@@ -47,14 +50,15 @@ async function connectMysql(uri: string): Promise<Connection> {
     connectionLimit: POOL_SIZE,
     connectTimeout: ANSWER_MS_MAX,
   }).promise();
+  pool.on('connection', (connection) => Object(connection).stream.unref());
   return {
-    async findGuard() {
+    async findPort() {
       const [tables] = await pool.query({
         sql: `show tables like 'holdfast_marks'`,
         timeout: ANSWER_MS_MAX,
       });
       if ((tables as unknown[]).length === 0) return undefined;
-      return await assemble(await openAdapter(await chooseDriver(pool), POOL_SIZE));
+      return await openPort(await openAdapter(await chooseDriver(pool), POOL_SIZE));
     },
     close: () => pool.end(),
   };
@@ -69,12 +73,12 @@ async function connectMongo(url: string): Promise<Connection> {
     socketTimeoutMS: ANSWER_MS_MAX,
   });
   return {
-    async findGuard() {
+    async findPort() {
       const db = (await client.connect()).db();
       const found = await db
         .listCollections({ name: COLLECTION }, { nameOnly: true, authorizedCollections: true })
         .toArray();
-      return found.length > 0 ? await assemble(mongoAdapter(await chooseDriver(db))) : undefined;
+      return found.length > 0 ? await openPort(mongoAdapter(await chooseDriver(db))) : undefined;
     },
     close: () => client.close(),
   };
@@ -87,7 +91,7 @@ async function connectSqlite(url: string): Promise<Connection> {
   const sqlite = await import('../../guard/sqlite/connection.ts');
   const database = new (await loadSqlite())(path);
   return {
-    async findGuard() {
+    async findPort() {
       database.exec(`pragma busy_timeout = ${ANSWER_MS_MAX}`);
       const tables = database
         .prepare(`select 1 from sqlite_master where name = 'holdfast_marks'`)
@@ -95,7 +99,7 @@ async function connectSqlite(url: string): Promise<Connection> {
       if (tables.length === 0) return undefined;
       // From here on the guard waits, without blocking the event loop.
       database.exec('pragma busy_timeout = 0');
-      return await assemble(new SqliteAdapter(new sqlite.Connection(database), database));
+      return await openPort(new SqliteAdapter(new sqlite.Connection(database), database));
     },
     close: async () => database.close(),
   };
@@ -110,7 +114,8 @@ async function loadSqlite(): Promise<new (path: string) => SqliteDatabase> {
 }
 
 /** Leaves out the probe of `guardDatabase`, which writes. */
-async function assemble<Tx>(adapter: DatabaseAdapter<Tx>): Promise<WorkSource> {
+async function openPort<Tx>(adapter: DatabaseAdapter<Tx>): Promise<Port<unknown>> {
   const { assembleGuard } = await import('../../guard/database/guard.ts');
-  return assembleGuard(adapter, {}).guard;
+  const { adapterPort } = await import('../../guard/database/adapter-port.ts');
+  return adapterPort(assembleGuard(adapter, {}).database);
 }

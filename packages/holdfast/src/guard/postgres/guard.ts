@@ -9,6 +9,7 @@ import { checkOptions } from '../../model/options.ts';
 import { withAfterCommit } from '../database/after-commit.ts';
 import { assembleCalls } from '../database/durable/assemble.ts';
 import type { DurableCalls } from '../database/durable/calls.ts';
+import type { Port } from '../database/durable/port.ts';
 import { Rows } from '../database/durable/rows.ts';
 import type { WorkContext } from '../database/joined-calls.ts';
 import { checkRule, type TokenRule } from '../fence.ts';
@@ -22,8 +23,8 @@ import { chooseDriver, type PostgresClient, type TransactionOf } from './clients
 import { probeClient } from './clients/probe.ts';
 import { FencedDatabase, type TransactionSettings } from './fenced-database.ts';
 import type { GuardedTransaction } from './guarded-transaction.ts';
-import { hasSchema, prepareDatabase } from './setup.ts';
 import { postgresPort } from './port.ts';
+import { hasSchema, prepareDatabase } from './setup.ts';
 import type { Driver } from './transaction.ts';
 import { TransactionLocks } from './transaction-locks.ts';
 import { Locker, type PostgresLockOptions } from './with-lock.ts';
@@ -175,15 +176,13 @@ export async function guardPostgres<C extends PostgresClient>(
   };
 }
 
-/** The jobs and effects of a database, or `undefined` if it has no guard. Installs and upgrades nothing. */
-export async function findPostgresWork(
-  client: PostgresClient,
-): Promise<Pick<DurableCalls<unknown>, 'jobs' | 'effects'> | undefined> {
+/** The port to the jobs and effects of a database, or `undefined` if it has no guard. Installs and upgrades nothing. */
+export async function findPostgresPort(client: PostgresClient): Promise<Port<unknown> | undefined> {
   const driver = await chooseDriver(client);
   if (!(await hasSchema(driver, realClock))) return undefined;
   const verifier = new GrantVerifier('postgres', { clock: realClock });
   const database = new FencedDatabase(driver, verifier, parseSettings({}, driver));
-  return assembleCalls(new Rows(postgresPort(database), verifier, {}));
+  return postgresPort(database);
 }
 
 /** A client whose engine is in the guarded database. It connects when it is first used. */

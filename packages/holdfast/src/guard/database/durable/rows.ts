@@ -25,6 +25,8 @@ import {
 } from './table.ts';
 
 export interface RowsOptions extends GuardOptions {
+  /** For a command, which has no client. */
+  readonly namespace?: string | undefined;
   readonly rememberFor?: Duration | undefined;
 }
 
@@ -68,7 +70,8 @@ export class Rows<Tx> {
     this.options = options;
     this.context = (options.hf as Partial<Client> | undefined)?.context;
     const test = this.context && testAuthorities.get(this.context.engine.properties);
-    this.prefix = (test ? `${TEST_PREFIX}${test}/` : '') + (this.context?.namespace ?? '');
+    this.prefix =
+      (test ? `${TEST_PREFIX}${test}/` : '') + (this.context?.namespace ?? options.namespace ?? '');
     this.turns = new Turns(this.clock);
     this.#port = port;
     this.#keepMs = parseDurationStrict(options.rememberFor ?? '30d', 'rememberFor');
