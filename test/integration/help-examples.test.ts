@@ -29,6 +29,8 @@ const TESTED_ELSEWHERE = [
   'witness',
   'keeper',
   'watch',
+  'jobs',
+  'effects',
 ];
 /** They start processes. */
 const IN_A_SHELL = ['run', 'lead'];

@@ -151,6 +151,23 @@ test.for(Object.keys(STORES) as StoreName[])(
     expect((await run('effects resolve pay call-again --attempts 1')).code).toBe(EXIT.unavailable);
     await run('effects resolve pay answer --attempts 2', `"${SECRET}"`);
     expect(await db.effect('pay', { call: fail })).toBe(SECRET);
+
+    const call = async () => {
+      await expect
+        .poll(async () => (await run('effects resolve mail abandon')).code, { timeout: 30_000 })
+        .toBe(0);
+      return SECRET;
+    };
+    let answer: Promise<string> | undefined;
+    await expect(
+      db.effect('mail', { call: () => (answer = call()), timeLimit: '2s' }),
+    ).rejects.toThrow();
+    await answer;
+    await expect
+      .poll(async () => (await run('effects')).out, { timeout: 30_000 })
+      .toMatch(/mail +late-answer[\s\S]*abandon the late answer/);
+    await run('effects resolve mail abandon');
+    expect((await run('effects')).out).not.toContain('mail');
   },
 );
 
