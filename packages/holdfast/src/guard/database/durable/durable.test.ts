@@ -10,8 +10,10 @@ import type { Notes } from '../../../../../../test/support/stores/notes.ts';
 import { eventually } from '../../../../../../test/support/waiting.ts';
 import { deferred } from '../../../base/deferred.ts';
 import { openMemoryEngine } from '../../../engine/memory.ts';
-import { type Client, connect } from '../../../index.ts';
+import { type Client, connect, HoldfastError } from '../../../index.ts';
+import { REPORTS_MAX } from '../../../model/work.ts';
 import type { DatabaseGuardOptions, EffectAttempt, JobRun } from '../../index.ts';
+import { Rows } from './rows.ts';
 
 type Guard = Awaited<ReturnType<Notes['guard']>>;
 type Run = JobRun<unknown>;
@@ -38,6 +40,15 @@ function hang<T = void>() {
     return result.promise;
   };
   return { work, begun: begun.promise, end: result.resolve };
+}
+
+/** Lets a test put a fault before or after the next transaction on a row. */
+function aroundNextUpdate(around: (update: () => Promise<unknown>) => Promise<unknown>): void {
+  const spy = vi.spyOn(Rows.prototype, 'update');
+  spy.mockImplementation(function (this: Rows<unknown>, ...given) {
+    spy.mockRestore();
+    return around(() => this.update(...given));
+  });
 }
 
 for (const name of Object.keys(STORES) as StoreName[])
@@ -274,6 +285,75 @@ function defineTests(name: StoreName): void {
     other.scheduleJob('s', YEARLY, (job, tick) => importPages()(job).then(() => tick.id));
     await eventually(async () => (await db.jobs.list())[0]?.state === 'done', 'the job');
     expect([await db.job(id, fail), await written()]).toEqual([id, '0123']);
+  });
+
+  /** Leaves open jobs of the schedule `s`, whose ticks have ended. */
+  const leaveOpenJobs = async (count: number): Promise<void> => {
+    const broken = db.scheduleJob('s', YEARLY, fail, { retries: 0 });
+    for (let left = count; left > 0; left--) await refuses(broken.run(), 'job-failed');
+    await broken.stop();
+    for (const { id } of await db.jobs.list()) await db.jobs.restart(id);
+  };
+
+  it('stop waits for a job that the schedule has resumed', async () => {
+    await leaveOpenJobs(1);
+    const slow = hang();
+    const schedule = other.scheduleJob('s', YEARLY, importPages(slow.work));
+    await slow.begun;
+    await refuses(schedule.stop({ wait: '50ms' }), 'deadline-exceeded').finally(slow.end);
+    await schedule.stop();
+    expect(await written()).toBe('0123');
+  });
+
+  it('a resumed job that hangs without its lock does not block the next one', async () => {
+    await leaveOpenJobs(2);
+    const slow = hang();
+    other.scheduleJob('s', YEARLY, vi.fn().mockImplementationOnce(slow.work));
+    await slow.begun;
+    await hf.lock('s').forceRelease({ reason: 'test' });
+    const isDone = async () => (await db.jobs.list()).some(({ state }) => state === 'done');
+    await eventually(isDone, 'the next job').finally(slow.end);
+  });
+
+  it.runIf(name === 'sqlite')('failed jobs do not push an open one out of the list', async () => {
+    const ids = Array.from({ length: REPORTS_MAX + 1 }, (_, index) => `j${index}`);
+    for (const id of ids) await refuses(db.job(id, fail, { retries: 0 }), 'job-failed');
+    const listed = (await db.jobs.list()).map(({ id }) => id);
+    const hidden = ids.find((id) => !listed.includes(id))!;
+    await db.jobs.restart(hidden);
+    expect((await db.jobs.list()).map(({ id }) => id)).toContain(hidden);
+  });
+
+  it.each(['confirmed', 'unconfirmed'])(
+    'close takes back an intent that is %s, if its call has not begun',
+    async (kind) => {
+      let closing: unknown;
+      aroundNextUpdate(async (update) => {
+        const row = await update();
+        closing = db.close();
+        await pause(20);
+        if (kind === 'confirmed') return row;
+        throw new HoldfastError('closed', 'the commit was cut off', { outcome: 'unknown' });
+      });
+      await refuses(db.effect('e', { call: fail }), 'closed');
+      await closing;
+      expect(await other.effects.list()).toEqual([]);
+      expect(await other.effect('e', { call: () => 1 })).toBe(1);
+    },
+  );
+
+  it('wait ends an effect whose answer cannot be saved yet, and the answer is saved later', async () => {
+    const outage = hang();
+    const call = () => {
+      aroundNextUpdate((update) => outage.work().then(update));
+      return 'paid';
+    };
+    await expect(db.effect('e', { call, wait: '1s' })).rejects.toMatchObject({
+      code: 'deadline-exceeded',
+      outcome: 'unknown',
+    });
+    outage.end();
+    expect(await other.effect('e', { call: fail })).toBe('paid');
   });
 
   it('an effect calls once for all callers, and keeps its answer if store fails', async () => {

@@ -1,5 +1,6 @@
 /** A call to the outside, in four steps that each outlive the process: intent, call, answer, store. */
 import { abortable, linkAbort } from '../../../base/abort.ts';
+import { deferred } from '../../../base/deferred.ts';
 import { parseDurationStrict } from '../../../model/duration.ts';
 import {
   abortError,
@@ -10,11 +11,12 @@ import {
 } from '../../../model/errors.ts';
 import { checkOptions } from '../../../model/options.ts';
 import { withAfterCommit } from '../after-commit.ts';
+import { waitForTurn } from '../turns.ts';
 import type { EffectAttempt, EffectOptions } from './calls.ts';
 import { addAnswer, closeEffect, type EffectRow, idempotencyKey, isDecided } from './effect-row.ts';
 import { ONCE_OPTIONS, prepareLock } from './once.ts';
 import type { Texts } from './port.ts';
-import { type LockedRow, parseWait, type Request, type Rows, waitError } from './rows.ts';
+import { type LockedRow, parseWait, type Request, type Rows, WAIT_MS, waitError } from './rows.ts';
 import { decodeValue, encodeValue } from './values.ts';
 
 interface Subject {
@@ -123,12 +125,18 @@ class Effect<Tx> {
   }
 
   /** Returns the newest row. `recovered` is the attempt after which `recover` has allowed another one. */
-  async #callIfAllowed(recovered?: string): Promise<EffectRow> {
+  #callIfAllowed(recovered?: string): Promise<EffectRow> {
+    // A guard that closed between the intent and the call would leave a needless doubt.
+    return this.#rows.beforeClose(() => this.#intendAndCall(recovered));
+  }
+
+  async #intendAndCall(recovered: string | undefined): Promise<EffectRow> {
     const { clock, context } = this.#rows;
     const { job, id } = this.#subject;
     const { wait, signal } = this.#options;
     const intent = this.#rows.createWriteId();
     let before: EffectRow | undefined;
+    let own: EffectRow | undefined;
     const stored = await this.#update({ wait, signal }, async ({ row, save, texts }) => {
       if (
         row &&
@@ -143,7 +151,7 @@ class Effect<Tx> {
       await job?.ensureCurrent(texts);
       before = row;
       const nowMs = clock.wall();
-      return await save({
+      own = await save({
         state: 'called',
         isOpen: true,
         intent,
@@ -153,26 +161,33 @@ class Effect<Tx> {
         firstCalledAtMs: row?.isOpen ? row.firstCalledAtMs : nowMs,
         deadlineAtMs: nowMs + this.#limitMs,
       });
+      return own;
+    }).catch((error) => {
+      // The intent may have been committed, and only this process knows that no call follows.
+      if (own) this.#withdraw(own, before).catch(() => {});
+      throw error;
     });
     if (stored.intent !== intent || stored.state !== 'called') return stored;
     this.#calls++;
     // After the deadline, another caller may already have recovered the effect.
     if (clock.wall() >= stored.deadlineAtMs || signal.aborted)
-      return await abortable(this.#withdraw(stored, before), signal);
-    const call = (attempt: EffectAttempt, onAnswer: () => void) =>
-      this.#rows.beforeClose(() =>
+      return await this.#awaitRecord(this.#withdraw(stored, before));
+    const call = async (attempt: EffectAttempt) => {
+      const ended = deferred<void>();
+      const recording = this.#rows.beforeClose(() =>
         this.#call(stored, before, async () => {
           try {
             return await this.#options.call(attempt);
           } finally {
-            onAnswer();
+            ended.resolve();
           }
         }),
       );
-    return (
-      (await this.#limit(stored, stored.deadlineAtMs - clock.wall(), call)) ??
-      (await this.#callIfAllowed())
-    );
+      await Promise.race([ended.promise, recording]);
+      return { recording };
+    };
+    const inTime = await this.#limit(stored, stored.deadlineAtMs - clock.wall(), call);
+    return await (inTime ? this.#awaitRecord(inTime.recording) : this.#callIfAllowed());
   }
 
   /** Goes on when the caller has stopped waiting, so that a late answer is saved. */
@@ -253,9 +268,8 @@ class Effect<Tx> {
       return await this.#callIfAllowed(row.intent);
     if (recovery && typeof recovery === 'object' && 'answer' in recovery) {
       const text = await this.#encode(row, recovery.answer);
-      return await abortable(
+      return await this.#awaitRecord(
         this.#record(row, (now) => (isDecided(now) ? now : addAnswer(now, 'recover', text))),
-        signal,
       );
     }
     const newest = await this.#callIfAllowed();
@@ -292,11 +306,11 @@ class Effect<Tx> {
     );
   }
 
-  /** Returns `undefined` if the task takes too long, unless it has called `endLimit`. */
+  /** Returns `undefined` if the task takes too long. */
   async #limit<T>(
     row: EffectRow,
     ms: number,
-    task: (attempt: EffectAttempt, endLimit: () => void) => Promise<T>,
+    task: (attempt: EffectAttempt) => Promise<T>,
   ): Promise<T | undefined> {
     const { clock } = this.#rows;
     const deadline = new AbortController();
@@ -316,10 +330,7 @@ class Effect<Tx> {
     };
     const run = async (): Promise<T | undefined> => {
       try {
-        return await abortable(
-          task(attempt, () => cancel()),
-          deadline.signal,
-        );
+        return await abortable(task(attempt), deadline.signal);
       } catch (error) {
         if (!deadline.signal.aborted) throw error;
         return undefined;
@@ -332,7 +343,18 @@ class Effect<Tx> {
 
   /** Saves what only this process knows. It tries until the guard closes, and restores a row that is gone. */
   #record(own: EffectRow, change: (row: EffectRow) => EffectRow): Promise<EffectRow> {
-    return this.#update({ wait: Infinity }, ({ row = own, save }) => save(change(row)));
+    return this.#rows.beforeClose(() =>
+      this.#update({ wait: Infinity }, ({ row = own, save }) => save(change(row))),
+    );
+  }
+
+  /** `wait` and `signal` end the caller's wait, but not the recording. */
+  async #awaitRecord(recording: Promise<EffectRow>): Promise<EffectRow> {
+    const { wait, signal } = this.#options;
+    const waitMs = wait === Infinity ? undefined : (parseWait(wait) ?? WAIT_MS);
+    const patience = { waitMs, signal, timeoutError: () => waitError(this.#subject.id) };
+    await waitForTurn(this.#rows.clock, patience, (limit) => abortable(recording, limit));
+    return await recording;
   }
 
   #update(

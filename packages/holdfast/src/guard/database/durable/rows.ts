@@ -8,8 +8,8 @@ import type { Client } from '../../../client/client.ts';
 import type { ClientContext } from '../../../client/context.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../../../model/duration.ts';
 import { abortError, HoldfastError, invalidArgument, withOutcome } from '../../../model/errors.ts';
-import type { DurableWaitOptions } from '../../../model/work.ts';
 import { checkName } from '../../../model/names.ts';
+import type { DurableWaitOptions } from '../../../model/work.ts';
 import { testAuthorities } from '../../../test-authority.ts';
 import type { GrantVerifier } from '../../grants/grant-verifier.ts';
 import type { GuardOptions } from '../../grants/guard-options.ts';
@@ -42,7 +42,7 @@ export interface LockedRow<Tx, R extends Row> extends Step<Tx> {
   save(next: Omit<R, 'kind' | 'name' | 'keepMs' | 'updatedAtMs'>): Promise<R>;
 }
 
-const WAIT_MS = 60_000;
+export const WAIT_MS = 60_000;
 /** With `wait: 0`, the database still needs time to answer. */
 const TRY_MS = 1_000;
 const PAUSE_MS_MAX = 500;
@@ -210,7 +210,11 @@ export class Rows<Tx> {
   /** Ends the jobs and the waits, and gives running calls of effects a moment to save their answers. */
   async close(): Promise<void> {
     this.#closing.abort(new HoldfastError('closed', 'the guard has been closed'));
-    await waitAtMost(this.clock, CLOSE_MS_MAX, Promise.all(this.#pending));
+    const finishTasks = async (): Promise<void> => {
+      // The loop also meets the tasks that earlier ones add.
+      for (const task of this.#pending) await task;
+    };
+    await waitAtMost(this.clock, CLOSE_MS_MAX, finishTasks());
   }
 
   /** After a failure, the rows stay until the next sweep. */

@@ -1,8 +1,9 @@
 /** Schedules whose ticks are transactions or jobs. */
-import { linkAbort } from '../../../base/abort.ts';
+import { abortable, linkAbort } from '../../../base/abort.ts';
 import { sleep } from '../../../base/clock.ts';
 import type { Client } from '../../../client/client.ts';
 import type { Grant } from '../../../client/grant.ts';
+import { waitForStop } from '../../../client/schedule/schedule.ts';
 import { atomicJobs, Tick, tickId } from '../../../client/schedule/tick.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../../model/errors.ts';
 import { withAfterCommit } from '../after-commit.ts';
@@ -54,10 +55,15 @@ export function scheduleJobs<Tx>(rows: Rows<Tx>): DurableCalls<Tx>['scheduleJob'
       hf.context.drain.signal,
       hf.context.closed,
     );
-    const resume = (atMs: number, attempts: number) =>
-      hf
-        .lock(options.overlap === 'allow' ? tickId(name, atMs) : name)
-        .tryRun((grant: Grant) => run(new Tick(name, { atMs, attempts, failures: 0 }, grant)));
+    let resumed: Promise<unknown> | undefined;
+    const resume = (atMs: number, attempts: number) => {
+      const lock = hf.lock(options.overlap === 'allow' ? tickId(name, atMs) : name);
+      // Work that hangs after the loss of its lock must not block all later jobs.
+      resumed = lock.tryRun((grant: Grant) =>
+        abortable(run(new Tick(name, { atMs, attempts, failures: 0 }, grant)), grant.signal),
+      );
+      return resumed;
+    };
     void resumeJobs(rows, { name, signal, resume }).then(() => {
       unlink();
       if (rows.closing.aborted) schedule.stop().catch(() => {});
@@ -68,7 +74,8 @@ export function scheduleJobs<Tx>(rows: Rows<Tx>): DurableCalls<Tx>['scheduleJob'
       backfill: (from, until, limits) => schedule.backfill(from, until, limits),
       stop(limits) {
         controller.abort();
-        return schedule.stop(limits);
+        const stopping = Promise.all([schedule.stop(), resumed?.catch(() => {})]).then(() => {});
+        return waitForStop(hf.context, name, stopping, limits);
       },
     };
   };
@@ -84,20 +91,20 @@ async function resumeJobs<Tx>(
   }: { name: string; signal: AbortSignal; resume(atMs: number, attempt: number): Promise<unknown> },
 ): Promise<void> {
   const { clock, log } = rows.context!;
+  const report = (error: unknown): void => {
+    const text = `schedule "${name}" could not finish its open jobs: ${errorMessage(error)}`;
+    if (!signal.aborted) log('error', text, { schedule: name, error });
+  };
   while (!signal.aborted) {
     try {
       for (const row of await rows.list<JobRow>({ kind: 'job', prefix: `${name}/` }, { signal })) {
         const { tickAtMs, state, aliveUntilMs, attempt } = row;
         const isOwn = tickAtMs !== undefined && row.name === rows.prefix + tickId(name, tickAtMs);
         if (isOwn && state === 'open' && aliveUntilMs < rows.clock.wall() && !signal.aborted)
-          await resume(tickAtMs, attempt + 1);
+          await resume(tickAtMs, attempt + 1).catch(report);
       }
     } catch (error) {
-      if (!signal.aborted)
-        log('error', `schedule "${name}" could not finish its open jobs: ${errorMessage(error)}`, {
-          schedule: name,
-          error,
-        });
+      report(error);
     }
     await sleep(clock, RESUME_EVERY_MS, signal).catch(() => {});
   }

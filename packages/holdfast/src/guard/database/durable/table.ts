@@ -4,6 +4,7 @@
  *
  *     item<hash>                     the row, as JSON
  *     open<kind><hash>               while the row is open
+ *     open<kind>x<hash>              instead, for a failed job, so that those cannot push the others out of a list
  *     until<kind><countdown><hash>   while it is due to expire; the latest expiry comes first
  */
 import { createHash } from 'node:crypto';
@@ -115,8 +116,8 @@ async function isNeeded(texts: Texts, { job }: Row): Promise<boolean> {
   return job !== undefined && (parseRow(await texts.read(rowKey(job)))?.state ?? 'done') !== 'done';
 }
 
-function indexKeys({ kind, name, isOpen, expiresAtMs }: Row): string[] {
-  const keys = isOpen ? [`open${kind}`] : [];
+function indexKeys({ kind, name, state, isOpen, expiresAtMs }: Row): string[] {
+  const keys = isOpen ? [`open${kind}${state === 'failed' ? 'x' : ''}`] : [];
   if (expiresAtMs !== undefined) keys.push(expiryKey(kind, expiresAtMs));
   return keys.map((key) => key + hashName(name));
 }
