@@ -48,5 +48,6 @@ console.log('waits for the first of the month');
 
 process.once('SIGTERM', async () => {
   await hf.close({ drain: '20s' });
+  await db.close();
   await pool.end();
 });

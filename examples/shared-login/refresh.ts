@@ -30,6 +30,9 @@ await db.effect(`refresh/${version}`, {
       version,
     ]);
   },
+  // Without a connection, the provider has not seen the token, so the next process may try again.
+  hadNoEffect: (error) =>
+    ['ECONNREFUSED', 'ENOTFOUND', 'EAI_AGAIN'].includes(Object(error).cause?.code),
   timeLimit: '3s',
 });
 console.log('has refreshed the login');

@@ -11,6 +11,8 @@ export const story = defineStory({
   async drive(app, context) {
     await startDatabase(app, context);
     app.env.PROVIDER_URL = await app.assignPort('PORT');
+    // A refresh while the provider is down must not block the later ones.
+    await app.start('early', 'refresh.ts').ended();
     await app.serve('provider', 'provider.ts');
     const web = app.start('web', 'refresh.ts', { pauseAt: { line: 'if (!answer.ok)' } });
     await web.paused();

@@ -432,11 +432,14 @@ export class Client implements AsyncDisposable {
   async #close(): Promise<void> {
     // `#closing` must be set before any listener runs.
     await Promise.resolve();
-    const { clock, sessions } = this.#context;
+    const { clock, drain, sessions } = this.#context;
     const untilMs = clock.now() + CLOSE_MS_MAX;
+    const handovers = [...drain.handovers].map((handOver) => handOver());
+    if (handovers.length > 0)
+      await waitAtMost(clock, CLOSE_MS_MAX / 2, Promise.allSettled(handovers));
     await waitAtMost(
       clock,
-      CLOSE_MS_MAX,
+      untilMs - clock.now(),
       Promise.allSettled([this.#refusals.close(), sessions.close()]),
     );
     this.#calls.abort(closedError());

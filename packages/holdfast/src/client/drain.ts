@@ -5,6 +5,8 @@ import { HoldfastError } from '../model/errors.ts';
 export class Drain {
   /** The client resolves this after `close` has resolved. */
   readonly closed: Deferred<void> = deferred();
+  /** The client runs these when it closes, and waits a moment for them before it frees its locks. */
+  readonly handovers = new Set<() => unknown>();
   readonly #begun = new AbortController();
   readonly #idle = deferred<void>();
   #working = 0;

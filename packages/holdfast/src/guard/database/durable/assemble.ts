@@ -9,12 +9,15 @@ import type { Rows } from './rows.ts';
 import { scheduleJobs, scheduleTransactions } from './schedule.ts';
 
 export function assembleCalls<Tx>(rows: Rows<Tx>): DurableCalls<Tx> {
+  /** Makes `close({ drain })` wait for a call that may hold no lock. */
+  const countAsWork = <T>(call: Promise<T>): Promise<T> =>
+    call.finally(rows.context?.drain.beginWork());
   return {
     once: withAfterCommit<DurableCalls<Tx>['once']>((id, work, options) =>
-      runOnce(rows, { id, work }, options),
+      countAsWork(runOnce(rows, { id, work }, options)),
     ),
     job: (id, work, options) => runJob(rows, { id, work: work as never }, options),
-    effect: (id, options) => runEffect(rows, { id }, options),
+    effect: (id, options) => countAsWork(runEffect(rows, { id }, options)),
     schedule: scheduleTransactions(rows),
     scheduleJob: scheduleJobs(rows),
     jobs: operateJobs(rows),

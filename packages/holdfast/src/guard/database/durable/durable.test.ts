@@ -12,6 +12,7 @@ import { deferred } from '../../../base/deferred.ts';
 import { openMemoryEngine } from '../../../engine/memory.ts';
 import { type Client, connect } from '../../../index.ts';
 import type { DatabaseGuardOptions, EffectAttempt, JobRun } from '../../index.ts';
+import { Rows } from './rows.ts';
 
 type Guard = Awaited<ReturnType<Notes['guard']>>;
 type Run = JobRun<unknown>;
@@ -264,6 +265,50 @@ function defineTests(name: StoreName): void {
     expect(await other.job('j', importPages(), { retries: 0 })).toBe(4);
     expect(await other.effect('e', { call: fail })).toBe('paid');
   });
+
+  it.each(['once', 'effect'])('the drain of the client waits for %s', async (kind) => {
+    const slow = hang();
+    const running =
+      kind === 'once'
+        ? db.once('a', (tx) => slow.work().then(() => append('a')(tx)))
+        : db.effect('a', { call: slow.work, store: append('a') });
+    await slow.begun;
+    const closing = hf.close({ drain: '20s' }).then(() => 'closed');
+    const early = await Promise.race([closing, pause(100, 'waits')]);
+    slow.end();
+    await Promise.all([closing, running]);
+    expect([early, await written()]).toEqual(['waits', 'a']);
+  });
+
+  it.each(['job', 'tick'])(
+    'a client that closes hands over its %s without a failure',
+    async (kind) => {
+      const next = await connect(engine, { namespace, log });
+      opened.push(next);
+      const successor = await open({ hf: next });
+      const [begun, rules] = [deferred<void>(), { retries: 0 }];
+      const work = ({ signal }: Run) => {
+        begun.resolve();
+        return pause(60_000, 0, { signal });
+      };
+      const first =
+        kind === 'job' ? db.job('j', work, rules) : db.scheduleJob('j', YEARLY, work, rules).run();
+      const ended = refuses(first, 'closed');
+      await begun.promise;
+      if (kind === 'tick') successor.scheduleJob('j', YEARLY, importPages(), rules);
+      const second = kind === 'job' && successor.job('j', importPages(), rules);
+      // The database is slower than the engine.
+      const slow = vi.spyOn(Rows.prototype, 'update');
+      slow.mockImplementation(function (this: Rows<unknown>, ...given) {
+        slow.mockRestore();
+        return pause(150).then(() => this.update(...given));
+      });
+      await Promise.all([hf.close(), ended, second]);
+      const hasEnded = async () => /done|failed/.test((await successor.jobs.list())[0]!.state);
+      await eventually(hasEnded, 'the end of the job');
+      expect(await successor.jobs.list()).toMatchObject([{ state: 'done', lastError: undefined }]);
+    },
+  );
 
   it('a schedule finishes the restarted job of an earlier tick', async () => {
     const broken = db.scheduleJob('s', YEARLY, importPages(fail), { retries: 0 });

@@ -87,15 +87,25 @@ export async function runJob<Tx, T>(
 export async function runJobUnder<Tx, T>(rows: Rows<Tx>, job: Job<Tx>, grant: Grant): Promise<T> {
   const { id, retries, wait = Infinity } = job;
   const grants = await rows.verifier.verify(grant, { mustKnowLock: true });
-  const { signal, unlink } = linkAbort(grant.signal, rows.closing);
+  const { controller, signal, unlink } = linkAbort(grant.signal, rows.closing);
   const request = { grants, signal, wait: Infinity, ttlMs: grant.session.ttlMs };
   let run = '';
   let hasEntered = false;
   let leaving: Promise<unknown> | undefined;
   const stopWatching = onAbort(signal, () => {
-    const isWanted = rows.closing.aborted || job.signal?.aborted || grant.lossReason === 'closed';
+    const isWanted =
+      rows.closing.aborted ||
+      job.signal?.aborted ||
+      rows.context?.closing() ||
+      grant.lossReason === 'closed';
     if (isWanted) leaving = rows.beforeClose(() => leave(rows, id, run)).catch(() => {});
   });
+  // A successor that gets the lock before this attempt has left would count it as a failure.
+  const handOver = () => {
+    controller.abort(new HoldfastError('closed', 'the client has been closed'));
+    return leaving;
+  };
+  rows.context?.drain.handovers.add(handOver);
   try {
     for (;;) {
       run = rows.createWriteId();
@@ -140,6 +150,7 @@ export async function runJobUnder<Tx, T>(rows: Rows<Tx>, job: Job<Tx>, grant: Gr
     stopWatching();
     unlink();
     await leaving;
+    rows.context?.drain.handovers.delete(handOver);
   }
 }
 

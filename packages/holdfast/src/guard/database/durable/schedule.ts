@@ -43,7 +43,7 @@ export function scheduleJobs<Tx>(rows: Rows<Tx>): DurableCalls<Tx>['scheduleJob'
         );
       } catch (error) {
         // The release leaves the tick to another replica.
-        if (rows.closing.aborted) await tick.grant.release();
+        if (rows.closing.aborted || hf.context.closing()) await tick.grant.release();
         throw error;
       }
     };
