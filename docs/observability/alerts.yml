@@ -37,7 +37,7 @@ groups:
           description: The console and holdfast doctor name the locks and their holders.
 
       - alert: HoldfastEffectInDoubt
-        expr: max by (job) (holdfast_findings{kind=~"effect-in-doubt|late-answer"}) > 0
+        expr: max by (job) (holdfast_findings{kind=~"effect-in-doubt|late-answer|unstored-answer"}) > 0
         for: 5m
         labels:
           severity: critical

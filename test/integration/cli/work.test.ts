@@ -65,7 +65,7 @@ async function startDatabase(name: StoreName) {
   const address =
     name === 'mysql'
       ? await startMariaDb()
-      : await store.start({ cleanup, scratch: temporaryDirectory() });
+      : (await store.start({ cleanup, scratch: temporaryDirectory() })).address;
   const url = name === 'sqlite' ? `sqlite:${address}` : address;
   /** Leaves a failed job, an effect in doubt, and an effect with an answer that is not stored. */
   const startApplication = async () => {

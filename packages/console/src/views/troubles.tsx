@@ -10,6 +10,7 @@ const KINDS: Readonly<Record<FindingKind, readonly [title: string, page: Page, p
   {
     deadlock: ['Possible deadlock', 'queue'],
     'effect-in-doubt': ['Effect in doubt', 'effects', 'effects in doubt'],
+    'unstored-answer': ['Unstored answer', 'effects'],
     'late-answer': ['Late answer', 'effects'],
     'failed-job': ['Failed job', 'jobs'],
     'stalled-job': ['Stalled job', 'jobs'],

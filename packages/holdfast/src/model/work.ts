@@ -37,8 +37,11 @@ export interface EffectReport {
   readonly id: string;
   /** The idempotency key that `call` has got. */
   readonly key: string;
-  /** `answered` and `call-again` wait for the next caller. `late-answer` is closed, and has an answer that was not used. */
-  readonly state: 'calling' | 'in-doubt' | 'call-again' | 'answered' | 'late-answer';
+  /**
+   * `answered` and `call-again` wait for the next caller. After a minute, `answered` becomes `unstored`. `late-answer` is
+   * closed, and has an answer that was not used.
+   */
+  readonly state: 'calling' | 'in-doubt' | 'call-again' | 'answered' | 'unstored' | 'late-answer';
   readonly attempts: number;
   readonly holder: string | undefined;
   /** Only the name and code of the error, because its message may contain a secret. */

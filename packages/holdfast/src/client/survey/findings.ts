@@ -16,6 +16,8 @@ export const ADVICE = {
     'Ask the provider whether the call has happened. Then resolve the effect: give its answer, allow another call, or abandon it.',
   'late-answer':
     'The call may have happened twice, or after it was abandoned. Check that at the provider, and then abandon the late answer.',
+  'unstored-answer':
+    'The call has happened, but store has not committed. Look for its error in your logs, and call the effect again with this id.',
   'failed-job':
     'Remove the cause of its last error, and restart the job. It goes on from its checkpoint.',
   'stalled-job':
@@ -35,6 +37,7 @@ export type FindingKind = keyof typeof ADVICE;
 export const WORK_FINDINGS: { readonly [State in (JobRow | EffectRow)['state']]?: FindingKind } = {
   'in-doubt': 'effect-in-doubt',
   'late-answer': 'late-answer',
+  unstored: 'unstored-answer',
   failed: 'failed-job',
   stalled: 'stalled-job',
 };
@@ -98,7 +101,7 @@ export function listWorkFindings(rows: readonly (JobRow | EffectRow)[]): Finding
         ? `has ${state}, ${row.progress}`
         : state === 'in-doubt'
           ? 'may or may not have happened'
-          : 'has got a late answer';
+          : `has got ${state === 'unstored' ? 'an answer that is not stored' : 'a late answer'}`;
     const parts = [
       `"${id}" ${what}`,
       holder && `last held by ${holder}`,

@@ -9,6 +9,7 @@ import { STORES, type StoreName } from '../../../../../../test/support/stores/in
 import type { Notes } from '../../../../../../test/support/stores/notes.ts';
 import { eventually } from '../../../../../../test/support/waiting.ts';
 import { deferred } from '../../../base/deferred.ts';
+import { listWorkFindings } from '../../../client/survey/findings.ts';
 import { openMemoryEngine } from '../../../engine/memory.ts';
 import { type Client, connect } from '../../../index.ts';
 import type { DatabaseGuardOptions, EffectAttempt, JobRun } from '../../index.ts';
@@ -390,6 +391,17 @@ function defineTests(name: StoreName): void {
     await other.effects.resolve('again', 'abandon');
     expect(await other.effects.list()).toMatchObject(Array(2).fill({ state: 'late-answer' }));
     expect([await other.effect('again', { call }), call.mock.calls.length]).toEqual([key, 1]);
+  });
+
+  it('an answer that nobody stores needs attention after a minute', async () => {
+    await expect(db.effect('e', { call: () => 1, store: fail })).rejects.toThrow('secret');
+    const findings = async () =>
+      listWorkFindings((await db.effects.list()).map((one) => ({ ...one, database: 0 })));
+    expect(await findings()).toEqual([]);
+    const later = vi.spyOn(Date, 'now').mockReturnValue(Date.now() + 61_000);
+    expect(await findings().finally(() => later.mockRestore())).toMatchObject([
+      { kind: 'unstored-answer' },
+    ]);
   });
 
   it('an answer that cannot be stored leads to no second call', async () => {

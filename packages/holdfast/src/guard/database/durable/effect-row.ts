@@ -8,6 +8,9 @@ import type { EffectReport, EffectResolution } from '../../../model/work.ts';
 import { hashName, type Row } from './table.ts';
 import { encodeValue } from './values.ts';
 
+/** By then, `store` has failed or its caller has died, and no other caller may come. */
+const UNSTORED_AFTER_MS = 60_000;
+
 export interface EffectRow extends Row {
   readonly kind: 'effect';
   readonly state: 'unused' | 'call-again' | 'called' | 'answered' | 'done' | 'abandoned';
@@ -85,5 +88,6 @@ export function reportEffect(id: string, row: EffectRow, nowMs: number): EffectR
 
 function reportState(row: EffectRow, nowMs: number): EffectReport['state'] {
   if (row.state === 'called') return isCalling(row, nowMs) ? 'calling' : 'in-doubt';
+  if (row.state === 'answered' && nowMs - row.updatedAtMs > UNSTORED_AFTER_MS) return 'unstored';
   return row.state === 'answered' || row.state === 'call-again' ? row.state : 'late-answer';
 }
