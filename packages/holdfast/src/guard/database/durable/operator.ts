@@ -1,9 +1,9 @@
 /** The calls with which operators list and change jobs and effects. */
 import { HoldfastError, invalidArgument } from '../../../model/errors.ts';
 import { checkOptions } from '../../../model/options.ts';
+import type { DurableWaitOptions, Effects, Jobs } from '../../../model/work.ts';
 import { type EffectRow, reportEffect, resolveEffect } from './effect-row.ts';
 import { endAttempt, type JobRow, reportJob } from './job-row.ts';
-import type { DurableWaitOptions, Effects, Jobs } from './reports.ts';
 import type { Rows } from './rows.ts';
 import type { Row } from './table.ts';
 import { decodeValue } from './values.ts';

@@ -9,12 +9,12 @@ import type { ClientContext } from '../../../client/context.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../../../model/duration.ts';
 import { abortError, HoldfastError, invalidArgument, withOutcome } from '../../../model/errors.ts';
 import { checkName } from '../../../model/names.ts';
+import type { DurableWaitOptions } from '../../../model/work.ts';
 import { testAuthorities } from '../../../test-authority.ts';
 import type { GrantVerifier } from '../../grants/grant-verifier.ts';
 import type { GuardOptions } from '../../grants/guard-options.ts';
 import { Turns } from '../turns.ts';
 import type { Port, PortRequest, PortTransaction, Texts } from './port.ts';
-import type { DurableWaitOptions } from './reports.ts';
 import {
   listRows,
   parseRow,
@@ -27,6 +27,8 @@ import {
 } from './table.ts';
 
 export interface RowsOptions extends GuardOptions {
+  /** For a command, which has no client. */
+  readonly namespace?: string | undefined;
   readonly rememberFor?: Duration | undefined;
 }
 
@@ -70,7 +72,8 @@ export class Rows<Tx> {
     this.options = options;
     this.context = (options.hf as Partial<Client> | undefined)?.context;
     const test = this.context && testAuthorities.get(this.context.engine.properties);
-    this.prefix = (test ? `${TEST_PREFIX}${test}/` : '') + (this.context?.namespace ?? '');
+    this.prefix =
+      (test ? `${TEST_PREFIX}${test}/` : '') + (this.context?.namespace ?? options.namespace ?? '');
     this.turns = new Turns(this.clock);
     this.#port = port;
     this.#keepMs = parseDurationStrict(options.rememberFor ?? '30d', 'rememberFor');
