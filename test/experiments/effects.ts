@@ -155,10 +155,7 @@ async function runCases(
     cases.push({ task, fault, outcomes });
   }
   const rows = await scene.stage.readRows();
-  const listed = await scene.stage.inspect(async (notes) => {
-    const db = await notes.guard({});
-    return await db.effects.list().finally(() => db.close());
-  });
+  const listed = await scene.stage.operate((db) => db.effects.list());
   return cases.map((one) => ({
     ...one,
     login: scene.provider.logins.get(one.task.id),

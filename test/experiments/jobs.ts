@@ -31,7 +31,13 @@ async function prove(stage: Stage): Promise<Report> {
   stage.context.log(steps.first.join(', '));
   const faults = planFaults(steps, PAGES, stage.hasServer);
   const job = new Import(stage, { type: 'job', id: 'import', pages: PAGES });
-  const outcomes = await job.run(faults).finally(() => job.killAll());
+  const outcomes = await job
+    .run(faults)
+    .finally(() => job.killAll())
+    .catch(async (error) => {
+      stage.context.log(JSON.stringify(await stage.operate((db) => db.jobs.list())));
+      throw error;
+    });
   const pages = await countPages(stage, 'import', PAGES);
   const agreeing = outcomes.filter(({ value }) => value && value === outcomes[0]!.value).length;
   const control = await runControl(stage);
@@ -108,11 +114,10 @@ async function killTick(stage: Stage) {
     [...(await stage.readRows())].find(([, rows]) => rows.length === FEW_PAGES / 2) ?? [];
   if (!id) throw new Error('no tick has stopped halfway');
   await victim.kill();
-  await stage.inspect(async (notes) => {
-    const db = await notes.guard({});
+  await stage.operate(async (db) => {
     const isDone = async () =>
       (await db.jobs.list()).some((job) => job.id === id && job.state === 'done');
-    await eventually(isDone, 'the end of the killed tick', STUCK_MS).finally(() => db.close());
+    await eventually(isDone, 'the end of the killed tick', STUCK_MS);
   });
   await Promise.all(replicas.map((one) => one.kill()));
   return await countPages(stage, id, FEW_PAGES);

@@ -47,7 +47,7 @@ export class Replica {
   /** Runs one task at a time. It never rejects: the end of the process is an outcome too. */
   run(task: Task): Promise<Outcome> {
     this.#done = deferred();
-    this.#child.send(task);
+    this.#child.send(task, () => {});
     return Promise.race([this.#done.promise, this.#exited]);
   }
 

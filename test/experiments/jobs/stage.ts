@@ -2,6 +2,7 @@
 import { mkdtempSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import type { DurableCalls } from '../../../packages/holdfast/src/guard/index.ts';
 import type { Context, Report, Results } from '../../../scripts/experiment.ts';
 import { startProxy } from '../../support/servers/proxy.ts';
 import { STORES, type StoreName } from '../../support/stores/index.ts';
@@ -71,8 +72,16 @@ export class Stage {
     await eventually(() => proxy.lostAnswers === expected, 'a lost answer', STUCK_MS);
   }
 
+  /** Opens the guard as an operator does, without an engine. */
+  operate<T>(read: (db: DurableCalls<unknown>) => Promise<T>): Promise<T> {
+    return this.#inspect(async (notes) => {
+      const db = await notes.guard({});
+      return await read(db).finally(() => db.close());
+    });
+  }
+
   /** Uses connections of its own, which no restart has broken. */
-  async inspect<T>(read: (notes: Notes) => Promise<T>): Promise<T> {
+  async #inspect<T>(read: (notes: Notes) => Promise<T>): Promise<T> {
     const notes = await (await STORES[this.#settings.store]()).open(this.database.address);
     return await read(notes).finally(() => notes.close());
   }
@@ -80,7 +89,7 @@ export class Stage {
   /** Returns the values that the workers have inserted, by the id of their job or effect. */
   async readRows(): Promise<Map<string, string[]>> {
     const rows = new Map<string, string[]>();
-    for (const [name, value] of Object.entries(await this.inspect((notes) => notes.readAll()))) {
+    for (const [name, value] of Object.entries(await this.#inspect((notes) => notes.readAll()))) {
       const [id = '', row] = name.split('#');
       if (row) rows.set(id, [...(rows.get(id) ?? []), value]);
     }
