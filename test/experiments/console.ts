@@ -66,7 +66,7 @@ const PARTS = [
 
 export const experiment: Experiment = {
   about:
-    'the console names troubles within 10 s, resolves an effect, is accessible, and changes nothing if it is read-only',
+    'the console names troubles within 10 s, resolves an effect, is accessible, and can be read-only',
   needs: { chromium: 'chromium', initdb: 'postgresql-15', 'redis-server': 'redis-server' },
   async run(context) {
     const { only } = context.options;
