@@ -46,10 +46,14 @@ export interface PgModule {
 /** Errors: `unsupported` if the package cannot be loaded. */
 export async function loadPg(): Promise<PgModule> {
   // Next.js follows this constant, and so copies `pg` into a standalone build.
-  // Because of the `catch`, no bundler fails where `pg` is missing.
+  // Because of the `try` block, no bundler fails where `pg` is missing.
   const name: string = 'pg';
-  const module = await import(name).catch(() => importPeer(name, 'postgres://'));
-  return module.default ?? module;
+  try {
+    const module = await import(name);
+    return module.default ?? module;
+  } catch {
+    return await importPeer(name, 'postgres://');
+  }
 }
 
 /** The SQLSTATE of an error that the server reported. */
