@@ -56,7 +56,7 @@ import pg from 'pg';
 import { guardSql } from './guard.js';
 
 const pool = new pg.Pool({ connectionString: process.env.TEST_DATABASE_URL });
-const guard = guardSql(pool, { idleTimeout: '1s' });
+const guard = await guardSql(pool, { idleTimeout: '1s' });
 const held = (lock) => ({ lock, token: 1, ensureHeld() {} });
 await pool.query('truncate marks');
 after(() => pool.end());

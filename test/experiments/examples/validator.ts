@@ -8,7 +8,12 @@ export const story = defineStory({
   fault: [
     'propose.ts',
     'connect(HOLDFAST_URL',
-    "connect(await import('holdfast/testing').then((t) => t.openMemoryEngine({ random: t.seededRandom(1) }))",
+    // Each machine gets an engine of its own, and both engines claim to be the same one.
+    `connect(await import('holdfast/testing').then(async (testing) => {
+      const engine = testing.openMemoryEngine({ random: testing.seededRandom(1) });
+      await engine.beginHistory({ after: (await engine.status()).history, above: 0, authority: 'one' });
+      return engine;
+    })`,
   ],
   expected: { 'signed heights': '1 2' },
   controls: [
