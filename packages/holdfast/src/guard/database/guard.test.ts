@@ -108,6 +108,19 @@ describe.skipIf(!installed(...postgresCommands))(
       await fails(db.enter(stale, write('old'), { lock: 'a' }), 'stale');
     });
 
+    test('a wait that ends during the rollback of a conflict reports its own end', async () => {
+      const { open, good } = await start();
+      const db = open(
+        {},
+        {
+          lockMark: () => Promise.reject(new HoldfastError('conflict', 'busy')),
+          transaction: (body, scope) => good.transaction(body, scope).finally(() => pause(1_000)),
+        },
+      );
+      await fails(db.enter(held(1), nothing, { wait: '300ms' }), 'deadline-exceeded');
+      await fails(db.once('a', nothing, { wait: '300ms' }), 'deadline-exceeded');
+    });
+
     test('slow work outlasts the idle limit and its wait', async () => {
       const { open, value } = await start();
       const slow = (tx: Sql) => pause(2_500).then(() => writeNote(tx, 'a', 'slow'));

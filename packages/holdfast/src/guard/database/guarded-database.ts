@@ -1,7 +1,7 @@
 /** Runs the transactions of an adapter. Those of the user's work begin by locking and raising the marks. */
 import { abortable, linkAbort } from '../../base/abort.ts';
 import { abortAfter, sleep } from '../../base/clock.ts';
-import { HoldfastError, withOutcome } from '../../model/errors.ts';
+import { abortError, HoldfastError, withOutcome } from '../../model/errors.ts';
 import { notFencedInTime, parseWait } from '../contract.ts';
 import type { GrantVerifier, VerifiedGrants } from '../grants/grant-verifier.ts';
 import { type LockGrant, refuse } from '../grants/verified-grant.ts';
@@ -235,8 +235,8 @@ export class GuardedDatabase<Tx> {
           return prepared;
         });
       } catch (error) {
-        if (isPrepared || limits.signal.aborted || !HoldfastError.is(error, 'conflict'))
-          throw error;
+        if (isPrepared || !HoldfastError.is(error, 'conflict')) throw error;
+        if (limits.signal.aborted) throw abortError(limits.signal, 'rejected');
       }
       await sleep(clock, RETRY_MS);
     }

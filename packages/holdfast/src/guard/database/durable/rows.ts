@@ -175,7 +175,10 @@ export class Rows<Tx> {
             throw error;
           mayHaveCommitted ||= error.outcome === 'unknown';
           const canRetry = TEMPORARY.includes(error.code) && !signal.aborted && runs < RUNS_MAX;
-          if (!canRetry) throw mayHaveCommitted ? withOutcome(error, 'unknown') : error;
+          // A conflict is only a step of the wait, which may have ended during the rollback.
+          const reason =
+            signal.aborted && error.code === 'conflict' ? abortError(signal, 'rejected') : error;
+          if (!canRetry) throw mayHaveCommitted ? withOutcome(reason, 'unknown') : reason;
           failure = error;
         }
         if (runs > runsBefore) {
