@@ -3,7 +3,7 @@ import { type EtcdCommandLine, VERSION as LIBRARY_VERSION } from 'holdfast/inter
 
 export { open, URL_OPTIONS } from './engine/open.ts';
 
-const VERSION = '1.0.0-rc.1';
+const VERSION = '1.0.0-rc.2';
 
 // npm does not compare the versions of peers that are installed globally.
 if (VERSION !== LIBRARY_VERSION) {
