@@ -20,7 +20,6 @@ import { Fleet } from './chaos/fleet.ts';
 import {
   chooseEngines,
   ENGINE_PACKAGES,
-  type Faults,
   REDIS_PACKAGES,
   type RunningEngine,
   withEngine,
@@ -86,15 +85,7 @@ async function runGuarded(
     bankUrl: bank.url,
     isGuarded: true,
   });
-  const faults: Faults = {
-    'pause in a transfer': () => fleet.pauseIn('transfer'),
-    'pause in a tick': () => fleet.pauseIn('tick'),
-    'pause at any moment': () => fleet.pauseOne(),
-    kill: () => fleet.killOne(),
-    'kill of all processes': () => fleet.killAll(),
-    'rolling deployment': () => fleet.deploy(),
-    ...engine.faults,
-  };
+  const faults = { ...fleet.faults, ...engine.faults };
   const counts: Record<string, number> = {};
   const untilMs = performance.now() + 1_000 * Number(options.seconds ?? (long ? LONG_SECONDS : 0));
   const notMade = Object.keys(faults);

@@ -2,7 +2,7 @@
 import type { Context } from '../../../scripts/experiment.ts';
 import { STORES, type StoreName } from '../../support/stores/index.ts';
 import { eventually } from '../../support/waiting.ts';
-import { ACCOUNTS, type Transfer } from './messages.ts';
+import { ACCOUNTS, type Entry, type Transfer } from './messages.ts';
 
 /** All are 0 in a sound bank. */
 export type Audit = Readonly<
@@ -18,6 +18,8 @@ export type Audit = Readonly<
 
 export interface Bank {
   readonly url: string;
+  /** The entries that the processes have appended to a list, in no order. */
+  readList(list: string): Promise<Entry[]>;
   audit(confirmedTransfers: readonly string[]): Promise<Audit>;
   /** Gives the schedule time to catch up. The audit reports what is missing then. */
   waitForMissedTicks(): Promise<void>;
@@ -43,6 +45,7 @@ export async function openBank(context: Context, name: StoreName): Promise<Bank>
   const hasAllTicks = async (): Promise<boolean> => (await audit([]))['ticks missing'] === 0;
   return {
     url,
+    readList: async (list) => parseAll(await readAll(), `${list}/`),
     audit,
     lastTick: async () => Math.max(...parseAll<number>(await readAll(), 'tick/')),
     async excuseTicksAfter(last) {

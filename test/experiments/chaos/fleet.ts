@@ -1,4 +1,4 @@
-/** The processes of the experiment `chaos`, their faults, and what they report. */
+/** The processes of the experiments `chaos` and `soak`, their faults, and what they report. */
 import { type ChildProcess, fork } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -7,6 +7,7 @@ import { bundled } from '../../../scripts/bundled.ts';
 import type { Context } from '../../../scripts/experiment.ts';
 import { isStopped, stopProcess } from '../../support/servers/daemon.ts';
 import { eventually } from '../../support/waiting.ts';
+import type { Faults } from '../support/engines.ts';
 import { type Command, type Event, type Settings, TTL_MS, type Work } from './messages.ts';
 
 const PROCESSES = 3;
@@ -15,6 +16,14 @@ const RECOVERY_MS_MAX = 30_000;
 const TRANSFERS_IN_PAUSE = 10;
 const LOG_LINES_SHOWN = 12;
 
+export interface FleetOptions {
+  /** The path of the program of each process. */
+  readonly program: string;
+  /** Adds a process that is paused like the others, but never killed or replaced. It can collect its garbage with `gc()`. */
+  readonly hasVeteran?: boolean;
+  readonly onEvent?: (event: Event) => void;
+}
+
 export class Fleet {
   /** The ids of the confirmed transfers. */
   readonly transfers: string[] = [];
@@ -22,22 +31,42 @@ export class Fleet {
   refusals = 0;
   readonly #context: Context;
   readonly #settings: Settings;
+  readonly #options: FleetOptions;
   readonly #random: Random;
   /** With the time of their last transfer, the oldest process first. */
   readonly #workers = new Map<ChildProcess, number>();
+  readonly #veteran: ChildProcess | undefined;
   readonly #log: string[] = [];
 
-  static async start(context: Context, settings: Omit<Settings, 'namespace'>): Promise<Fleet> {
-    const fleet = new Fleet(context, { ...settings, namespace: `chaos-${randomUUID()}/` });
+  static async start(
+    context: Context,
+    settings: Omit<Settings, 'namespace'>,
+    options: FleetOptions = { program: 'test/experiments/chaos/worker.ts' },
+  ): Promise<Fleet> {
+    const fleet = new Fleet(context, { ...settings, namespace: `chaos-${randomUUID()}/` }, options);
     fleet.#replenish();
     await fleet.waitForProgress('at the start');
     return fleet;
   }
 
-  private constructor(context: Context, settings: Settings) {
+  private constructor(context: Context, settings: Settings, options: FleetOptions) {
     this.#context = context;
     this.#settings = settings;
+    this.#options = options;
     this.#random = seededRandom(context.seed);
+    this.#veteran = options.hasVeteran ? this.#launch(['--expose-gc']) : undefined;
+  }
+
+  /** The faults of the processes. */
+  get faults(): Faults {
+    return {
+      'pause in a transfer': () => this.pauseIn('transfer'),
+      'pause in a tick': () => this.pauseIn('tick'),
+      'pause at any moment': () => this.#pauseOne(),
+      kill: () => this.#killOne(),
+      'kill of all processes': () => this.#killAll(),
+      'rolling deployment': () => this.#deploy(),
+    };
   }
 
   /** Waits for a tick, and for a transfer of every process. Returns the time that this took. */
@@ -69,27 +98,27 @@ export class Fleet {
     for (const worker of asked) worker.kill('SIGCONT');
   }
 
-  async pauseOne(): Promise<void> {
+  async #pauseOne(): Promise<void> {
     const worker = this.#random.pick(this.#all);
     await stopProcess(worker.pid!);
     await pause(this.#random.next() * 2 * TTL_MS);
     worker.kill('SIGCONT');
   }
 
-  async killOne(): Promise<void> {
-    await this.#end(this.#random.pick(this.#all), 'SIGKILL');
+  async #killOne(): Promise<void> {
+    await this.#end(this.#random.pick(this.#mortals), 'SIGKILL');
     this.#replenish();
   }
 
   /** For a directory, this is also the restart of the engine. */
-  async killAll(): Promise<void> {
-    await Promise.all(this.#all.map((worker) => this.#end(worker, 'SIGKILL')));
+  async #killAll(): Promise<void> {
+    await Promise.all(this.#mortals.map((worker) => this.#end(worker, 'SIGKILL')));
     this.#replenish();
   }
 
   /** Replaces the processes one by one. Each drains its work. */
-  async deploy(): Promise<void> {
-    for (const worker of this.#all) {
+  async #deploy(): Promise<void> {
+    for (const worker of this.#mortals) {
       await this.#end(worker, 'SIGTERM');
       this.#replenish();
       await this.waitForProgress('during a deployment');
@@ -104,15 +133,21 @@ export class Fleet {
     return [...this.#workers.keys()];
   }
 
+  get #mortals(): ChildProcess[] {
+    return this.#all.filter((worker) => worker !== this.#veteran);
+  }
+
   #replenish(): void {
+    while (this.#mortals.length < PROCESSES) this.#launch([]);
+  }
+
+  #launch(execArgv: string[]): ChildProcess {
     // Not an argument, because the URL may contain a password.
     const env = { ...process.env, CHAOS_SETTINGS: JSON.stringify(this.#settings) };
-    while (this.#workers.size < PROCESSES) {
-      const worker = fork(bundled('test/experiments/chaos/worker.ts'), { env, execArgv: [] });
-      this.#context.cleanup(() => worker.kill('SIGKILL'));
-      this.#workers.set(worker, 0);
-      worker.on('message', (event: Event) => this.#record(worker, event));
-    }
+    const worker = fork(bundled(this.#options.program), { env, execArgv });
+    this.#context.cleanup(() => worker.kill('SIGKILL'));
+    this.#workers.set(worker, 0);
+    return worker.on('message', (event: Event) => this.#record(worker, event));
   }
 
   #record(worker: ChildProcess, event: Event): void {
@@ -121,7 +156,8 @@ export class Fleet {
       if (this.#workers.has(worker)) this.#workers.set(worker, performance.now());
     } else if (event.type === 'log') this.#log.push(`${worker.pid}: ${event.message}`);
     else if (event.type === 'tick') this.ticks++;
-    else this.refusals++;
+    else if (event.type === 'refused') this.refusals++;
+    this.#options.onEvent?.(event);
   }
 
   async #end(worker: ChildProcess, signal: 'SIGTERM' | 'SIGKILL'): Promise<void> {

@@ -1,4 +1,4 @@
-/** What the experiment `chaos` and its processes agree on. */
+/** What the experiments `chaos` and `soak` and their processes agree on. */
 import type { StoreName } from '../../support/stores/index.ts';
 
 export const ACCOUNTS = 4;
@@ -10,6 +10,9 @@ export interface Settings {
   readonly bankUrl: string;
   readonly namespace: string;
   readonly isGuarded: boolean;
+  readonly guardOptions?: { readonly forgetAfter: number; readonly rememberFor: number };
+  /** For the control of `soak`: the process never releases the locks of its orders. */
+  readonly forgetsToRelease?: boolean;
 }
 
 /** The bank has the notes `account/NUMBER` with a balance, `tick/…` with a second, and `transfer/…` with this as JSON. */
@@ -19,6 +22,9 @@ export interface Transfer {
   readonly target: number;
   readonly amount: number;
 }
+
+/** What a process appends to another list in the bank. No list may have an entry twice. */
+export type Entry = number | string;
 
 export type Work = 'transfer' | 'tick';
 
@@ -30,4 +36,6 @@ export interface Command {
 export type Event =
   | { readonly type: 'transfer'; readonly id: string }
   | { readonly type: 'tick' | 'refused' }
+  | { readonly type: 'confirmed'; readonly list: string; readonly entry: Entry }
+  | { readonly type: 'heap'; readonly bytes: number }
   | { readonly type: 'log'; readonly message: string };

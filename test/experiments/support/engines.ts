@@ -21,6 +21,8 @@ export type Faults = Readonly<Record<string, () => Promise<void>>>;
 export interface RunningEngine {
   readonly url: string;
   readonly faults: Faults;
+  /** The faults after which the engine lacks writes that it has acknowledged. */
+  readonly losses?: readonly string[];
   /** The faults after which the engine has no data at all. */
   readonly totalLosses?: readonly string[];
 }
@@ -123,6 +125,7 @@ async function startPrimary({ cleanup }: Context): Promise<RunningEngine> {
   return {
     url: `postgres://postgres@127.0.0.1:${proxy.port}/postgres`,
     faults: { 'engine restart': restart, 'failover to a lagging standby': failOver },
+    losses: ['failover to a lagging standby'],
   };
 }
 
@@ -133,10 +136,10 @@ async function query(server: Postgres, sql: string): Promise<string> {
 }
 
 async function startPooler(context: Context): Promise<RunningEngine> {
-  const { url, faults } = await startPrimary(context);
-  const pooler = await startPgBouncer({ port: Number(new URL(url).port) }, { poolSize: 4 });
+  const primary = await startPrimary(context);
+  const pooler = await startPgBouncer({ port: Number(new URL(primary.url).port) }, { poolSize: 4 });
   context.cleanup(() => pooler.stop());
-  return { url: pooler.url, faults };
+  return { ...primary, url: pooler.url };
 }
 
 async function startRedisPrimary(
@@ -147,7 +150,7 @@ async function startRedisPrimary(
   cleanup(() => primary.stop());
   const proxy = await startProxy(primary.port);
   cleanup(() => proxy.close());
-  const losses: Faults = {
+  const totalLosses: Faults = {
     async 'restart without persistence'() {
       await primary.kill();
       primary = await primary.restart();
@@ -165,10 +168,12 @@ async function startRedisPrimary(
     primary = replica;
     proxy.target = replica.port;
   };
+  const faults = { ...totalLosses, 'failover to a lagging replica': failOver };
   return {
     url: `redis://127.0.0.1:${proxy.port}`,
-    faults: { ...losses, 'failover to a lagging replica': failOver },
-    totalLosses: Object.keys(losses),
+    faults,
+    losses: Object.keys(faults),
+    totalLosses: Object.keys(totalLosses),
   };
 }
 

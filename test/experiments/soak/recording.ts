@@ -1,0 +1,74 @@
+/** Records figures over time, and compares the thirds of a run. */
+import { setTimeout as pause } from 'node:timers/promises';
+import { measureEngine, measureSchema } from './sizes.ts';
+
+const SAMPLE_EVERY_MS = 1_000;
+
+export type Figure =
+  | 'heap, kB'
+  | 'engine, kB'
+  | 'engine, entries'
+  | 'guard, kB'
+  | 'guard, rows'
+  | 'connections to the engine'
+  | 'transfers/s';
+
+export interface Period {
+  readonly fromMs: number;
+  readonly toMs: number;
+}
+
+export class Recording {
+  readonly #samples = new Map<Figure, { atMs: number; value: number }[]>();
+
+  get figures(): Figure[] {
+    return [...this.#samples.keys()].sort();
+  }
+
+  add(figure: Figure, value: number): void {
+    const samples = this.#samples.get(figure) ?? [];
+    this.#samples.set(figure, samples);
+    samples.push({ atMs: performance.now(), value });
+  }
+
+  /** `NaN` without a sample, which passes no comparison. */
+  mean(figure: Figure, { fromMs, toMs }: Period): number {
+    const samples = (this.#samples.get(figure) ?? []).filter(
+      ({ atMs }) => atMs >= fromMs && atMs < toMs,
+    );
+    return samples.reduce((sum, { value }) => sum + value, 0) / samples.length;
+  }
+
+  /** Samples the servers and the rate until `signal` aborts. */
+  async follow(
+    source: { readonly engineUrl: string; readonly bankUrl: string; countTransfers(): number },
+    signal: AbortSignal,
+  ): Promise<void> {
+    while (!signal.aborted) {
+      const [sinceMs, before] = [performance.now(), source.countTransfers()];
+      await pause(SAMPLE_EVERY_MS);
+      // A server that is restarting gives no sample.
+      const engine = await measureEngine(source.engineUrl).catch(() => undefined);
+      if (engine) {
+        this.add('engine, kB', engine.bytes / 1_000);
+        this.add('engine, entries', engine.entries);
+        this.add('connections to the engine', engine.connections);
+      }
+      const guard = await measureSchema(source.bankUrl, 'holdfast_guard').catch(() => undefined);
+      if (guard) {
+        this.add('guard, kB', guard.bytes / 1_000);
+        this.add('guard, rows', guard.entries);
+      }
+      const seconds = (performance.now() - sinceMs) / 1_000;
+      this.add('transfers/s', (source.countTransfers() - before) / seconds);
+    }
+  }
+}
+
+export function splitInThirds({ fromMs, toMs }: Period): [Period, Period, Period] {
+  const third = (index: number): Period => ({
+    fromMs: fromMs + (index * (toMs - fromMs)) / 3,
+    toMs: fromMs + ((index + 1) * (toMs - fromMs)) / 3,
+  });
+  return [third(0), third(1), third(2)];
+}
