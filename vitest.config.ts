@@ -54,6 +54,9 @@ const config: ViteUserConfig = {
     // A file cannot change this for its worker.
     maxConcurrency: 5,
     sequence: { sequencer: LongFirst },
+    setupFiles: process.env.HOLDFAST_TEST_COVERAGE
+      ? ['test/experiments/mutants/record-coverage.ts']
+      : [],
     env: {
       // Tests kill servers, but cut no power, so etcd need not wait for the disk. This halves its processor time.
       ETCD_UNSAFE_NO_FSYNC: 'true',

@@ -1,164 +1,123 @@
 /**
- * Plants small faults in random places of the source code, one at a time, and runs the tests that
- * could notice, the nearest first. Prints each fault that no test notices. A person must judge whether a user could: some
- * faults only make the code slower, or change nothing. A fault that causes an endless loop is printed as unnoticed,
- * because no test can report it.
+ * Plants small faults in random places of the client, the engine's rules and the guards' core, one at a time, and runs the tests
+ * that reach each place. A fault is noticed if a test fails or hangs twice with it. A person must judge whether a user could notice
+ * the others: some only make the code slower, or change nothing. They all count as unnoticed.
  *
- * Options: `--folder packages/holdfast/src/client,packages/holdfast/src/engine` limits the places, `--count 60` sets the number of faults.
+ * The long form plants 200 faults. The short one plants 5, in the rules. `--count` and `--area` choose others.
  *
- * Control: the same tests must pass without a fault.
+ * Control: the same tests pass without a fault. That run also records which test file reaches which line.
  */
-import { spawnSync } from 'node:child_process';
-import {
-  chmodSync,
-  cpSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs';
-import { join, relative } from 'node:path';
+import { chmodSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { type Random, seededRandom } from '../../packages/holdfast/src/base/random.ts';
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
-import { readTree } from '../support/source-tree.ts';
-import { changesCode, type Mutation, mutationsOf, plant } from './mutants/mutations.ts';
-import { nearestTests } from './mutants/nearest-tests.ts';
+import { isTest } from '../support/source-tree.ts';
+import { AREAS, type Area } from './mutants/areas.ts';
+import { Copy, listFiles } from './mutants/copy.ts';
+import { type CleanRun, chooseTests } from './mutants/coverage.ts';
+import { changesCode, type Mutation, mutationsOf } from './mutants/mutations.ts';
 
 export const experiment: Experiment = {
   about: 'the tests notice small faults in the code',
-  needs: { git: 'git', unshare: 'util-linux' },
+  needs: { git: 'git', unshare: 'util-linux', postgres: 'postgresql-15' },
   run,
 };
 
-const FOUND_MIN = 0.9;
-/** Hundreds of test files may reach a fault. Those that have not run within this time do not count. */
-const TESTS_SECONDS_MAX = 200;
-const SHORT_SECONDS_MAX = 20;
+const NOTICED_MIN = 0.9;
+const COPIES = 2;
 
 async function run(context: Context): Promise<Report> {
-  const { options, long, scratch, seed } = context;
-  const wanted = Number(options.count ?? (long ? 60 : 3));
-  const seconds = long || options.count ? TESTS_SECONDS_MAX : SHORT_SECONDS_MAX;
+  const { options, long, scratch, seed, log } = context;
+  const wanted = options.area ?? (long ? undefined : 'rules');
+  const areas = Object.entries(AREAS).filter(([name]) => name === (wanted ?? name));
+  if (areas.length === 0) throw new Error(`--area is one of ${Object.keys(AREAS).join(', ')}`);
   // Some tests run programs as another user.
   chmodSync(scratch, 0o755);
-  const copy = join(scratch, 'copy');
-  for (const name of trackedFiles('.')) cpSync(name, join(copy, name), { recursive: true });
-  linkModules(copy);
-  const folder =
-    typeof options.folder === 'string' ? options.folder : 'packages/holdfast/src,packages/etcd/src';
-  const mutations = choose(folder, wanted, seededRandom(seed));
-  const count = mutations.length;
-  const tree = readTree();
-  const unnoticed: Mutation[] = [];
-  let isControlClean = true;
-  for (const mutation of mutations) {
-    const path = join(copy, mutation.file);
-    const source = readFileSync(path, 'utf8');
-    writeFileSync(path, plant(source, mutation));
-    const failed = failingTests(copy, nearestTests(tree, mutation.file), seconds);
-    writeFileSync(path, source);
-    // A test that also fails without the fault says nothing about it.
-    const isControlFailing = !!failed?.length && failingTests(copy, failed)?.length !== 0;
-    if (isControlFailing) isControlClean = false;
-    if (!failed?.length || isControlFailing) unnoticed.push(mutation);
-    context.log(`${verdict(failed, isControlFailing)}: ${describe(mutation)}`);
+  const copies = Array.from({ length: COPIES }, (_, index) => Copy.make(context, `copy-${index}`));
+  const tests = listFiles(areas.flatMap(([, area]) => area.tests)).filter(isTest);
+  const outcomes = await shareOut(copies, tests, (copy, file) => runClean(context, copy, file));
+  const runs = outcomes.filter((outcome) => outcome !== undefined);
+
+  const count = Number(options.count ?? (long ? 200 : 5));
+  const random = seededRandom(seed);
+  const results: Record<string, number | string> = {};
+  const all: boolean[] = [];
+  for (const [name, area] of areas) {
+    const mutations = choose(area, wanted ? count : Math.ceil(count * area.share), random);
+    const verdicts = await shareOut(copies, mutations, async (copy, mutation) => {
+      const files = chooseTests(runs, mutation);
+      const noticedBy = await copy.withFault(mutation, () => findFailure(copy, files));
+      const verdict = noticedBy ? `noticed by ${noticedBy}` : `UNNOTICED by ${files.length} files`;
+      log(`${verdict}: ${describe(mutation)}`);
+      return noticedBy !== undefined;
+    });
+    results[`${name}: noticed`] = `${verdicts.filter(Boolean).length} of ${verdicts.length}`;
+    all.push(...verdicts);
   }
-  const noticed = count - unnoticed.length;
+  const noticed = all.filter(Boolean).length;
+  const failing = tests.length - runs.length;
   return {
-    ok: count > 0 && isControlClean,
-    meetsTargets: noticed >= wanted * FOUND_MIN,
-    results: { faults: count, noticed, 'share that the tests notice': noticed / count },
-    control: { what: 'the same tests without the fault', broke: noticed > 0 && isControlClean },
+    ok: noticed > 0 && failing === 0,
+    meetsTargets: noticed >= all.length * NOTICED_MIN,
+    results: {
+      ...results,
+      faults: all.length,
+      'share that the tests notice': noticed / all.length,
+    },
+    control: { 'test files': tests.length, 'that fail without a fault': failing },
   };
 }
 
-/** Our own packages are relative links, which must lead into the copy. */
-function linkModules(copy: string): void {
-  mkdirSync(join(copy, 'node_modules'));
-  for (const name of readdirSync('node_modules')) {
-    const [from, to] = [
-      join(process.cwd(), 'node_modules', name),
-      join(copy, 'node_modules', name),
-    ];
-    if (/^@?holdfast$/.test(name)) cpSync(from, to, { recursive: true, verbatimSymlinks: true });
-    else symlinkSync(from, to);
-  }
+/** Each copy takes the next item when it is free. The results are in no order. */
+async function shareOut<Item, Result>(
+  copies: readonly Copy[],
+  items: readonly Item[],
+  work: (copy: Copy, item: Item) => Promise<Result>,
+): Promise<Result[]> {
+  const left = items.values();
+  const results: Result[] = [];
+  await Promise.all(
+    copies.map(async (copy) => {
+      for (const item of left) results.push(await work(copy, item));
+    }),
+  );
+  return results;
 }
 
-function trackedFiles(pattern: string): string[] {
-  const { stdout } = spawnSync('git', ['ls-files', pattern], { encoding: 'utf8' });
-  return stdout.split('\n').filter((file) => file !== '');
+/** A file that fails without a fault says nothing about faults, and is left out. */
+async function runClean(context: Context, copy: Copy, file: string): Promise<CleanRun | undefined> {
+  const coverage = join(context.scratch, `${file.replaceAll('/', '-')}.json`);
+  const beganMs = performance.now();
+  const failure = await copy.runTests([file], { coverage });
+  if (failure) return void context.log(`FAILS without a fault: ${file} ${failure.test ?? ''}`);
+  const tookMs = performance.now() - beganMs;
+  return { file, tookMs, scripts: JSON.parse(readFileSync(coverage, 'utf8')) };
 }
 
-/** Any file is as likely as any other, whatever its length. Returns fewer faults if the folder has no more. */
-function choose(folders: string, count: number, random: Random): Mutation[] {
-  const files = folders
-    .split(',')
-    .flatMap((folder) => trackedFiles(`${folder}/*.ts`))
-    .filter((file) => !/\.test\.ts$|\/src\/testing\/|\/gen\//.test(file))
-    .map((file) => mutationsOf(file, readFileSync(file, 'utf8')));
+/** Every place is as likely as any other. */
+function choose({ sources }: Area, count: number, random: Random): Mutation[] {
+  const left = listFiles(sources)
+    .filter((file) => !isTest(file))
+    .flatMap((file) => mutationsOf(file, readFileSync(file, 'utf8')));
   const chosen: Mutation[] = [];
-  while (chosen.length < count) {
-    const candidates = files.filter((left) => left.length > 0);
-    if (candidates.length === 0) break;
-    const mutations = random.pick(candidates);
-    const mutation = random.pick(mutations);
-    mutations.splice(mutations.indexOf(mutation), 1);
+  while (chosen.length < count && left.length > 0) {
+    const mutation = random.pick(left);
+    left.splice(left.indexOf(mutation), 1);
     if (changesCode(readFileSync(mutation.file, 'utf8'), mutation)) chosen.push(mutation);
   }
   return chosen;
 }
 
-/** Runs the files in order until one fails. Returns those that failed, or `undefined` if none failed in time. */
-function failingTests(
-  copy: string,
-  files: readonly string[],
-  seconds = TESTS_SECONDS_MAX,
-): string[] | undefined {
-  if (files.length === 0) return [];
-  const report = join(copy, 'report.json');
-  rmSync(report, { force: true });
-  const progress = join(copy, 'progress.txt');
-  writeFileSync(progress, '');
-  const reporters = ['--reporter=json', '--reporter=./scripts/progress-reporter.mjs'];
-  const options = ['--bail=1', ...reporters, `--outputFile.json=${report}`];
-  const program = [process.execPath, 'node_modules/vitest/vitest.mjs', 'run', ...files, ...options];
-  // At the end of a PID namespace, the servers that the tests have started end, too.
-  const isolated = ['--pid', '--fork', '--kill-child', '--mount-proc', ...program];
-  const command = ['--signal=KILL', `${seconds}`, 'unshare', ...isolated];
-  const env = {
-    ...process.env,
-    HOLDFAST_TEST_ORDER: files.join(),
-    HOLDFAST_TEST_PROGRESS: progress,
-  };
-  const { status } = spawnSync('timeout', command, { cwd: copy, env, stdio: 'ignore' });
-  if (status !== 0 && status !== 1) return failuresSoFar(progress);
-  const { testResults } = JSON.parse(readFileSync(report, 'utf8')) as VitestReport;
-  return testResults
-    .filter(({ status }) => status === 'failed')
-    .map(({ name }) => relative(copy, name));
-}
-
-/** A fault that makes a test hang can also make its clean-up hang, so that the run ends without a report. */
-function failuresSoFar(progress: string): string[] | undefined {
-  const files = readFileSync(progress, 'utf8').match(/(?<=^failed: )\S+/gm);
-  return files ? [...new Set(files)] : undefined;
-}
-
-interface VitestReport {
-  readonly testResults: readonly { readonly name: string; readonly status: string }[];
+/** Returns what has noticed the fault. A failure must repeat, because a busy machine can cause one, too. */
+async function findFailure(copy: Copy, files: readonly string[]): Promise<string | undefined> {
+  const failure = files.length > 0 && (await copy.runTests(files));
+  if (!failure) return undefined;
+  const { file, test } = failure;
+  if (!file) return (await copy.runTests(files)) && 'an error outside the tests';
+  if (await copy.runTests([file], { only: test })) return test ? file : `a hang of ${file}`;
+  return await findFailure(copy, files.slice(files.indexOf(file) + 1));
 }
 
 function describe({ file, line, before, after }: Mutation): string {
   return `${file}:${line}\n    - ${before.trim()}\n    + ${after.trim()}`;
-}
-
-function verdict(failed: readonly string[] | undefined, isControlFailing: boolean): string {
-  if (!failed) return 'UNNOTICED within the time limit';
-  if (failed.length === 0) return 'UNNOTICED';
-  return isControlFailing
-    ? `UNDECIDED, ${failed} does not pass without it either`
-    : `noticed by ${failed}`;
 }

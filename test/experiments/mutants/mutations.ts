@@ -43,13 +43,26 @@ export function mutationsOf(file: string, source: string): Mutation[] {
 
 /** False if the mutation changes only a type, so that the same code runs. */
 export function changesCode(source: string, mutation: Mutation): boolean {
-  const compile = (text: string): string => transformSync(text, { loader: 'ts' }).code;
   try {
     return compile(plant(source, mutation)) !== compile(source);
   } catch {
     // Every test notices a syntax error, which would flatter the result.
     return false;
   }
+}
+
+/** Where the changed line begins in the compiled code, to which V8's coverage refers. */
+export function offsetOfLine(source: string, mutation: Mutation): number {
+  const [original, changed] = [compile(source), compile(plant(source, mutation))];
+  let offset = 0;
+  while (original[offset] === changed[offset]) offset++;
+  const start = original.lastIndexOf('\n', offset) + 1;
+  return start + original.slice(start).search(/[^\s}]/);
+}
+
+/** Gives the same code as `scripts/typescript-hooks.mjs`. */
+function compile(source: string): string {
+  return transformSync(source, { loader: 'ts', target: 'node20' }).code;
 }
 
 export function plant(source: string, { line, after }: Mutation): string {
