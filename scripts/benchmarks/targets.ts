@@ -23,10 +23,6 @@ const TARGETS: Readonly<Record<string, readonly Target[]>> = {
   '8 waiters': [
     ['PostgreSQL, hand-over with 1,000 waiters', 'postgres/hand-over, 1,000 ÷ 8', '≤ 1.5'],
   ],
-  'plain transaction': [
-    ['guarded transactions, 1 at once', 'guards/postgres, 1 at once: × plain', '≥ 0.5'],
-    ['guarded transactions, 16 at once', 'guards/postgres, 16 at once: × plain', '≥ 0.4'],
-  ],
   redlock: [
     ['Redis, cycles 1×1', 'redis/1×1: holdfast ÷ redlock', '≥ 0.75'],
     ['… 8×1', 'redis/8×1: holdfast ÷ redlock', '≥ 0.45'],

@@ -1,30 +1,42 @@
-/** Runs the program of README.md against the packed package. */
+/** Runs the first program of README.md against the packed package. */
 import { spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { expect, onTestFinished, test } from 'vitest';
-import { connect } from '../../packages/holdfast/src/index.ts';
 import { installPacked } from '../../scripts/packed.mjs';
 import { temporaryDirectory } from '../support/directory.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';
-import { eventually } from '../support/waiting.ts';
 
-test.skipIf(!installed(...postgresCommands))(
-  'the program of README.md sells a seat, and runs its schedule',
-  async () => {
+function readProgram(page: string): string {
+  return /```ts\n(.*?)```/s.exec(readFileSync(page, 'utf8'))![1]!;
+}
+
+test('the front page of the site has the program of README.md', () => {
+  expect(readProgram('docs/index.md')).toBe(readProgram('README.md'));
+});
+
+test.skipIf(!installed(...postgresCommands)).each(['SIGKILL', 'SIGSTOP'] as const)(
+  'the program of README.md stores each page once, although its first process gets %s',
+  async (signal) => {
     const cwd = temporaryDirectory();
     await installPacked(cwd, ['pg']);
     await using server = await startPostgres();
-    const [, program] = /```ts\n(.*?)```/s.exec(readFileSync('README.md', 'utf8'))!;
-    const child = spawn(process.execPath, ['--input-type=module', '--eval', program!], {
-      cwd,
-      env: { DATABASE_URL: server.url },
-    });
-    onTestFinished(() => void child.kill('SIGKILL'));
-    await using hf = await connect(server.url);
-    await eventually(async () => (await hf.schedules.list()).length === 1, 'the schedule');
-    expect((await server.psql('table sales')).stdout).toBe('7');
-    await hf.schedules.run('reopen');
-    expect((await server.psql('select count(*) from sales')).stdout).toBe('0');
+    const start = () => {
+      const args = ['--input-type=module', '--eval', readProgram('README.md')];
+      const child = spawn(process.execPath, args, { cwd, env: { DATABASE_URL: server.url } });
+      onTestFinished(() => void child.kill('SIGKILL'));
+      return { child, output: once(child.stdout, 'data'), exit: once(child, 'exit') };
+    };
+    const first = start();
+    await first.output;
+    first.child.kill(signal);
+    const second = start();
+    expect(String(await second.output)).toMatch(/^stored page [1-9]/);
+    first.child.kill('SIGCONT');
+    expect(await second.exit).toEqual([0, null]);
+    expect(await first.exit).toEqual(signal === 'SIGKILL' ? [null, signal] : [0, null]);
+    const { stdout } = await server.psql('select count(*), count(distinct number) from pages');
+    expect(stdout).toBe('20|20');
   },
 );

@@ -20,9 +20,6 @@ const LaboratoryLink = {
 
 export default {
   extends: DefaultTheme,
-  Layout: () =>
-    h(DefaultTheme.Layout, null, {
-      'home-hero-after': () => h(LateWrite),
-      'doc-before': () => h(LaboratoryLink),
-    }),
+  Layout: () => h(DefaultTheme.Layout, null, { 'doc-before': () => h(LaboratoryLink) }),
+  enhanceApp: ({ app }) => void app.component('LateWrite', LateWrite),
 };

@@ -36,7 +36,7 @@ function describe(name, { token, isFrozen }) {
 <template>
   <section class="late-write" aria-labelledby="late-write" :style="{ '--ttl': `${TTL_MS}ms` }">
     <header>
-      <h2 id="late-write">Try to lose a deposit</h2>
+      <h3 id="late-write">Try to lose a deposit</h3>
       <button type="button" @click="bank = openBank()">Start again</button>
     </header>
     <p class="caption" aria-live="polite">{{ bank.caption }}</p>
@@ -49,7 +49,7 @@ function describe(name, { token, isFrozen }) {
         :class="{ holder: bank.holder === name, frozen: process.isFrozen }"
       >
         <header>
-          <h3>{{ name }} adds {{ process.deposit }}</h3>
+          <h4>{{ name }} adds {{ process.deposit }}</h4>
           <span v-if="process.token" class="token">token {{ process.token }}</span>
         </header>
         <p class="faint">{{ describe(name, process) }}</p>
@@ -80,7 +80,7 @@ function describe(name, { token, isFrozen }) {
         :class="[kind, account.balance < account.owed ? 'lost' : account.log.at(-1)?.kind]"
       >
         <header>
-          <h3>{{ TITLES[kind] }}</h3>
+          <h4>{{ TITLES[kind] }}</h4>
           <span v-if="account.mark" :key="account.mark" class="token">mark {{ account.mark }}</span>
         </header>
         <p>
