@@ -55,8 +55,13 @@ app.post('/seats/:seat', async (c) => {
   return c.redirect(`/?${new URLSearchParams({ seat, customer, result })}`, 303);
 });
 
-const showConsole = consoleHandler(hf, { label: 'booking', allowActions: true });
 app.use('/admin/*', basicAuth({ username: 'admin', password: ADMIN_PASSWORD }));
+const showConsole = consoleHandler(hf, {
+  path: '/admin/locks',
+  authorize: () => true, // basicAuth covers this path
+  label: 'booking',
+  allowActions: true,
+});
 app.all('/admin/locks', (c) => showConsole(c.req.raw));
 app.post('/admin/report', async (c) => {
   await nightly.run();

@@ -12,6 +12,7 @@ import { CONSOLE_HEADER } from '../../holdfast/src/http/console-protocol.ts';
 import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';
 
 const OWN = { [CONSOLE_HEADER]: '1' };
+const MOUNT = { path: '/ops', authorize: () => true };
 
 /** Unlike `fetch`, it can send any header. */
 async function send(url: string, method = 'GET', headers: Record<string, string> = OWN) {
@@ -33,7 +34,7 @@ async function startApp(url: string, lock: string, namespace = ''): Promise<Clie
 
 async function standalone(allowActions: ConsoleOptions['allowActions'], namespace = '') {
   const hf = await startApp('memory:', 'secret', namespace);
-  const server = loopbackServer(consoleHandler(hf, { allowActions }));
+  const server = loopbackServer(consoleHandler(hf, { ...MOUNT, allowActions }));
   onTestFinished(() => server.close().closeAllConnections());
   return { hf, api: `http://${await listenAt(server)}/ops?api` };
 }
@@ -97,7 +98,9 @@ test('viewers share a survey', async () => {
   const { hf, api } = await standalone(false);
   const queues = vi.spyOn(hf.engine, 'queues');
   await Promise.all(
-    [1, 2, 3].map(() => consoleHandler(hf)(new Request(`${api}=overview`, { headers: OWN }))),
+    [1, 2, 3].map(() =>
+      consoleHandler(hf, MOUNT)(new Request(`${api}=overview`, { headers: OWN })),
+    ),
   );
   expect(queues).toHaveBeenCalledOnce();
 });

@@ -37,9 +37,12 @@ export async function openClient(
 export async function startConsole(
   context: Context,
   url: string,
-  options?: ConsoleOptions,
+  options?: Partial<ConsoleOptions>,
 ): Promise<string> {
-  const server = loopbackServer(consoleHandler(await openClient(context, url), options));
+  const hf = await openClient(context, url);
+  const server = loopbackServer(
+    consoleHandler(hf, { path: '/', authorize: () => true, ...options }),
+  );
   context.cleanup(() => server.close().closeAllConnections());
   return `http://${await listenAt(server)}/`;
 }

@@ -18,6 +18,8 @@ import { freePort } from '../../support/servers/daemon.ts';
 import { openClient } from './browser.ts';
 
 export const LOGIN = 'user=ann';
+/** Each path, and whether its console allows actions. */
+const MOUNTS = { '/admin/locks': false, '/admin/control': true };
 const PROJECT = resolve('.cache/console');
 const STEP_MS_MAX = 300_000;
 
@@ -63,10 +65,10 @@ export const FRAMEWORKS: Readonly<
 
 async function makeHandlers(context: Context, url: string) {
   const hf = await openClient(context, url);
-  return Object.entries({
-    '/admin/locks': consoleHandler(hf),
-    '/admin/control': consoleHandler(hf, { allowActions: true }),
-  });
+  return Object.entries(MOUNTS).map(
+    ([path, allowActions]) =>
+      [path, consoleHandler(hf, { path, allowActions, authorize: () => true })] as const,
+  );
 }
 
 async function listen({ cleanup }: Context, listener: RequestListener): Promise<string> {
@@ -75,13 +77,16 @@ async function listen({ cleanup }: Context, listener: RequestListener): Promise<
   return `http://${await listenAt(server)}`;
 }
 
-const nextRoute = (options: string): string => `import { connect } from 'holdfast';
+const nextRoute = (
+  path: string,
+  allowActions: boolean,
+): string => `import { connect } from 'holdfast';
   import { consoleHandler } from 'holdfast/http';
   let hf;
   async function handle(request) {
     if (request.headers.get('cookie') !== '${LOGIN}') return new Response('', { status: 401 });
     hf ??= await connect(process.env.HOLDFAST_URL);
-    return consoleHandler(hf, ${options})(request);
+    return consoleHandler(hf, { path: '${path}', allowActions: ${allowActions}, authorize: () => true })(request);
   }
   export { handle as GET, handle as POST };`;
 
@@ -93,8 +98,9 @@ async function buildNext(): Promise<void> {
       dependencies: { next: '16', react: '19', 'react-dom': '19', holdfast },
     }),
     'next.config.mjs': `export default { output: 'standalone', turbopack: { root: import.meta.dirname } };`,
-    'app/admin/locks/route.js': nextRoute('{}'),
-    'app/admin/control/route.js': nextRoute('{ allowActions: true }'),
+    ...Object.fromEntries(
+      Object.entries(MOUNTS).map((mount) => [`app${mount[0]}/route.js`, nextRoute(...mount)]),
+    ),
   };
   for (const [name, text] of Object.entries(files)) {
     mkdirSync(dirname(join(PROJECT, name)), { recursive: true });

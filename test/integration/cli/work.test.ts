@@ -197,15 +197,16 @@ test.skipIf(lacksSqlite)(
     const { hf, db: first } = await (await startDatabase('sqlite')).startApplication();
     const { db } = await (await startDatabase('sqlite')).startApplication();
     const guards = [first, db];
+    const mount = { path: '/', authorize: () => true };
     const [viewer, admin] = [
-      consoleHandler(hf, { guards }),
-      consoleHandler(hf, { guards, allowActions: true }),
+      consoleHandler(hf, { ...mount, guards }),
+      consoleHandler(hf, { ...mount, guards, allowActions: true }),
     ];
     const before = await ask(viewer, 'work');
     expect(before.text).toContain('answered');
     expect(before.text).not.toContain(SECRET);
     expect((await ask(viewer, 'overview')).text).toMatch(/effect-in-doubt.*failed-job/);
-    expect((await ask(consoleHandler(hf), 'overview')).text).not.toContain('failed-job');
+    expect((await ask(consoleHandler(hf, mount), 'overview')).text).not.toContain('failed-job');
 
     const post = { method: 'POST', body: `"${SECRET}"` };
     const resolve = 'resolve-effect&name=pay&decision=answer';

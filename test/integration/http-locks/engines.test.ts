@@ -16,6 +16,7 @@ import { postgresCommands, startPostgres } from '../../support/servers/postgres.
 import { startRedis } from '../../support/servers/redis.ts';
 import { eventually } from '../../support/waiting.ts';
 import { Caller } from './caller.ts';
+import { killWhileWaiting } from './killed-replica.ts';
 
 const closing: (() => unknown)[] = [];
 afterAll(async () => {
@@ -29,8 +30,10 @@ function own<T extends AsyncDisposable>(resource: T): T {
 
 /** Returns the URLs of the engine and of two replicas. */
 async function withReplicas(url: string): Promise<string[]> {
-  const start = async () =>
-    listening(createServer(toNodeHandler(lockApiHandler(own(await connect(url))))), closing);
+  const start = async () => {
+    const handler = lockApiHandler(own(await connect(url)), { path: '/', authorize: () => true });
+    return listening(createServer(toNodeHandler(handler)), closing);
+  };
   return [url, await start(), await start()];
 }
 
@@ -62,11 +65,13 @@ const ENGINES = [
 
 for (const [title, programs, start] of ENGINES) {
   describe.skipIf(!installed(...programs)).concurrent(`on ${title}`, () => {
+    let url: string;
     let hf: Client;
     let a: Caller;
     let b: Caller;
     beforeAll(async () => {
-      const [url, first, second] = await start();
+      const [engine, first, second] = await start();
+      url = engine!;
       hf = own(await connect(url, { holder: 'node' }));
       [a, b] = [new Caller(first!), new Caller(second!)];
     });
@@ -122,6 +127,35 @@ for (const [title, programs, start] of ENGINES) {
       expect(second).toEqual(first);
       expect((await a.inspect(name)).waiters).toEqual([]);
     });
+
+    test.for([0, 20_000])(
+      'only a repeat takes over the claim that a killed replica has left (waitMs %d)',
+      async (waitMs) => {
+        const [name, key] = [`killed/${waitMs}`, randomUUID()];
+        const body = { name, ttlMs: 600_000, holder: 'ada' };
+        const grant = await hf.lock(name).acquire();
+        await killWhileWaiting(url, { body, key, observer: a });
+        const next = hf.lock(name).acquire();
+        await untilWaiters(name, 2);
+        const early = waitMs > 0 ? b.acquire({ ...body, waitMs }, key) : undefined;
+        if (early) await untilWaiters(name, 3).then(() => sleep(300));
+        else await grant.release();
+        const strangers = await Promise.all([
+          a.acquire({ ...body, waitMs: 2_000 }),
+          a.acquire({ ...body, holder: 'eve' }, key),
+        ]);
+        expect(strangers).toMatchObject([{ status: 409 }, { status: 409 }]);
+        await grant.release();
+        const held = await (early ?? b.acquire(body, key));
+        expect(held).toMatchObject({ status: 200 });
+        expect(await a.acquire(body, key)).toEqual(held);
+        expect(await a.renew(held)).toMatchObject({ status: 200 });
+        await a.release(held);
+        // The repeat has kept its place before the later waiter.
+        await using later = await next;
+        expect(later.token).toBeGreaterThan(held.grant.token);
+      },
+    );
 
     test('a grant expires without renewals, and its handle does not fit a later grant of its key', async () => {
       const [name, key] = ['expiry', randomUUID()];

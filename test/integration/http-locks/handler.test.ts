@@ -15,7 +15,7 @@ import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { command } from '../../../packages/holdfast/src/cli/locks/api.ts';
 import { type Client, connect } from '../../../packages/holdfast/src/client/client.ts';
 import { write } from '../../../packages/holdfast/src/client/write.ts';
-import type { Result } from '../../../packages/holdfast/src/engine/contract.ts';
+import type { Operation, Result } from '../../../packages/holdfast/src/engine/contract.ts';
 import { copy } from '../../../packages/holdfast/src/engine/copy.ts';
 import {
   type LockApiOptions,
@@ -25,6 +25,7 @@ import {
 import { listening } from '../../support/listening.ts';
 import { eventually } from '../../support/waiting.ts';
 import { Caller, OPENAPI, schemaErrors } from './caller.ts';
+import { killWhileWaiting } from './killed-replica.ts';
 
 const name = 'orders/1';
 const LONG_WAIT = { name, ttlMs: 60_000, waitMs: 60_000 };
@@ -33,12 +34,15 @@ afterEach(async () => {
   for (const close of closing.splice(0).reverse()) await close();
 });
 
-async function start(options?: LockApiOptions, beside?: Client) {
+async function start(options?: Partial<LockApiOptions>, beside?: Client) {
   const hf = await connect(beside?.engine ?? 'memory:', { namespace: 'shop/' });
   closing.push(() => hf.close());
   const app = express()
     .use(express.json())
-    .use('/internal', toNodeHandler(lockApiHandler(hf, options)));
+    .use(
+      '/internal',
+      toNodeHandler(lockApiHandler(hf, { path: '/internal', authorize: () => true, ...options })),
+    );
   const url = `${await listening(createServer(app), closing)}/internal`;
   return { hf, url, api: new Caller(url) };
 }
@@ -47,14 +51,36 @@ function untilWaiter(api: Caller): Promise<void> {
   return eventually(async () => (await api.inspect(name)).waiters.length === 1, 'a waiter');
 }
 
-function onWrite(
+type Hook = (apply: () => Promise<readonly Result[]>) => Promise<readonly Result[]>;
+
+const isWrite = ({ type }: Operation): boolean => type === 'write';
+const isMove = ({ type }: Operation): boolean => type === 'move';
+const isCommit = (operation: Operation): boolean =>
+  operation.type === 'write' && operation.changes.some(({ value }) => value?.includes('"token"'));
+
+/** Passes each batch with such an operation to `hook`. */
+function intercept(
   { engine }: Client,
-  hook: (apply: () => Promise<readonly Result[]>) => Promise<readonly Result[]>,
+  matches: (operation: Operation) => boolean,
+  hook: Hook,
 ): void {
   const apply = engine.apply.bind(engine);
-  vi.spyOn(engine, 'apply').mockImplementation((batch) =>
-    batch.operations[0]!.type === 'write' ? hook(() => apply(batch)) : apply(batch),
-  );
+  engine.apply = (batch) =>
+    batch.operations.some(matches) ? hook(() => apply(batch)) : apply(batch);
+}
+
+/** Holds back the first such operation. Resolves when it has been sent, with the function that lets it arrive. */
+function delayFirst(hf: Client, matches: (operation: Operation) => boolean): Promise<() => void> {
+  const [sent, arrival] = [deferred<() => void>(), deferred<void>()];
+  let isFirst = true;
+  intercept(hf, matches, async (apply) => {
+    if (!isFirst) return await apply();
+    isFirst = false;
+    sent.resolve(() => arrival.resolve());
+    await arrival.promise;
+    return await apply();
+  });
+  return sent.promise;
 }
 
 test('the OpenAPI file is valid; control: a wrong file and a wrong answer are reported', async () => {
@@ -79,7 +105,7 @@ test('only a program with the secret gets a lock', async () => {
   });
   expect(await acquire({ authorization })).toMatchObject({ grant: { lock: `shop/${name}` } });
   for (const bad of [undefined, '', 'short'])
-    expect(() => lockApiHandler(hf, { secret: bad })).toThrow('16 or more');
+    expect(() => lockApiHandler(hf, { path: '/', secret: bad })).toThrow('16 or more');
 });
 
 test('the command needs a secret beyond loopback', async () => {
@@ -115,9 +141,9 @@ test('a repeat gets the grant of a copy whose caller has left and whose commit g
   const other = await start();
   const { hf, api } = await start({}, other.hf);
   const [key, left] = [randomUUID(), new AbortController()];
-  onWrite(hf, async (apply) => {
+  intercept(hf, isCommit, async (apply) => {
     left.abort();
-    await sleep(200);
+    await sleep(50);
     await apply();
     return deferred<never>().promise;
   });
@@ -128,10 +154,41 @@ test('a repeat gets the grant of a copy whose caller has left and whose commit g
   expect(await other.api.renew(held)).toMatchObject({ status: 200 });
 });
 
+test('a slow copy whose claim is being taken over cannot commit, and answers with the same grant', async () => {
+  const [{ hf, api }, key] = [await start(), randomUUID()];
+  const [commit, move] = [delayFirst(hf, isCommit), delayFirst(hf, isMove)];
+  const slow = api.acquire({ name }, key);
+  const letCommitArrive = await commit;
+  const repeat = api.acquire({ name }, key);
+  const letMoveArrive = await move;
+  letCommitArrive();
+  await sleep(300);
+  letMoveArrive();
+  expect(await repeat).toMatchObject({ status: 200, grant: { generation: 1 } });
+  expect(await slow).toEqual(await repeat);
+  expect(await api.renew(await slow)).toMatchObject({ status: 200 });
+});
+
+test('a late takeover leaves a claim alone whose grant the caller has', async () => {
+  const [{ hf, api }, key] = [await start(), randomUUID()];
+  const isTakeover = (one: Operation): boolean =>
+    one.type === 'write' && one.changes[0]!.value === null;
+  const [commit, takeover] = [delayFirst(hf, isCommit), delayFirst(hf, isTakeover)];
+  const slow = api.acquire({ name }, key);
+  const letCommitArrive = await commit;
+  const repeat = api.acquire({ name }, key);
+  const letTakeoverArrive = await takeover;
+  letCommitArrive();
+  const held = await slow;
+  letTakeoverArrive();
+  expect(await repeat).toEqual(held);
+  expect(await api.renew(held)).toMatchObject({ status: 200 });
+});
+
 test('if records are refused, a release works and an acquire leaves the lock free', async () => {
   const { hf, api } = await start();
   const held = await api.acquire({ name });
-  onWrite(hf, async () => [{ type: 'refused', code: 'no-space', message: 'full' }]);
+  intercept(hf, isWrite, async () => [{ type: 'refused', code: 'no-space', message: 'full' }]);
   expect(await api.release(held)).toEqual({ status: 200 });
   expect(await api.acquire({ name })).toMatchObject({ status: 507 });
   expect((await api.inspect(name)).holders).toEqual([]);
@@ -243,6 +300,18 @@ test('a server obeys users and tenants', async () => {
   expect(await bob.release(held)).toEqual({ status: 200 });
   expect(await waiting).toMatchObject({ status: 200 });
   expect(await bob.acquire({ name }, key)).toMatchObject({ status: 410 });
+});
+
+test('on a server, a user takes over the claim that a killed replica has left', async () => {
+  await using fixture = await ServerFixture.openWithAccessControl();
+  const [bob, key] = [await addUser(fixture, 'bob'), randomUUID()];
+  const first = await bob.acquire(LONG_WAIT);
+  vi.stubEnv('HOLDFAST_PASSWORD', 'pw');
+  onTestFinished(() => void vi.unstubAllEnvs());
+  const url = `etcd://bob@127.0.0.1:${fixture.server.port}`;
+  await killWhileWaiting(url, { body: LONG_WAIT, key, observer: bob });
+  await bob.release(first);
+  expect(await bob.acquire(LONG_WAIT, key)).toMatchObject({ grant: { generation: 1 } });
 });
 
 test('a forged record does not make its caller end another lock', async () => {

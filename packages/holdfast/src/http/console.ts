@@ -1,7 +1,4 @@
-/**
- * The console for any engine, as a function from a request to its response. It refuses the requests of other sites. The
- * caller decides who may use it, and checks the host name.
- */
+/** The console for any engine, as a function from a request to its response. It refuses the requests of other sites. */
 
 import type { Client } from '../client/client.ts';
 import { checkGuards, type WorkSource } from '../client/survey/work.ts';
@@ -9,9 +6,10 @@ import { type ErrorCode, HoldfastError, invalidArgument } from '../model/errors.
 import { checkOptions } from '../model/options.ts';
 import { type ConsoleSource, serveApi } from './console-api.ts';
 import { CONSOLE_HEADER } from './console-protocol.ts';
+import { checkAccess, checkMount, MOUNT_OPTIONS, type MountOptions } from './mount.ts';
 import type { Handler } from './node-handler.ts';
 
-export interface ConsoleOptions {
+export interface ConsoleOptions extends MountOptions {
   /** Whether a request may break locks, control schedules and jobs, and resolve effects. Default: false. */
   readonly allowActions?: boolean | ((request: Request) => boolean | Promise<boolean>) | undefined;
   /** The database guards whose jobs and effects are shown. */
@@ -49,14 +47,12 @@ const STATUSES: Partial<Record<ErrorCode, number>> = {
   internal: 500,
 };
 
-/**
- * Serves the console for the namespace of `hf`. All its requests go to the address of the page, so it works under any
- * path. It has no login: mount it behind that of your application. The handler never rejects.
- */
-export function consoleHandler(hf: Client, options: ConsoleOptions = {}): Handler {
+/** Serves the console for the namespace of `hf`. All its requests go to `options.path`, so it needs one route. The handler never rejects. */
+export function consoleHandler(hf: Client, options: ConsoleOptions): Handler {
   if (!hf?.context)
     throw invalidArgument('consoleHandler: expected the client of `await connect(…)`');
-  checkOptions(options, { allowActions: true, guards: true, label: 'string' });
+  checkMount('consoleHandler', options);
+  checkOptions(options, { ...MOUNT_OPTIONS, allowActions: true, guards: true, label: 'string' });
   const { allowActions = false, label = hf.engine.properties.name } = options;
   if (!['boolean', 'function'].includes(typeof allowActions))
     throw invalidArgument('allowActions: expected a boolean or a function');
@@ -67,7 +63,19 @@ export function consoleHandler(hf: Client, options: ConsoleOptions = {}): Handle
     mayChange: (_, request) =>
       typeof allowActions === 'function' ? allowActions(request) : allowActions,
   };
-  return secure((request) => routeConsole(request, source));
+  const answer = secure(async (request) => {
+    await checkAccess(request, options);
+    if (new URL(request.url).pathname !== options.path)
+      throw new HoldfastError('not-found', `the console is at ${options.path}`);
+    return await routeConsole(request, source);
+  });
+  return async (request) => {
+    const response = await answer(request);
+    // With this header, a browser asks its user for the secret.
+    if (response.status === 401 && options.secret)
+      response.headers.set('www-authenticate', 'Basic realm="Holdfast"');
+    return response;
+  };
 }
 
 /** Turns errors into answers, and adds the security headers. */

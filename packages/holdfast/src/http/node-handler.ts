@@ -4,12 +4,13 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 import { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import type { ReadableStream as NodeStream } from 'node:stream/web';
+import { isPlainPath } from './mount.ts';
 
 export type Handler = (request: Request) => Promise<Response>;
 
-/** `body` is set by a framework that has already read the stream. */
+/** `body` is set by a framework that has already read the stream. Express keeps the whole path in `originalUrl`. */
 export type NodeHandler = (
-  request: IncomingMessage & { body?: unknown },
+  request: IncomingMessage & { body?: unknown; originalUrl?: string },
   response: ServerResponse,
 ) => Promise<void>;
 
@@ -36,7 +37,9 @@ export function toNodeHandler(handler: Handler): NodeHandler {
 }
 
 function toRequest(incoming: Parameters<NodeHandler>[0], signal: AbortSignal): Request {
-  const { method = 'GET', url } = incoming;
+  const { method = 'GET', originalUrl: url = incoming.url ?? '' } = incoming;
+  // The application has checked the path as it was sent, so the handler must not see a different one.
+  if (!isPlainPath(url.split('?')[0]!)) throw new Error('a URL would change this path');
   const headers = Object.entries(incoming.headers).filter(([name]) => !name.startsWith(':')) as [
     string,
     string,

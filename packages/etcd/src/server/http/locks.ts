@@ -44,7 +44,9 @@ async function answer(exchange: Exchange, gateway: Gateway, backend: Backend): P
       clock,
       log: (level, message) => level === 'error' && log?.(level, message, {}),
     });
-    return await lockApiHandler(hf)(toRequest(exchange, wait.signal));
+    // The server authorizes each call of this client for its user.
+    const handle = lockApiHandler(hf, { path: '/', authorize: () => true });
+    return await handle(toRequest(exchange, wait.signal));
   } finally {
     wait.unlink();
     calls.abort();

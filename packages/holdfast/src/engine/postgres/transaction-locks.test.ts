@@ -248,7 +248,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
 
   test('is ended by the console, which spares a later transaction of the same backend', async () => {
     const client = await startClient(servers.direct.url);
-    const handle = consoleHandler(client, { allowActions: true });
+    const handle = consoleHandler(client, { path: '/', authorize: () => true, allowActions: true });
     const { name, tx, take } = await hold();
     const find = async () => (await client.lock(name).inspect()).holder!.generation;
     const press = async (generation: number) => {

@@ -1,6 +1,7 @@
 /**
  * Acquires a lock for an HTTP caller. Copies of one request may run at the same time, on different replicas. Each waits
- * on a session of its own. The first that holds the lock commits the record, and all answer with the grant in it.
+ * on a session of its own. The first that holds the lock commits the record, and all answer with the grant in it. If
+ * that copy does not commit soon, another one takes over its claim.
  */
 import { linkAbort } from '../../base/abort.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
@@ -8,29 +9,13 @@ import { acquireOn } from '../../client/acquire.ts';
 import type { ClientContext } from '../../client/context.ts';
 import { withLimits } from '../../client/limits.ts';
 import { ANSWER_MS_MAX, TRY_TIMEOUT_MS } from '../../client/session/requests.ts';
-import type { OwnClaim } from '../../client/session/session.ts';
-import { Session } from '../../client/session/session.ts';
 import { notAcquiredError } from '../../client/waiting.ts';
+import type { Hold } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { DRIFT } from './grants.ts';
-import {
-  type AcquireId,
-  type AcquireRecord,
-  hash,
-  putRecord,
-  readRecord,
-  recordKey,
-} from './records.ts';
+import { type AcquireRequest, RequestCopy } from './copy.ts';
+import { type AcquireRecord, readRecord, recordKey } from './records.ts';
 
-export interface AcquireRequest extends AcquireId {
-  readonly holder: string;
-  readonly ttlMs: number;
-  readonly waitMs: number;
-  /** Aborts when the caller disconnects. */
-  readonly signal: AbortSignal;
-}
-
-/** The pause before each look for the record of another copy. Most acquires have ended by then. */
+/** The pause before each look at other copies, and before a takeover. Most acquires have ended by then. */
 const COPY_CHECK_MS = 100;
 
 /** The grant in the record may have ended. Errors: `not-acquired`, `conflict`. */
@@ -39,72 +24,42 @@ export async function acquire(
   request: AcquireRequest,
 ): Promise<AcquireRecord> {
   const step = <T>(work: (...args: [ClientContext, AcquireRequest, AbortSignal]) => Promise<T>) =>
-    withLimits(context, { wait: ANSWER_MS_MAX, signal: request.signal }, (signal) =>
-      work(context, request, signal),
-    );
+    inTime({ context, request }, (signal) => work(context, request, signal));
   const explain = async (error: unknown): Promise<never> => {
     // A session also ends when its user loses access. Then this read fails with that reason.
     if (HoldfastError.is(error, 'session-lost')) await step(readRecord);
     throw error;
   };
   const record =
-    (await step(readRecord)) ??
-    (await attempt(context, request, await step(openSession)).catch(explain)) ??
-    (await step(readRecordOfCopy));
+    (await step(readRecord)) ?? (await attempt(await step(RequestCopy.open)).catch(explain));
   if (record.ttlMs === request.ttlMs && record.holder === request.holder) return record;
   const text =
     'this Idempotency-Key was used with another ttlMs or holder: make a new one for each acquire';
   throw new HoldfastError('conflict', text);
 }
 
-/** Takes the place of the host in a claim, so that the copies of a request recognize each other. */
-function requestTag({ secret }: AcquireId): string {
-  return `http-${hash(secret).slice(0, 12)}`;
+function inTime<T>(
+  { context, request }: Pick<RequestCopy, 'context' | 'request'>,
+  work: (signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  return withLimits(context, { wait: ANSWER_MS_MAX, signal: request.signal }, work);
 }
 
-/** Unlike the client's own sessions, it stays at the engine when this process stops renewing it. */
-async function openSession(
-  context: ClientContext,
-  request: AcquireRequest,
-  signal: AbortSignal,
-): Promise<Session> {
-  const { engine, requests, clock, namespace } = context;
-  const { holder, ttlMs } = request;
-  // With the pid of this process, all callers would look like one process that waits for itself.
-  const by = { holder, host: requestTag(request), pid: 0 };
-  const open = async (limit: AbortSignal) => ({
-    sentAtMs: clock.now(),
-    ...(await engine.open({ ttlMs, life: 'ttl', by, namespace }, limit)),
-  });
-  const opened = await requests.retry(open, signal);
-  return new Session(context, { ...opened, drift: DRIFT, health: undefined, watchdog: undefined });
-}
-
-/** Returns the record if this copy has committed it. */
-async function attempt(
-  context: ClientContext,
-  request: AcquireRequest,
-  session: Session,
-): Promise<AcquireRecord | undefined> {
+async function attempt(copy: RequestCopy): Promise<AcquireRecord> {
+  const { session, context } = copy;
   const { sessions, clock } = context;
-  let mayBeCommitted = false;
   const leave = async (): Promise<void> => {
     session.lose('closed', 'the request has ended');
     session.batches.abandon(session.signal.reason);
-    // After a commit, another copy may have given the grant to the caller.
-    if (!mayBeCommitted) await waitAtMost(clock, TRY_TIMEOUT_MS, sessions.endUnrenewed(session));
+    if (!copy.mayBeCommitted)
+      await waitAtMost(clock, TRY_TIMEOUT_MS, sessions.endUnrenewed(session));
   };
   sessions.lastWrites.add(leave);
   try {
-    const claim = await waitForLock(context, request, session);
-    if (!claim) return undefined;
-    mayBeCommitted = true;
-    const record = await commit(context, request, claim);
-    mayBeCommitted = record !== undefined;
-    return record;
-  } catch (error) {
-    mayBeCommitted &&= HoldfastError.from(error).outcome === 'unknown';
-    throw error;
+    await inTime(copy, (signal) => copy.writeTicket(signal));
+    const hold = await waitForLock(copy);
+    const record = hold && (await copy.commit(hold));
+    return record ?? (await inTime(copy, (signal) => findGrantOfCopy(copy, signal)));
   } finally {
     await leave();
     sessions.lastWrites.delete(leave);
@@ -112,28 +67,30 @@ async function attempt(
 }
 
 /** Returns `undefined` if the lock was not free in time, or if another copy has committed. */
-async function waitForLock(
-  context: ClientContext,
-  request: AcquireRequest,
-  session: Session,
-): Promise<OwnClaim | undefined> {
+async function waitForLock(copy: RequestCopy): Promise<Hold | undefined> {
+  const { context, request, session } = copy;
   const { name, waitMs } = request;
-  const terms = {
-    name,
-    names: [context.namespace + name],
-    mode: 'exclusive',
-    wait: waitMs > 0,
-  } as const;
   const { controller, signal, unlink } = linkAbort(request.signal);
-  const withdraw = (): void => controller.abort(notAcquiredError(name, undefined));
-  // If the stream fails, the commit still finds the record.
-  if (terms.wait) waitForRecord(context, request, signal).then(withdraw, () => {});
+  let takenOver: Hold | undefined;
+  const withdraw = (hold?: Hold): void => {
+    takenOver ??= hold;
+    controller.abort(notAcquiredError(name, undefined));
+  };
+  // If a stream fails, the wait goes on, and the look at the holder after it still finds the other copy.
+  const onQueued = (): void => {
+    const ignore = (): void => {};
+    waitForRecord(copy, signal).then(() => withdraw(), ignore);
+    takeOverEarlierClaim(copy, signal).then((hold) => hold && withdraw(hold), ignore);
+  };
+  const names = [context.namespace + name];
+  const terms = { name, names, mode: 'exclusive', wait: waitMs > 0, onQueued } as const;
   try {
-    return await withLimits(context, { wait: waitMs, signal }, (limit) =>
+    const claim = await withLimits(context, { wait: waitMs, signal }, (limit) =>
       acquireOn(context, session, terms, limit),
     );
+    return claim?.holds[0];
   } catch (error) {
-    if (HoldfastError.is(error, 'not-acquired')) return undefined;
+    if (HoldfastError.is(error, 'not-acquired')) return takenOver;
     throw error;
   } finally {
     unlink();
@@ -142,43 +99,45 @@ async function waitForLock(
 }
 
 async function waitForRecord(
-  context: ClientContext,
-  id: AcquireId,
+  { context, request }: RequestCopy,
   signal: AbortSignal,
 ): Promise<void> {
   await sleep(context.clock, COPY_CHECK_MS, signal);
-  for await (const { records } of context.reader.followRecords(recordKey(context, id), signal)) {
-    if (records.length > 0) return;
-  }
+  const updates = context.reader.followRecords(recordKey(context, request), signal);
+  for await (const { records } of updates) if (records.length > 0) return;
 }
 
-/** Goes on if the caller disconnects, so that its next copy finds the grant. */
-async function commit(
-  context: ClientContext,
-  request: AcquireRequest,
-  { session, token, holds }: OwnClaim,
-): Promise<AcquireRecord | undefined> {
-  const { holder, ttlMs } = request;
-  const record = { token, sessionId: session.id, authorityName: session.authority, holder, ttlMs };
-  const key = recordKey(context, request);
-  const changes = [putRecord(context, request, record)];
-  const { type } = await withLimits(context, { wait: ANSWER_MS_MAX }, (signal) =>
-    session.send({ type: 'write', expect: [{ key, version: 0 }], holds, changes }, signal),
-  );
-  return type === 'written' ? record : undefined;
-}
-
-/** Waits while the holder is another copy that has not committed yet. Errors: `not-acquired`. */
-async function readRecordOfCopy(
-  context: ClientContext,
-  id: AcquireId,
+/** Waits until an earlier copy holds the lock. Returns `undefined` if the queue has none, so that most waiters follow no holders. */
+async function takeOverEarlierClaim(
+  copy: RequestCopy,
   signal: AbortSignal,
-): Promise<AcquireRecord> {
+): Promise<Hold | undefined> {
+  const { reader, clock, namespace } = copy.context;
+  const name = namespace + copy.request.name;
+  await sleep(clock, COPY_CHECK_MS, signal);
+  const { holders, waiters } = await reader.queue(name, signal);
+  const first = [...holders, ...waiters].find((claim) => copy.isOfRequest(claim));
+  if (first?.session === copy.session.id) return undefined;
+  for await (const [holder] of reader.followHolders(name, signal)) {
+    if (!holder || !copy.isOfRequest(holder)) continue;
+    await sleep(clock, COPY_CHECK_MS, signal);
+    const hold = await copy.takeOver(holder, signal);
+    if (hold) return hold;
+  }
+  return undefined;
+}
+
+/** Goes on while the holder is a copy of this request that has not committed. Errors: `not-acquired`. */
+async function findGrantOfCopy(copy: RequestCopy, signal: AbortSignal): Promise<AcquireRecord> {
+  const { context, request } = copy;
   for (;;) {
-    const [holder] = (await context.reader.queue(context.namespace + id.name, signal)).holders;
-    const record = await readRecord(context, id, signal);
-    if (record) return record;
-    if (holder?.host !== requestTag(id)) throw notAcquiredError(id.name, holder);
+    const [holder] = (await context.reader.queue(context.namespace + request.name, signal)).holders;
+    const found = await readRecord(context, request, signal);
+    if (found) return found;
+    if (!holder || !copy.isOfRequest(holder)) throw notAcquiredError(request.name, holder);
     await sleep(context.clock, COPY_CHECK_MS, signal);
+    const hold = await copy.takeOver(holder, signal);
+    const record = hold && (await copy.commit(hold));
+    if (record) return record;
   }
 }

@@ -1,8 +1,7 @@
 /** Locks as plain JSON over HTTP, as `docs/openapi.json` describes them. All state is in the engine. */
 
 import { isUtf8 } from 'node:buffer';
-import { timingSafeEqual } from 'node:crypto';
-import { text, utf8 } from '../../base/bytes.ts';
+import { text } from '../../base/bytes.ts';
 import { abortAfter } from '../../base/clock.ts';
 import { readBody } from '../../base/read-body.ts';
 import { parseObject } from '../../base/text.ts';
@@ -16,14 +15,14 @@ import type { Claim } from '../../engine/contract.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkName, checkText } from '../../model/names.ts';
 import { checkOptions, type OptionNames } from '../../model/options.ts';
-import { type AcquireRequest, acquire } from './acquire.ts';
+import { checkAccess, checkMount, MOUNT_OPTIONS, type MountOptions } from '../mount.ts';
+import { acquire } from './acquire.ts';
+import type { AcquireRequest } from './copy.ts';
 import { release, renew } from './grants.ts';
 import { toProblem } from './problems.ts';
 import { formatHandle, type Handle, hash, parseHandle, readRecord } from './records.ts';
 
-export interface LockApiOptions {
-  /** Callers must send it as `Authorization: Bearer …`. Without it, mount the handler behind your own login. */
-  readonly secret?: string | undefined;
+export interface LockApiOptions extends MountOptions {
   /** The number of acquires that may wait at the same time. Default 1,000. */
   readonly waitsMax?: number | undefined;
 }
@@ -44,23 +43,21 @@ const ACQUIRE_FIELDS: OptionNames<AcquireBody> = {
   waitMs: 'number',
 };
 
-/** Serves `/v1/locks` below any path, with the namespace and the rights of `hf`. */
+/** Serves `/v1/locks` below `options.path`, with the namespace and the rights of `hf`. */
 export function lockApiHandler(
   hf: Client,
-  options: LockApiOptions = {},
+  options: LockApiOptions,
 ): (request: Request) => Promise<Response> {
   if (!hf?.context)
     throw invalidArgument('lockApiHandler: expected the client of `await connect(…)`');
-  checkOptions(options, { secret: 'string', waitsMax: 'number' });
-  // `{ secret: process.env.MISSING }` must not let every caller in.
-  if ('secret' in options && !/^[!-~]{16,}$/.test(options.secret ?? ''))
-    throw invalidArgument(
-      'the secret needs 16 or more ASCII characters without spaces: make one with openssl rand -hex 16',
-    );
-  const api = new LockApi(hf.context, options.waitsMax ?? 1_000);
+  checkMount('lockApiHandler', options);
+  checkOptions(options, { ...MOUNT_OPTIONS, waitsMax: 'number' });
+  const api = new LockApi(hf.context, options);
   return async (request) => {
     try {
-      authorize(request, options.secret);
+      if (request.headers.has('origin'))
+        throw new HoldfastError('permission-denied', 'web pages may not use locks: send no Origin');
+      await checkAccess(request, options);
       return Response.json(await api.answer(request), { headers: { 'cache-control': 'no-store' } });
     } catch (error) {
       const problem = toProblem(error);
@@ -74,39 +71,34 @@ export function lockApiHandler(
   };
 }
 
-function authorize({ headers }: Request, secret: string | undefined): void {
-  if (headers.has('origin'))
-    throw new HoldfastError('permission-denied', 'web pages may not use locks: send no Origin');
-  const [, sent = ''] = /^bearer +(.*)/i.exec(headers.get('authorization') ?? '') ?? [];
-  if (secret !== undefined && !timingSafeEqual(utf8(hash(sent)), utf8(hash(secret))))
-    throw new HoldfastError('unauthenticated', 'send the secret as Authorization: Bearer …');
-}
-
 class LockApi {
   readonly #context: ClientContext;
+  readonly #path: string;
   #waitsLeft: number;
 
-  constructor(context: ClientContext, waitsMax: number) {
+  constructor(context: ClientContext, { path, waitsMax = 1_000 }: LockApiOptions) {
     this.#context = context;
+    this.#path = `${path.replace(/\/$/, '')}/v1/locks`;
     this.#waitsLeft = waitsMax;
   }
 
   async answer(request: Request): Promise<object> {
     const { pathname, searchParams } = new URL(request.url);
     const { method, signal } = request;
-    switch (`${method} ${pathname.slice(pathname.lastIndexOf('/v1/'))}`) {
-      case 'POST /v1/locks/acquire':
+    const path = this.#path;
+    switch (`${method} ${pathname}`) {
+      case `POST ${path}/acquire`:
         return await this.#acquire(await readAcquire(this.#context, request));
-      case 'POST /v1/locks/renew':
+      case `POST ${path}/renew`:
         return await this.#renew(await readHandle(this.#context, request), signal);
-      case 'POST /v1/locks/release':
+      case `POST ${path}/release`:
         return await this.#release(await readHandle(this.#context, request));
-      case 'GET /v1/locks':
+      case `GET ${path}`:
         return await this.#inspect(searchParams.get('name') ?? '', signal);
       default:
         throw new HoldfastError(
           'not-found',
-          'use POST /v1/locks/acquire, …/renew or …/release, or GET /v1/locks?name=…',
+          `use POST ${path}/acquire, …/renew or …/release, or GET ${path}?name=…`,
         );
     }
   }
@@ -120,7 +112,7 @@ class LockApi {
     const record = await acquire(this.#context, request).finally(() => {
       this.#waitsLeft += waits;
     });
-    const { token, holder, sessionId, authorityName } = record;
+    const { token, generation, holder, sessionId, authorityName } = record;
     const handle = { name, secret, token };
     const lock = this.#context.namespace + name;
     return {
@@ -129,7 +121,7 @@ class LockApi {
         (limit) => renew(this.#context, { ...handle, record }, limit),
         signal,
       ),
-      grant: { lock, token, holder, generation: 0, sessionId, authorityName },
+      grant: { lock, token, holder, generation, sessionId, authorityName },
     };
   }
 

@@ -26,6 +26,7 @@ export interface Handle extends AcquireId {
 
 export interface AcquireRecord {
   readonly token: Token;
+  readonly generation: number;
   readonly sessionId: string;
   readonly authorityName: string | undefined;
   readonly holder: string;
@@ -52,6 +53,15 @@ export function parseHandle(text: string, namespace: string): Handle {
 
 export function recordKey({ namespace }: ClientContext, { name, secret }: AcquireId): string {
   return namespace + reservedKey('http', name, hash(secret));
+}
+
+/** See `copy.ts`. */
+export function ticketKey(
+  { namespace }: ClientContext,
+  { name, secret }: AcquireId,
+  sessionId: string,
+): string {
+  return namespace + reservedKey('http', name, `ticket-${hash(secret + sessionId)}`);
 }
 
 export async function readRecord(

@@ -1,0 +1,27 @@
+/** A replica of the lock API in a process of its own, which dies without ending its sessions. */
+import { holdfast, waitForOutput } from '../../support/servers/holdfast.ts';
+import { eventually } from '../../support/waiting.ts';
+import { Caller } from './caller.ts';
+
+interface Wait {
+  readonly body: { readonly name: string };
+  readonly key: string;
+  /** A caller of another replica. */
+  readonly observer: Caller;
+}
+
+/** Leaves the claim of a request as the only waiter of its lock. */
+export async function killWhileWaiting(url: string, { body, key, observer }: Wait): Promise<void> {
+  const run = holdfast(['api', url, '--listen', '127.0.0.1:0']);
+  try {
+    const [origin] = await waitForOutput(run, /http:\/\/127\.0\.0\.1:\d+/);
+    new Caller(origin).acquire({ ...body, waitMs: 60_000 }, key).catch(() => {});
+    await eventually(
+      async () => (await observer.inspect(body.name)).waiters.length === 1,
+      'the waiter',
+    );
+  } finally {
+    run.child.kill('SIGKILL');
+    await run.ended;
+  }
+}
