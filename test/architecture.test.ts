@@ -182,7 +182,12 @@ const SOURCE_BANS: readonly Ban[] = [
     instead: 'clock.wakeAt, or sleep of base/clock.ts',
     except: ['base/node/system.ts'],
   },
-  { pattern: /\bconsole\.\w+\(/, instead: 'an error or an observer', except: ['cli', 'etcd/cli'] },
+  {
+    pattern: /\bconsole\.\w+\(|\bstd(out|err)\.write\(/,
+    instead:
+      'an error or an observer; in a command, cli/output.ts, which escapes control characters',
+    except: ['cli/output.ts'],
+  },
   {
     pattern: /\bprocess\.exit\(/,
     instead: 'an error or a hook',
@@ -587,6 +592,8 @@ describe('control: planted faults are reported', () => {
     ['packages/holdfast/src/base/a.ts', 'queueMicrotask(f);'],
     ['packages/holdfast/src/engine/local/a.ts', 'if (process.env.X) f();'],
     ['packages/holdfast/src/client/recipes/a.ts', 'console.log(1);'],
+    ['packages/holdfast/src/cli/a.ts', 'console.error(name);'],
+    ['packages/etcd/src/cli/a.ts', 'process.stdout.write(name);'],
     ['packages/holdfast/src/client/recipes/a.ts', 'export default 1;'],
     [
       'packages/holdfast/src/client/recipes/a.ts',

@@ -6,6 +6,7 @@ import type { Kv } from '../../packages/etcd/src/kv/contract.ts';
 import { openKv } from '../../packages/etcd/src/kv/open.ts';
 import { serve } from '../../packages/etcd/src/server/serve.ts';
 import { utf8 } from '../../packages/holdfast/src/base/bytes.ts';
+import { escapeControls } from '../../packages/holdfast/src/base/text.ts';
 import type { Command } from '../../packages/holdfast/src/cli/command.ts';
 import { exitCodeOf } from '../../packages/holdfast/src/cli/exit-codes.ts';
 import { type Client, connect } from '../../packages/holdfast/src/client/client.ts';
@@ -57,7 +58,11 @@ export async function runCommand(
     return { code, out, said };
   } catch (error) {
     if (!HoldfastError.is(error)) throw error;
-    return { code: exitCodeOf(error), out, said: `${said}holdfast: ${error.message}\n` };
+    return {
+      code: exitCodeOf(error),
+      out,
+      said: `${said}holdfast: ${escapeControls(error.message)}\n`,
+    };
   } finally {
     restore();
     // A command expects its process to end, and so leaves its signal handlers.

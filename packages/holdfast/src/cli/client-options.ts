@@ -5,7 +5,7 @@ import { join, resolve } from 'node:path';
 import { type Client, type ClientOptions, connect } from '../client/client.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { pathOf } from '../storage/directory-url.ts';
-import { printInBackground } from './run/shared-output.ts';
+import { printInBackground, printMessage } from './output.ts';
 import { isDirectory } from './stores.ts';
 
 /** Longer than the library's default, because commands can keep the machine so busy that renewals are late. */
@@ -86,7 +86,7 @@ export function urlOf({ url = process.env.HOLDFAST_URL }: ClientValues): string 
 export function warnIfLocal({ url = process.env.HOLDFAST_URL }: ClientValues): void {
   if (url !== undefined) return;
   const text = 'only the processes of this user on this machine take turns';
-  console.error(`holdfast: ${text}; for several machines set --url or HOLDFAST_URL`);
+  printMessage(`holdfast: ${text}; for several machines set --url or HOLDFAST_URL`);
 }
 
 /** Lets the commands that this process starts use the same locks, also in another working directory. */

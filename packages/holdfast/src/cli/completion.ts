@@ -3,6 +3,7 @@ import { displayName } from '../client/report/describe-queue.ts';
 import { openToRead } from './client-options.ts';
 import { Command } from './command.ts';
 import { readLocks } from './locks/list-locks.ts';
+import { print, printDocument } from './output.ts';
 
 /** The limit is short, because a person waits for the completion. */
 const MS_MAX = 2_000;
@@ -42,7 +43,7 @@ Then open a new shell.`);
 
 for (const [shell, script] of Object.entries(SCRIPTS)) {
   command.verb(shell, `print the script for ${shell}`).handle(async () => {
-    console.log(script);
+    printDocument(script);
     return 0;
   });
 }
@@ -53,7 +54,7 @@ command
   .handle(async ({ program: words }) => {
     const last = words.at(-1) ?? '';
     const found = await candidates(command.parent!, words.slice(0, -1), last);
-    for (const word of found.sort()) if (word.startsWith(last)) console.log(word);
+    for (const word of found.sort()) if (word.startsWith(last)) print(word);
     return 0;
   });
 

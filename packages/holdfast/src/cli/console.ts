@@ -7,6 +7,7 @@ import { openToRead, urlOf } from './client-options.ts';
 import { Command } from './command.ts';
 import { listenAt } from './metrics-server.ts';
 import { URL_OPTION, wholeNumber } from './options.ts';
+import { printMessage } from './output.ts';
 import { waitForStopSignal } from './signals.ts';
 import { isDirectory } from './stores.ts';
 import { DATABASE_OPTION, findDatabase } from './work/database.ts';
@@ -40,7 +41,7 @@ tunnel such as ssh -L.`)
     );
     const address = await listenAt(server, `127.0.0.1:${port}`);
     const stopped = waitForStopSignal();
-    console.error(`console: http://${address}/`);
+    printMessage(`console: http://${address}/`);
     await stopped;
     server.close();
     server.closeAllConnections();

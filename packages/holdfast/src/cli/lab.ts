@@ -23,6 +23,7 @@ import { invalidArgument } from '../model/errors.ts';
 import { Command } from './command.ts';
 import { table } from './locks/list-locks.ts';
 import { JSON_OPTION, oneOf, wholeNumber } from './options.ts';
+import { printDocument } from './output.ts';
 
 export const command = new Command(
   'lab',
@@ -90,9 +91,9 @@ function show(
   { json, svg }: Record<'json' | 'svg', boolean | undefined>,
 ): number {
   const results = settings.map((setting) => ({ setting, figures: compareSetting(setting) }));
-  if (svg) console.log(drawCharts(results));
-  else if (json) console.log(JSON.stringify(results.map(toJson)));
-  else console.log(results.map(describe).join('\n\n\n'));
+  if (svg) printDocument(drawCharts(results));
+  else if (json) printDocument(JSON.stringify(results.map(toJson)));
+  else printDocument(results.map(describe).join('\n\n\n'));
   return 0;
 }
 
@@ -107,7 +108,7 @@ function describe({ setting: { title, statement }, figures }: Result): string {
     formatTheory(figure),
     formatFigure(figure.measured, figure.unit) + (figure.agrees ? '' : ' (differs)'),
   ]);
-  return `${title}\n\n${wrap(statement)}\n\n${table([['', '', 'THEORY', 'RUN'], ...rows])}`;
+  return `${title}\n\n${wrap(statement)}\n\n${table([['', '', 'THEORY', 'RUN'], ...rows]).join('\n')}`;
 }
 
 function wrap(text: string): string {
@@ -136,7 +137,7 @@ async function recommend(values: typeof advisor.values): Promise<number> {
     liars,
     checksTokens,
   });
-  console.log(values.json ? JSON.stringify(advice) : explain(advice));
+  printDocument(values.json ? JSON.stringify(advice) : explain(advice));
   return 0;
 }
 

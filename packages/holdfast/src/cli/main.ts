@@ -1,8 +1,10 @@
 #!/usr/bin/env node
 /** `holdfast COMMAND …`: runs the command, and converts its errors to messages and exit codes. */
+import { inspect } from 'node:util';
 import { refProcess, unrefProcess } from '../base/node/system.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { EXIT, exitCodeOf } from './exit-codes.ts';
+import { printMessage } from './output.ts';
 import { keepOutputBlocking } from './run/shared-output.ts';
 
 async function main(args: readonly string[]): Promise<number> {
@@ -32,11 +34,11 @@ function refusePasswords(args: readonly string[]): void {
   throw invalidArgument(text);
 }
 
-/** `console.log` ignores errors, so a command would succeed although its result is lost, as on a full disk. */
+/** Printing ignores errors, so a command would succeed although its result is lost, as on a full disk. */
 function reportLostOutput({ code, message }: NodeJS.ErrnoException): void {
   // The reader, such as `head`, has closed the pipe.
   if (code === 'EPIPE') return;
-  console.error(`holdfast: cannot write the output: ${message}`);
+  printMessage(`holdfast: cannot write the output: ${message}`);
   process.once('exit', () => {
     process.exitCode ||= EXIT.unavailable;
   });
@@ -51,9 +53,11 @@ process.stderr.on('error', () => {});
 process.stdout.on('error', () => {}).once('error', reportLostOutput);
 process.exitCode = await main(process.argv.slice(2)).catch((error: unknown) => {
   if (HoldfastError.is(error)) {
-    console.error(`holdfast: ${error.message}`);
+    printMessage(`holdfast: ${error.message}`);
     return exitCodeOf(error);
   }
-  console.error(error);
+  // The indent keeps a line feed in the message from forging a line of output.
+  const [first, ...rest] = inspect(error).split('\n');
+  printMessage([first!, ...rest.map((line) => `  ${line}`)]);
   return 1;
 });

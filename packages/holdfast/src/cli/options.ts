@@ -16,11 +16,6 @@ export const ABOVE_OPTION = [
   0 as number,
 ] as const;
 
-/** Prints a text for people, or with `--json` an object for programs. */
-export function printResult(isJson: boolean | undefined, text: string, json: object): void {
-  console.log(isJson ? JSON.stringify(json) : text);
-}
-
 export function wholeNumber(least = 0, most = Number.MAX_SAFE_INTEGER): (text: string) => number {
   return (text) => {
     const value = Number(text);

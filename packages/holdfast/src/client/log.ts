@@ -1,5 +1,6 @@
 /** The log of a client. It shows why a process waits, and why sessions ended. */
 import type { Clock } from '../base/clock.ts';
+import { escapeControls } from '../base/text.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
@@ -29,19 +30,24 @@ function warnOnce(): Log {
   return (level, message, { waitedMs, isStandby, schedule, election, error }) => {
     if (HoldfastError.is(error, 'history-regressed')) {
       // Every waiting call logs this error, so repeats are suppressed.
-      if (error.message !== replacedMessage) process.emitWarning(message, 'HoldfastWarning');
+      if (error.message !== replacedMessage) warn(message);
       replacedMessage = error.message;
       return;
     }
     if (level === 'error' && (schedule ?? election) !== undefined) {
-      process.emitWarning(message, 'HoldfastWarning');
+      warn(message);
       return;
     }
     if (hasWarned || isStandby || !(Number(waitedMs) >= LONG_WAIT_MS)) return;
     hasWarned = true;
     const text = `${message} (the option \`log\` of \`connect\` shows all such waits)`;
-    process.emitWarning(text, 'HoldfastWarning');
+    warn(text);
   };
+}
+
+/** Node.js prints a warning to the terminal, and the text contains the names of other clients. */
+function warn(text: string): void {
+  process.emitWarning(escapeControls(text), 'HoldfastWarning');
 }
 
 /** Returns a log function that never throws. Errors: `invalid-argument`. */

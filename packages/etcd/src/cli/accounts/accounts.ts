@@ -6,7 +6,14 @@ import { Writable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { HoldfastError } from 'holdfast';
 import { invalidArgument } from 'holdfast/engine';
-import { Command, JSON_OPTION, serverUrl } from 'holdfast/internal';
+import {
+  Command,
+  JSON_OPTION,
+  print,
+  printMessage,
+  printPrompt,
+  serverUrl,
+} from 'holdfast/internal';
 import { type EtcdConfig, parseEtcdUrl } from '../../kv/etcd/config.ts';
 import { EtcdKv } from '../../kv/etcd/kv.ts';
 import { AuthService } from '../../wire/messages/methods.ts';
@@ -66,8 +73,8 @@ async function runVerb(
   }
   const result = await verb.run(kv.unary, args, values.prefix ?? false);
   const lines = Array.isArray(result) ? result : [];
-  if (values.json) console.log(JSON.stringify(lines));
-  else for (const line of lines) console.log(Object.values(line).flat().join(' '));
+  if (values.json) print(JSON.stringify(lines));
+  else for (const line of lines) print(Object.values(line).flat().join(' '));
   return 0;
 }
 
@@ -108,13 +115,13 @@ export async function readPassword(name: string): Promise<string> {
 }
 
 async function askPassword(name: string): Promise<string> {
-  process.stderr.write(`password of ${name}: `);
+  printPrompt(`password of ${name}: `);
   const output = new Writable({ write: (_chunk, _encoding, done) => done() });
   const lines = createInterface({ input: process.stdin, output, terminal: true });
   lines.once('SIGINT', () => lines.close());
   lines.once('close', () => lines.emit('line', ''));
   const [password] = (await once(lines, 'line')) as [string];
   lines.close();
-  process.stderr.write('\n');
+  printMessage('');
   return password;
 }

@@ -4,7 +4,7 @@
  */
 import { hostname } from 'node:os';
 import { systemClock } from 'holdfast/engine';
-import { sleep } from 'holdfast/internal';
+import { escapeControls, sleep } from 'holdfast/internal';
 import type { Log, LogLevel } from '../../server/serve.ts';
 import { redacted, scrubbed } from './redaction.ts';
 
@@ -76,10 +76,11 @@ function fields(details: Record<string, unknown>): Record<string, unknown> {
 }
 
 function lineOf(level: LogLevel, message: string, rest: Record<string, unknown>): string {
-  return JSON.stringify({
+  const json = JSON.stringify({
     level: LEVELS[level],
     time: Date.now(),
     ...rest,
     msg: scrubbed(message),
   });
+  return escapeControls(json);
 }

@@ -8,6 +8,7 @@ import {
   flagOf,
   hostAndPort,
   oneOf,
+  printMessage,
   tlsFrom,
   waitAtMost,
   waitForStopSignal,
@@ -148,7 +149,7 @@ async function serveUntilSignal(settings: Values): Promise<number> {
     onExpiry: (warning) => log('warn', warning),
   });
   if (process.stderr.isTTY && server.url.startsWith('http')) {
-    console.error(welcome(server.url, server.backend.authorizer.isAccessControlOff));
+    printMessage(welcome(server.url, server.backend.authorizer.isAccessControlOff));
   }
   await waitForStopSignal();
   if (graceMs > 0) await waitAtMost(systemClock, PREPARE_CLOSE_MS, kv.prepareClose?.());

@@ -1,5 +1,5 @@
 /** The text that a terminal shows when the server has started. Programs read the log instead. */
-export function welcome(url: string, isAccessControlOff: boolean): string {
+export function welcome(url: string, isAccessControlOff: boolean): string[] {
   const lines = [
     '',
     `  console   ${url}/console/`,
@@ -13,5 +13,5 @@ export function welcome(url: string, isAccessControlOff: boolean): string {
       '',
     );
   }
-  return lines.join('\n');
+  return lines;
 }

@@ -1,6 +1,5 @@
 /** `holdfast doctor`: looks for what keeps locks and guards from working, and says what to do. */
 import { existsSync } from 'node:fs';
-import { escapeControls } from '../../base/text.ts';
 import type { Client } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { VERSION } from '../../model/version.ts';
@@ -10,6 +9,7 @@ import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { table } from '../locks/list-locks.ts';
 import { repeated, URL_OPTION } from '../options.ts';
+import { printResult } from '../output.ts';
 import { isDirectory, isRedis } from '../stores.ts';
 import { DATABASE_OPTION, findDatabase } from '../work/database.ts';
 import { checkClock } from './clock.ts';
@@ -56,10 +56,9 @@ finds deadlocks, hot locks, long waits, refused writes, failing and overdue sche
     const findings = await examine(urlOf(values), values.namespace, values.guard ?? []);
     if (database) findings.push(...(await checkWork(database)));
     const rows = findings.map(({ state, check, text }) => [state, check, text]);
-    if (values.json) console.log(escapeControls(JSON.stringify(findings)));
-    else console.log(table(rows));
-    const steps = findings.flatMap(({ check, advice }) => (advice ? `\n${check}: ${advice}` : []));
-    if (!values.json) for (const step of new Set(steps)) console.log(step);
+    const steps = findings.flatMap(({ check, advice }) => (advice ? `${check}: ${advice}` : []));
+    const lines = [...table(rows), ...[...new Set(steps)].flatMap((step) => ['', step])];
+    printResult(values.json, lines, findings);
     return findings.some(({ state }) => state === 'fault') ? EXIT.unavailable : 0;
   });
 

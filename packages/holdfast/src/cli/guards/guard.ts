@@ -18,6 +18,7 @@ import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { Command } from '../command.ts';
 import { listenAt, openMetrics } from '../metrics-server.ts';
 import { checkOptionDependencies, duration, oneOf, repeated } from '../options.ts';
+import { print } from '../output.ts';
 import { openDevice } from './device.ts';
 import { globPattern } from './glob.ts';
 import { sealKeysFrom } from './seal-keys.ts';
@@ -89,9 +90,7 @@ command
   .handle(async ({ branches, lock }) => {
     const locks = guardBranches(branches, process.argv[1]!, lock === undefined ? {} : { lock });
     for (const [branch, name] of locks) {
-      console.log(
-        `${branch} accepts commits under the lock "${name}": holdfast run ${name} -- git …`,
-      );
+      print(`${branch} accepts commits under the lock "${name}": holdfast run ${name} -- git …`);
     }
     return 0;
   });
@@ -111,13 +110,13 @@ async function guardUntilSignal<V extends Values>(
   const marks = resolvePath(toPath(values.marks));
   const common = { marks, ...(await sealRule(values)), ...metrics?.hooks.guard };
   const isNew = !existsSync(marks);
-  console.log(`marks in ${marks}${isNew ? ', which is new: it has no marks yet' : ''}`);
+  print(`marks in ${marks}${isNew ? ', which is new: it has no marks yet' : ''}`);
   const { server, lost, close } = await start(values, common);
   const page = metrics?.page;
   let failure: unknown;
   try {
-    if (page) console.log(`metrics on ${await listenAt(page, values.metrics, 'metrics')}`);
-    console.log(`guarding on ${await listenAt(server, values.listen)}`);
+    if (page) print(`metrics on ${await listenAt(page, values.metrics, 'metrics')}`);
+    print(`guarding on ${await listenAt(server, values.listen)}`);
     const ends = SIGNALS.map((signal) => once(process, signal));
     const [reason] = await Promise.race(lost ? [lost, ...ends] : ends);
     if (HoldfastError.is(reason)) failure = reason;

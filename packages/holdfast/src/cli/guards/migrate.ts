@@ -8,7 +8,7 @@ import { openClient, TTL_OPTION } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { CommandRunner } from '../locks/command-runner.ts';
-import { printInBackground } from '../run/shared-output.ts';
+import { printInBackground, printMessage } from '../output.ts';
 
 export const command = new Command('migrate')
   .description(`run a migration tool for PostgreSQL, one replica at a time
@@ -49,11 +49,11 @@ function migrate(database: Database, grant: Grant, runner: CommandRunner): Promi
       await runner.run(grant, changes);
       const { exitCode = EXIT.lost } = runner;
       if (exitCode === EXIT.lost)
-        console.error('holdfast: the migration was ended, because its lock was lost');
+        printMessage('holdfast: the migration was ended, because its lock was lost');
       return exitCode;
     },
     onUnfinished: () =>
-      console.error(
+      printMessage(
         'holdfast: the previous migration did not finish. If the tool now stops, undo what the last step has done outside a transaction, then follow the advice of the tool',
       ),
     onRefused: ({ message }) => printInBackground(`holdfast: ${message}`),

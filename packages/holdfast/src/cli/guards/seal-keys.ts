@@ -8,7 +8,7 @@ import { Command } from '../command.ts';
 import { loadServerStores } from '../etcd-package.ts';
 import { readFile } from '../files/read-file.ts';
 import { saveFile } from '../files/save-file.ts';
-import { printResult } from '../options.ts';
+import { print, printDocument, printResult } from '../output.ts';
 import { serverUrl } from '../stores.ts';
 
 export const command = new Command('seal-keys')
@@ -46,11 +46,11 @@ async function rotate(values: typeof rotation.values): Promise<number> {
 async function show({ from, save, insecure = false }: typeof command.values): Promise<number> {
   const document = writeSealKeys(publicKeys(await fetchSealKeys(from, { insecure })));
   if (save === undefined) {
-    console.log(document);
+    printDocument(document);
     return 0;
   }
   await saveFile(save, [utf8(`${document}\n`)], { mode: 0o644 });
-  console.log(`${save}: ${readSealKeys(document).length} keys`);
+  print(`${save}: ${readSealKeys(document).length} keys`);
   return 0;
 }
 

@@ -4,6 +4,7 @@ import { literal } from '../../guard/postgres/literal.ts';
 import { type Roles, tryInstallSql } from '../../guard/postgres/sql/schema.ts';
 import { ownerSql, versionSql, withRetriesSql } from '../../postgres/steps.ts';
 import { Command } from '../command.ts';
+import { printDocument } from '../output.ts';
 
 const addRole = (role: string, roles: readonly string[] = []): string[] => [...roles, role];
 
@@ -20,7 +21,7 @@ rights that a restore has changed.`)
   .option('--schema <name>', "the engine's schema, as in its option `schema`; default: holdfast")
   .handle(async ({ owner, app, schema = 'holdfast' }) => {
     const sql = migrationSql(engine.checkSchema(schema), { owner, apps: app });
-    console.log(`-- Made by "holdfast sql".\n${sql};`);
+    printDocument(`-- Made by "holdfast sql".\n${sql};`);
     return 0;
   });
 

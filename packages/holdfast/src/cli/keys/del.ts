@@ -3,6 +3,7 @@ import { withLimits } from '../../client/limits.ts';
 import { commit } from '../../client/recipes/transact.ts';
 import { openToRead } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
+import { print, printMessage } from '../output.ts';
 import { LIMIT } from '../requests.ts';
 import { keyCommand, readRecords } from './key-options.ts';
 
@@ -30,7 +31,7 @@ The exit code is ${EXIT.free} if there is no such key. To end a lock, use "holdf
       );
       deleted += page.length;
     }
-    if (values.json) console.log(JSON.stringify({ deleted }));
-    else console.error(`holdfast: deleted ${deleted} ${deleted === 1 ? 'key' : 'keys'}`);
+    if (values.json) print(JSON.stringify({ deleted }));
+    else printMessage(`holdfast: deleted ${deleted} ${deleted === 1 ? 'key' : 'keys'}`);
     return deleted > 0 ? 0 : EXIT.free;
   });

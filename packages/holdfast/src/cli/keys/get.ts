@@ -1,5 +1,6 @@
 import { openToRead } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
+import { print, printFields, printMessage, printValue } from '../output.ts';
 import { keyCommand, readRecords } from './key-options.ts';
 
 export const command = keyCommand('get')
@@ -8,19 +9,20 @@ export const command = keyCommand('get')
   holdfast get config/theme
   holdfast get config/ --prefix
 
-With --prefix each line has a key, a tab and its value. The exit code is ${EXIT.free} if there is no such key.`)
+With --prefix each line has a key, a tab and its value. Control characters are escaped, except in a single value
+that goes to a pipe or a file. The exit code is ${EXIT.free} if there is no such key.`)
   .handle(async ({ key, prefix, json, ...values }) => {
     await using hf = await openToRead(values);
     let count = 0;
     for await (const page of readRecords(hf, key, prefix)) {
       count += page.length;
       for (const record of page) {
-        if (json) console.log(JSON.stringify(record));
-        else if (prefix) console.log(`${record.key}\t${record.value}`);
-        else process.stdout.write(process.stdout.isTTY ? `${record.value}\n` : record.value);
+        if (json) print(JSON.stringify(record));
+        else if (prefix) printFields([record.key, record.value]);
+        else printValue(record.value);
       }
     }
     if (count > 0) return 0;
-    console.error(`holdfast: there is no key ${JSON.stringify(key)}`);
+    printMessage(`holdfast: there is no key ${JSON.stringify(key)}`);
     return EXIT.free;
   });

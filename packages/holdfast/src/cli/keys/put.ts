@@ -8,6 +8,7 @@ import { invalidArgument } from '../../model/errors.ts';
 import { openClient } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';
+import { print } from '../output.ts';
 import { LIMIT } from '../requests.ts';
 
 export const command = new Command('put')
@@ -27,7 +28,7 @@ Without a value, it is read from standard input. Values are text.`)
     const { version } = await withLimits(hf.context, LIMIT, (signal) =>
       commit(hf.context, (transaction) => transaction.put(key, text), signal),
     );
-    if (values.json) console.log(JSON.stringify({ version }));
+    if (values.json) print(JSON.stringify({ version }));
     return 0;
   });
 

@@ -1,6 +1,7 @@
 import { whileOpen } from '../../client/limits.ts';
 import type { RecordUpdate, StoredRecord } from '../../engine/contract.ts';
 import { openToRead } from '../client-options.ts';
+import { print, printFields } from '../output.ts';
 import { waitForStopSignal } from '../signals.ts';
 import { keyCommand } from './key-options.ts';
 
@@ -10,8 +11,8 @@ export const command = keyCommand('watch')
   holdfast watch config/theme
   holdfast watch orders/ --prefix --json
 
-Each line has "put", a key and its value, or "delete" and a key, with tabs between them. Tabs and line breaks
-in keys and values are not escaped; use --json for scripts. A value that is soon replaced may be skipped.`)
+Each line has "put", a key and its value, or "delete" and a key, with tabs between them. Control characters
+in keys and values are escaped; use --json for scripts. A value that is soon replaced may be skipped.`)
   .handle(async ({ key, prefix, json, ...values }) => {
     await using hf = await openToRead(values);
     const stopping = new AbortController();
@@ -20,8 +21,9 @@ in keys and values are not escaped; use --json for scripts. A value that is soon
       hf.context.reader.followRecords(key, signal),
     );
     for await (const change of toChanges(updates)) {
-      if (prefix || change.key === key)
-        console.log(json ? JSON.stringify(change) : plainLine(change));
+      if (!prefix && change.key !== key) continue;
+      if (json) print(JSON.stringify(change));
+      else printFields([change.type, change.key, ...(change.type === 'put' ? [change.value] : [])]);
     }
     return 0;
   });
@@ -43,8 +45,4 @@ async function* toChanges(updates: AsyncIterable<RecordUpdate>): AsyncGenerator<
       versions.set(record.key, record.version);
     }
   }
-}
-
-function plainLine(change: Change): string {
-  return [change.type, change.key, ...(change.type === 'put' ? [change.value] : [])].join('\t');
 }

@@ -5,6 +5,7 @@ import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { parseGrant } from '../../model/grant.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION, wholeNumber } from '../options.ts';
+import { printMessage } from '../output.ts';
 import { enclosingGrants } from '../run/environment.ts';
 import { readLocksNamed } from './list-locks.ts';
 
@@ -35,7 +36,7 @@ export async function acquire(
     return await acquireKind({ wait: values.try ? 0 : values.wait, signal });
   } catch (error) {
     if (!values.try || !HoldfastError.is(error, 'not-acquired')) throw error;
-    console.error(`holdfast: ${error.message}`);
+    printMessage(`holdfast: ${error.message}`);
     return undefined;
   }
 }

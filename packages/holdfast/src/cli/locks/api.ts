@@ -9,6 +9,7 @@ import { openClient } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { listenAt } from '../metrics-server.ts';
 import { URL_OPTION, wholeNumber } from '../options.ts';
+import { printMessage } from '../output.ts';
 import { waitForStopSignal } from '../signals.ts';
 
 const LOOPBACK = ['127.0.0.1', '::1', 'localhost'];
@@ -35,11 +36,11 @@ and every user of this machine can take locks. It has no TLS: use a private netw
     await using hf = await openClient({ url }, { namespace });
     const server =
       secret === undefined
-        ? loopbackServer(lockApiHandler(hf, { waitsMax }))
-        : createServer(toNodeHandler(lockApiHandler(hf, { waitsMax, secret })));
+        ? loopbackServer(lockApiHandler(hf, { path: '/', waitsMax, authorize: () => true }))
+        : createServer(toNodeHandler(lockApiHandler(hf, { path: '/', waitsMax, secret })));
     const address = await listenAt(server, listen);
     const stopped = waitForStopSignal();
-    console.error(`locks: http://${address}/v1/locks`);
+    printMessage(`locks: http://${address}/v1/locks`);
     await stopped;
     server.close();
     server.closeAllConnections();

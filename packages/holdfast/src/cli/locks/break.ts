@@ -6,6 +6,7 @@ import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';
+import { print, printMessage } from '../output.ts';
 import { LIMIT } from '../requests.ts';
 import { claimJson, readLocksNamed } from './list-locks.ts';
 
@@ -36,9 +37,9 @@ code is ${EXIT.free}.`)
         if (isBroken) broken.push(claim);
       }
     }
-    if (values.json) console.log(JSON.stringify(broken.map(claimJson)));
+    if (values.json) print(JSON.stringify(broken.map(claimJson)));
     if (broken.length > 0) return 0;
     const holder = token === undefined ? 'no holder' : `no holder with the token ${token}`;
-    console.error(`holdfast: "${name}" has ${holder}`);
+    printMessage(`holdfast: "${name}" has ${holder}`);
     return EXIT.free;
   });

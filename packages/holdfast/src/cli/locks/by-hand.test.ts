@@ -104,7 +104,7 @@ test('the columns of a table are aligned, and lines have no spaces at the end', 
     ['a', 'bbb', ''],
     ['ccc', 'd', 'e'],
   ];
-  expect(table(rows)).toBe('a    bbb\nccc  d    e');
+  expect(table(rows)).toEqual(['a    bbb', 'ccc  d    e']);
 });
 
 test('a free lock has its own exit code, and an empty array as JSON', async () => {

@@ -3,6 +3,7 @@ import { constants } from 'node:os';
 import { onAbort } from '../../base/abort.ts';
 import type { Grant } from '../../client/grant.ts';
 import { EXIT } from '../exit-codes.ts';
+import { printMessage } from '../output.ts';
 import { describeStartError } from '../run/start-problem.ts';
 import { type SupervisedCommand, superviseCommand } from '../run/supervised-command.ts';
 import { FORWARDED, NON_TERMINATING_SIGNALS, type Result } from '../run/supervisor.ts';
@@ -73,7 +74,7 @@ export class CommandRunner implements Disposable {
     this.#result = result;
     if (result.error) {
       const [program = ''] = this.#command;
-      console.error(`holdfast: ${program} ${describeStartError(program, result.error)}`);
+      printMessage(`holdfast: ${program} ${describeStartError(program, result.error)}`);
     }
     return !result.isLost;
   }

@@ -2,6 +2,7 @@ import { openClient } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';
+import { print, printMessage } from '../output.ts';
 
 export const command = new Command('cooldown')
   .description(`let something happen at most once in a time
@@ -17,7 +18,7 @@ at once, use holdfast break.`)
   .handle(async ({ lock: name, time, ...values }) => {
     await using hf = await openClient(values);
     const first = await hf.lock(name).cooldown(time);
-    if (values.json) console.log(JSON.stringify({ first }));
-    else if (!first) console.error(`holdfast: "${name}" may not happen again yet`);
+    if (values.json) print(JSON.stringify({ first }));
+    else if (!first) printMessage(`holdfast: "${name}" may not happen again yet`);
     return first ? 0 : EXIT.notAcquired;
   });

@@ -2,6 +2,7 @@
 import { compareText, escapeControls } from '../../base/text.ts';
 import type { Client } from '../../client/client.ts';
 import { claimantName, displayName, kindOf } from '../../client/report/describe-queue.ts';
+import { isSchedulersGroup } from '../../client/schedule/records.ts';
 import type { Claim, Page, Query, Queue } from '../../engine/contract.ts';
 import { readPages } from '../../engine/pages.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -13,7 +14,7 @@ export async function readLocks(hf: Client, prefix: string): Promise<Queue[]> {
   const found = await readWithGroups(prefix, async (start) => {
     const queues: Queue[] = [];
     for await (const page of readPages((query) => readQueues(hf, query), start))
-      queues.push(...page);
+      queues.push(...page.filter(({ name }) => !isSchedulersGroup(name)));
     return queues;
   });
   return found.sort((a, b) => compareText(displayName(a.name), displayName(b.name)));
@@ -59,8 +60,8 @@ export function claimJson(claim: Claim): object {
   return { holder: claimantName(claim), token, sinceMs: heldSinceMs ?? sinceMs, value };
 }
 
-/** Aligns columns, with two spaces between them. Other programs have written the cells, so control characters are escaped. */
-export function table(cells: readonly (readonly string[])[]): string {
+/** Returns lines with aligned columns. The cells are escaped first, because that changes their widths. */
+export function table(cells: readonly (readonly string[])[]): string[] {
   const rows = cells.map((row) => row.map(escapeControls));
   const widths =
     rows[0]?.map((_, column) => Math.max(...rows.map((row) => row[column]!.length))) ?? [];
@@ -69,5 +70,5 @@ export function table(cells: readonly (readonly string[])[]): string {
       .map((cell, column) => cell.padEnd(widths[column]!))
       .join('  ')
       .trimEnd();
-  return rows.map(line).join('\n');
+  return rows.map(line);
 }

@@ -7,6 +7,7 @@ import {
 import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';
+import { print } from '../output.ts';
 import { readLocks, table, toJson } from './list-locks.ts';
 
 export const command = new Command('ls')
@@ -20,7 +21,7 @@ export const command = new Command('ls')
   .handle(async ({ prefix = '', ...values }) => {
     await using hf = await openToRead(values);
     const queues = await readLocks(hf, prefix);
-    if (values.json) console.log(JSON.stringify(queues.map(toJson)));
+    if (values.json) print(JSON.stringify(queues.map(toJson)));
     else if (queues.length > 0) {
       const rows = queues.map((queue) => [
         displayName(queue.name),
@@ -29,7 +30,7 @@ export const command = new Command('ls')
         queue.holders.map(claimantName).join(', ') || 'none',
         String(queue.waiters.length),
       ]);
-      console.log(table([['NAME', 'KIND', 'TOKEN', 'HOLDER', 'WAITING'], ...rows]));
+      print(table([['NAME', 'KIND', 'TOKEN', 'HOLDER', 'WAITING'], ...rows]));
     }
     return 0;
   });

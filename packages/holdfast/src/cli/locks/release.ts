@@ -3,6 +3,7 @@ import { parseGrant } from '../../model/grant.ts';
 import { openClient } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';
+import { print } from '../output.ts';
 
 export const command = new Command('release')
   .description(`release a lock that was taken by hand
@@ -17,6 +18,6 @@ If the lock was lost or released before, the exit code is 79. To take a lock fro
     await using hf = await openClient(values);
     await hf.releaseDetached(text);
     const { lock, token } = parseGrant(text);
-    if (values.json) console.log(JSON.stringify({ lock, token }));
+    if (values.json) print(JSON.stringify({ lock, token }));
     return 0;
   });

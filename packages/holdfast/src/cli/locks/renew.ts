@@ -2,6 +2,7 @@
 import { openClient } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';
+import { print } from '../output.ts';
 
 export const command = new Command('renew')
   .description(`extend the time of a lock that was taken by hand
@@ -15,6 +16,6 @@ The lock stays taken for its whole time from now on. If it was lost, the exit co
   .handle(async ({ grant: text, ...values }) => {
     await using hf = await openClient(values);
     const ttlMs = await hf.renewDetached(text);
-    if (values.json) console.log(JSON.stringify({ ttlMs }));
+    if (values.json) print(JSON.stringify({ ttlMs }));
     return 0;
   });

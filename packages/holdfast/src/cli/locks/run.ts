@@ -4,6 +4,7 @@ import type { Grant } from '../../client/grant.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { exportUrlToChildren, openToLock, TTL_OPTION } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
+import { printMessage } from '../output.ts';
 import { acquire, lockCommand } from './acquire.ts';
 import { CommandRunner } from './command-runner.ts';
 
@@ -48,5 +49,5 @@ With --url kubernetes://NAMESPACE, the lock is a Lease.`)
 /** The command is ended before the deadline, so the grant may still be held. */
 function reportLoss({ name, held, signal }: Grant): void {
   const why = held ? `"${name}" was not renewed in time` : (signal.reason as Error).message;
-  console.error(`holdfast: the command was ended, because its lock was lost: ${why}`);
+  printMessage(`holdfast: the command was ended, because its lock was lost: ${why}`);
 }

@@ -2,6 +2,7 @@
 import { hostname, userInfo } from 'node:os';
 import { openClient } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
+import { tryPrint } from '../output.ts';
 import { exitBySignal, waitForStopSignal } from '../signals.ts';
 import { acquire, lockCommand } from './acquire.ts';
 
@@ -26,7 +27,7 @@ program. Guards accept it as the grant.`)
       const grant = await acquire(hf, name, values, stopping.signal);
       if (!grant) return EXIT.notAcquired;
       const text = await grant.detach({ ttl });
-      if (await print(text)) return 0;
+      if (await tryPrint(text)) return 0;
       // Without the text, the lock could not be used or released.
       await (await hf.resume(text)).release();
       return EXIT.unavailable;
@@ -35,11 +36,6 @@ program. Guards accept it as the grant.`)
       return exitBySignal(await ending);
     }
   });
-
-/** Resolves to false if the line could not be written. */
-function print(line: string): Promise<boolean> {
-  return new Promise((resolve) => process.stdout.write(`${line}\n`, (error) => resolve(!error)));
-}
 
 function userName(): string {
   try {

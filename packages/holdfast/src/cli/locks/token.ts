@@ -5,6 +5,7 @@ import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';
+import { print, printMessage } from '../output.ts';
 import { readLocksNamed } from './list-locks.ts';
 
 export const command = new Command('token')
@@ -20,9 +21,9 @@ one. A command under holdfast run finds its token in HOLDFAST_TOKEN.`)
   .option(...URL_OPTION)
   .handle(async ({ lock: name, ...values }) => {
     const tokens = name.startsWith('{') ? [tokenIn(name)] : await tokensOf(name, values.url);
-    if (values.json) console.log(JSON.stringify(tokens));
-    else if (tokens.length === 0) console.error(`holdfast: "${name}" is free`);
-    else console.log(tokens.join('\n'));
+    if (values.json) print(JSON.stringify(tokens));
+    else if (tokens.length === 0) printMessage(`holdfast: "${name}" is free`);
+    else print(tokens.map(String));
     return tokens.length === 0 ? EXIT.free : 0;
   });
 

@@ -8,6 +8,7 @@ import { isIP } from 'node:net';
 import { systemClock as clock } from '../../base/node/system.ts';
 import type { Grant } from '../../client/grant.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { printMessage } from '../output.ts';
 
 export interface VirtualAddress {
   /** With its prefix length: `10.0.0.1/24`. */
@@ -68,7 +69,7 @@ export async function runWithAddresses<T>(
     return changeAll(removeAddress);
   };
   const giveUp = async (error: Error): Promise<void> => {
-    console.error(`holdfast: ${error.message}`);
+    printMessage(`holdfast: ${error.message}`);
     // First the addresses: another machine adds them as soon as the grant is released.
     await remove();
     await grant.release().catch(() => {});
@@ -104,7 +105,7 @@ async function announce(grant: Grant, { address, device }: VirtualAddress): Prom
   if (isIP(ip) !== 4) return;
   const command = ['arping', '-q', '-U', '-c', '1', '-I', device, ip];
   const problem = await runBefore(deadlineOf(grant), command);
-  if (problem && grant.held) console.error(`holdfast: cannot announce ${address}: ${problem}`);
+  if (problem && grant.held) printMessage(`holdfast: cannot announce ${address}: ${problem}`);
 }
 
 async function removeAddress({ address, device }: VirtualAddress): Promise<void> {

@@ -6,6 +6,7 @@ import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';
+import { print, printMessage } from '../output.ts';
 import { readLocksNamed, table, toJson } from './list-locks.ts';
 
 export const command = new Command('who')
@@ -20,15 +21,15 @@ The exit code is ${EXIT.free} if the lock is free.`)
   .handle(async ({ lock: name, ...values }) => {
     await using hf = await openToRead(values);
     const queues = await readLocksNamed(hf, name);
-    if (values.json) console.log(JSON.stringify(queues.map(toJson)));
-    else if (queues.length === 0) console.error(`holdfast: "${name}" is free`);
+    if (values.json) print(JSON.stringify(queues.map(toJson)));
+    else if (queues.length === 0) printMessage(`holdfast: "${name}" is free`);
     else {
       const rows = queues.flatMap(({ holders, waiters }) => [
         ...holders.map((claim) => row('holds', claim)),
         ...waiters.map((claim) => row('waits', claim)),
       ]);
       const value = rows.some((cells) => cells.at(-1)) ? 'VALUE' : '';
-      console.log(table([['', 'TOKEN', 'SINCE', 'HOLDER', value], ...rows]));
+      print(table([['', 'TOKEN', 'SINCE', 'HOLDER', value], ...rows]));
     }
     return queues.length === 0 ? EXIT.free : 0;
   });

@@ -7,6 +7,7 @@ import { openToRead } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
 import { table } from '../locks/list-locks.ts';
 import { JSON_OPTION, URL_OPTION, wholeNumber } from '../options.ts';
+import { type Lines, print, printMessage } from '../output.ts';
 import { cronCommand, NAMESPACE_OPTION, runSchedules } from './run-schedules.ts';
 
 export const command = cronCommand
@@ -29,7 +30,7 @@ verb('ls', 'list all schedules, and the processes that run them').handle(
     const [list, processes] = await Promise.all([schedules.list(), schedules.processes()]);
     const holders = processes.map(({ holder = '?' }) => holder);
     const alive = `processes with schedules: ${holders.join(', ') || 'none in this namespace (--namespace)'}`;
-    const text = list.length > 0 ? `${table(list.map(scheduleRow))}\n\n${alive}` : alive;
+    const text = list.length > 0 ? [...table(list.map(scheduleRow)), '', alive] : alive;
     return { text, json: { schedules: list, processes: holders } };
   }),
 );
@@ -49,7 +50,7 @@ verb('run', 'run a schedule now, once, and wait for its end; Ctrl-C ends only th
   .handle(
     printing(async (schedules, { name }) => {
       process.once('SIGINT', () => {
-        console.error(`holdfast: the tick of ${name} still runs, or waits; see holdfast cron ls`);
+        printMessage(`holdfast: the tick of ${name} still runs, or waits; see holdfast cron ls`);
         process.kill(process.pid, 'SIGINT');
       });
       const report = await schedules.run(name);
@@ -68,7 +69,10 @@ verb(
     printing(async (schedules, { name, from, until }) => {
       const added = await schedules.backfill(name, parseDate(from), endOfDate(until));
       const lines = added.map((at) => `${name}/${at.toISOString()} is due`);
-      return { text: lines.join('\n') || 'no tick of this period is left to run', json: added };
+      return {
+        text: lines.length > 0 ? lines : 'no tick of this period is left to run',
+        json: added,
+      };
     }),
   );
 
@@ -110,16 +114,16 @@ function verb(name: string, about: string) {
 
 /** The action returns what to print, and the same for `--json`. */
 function printing<V extends ReturnType<typeof verb>['values'] & { name?: string }>(
-  action: (schedules: Client['schedules'], values: V) => Promise<{ text: string; json: unknown }>,
+  action: (schedules: Client['schedules'], values: V) => Promise<{ text: Lines; json: unknown }>,
 ): (values: V) => Promise<number> {
   return async (values) => {
     await using hf = await openToRead(values, { namespace: values.namespace });
     const { text, json } = await action(hf.schedules, values);
     const nothing = `"${values.name}" has no ticks that have ended, or is no schedule`;
-    if (values.json) console.log(JSON.stringify(json));
-    else if (text) console.log(text);
-    else console.error(`holdfast: ${nothing}: see holdfast cron ls`);
-    return text ? 0 : EXIT.free;
+    if (values.json) print(JSON.stringify(json));
+    else if (text.length > 0) print(text);
+    else printMessage(`holdfast: ${nothing}: see holdfast cron ls`);
+    return text.length > 0 ? 0 : EXIT.free;
   };
 }
 

@@ -15,6 +15,7 @@ import {
 import { Command } from '../command.ts';
 import { listenAt, openMetrics } from '../metrics-server.ts';
 import { flagOf, URL_OPTION, wholeNumber } from '../options.ts';
+import { printMessage } from '../output.ts';
 import { checkCommand } from '../run/start-problem.ts';
 import { runTickCommand } from '../run/tick-command.ts';
 import { waitForStopSignal } from '../signals.ts';
@@ -73,7 +74,7 @@ export async function runSchedules(values: Values): Promise<number> {
   const metrics = values.metrics === undefined ? undefined : await openMetrics();
   if (metrics) {
     const page = metrics.page.unref();
-    console.error(`holdfast: metrics on ${await listenAt(page, values.metrics, 'metrics')}`);
+    printMessage(`holdfast: metrics on ${await listenAt(page, values.metrics, 'metrics')}`);
   }
   const observer = metrics?.hooks.observer;
   const engine = { signal: stopping.signal };
@@ -90,15 +91,15 @@ export async function runSchedules(values: Values): Promise<number> {
     hf.schedule(name, cron, jobOf(command, stopping.signal), options),
   );
   const next = new Date(nextMs).toISOString();
-  console.error(
+  printMessage(
     `holdfast: ${schedules.length} scheduled, next at ${next}; holdfast cron ls shows them`,
   );
   for (const { name } of paused) {
-    console.error(`holdfast: ${name} is paused; holdfast cron resume continues it`);
+    printMessage(`holdfast: ${name} is paused; holdfast cron resume continues it`);
   }
   await ending;
   await Promise.all(schedules.map((schedule) => schedule.stop({ wait: STOP_WAIT }))).catch(() =>
-    console.error(
+    printMessage(
       `holdfast: not all ticks were recorded within ${STOP_WAIT}, so they may run again`,
     ),
   );

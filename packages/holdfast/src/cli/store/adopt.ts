@@ -1,6 +1,7 @@
 import { invalidArgument } from '../../model/errors.ts';
 import { Command } from '../command.ts';
-import { ABOVE_OPTION, printResult } from '../options.ts';
+import { ABOVE_OPTION } from '../options.ts';
+import { printResult } from '../output.ts';
 import { isRedis } from '../stores.ts';
 import { beginHistory } from './begin-history.ts';
 import { adviseAuthority } from './open-store.ts';

@@ -1,6 +1,7 @@
 import { urlOf } from '../client-options.ts';
 import { Command } from '../command.ts';
-import { ABOVE_OPTION, printResult, URL_OPTION } from '../options.ts';
+import { ABOVE_OPTION, URL_OPTION } from '../options.ts';
+import { printResult } from '../output.ts';
 import { beginHistory } from './begin-history.ts';
 
 export const command = new Command('advance')

@@ -8,7 +8,7 @@ import { pathOf } from '../../storage/directory-url.ts';
 import { Command } from '../command.ts';
 import { loadServerStores } from '../etcd-package.ts';
 import { saveFile } from '../files/save-file.ts';
-import { printResult } from '../options.ts';
+import { printResult } from '../output.ts';
 import { databaseOf, isDirectory, serverUrl } from '../stores.ts';
 import { isServerStore } from './open-store.ts';
 

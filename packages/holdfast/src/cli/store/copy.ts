@@ -3,7 +3,7 @@
 import { type Copied, type CopyOptions, copy } from '../../engine/copy.ts';
 import { Command } from '../command.ts';
 import { loadServerStores } from '../etcd-package.ts';
-import { printResult } from '../options.ts';
+import { printResult } from '../output.ts';
 import { isRedis } from '../stores.ts';
 import { adviseAuthority, isServerStore, openStore } from './open-store.ts';
 

@@ -3,7 +3,8 @@ import { open } from 'node:fs/promises';
 import { HoldfastError } from '../../model/errors.ts';
 import { pathOf } from '../../storage/directory-url.ts';
 import { Command } from '../command.ts';
-import { ABOVE_OPTION, printResult } from '../options.ts';
+import { ABOVE_OPTION } from '../options.ts';
+import { printResult } from '../output.ts';
 import { restore } from './formats.ts';
 
 export const command = new Command('restore')

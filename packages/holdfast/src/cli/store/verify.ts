@@ -7,7 +7,8 @@ import { MetadataLog } from '../../witness/metadata/log.ts';
 import { parsePolicy } from '../../witness/policy.ts';
 import { Command } from '../command.ts';
 import { readFile } from '../files/read-file.ts';
-import { checkOptionDependencies, printResult } from '../options.ts';
+import { checkOptionDependencies } from '../options.ts';
+import { printResult } from '../output.ts';
 import { verifyStore } from './formats.ts';
 
 export const command = new Command('verify')
@@ -81,7 +82,7 @@ function verifyFile(
     `${file} ${absent ? 'does not exist' : 'has this content'} at commit ${number} of ${log.origin}`,
     ...witnesses.map((one) => `signed by ${one.name} at ${one.at}`),
   ];
-  printResult(json, lines.join('\n'), {
+  printResult(json, lines, {
     log: log.origin,
     commit: number,
     file: findFile(state.trie, file) ?? null,

@@ -13,6 +13,7 @@ import { keeperServer } from '../../witness/server.ts';
 import { Command } from '../command.ts';
 import { readFile } from '../files/read-file.ts';
 import { listenAt } from '../metrics-server.ts';
+import { print } from '../output.ts';
 import { waitForStopSignal } from '../signals.ts';
 
 export const command = new Command(
@@ -44,7 +45,7 @@ command
       throw invalidArgument(
         `the policy has the log ${key.name} already: see holdfast keeper continue`,
       );
-    console.log(writeFilesLine({ key, lock, generation: 1, root: hashTrie(null) }, policy));
+    print(writeFilesLine({ key, lock, generation: 1, root: hashTrie(null) }, policy));
     return 0;
   });
 
@@ -65,7 +66,7 @@ that reaches the address can read the metadata, so put a proxy with TLS and a lo
     await using hf = await connect(store);
     const server = keeperServer(await openKeeper(hf, { witnesses, key }));
     const stopped = waitForStopSignal();
-    console.log(`the keeper listens on ${await listenAt(server, listen)}`);
+    print(`the keeper listens on ${await listenAt(server, listen)}`);
     await stopped;
     server.close().closeAllConnections();
     return 0;
@@ -93,7 +94,7 @@ and restart everything with the new policy. The keeper goes on with its store.`,
     if (key.name !== line.key.name)
       throw invalidArgument(`the new key must have the name ${line.key.name}`);
     const [head] = await exchangeHeads(log, {});
-    console.log(
+    print(
       writeFilesLine(
         { ...line, key, generation: line.generation + 1, root: head!.root },
         readPolicy(policy),

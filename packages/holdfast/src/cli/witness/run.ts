@@ -10,6 +10,7 @@ import { Witness } from '../../witness/witness.ts';
 import { readFile } from '../files/read-file.ts';
 import { tlsFrom } from '../files/tls-files.ts';
 import { listenAt } from '../metrics-server.ts';
+import { print } from '../output.ts';
 import { waitForStopSignal } from '../signals.ts';
 
 interface RunOptions {
@@ -54,7 +55,7 @@ export async function runWitnesses(options: RunOptions): Promise<number> {
       // Requests are safe to repeat, so the shutdown waits for no client.
       closing.push(() => server.close().closeAllConnections());
       const waitSeconds = Math.ceil((witness.votes.signsFromMs - systemClock.wall()) / 1_000);
-      console.log(
+      print(
         `${witness.key.name} listens on ${address}${waitSeconds > 0 ? `, and begins to sign in ${waitSeconds} s` : ''}`,
       );
     }

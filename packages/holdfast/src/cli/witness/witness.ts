@@ -2,6 +2,7 @@
 import { REPLACEMENT_WAIT_MS } from '../../witness/admission/rules.ts';
 import { Command } from '../command.ts';
 import { repeated, wholeNumber } from '../options.ts';
+import { print, printDocument } from '../output.ts';
 import { runWitnesses } from './run.ts';
 import { createStore, saveKey, saveShares, writeTrial } from './setup.ts';
 
@@ -20,7 +21,7 @@ command
   .option('--port <port>', 'the first of four ports', wholeNumber(1, 65_532), 8431 as number)
   .handle(async ({ directory, port }) => {
     const { stores, policy, key } = await writeTrial(directory, port);
-    console.log(`Start the witnesses:
+    printDocument(`Start the witnesses:
   holdfast witness run ${stores.map(quote).join(' ')} --policy ${quote(policy)}
 Use them in a program:
   await openWitnesses(${JSON.stringify(policy)}, { key: ${JSON.stringify(key)} })
@@ -43,7 +44,7 @@ forgets may sign twice. Unless it is a founder, it signs no lease for ${REPLACEM
   .requiredOption('--url <url>', 'its address for holders (required)')
   .option('--founder', 'the group is new; never use this for a witness that replaces another')
   .handle(async ({ directory, name, url, founder }) =>
-    print(await createStore(directory, { name, url, isFounder: founder })),
+    succeedWith(await createStore(directory, { name, url, isFounder: founder })),
   );
 
 command
@@ -55,7 +56,7 @@ command
   )
   .argument('<file>')
   .requiredOption('--name <name>', 'the name of the holder or log (required)')
-  .handle(async ({ file, name }) => print(await saveKey(file, name)));
+  .handle(async ({ file, name }) => succeedWith(await saveKey(file, name)));
 
 command
   .verb(
@@ -86,10 +87,10 @@ the directory: enough of them can forge any certificate.`,
   )
   .argument('<policy>')
   .requiredOption('--save <dir>', 'a new directory for the shares (required)')
-  .handle(async ({ policy, save }) => print(await saveShares(policy, save)));
+  .handle(async ({ policy, save }) => succeedWith(await saveShares(policy, save)));
 
-function print(line: string): number {
-  console.log(line);
+function succeedWith(line: string): number {
+  print(line);
   return 0;
 }
 

@@ -2,7 +2,6 @@
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, waitAtMost } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
-import { escapeControls } from '../../base/text.ts';
 import { withoutCredentials } from '../../base/url.ts';
 import type { WorkSource } from '../../client/survey/work.ts';
 import { operateEffects, operateJobs } from '../../guard/database/durable/operator.ts';
@@ -60,8 +59,7 @@ export async function withDatabase<T>(
     return await request(await abortable(database.open(), signal), { signal });
   } catch (cause) {
     const { code, message, outcome } = HoldfastError.from(signal.aborted ? late : cause);
-    // The message may quote an id or a stored error.
-    throw new HoldfastError(code, escapeControls(message), { outcome, cause });
+    throw new HoldfastError(code, message, { outcome, cause });
   } finally {
     unlink();
   }

@@ -3,6 +3,7 @@ import { text } from 'node:stream/consumers';
 import { parseResolution } from '../../client/survey/resolution.ts';
 import { Command } from '../command.ts';
 import { JSON_OPTION, wholeNumber } from '../options.ts';
+import { print, printMessage } from '../output.ts';
 import { DATABASE_OPTION, DEFAULT_URL_OPTION, withDatabase } from './database.ts';
 import { printReports } from './print.ts';
 
@@ -34,7 +35,7 @@ Answers can be secrets, so they are never printed, and are no arguments.`)
       },
     });
     if (!values.json && reports.some(({ state }) => state === 'in-doubt'))
-      console.log('\n  holdfast effects resolve ID answer|call-again|abandon');
+      print(['', '  holdfast effects resolve ID answer|call-again|abandon']);
     return 0;
   });
 
@@ -54,11 +55,11 @@ command
     await withDatabase(values, ({ effects }, limit) =>
       effects.resolve(id, resolution, { ...limit, attempts }),
     );
-    console.log('the effect is resolved');
+    print('the effect is resolved');
     return 0;
   });
 
 function readAnswer(): Promise<string> {
-  if (process.stdin.isTTY) console.error('holdfast: type the answer as JSON, and then Ctrl-D');
+  if (process.stdin.isTTY) printMessage('holdfast: type the answer as JSON, and then Ctrl-D');
   return text(process.stdin);
 }

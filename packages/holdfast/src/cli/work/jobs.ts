@@ -2,6 +2,7 @@
 import { summarizeJob } from '../../client/survey/work-rows.ts';
 import { Command } from '../command.ts';
 import { JSON_OPTION } from '../options.ts';
+import { print } from '../output.ts';
 import { DATABASE_OPTION, DEFAULT_URL_OPTION, withDatabase } from './database.ts';
 import { printReports } from './print.ts';
 
@@ -33,14 +34,14 @@ export const command = new Command('jobs')
 verb('cancel', 'refuse all further commits of a job; its earlier ones stay').handle(
   async ({ id, ...values }) => {
     await withDatabase(values, ({ jobs }, limit) => jobs.cancel(id, limit));
-    console.log('the job is cancelled');
+    print('the job is cancelled');
     return 0;
   },
 );
 
 verb('restart', 'let a job run again, from its checkpoint').handle(async ({ id, ...values }) => {
   await withDatabase(values, ({ jobs }, limit) => jobs.restart(id, limit));
-  console.log('the job runs again when a process calls it');
+  print('the job runs again when a process calls it');
   return 0;
 });
 

@@ -1,8 +1,8 @@
 /** Prints a list of jobs or effects, with advice on those that need attention. */
-import { escapeControls } from '../../base/text.ts';
 import { ADVICE, WORK_FINDINGS } from '../../client/survey/findings.ts';
 import { type EffectReport, type JobReport, REPORTS_MAX } from '../../model/work.ts';
 import { table } from '../locks/list-locks.ts';
+import { print, printMessage } from '../output.ts';
 
 interface Listing<T> {
   readonly noun: string;
@@ -15,19 +15,19 @@ export function printReports<T extends JobReport | EffectReport>(
   { noun, columns, isJson }: Listing<T>,
 ): void {
   if (reports.length >= REPORTS_MAX)
-    console.error(`holdfast: only the first ${REPORTS_MAX} ${noun} are listed`);
-  if (isJson) console.log(escapeControls(JSON.stringify(reports)));
-  else if (reports.length === 0) console.log(`no ${noun}`);
+    printMessage(`holdfast: only the first ${REPORTS_MAX} ${noun} are listed`);
+  if (isJson) print(JSON.stringify(reports));
+  else if (reports.length === 0) print(`no ${noun}`);
   else {
     const rows = reports.map((report) =>
       Object.values(columns).map((cell) => String(cell(report) ?? '-')),
     );
-    console.log(table([Object.keys(columns), ...rows]));
+    print(table([Object.keys(columns), ...rows]));
     for (const state of new Set(
       reports.map((report): (JobReport | EffectReport)['state'] => report.state),
     )) {
       const kind = WORK_FINDINGS[state];
-      if (kind) console.log(`\n${state}: ${ADVICE[kind]}`);
+      if (kind) print(['', `${state}: ${ADVICE[kind]}`]);
     }
   }
 }

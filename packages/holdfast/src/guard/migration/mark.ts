@@ -130,7 +130,7 @@ async function refuseInvalidIndexes(client: Client): Promise<void> {
        and not exists (select from pg_stat_progress_create_index where index_relid = indexrelid)`,
   );
   if (repairs.length === 0) return;
-  const statements = repairs.map(({ statement }) => `\n  ${statement}`).join('');
+  const statements = repairs.map(({ statement }) => ` ${statement}`).join('');
   const text = `the previous migration did not finish, and there are invalid indexes. Undo what else its last step has done, drop them, and migrate again:${statements}`;
   throw new HoldfastError('conflict', text);
 }

@@ -1,0 +1,58 @@
+/** Names and values come from other programs. In the output of a command, they neither control the terminal nor forge a line. */
+import { execFile } from 'node:child_process';
+import { expect, onTestFinished, test } from 'vitest';
+import { logger } from '../../../packages/etcd/src/cli/log/log.ts';
+import { serveMemory } from '../../support/commands.ts';
+import { MAIN } from '../../support/servers/holdfast.ts';
+
+/** C0, DEL, C1, the separators of lines and paragraphs, and an override and an isolate of direction. */
+const NAME = 'a\x1b[2J\r\x07\x7f\x9b\u2028\u2029\u202e\u2066\nforged';
+const CONTROLS = /[^\P{Cc}\n\t]|[\p{Bidi_Control}\p{Zl}\p{Zp}]|^forged/mu;
+
+async function start() {
+  const server = await serveMemory();
+  const hf = await server.connectAs(NAME);
+  await hf.lock(NAME).acquire();
+  await hf.cell(NAME).update(() => NAME);
+  hf.schedule(`${NAME}-schedule`, '0 0 1 1 *', () => {});
+  await hf.schedules.list();
+  const env = { ...process.env, HOLDFAST_URL: server.url };
+  return (...args: string[]) =>
+    new Promise<string>((resolve) => {
+      const child = execFile(process.execPath, [MAIN, ...args], { env }, (_, out, said) =>
+        resolve(out + said),
+      );
+      onTestFinished(() => void child.kill('SIGKILL'));
+    });
+}
+
+test.each([
+  ['a table', ['ls']],
+  ['JSON', ['ls', '--json']],
+  ['a notice', ['who', `${NAME}-free`]],
+  ['the holder of a taken lock', ['take', NAME, '--try']],
+  ['a grant', ['take', `${NAME}-free`]],
+  ['the log of a wait, and its error', ['run', NAME, '--wait', '2500ms', '--', 'true']],
+  ['a forced release', ['break', NAME, '--reason', 'test', '--json']],
+  ['keys and values', ['get', 'a', '--prefix']],
+  ['the result of an action', ['cron', 'pause', `${NAME}-schedule`]],
+  ['an unknown command', [NAME]],
+])('control characters are escaped in %s', async (_, args) => {
+  const output = await (await start())(...args);
+  expect(output).toContain('forged');
+  expect(output).not.toMatch(CONTROLS);
+});
+
+test('programs still get the exact name from JSON, and the exact value through a pipe', async () => {
+  const run = await start();
+  expect(JSON.parse(await run('ls', '--json'))).toMatchObject([{ name: NAME }]);
+  expect(await run('get', NAME)).toBe(JSON.parse(await run('get', NAME, '--json')).value);
+});
+
+test('control characters are escaped in the log of a server', () => {
+  let written = '';
+  const out = { on: () => {}, writableLength: 0, write: (line: string) => (written += line) };
+  logger(out as unknown as NodeJS.WriteStream).log('warn', NAME, { user: NAME });
+  expect(written).not.toMatch(CONTROLS);
+  expect(JSON.parse(written)).toMatchObject({ msg: NAME, user: NAME });
+});
