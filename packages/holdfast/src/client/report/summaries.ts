@@ -9,13 +9,20 @@ import type { SessionContext } from '../session/context.ts';
 import type { Sessions } from '../session/sessions.ts';
 
 export const SUMMARY_EVERY_MS = 3_000;
-/** A summary outlives its successor's delay, and then ends by itself. */
+/** A summary lasts until the window of a survey has passed its interval, and then ends by itself. */
 const LIFE_MS = 2 * SUMMARY_EVERY_MS;
 const COUNTED_MAX = 1_000;
 export const REPORTED_MAX = 10;
 const WAITED_MS_MIN = 100;
 
-/** The grants of one lock that had to wait, within `SUMMARY_EVERY_MS`. A record is `{ waits }`. */
+/** The value of a record. The interval begins with its first grant, and is in milliseconds since 1970. */
+export interface Summary {
+  readonly fromMs: number;
+  readonly untilMs: number;
+  readonly waits: readonly Waits[];
+}
+
+/** The grants of one lock that had to wait. */
 export interface Waits {
   readonly name: string;
   count: number;
@@ -26,7 +33,6 @@ export class SummaryReporter {
   readonly #context: SessionContext;
   readonly #sessions: Sessions;
   readonly #waits = new Map<string, Waits>();
-  #key: string | undefined;
   #isRefused = false;
 
   constructor(context: SessionContext, sessions: Sessions) {
@@ -48,6 +54,7 @@ export class SummaryReporter {
   async #reportLater(): Promise<void> {
     const { closed } = this.#context;
     const clock = inBackground(this.#context.clock);
+    const fromMs = clock.wall();
     await sleep(clock, SUMMARY_EVERY_MS, closed);
     const waits = [...this.#waits.values()]
       .filter(({ totalMs }) => totalMs >= WAITED_MS_MIN)
@@ -55,14 +62,15 @@ export class SummaryReporter {
     this.#waits.clear();
     if (waits.length === 0) return;
     const limit = abortAfter(clock, SUMMARY_EVERY_MS, undefined, closed);
-    await this.#write(waits.slice(0, REPORTED_MAX), limit.signal).finally(limit.unlink);
+    const summary = { fromMs, untilMs: clock.wall(), waits: waits.slice(0, REPORTED_MAX) };
+    await this.#write(summary, limit.signal).finally(limit.unlink);
   }
 
-  async #write(waits: readonly Waits[], signal: AbortSignal): Promise<void> {
+  async #write(summary: Summary, signal: AbortSignal): Promise<void> {
     try {
       const session = await this.#sessions.openUnrenewed(LIFE_MS, signal);
-      this.#key ??= this.#context.namespace + reservedKey('summary', `by-${session.id}`);
-      const changes = [{ key: this.#key, value: JSON.stringify({ waits }), isEphemeral: true }];
+      const key = this.#context.namespace + reservedKey('summary', `by-${session.id}`);
+      const changes = [{ key, value: JSON.stringify(summary), isEphemeral: true }];
       await session.send({ type: 'write', expect: [], holds: [], changes }, signal);
     } catch (error) {
       this.#isRefused =

@@ -16,6 +16,11 @@ import { LATE_MS_MAX, type OpenTick, type ScheduleState, type TickReport } from 
 /** The group of the processes that have schedules. The prefix keeps it apart from the groups of an application. */
 export const SCHEDULERS = 'holdfast.schedulers';
 
+/** Lists of locks leave this group out, because the application has not made it. */
+export function isSchedulersGroup(queueName: string): boolean {
+  return queueName.endsWith(reservedKey('group', SCHEDULERS));
+}
+
 /** Several times the length with `OPEN_MAX` ticks. */
 const STATE_LENGTH_MAX = 65_536;
 
@@ -54,7 +59,9 @@ export function parseState({ value, version }: StoredRecord): ScheduleState {
 function isWellFormed({ open, ...rest }: ScheduleState): boolean {
   return (
     isFlatObject(rest) &&
-    [rest.cron, rest.timeZone, rest.recent ?? ''].every((one) => typeof one === 'string') &&
+    [rest.cron, rest.timeZone, rest.recent ?? '', rest.lastError ?? ''].every(
+      (one) => typeof one === 'string',
+    ) &&
     Number.isFinite(rest.seenMs) &&
     Array.isArray(open) &&
     open.every((tick: OpenTick) => isFlatObject(tick) && Number.isFinite(tick.atMs))

@@ -55,6 +55,8 @@ export interface ScheduleState extends Expression {
   readonly doneMs?: number | undefined;
   /** The last attempts, the oldest first: `+` for a success, `-` for a failure. */
   readonly recent?: string | undefined;
+  /** The error of the newest failure in `recent`. */
+  readonly lastError?: string | undefined;
   /** The holder that made the last step. It triggers the next tick. Other processes do so only if it fails to. */
   readonly by: string;
   /** When a process with this schedule last changed the state. */
@@ -201,7 +203,7 @@ export function start(
     const about = { attempts, takenOver: LOST_MAX, refused };
     const report = { atMs, state: 'failed', why: lost, ...about } as const;
     return {
-      state: { ...state, open: others, recent: withAttempt(state, report) },
+      state: { ...withAttempt(state, report), open: others },
       reports: [...reports, report],
       started: undefined,
     };
@@ -210,9 +212,11 @@ export function start(
   return { state: { ...state, open: [started, ...others] }, reports, started };
 }
 
-function withAttempt({ recent = '' }: ScheduleState, { state }: Outcome): string {
-  if (state === 'cancelled') return recent;
-  return (recent + (state === 'failed' ? '-' : '+')).slice(-RECENT_MAX);
+function withAttempt(present: ScheduleState, { state, why }: Outcome): ScheduleState {
+  if (state === 'cancelled') return present;
+  const recent = `${present.recent ?? ''}${state === 'failed' ? '-' : '+'}`.slice(-RECENT_MAX);
+  if (state === 'failed') return { ...present, recent, lastError: why };
+  return { ...present, recent, lastError: recent.includes('-') ? present.lastError : undefined };
 }
 
 /** How many attempts were lost with their process. */
@@ -261,15 +265,15 @@ export function finish(
   // The schedule was removed and defined again while the attempt ran.
   if (!tick) return { state, reports: [...reports, reportOf(attempt, outcome)] };
   const others = state.open.filter((one) => one !== tick);
-  const recent = withAttempt(state, outcome);
+  const counted = withAttempt(state, outcome);
   if (outcome.state === 'failed' && tick.failures < retries) {
     const pauseMs = Math.min(backOffMs * 2 ** tick.failures, BACK_OFF_MS_MAX);
     const again = { ...tick, failures: tick.failures + 1, notBeforeMs: endedMs + pauseMs };
-    return { state: { ...state, open: [...others, again], recent }, reports };
+    return { state: { ...counted, open: [...others, again] }, reports };
   }
   const report = reportOf({ ...attempt, tick }, outcome);
   const doneMs = outcome.state === 'done' ? endedMs : state.doneMs;
-  return { state: { ...state, open: others, doneMs, recent }, reports: [...reports, report] };
+  return { state: { ...counted, open: others, doneMs }, reports: [...reports, report] };
 }
 
 /**

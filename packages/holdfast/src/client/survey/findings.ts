@@ -24,7 +24,8 @@ export const ADVICE = {
     'Check that a process calls this job, and that its holder does not hang. Cancel a job that is no longer needed.',
   'refused-write':
     'The data is safe. Look for long pauses of that process, and for a TTL that is too short.',
-  'failing-schedule': 'The history of the schedule shows the errors.',
+  'failing-schedule':
+    'Remove the cause of its error. Its history shows the ticks that have failed.',
   'overdue-schedule':
     'Check that a process with this schedule runs and reaches the engine. A timeLimit ends a job that hangs.',
   'long-wait': 'Find out why the holder takes so long.',
@@ -185,14 +186,17 @@ function checkOverdue(schedule: StoredSchedule, atMs: number): Finding[] {
 }
 
 /** One success must not hide a job that fails every other time. */
-function checkFailures({ name, state: { recent = '', paused } }: StoredSchedule): Finding[] {
+function checkFailures({
+  name,
+  state: { recent = '', lastError, paused },
+}: StoredSchedule): Finding[] {
   const failures = recent.replaceAll('+', '').length;
   if (paused || (failures < 2 && !recent.endsWith('-'))) return [];
   return [
     {
       kind: 'failing-schedule',
       name,
-      text: `"${name}" failed in ${failures} of its last ${recent.length} attempts`,
+      text: `"${name}" failed in ${failures} of its last ${recent.length} attempts${lastError ? `; last error: ${lastError}` : ''}`,
     },
   ];
 }

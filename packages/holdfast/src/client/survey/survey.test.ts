@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { setUp } from '../../../../../test/support/clients.ts';
 import { sleep } from '../../base/clock.ts';
-import type { Client } from '../client.ts';
+import { type Client, connect } from '../client.ts';
 import { write } from '../write.ts';
 import { findCycles } from './deadlocks.ts';
 import { survey } from './survey.ts';
@@ -59,19 +59,45 @@ test('candidates, a permit that will be freed, and a wait from before the hold m
 test('the waits of all clients make a lock hot, free locks do not, and idle clients report nothing', async () => {
   const { hf, other, pass, clock, engine } = await setUp();
   const work = async (client: Client, name: string): Promise<void> => {
-    while (clock.now() < 4_000) await client.lock(name).run(() => sleep(clock, 100));
+    while (clock.now() < 7_000) await client.lock(name).run(() => sleep(clock, 100));
   };
   for (const client of [hf, hf, other, other]) leave(work(client, 'hot'));
   leave(work(hf, 'busy'));
-  await pass(4_000);
+  await pass(7_000);
   expect(await texts(hf)).toEqual([
-    expect.stringMatching(/"hot" changes hands 1[01] times a second, and callers wait 29\d ms/),
+    expect.stringMatching(/"hot" changes hands 10 times a second, and callers wait 29\d ms/),
   ]);
   await pass(4_000);
   const { lastToken } = await engine.status();
   await pass(10_000);
   expect((await engine.status()).lastToken).toBe(lastToken);
   expect((await engine.records({ prefix: '', limit: 1 })).items).toEqual([]);
+});
+
+test('the rate of a lock is true if each of its clients reports only now and then', async () => {
+  const { hf, pass, clock, engine } = await setUp();
+  for (let count = 0; count < 10; count++) {
+    const client = await connect(engine, { clock, log: () => {} });
+    const work = async (): Promise<void> => {
+      while (clock.now() < 30_000) await client.lock('slow').run(() => sleep(clock, 1_000));
+    };
+    leave(work());
+  }
+  await pass(15_000);
+  for (let look = 0; look < 10; look++) {
+    await pass(700);
+    const { contention, findings } = await survey(hf.context);
+    expect(contention[0]!.grantsPerSecond).toBeCloseTo(1, 1);
+    expect(findings).toEqual([]);
+  }
+});
+
+test('the group of the processes with schedules is no lock of the application', async () => {
+  const { hf, other, pass } = await setUp();
+  other.schedule('bill', '0 0 1 1 *', () => {});
+  await pass(1_000);
+  expect(await hf.schedules.processes()).toHaveLength(1);
+  expect((await survey(hf.context)).queues).toEqual([]);
 });
 
 test('a schedule that fails every other time is failing, and one without a process is overdue', async () => {
@@ -83,7 +109,9 @@ test('a schedule that fails every other time is failing, and one without a proce
     () => ++ticks % 2 === 1 && ticks < 4 && Promise.reject(new Error('no paper')),
   );
   await pass(4_500);
-  expect(await texts(hf)).toEqual(['"bill" failed in 2 of its last 4 attempts']);
+  expect(await texts(hf)).toEqual([
+    '"bill" failed in 2 of its last 4 attempts; last error: Error: no paper',
+  ]);
   await pass(5_000);
   expect(await texts(hf)).toEqual([]);
   await finish(other.close());
@@ -154,6 +182,14 @@ test('damaged records are left out or named as a gap', async () => {
   const { hf } = await setUp();
   for (const key of ['summary/a', 'refused/1/a', 'schedule/a'])
     await hf.cell(`.holdfast/${key}`).update(() => '{"waits":[null,1]}');
+  const nowMs = hf.context.clock.wall();
+  for (const [at, summary] of [
+    { fromMs: nowMs - 6_000, untilMs: nowMs, waits: [null, 1, { name: 'a', count: {} }] },
+    { fromMs: { valueOf: 1, toString: 1 }, untilMs: nowMs },
+  ].entries()) {
+    const changes = [{ key: `.holdfast/summary/${at}`, value: JSON.stringify(summary) }];
+    await write(hf.context, { expect: [], changes }, hf.context.closed);
+  }
   expect(await survey(hf.context)).toMatchObject({
     findings: [],
     gaps: [expect.stringContaining('schedules cannot be read')],

@@ -6,16 +6,10 @@ import { errorMessage } from '../../model/errors.ts';
 import { reservedKey } from '../../model/names.ts';
 import type { ClientContext } from '../context.ts';
 import { withLimits } from '../limits.ts';
-import { REPORTED_MAX, SUMMARY_EVERY_MS, type Waits } from '../report/summaries.ts';
-import { parseSchedules, schedulesPrefix } from '../schedule/records.ts';
+import { isSchedulersGroup, parseSchedules, schedulesPrefix } from '../schedule/records.ts';
+import { addUpSummaries } from './contention.ts';
 import { findStuck, STUCK_QUEUES_MAX } from './deadlocks.ts';
-import {
-  type Contention,
-  type Finding,
-  listFindings,
-  listWorkFindings,
-  type Observations,
-} from './findings.ts';
+import { type Finding, listFindings, listWorkFindings, type Observations } from './findings.ts';
 import { readWork, type WorkSource } from './work.ts';
 
 const ITEMS_MAX = 20_000;
@@ -70,8 +64,10 @@ export function survey(
     const [queues, contention, schedules, refusals, work] = await Promise.all([
       readAll('locks', namespace, (query) =>
         requests.retry((limit) => engine.queues(query, limit), signal),
+      ).then((all) => all.filter(({ name }) => !isSchedulersGroup(name))),
+      readRecords('summaries', namespace + reservedKey('summary', ''), (records) =>
+        addUpSummaries(records, atMs),
       ),
-      readRecords('summaries', namespace + reservedKey('summary', ''), addUpSummaries),
       readRecords('schedules', schedulesPrefix(namespace), (records) =>
         parseSchedules(records, namespace),
       ),
@@ -85,30 +81,6 @@ export function survey(
     const findings = [...listFindings(seen), ...listWorkFindings([...work.effects, ...work.jobs])];
     return { ...seen, findings, gaps: [...gaps, ...work.gaps] };
   });
-}
-
-/** Any client may have written the records, so damaged ones are left out. */
-function addUpSummaries(records: readonly StoredRecord[]): Contention[] {
-  const sums = new Map<string, Waits>();
-  for (const waits of records.flatMap(({ value }) =>
-    [parseObject(value)?.waits].flat().slice(0, REPORTED_MAX),
-  )) {
-    const { name, count, totalMs } = Object(waits) as Waits;
-    if (
-      typeof name !== 'string' ||
-      ![count, totalMs].every((one) => Number.isFinite(one) && one > 0)
-    )
-      continue;
-    const sum = sums.get(name) ?? { count: 0, totalMs: 0 };
-    sums.set(name, { name, count: sum.count + count, totalMs: sum.totalMs + totalMs });
-  }
-  return [...sums.values()]
-    .sort((a, b) => b.totalMs - a.totalMs)
-    .map(({ name, count, totalMs }) => ({
-      name,
-      grantsPerSecond: (count * 1_000) / SUMMARY_EVERY_MS,
-      meanWaitMs: totalMs / count,
-    }));
 }
 
 function parseRefusals(records: readonly StoredRecord[]): Observations['refusals'][number][] {
