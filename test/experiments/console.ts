@@ -29,7 +29,7 @@ const PHONE = { width: 390, height: 800 };
 /** Each with an element that shows that its data has come. */
 const VIEWS = {
   overview: '.cycle',
-  locks: 'a.row',
+  locks: 'a.row .deadlocked',
   [`queue/${encodeURIComponent(EU)}`]: '.claim p',
   'queue/inventory': '.tenure.past',
   schedules: 'a.row',

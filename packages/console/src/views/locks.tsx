@@ -65,7 +65,7 @@ function matches({ name, holders }: Queue, words: string): boolean {
 }
 
 const COLUMNS: readonly Column<Queue>[] = [
-  { title: 'name', cell: ({ name }) => <b>{displayName(name)}</b>, width: 'minmax(5rem, 2fr)' },
+  { title: 'name', cell: nameCell, width: 'minmax(5rem, 2fr)' },
   { title: 'kind', cell: kindOf, width: '8.5rem', isWide: true },
   { title: 'held by', cell: holdersCell, width: 'minmax(5rem, 2fr)' },
   {
@@ -91,6 +91,16 @@ const COLUMNS: readonly Column<Queue>[] = [
     width: '4rem',
   },
 ];
+
+/** The badge comes first, because a long name is cut off at its end. */
+function nameCell({ name }: Queue): ComponentChildren {
+  return (
+    <>
+      {survey.value?.deadlocked.includes(name) && <span class="deadlocked">deadlock</span>}
+      <b>{displayName(name)}</b>
+    </>
+  );
+}
 
 function holdersCell({ holders }: Queue): ComponentChildren {
   const [first, ...others] = holders;

@@ -22,6 +22,7 @@ import { survey } from '../survey.ts';
 import { type Tenure, Tenures } from '../tenures.ts';
 import { repeatUntilAborted, throttle } from '../timers.ts';
 import { BreakLock } from './break-lock.tsx';
+import { LeaseLegend } from './legends.tsx';
 import { TokenText } from './locks.tsx';
 import { Timeline } from './timeline.tsx';
 
@@ -47,7 +48,10 @@ export function QueuePage(): JSX.Element {
         <BreakLock name={name} holders={queue?.holders ?? []} />
       </IfAllowed>
       {queue ? (
-        <Claimants queue={queue} />
+        <>
+          <Claimants queue={queue} />
+          <LeaseLegend />
+        </>
       ) : (
         <p>{answer && !error && 'It has no holder and no waiters.'}</p>
       )}

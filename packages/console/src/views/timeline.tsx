@@ -5,6 +5,7 @@ import type { RefusedWrite } from '../../../holdfast/src/http/console-protocol.t
 import { formatDuration, formatTime, now } from '../clock.ts';
 import { survey } from '../survey.ts';
 import { type Bar, bars, type Extent, layOut, type Tenure } from '../tenures.ts';
+import { TimelineLegend } from './legends.tsx';
 
 const SPANS: Readonly<Record<string, number>> = {
   '1 min': 60_000,
@@ -70,7 +71,7 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
           </button>
         ))}
         <span class="faint">
-          Each bar shows its token. <span class="refused">✕</span> marks a refused write.
+          Each bar shows its token.
           {isCut && ` At most the last ${room} holds are shown.`}
           {holders.length > ROWS_MAX &&
             ` ${holders.length - ROWS_MAX} earlier holders are left out.`}
@@ -109,6 +110,7 @@ export function Timeline({ tenures }: { readonly tenures: readonly Tenure[] }): 
           )}
         </svg>
       </div>
+      <TimelineLegend />
       <details>
         <summary>In words</summary>
         <ul class="plain">

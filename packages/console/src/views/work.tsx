@@ -125,7 +125,8 @@ function NoDatabase(): JSX.Element {
   return (
     <p class="notice">
       Jobs and effects are kept in your database. Name it with{' '}
-      <code>{about.value?.url ? '--database URL' : 'consoleHandler(hf, { guards: [db] })'}</code>.
+      <code>{about.value?.url ? '--database URL' : 'consoleHandler(hf, { guards: [db], … })'}</code>
+      .
     </p>
   );
 }

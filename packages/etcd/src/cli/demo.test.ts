@@ -14,7 +14,7 @@ function demo(): Run {
   return run;
 }
 
-test('the buttons cause a refused write and a deadlock, which the console shows', async () => {
+test('the buttons cause four troubles, which the console shows', async () => {
   const run = demo();
   const [, url] = await waitForOutput(run, /console: (http:\/\/127\.0\.0\.1:\d+)\//);
   const call = async (query: string, method = 'GET') =>
@@ -23,10 +23,12 @@ test('the buttons cause a refused write and a deadlock, which the console shows'
     ).text();
   await call('demo&name=Cause a deadlock', 'POST');
   await call('demo&name=Pause a holder', 'POST');
+  await call('demo&name=Fail a schedule', 'POST');
+  await call('demo&name=Make a lock hot', 'POST');
   await waitForOutput(run, /stale: token \d+ < mark \d+/);
   await expect
     .poll(() => call('overview'), { timeout: 10_000 })
-    .toMatch(/possible deadlock.*had taken over.*"schedules":1/);
+    .toMatch(/possible deadlock.*had taken over.*mail server.*hot-lock.*"schedules":2/);
   run.child.kill('SIGINT');
   // `ended` resolves when all processes have closed the output, so the workers have ended, too.
   expect(await run.ended).toBe(0);

@@ -12,7 +12,7 @@ import { join } from 'node:path';
 import { type Client, connect, HoldfastError } from 'holdfast';
 import { systemClock as clock, systemRandom as random } from 'holdfast/engine';
 import { guardFiles } from 'holdfast/guard/file';
-import { Command, sleep, waitForStopSignal } from 'holdfast/internal';
+import { Command, printMessage, sleep, waitForStopSignal } from 'holdfast/internal';
 import { etcdEngine } from '../engine/engine.ts';
 import { openKv } from '../kv/open.ts';
 import { serve } from '../server/serve.ts';
@@ -24,6 +24,9 @@ const WORK_MS = { min: 600, max: 1_500 };
 /** Long enough for the lease to expire and another worker to print. */
 const PAUSE_MS = 6_000;
 const FIRST_PAUSE_AFTER_MS = 6_000;
+/** How long a schedule fails, and a lock stays hot. */
+const TROUBLE_MS = 20_000;
+const HOT = { callersPerClient: 3, holdMs: 100 };
 
 export const command = new Command('demo')
   .description(`watch in the console how a guard refuses a worker that was paused
@@ -47,13 +50,15 @@ async function runDemo(listen: string | undefined): Promise<number> {
   const demoButtons = new Map([
     ['Pause a holder', (): Promise<string> => pauseHolder(dee, workers)],
     ['Cause a deadlock', () => causeDeadlock(dee, eve)],
+    ['Fail a schedule', failSchedule(dee)],
+    ['Make a lock hot', () => makeLockHot(dee, eve)],
   ]);
   const server = await serve({ kv, listen: listenOn(listen), demoButtons });
   const printer = mkdtempSync(join(tmpdir(), 'holdfast-demo-'));
   const workers = WORKERS.map((name) =>
     startWorker(name, server.url.replace('http', 'etcd'), printer),
   );
-  console.error(`console: ${server.url}/console/\n`);
+  printMessage([`console: ${server.url}/console/`, '']);
   sleep(clock, FIRST_PAUSE_AFTER_MS, dee.context.closed)
     .then(() => pauseHolder(dee, workers))
     .catch(() => {});
@@ -97,7 +102,7 @@ async function pauseHolder(
       () => {},
     );
     const text = `${claim.holder} is paused while it holds the printer`;
-    console.error(text);
+    printMessage(text);
     return `${text}. It tries to print after ${PAUSE_MS / 1_000} s.`;
   }
   return 'The demo has ended.';
@@ -118,6 +123,29 @@ async function causeDeadlock(one: Client, other: Client): Promise<string> {
   return 'The overview shows it in a few seconds. Break one of its locks to end it.';
 }
 
+/** Starts a healthy schedule, and returns the button that makes it fail for a while. */
+function failSchedule(hf: Client): () => Promise<string> {
+  let failsUntilMs = 0;
+  hf.schedule('invoices', '*/2 * * * * *', () => {
+    if (clock.now() < failsUntilMs) throw new Error('the mail server refuses the connection');
+  });
+  return async () => {
+    failsUntilMs = clock.now() + TROUBLE_MS;
+    return `"invoices" fails for ${TROUBLE_MS / 1_000} s. The overview shows its error.`;
+  };
+}
+
+async function makeLockHot(...clients: Client[]): Promise<string> {
+  const untilMs = clock.now() + TROUBLE_MS;
+  const sell = async (hf: Client): Promise<void> => {
+    while (clock.now() < untilMs)
+      await hf.lock('inventory').run(({ signal }) => sleep(clock, HOT.holdMs, signal));
+  };
+  const callers = clients.flatMap((hf) => Array<Client>(HOT.callersPerClient).fill(hf));
+  void Promise.allSettled(callers.map(sell));
+  return `${callers.length} callers compete for "inventory" for ${TROUBLE_MS / 1_000} s. The overview shows it in a few seconds.`;
+}
+
 async function runWorker(
   holder: string,
   { server, printer }: { readonly server: string; readonly printer: string },
@@ -130,7 +158,7 @@ async function runWorker(
   // Without a log, each worker would warn of its waits.
   const hf = await connect(server, { holder, ttl: TTL, log: () => {} });
   const pages = await guardFiles(printer, { hf, lock: 'printer' });
-  const print = (): Promise<void> =>
+  const printPage = (): Promise<void> =>
     pages.withLock('printer', async (dir) => {
       await sleep(clock, random.integer(WORK_MS.min, WORK_MS.max));
       await dir.write('page.txt', `printed by ${holder}\n`);
@@ -140,7 +168,7 @@ async function runWorker(
       .election('chief')
       .run(({ signal }) => sleep(clock, random.integer(9_000, 20_000), signal), { value: holder });
   hf.schedule('report', '*/10 * * * * *', () => sleep(clock, WORK_MS.min));
-  await Promise.all([print, lead].map(repeat));
+  await Promise.all([printPage, lead].map(repeat));
   return 0;
 }
 
@@ -154,5 +182,5 @@ async function repeat(action: () => Promise<void>): Promise<void> {
 
 function logRefusal(error: unknown): void {
   const { code, message } = HoldfastError.from(error);
-  if (code === 'stale') console.error(`  … resumes and prints: ${message}`);
+  if (code === 'stale') printMessage(`  … resumes and prints: ${message}`);
 }

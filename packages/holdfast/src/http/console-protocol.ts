@@ -45,6 +45,8 @@ export interface Overview {
   readonly refusals: readonly RefusedWrite[];
   /** Only if the query has `queues`. */
   readonly queues: readonly Queue[] | undefined;
+  /** The locks of all possible deadlocks, also of those that `troubles` leaves out. */
+  readonly deadlocked: readonly string[];
 }
 
 /** The answers to `GET ?api=NAME`. */

@@ -44,6 +44,7 @@ export async function readOverview(scope: Scope, hasQueues: boolean): Promise<Ov
     contention: seen.contention.slice(0, TOP),
     refusals: seen.refusals.slice(0, ROWS_MAX),
     queues: hasQueues ? queues : undefined,
+    deadlocked: findings.flatMap(({ cycle = [] }) => cycle.map(({ name }) => name)),
   };
 }
 
