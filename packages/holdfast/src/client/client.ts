@@ -408,7 +408,7 @@ export class Client implements AsyncDisposable {
   close(options: CloseOptions = {}): Promise<void> {
     checkOptions(options, { drain: true });
     const drainMs = parseDurationStrict(options.drain ?? 0, 'drain');
-    if (drainMs > 0 && !this.#closing) return this.#drain(drainMs).then(() => this.close());
+    if (drainMs > 0 && !this.#closing) return this.drain(drainMs).then(() => this.close());
     if (!this.#closing) {
       this.#closing = this.#close();
       this.#afterClose = this.#closing
@@ -422,7 +422,8 @@ export class Client implements AsyncDisposable {
     return this.close();
   }
 
-  async #drain(drainMs: number): Promise<void> {
+  /** The waiting of `close`, after which locks can still be taken. @internal */
+  async drain(drainMs: number): Promise<void> {
     const { clock, drain, log } = this.#context;
     const idle = drain.begin(this.#scheduler.stopAll()).then(() => true);
     if (await waitAtMost(clock, drainMs, idle)) return;

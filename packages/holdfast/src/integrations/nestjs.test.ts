@@ -1,5 +1,6 @@
 /** Runs the example of docs/guides/frameworks.md in two applications of NestJS. */
 import { readFileSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
 import * as common from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import * as nestSchedule from '@nestjs/schedule';
@@ -68,6 +69,27 @@ test('a method runs once per tick for all instances, and ends with its applicati
   await expect(client.lock('a').acquire()).rejects.toMatchObject({ code: 'closed' });
   const before = sent.length;
   await eventually(() => sent.length > before, 'a tick of the other instance', 20_000);
+});
+
+test('a shutdown by a signal waits for all work of the client, but not beyond `drain`', async () => {
+  const app = await start(EXAMPLE.replace('useFactory', "drain: '3s', useFactory"));
+  const client = app.get(Client);
+  const [begun, finished] = [new Set<string>(), new Set<string>()];
+  const work =
+    (name: string) =>
+    async ({ signal }: { signal: AbortSignal }) => {
+      begun.add(name);
+      await sleep(1_500, undefined, { signal });
+      finished.add(name);
+    };
+  client.schedule('own', { every: '1s' }, work('tick'));
+  await eventually(() => begun.has('tick'), 'a tick');
+  const locked = client.lock('a').run(work('lock'));
+  const forgotten = await client.lock('b').acquire();
+  await (app.close as (signal: string) => Promise<void>)('SIGTERM');
+  await locked;
+  expect([...finished].sort()).toEqual(['lock', 'tick']);
+  expect(forgotten.held).toBe(false);
 });
 
 test('control: with the decorator of @nestjs/schedule, each instance runs each tick', async () => {

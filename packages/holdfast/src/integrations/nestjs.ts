@@ -5,7 +5,7 @@
  *   @Cron('0 3 * * *', { name: 'report' })
  *
  * `HoldfastModule` connects the client, starts the schedules when the application has started, and waits for running
- * ticks when it ends. Any provider can inject the `Client`.
+ * work when it ends. Any provider can inject the `Client`.
  */
 
 import {
@@ -20,6 +20,7 @@ import type { Recurrence } from '../client/schedule/expression.ts';
 import type { Schedule } from '../client/schedule/schedule.ts';
 import type { ScheduleOptions } from '../client/schedule/scheduler.ts';
 import type { Job } from '../client/schedule/tick.ts';
+import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
 
 export interface CronOptions extends ScheduleOptions {
@@ -29,8 +30,12 @@ export interface CronOptions extends ScheduleOptions {
   readonly disabled?: boolean | undefined;
 }
 
-export type ClientFactory = Pick<FactoryProvider<Client>, 'inject' | 'useFactory'> &
-  Pick<ModuleMetadata, 'imports'>;
+export interface ClientFactory
+  extends Pick<FactoryProvider<Client>, 'inject' | 'useFactory'>,
+    Pick<ModuleMetadata, 'imports'> {
+  /** How long a shutdown by a signal waits for running ticks, locks and effects. @default '20s' */
+  readonly drain?: Duration | undefined;
+}
 
 interface CronMethod {
   readonly method: string | symbol;
@@ -40,6 +45,8 @@ interface CronMethod {
 
 /** The decorated methods, by the prototype of their class. */
 const CRON_METHODS = new WeakMap<object, CronMethod[]>();
+
+const DRAIN_MS = Symbol('drain');
 
 /** The method gets the `Tick`. */
 export function Cron(cron: Recurrence, options: CronOptions): MethodDecorator {
@@ -56,20 +63,30 @@ export function Cron(cron: Recurrence, options: CronOptions): MethodDecorator {
 export class HoldfastModule {
   readonly #client: Client;
   readonly #discovery: DiscoveryService;
+  readonly #drainMs: number;
   #schedules: readonly Schedule[] = [];
 
-  constructor(client: Client, discovery: DiscoveryService) {
+  constructor(client: Client, discovery: DiscoveryService, drainMs: number) {
     this.#client = client;
     this.#discovery = discovery;
+    this.#drainMs = drainMs;
   }
 
   /** `useFactory` returns the client, which the module closes. */
-  static forRootAsync({ imports = [], inject = [], useFactory }: ClientFactory): DynamicModule {
+  static forRootAsync({
+    imports = [],
+    inject = [],
+    useFactory,
+    drain = '20s',
+  }: ClientFactory): DynamicModule {
     return {
       module: HoldfastModule,
       global: true,
       imports: [DiscoveryModule, ...imports],
-      providers: [{ provide: Client, inject, useFactory }],
+      providers: [
+        { provide: Client, inject, useFactory },
+        { provide: DRAIN_MS, useValue: parseDurationStrict(drain, 'drain') },
+      ],
       exports: [Client],
     };
   }
@@ -98,8 +115,13 @@ export class HoldfastModule {
     });
   }
 
-  async beforeApplicationShutdown(): Promise<void> {
-    await Promise.all(this.#schedules.map((schedule) => schedule.stop()));
+  /**
+   * NestJS answers its last requests after this hook, and then closes its databases. So the work must end here, but the client must
+   * stay open. Without a signal, the caller is usually a test, which may have left locks taken.
+   */
+  async beforeApplicationShutdown(signal?: string): Promise<void> {
+    if (signal) await this.#client.drain(this.#drainMs);
+    else await Promise.all(this.#schedules.map((schedule) => schedule.stop()));
   }
 
   async onApplicationShutdown(): Promise<void> {
@@ -109,6 +131,7 @@ export class HoldfastModule {
 
 Inject(Client)(HoldfastModule, undefined, 0);
 Inject(DiscoveryService)(HoldfastModule, undefined, 1);
+Inject(DRAIN_MS)(HoldfastModule, undefined, 2);
 
 /** Includes the methods that the class has inherited, unless it has decorated them again. */
 function cronMethodsOf(instance: unknown): CronMethod[] {
