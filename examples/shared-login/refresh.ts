@@ -15,12 +15,15 @@ await db.withLock('schema', (tx) =>
 
 const [{ version, token }] = (await pool.query('select version, token from login')).rows;
 
+class TooManyRequests extends Error {}
+
 // All processes that have read this version share one call.
 await db.effect(`refresh/${version}`, {
   async call() {
     // The request gets no signal, because even a late answer has the only valid token.
     const answer = await fetch(PROVIDER_URL, { method: 'POST', body: token });
     const next = await answer.text();
+    if (answer.status === 429) throw new TooManyRequests();
     if (!answer.ok) throw new Error('the provider has ended the login');
     return next;
   },
@@ -30,8 +33,9 @@ await db.effect(`refresh/${version}`, {
       version,
     ]);
   },
-  // Without a connection, the provider has not seen the token, so the next process may try again.
+  // After these errors, the provider has not used the token, so the next process may try again.
   hadNoEffect: (error) =>
+    error instanceof TooManyRequests ||
     ['ECONNREFUSED', 'ENOTFOUND', 'EAI_AGAIN'].includes(Object(error).cause?.code),
   timeLimit: '3s',
 });
