@@ -31,6 +31,8 @@ export interface LocalGroup extends AsyncDisposable {
   readonly keys: Readonly<Record<'alice' | 'bob', SignerKey>>;
   /** The value of the option `witnesses`: for a holder, or for a guard. */
   open(holder?: 'alice' | 'bob', policy?: string): WitnessGroup;
+  /** Opens the witnesses again on their stores. */
+  restart(policy?: string): Promise<void>;
   deliver(message: Sent): Promise<Response>;
   /** Gets all requests. At first it is `deliver`. */
   network: (message: Sent) => Promise<Response>;
@@ -91,6 +93,16 @@ export async function startLocalGroup({
     network: deliver,
     open: (holder, text = policy) =>
       new WitnessGroup(parsePolicy(text), { clock, fetch, holder: holder && keys[holder] }),
+    async restart(text = policy) {
+      for (const [i, engine] of engines.entries()) {
+        await members[i]![Symbol.asyncDispose]();
+        members[i] = await Witness.open(engine, {
+          ...options,
+          policy: parsePolicy(text),
+          share: dealt?.files[i],
+        });
+      }
+    },
     async [Symbol.asyncDispose]() {
       for (const part of [...members, ...engines]) await part[Symbol.asyncDispose]();
     },

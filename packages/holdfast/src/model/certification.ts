@@ -3,13 +3,20 @@ import type { Bytes } from '../base/bytes.ts';
 import { type HoldfastError, invalidArgument } from './errors.ts';
 import type { Token } from './token.ts';
 
+/** The largest difference between the clocks of honest holders, witnesses and guards. */
+export const SKEW_MS = 1_000;
+export const LEASE_MS_MAX = 60_000;
+
 /** The result of `openWitnesses`, for the option `witnesses` of locks, elections and guards. */
 export interface Witnesses {
   /** The name that guards pin. */
   readonly authority: string;
   /** Returns `undefined` if the lock is taken and the request may not wait. @internal */
   certify(request: CertifyRequest, signal: AbortSignal): Promise<Certification | undefined>;
-  /** Checks the signatures and the holder, but not the expiry. Errors: `proof-invalid`, `permission-denied`. @internal */
+  /**
+   * Checks the signatures and the holder. The caller checks the expiry, which is converted from the group's time to that of
+   * the wall clock. Errors: `proof-invalid`, `permission-denied`. @internal
+   */
   verify(certificate: string): Promise<VerifiedCertificate>;
 }
 

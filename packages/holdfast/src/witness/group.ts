@@ -3,20 +3,20 @@ import { readFile } from 'node:fs/promises';
 import { backOff } from '../base/backoff.ts';
 import type { Clock } from '../base/clock.ts';
 import { systemClock, systemRandom } from '../base/node/system.ts';
-import type {
-  Certification,
-  CertifyRequest,
-  VerifiedCertificate,
-  Witnesses,
+import {
+  type Certification,
+  type CertifyRequest,
+  SKEW_MS,
+  type VerifiedCertificate,
+  type Witnesses,
 } from '../model/certification.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../model/errors.ts';
-import { revisionByClock } from '../model/new-history.ts';
 import { checkOptions, type OptionNames } from '../model/options.ts';
 import { CertificateVerifier } from './admission/certificates.ts';
 import { WitnessedLease } from './admission/lease.ts';
-import { SKEW_MS } from './admission/rules.ts';
+import { tokenAt } from './admission/rules.ts';
 import { parseSecretKey, type SignerKey } from './note.ts';
-import { findHolder, type Policy, parsePolicy, requiredSigners } from './policy.ts';
+import { findHolder, groupTime, type Policy, parsePolicy, requiredSigners } from './policy.ts';
 
 export interface WitnessesOptions {
   /** The file with the secret key of a listed holder. A process that only checks needs none. */
@@ -91,7 +91,7 @@ export class WitnessGroup implements Witnesses {
     // Even a free lock refuses this clock's tokens for so long, if the clock of the last holder was ahead.
     const tryUntilMs = clock.now() + SKEW_MS;
     for (let attempt = 0; ; attempt++) {
-      const token = revisionByClock(clock.wall());
+      const token = tokenAt(groupTime(policy, clock));
       const lease = new WitnessedLease({
         policy,
         authority,
@@ -117,7 +117,8 @@ export class WitnessGroup implements Witnesses {
     }
   }
 
-  verify(certificate: string): Promise<VerifiedCertificate> {
-    return this.#certificates.verify(certificate);
+  async verify(certificate: string): Promise<VerifiedCertificate> {
+    const verified = await this.#certificates.verify(certificate);
+    return { ...verified, expiresAtMs: verified.expiresAtMs - this.policy.aheadMs };
   }
 }

@@ -55,6 +55,8 @@ test.each([
   ['a log as a witness', POLICY.replace(y2.text, log.text), 'is a key of a log'],
   ['more than all members', POLICY.replace('2 X1 X2 X3', '4 X1 X2 X3'), '4 of 3'],
   ['a control character', POLICY.replaceAll('\n', '\r\n'), 'control character'],
+  ['a time behind the clocks', `${POLICY}ahead -60`, 'not expected'],
+  ['two times', `${POLICY}ahead 60\nahead 120`, 'line 16'],
   ['another line', `${POLICY}witnesses 3`, 'not expected'],
 ])('a policy with %s is refused', (_, policy, why) => {
   expect(() => parsePolicy(policy)).toThrow(why);

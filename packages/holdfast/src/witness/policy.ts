@@ -9,10 +9,12 @@
  *   holder alice+ID+KEY billing orders/*
  *   files example.com/files+ID+KEY orders/{name} GENERATION ROOT ID
  *   threshold ID+KEY
+ *   ahead SECONDS
  *
- * The last lines are our extensions: who may hold which locks, logs of file metadata, and the key for certificates
- * with one signature.
+ * The last lines are our extensions: who may hold which locks, logs of file metadata, the key for certificates
+ * with one signature, and how far the group's time is ahead of the clocks.
  */
+import type { Clock } from '../base/clock.ts';
 import type { LeaseClaims } from '../model/certification.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { type Checkpoint, parseSize } from './checkpoint.ts';
@@ -67,6 +69,8 @@ export interface Policy {
   readonly quorum: Group;
   /** If set, holders get certificates with one signature instead of a list. */
   readonly threshold: ThresholdKey | undefined;
+  /** See `groupTime`. */
+  readonly aheadMs: number;
 }
 
 const NONE = 'none';
@@ -101,6 +105,7 @@ class PolicyReader {
   readonly #members = new Set<string>();
   #quorum: Group | undefined;
   #threshold: ThresholdKey | undefined;
+  #aheadMs: number | undefined;
 
   add([type, ...words]: readonly string[]): void {
     const [name = '', second = '', ...rest] = words;
@@ -142,6 +147,12 @@ class PolicyReader {
       this.#quorum = { name, needed: members.length, members };
     } else if (type === 'threshold' && words.length === 1 && !this.#threshold) {
       this.#threshold = parseThresholdKey(name);
+    } else if (
+      type === 'ahead' &&
+      /^\d{1,10}$/.test(words.join(' ')) &&
+      this.#aheadMs === undefined
+    ) {
+      this.#aheadMs = Number(name) * 1_000;
     } else {
       throw invalidArgument(`"${[type, ...words].join(' ')}" is not expected here`);
     }
@@ -160,6 +171,7 @@ class PolicyReader {
       witnesses: this.#witnesses,
       quorum: this.#quorum,
       threshold,
+      aheadMs: this.#aheadMs ?? 0,
     };
   }
 
@@ -200,6 +212,14 @@ function neededOf(text: string, members: number): number {
   if (text === 'all') return members;
   if (/^[1-9]\d*$/.test(text) && Number(text) <= members) return Number(text);
   throw invalidArgument(`${text} of ${members} members is not possible`);
+}
+
+/**
+ * The time of tokens and expiries. Floors and marks never fall, so after clocks that were ahead, the group's time goes on
+ * from there (ADR 212).
+ */
+export function groupTime({ aheadMs }: Policy, clock: Clock): number {
+  return clock.wall() + aheadMs;
 }
 
 /** Errors: `permission-denied`. */

@@ -53,7 +53,7 @@ export async function runWitnesses(options: RunOptions): Promise<number> {
       );
       // Requests are safe to repeat, so the shutdown waits for no client.
       closing.push(() => server.close().closeAllConnections());
-      const waitSeconds = Math.ceil((witness.votes.signsFromMs - systemClock.wall()) / 1_000);
+      const waitSeconds = Math.ceil(witness.votes.waitMs / 1_000);
       console.log(
         `${witness.key.name} listens on ${address}${waitSeconds > 0 ? `, and begins to sign in ${waitSeconds} s` : ''}`,
       );

@@ -2,7 +2,13 @@
 import { concatBytes, utf8 } from '../../base/bytes.ts';
 import type { Clock } from '../../base/clock.ts';
 import { systemRandom } from '../../base/node/system.ts';
-import type { Certification, LeaseClaims, Witnesses } from '../../model/certification.ts';
+import {
+  type Certification,
+  LEASE_MS_MAX,
+  type LeaseClaims,
+  SKEW_MS,
+  type Witnesses,
+} from '../../model/certification.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import { type ParsedGrant, type PresentedGrant, parsePresented } from './presented-grant.ts';
@@ -62,9 +68,15 @@ export function certificationOf({ live }: ParsedGrant): Certification {
   throw new HoldfastError('proof-invalid', text);
 }
 
-/** Errors: `grant-lost`. */
+/** Errors: `grant-lost`, `proof-invalid`. */
 export function ensureUnexpired({ lock, token, expiresAtMs }: LeaseClaims, clock: Clock): void {
-  if (clock.wall() < expiresAtMs) return;
+  const leftMs = expiresAtMs - clock.wall();
+  // A certificate from a clock that was ahead would otherwise stay valid for as long as that clock was wrong.
+  if (leftMs > LEASE_MS_MAX + 2 * SKEW_MS) {
+    const text = `the certificate of "${lock}" is from the future: check the clock of this guard, and give it the line "ahead" if the policy of the witnesses has one`;
+    throw new HoldfastError('proof-invalid', text, { token });
+  }
+  if (leftMs > 0) return;
   const text = `the certificate of "${lock}" expired at ${new Date(expiresAtMs).toISOString()}, before this use was admitted`;
   throw new HoldfastError('grant-lost', text, { token });
 }

@@ -188,23 +188,25 @@ export class FileMarks implements MarkStore {
   raiseIn(table: TableAccess, grant: VerifiedGrant, use: Use): MarkVerdict {
     // A full store must still forget, or it would stay full.
     const isFull = this.#table.sizeBytes >= NEW_NAMES_BYTES_MAX;
-    if (isFull && this.#sweep(table, use.atMs) === 0) this.#ensureKnown(table, grant);
+    if (isFull && this.#sweep(table, grant, use.atMs) === 0) this.#ensureKnown(table, grant);
     const verdict = raiseMarks(table, grant, { ...use, forgetting: this.#forgetting });
-    if (verdict.admitted) this.#sweep(table, use.atMs);
+    if (verdict.admitted) this.#sweep(table, grant, use.atMs);
     return verdict;
   }
 
   /** Folds unused marks into the floor, and returns their number. */
-  #sweep(table: TableAccess, atMs: number): number {
+  #sweep(table: TableAccess, { certifiedBy, token }: VerifiedGrant, atMs: number): number {
     const sweep = this.#forgetting?.dueSweep(atMs);
     if (!sweep) return 0;
+    // Certified tokens may be ahead of the clock, but are not invented.
+    const tokenMax = Math.max(sweep.tokenMax, certifiedBy ? token : NO_MARK);
     let count = 0;
     for (const key of this.#table.keys()) {
       const mark = key.startsWith(MARK) ? (table.get(key) as Entry | undefined) : undefined;
       if (
         !mark?.isForgettable ||
         (mark.atMs ?? 0) >= sweep.beforeMs ||
-        highestToken(mark) > sweep.tokenMax
+        highestToken(mark) > tokenMax
       )
         continue;
       table.put(FLOOR, Math.max(highestToken(mark), (table.get(FLOOR) as Token) ?? NO_MARK));

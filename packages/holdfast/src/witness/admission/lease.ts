@@ -3,15 +3,14 @@ import { generateKeyPairSync, sign } from 'node:crypto';
 import type { Bytes } from '../../base/bytes.ts';
 import { type Clock, inBackground, sleep } from '../../base/clock.ts';
 import { publicEd25519 } from '../../base/node/ed25519.ts';
-import type { Certification } from '../../model/certification.ts';
+import { type Certification, LEASE_MS_MAX, SKEW_MS } from '../../model/certification.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import { type AskOptions, askWitnesses, type Post } from '../ask.ts';
 import type { SignerKey } from '../note.ts';
-import type { Policy } from '../policy.ts';
+import { groupTime, type Policy } from '../policy.ts';
 import { getCertificate } from './certificates.ts';
 import { writeRelease, writeRequest } from './messages.ts';
-import { LEASE_MS_MAX, SKEW_MS } from './rules.ts';
 
 const LEASE_MS_MIN = 3 * SKEW_MS;
 const ANSWER_MS_MAX = 3_000;
@@ -81,9 +80,8 @@ export class WitnessedLease implements Certification {
   async #request(signal: AbortSignal): Promise<void> {
     const { policy, holder, clock, fetch, lock } = this.#terms;
     const { token, key, certificate } = this;
-    // The clock of a guard may be ahead.
-    const deadlineMs = clock.now() + this.#leaseMs - SKEW_MS;
-    const expiresAtMs = Math.floor(clock.wall() + this.#leaseMs);
+    const sentAtMs = clock.now();
+    const expiresAtMs = Math.floor(groupTime(policy, clock) + this.#leaseMs);
     const claims = {
       group: policy.quorum.name,
       lock,
@@ -103,9 +101,15 @@ export class WitnessedLease implements Certification {
     // A late answer does not revive the lease.
     if (!this.isLive) return;
     this.#lastFailure = undefined;
-    this.#deadlineMs = deadlineMs;
+    // If the clocks have jumped ahead during the request, the witnesses have seen a shorter lease.
+    const endMs = Math.min(
+      sentAtMs + this.#leaseMs,
+      clock.now() + expiresAtMs - groupTime(policy, clock),
+    );
+    // The clock of a guard may be ahead.
+    this.#deadlineMs = endMs - SKEW_MS;
     this.#cancelDeadline();
-    this.#cancelDeadline = clock.wakeAt(deadlineMs, () => this.#expire(), true);
+    this.#cancelDeadline = clock.wakeAt(this.#deadlineMs, () => this.#expire(), true);
   }
 
   async #keepRenewing(): Promise<void> {

@@ -2,22 +2,23 @@
  * What a witness may sign for one lock. Two quorums share an honest witness, so certificates with different keys never
  * share a token, and overlap in time only after a release. `prove witness-model` checks these rules with Spin.
  */
-import type { LeaseClaims } from '../../model/certification.ts';
+import { LEASE_MS_MAX, type LeaseClaims, SKEW_MS } from '../../model/certification.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { revisionByClock } from '../../model/new-history.ts';
+import { FIRST_MS, REVISIONS_PER_MS } from '../../model/new-history.ts';
 import type { Token } from '../../model/token.ts';
 
-/** The largest difference between the clocks of honest holders, witnesses and guards. */
-export const SKEW_MS = 1_000;
 /** A token is the time of its request. A new one may be this old. */
 export const WINDOW_MS = 5_000;
-export const LEASE_MS_MAX = 60_000;
 /** After this time, nothing that a witness has signed matters any more. So the one that replaces it waits as long. */
 export const REPLACEMENT_WAIT_MS: number = LEASE_MS_MAX + WINDOW_MS + 2 * SKEW_MS;
 
 /** The last lease that the witness has signed. */
 interface Vote extends Omit<LeaseClaims, 'group' | 'lock'> {
   readonly isReleased: boolean;
+  /** The end of the lease in steady time. The holder's deadline ignores jumps of the clocks, so the witness must too. */
+  readonly heldUntilMs: number;
+  /** The steady time at which `heldUntilMs` was set. */
+  readonly signedAtMs: number;
 }
 
 export interface LockState {
@@ -30,12 +31,33 @@ export interface LockState {
 
 export const UNKNOWN_LOCK: LockState = { releasedToken: 0, keepUntilMs: 0 };
 
-interface Situation {
+export interface Times {
+  /** The group's time. */
   readonly nowMs: number;
+  /** A time of this witness that never jumps, and stands still while the witness is down. */
+  readonly steadyMs: number;
+}
+
+interface Situation extends Times {
   /** The highest token of all forgotten locks. It never falls, even if the clock does. */
   readonly floor: Token;
   /** The request shows a live certificate of its grant, which this witness has missed. */
   readonly isCertified: boolean;
+}
+
+export function tokenAt(timeMs: number): Token {
+  return Math.floor((timeMs - FIRST_MS) * REVISIONS_PER_MS);
+}
+
+/** The latest time of a request that the witness has accepted, as far as the state of a lock and the floor show it. */
+export function latestTime(state: LockState, floor: Token): number {
+  const byToken = FIRST_MS + Math.max(floor, highestToken(state)) / REVISIONS_PER_MS;
+  return Math.max(byToken, state.keepUntilMs - LEASE_MS_MAX);
+}
+
+/** Whether the clock shows an earlier time than it has shown before, by more than honest clocks differ. */
+export function isSetBack(latestMs: number, nowMs: number): boolean {
+  return latestMs > nowMs + 2 * SKEW_MS;
 }
 
 export function isSameGrant(
@@ -54,25 +76,33 @@ export function admit(state: LockState, claims: LeaseClaims, situation: Situatio
   if (!renewed) checkNewGrant(state, claims, situation);
   const { token, key, holder } = claims;
   const expiresAtMs = Math.max(claims.expiresAtMs, renewed?.expiresAtMs ?? 0);
-  const vote = { token, key, holder, expiresAtMs, isReleased: false };
+  const signedAtMs = Math.floor(situation.steadyMs);
+  const heldUntilMs = signedAtMs + Math.ceil(claims.expiresAtMs - situation.nowMs);
+  const held =
+    renewed && renewed.heldUntilMs >= heldUntilMs ? renewed : { signedAtMs, heldUntilMs };
+  const vote = { ...held, token, key, holder, expiresAtMs, isReleased: false };
   return { ...state, vote, keepUntilMs: Math.max(state.keepUntilMs, expiresAtMs) };
 }
 
 function checkNewGrant(
   { vote, releasedToken }: LockState,
   { token }: LeaseClaims,
-  { nowMs, floor, isCertified }: Situation,
+  { floor, isCertified, ...times }: Situation,
 ): void {
-  if (vote && !vote.isReleased && nowMs < vote.expiresAtMs + SKEW_MS) {
-    throw staleError(
-      `${vote.holder.split('+')[0]} has the lock for another ${Math.ceil(vote.expiresAtMs + SKEW_MS - nowMs)} ms`,
-    );
-  }
+  const leftMs = timeLeft(vote, times);
+  if (vote && leftMs > 0)
+    throw staleError(`${vote.holder.split('+')[0]} has the lock for another ${leftMs} ms`);
   if (vote && token <= vote.token) throw staleError(`token ${token} is not above ${vote.token}`);
   if (isCertified) return;
-  if (token <= Math.max(floor, revisionByClock(nowMs - WINDOW_MS)))
+  if (token <= Math.max(floor, tokenAt(times.nowMs - WINDOW_MS)))
     throw clockError(`token ${token} is too old`);
   if (token <= releasedToken) throw staleError(`token ${token} is not above ${releasedToken}`);
+}
+
+/** How long a vote still keeps other grants out. */
+function timeLeft(vote: Vote | undefined, { nowMs, steadyMs }: Times): number {
+  if (!vote || vote.isReleased) return 0;
+  return Math.ceil(Math.max(vote.expiresAtMs + SKEW_MS - nowMs, vote.heldUntilMs - steadyMs));
 }
 
 /** Errors: `invalid-argument` for wrong times. */
@@ -83,7 +113,7 @@ export function release(state: LockState, claims: LeaseClaims, nowMs: number): L
     const keepUntilMs = Math.max(state.keepUntilMs, claims.expiresAtMs);
     return { ...state, vote: { ...vote, isReleased: true }, keepUntilMs };
   }
-  if (claims.token <= revisionByClock(nowMs - WINDOW_MS)) return state;
+  if (claims.token <= tokenAt(nowMs - WINDOW_MS)) return state;
   return { ...state, releasedToken: Math.max(state.releasedToken, claims.token) };
 }
 
@@ -92,17 +122,18 @@ export function highestToken({ vote, releasedToken }: LockState): Token {
 }
 
 /** The floor must rise to `highestToken` in the same write. */
-export function canForget(state: LockState, nowMs: number): boolean {
+export function canForget(state: LockState, times: Times): boolean {
+  const { nowMs } = times;
   return (
+    timeLeft(state.vote, times) <= 0 &&
     nowMs >= state.keepUntilMs + SKEW_MS &&
-    highestToken(state) <= revisionByClock(nowMs - WINDOW_MS)
+    highestToken(state) <= tokenAt(nowMs - WINDOW_MS)
   );
 }
 
 /** So no number can block a lock for long. */
 function checkNotAhead({ token, expiresAtMs }: LeaseClaims, nowMs: number): void {
-  if (token > revisionByClock(nowMs + SKEW_MS))
-    throw clockError(`token ${token} is from the future`);
+  if (token > tokenAt(nowMs + SKEW_MS)) throw clockError(`token ${token} is from the future`);
   if (expiresAtMs > nowMs + SKEW_MS + LEASE_MS_MAX) throw clockError('the lease is too long');
 }
 
@@ -112,6 +143,6 @@ function staleError(why: string): HoldfastError {
 
 function clockError(why: string): HoldfastError {
   return invalidArgument(
-    `${why}: the request was delayed, or the clocks differ by more than ${SKEW_MS} ms`,
+    `${why}: the request was delayed, the clocks differ by more than ${SKEW_MS} ms, or the policies differ in the line "ahead"`,
   );
 }

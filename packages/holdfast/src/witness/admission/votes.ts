@@ -3,10 +3,10 @@ import { createHash } from 'node:crypto';
 import type { Clock } from '../../base/clock.ts';
 import { LIMITS, type StoredRecord } from '../../engine/contract.ts';
 import { readPages } from '../../engine/pages.ts';
-import type { LeaseClaims } from '../../model/certification.ts';
+import { LEASE_MS_MAX, type LeaseClaims, SKEW_MS } from '../../model/certification.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
-import type { Policy } from '../policy.ts';
+import { groupTime, type Policy } from '../policy.ts';
 import { put, remove, type SignerStore, unchanged } from '../signer-store.ts';
 import { CertificateVerifier } from './certificates.ts';
 import { type LeaseRequest, readRelease, readRequest } from './messages.ts';
@@ -15,9 +15,12 @@ import {
   canForget,
   highestToken,
   isSameGrant,
+  isSetBack,
   type LockState,
+  latestTime,
   REPLACEMENT_WAIT_MS,
   release,
+  type Times,
   UNKNOWN_LOCK,
   WINDOW_MS,
 } from './rules.ts';
@@ -41,49 +44,64 @@ interface Entry extends LockState {
   readonly addedBy: string;
 }
 
-/** Stores when a witness begins to vote, unless that is set. Returns that time. */
+/** Stores when a witness begins to vote, unless an earlier time is set. A later one is from a clock that was ahead. */
 export async function setFirstVoteTime(store: SignerStore, atMs: number): Promise<number> {
-  const plan = {
-    expect: [unchanged(SIGNS_FROM, undefined)],
-    changes: [put(SIGNS_FROM, `${atMs}`)],
-  };
-  await store.change(async () => ((await store.get(SIGNS_FROM)) ? undefined : plan));
+  await store.change(async () => {
+    const stored = await store.get(SIGNS_FROM);
+    if (stored && Number(stored.value) <= atMs) return undefined;
+    return { expect: [unchanged(SIGNS_FROM, stored)], changes: [put(SIGNS_FROM, `${atMs}`)] };
+  });
   return Number((await store.get(SIGNS_FROM))!.value);
 }
 
 export class Votes {
   readonly certificates: CertificateVerifier;
-  /** A witness that joins a group cannot know what its predecessor has signed. */
-  readonly signsFromMs: number;
   readonly #store: SignerStore;
   readonly #options: VoteOptions;
   readonly #counts = new Map<string, number>();
+  /** On `clock.now()`, so that no jump of the wall clock changes the wait. */
+  readonly #signsFromMs: number;
+  #steadyOffsetMs = 0;
+  /** The highest `latestTime` of all locks, so that one remedy helps them all. */
+  #latestMs = 0;
   #forgetAtMs = 0;
 
   private constructor(store: SignerStore, options: VoteOptions, signsFromMs: number) {
     this.certificates = new CertificateVerifier(options.policy);
-    this.signsFromMs = signsFromMs;
+    this.#signsFromMs = signsFromMs;
     this.#store = store;
     this.#options = options;
   }
 
   static async open(store: SignerStore, options: VoteOptions): Promise<Votes> {
-    const votes = new Votes(
-      store,
-      options,
-      await setFirstVoteTime(store, options.clock.wall() + REPLACEMENT_WAIT_MS),
-    );
+    const { clock } = options;
+    const [wallMs, nowMs] = [clock.wall(), clock.now()];
+    const firstVoteMs = await setFirstVoteTime(store, wallMs + REPLACEMENT_WAIT_MS);
+    const votes = new Votes(store, options, nowMs + firstVoteMs - wallMs);
+    const floor = Number((await store.get(FLOOR))?.value ?? 0);
+    votes.#latestMs = latestTime(UNKNOWN_LOCK, floor);
+    let steadyMs = 0;
     for await (const page of readPages((query) => store.read(query), LOCKS)) {
-      for (const record of page) votes.#count(entryOf(record).addedBy, 1);
+      for (const entry of page.map(entryOf)) {
+        votes.#count(entry.addedBy, 1);
+        votes.#latestMs = Math.max(votes.#latestMs, latestTime(entry, floor));
+        steadyMs = Math.max(steadyMs, entry.vote?.signedAtMs ?? 0);
+      }
     }
+    // Only the wall clock could tell how long the witness was down, so the steady time goes on from the last vote.
+    votes.#steadyOffsetMs = steadyMs - clock.now();
     return votes;
+  }
+
+  /** Positive while a witness that has joined a group signs nothing. It cannot know what its predecessor has signed. */
+  get waitMs(): number {
+    return Math.ceil(this.#signsFromMs - this.#options.clock.now());
   }
 
   /** Returns the claims that may now be signed. Errors: those of `readRequest` and `admit`, `unavailable`, `no-space`. */
   async vote(text: string): Promise<LeaseClaims> {
-    const { policy, clock } = this.#options;
-    const request = readRequest(text, policy);
-    const waitMs = Math.ceil(this.signsFromMs - clock.wall());
+    const request = readRequest(text, this.#options.policy);
+    const { waitMs } = this;
     if (waitMs > 0)
       throw new HoldfastError(
         'unavailable',
@@ -93,8 +111,13 @@ export class Votes {
       const certifiedUntilMs = isSameGrant(state.vote, request.claims)
         ? 0
         : await this.#checkCertificate(request);
-      const nowMs = clock.wall();
-      return admit(state, request.claims, { nowMs, floor, isCertified: nowMs < certifiedUntilMs });
+      const times = this.#readTimes();
+      if (isSetBack(latestTime(state, floor), times.nowMs)) throw this.#setBackError(times);
+      return admit(state, request.claims, {
+        ...times,
+        floor,
+        isCertified: times.nowMs < certifiedUntilMs,
+      });
     });
     return request.claims;
   }
@@ -102,7 +125,22 @@ export class Votes {
   async release(text: string): Promise<void> {
     const { policy, clock } = this.#options;
     const claims = readRelease(text, policy);
-    await this.#change(claims, async (state) => release(state, claims, clock.wall()));
+    await this.#change(claims, async (state) => release(state, claims, groupTime(policy, clock)));
+  }
+
+  #readTimes(): Times {
+    const { policy, clock } = this.#options;
+    return { nowMs: groupTime(policy, clock), steadyMs: clock.now() + this.#steadyOffsetMs };
+  }
+
+  /** The line that it names lets all that was signed expire. Whole minutes make honest witnesses name similar lines. */
+  #setBackError({ nowMs }: Times): HoldfastError {
+    const behindMs = this.#latestMs - nowMs;
+    const aheadMs = this.#options.policy.aheadMs + behindMs + LEASE_MS_MAX + SKEW_MS;
+    return new HoldfastError(
+      'unavailable',
+      `its clock was set back by ${Math.ceil(behindMs / 1_000)} s after it had signed: if the clock is right now, wait that long, or restart witnesses, holders and guards with the line "ahead ${Math.ceil(aheadMs / 60_000) * 60}" in the policy`,
+    );
   }
 
   /** Returns its expiry, or 0 if the request shows no valid certificate of its own grant. */
@@ -124,7 +162,9 @@ export class Votes {
       const { items } = await this.#store.read({ exactly: [key, FLOOR] });
       const [stored, floor] = [key, FLOOR].map((one) => items.find((record) => record.key === one));
       const before: Entry = stored ? entryOf(stored) : { ...UNKNOWN_LOCK, addedBy: holder };
-      const after = JSON.stringify(await decide(before, Number(floor?.value ?? 0)));
+      const decided = await decide(before, Number(floor?.value ?? 0));
+      this.#latestMs = Math.max(this.#latestMs, latestTime(decided, 0));
+      const after = JSON.stringify(decided);
       if (after === JSON.stringify(before)) return undefined;
       if (stored)
         return { expect: [unchanged(key, stored)], changes: [put(key, after)], isNew: false };
@@ -153,7 +193,7 @@ export class Votes {
         LOCKS,
         FORGOTTEN_PER_WRITE,
       )) {
-        if (page.some((record) => canForget(entryOf(record), clock.wall())))
+        if (page.some((record) => canForget(entryOf(record), this.#readTimes())))
           await this.#forget(page.map(({ key }) => key));
       }
     } catch {
@@ -167,7 +207,7 @@ export class Votes {
       const { items } = await this.#store.read({ exactly: [FLOOR, ...keys] });
       const floor = items.find(({ key }) => key === FLOOR);
       const over = items.filter(
-        (record) => record !== floor && canForget(entryOf(record), this.#options.clock.wall()),
+        (record) => record !== floor && canForget(entryOf(record), this.#readTimes()),
       );
       const highest = Math.max(...over.map(entryOf).map(highestToken));
       // Each write of the floor makes the requests for new locks begin again.
