@@ -57,10 +57,13 @@ async function openTree(
     await applyPlan(hf, { expect: [], changes }, history);
   }
   const startMs = await time(() => keeper.load());
+  // The first commit waits until the keeper has sent the leaves to the witnesses.
+  const guard = await guardMetadata(keeper, { hf, witnesses, log: key.name });
+  await guard.withLock('orders/first', () => {}, { wait: '5m' });
   return {
     startMs,
     samples: [] as number[],
-    guard: await guardMetadata(keeper, { hf, witnesses, log: key.name }),
+    guard,
   };
 }
 

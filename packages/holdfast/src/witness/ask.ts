@@ -58,9 +58,7 @@ export async function askWitnesses<T>(
   const failures = new Map<KnownWitness, HoldfastError>();
   const askOne = async (witness: KnownWitness): Promise<void> => {
     try {
-      if (!witness.url) throw invalidArgument(`the policy has no URL of ${witness.name}`);
-      const post: Post = (path, body) =>
-        postText(`${witness.url}/${path}`, body, { fetch, signal, bytesMax: ANSWER_LENGTH_MAX });
+      const post = postTo(witness, fetch, signal);
       answers.set(witness.key, await abortable(ask(witness, post), signal));
       failures.delete(witness);
     } catch (error) {
@@ -98,6 +96,38 @@ export async function askWitnesses<T>(
       clock.wakeAt(clock.now() + LINGER_MS, () => controller.abort(late), true),
     );
   }
+}
+
+/** For a long exchange with one witness: each request has its own time limit. */
+export function connectWitness(
+  witness: KnownWitness,
+  {
+    clock = systemClock,
+    fetch = globalThis.fetch,
+    signal: given,
+  }: Omit<AskOptions, 'timeout' | 'retryMs'>,
+): Post {
+  return async (path, body) => {
+    const late = new HoldfastError('deadline-exceeded', 'no answer came in time');
+    const { signal, unlink } = abortAfter(clock, TIMEOUT_MS, late, given);
+    try {
+      return await abortable(postTo(witness, fetch, signal)(path, body), signal);
+    } catch (error) {
+      throw reasonOf(error);
+    } finally {
+      unlink();
+    }
+  };
+}
+
+function postTo(
+  { name, url }: KnownWitness,
+  fetch: typeof globalThis.fetch,
+  signal: AbortSignal,
+): Post {
+  if (!url) throw invalidArgument(`the policy has no URL of ${name}`);
+  return (path, body) =>
+    postText(`${url}/${path}`, body, { fetch, signal, bytesMax: ANSWER_LENGTH_MAX });
 }
 
 /** Errors: those of `Post` and of `fetch`. */

@@ -1,9 +1,11 @@
 /**
  * The requests that a witness answers. `add-checkpoint` and `HASH/checkpoint` are those of public witnesses
- * (c2sp.org/tlog-witness); `sign-lease`, `sign-share` and `release` are for locks; `sign-commit` and `head` for metadata.
+ * (c2sp.org/tlog-witness); `sign-lease`, `sign-share` and `release` are for locks; `sign-commit`, `head`,
+ * `put-leaves` and `get-leaves` for metadata.
  */
 import { HoldfastError } from '../model/errors.ts';
 import { parseCheckpoint, parseHashes, parseSize } from './checkpoint.ts';
+import { answerGetLeaves, answerPutLeaves } from './metadata/transfer.ts';
 import { answerHead, answerSignCommit } from './metadata/witnessing.ts';
 import { verifyNote } from './note.ts';
 import { EMPTY_TREE, isConsistent } from './tree.ts';
@@ -46,6 +48,8 @@ const POSTS: Readonly<Record<string, (witness: Witness, body: string) => Promise
   '/add-checkpoint': async (witness, body) => `${await addCheckpoint(witness, body)}\n`,
   '/sign-commit': answerSignCommit,
   '/head': answerHead,
+  '/put-leaves': answerPutLeaves,
+  '/get-leaves': answerGetLeaves,
 };
 
 /** Never throws. */
@@ -87,10 +91,11 @@ async function addCheckpoint(witness: Witness, body: string): Promise<string> {
   const [signed] = verifyNote(note, keys);
   if (!signed) throw new Refusal(403, 'the log has not signed this checkpoint');
   if (old > size) throw new Refusal(400, `the log has ${size} entries, which is less than ${old}`);
-  return await witness.signCheckpoint(checkpoint, signed.line, (text) => {
+  const ensureFollows = (text: string | undefined): void => {
     const last = text === undefined ? EMPTY_TREE : parseCheckpoint(text);
     if (last.size !== old) throw new Refusal(409, `${last.size}`, 'text/x.tlog.size');
     if (isConsistent(last, checkpoint, proof)) return;
     throw new Refusal(422, 'the proof does not show that the log continues what was signed before');
-  });
+  };
+  return await witness.signCheckpoint(checkpoint, signed.line, { ensureFollows });
 }

@@ -4,11 +4,12 @@ import { createHash } from 'node:crypto';
 import { toBase64url } from '../base/base64url.ts';
 import type { Bytes } from '../base/bytes.ts';
 import type { Clock } from '../base/clock.ts';
-import type { Engine } from '../engine/contract.ts';
+import type { Change, Engine } from '../engine/contract.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { signClaims, signedText } from './admission/certificates.ts';
 import { setFirstVoteTime, type VoteOptions, Votes } from './admission/votes.ts';
 import type { Checkpoint } from './checkpoint.ts';
+import { Replica } from './metadata/replica.ts';
 import {
   parseVerifierKey,
   type SignerKey,
@@ -47,6 +48,7 @@ export class Witness {
   readonly #clock: Clock;
   readonly #share: Bytes | undefined;
   readonly #signedShares = new RecentResults<Bytes>();
+  readonly #replicas = new Map<unknown, Replica>();
 
   private constructor(
     store: SignerStore,
@@ -100,6 +102,13 @@ export class Witness {
     return toBase64url(await this.#signedShares.get(text, () => signShare(text, share)));
   }
 
+  /** Errors: those of `Replica.create`. */
+  replicaOf(origin: unknown): Replica {
+    const replica = this.#replicas.get(origin) ?? Replica.create(this.store, this.policy, origin);
+    this.#replicas.set(origin, replica);
+    return replica;
+  }
+
   /** The last checkpoint of a log that this witness has signed, with its signature. */
   async checkpoint(originHash: string): Promise<string | undefined> {
     const last = await this.store.get(logKey(originHash));
@@ -108,12 +117,15 @@ export class Witness {
 
   /**
    * Signs a checkpoint whose log signature was verified. `ensureFollows` gets the last one, and throws if the new one does
-   * not continue it. Returns a signature line.
+   * not continue it. `changes` are stored in the same write. Returns a signature line.
    */
   async signCheckpoint(
     { origin, note }: Checkpoint,
     logSignature: string,
-    ensureFollows: (last: string | undefined) => void,
+    {
+      ensureFollows,
+      changes = [],
+    }: { ensureFollows(last: string | undefined): void; readonly changes?: readonly Change[] },
   ): Promise<string> {
     const key = logKey(sha256Hex(origin));
     const seconds = Math.floor(this.#clock.wall() / 1_000);
@@ -122,7 +134,7 @@ export class Witness {
       const last = await this.store.get(key);
       ensureFollows(last?.value);
       const signed = `${note.text}\n${logSignature}\n${line}\n`;
-      return { expect: [unchanged(key, last)], changes: [put(key, signed)] };
+      return { expect: [unchanged(key, last)], changes: [put(key, signed), ...changes] };
     });
     return line;
   }

@@ -53,8 +53,9 @@ command
     'run',
     `serve a log over HTTP
 
-The store is a directory or the URL of an engine. Any process with the same store and key can take over. Every client
-that reaches the address can read the metadata, so put a proxy with TLS and a login in front if that is secret.`,
+The store is a directory or the URL of an engine. Any process with the same store and key can take over. If the store is
+empty, old or damaged, the keeper gets the files from the witnesses. Every client that reaches the address can read the
+metadata, so put a proxy with TLS and a login in front if that is secret.`,
   )
   .argument('<store>')
   .requiredOption('--policy <file>', 'the witnesses, holders and logs (required)')
@@ -80,7 +81,7 @@ command
 
 Use it to replace a witness or the key, or if a log is stuck. First stop the holders and the keeper, because later commits
 to the old log are left out. A quorum of the old witnesses must be running. Put the line in the place of the old one,
-and restart everything with the new policy. The keeper goes on with its store.`,
+and restart everything with the new policy. The keeper goes on with its store, or with an empty one.`,
   )
   .argument('<old>', 'the policy that has been in use')
   .option('--policy <file>', 'the new witnesses (default: the same)')
@@ -92,7 +93,7 @@ and restart everything with the new policy. The keeper goes on with its store.`,
     const key = keyFile === undefined ? line.key : parseSecretKey(`${readFile(keyFile)}`);
     if (key.name !== line.key.name)
       throw invalidArgument(`the new key must have the name ${line.key.name}`);
-    const [head] = await exchangeHeads(log, {});
+    const [head] = await exchangeHeads(log, {}, { mayHaveEnded: true });
     console.log(
       writeFilesLine(
         { ...line, key, generation: line.generation + 1, root: head!.root },

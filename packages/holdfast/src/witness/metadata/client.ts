@@ -94,7 +94,12 @@ export async function commitChanges(
 function askForHeads(call: Call, offered?: Head): Promise<Head[]> {
   const { log, group, signal } = call;
   const options = { clock: group.clock, fetch: group.fetch, signal };
-  return retry(call, 'the witnesses', () => exchangeHeads(log, options, offered));
+  return retry(call, 'the witnesses', () =>
+    exchangeHeads(log, options, { offered }).catch((error) => {
+      if (!HoldfastError.is(error, 'stale')) throw error;
+      throw new HoldfastError('proof-invalid', `${log.origin} is not current: ${error.message}`);
+    }),
+  );
 }
 
 async function askKeeper({ log, send, signal }: Call, request: KeeperRequest): Promise<State> {

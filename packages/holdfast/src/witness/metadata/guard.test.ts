@@ -282,6 +282,7 @@ test('a successor log includes a commit that was certified but not stored, and s
   const [head] = await exchangeHeads(log, witnesses);
   const line = writeFilesLine({ ...log.line, generation: 2, root: head!.root }, log.policy);
   const next = group.open(undefined, group.policy.replace(/^files .*/m, line));
+  await group.restart(group.policy.replace(/^files .*/m, line));
   await (await guardMetadata(new LogKeeper(hf, next, key), { witnesses: next })).verify(
     '42.json',
     'paid',
@@ -289,7 +290,7 @@ test('a successor log includes a commit that was certified but not stored, and s
   await expect(keeper.load()).rejects.toThrow('use the newest policy');
 });
 
-test('a log is refused with other witnesses, and a store without one of its leaves', async () => {
+test('a log is refused with other witnesses, and a store without one of its leaves until witnesses send it', async () => {
   const { group, hf, witnesses, record, stored } = await start();
   await using others = await startLocalGroup();
   const replaced = group.policy.replace(group.members[0]!.key.text, others.members[0]!.key.text);
@@ -297,5 +298,11 @@ test('a log is refused with other witnesses, and a store without one of its leav
   await record('paid');
   const [leaf] = await stored();
   await hf.transact((at) => at.delete(leaf!.key));
+  group.network = down;
   await expect(new LogKeeper(hf, witnesses, key).load()).rejects.toMatchObject({ code: 'corrupt' });
+  group.network = group.deliver;
+  await new LogKeeper(hf, witnesses, key).load();
+  expect(await stored()).toContainEqual(
+    expect.objectContaining({ key: leaf!.key, value: leaf!.value }),
+  );
 });

@@ -3,22 +3,25 @@
  * each leaf and one for its progress, so commits leave no garbage.
  *
  * A proposal is stored by compare-and-set before a witness sees it. So keepers that share an engine never split the
- * votes, and each completes what another has begun.
+ * votes, and each completes what another has begun. A keeper whose store has lost commits gets the leaves from the witnesses.
  */
 import { SerialQueue } from '../../base/collections/serial-queue.ts';
 import { parseObject } from '../../base/text.ts';
 import type { Client } from '../../client/client.ts';
 import type { Change, StoredRecord } from '../../engine/contract.ts';
-import { readPages } from '../../engine/pages.ts';
 import type { Witnesses } from '../../model/certification.ts';
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import { readText, requireGroup, type WitnessGroup } from '../group.ts';
 import { parseSecretKey, type SignerKey, signNote } from '../note.ts';
+import type { KnownWitness } from '../policy.ts';
 import { BODY_BYTES_MAX } from '../requests.ts';
 import { applyPlan, put, readRecords, unchanged } from '../signer-store.ts';
 import { admitCommit, CHANGES_MAX, markKey, readCommit, readMark } from './commit.ts';
-import { MetadataLog, type State } from './log.ts';
+import { leafChange, readLeaves, splitWrites } from './leaves.ts';
+import { type Head, MetadataLog, type State } from './log.ts';
+import { listChanges } from './parts.ts';
+import { fetchLeaves, LeafSupplier, type Link } from './transfer.ts';
 import { hashJson, hashTrie, type Trie, type Update, update, writeProof } from './trie.ts';
 import { certifyCommit, exchangeHeads, type Proposal } from './witnessing.ts';
 
@@ -44,7 +47,12 @@ interface Progress {
   readonly origin: string;
   readonly generation: number;
   readonly head: string;
-  readonly pending?: { readonly proposal: Proposal; readonly updates: readonly Update[] };
+  readonly pending?: Pending;
+}
+
+interface Pending {
+  readonly proposal: Proposal;
+  readonly updates: readonly Update[];
 }
 
 interface Stored {
@@ -66,7 +74,7 @@ export async function openKeeper(hf: Client, options: KeeperOptions): Promise<Ke
   );
   await keeper.load();
   // The holder of a stored proposal may be about to be revoked. If witnesses are down, the next commit tries again.
-  await keeper.catchUp().catch(() => {});
+  await keeper.recover().catch(() => {});
   return keeper;
 }
 
@@ -77,6 +85,7 @@ export class LogKeeper implements Keeper {
   readonly #log: MetadataLog;
   readonly #prefix: string;
   readonly #queue = new SerialQueue();
+  readonly #supplier: LeafSupplier;
   #waiting = 0;
   #state: State | undefined;
 
@@ -86,8 +95,14 @@ export class LogKeeper implements Keeper {
     this.#key = key;
     this.#log = MetadataLog.find(group.policy, key.name);
     this.#prefix = `${hf.context.namespace}keeper/${hashJson(key.name)}/`;
+    this.#supplier = new LeafSupplier(this.#link, () => this.#state!);
     if (this.#log.line.key.text !== key.text)
       throw invalidArgument(`the policy has another key for ${key.name}`);
+  }
+
+  get #link(): Link {
+    const { clock, fetch } = this.#group;
+    return { log: this.#log, key: this.#key, clock, fetch, signal: this.#hf.context.closed };
   }
 
   async answer(request: string): Promise<string> {
@@ -99,7 +114,11 @@ export class LogKeeper implements Keeper {
       keys.every((key) => typeof key === 'string');
     if (typeof atLeast !== 'number' || !(areKeys || keys === undefined))
       throw invalidArgument('this is not a request for a keeper');
-    if (!this.#state || this.#state.head.number < atLeast) await this.#inTurn(() => this.catchUp());
+    if (!this.#state || this.#state.head.number < atLeast)
+      await this.#inTurn(async () => {
+        await this.#catchUp();
+        if (this.#state!.head.number < atLeast) await this.recover();
+      });
     return JSON.stringify(this.#prove(keys));
   }
 
@@ -112,7 +131,7 @@ export class LogKeeper implements Keeper {
     const signed = await readCommit(given, this.#group);
     const { commit, writer } = signed;
     return await this.#inTurn(async () => {
-      const stored = await this.catchUp();
+      const stored = await this.#catchUp();
       const { head, trie } = this.#state!;
       // Otherwise the mark shows the holder which commit has come instead.
       if (commit.previous === readMark(trie, writer).digest) {
@@ -124,7 +143,7 @@ export class LogKeeper implements Keeper {
         if (Buffer.byteLength(JSON.stringify(proposal)) > BODY_BYTES_MAX)
           throw invalidArgument('this commit is too large: split it');
         await this.#save(stored, { head: head.text, pending: { proposal, updates } });
-        await this.catchUp();
+        await this.#catchUp();
       }
       return JSON.stringify(this.#prove([markKey(writer)]));
     });
@@ -137,50 +156,101 @@ export class LogKeeper implements Keeper {
     return await this.#queue.next(work).finally(() => this.#waiting--);
   }
 
+  /** Brings the store up to the newest commit that the witnesses know, and then the witnesses up to the store. */
+  async recover(): Promise<void> {
+    await this.#followWitnesses(await this.#catchUp());
+    await this.load();
+    this.#supplier.supply(this.#log.policy.witnesses);
+  }
+
   /** Completes the stored proposal, if there is one. */
-  async catchUp(): Promise<Stored> {
+  async #catchUp(): Promise<Stored> {
     for (;;) {
       const stored = await this.load();
       if (!stored.progress?.pending) return stored;
-      const { proposal, updates } = stored.progress.pending;
-      const trie = update(this.#state!.trie, updates);
-      const draft = this.#log.draftHead(this.#state!.head, hashTrie(trie));
-      const head = await certifyCommit(this.#log, { proposal, draft }, this.#group);
-      // A successor log starts from the head of the witnesses, so the stored leaves must never be ahead of it.
-      await exchangeHeads(this.#log, this.#group, head);
-      await this.#save(stored, { head: head.text }, updates);
-      this.#state = { head, trie };
+      try {
+        await this.#complete(stored, stored.progress.pending);
+      } catch (error) {
+        // Witnesses refuse a proposal while they lack leaves, and if this store has lost commits.
+        this.#supplier.supply(this.#log.policy.witnesses);
+        if (!HoldfastError.is(error, 'stale')) throw error;
+        if (await this.#followWitnesses(stored)) continue;
+        throw new HoldfastError(
+          'stale',
+          `witnesses have voted for a commit that this store has lost, see holdfast keeper continue: ${error.message}`,
+        );
+      }
     }
   }
 
-  /** Reads the leaves again only if another keeper has changed them. */
+  async #complete(stored: Stored, { proposal, updates }: Pending): Promise<void> {
+    const trie = update(this.#state!.trie, updates);
+    const draft = this.#log.draftHead(this.#state!.head, hashTrie(trie));
+    const head = await certifyCommit(this.#log, { proposal, draft }, this.#group);
+    // A successor log starts from the head of the witnesses, so the stored leaves must never be ahead of it.
+    await exchangeHeads(this.#log, this.#group, { offered: head });
+    await this.#save(stored, { head: head.text }, updates);
+    this.#state = { head, trie };
+    const hasSigned = ({ key }: KnownWitness) => head.cosignatures.some(({ by }) => by === key);
+    this.#supplier.supply(this.#log.policy.witnesses.filter((one) => !hasSigned(one)));
+  }
+
+  /** Returns false if the witnesses know no newer commit than the store. */
+  async #followWitnesses(stored: Stored): Promise<boolean> {
+    const [newest] = await exchangeHeads(this.#log, this.#group);
+    if (newest!.number <= this.#readHead(stored).number) return false;
+    await this.#restore(stored, newest!, await this.#readLeaves());
+    return true;
+  }
+
+  /** Reads the leaves again only if another keeper has changed them. Gets those that are missing from the witnesses. */
   async load(): Promise<Stored> {
     for (;;) {
       const stored = await this.#readProgress();
-      const { progress, record } = stored;
-      const isOwn = progress?.origin === this.#log.origin;
-      if (progress && !isOwn && progress.generation >= this.#log.line.generation) {
-        throw invalidArgument(
-          `this store belongs to the log ${progress.origin}: use the newest policy`,
-        );
-      }
-      const head = this.#log.readHead(isOwn ? progress.head : '');
-      const known =
+      const head = this.#readHead(stored);
+      const trie =
         this.#state?.head.root === head.root ? this.#state.trie : await this.#readLeaves();
-      // The last proposal of the previous log may have been certified.
-      const updates =
-        isOwn || hashTrie(known) === head.root ? [] : (progress?.pending?.updates ?? []);
-      const trie = update(known, updates);
-      if (hashTrie(trie) !== head.root) {
-        if ((await this.#readProgress()).record?.version !== record?.version) continue;
-        throw new HoldfastError(
-          'corrupt',
-          `this store does not have the files of commit ${head.number} of ${this.#log.origin}`,
-        );
+      if (hashTrie(trie) === head.root) {
+        this.#state = { head, trie };
+        if (stored.progress?.origin === this.#log.origin) return stored;
+        await this.#save(stored, { head: '' });
+      } else if ((await this.#readProgress()).record?.version === stored.record?.version) {
+        await this.#repair(stored, head, trie);
       }
-      if (isOwn || (await this.#save(stored, { head: '' }, updates))) this.#state = { head, trie };
-      if (isOwn) return stored;
     }
+  }
+
+  /** Errors: `corrupt`. */
+  async #repair(stored: Stored, head: Head, known: Trie): Promise<void> {
+    try {
+      if (!(await this.#followWitnesses(stored))) await this.#restore(stored, head, known);
+    } catch (error) {
+      throw new HoldfastError(
+        'corrupt',
+        `this store does not have the files of commit ${head.number} of ${this.#log.origin}, and could not get them from the witnesses: ${errorMessage(error)}`,
+      );
+    }
+  }
+
+  /** Replaces the stored leaves, `known`, with those of `head`. Gives up if another keeper is faster. */
+  async #restore(stored: Stored, head: Head, known: Trie): Promise<void> {
+    const trie = await fetchLeaves(this.#link, head.root, known);
+    const expect = [unchanged(`${this.#prefix}progress`, stored.record)];
+    for (const changes of splitWrites(listChanges(known, trie).map((one) => this.toChange(one)))) {
+      if (!(await applyPlan(this.#hf, { expect, changes }, stored.history))) return;
+    }
+    // A stored proposal for this head may have votes already.
+    if (stored.progress?.head !== head.text) await this.#save(stored, { head: head.text });
+    this.#state = { head, trie };
+  }
+
+  /** The store of a previous log counts as being at the start. Errors: `invalid-argument`. */
+  #readHead({ progress }: Stored): Head {
+    if (progress?.origin === this.#log.origin) return this.#log.readHead(progress.head);
+    if (!progress || progress.generation < this.#log.line.generation) return this.#log.readHead('');
+    throw invalidArgument(
+      `this store belongs to the log ${progress.origin}: use the newest policy`,
+    );
   }
 
   async #readProgress(): Promise<Stored> {
@@ -190,16 +260,8 @@ export class LogKeeper implements Keeper {
     return { record: items[0], history, progress: items[0] && JSON.parse(items[0].value) };
   }
 
-  async #readLeaves(): Promise<Trie> {
-    let trie: Trie = null;
-    for await (const page of readPages(
-      (query) => readRecords(this.#hf, query),
-      `${this.#prefix}leaf/`,
-    )) {
-      const leaves = page.map(({ value }) => JSON.parse(value));
-      trie = update(trie, leaves);
-    }
-    return trie;
+  #readLeaves(): Promise<Trie> {
+    return readLeaves((query) => readRecords(this.#hf, query), this.#prefix);
   }
 
   /** Returns false if another keeper was faster. */
@@ -221,10 +283,7 @@ export class LogKeeper implements Keeper {
     return applyPlan(this.#hf, { expect: [unchanged(key, record)], changes }, history);
   }
 
-  toChange([key, value]: Update): Change {
-    return {
-      key: `${this.#prefix}leaf/${hashJson(key)}`,
-      value: value && JSON.stringify([key, value]),
-    };
+  toChange(one: Update): Change {
+    return leafChange(this.#prefix, one);
   }
 }

@@ -23,7 +23,7 @@ interface Branch {
 }
 
 /** A string is the hash of a part that a proof leaves out. Functions that need such a part throw `proof-invalid`. */
-type Node = Leaf | Branch | string;
+export type Node = Leaf | Branch | string;
 export type Trie = Node | null;
 /** `null` deletes. */
 export type Update = readonly [key: string, value: string | null];
@@ -107,12 +107,13 @@ export function writeProof(trie: Trie, keys?: readonly string[]): Proof {
 
 /** Errors: `proof-invalid`. */
 export function readProof(proof: unknown, root: string): Trie {
-  const trie = proof === null ? null : readNode(proof, -1);
+  const trie = proof === null ? null : readNode(proof);
   if (hashTrie(trie) === root) return trie;
   throw new HoldfastError('proof-invalid', 'the proof does not lead to the certified root');
 }
 
-function readNode(proof: unknown, parentBit: number): Node {
+/** Checks the form only. Errors: `proof-invalid`. */
+export function readNode(proof: unknown, parentBit = -1): Node {
   if (typeof proof === 'string') return proof;
   const [first, second, third] = Array.isArray(proof) ? proof : [];
   if (typeof first === 'string' && typeof second === 'string') return { key: first, value: second };

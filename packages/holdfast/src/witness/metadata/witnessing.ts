@@ -1,7 +1,7 @@
 /**
- * Both sides of the two requests to witnesses. With `sign-commit` they check a commit and cosign it. With `head` they
- * store and return the newest certified commit. Two quorums share an honest witness, so a reader finds every head that
- * a quorum has stored.
+ * Both sides of the requests that certify commits. With `sign-commit` witnesses check a commit and cosign it. With `head`
+ * they store and return the newest certified commit. Two quorums share an honest witness, so a reader finds every head that
+ * a quorum has stored, and learns that a log has ended once its successor has a commit.
  */
 import { sign, verify } from 'node:crypto';
 import { fromBase64url, toBase64url } from '../../base/base64url.ts';
@@ -10,17 +10,17 @@ import { systemRandom } from '../../base/node/system.ts';
 import { parseObject } from '../../base/text.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { type AskOptions, askWitnesses, type Post } from '../ask.ts';
-import { parseCheckpoint, parseProofFile } from '../checkpoint.ts';
+import { parseCheckpoint } from '../checkpoint.ts';
 import { parseNote, type SignerKey, type VerifierKey, verifyNote } from '../note.ts';
 import type { KnownWitness } from '../policy.ts';
-import { put, unchanged } from '../signer-store.ts';
 import type { Witness } from '../witness.ts';
 import { admitCommit, type Commit, readCommit } from './commit.ts';
-import { type DraftHead, type Head, MetadataLog, writeHead } from './log.ts';
+import { type DraftHead, type Head, type MetadataLog, writeHead } from './log.ts';
+import { headKey } from './replica.ts';
 import { hashJson, hashTrie, type Proof, update } from './trie.ts';
 
 export interface Proposal {
-  /** The state before the commit. A witness that has missed commits needs nothing else. */
+  /** The state before the commit. A witness that has missed commits also needs their leaves. */
   readonly head: string;
   readonly proof: Proof;
   readonly commit: Commit;
@@ -45,19 +45,22 @@ export async function certifyCommit(
 export async function answerSignCommit(witness: Witness, request: string): Promise<string> {
   const proposal = parseObject(request);
   const signed = await readCommit(proposal?.commit, witness.votes.certificates);
-  const log = MetadataLog.find(witness.policy, signed.commit.origin);
+  const replica = witness.replicaOf(signed.commit.origin);
+  const { log } = replica;
   const state = log.readState(request);
-  const draft = log.draftHead(
-    state.head,
-    hashTrie(update(state.trie, admitCommit(log, state, signed))),
-  );
+  const updates = admitCommit(log, state, signed);
+  const trie = update(state.trie, updates);
+  const draft = log.draftHead(state.head, hashTrie(trie));
   const line = checkSignature(draft, proposal?.signature, log.line.key);
   const next = parseCheckpoint(`${draft.checkpoint}\n${line}\n`);
-  return await witness.signCheckpoint(next, line, (stored) => {
+  const ensureFollows = (stored: string | undefined): void => {
     const last = stored && parseCheckpoint(stored);
     if (!last || last.size < next.size || last.note.text === draft.checkpoint) return;
     throw new HoldfastError('stale', `it has signed another commit, with the number ${last.size}`);
-  });
+  };
+  return await replica.vote({ state, updates, trie }, (changes) =>
+    witness.signCheckpoint(next, line, { ensureFollows, changes }),
+  );
 }
 
 function checkSignature({ checkpoint }: DraftHead, line: unknown, key: VerifierKey): string {
@@ -67,17 +70,27 @@ function checkSignature({ checkpoint }: DraftHead, line: unknown, key: VerifierK
   throw new HoldfastError('proof-invalid', `${key.name} has not signed this commit`);
 }
 
-/** Returns the heads of a quorum, the newest first. None is older than `offered`. Errors: those of `askWitnesses`. */
+interface HeadOptions {
+  readonly offered?: Head | undefined;
+  /** Asks for the last head of a log, from which its successor starts. That head need not be current. */
+  readonly mayHaveEnded?: boolean;
+}
+
+/**
+ * Returns the heads of a quorum, the newest first. None is older than `offered`. Errors: those of `askWitnesses`, where
+ * `stale` means that the log has ended.
+ */
 export async function exchangeHeads(
   log: MetadataLog,
   options: AskOptions,
-  offered?: Head,
+  { offered, mayHaveEnded }: HeadOptions = {},
 ): Promise<Head[]> {
-  // Answers sign the request, so the nonce keeps the network from replaying old ones.
+  // Answers sign the request, so the network can neither replay old ones nor add `mayHaveEnded`.
   const request = JSON.stringify({
     origin: log.origin,
     nonce: toBase64url(systemRandom.bytes(16)),
     head: offered?.text,
+    mayHaveEnded,
   });
   const ask = async ({ key }: KnownWitness, post: Post): Promise<Head> => {
     const answer = parseObject(await post('head', request));
@@ -91,23 +104,16 @@ export async function exchangeHeads(
   return (await askWitnesses(log.policy, ask, options)).toSorted((a, b) => b.number - a.number);
 }
 
-/** Also answers for a log that has ended, because its successor starts from its last head. */
-export async function answerHead({ policy, store }: Witness, request: string): Promise<string> {
-  const { origin, head } = parseObject(request) ?? {};
+export async function answerHead(witness: Witness, request: string): Promise<string> {
+  const { origin, head, mayHaveEnded } = parseObject(request) ?? {};
   if (typeof origin !== 'string')
     throw invalidArgument('this is not a request for the head of a log');
-  const key = `witness/head/${hashJson(origin)}`;
-  let newest = '';
-  await store.change(async () => {
-    const stored = await store.get(key);
-    newest = stored?.value ?? '';
-    if (!head || head === newest) return undefined;
-    const offered = MetadataLog.find(policy, origin).readHead(head);
-    if (stored && parseProofFile(newest).checkpoint.size >= offered.number) return undefined;
-    newest = offered.text;
-    return { expect: [unchanged(key, stored)], changes: [put(key, newest)] };
-  });
-  return writeHeadAnswer(request, newest, store.key);
+  if (mayHaveEnded !== true) {
+    const replica = witness.replicaOf(origin);
+    await (head ? replica.receive(replica.log.readHead(head), []) : replica.ensureCurrent());
+  }
+  const stored = await witness.store.get(headKey(origin));
+  return writeHeadAnswer(request, stored?.value ?? '', witness.key);
 }
 
 export function writeHeadAnswer(request: string, head: string, { secret }: SignerKey): string {

@@ -1,0 +1,52 @@
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { fillGaps, listChanges, listGaps, readParts, writeParts } from './parts.ts';
+import { hashTrie, listLeaves, type Trie, type Update, update } from './trie.ts';
+
+const change = fc.tuple(fc.nat(200).map(String), fc.option(fc.constantFrom('x', 'y'), { freq: 3 }));
+const batch = fc.uniqueArray(change, { selector: ([key]) => key, size: 'medium' });
+const toMap = (trie: Trie) => new Map(listLeaves(trie).map(({ key, value }) => [key, value]));
+
+function copy(source: Trie, older: Trie): { trie: Trie; messages: string[] } {
+  const messages: string[] = [];
+  let trie = fillGaps(hashTrie(source), [older], []);
+  while (listGaps(trie).length > 0 && messages.length < 1_000) {
+    messages.push(JSON.stringify(writeParts(source, listGaps(trie))));
+    trie = fillGaps(hashTrie(source), [older, trie], readParts(JSON.parse(messages.at(-1)!)));
+  }
+  return { trie, messages };
+}
+
+test('parts copy any trie over any other, and the changes are exactly their difference', () => {
+  fc.assert(
+    fc.property(batch, batch, (first, second) => {
+      const older = update(null, first);
+      const newer = update(older, second);
+      const [before, after] = [toMap(older), toMap(newer)];
+      const { trie } = copy(newer, older);
+      expect(toMap(trie)).toEqual(after);
+      const changed = second.filter(([key]) => before.get(key) !== after.get(key));
+      expect(listChanges(older, trie).sort()).toEqual(changed.toSorted());
+    }),
+  );
+});
+
+test('messages fit into an answer, and leave out what the receiver has', () => {
+  const leaves = Array.from({ length: 2_000 }, (_, i): Update => [`${i}`.padEnd(500, '"'), 'x']);
+  const older = update(null, leaves);
+  const { trie, messages } = copy(older, null);
+  expect(toMap(trie).size).toBe(2_000);
+  expect(Math.max(...messages.map(({ length }) => length))).toBeLessThan(50_000);
+  expect(copy(update(older, [['new', 'x']]), older).messages.join().length).toBeLessThan(30_000);
+});
+
+test('a part with another hash fills no gap', () => {
+  const [certified, forged] = ['paid', 'unpaid'].map((value) =>
+    update(null, [
+      ['a', value],
+      ['b', ''],
+    ]),
+  );
+  const parts = readParts(writeParts(forged!, ['', '0', '1']));
+  expect(listGaps(fillGaps(hashTrie(certified!), [forged!], parts))).toEqual(['']);
+});

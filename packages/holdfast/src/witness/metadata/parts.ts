@@ -1,0 +1,130 @@
+/**
+ * Copies a trie in parts. The receiver begins with the hash of the root, which is one *gap*. It fills each gap with a node
+ * of that hash, from an older trie or from a part that it has received. So a sender can add nothing false.
+ *
+ * A path names a gap by the sides that lead to it. In `[0, [1, a, HASH], c]`, the gap has the path `01`.
+ */
+import {
+  hashTrie,
+  lookUp,
+  type Node,
+  type Proof,
+  readNode,
+  type Trie,
+  type Update,
+} from './trie.ts';
+
+const PATHS_MAX = 128;
+/** A deeper part would mostly repeat what a receiver with an older trie has. */
+const PART_DEPTH = 5;
+/** The parts of one message end after this size, which leaves room for one more leaf in the answer of a witness. */
+const PARTS_BYTES = 32_768;
+/** A branch with the hash of one child. */
+const BRANCH_BYTES = 54;
+
+/** The branches that are known to have no gap. With it, a search skips what has been copied. */
+const whole = new WeakSet<object>();
+
+/** Returns the paths of the first gaps. */
+export function listGaps(trie: Trie): string[] {
+  const paths: string[] = [];
+  const search = (node: Node, path: string): void => {
+    if (typeof node === 'string') paths.push(path);
+    else if ('bit' in node && !whole.has(node)) {
+      const before = paths.length;
+      for (const [side, child] of node.children.entries())
+        if (paths.length < PATHS_MAX) search(child, path + side);
+      if (paths.length === before) whole.add(node);
+    }
+  };
+  if (trie !== null) search(trie, '');
+  return paths;
+}
+
+/** `trie` may be the hash of a root. `older` and `parts` may have gaps too. */
+export function fillGaps(trie: Trie, older: readonly Trie[], parts: readonly Trie[]): Trie {
+  if (trie === null || trie === hashTrie(null)) return null;
+  const isNode = (one: Trie) => one !== null && typeof one !== 'string';
+  const byHash = new Map(parts.filter(isNode).map((part) => [hashTrie(part), part]));
+  const fill = (given: Node, near: readonly Node[]): Node => {
+    const hash = hashTrie(given);
+    const same = near.filter(isNode).filter((one) => hashTrie(one) === hash);
+    const found = same.find((one) => 'key' in one || whole.has(one));
+    const node = found ?? (isNode(given) ? given : (byHash.get(hash) ?? same[0] ?? given));
+    if (typeof node === 'string' || 'key' in node || whole.has(node)) return node;
+    const part = byHash.get(hash);
+    const sources = part ? [...near, part] : near;
+    const children = node.children.map((child, side) =>
+      fill(
+        child,
+        sources.flatMap((one) => descend(one, node.bit, side)),
+      ),
+    );
+    return { bit: node.bit, children, hash };
+  };
+  // The search finds the whole branches of older tries, which are then shared and not copied.
+  for (const one of older) listGaps(one);
+  return fill(trie, older.filter(isNode));
+}
+
+/** The nodes of another trie that may be at one side of a branch with this bit. */
+function descend(node: Node, bit: number, side: number): Node[] {
+  if (typeof node === 'string') return [];
+  if ('key' in node || node.bit > bit) return [node];
+  if (node.bit === bit) return [node.children[side]!];
+  return node.children.flatMap((child) => descend(child, bit, side));
+}
+
+/** Returns a part for each of the first paths. Ignores what is not a path of this trie. */
+export function writeParts(trie: Trie, paths: unknown): Proof[] {
+  let leftBytes = PARTS_BYTES;
+  const write = (node: Node, depth: number): Proof => {
+    if (typeof node === 'string' || depth === 0 || leftBytes <= 0) return hashTrie(node);
+    leftBytes -= BRANCH_BYTES;
+    if ('bit' in node)
+      return [node.bit, write(node.children[0]!, depth - 1), write(node.children[1]!, depth - 1)];
+    leftBytes -= Buffer.byteLength(JSON.stringify([node.key, node.value]));
+    return [node.key, node.value];
+  };
+  return (Array.isArray(paths) ? paths.slice(0, PATHS_MAX) : []).flatMap((path) => {
+    const node = leftBytes > 0 && findNode(trie, path);
+    return node ? [write(node, PART_DEPTH)] : [];
+  });
+}
+
+function findNode(trie: Trie, path: unknown): Trie {
+  if (typeof path !== 'string' || !/^[01]*$/.test(path)) return null;
+  let node = trie;
+  for (const side of path) {
+    if (node === null || typeof node === 'string' || 'key' in node) return null;
+    node = node.children[Number(side)]!;
+  }
+  return node;
+}
+
+/** Errors: `proof-invalid`. */
+export function readParts(given: unknown): Node[] {
+  return Array.isArray(given) ? given.map((part) => readNode(part)) : [];
+}
+
+/** Returns the updates that turn one trie without gaps into another. It skips the nodes that they share. */
+export function listChanges(from: Trie, to: Trie): Update[] {
+  const deleted = listOwnLeaves(from, to).filter(([key]) => lookUp(to, key) === undefined);
+  const written = listOwnLeaves(to, from).filter(([key, value]) => lookUp(from, key) !== value);
+  return [...written, ...deleted.map(([key]): Update => [key, null])];
+}
+
+/** Includes every leaf that `other` lacks, and a few more. */
+function listOwnLeaves(trie: Trie, other: Trie): Update[] {
+  const list = (node: Node, near: readonly Node[]): Update[] => {
+    if (typeof node === 'string' || near.some((one) => hashTrie(one) === hashTrie(node))) return [];
+    if ('key' in node) return [[node.key, node.value]];
+    return node.children.flatMap((child, side) =>
+      list(
+        child,
+        near.flatMap((one) => descend(one, node.bit, side)),
+      ),
+    );
+  };
+  return trie === null ? [] : list(trie, other === null ? [] : [other]);
+}
