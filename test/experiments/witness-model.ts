@@ -1,8 +1,9 @@
 /**
  * Spin searches every state of a model of admission, within small bounds. Certificates with different grant keys never
- * share a token, and overlap in time only if the one with the lower token was released.
+ * share a token, and overlap in time only if the one with the lower token was released. Nor does a holder believe in its lease
+ * while a later grant is certified, even if all clocks jump ahead.
  *
- * Control: three weakened rules, for each of which Spin must find the violation.
+ * Control: four weakened rules, for each of which Spin must find the violation.
  */
 import { execFile } from 'node:child_process';
 import { copyFile } from 'node:fs/promises';
@@ -14,14 +15,21 @@ import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 type Macros = Readonly<Record<string, number>>;
 
 const MODEL = 'admission.pml';
-const TIMING = { SKEW: 1, WINDOW: 2, LEASE_MAX: 2 };
+const TIMING = { SKEW: 1, WINDOW: 2, LEASE_MAX: 2, JUMPS: 0 };
 const SHORT = { GRANTS: 2, TOKEN_MAX: 3, EXPIRY_MAX: 4, ...TIMING };
 const LONG = { GRANTS: 3, TOKEN_MAX: 3, EXPIRY_MAX: 3, ...TIMING };
+/** Steady times multiply the states, so clocks jump in a search of their own. */
+const JUMPING = { ...SHORT, TOKEN_MAX: 2, LEASE_MAX: 1, JUMPS: 1 };
 
 const CONTROLS = [
   { name: 'a threshold of 2f', rule: { THRESHOLD: 2 }, expected: /sharesToken|overlaps/ },
   { name: 'no wait for expiry', rule: { WAITS_FOR_EXPIRY: 0 }, expected: /overlaps/ },
   { name: 'a floor that can fall', rule: { STORES_FLOOR: 0 }, expected: /sharesToken/ },
+  {
+    name: 'trust in clocks that jump',
+    rule: { ...JUMPING, WAITS_IN_STEADY_TIME: 0 },
+    expected: /holdersOverlap/,
+  },
 ];
 
 /** The search must meet each of these, or its result says little. */
@@ -76,12 +84,19 @@ function findViolation(output: string): string {
 
 async function run(context: Context): Promise<Report> {
   await copyFile(new URL(`witness-model/${MODEL}`, import.meta.url), join(context.scratch, MODEL));
-  const bounds = context.long ? LONG : SHORT;
-  context.log(`four witnesses, one liar; ${assignments(bounds).join(', ')}`);
-  const output = await search(context, bounds);
-  const missed = SITUATIONS.filter((name) => !output.includes(`reached: ${name}`));
-  const hasHeld = isComplete(output) && output.includes('errors: 0') && missed.length === 0;
+  const outputs: string[] = [];
+  for (const bounds of [context.long ? LONG : SHORT, JUMPING]) {
+    context.log(`four witnesses, one liar; ${assignments(bounds).join(', ')}`);
+    outputs.push(await search(context, bounds));
+  }
+  const missed = SITUATIONS.filter((name) =>
+    outputs.some((one) => !one.includes(`reached: ${name}`)),
+  );
+  const hasHeld =
+    outputs.every((one) => isComplete(one) && one.includes('errors: 0')) && missed.length === 0;
+  const output = outputs.join('\n');
   if (!hasHeld) context.log(output);
+  const read = (figure: RegExp) => outputs.map((one) => Number(figure.exec(one)?.[1]));
   const control: Record<string, string> = {};
   let broke = true;
   for (const { name, rule, expected } of CONTROLS) {
@@ -92,9 +107,9 @@ async function run(context: Context): Promise<Report> {
   return {
     ok: hasHeld && broke,
     results: {
-      states: Number(/(\S+) states, stored/.exec(output)?.[1]),
-      'memory, MiB': Number(/(\S+)\s+total actual memory/.exec(output)?.[1]),
-      'search complete': isComplete(output),
+      states: read(/(\S+) states, stored/).reduce((sum, one) => sum + one),
+      'memory, MiB': Math.max(...read(/(\S+)\s+total actual memory/)),
+      'search complete': outputs.every(isComplete),
       violation: findViolation(output),
       'situations not reached': missed.join(', ') || 'none',
     },

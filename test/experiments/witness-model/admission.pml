@@ -1,6 +1,7 @@
 /*
  * Admission to one lock by four witnesses, of which one lies. ../witness-model.ts checks it, and
- * defines the bounds: GRANTS, TOKEN_MAX, EXPIRY_MAX, SKEW, WINDOW and LEASE_MAX. Times are in ticks.
+ * defines the bounds: GRANTS, TOKEN_MAX, EXPIRY_MAX, SKEW, WINDOW, LEASE_MAX and JUMPS. Times are in
+ * ticks.
  *
  * - The liar signs everything, so it needs no state: it counts toward every quorum.
  * - A grant stands for a holder and a fresh key. Its request, with any expiry, and its release may
@@ -8,12 +9,15 @@
  *   the network can do. A certificate exists as soon as its signatures do.
  * - A signature also counts for every earlier expiry of its grant, which only adds certificates.
  * - Each reading of a clock is between `time` and `time + SKEW`, so clocks also step back.
+ * - With JUMPS, all clocks may jump ahead together, as with a new line "ahead" in the policy. Steady
+ *   times ignore that, so the model counts them down as ticks that are left. Without JUMPS they
+ *   end before the expiry, and are left out.
  * - A witness stores before it answers, so a crash is a lost message and a restart.
- * - Other locks and quotas only make a witness refuse more, which is a lost message too.
- * - So does `releasedToken` in `admission/rules.ts`, and its `keepUntilMs` only delays forgetting.
- *   The model's witness may also store a release that comes first as a vote, which adds behaviours.
+ * - Other locks and quotas only make a witness refuse more, which is a lost message too. So does
+ *   a steady time that stands still during a restart.
  *
- * The replacement of a witness is not modelled, nor is progress.
+ * Not modelled: the replacement of a witness, progress, and clocks that are set back by more than
+ * SKEW, which is when `isSetBack` in `admission/rules.ts` refuses.
  */
 
 /* Each control changes one of these rules. */
@@ -26,6 +30,9 @@
 #ifndef STORES_FLOOR
 #define STORES_FLOOR 1
 #endif
+#ifndef WAITS_IN_STEADY_TIME
+#define WAITS_IN_STEADY_TIME 1
+#endif
 
 #define HONEST 3
 #define LIARS 1
@@ -35,13 +42,17 @@
 typedef Grant {
   byte token;
   byte certifiedUntil; /* The highest expiry of its certificates, or 0. */
+  byte believedFor; /* The ticks that are left until the deadline of its holder. */
   bool wasReleased
 }
 
 typedef Witness {
   byte vote; /* A grant, or NONE. */
   byte voteExpiry;
+  byte heldFor; /* The ticks that are left of `heldUntilMs`. */
   bool isReleased;
+  byte releasedToken;
+  byte keepUntil;
   byte floorToken;
   byte signedUntil[GRANTS + 1] /* What it has sent, by grant. Its rules never read this. */
 }
@@ -70,56 +81,68 @@ hidden int i, j, spare;
 
 /* The rules of an honest witness */
 
-#define isExpiryValid (reading < expiry && expiry <= reading + LEASE_MAX + SKEW)
-#define isLeaseOver (reading >= self.voteExpiry + SKEW)
+#define isLeaseOver (reading >= self.voteExpiry + SKEW && (self.heldFor == 0 || !WAITS_IN_STEADY_TIME))
 #define isFree (self.vote == NONE || self.isReleased || isLeaseOver || !WAITS_FOR_EXPIRY)
 #define isAboveVote (grants[g].token > grants[self.vote].token)
-#define isInWindow (max(self.floorToken, reading - WINDOW) < grants[g].token && grants[g].token <= reading + SKEW)
+#define isNotAhead (grants[g].token <= reading + SKEW && expiry <= reading + LEASE_MAX + SKEW)
+#define isRecent (reading - WINDOW < grants[g].token)
+#define isFresh (isRecent && grants[g].token > max(self.floorToken, self.releasedToken))
 #define showsCertificate (reading < grants[g].certifiedUntil)
+#define highestToken max(grants[self.vote].token, self.releasedToken)
+#define isKept (self.keepUntil > 0 && reading < self.keepUntil + SKEW)
 
-#define canRenew (isExpiryValid && self.vote == g && !self.isReleased)
-#define canAdmit (isExpiryValid && isAboveVote && isFree && (isInWindow || showsCertificate))
-#define canRelease (self.vote != NONE && !self.isReleased)
-#define canForget (self.vote != NONE && isLeaseOver && grants[self.vote].token <= reading - WINDOW)
-
-inline store(grant, end, released) {
-  self.vote = grant;
-  self.voteExpiry = end;
-  self.isReleased = released
-}
+#define canRenew (isNotAhead && reading < expiry && self.vote == g && !self.isReleased)
+#define canAdmit (isNotAhead && reading < expiry && isAboveVote && isFree && (isFresh || showsCertificate))
+#define canRelease (isNotAhead && (self.vote == g || isRecent))
+#define canForget (highestToken > 0 && highestToken <= reading - WINDOW && isFree && !isKept)
 
 inline sign() {
+  self.voteExpiry = max(self.voteExpiry, expiry);
+  self.heldFor = max(self.heldFor, JUMPS * (expiry - reading));
+  self.keepUntil = max(self.keepUntil, expiry);
   self.signedUntil[g] = max(self.signedUntil[g], expiry);
   if
   :: hasQuorum ->
     cover(isLive(g) && expiry > grants[g].certifiedUntil, "a renewed certificate");
-    grants[g].certifiedUntil = max(grants[g].certifiedUntil, expiry)
+    grants[g].certifiedUntil = max(grants[g].certifiedUntil, expiry);
+    grants[g].believedFor = max(grants[g].believedFor, JUMPS * (expiry - time - SKEW))
   :: else
   fi
 }
 
-inline renew() {
-  self.voteExpiry = max(self.voteExpiry, expiry);
-  sign()
+inline replaceVote(grant) {
+  self.vote = grant;
+  self.voteExpiry = 0;
+  self.heldFor = 0;
+  self.isReleased = false
 }
 
 inline admit() {
-  cover(!isInWindow, "catching up with a certificate");
+  cover(!isFresh, "catching up with a certificate");
   cover(self.floorToken > 0, "a vote after forgetting");
-  store(g, expiry, false);
+  replaceVote(g);
   sign()
 }
 
 /* A grant counts as released only when a witness acts on it, which excuses the fewest overlaps. */
-inline release(end) {
-  cover(self.vote != g, "a release before its request");
+inline release() {
   grants[g].wasReleased = true;
-  store(g, end, true)
+  if
+  :: self.vote == g ->
+    replaceVote(g);
+    self.isReleased = true;
+    self.keepUntil = max(self.keepUntil, expiry)
+  :: else ->
+    cover(grants[g].token > highestToken, "a release before its request");
+    self.releasedToken = max(self.releasedToken, grants[g].token)
+  fi
 }
 
 inline forget() {
-  self.floorToken = max(self.floorToken, grants[self.vote].token);
-  store(NONE, 0, false)
+  self.floorToken = max(self.floorToken, highestToken);
+  self.releasedToken = 0;
+  self.keepUntil = 0;
+  replaceVote(NONE)
 }
 
 inline restart() {
@@ -128,15 +151,17 @@ inline restart() {
 
 /* The properties. Of two grants, the earlier is the one with the lower token. */
 
-hidden byte sharesToken, overlaps;
+hidden byte sharesToken, overlaps, holdersOverlap;
 
 inline check() {
   for (i : 1 .. GRANTS) {
     for (j : i + 1 .. GRANTS) {
       sharesToken = isCertified(i) && isCertified(j) && grants[i].token == grants[j].token;
       overlaps = isLive(i) && isLive(j) && !grants[i].wasReleased;
+      holdersOverlap = grants[i].believedFor > 0 && isLive(j) && !grants[i].wasReleased;
       assert(!sharesToken);
       assert(!overlaps);
+      assert(!holdersOverlap);
       cover(isLive(i) && isLive(j), "a successor after a release");
       cover(isCertified(i) && !grants[i].wasReleased && isLive(j), "a successor after an expiry")
     }
@@ -151,7 +176,9 @@ inline check() {
 inline dropObsolete() {
   for (j : 0 .. HONEST - 1) {
     clearUpTo(witnesses[j].floorToken, time - WINDOW);
+    clearUpTo(witnesses[j].releasedToken, max(time - WINDOW, grants[witnesses[j].vote].token));
     clearUpTo(witnesses[j].voteExpiry, time - SKEW);
+    clearUpTo(witnesses[j].keepUntil, time - SKEW);
     for (i : 1 .. GRANTS) {
       clearUpTo(witnesses[j].signedUntil[i], max(time, grants[i].certifiedUntil))
     }
@@ -167,7 +194,8 @@ inline mergeExpired() {
 
 /* Honest witnesses are interchangeable, so they are kept sorted. Any order is sound. */
 #define rankVote(x) (((x.vote * 8 + x.voteExpiry) * 8 + x.floorToken) * 2 + x.isReleased)
-#define rank(x) ((rankVote(x) * 8 + x.signedUntil[1]) * 8 + x.signedUntil[2])
+#define rankRest(x) (((rankVote(x) * 8 + x.heldFor) * 8 + x.releasedToken) * 8 + x.keepUntil)
+#define rank(x) ((rankRest(x) * 8 + x.signedUntil[1]) * 8 + x.signedUntil[2])
 #define swap(a, b, field) \
   spare = witnesses[a].field; witnesses[a].field = witnesses[b].field; witnesses[b].field = spare
 
@@ -176,7 +204,10 @@ inline order(a, b) {
   :: rank(witnesses[a]) > rank(witnesses[b]) ->
     swap(a, b, vote);
     swap(a, b, voteExpiry);
+    swap(a, b, heldFor);
     swap(a, b, isReleased);
+    swap(a, b, releasedToken);
+    swap(a, b, keepUntil);
     swap(a, b, floorToken);
     for (i : 1 .. GRANTS) {
       swap(a, b, signedUntil[i])
@@ -207,14 +238,23 @@ inline choose(value, low, highest) {
   raise(value, highest)
 }
 
-/* A request arrives, or a release that has overtaken it. */
+inline passSteadyTick() {
+  for (j : 0 .. HONEST - 1) {
+    witnesses[j].heldFor = max(witnesses[j].heldFor - 1, 0)
+  }
+  for (i : 1 .. GRANTS) {
+    grants[i].believedFor = max(grants[i].believedFor - 1, 0)
+  }
+}
+
+/* A request or a release arrives. */
 inline deliver() {
   choose(g, 1, GRANTS);
   choose(expiry, time + 1, EXPIRY_MAX);
   if
-  :: d_step { canRenew -> renew(); check(); normalize() }
+  :: d_step { canRenew -> sign(); check(); normalize() }
   :: d_step { canAdmit -> admit(); check(); normalize() }
-  :: d_step { canAdmit -> release(expiry); normalize() }
+  :: d_step { canRelease -> release(); normalize() }
   :: else
   fi
 }
@@ -229,13 +269,13 @@ active proctype world() {
     g = 0
   }
   do
-  :: d_step { time + 1 < EXPIRY_MAX -> time++; mergeExpired(); normalize() }
+  :: d_step { time + 1 < EXPIRY_MAX -> time++; passSteadyTick(); mergeExpired(); normalize() }
+  :: d_step { JUMPS && time + 1 < EXPIRY_MAX -> time++; mergeExpired(); normalize() }
   :: atomic {
       choose(w, 0, HONEST - 1);
       choose(reading, time, time + SKEW);
       if
       :: deliver()
-      :: d_step { canRelease -> g = self.vote; release(self.voteExpiry); normalize() }
       :: d_step { canForget -> forget(); normalize() }
       :: d_step { restart(); normalize() }
       fi;
