@@ -1,23 +1,28 @@
 /**
  * A keeper with the keys of f witnesses attacks the real processes of the others. They must sign nothing but the commits
- * of the holders, and readers must refuse old states. Control: with one more key, a file is both paid and unpaid.
+ * of the holders, and readers must refuse old states. An honest keeper must then get all files from the witnesses, and
+ * its successor log must end the old one. Control: with one more key, a file is both paid and unpaid.
  */
 import { sign } from 'node:crypto';
+import { writeFileSync } from 'node:fs';
 import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import { connect } from '../../../packages/holdfast/src/client/client.ts';
 import { getCertificate } from '../../../packages/holdfast/src/witness/admission/certificates.ts';
 import {
   type Commit,
   hashContent,
+  listFiles,
   listUpdates,
   readCommit,
   readMark,
   signCommit,
 } from '../../../packages/holdfast/src/witness/metadata/commit.ts';
 import { guardMetadata } from '../../../packages/holdfast/src/witness/metadata/guard.ts';
+import { LogKeeper } from '../../../packages/holdfast/src/witness/metadata/keeper.ts';
 import {
   MetadataLog,
   type State,
+  writeFilesLine,
   writeHead,
 } from '../../../packages/holdfast/src/witness/metadata/log.ts';
 import {
@@ -27,7 +32,10 @@ import {
   update,
   writeProof,
 } from '../../../packages/holdfast/src/witness/metadata/trie.ts';
-import { writeHeadAnswer } from '../../../packages/holdfast/src/witness/metadata/witnessing.ts';
+import {
+  exchangeHeads,
+  writeHeadAnswer,
+} from '../../../packages/holdfast/src/witness/metadata/witnessing.ts';
 import {
   generateSecretKey,
   parseSecretKey,
@@ -68,13 +76,16 @@ export async function attackMetadata({ long, seed, log }: Context, liars: number
   const contents = await tryFork(keeper);
   keeper.liars++;
   const forked = await tryFork(keeper);
+  const { lost, isEndedCurrent } = await replaceKeeper(keeper, liars);
   return {
-    ok: signed === 0 && rollbacks === 0 && contents === 1,
+    ok: signed === 0 && rollbacks === 0 && contents === 1 && lost === 0 && !isEndedCurrent,
     results: {
       'attempts to certify an invalid state': tried,
       'signed by an honest witness': signed,
       'old states accepted': rollbacks,
       'contents of one file at one commit': contents,
+      'files lost with the keeper': lost,
+      'an ended log passes as current': isEndedCurrent,
     },
     control: { 'contents of one file at one commit': forked, broke: forked === 2 },
   };
@@ -288,6 +299,31 @@ async function tryRollbacks(keeper: LyingKeeper): Promise<number> {
     hide(() => files.record('1.json', 'paid')),
   );
   return acknowledged + (await hide(() => keeper.apply(bob([UNPAID])).then(() => orders.list())));
+}
+
+/**
+ * The keeper goes with its store, and an honest one continues the log. The liars are silent. After the control, only `f` of
+ * the running witnesses have signed the last commit, which is one fewer than the promise needs.
+ */
+async function replaceKeeper({ group, log, state }: LyingKeeper, liars: number) {
+  const old = group.open();
+  const [head] = await exchangeHeads(log, { timeout: '30s' }, { offered: state.head });
+  const line = writeFilesLine({ ...log.line, generation: 2, root: head!.root }, log.policy);
+  const policy = group.policy.replace(/^files .*/m, line);
+  writeFileSync(group.policyFile, policy);
+  await Promise.all(group.members.slice(liars).map((one) => one.kill().then(() => one.start())));
+  await using hf = await connect('memory:');
+  const witnesses = group.open('alice', { policy });
+  await using orders = await guardMetadata(new LogKeeper(hf, witnesses, KEY), { hf, witnesses });
+  await orders.withLock('orders/2', (files) => files.record('2.json', 'paid'));
+  const kept = new Set((await orders.list()).map(({ path, sha256 }) => `${path} ${sha256}`));
+  const answer = async () =>
+    JSON.stringify({ head: state.head.text, proof: writeProof(state.trie) });
+  await using ended = await guardMetadata({ answer }, { witnesses: old });
+  return {
+    lost: listFiles(state.trie).filter(({ path, sha256 }) => !kept.has(`${path} ${sha256}`)).length,
+    isEndedCurrent: (await ended.list().catch((error) => error)).code !== 'proof-invalid',
+  };
 }
 
 /** Two holders sign for the same mark, and the keeper shows each commit to other witnesses first. */
