@@ -23,7 +23,8 @@ const record = (guard: MetadataGuard, name: string, data = 'paid') =>
 const listPaths = async (guard: MetadataGuard) => (await guard.list()).map(({ path }) => path);
 
 async function newStore(from?: Client): Promise<Client> {
-  const hf = await connect('memory:');
+  // Calls within one process never yield to the timers that renew a session.
+  const hf = await connect('memory:', { ttl: '5m' });
   onTestFinished(() => hf.close());
   const { items = [] } = (await from?.engine.records({ prefix: 'keeper/', limit: 100 })) ?? {};
   const changes = items.map(({ key, value }) => ({ key, value }));
