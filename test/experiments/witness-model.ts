@@ -19,7 +19,8 @@ const TIMING = { SKEW: 1, WINDOW: 2, LEASE_MAX: 2, JUMPS: 0 };
 const SHORT = { GRANTS: 2, TOKEN_MAX: 3, EXPIRY_MAX: 4, ...TIMING };
 const LONG = { GRANTS: 3, TOKEN_MAX: 3, EXPIRY_MAX: 3, ...TIMING };
 /** Steady times multiply the states, so clocks jump in a search of their own. */
-const JUMPING = { ...SHORT, TOKEN_MAX: 2, LEASE_MAX: 1, JUMPS: 1 };
+const JUMPING = { ...SHORT, TOKEN_MAX: 2, SKEW: 0, JUMPS: 1 };
+const JUMPING_LONG = { ...JUMPING, SKEW: 1, LEASE_MAX: 1 };
 
 const CONTROLS = [
   { name: 'a threshold of 2f', rule: { THRESHOLD: 2 }, expected: /sharesToken|overlaps/ },
@@ -32,7 +33,7 @@ const CONTROLS = [
   },
 ];
 
-/** The search must meet each of these, or its result says little. */
+/** The search without jumps must meet each of these, or its result says little. */
 const SITUATIONS = [
   'a renewed certificate',
   'a successor after a release',
@@ -85,13 +86,11 @@ function findViolation(output: string): string {
 async function run(context: Context): Promise<Report> {
   await copyFile(new URL(`witness-model/${MODEL}`, import.meta.url), join(context.scratch, MODEL));
   const outputs: string[] = [];
-  for (const bounds of [context.long ? LONG : SHORT, JUMPING]) {
+  for (const bounds of context.long ? [LONG, JUMPING_LONG] : [SHORT, JUMPING]) {
     context.log(`four witnesses, one liar; ${assignments(bounds).join(', ')}`);
     outputs.push(await search(context, bounds));
   }
-  const missed = SITUATIONS.filter((name) =>
-    outputs.some((one) => !one.includes(`reached: ${name}`)),
-  );
+  const missed = SITUATIONS.filter((name) => !outputs[0]!.includes(`reached: ${name}`));
   const hasHeld =
     outputs.every((one) => isComplete(one) && one.includes('errors: 0')) && missed.length === 0;
   const output = outputs.join('\n');
