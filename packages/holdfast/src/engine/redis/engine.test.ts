@@ -84,6 +84,28 @@ describe.skipIf(!installed('redis-server'))('the engine on Redis', () => {
     expect(await count('evalsha', () => writer.release().then(() => all))).toBeGreaterThan(3);
   });
 
+  test('changes are forgotten after a minute, and a follower that has missed one reads anew', async () => {
+    const put = (key: string) => hf.transact((tx) => tx.put(key, 'yes'));
+    const changes = hf.engine
+      .followRecords('r/', AbortSignal.timeout(20_000))
+      [Symbol.asyncIterator]();
+    await changes.next();
+    for (let i = 0; i < 50; i++) await put('r/old');
+    // The script adds `aheadMs` to the clock of Redis.
+    const skipMinute = `local meta = cmsgpack.unpack(redis.call('HGET', KEYS[1], 'meta'))
+      meta.aheadMs = meta.aheadMs + 60001
+      redis.call('HSET', KEYS[1], 'meta', cmsgpack.pack(meta))`;
+    await server.command('EVAL', skipMinute, 1, '{holdfast}:data');
+    for (let i = 0; i < 30; i++) await put('other');
+    const fields = (await server.command('HKEYS', '{holdfast}:data')) as string[];
+    expect(fields.filter((field) => /^l\d/.test(field))).toHaveLength(30);
+    expect((await changes.next()).value).toMatchObject({
+      isWhole: true,
+      records: [{ key: 'r/old' }],
+    });
+    await changes.return?.();
+  });
+
   test('a follower gets one snapshot of more records than one call reads, also after it fell behind', async () => {
     const fill = (count: number) =>
       times(count / 100, (i) =>

@@ -8,7 +8,7 @@
 --   c<session>:<id>  a claim                  r<key>                        the records
 --   q<name>          the counts of a queue    d<time><row>                  when a row needs attention
 --   r<key>           a record
---   l<number>        a key that has changed
+--   l<number>        a key that has changed, and when
 --   f<kind>:<topic>  followers
 --   gate             the last token, and when the short path may run
 

@@ -1,7 +1,7 @@
 -- Detects that Redis has lost data, and begins a new history. Tokens follow the clock, so they also rise across a loss
 -- that is not detected.
 
-local FORMAT = '2'
+local FORMAT = '3'
 -- After a loss, nothing is granted for the longest TTL that was in use during the last hour.
 local GRACE_MS_MAX, GRACE_MS_UNKNOWN, TTL_MEMORY_MS = 60000, 10000, 3600000
 -- If the clock is behind the known tokens, it gives no bound for the lost ones. A new history then skips this many
@@ -71,6 +71,7 @@ local function loadStore()
   call('HSET', DATA, 'format', FORMAT, 'padding', padding)
   call('ZADD', INDEX, 0, '', 0, padding)
   meta = meta or { authority = request.seen.authority, lastToken = 0, ids = 0, changes = 0, graceUntil = 0, now = 0, aheadMs = 0 }
+  meta.forgotten = meta.changes
   return isEvicted
 end
 

@@ -1,9 +1,23 @@
 -- Sessions, their batches and their records, and the work that falls due. Nothing in Redis runs by itself, so the next
 -- call of any client does that work.
 
--- The number of changed keys that the log keeps. A follower that is further behind reads all its records again.
-local LOG_LENGTH = 10000
+-- The log keeps the changed keys for this time, up to this number. A follower that is further behind reads all its
+-- records again.
+local LOG_MS, LOG_LENGTH_MAX = 60000, 10000
 local NO_SPACE = '{"type":"refused","code":"no-space","message":"Redis is full: delete keys, or raise maxmemory"}'
+
+-- The log has the changes after `meta.forgotten`, up to `meta.changes`. Each new entry removes up to two old ones, so the
+-- log shrinks after a burst.
+local function logChange(key)
+  meta.changes = meta.changes + 1
+  save(format('l%d', meta.changes), { key, now })
+  for _ = 1, 2 do
+    local oldest = format('l%d', meta.forgotten + 1)
+    if meta.changes - meta.forgotten <= LOG_LENGTH_MAX and load(oldest)[2] > now - LOG_MS then return end
+    save(oldest, false)
+    meta.forgotten = meta.forgotten + 1
+  end
+end
 
 -- Stores a record, or deletes it if `record` is false.
 local function setRecord(key, record)
@@ -13,8 +27,7 @@ local function setRecord(key, record)
   if record and record.session then setEntry('e' .. record.session .. ':' .. key, true) end
   save('r' .. key, record)
   setEntry('r' .. key, record ~= false)
-  meta.changes = meta.changes + 1
-  save('l' .. meta.changes % LOG_LENGTH, key)
+  logChange(key)
   tellFollowersOfKey(key)
 end
 

@@ -82,12 +82,12 @@ end
 -- The changes since the cursor, and then more records while it `isScanning`. The pages up to one without `hasMore`
 -- add up to one snapshot, because each key is read again after its last change.
 local function readChanges(prefix, cursor)
-  local isWhole = not cursor or cursor.history ~= meta.history or meta.changes - cursor.changes > LOG_LENGTH
+  local isWhole = not cursor or cursor.history ~= meta.history or cursor.changes < meta.forgotten
   if isWhole then cursor = { history = meta.history, changes = meta.changes, isScanning = true } end
   local records, deleted, isRead = {}, {}, {}
   while cursor.changes < meta.changes and stepsLeft > 0 do
     cursor.changes, stepsLeft = cursor.changes + 1, stepsLeft - 0.25
-    local key = load('l' .. cursor.changes % LOG_LENGTH)
+    local key = load(format('l%d', cursor.changes))[1]
     if not isRead[key] and key:sub(1, #prefix) == prefix then
       isRead[key] = true
       local record = readRecord(key)
