@@ -26,7 +26,9 @@ const LISTS = ['orders', 'relay', 'imports', 'reports'];
 const BOUNDED: readonly Figure[] = ['heap, kB', 'engine, kB', 'engine, entries'];
 const GROWTH_MAX = 1.2;
 const LONG_SECONDS = 1_800;
-const CONTROL_MS = 15_000;
+/** The control ends when its heap has grown so much, which takes longer on a busy machine. */
+const CONTROL_FACTOR = 3;
+const CONTROL_MS_MAX = 180_000;
 /** Longer than any hold or pause, and short enough that the guard's tables reach their full size in the first third. */
 const KEEP_MS = 120_000;
 /** The longest quiet time between two faults in the long form. */
@@ -104,7 +106,9 @@ async function runControl(
   context: Context,
 ): Promise<Record<string, number>> {
   const { recording, stopRecording } = await startApplication(context, engine, true);
-  await pause(CONTROL_MS);
+  const untilMs = performance.now() + CONTROL_MS_MAX;
+  while (recording.factor('heap, kB') < CONTROL_FACTOR && performance.now() < untilMs)
+    await pause(500);
   return measureGrowth(recording, await stopRecording());
 }
 
@@ -124,7 +128,14 @@ async function startApplication(
   const guardOptions = { forgetAfter: KEEP_MS, rememberFor: KEEP_MS };
   const fleet = await Fleet.start(
     context,
-    { ...urls, store: 'postgres', isGuarded: true, guardOptions, forgetsToRelease },
+    {
+      ...urls,
+      store: 'postgres',
+      isGuarded: true,
+      overlap: 'allow',
+      guardOptions,
+      forgetsToRelease,
+    },
     { program: 'test/experiments/soak/worker.ts', hasVeteran: true, onEvent },
   );
   const fromMs = performance.now();

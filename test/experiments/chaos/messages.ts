@@ -11,6 +11,8 @@ export interface Settings {
   readonly namespace: string;
   readonly isGuarded: boolean;
   readonly guardOptions?: { readonly forgetAfter: number; readonly rememberFor: number };
+  /** By default, a tick is skipped if the one before it takes longer than a second. */
+  readonly overlap?: 'allow';
   /** For the control of `soak`: the process never releases the locks of its orders. */
   readonly forgetsToRelease?: boolean;
 }

@@ -51,7 +51,7 @@ export const hf = await connect(engineUrl, {
 export const db = isGuarded
   ? await bank.guard({ hf, idleTimeout: TTL_MS, ...guardOptions })
   : undefined;
-const everyTick = { missed: 'all', retries: 10 } as const;
+const everyTick = { missed: 'all', retries: 10, overlap: settings.overlap } as const;
 if (db) db.schedule('ticks', '* * * * * *', recordTick, everyTick);
 else
   hf.schedule(

@@ -31,6 +31,12 @@ export class Recording {
     samples.push({ atMs: performance.now(), value });
   }
 
+  /** The last sample as a multiple of the first. */
+  factor(figure: Figure): number {
+    const samples = this.#samples.get(figure);
+    return samples ? samples.at(-1)!.value / samples[0]!.value : 1;
+  }
+
   /** `NaN` without a sample, which passes no comparison. */
   mean(figure: Figure, { fromMs, toMs }: Period): number {
     const samples = (this.#samples.get(figure) ?? []).filter(

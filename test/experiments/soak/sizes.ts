@@ -24,7 +24,10 @@ export async function measureSchema(url: string, schema: string): Promise<Size> 
        where relkind = 'r' and relnamespace = $1::regnamespace`,
       [schema],
     );
-    const counts = tables.map(({ name }) => `(select count(*) from ${name})`);
+    // The engine's `stripe` is a hash table, whose 16,384 rows fill slowly. It counts only among the bytes.
+    const counts = tables
+      .filter(({ name }) => !name.endsWith('.stripe'))
+      .map(({ name }) => `(select count(*) from ${name})`);
     return {
       bytes: tables.reduce((sum, { bytes }) => sum + Number(bytes), 0),
       entries: await ask(`select ${counts.join(' + ')} as n`),

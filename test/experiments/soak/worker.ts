@@ -61,7 +61,9 @@ async function fulfilOrder(): Promise<void> {
 }
 
 async function takeAndForget(): Promise<void> {
-  await Promise.all(Array.from({ length: 100 }, () => hf.lock(`orders/${randomUUID()}`).acquire()));
+  // With the usual TTL, a busy moment could free all these locks.
+  const take = () => hf.lock(`orders/${randomUUID()}`, { ttl: '1m' }).acquire();
+  await Promise.all(Array.from({ length: 100 }, take));
 }
 
 /** The leader reads the last number once, and counts on in memory. So two leaders would write a number twice. */
