@@ -45,6 +45,19 @@ export type Output<M extends Message = Message, Durable = unknown> =
   /** The member stops believing so. */
   | { readonly type: 'exit' };
 
+/** What a member knows about its part in an election. The page shows it beside the member. */
+export interface Standing {
+  readonly role?: 'follower' | 'candidate' | 'leader' | 'coordinator' | undefined;
+  readonly term?: number;
+  /** The highest ballot that the member has promised to respect. */
+  readonly ballot?: number;
+  readonly votedFor?: number | undefined;
+  /** When the vote ends, on the member's clock. A vote in a term does not end. */
+  readonly voteEndsAt?: number;
+  /** The number of votes that a candidate or leader has received. */
+  readonly votes?: number;
+}
+
 /**
  * `Durable` is the record that survives a crash. `step` may change `state`, and nothing else. Its argument `now` is the
  * member's own clock in milliseconds, which may run fast or slow.
@@ -54,6 +67,7 @@ export interface Algorithm<State = unknown, M extends Message = Message, Durable
   step(state: State, input: Input<M>, now: number): readonly Output<M, Durable>[];
   /** The size of a message without headers. The default is 16 bytes. */
   sizeBytes?(message: M): number;
+  describe?(state: State): Standing;
 }
 
 export const NOTHING: readonly never[] = [];

@@ -1,11 +1,11 @@
 /** Runs a scenario to its end, and returns what was measured and what went wrong. */
 import { ExclusionCheck } from './checks/exclusion.ts';
 import { ProgressCheck } from './checks/progress.ts';
-import type { TraceEvent } from './world/events.ts';
+import type { Observer, TraceEvent } from './world/events.ts';
 import type { Scenario } from './world/scenario.ts';
 import { type Traffic, World } from './world/world.ts';
 
-export interface Limits {
+export interface Limits extends Pick<Observer, 'inspect'> {
   readonly untilMs?: number;
   /** Ends the run after so many entries. */
   readonly entries?: number;
@@ -41,6 +41,7 @@ export function simulate(scenario: Scenario, limits: Limits): Outcome {
       if (limits.isTraced) record(event);
     },
     ...(limits.isTraced && { detail: record }),
+    ...(limits.inspect && { inspect: limits.inspect }),
   });
   while (world.entries < entriesMax && world.nextMs <= untilMs && world.step());
   const endMs = Math.max(world.nowMs, Number.isFinite(untilMs) ? untilMs : 0);

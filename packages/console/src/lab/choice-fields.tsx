@@ -1,26 +1,26 @@
 /** The fields that choose a run. */
 import type { ComponentChildren, JSX } from 'preact';
-import { findChoice, findSystem, GROUP, SYSTEMS } from './choices.ts';
+import { findChoice, findSystem, SYSTEMS } from './choices.ts';
 import type { RunState } from './run-state.ts';
 
-export interface ChoiceFieldsProps {
+export function ChoiceFields(props: {
   readonly state: RunState;
   readonly chooseRun: (changes: Partial<RunState>) => void;
-}
-
-export function ChoiceFields({ state, chooseRun }: ChoiceFieldsProps): JSX.Element {
-  const { setting, choice, members, isGuarded, seed } = state;
+}): JSX.Element {
+  const {
+    state: { setting, choice, members, seed },
+    chooseRun,
+  } = props;
   const { statement, choices } = findSystem(setting);
+  const { sizes } = findChoice(setting, choice);
   return (
-    <>
-      <h1>Break it yourself</h1>
-      <p>{statement}</p>
+    <div class="choice">
       <div class="tools">
         <Select
           label="System"
           value={setting}
           options={SYSTEMS.map(({ name, title }) => [name, title])}
-          onChoose={(name) => chooseRun({ setting: name })}
+          onChoose={(name) => chooseRun({ setting: name, isGuarded: true })}
         />
         <Select
           label="Algorithm"
@@ -28,26 +28,20 @@ export function ChoiceFields({ state, chooseRun }: ChoiceFieldsProps): JSX.Eleme
           options={choices.map(({ name }) => [name, name])}
           onChoose={(name) => chooseRun({ choice: name })}
         />
-        {setting === GROUP.name && (
-          <>
-            <Select
-              label="Members"
-              value={`${members}`}
-              options={findChoice(setting, choice).sizes.map((size) => [`${size}`, `${size}`])}
-              onChoose={(size) => chooseRun({ members: Number(size) })}
-            />
-            <Check
-              label="with a guard"
-              isChecked={isGuarded}
-              onChange={(isGuarded) => chooseRun({ isGuarded, faults: state.faults })}
-            />
-          </>
+        {sizes.length > 1 && (
+          <Select
+            label="Members"
+            value={`${members}`}
+            options={sizes.map((size) => [`${size}`, `${size}`])}
+            onChoose={(size) => chooseRun({ members: Number(size) })}
+          />
         )}
         <button type="button" onClick={() => chooseRun({ seed: seed + 1 })}>
           Another run
         </button>
       </div>
-    </>
+      <p class="faint">{statement}</p>
+    </div>
   );
 }
 

@@ -135,7 +135,7 @@ function Chart({ entry }: { readonly entry: KnownAlgorithm }): JSX.Element {
 function describeSafety(algorithm: string, trouble: Trouble): ComponentChildren {
   const result = safety.value.find((own) => own.algorithm === algorithm && own.trouble === trouble);
   if (!result) return '…';
-  if (result.unsafe > 0) return <b class="damage">⚠ late write in {result.unsafe}</b>;
+  if (result.unsafe > 0) return <b class="damage">late write in {result.unsafe}</b>;
   if (result.stuck > 0) return `stops in ${result.stuck}`;
   return result.halted > 0 ? `waits in ${result.halted}` : '✓';
 }

@@ -1,5 +1,6 @@
 /** Draws a part of a run as a space-time diagram: time from left to right, a row for each member, and the resource below. */
 import type { Picture } from './picture.ts';
+import { formatMs, formatToken } from './words.ts';
 
 export interface View {
   readonly picture: Picture;
@@ -13,7 +14,7 @@ export interface View {
   readonly colours: Colours;
 }
 
-const NAMES = ['ink', 'faint', 'edge', 'raised', 'well', 'past', 'late', 'alarm'] as const;
+const NAMES = ['ink', 'faint', 'edge', 'raised', 'well', 'accent', 'late', 'alarm'] as const;
 export type Colours = Readonly<Record<(typeof NAMES)[number], string>>;
 
 /** The colours of the style sheet, for the present light or dark mode. */
@@ -26,11 +27,12 @@ export function readColours(element: HTMLElement): Colours {
   return Object.fromEntries(colours) as Colours;
 }
 
-export const AXIS_HEIGHT = 22;
-export const RESOURCE_HEIGHT = 34;
+export const AXIS_HEIGHT = 20;
+export const RESOURCE_HEIGHT = 24;
 /** How clearly one sees what comes after the present time. */
 const FUTURE = 0.35;
-const FONT = '12px system-ui, sans-serif';
+const FONT = '11px system-ui, sans-serif';
+const LINE_HEIGHT = 14;
 /** With more messages in view, their names would cover the diagram. */
 const NAMED_MESSAGES_MAX = 40;
 
@@ -45,6 +47,25 @@ interface Canvas extends View {
   y(member: number): number;
   /** The lower edge of the members' rows. */
   readonly bottom: number;
+  /** Takes the room for a text. Returns false if an earlier text has some of it. */
+  reserve(text: string, left: number, middle: number): boolean;
+}
+
+function makeReserve(context: CanvasRenderingContext2D): Canvas['reserve'] {
+  const taken: { left: number; right: number; middle: number }[] = [];
+  return (text, left, middle) => {
+    const right = left + context.measureText(text).width + 10;
+    const isFree = taken.every(
+      (box) =>
+        right <= box.left || box.right <= left || Math.abs(box.middle - middle) >= LINE_HEIGHT,
+    );
+    if (isFree) taken.push({ left, right, middle });
+    return isFree;
+  };
+}
+
+function label(canvas: Canvas, text: string, [left, middle]: readonly [number, number]): void {
+  if (canvas.reserve(text, left, middle)) canvas.context.fillText(text, left, middle);
 }
 
 export function draw(context: CanvasRenderingContext2D, view: View): void {
@@ -55,6 +76,7 @@ export function draw(context: CanvasRenderingContext2D, view: View): void {
     x: (ms) => ((ms - fromMs) / (toMs - fromMs)) * width,
     y: (member) => (member + 0.5) * rowHeight,
     bottom: members * rowHeight,
+    reserve: makeReserve(context),
   };
   const height = heightOf(members, rowHeight);
   context.font = FONT;
@@ -63,13 +85,17 @@ export function draw(context: CanvasRenderingContext2D, view: View): void {
   context.fillRect(0, 0, width, height);
   drawOverlaps(canvas);
   drawRows(canvas);
+  const names = drawMessages(canvas);
   drawPeriods(canvas);
-  drawMessages(canvas);
   drawPartitions(canvas);
+  // The names of messages get the room that is left.
+  context.fillStyle = colours.faint;
+  for (const [text, place] of names) label(canvas, text, place);
   const now = canvas.x(atMs);
   context.globalAlpha = 1 - FUTURE;
   context.fillStyle = colours.raised;
   context.fillRect(now, 0, width - now, height - AXIS_HEIGHT);
+  context.globalAlpha = 1;
   drawWrites(canvas);
   drawAxis(canvas);
   context.fillStyle = colours.ink;
@@ -80,7 +106,7 @@ function drawOverlaps({ context, picture, x, bottom, colours, fromMs, toMs }: Ca
   for (const overlap of picture.overlaps) {
     if (overlap.toMs < fromMs || overlap.fromMs > toMs) continue;
     const [left, right] = [x(overlap.fromMs), x(overlap.toMs)];
-    context.globalAlpha = 0.45;
+    context.globalAlpha = 0.3;
     context.fillStyle = colours.late;
     context.fillRect(left, 0, Math.max(1, right - left), bottom + RESOURCE_HEIGHT);
     context.globalAlpha = 1;
@@ -96,11 +122,11 @@ function drawRows({ context, members, width, y, bottom, colours }: Canvas): void
     context.lineTo(width, y(member));
   }
   context.stroke();
-  context.strokeStyle = colours.faint;
   context.strokeRect(-1, bottom, width + 2, RESOURCE_HEIGHT);
 }
 
-function drawPeriods({ context, picture, x, y, rowHeight, colours, fromMs, toMs }: Canvas): void {
+function drawPeriods(canvas: Canvas): void {
+  const { context, picture, x, y, rowHeight, colours, fromMs, toMs } = canvas;
   const half = Math.min(9, rowHeight / 2 - 2);
   for (const period of picture.periods) {
     if (period.toMs < fromMs || period.fromMs > toMs) continue;
@@ -116,35 +142,35 @@ function drawPeriods({ context, picture, x, y, rowHeight, colours, fromMs, toMs 
       case 'holds':
         context.fillStyle = colours.well;
         context.fillRect(left, middle - half, length, 2 * half);
-        context.strokeStyle = colours.ink;
-        context.strokeRect(left, middle - half, length, 2 * half);
         context.fillStyle = colours.ink;
-        if (period.token !== undefined && length > 50)
-          context.fillText(`${period.token}`, left + 4, middle);
+        if (period.token !== undefined && length > 80)
+          label(canvas, `token ${formatToken(period.token)}`, [left + 5, middle + 1]);
         break;
       case 'paused':
-        context.fillStyle = colours.ink;
-        for (let x = left; x < left + length; x += 5) {
-          context.fillRect(x, middle - half, 1.5, 2 * half);
-        }
-        break;
-      case 'crashed':
-        context.fillStyle = colours.raised;
+        context.fillStyle = colours.late;
         context.fillRect(left, middle - half, length, 2 * half);
         context.fillStyle = colours.ink;
-        context.fillText('✕ crashed', left + 2, middle);
+        if (length > 55) label(canvas, 'paused', [left + 5, middle + 1]);
+        break;
+      case 'crashed':
+        context.fillStyle = colours.edge;
+        context.fillRect(left, middle - half, length, 2 * half);
+        context.fillStyle = colours.ink;
+        if (length > 55) label(canvas, 'crashed', [left + 5, middle + 1]);
     }
   }
 }
 
-function drawMessages(canvas: Canvas): void {
-  const { context, picture, members, x, y, colours, fromMs, toMs } = canvas;
-  const seen = picture.messages.filter(({ atMs, arrivesAtMs, from, to }) => {
+/** Returns the names of the messages with their places, if there are few enough to be read. */
+function drawMessages(canvas: Canvas): [string, [number, number]][] {
+  const names: [string, [number, number]][] = [];
+  const { context, picture, x, y, colours, fromMs, toMs } = canvas;
+  const seen = picture.messages.filter(({ atMs, arrivesAtMs }) => {
     const endMs = arrivesAtMs === Number.POSITIVE_INFINITY ? atMs : arrivesAtMs;
-    return atMs <= toMs && endMs >= fromMs && from < members && to < members;
+    return atMs <= toMs && endMs >= fromMs;
   });
   context.strokeStyle = colours.faint;
-  context.fillStyle = colours.ink;
+  context.globalAlpha = 0.4;
   context.lineWidth = 1;
   context.beginPath();
   for (const { atMs, arrivesAtMs, from, to, type } of seen) {
@@ -155,59 +181,47 @@ function drawMessages(canvas: Canvas): void {
       : [x(arrivesAtMs), y(to)];
     context.moveTo(x(atMs), y(from));
     context.lineTo(endX, endY);
-    if (isLost) context.fillText('×', endX - 3, endY);
-    else if (seen.length <= NAMED_MESSAGES_MAX)
-      context.fillText(type.toLowerCase(), (x(atMs) + endX) / 2 + 4, (y(from) + endY) / 2);
+    if (isLost) {
+      context.moveTo(endX - 3, endY + 3 * Math.sign(to - from));
+      context.lineTo(endX + 3, endY - 3 * Math.sign(to - from));
+    } else if (seen.length <= NAMED_MESSAGES_MAX) {
+      names.push([type.toLowerCase(), [(x(atMs) + endX) / 2 + 4, (y(from) + endY) / 2]]);
+    }
   }
   context.stroke();
+  context.globalAlpha = 1;
+  return names;
 }
 
-function drawPartitions({ context, picture, x, bottom, colours, members }: Canvas): void {
+function drawPartitions(canvas: Canvas): void {
+  const { context, picture, x, y, bottom, colours } = canvas;
   context.fillStyle = colours.ink;
   for (const fault of picture.faults) {
     if (fault.type !== 'partition') continue;
     const left = x(fault.atMs);
     for (let top = 0; top < bottom; top += 8) context.fillRect(left, top, 2, 4);
-    const groups = fault.groups.filter((group) => group.length < members);
-    const text = groups.length === 0 ? 'reconnected' : groups.map((g) => g.join('+')).join(' | ');
-    context.fillText(text, left + 5, 7);
+    label(canvas, fault.groups.length === 0 ? 'reconnected' : 'split', [left + 6, y(0) + 1]);
   }
 }
-
-/** The room that the name of a write needs. */
-const WRITE_WIDTH = 50;
 
 function drawWrites(canvas: Canvas): void {
   const { context, picture, x, width, bottom, colours, fromMs, toMs, atMs: nowMs } = canvas;
   const middle = bottom + RESOURCE_HEIGHT / 2;
-  const seen = picture.writes.filter(({ atMs }) => atMs >= fromMs && atMs <= toMs);
-  context.fillStyle = colours.ink;
-  for (const [i, { atMs, member, result }] of seen.entries()) {
-    context.globalAlpha = atMs > nowMs ? FUTURE : 1;
-    const left = x(atMs);
-    context.fillRect(left, bottom, 1, RESOURCE_HEIGHT);
-    const next = seen[i + 1];
-    const hasRoom = !next || x(next.atMs) - left > WRITE_WIDTH;
-    if (result === 'accepted' && hasRoom) context.fillText(`✓ by ${member}`, left + 4, middle);
-  }
+  const seen = picture.writes.filter(({ atMs }) => atMs >= fromMs && atMs <= Math.min(toMs, nowMs));
+  context.fillStyle = colours.accent;
+  for (const { atMs } of seen) context.fillRect(x(atMs) - 1, middle - 6, 2, 12);
   context.font = `bold ${FONT}`;
-  for (const { atMs, member, result } of seen.filter((write) => write.result !== 'accepted')) {
-    context.globalAlpha = atMs > nowMs ? FUTURE : 1;
-    const text = `${result === 'stale' ? '⚠ late write accepted' : '✕ refused'}: member ${member}`;
-    const [back, front] =
-      result === 'stale' ? [colours.alarm, colours.raised] : [colours.raised, colours.ink];
-    const length = context.measureText(text).width + 8;
-    const left = Math.min(x(atMs), width - length);
-    const box = [left, bottom + 5, length, 24] as const;
-    context.fillStyle = back;
-    context.fillRect(...box);
-    context.strokeStyle = colours.ink;
-    context.strokeRect(...box);
-    context.fillStyle = front;
-    context.fillText(text, left + 4, middle);
+  for (const { atMs, result } of seen.filter((write) => write.result !== 'accepted')) {
+    const text = result === 'stale' ? 'harm' : 'refused';
+    const length = context.measureText(text).width + 10;
+    const left = Math.min(x(atMs) - 1, width - length);
+    const hasRoom = canvas.reserve(text, left + 5, middle);
+    context.fillStyle = result === 'stale' ? colours.alarm : colours.ink;
+    context.fillRect(hasRoom ? left : x(atMs) - 1, middle - 9, hasRoom ? length : 2, 18);
+    context.fillStyle = colours.raised;
+    if (hasRoom) context.fillText(text, left + 5, middle + 1);
   }
   context.font = FONT;
-  context.globalAlpha = 1;
 }
 
 /** The next of 1, 2, 5, 10, 20 … */
@@ -216,17 +230,12 @@ export function roundUp(value: number): number {
   return [1, 2, 5, 10].find((factor) => factor * power >= value * 0.999)! * power;
 }
 
-const numbers = new Intl.NumberFormat('en', { maximumFractionDigits: 3 });
-
-export function formatMs(ms: number): string {
-  return ms >= 1_000 ? `${numbers.format(ms / 1_000)} s` : `${numbers.format(ms)} ms`;
-}
-
-function drawAxis({ context, width, x, bottom, colours, fromMs, toMs }: Canvas): void {
+function drawAxis(canvas: Canvas): void {
+  const { context, width, x, bottom, colours, fromMs, toMs } = canvas;
   const stepMs = roundUp((90 * (toMs - fromMs)) / width);
   context.fillStyle = colours.faint;
   for (let ms = Math.ceil(fromMs / stepMs) * stepMs; ms <= toMs; ms += stepMs) {
     context.fillRect(x(ms), bottom + RESOURCE_HEIGHT, 1, 5);
-    context.fillText(formatMs(ms), x(ms) + 3, bottom + RESOURCE_HEIGHT + 12);
+    label(canvas, formatMs(ms), [x(ms) + 4, bottom + RESOURCE_HEIGHT + 11]);
   }
 }

@@ -1,7 +1,7 @@
 /** What a run shows, as text: who believed to hold the lock at the same time, and which late writes came. */
 import type { JSX } from 'preact';
-import { formatMs } from './draw.ts';
 import type { Picture } from './picture.ts';
+import { formatMember, formatMs } from './words.ts';
 
 interface Finding {
   readonly atMs: number;
@@ -18,19 +18,22 @@ function findAll({ overlaps, writes, periods, endMs }: Picture): Finding[] {
   const isHeld = periods.some(({ state, toMs }) => state === 'holds' && toMs === endMs);
   return [
     ...first.map(({ fromMs: atMs, members: [former, next] }) => {
-      const text = `Member ${next} gets the lock. Member ${former} still believes that it has it.`;
+      const text = `${formatMember(next)} gets the lock. ${formatMember(former)} still believes that it has it.`;
       return { atMs, text };
     }),
     ...periods
       .filter(({ state, fromMs }) => !isHeld && state === 'waits' && fromMs < endMs / 2)
       .filter(({ toMs }) => toMs === endMs)
-      .map(({ member, fromMs: atMs }) => ({ atMs, text: `Member ${member} waits until the end.` })),
+      .map(({ member, fromMs: atMs }) => ({
+        atMs,
+        text: `${formatMember(member)} waits until the end.`,
+      })),
     ...writes
       .filter(({ result }) => result !== 'accepted')
       .map(({ atMs, member, result }) => {
         const isDamage = result === 'stale';
-        const accepted = `A late write of member ${member} is accepted. It replaces newer data.`;
-        const refused = `The guard refuses a late write of member ${member}.`;
+        const accepted = `A late write of ${formatMember(member)} is accepted. It replaces newer data.`;
+        const refused = `The guard refuses a late write of ${formatMember(member)}.`;
         return { atMs, isDamage, text: isDamage ? accepted : refused };
       }),
   ].sort((a, b) => a.atMs - b.atMs);
@@ -46,9 +49,9 @@ export function Findings(props: {
   const entries = picture.periods.filter(({ state }) => state === 'holds').length;
   return (
     <section class="findings" aria-live="polite">
-      <h2>What happened</h2>
+      <h2>The whole run</h2>
       <p>
-        Entries: {entries}. Messages: {picture.messages.length.toLocaleString('en')}.{' '}
+        Entries: {entries}. Messages: {picture.messageCount.toLocaleString('en')}.{' '}
         {findings.length === 0 && 'Nothing went wrong.'}
       </p>
       <ul class="plain">
@@ -57,7 +60,6 @@ export function Findings(props: {
             <button type="button" onClick={() => moveTo(atMs)}>
               {formatMs(+atMs.toPrecision(4))}
             </button>{' '}
-            {isDamage && '⚠ '}
             {text}
           </li>
         ))}

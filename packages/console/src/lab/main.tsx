@@ -7,8 +7,8 @@ import { Run } from './run.tsx';
 import { Story } from './story.tsx';
 
 const PAGES = [
-  ['#/', 'The late write', Story],
-  ['#/run', 'Break it yourself', Run],
+  ['#/run', 'Laboratory', Run],
+  ['#/story', 'Step by step', Story],
   ['#/compare', 'Compare', Compare],
   ['#/advise', 'Advice', Advise],
 ] as const;
@@ -24,7 +24,7 @@ function Frame(): JSX.Element {
   return (
     <>
       <header>
-        <a class="brand" href="#/">
+        <a class="brand" href="#/run">
           <img src="icon.svg" alt="" /> Holdfast
         </a>
         <nav>

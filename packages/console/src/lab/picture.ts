@@ -2,23 +2,34 @@
 import type { Overlap } from '../../../lab/src/checks/exclusion.ts';
 import type { Message } from '../../../lab/src/machine.ts';
 import type { Outcome } from '../../../lab/src/simulate.ts';
-import type { Fault } from '../../../lab/src/world/scenario.ts';
+import type { Fault, Scenario } from '../../../lab/src/world/scenario.ts';
+import type { Status } from './statuses.ts';
+
+/** Of larger groups, the first members are shown. */
+export const MEMBERS_MAX = 32;
 
 export interface Period {
   readonly fromMs: number;
   readonly toMs: number;
 }
 
-interface MemberPeriod extends Period {
+export interface MemberPeriod extends Period {
   readonly member: number;
   /** `holds` means that the member believes that it holds the lock. */
   readonly state: 'waits' | 'holds' | 'paused' | 'crashed';
   readonly token?: number | undefined;
+  /** Why a holder stopped. */
+  readonly why?: 'released' | 'expired' | 'crashed';
 }
 
-interface Write {
+export interface Write {
   readonly atMs: number;
+  readonly sentAtMs: number;
   readonly member: number;
+  readonly entry: number;
+  readonly token: number | undefined;
+  /** The highest token that the resource has seen, including this one. */
+  readonly mark: number | undefined;
   /** `stale` means that the resource accepted it after a write of a later holder. */
   readonly result: 'accepted' | 'refused' | 'stale';
 }
@@ -35,14 +46,23 @@ interface Sent {
 
 export interface Picture {
   readonly endMs: number;
+  readonly members: number;
+  readonly isGuarded: boolean;
   readonly periods: readonly MemberPeriod[];
   readonly overlaps: readonly Overlap[];
   readonly writes: readonly Write[];
+  /** Those between the members that are shown. */
   readonly messages: readonly Sent[];
+  readonly messageCount: number;
   readonly faults: readonly Fault[];
+  /** For each member that is shown, in the order of time. */
+  readonly statuses: readonly (readonly Status[])[];
 }
 
-export function drawTrace({ trace, endMs, exclusion }: Outcome): Picture {
+export function drawTrace(
+  { trace, endMs, exclusion, traffic }: Outcome,
+  { members, resource }: Scenario,
+): Omit<Picture, 'statuses'> {
   const { overlaps, staleEffects } = exclusion;
   const periods: MemberPeriod[] = [];
   const writes: Write[] = [];
@@ -53,24 +73,28 @@ export function drawTrace({ trace, endMs, exclusion }: Outcome): Picture {
   const begin = (period: Omit<MemberPeriod, 'toMs'>): void => {
     open.set(`${period.state} ${period.member}`, { ...period, toMs: endMs });
   };
-  const end = (state: MemberPeriod['state'], member: number, toMs: number): void => {
+  const end = (
+    state: MemberPeriod['state'],
+    member: number,
+    ending: Pick<MemberPeriod, 'toMs' | 'why'>,
+  ): void => {
     const period = open.get(`${state} ${member}`);
     if (!period) return;
     open.delete(`${state} ${member}`);
-    periods.push({ ...period, toMs: Math.min(period.toMs, toMs) });
+    periods.push({ ...period, ...ending, toMs: Math.min(period.toMs, ending.toMs) });
   };
   const addFault = (fault: Fault): void => {
     faults.push(fault);
     if (fault.type === 'partition') return;
     const { member, atMs: fromMs } = fault;
     const isDown = open.has(`crashed ${member}`);
-    if (fault.type === 'restart') end('crashed', member, fromMs);
+    if (fault.type === 'restart') end('crashed', member, { toMs: fromMs });
     else if (fault.type === 'pause' && !isDown) {
-      end('paused', member, fromMs);
+      end('paused', member, { toMs: fromMs });
       const toMs = Math.min(endMs, fromMs + fault.forMs);
       open.set(`paused ${member}`, { member, state: 'paused', fromMs, toMs });
     } else if (fault.type === 'crash' && !isDown) {
-      for (const state of ['waits', 'paused'] as const) end(state, member, fromMs);
+      for (const state of ['waits', 'paused'] as const) end(state, member, { toMs: fromMs });
       begin({ member, state: 'crashed', fromMs });
     }
   };
@@ -82,21 +106,22 @@ export function drawTrace({ trace, endMs, exclusion }: Outcome): Picture {
         begin({ member: event.member, state: 'waits', fromMs: atMs });
         break;
       case 'enter':
-        end('waits', event.member, atMs);
+        end('waits', event.member, { toMs: atMs });
         begin({ member: event.member, state: 'holds', fromMs: atMs, token: event.token });
         break;
       case 'exit':
-        end('holds', event.member, atMs);
+        end('holds', event.member, { toMs: atMs, why: event.why });
         break;
       case 'effect': {
-        const { member, entry, isAccepted } = event;
+        const { member, entry, token, mark, sentAtMs, isAccepted } = event;
         const isStale = staleEffects.some((stale) => stale.atMs === atMs && stale.entry === entry);
         const result = isStale ? 'stale' : isAccepted ? 'accepted' : 'refused';
-        writes.push({ atMs, member, result });
+        writes.push({ atMs, sentAtMs, member, entry, token, mark, result });
         break;
       }
       case 'send': {
         const { from, to, arrivesAtMs, message } = event;
+        if (Math.max(from, to) >= MEMBERS_MAX) break;
         messages.push({ atMs, from, to, arrivesAtMs, type: message.type, links: message.links });
         break;
       }
@@ -106,5 +131,7 @@ export function drawTrace({ trace, endMs, exclusion }: Outcome): Picture {
   }
   periods.push(...open.values());
   periods.sort((a, b) => a.fromMs - b.fromMs);
-  return { endMs, periods, overlaps, writes, messages, faults };
+  const isGuarded = resource?.checksTokens ?? false;
+  const messageCount = traffic.messages;
+  return { endMs, members, isGuarded, periods, overlaps, writes, messages, messageCount, faults };
 }

@@ -1,6 +1,6 @@
 /** What determines a run and its view. All of it is in the address, so that a link shows the same moment of the same run. */
 import type { Fault, Scenario } from '../../../lab/src/world/scenario.ts';
-import { findChoice, findSystem, GROUP } from './choices.ts';
+import { findChoice, findSystem, OPENING } from './choices.ts';
 
 export interface RunState {
   readonly setting: string;
@@ -48,7 +48,7 @@ export function parseRun(query: URLSearchParams): { state: RunState; atMs: numbe
     return Number.isFinite(value) && value >= 0 ? value : instead;
   };
   const state = correct({
-    setting: query.get('setting') ?? GROUP.name,
+    setting: query.get('setting') ?? OPENING.name,
     choice: query.get('choice') ?? '',
     members: number('members', MEMBERS),
     isGuarded: query.get('guard') !== 'no',

@@ -1,4 +1,4 @@
-/** The first view: a worker that was frozen writes too late. One run, without and with a guard at the file. */
+/** The late write, step by step: a worker that was frozen writes too late. One run, without and with a guard at the file. */
 import { useSignal } from '@preact/signals';
 import { Fragment, type JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
@@ -24,7 +24,7 @@ interface Lane {
 
 const nameOf = (worker: number): string => (worker === WORKERS[0] ? 'A' : 'B');
 
-function makeLanes({ periods, writes }: Picture): Lane[] {
+function makeLanes({ periods, writes }: Pick<Picture, 'periods' | 'writes'>): Lane[] {
   const workers = WORKERS.map((worker) => {
     const name = nameOf(worker);
     const bars = periods
@@ -35,22 +35,22 @@ function makeLanes({ periods, writes }: Picture): Lane[] {
       });
     return { about: 'Worker', name, bars };
   });
-  workers[0]!.bars.push({ kind: '', fromMs: RESUMED_MS, toMs: LENGTH_MS, text: 'saves ↓' });
+  workers[0]!.bars.push({ kind: '', fromMs: RESUMED_MS, toMs: LENGTH_MS, text: 'saves' });
   // A second write of the same worker changes nothing that is worth showing. Each bar covers the rest of the one before.
   const changes = writes.filter(({ member }, i) => member !== writes[i - 1]?.member);
   const contents = changes.map(({ atMs: fromMs, member, result }) => {
     const name = nameOf(member);
-    const text = { accepted: `text of ${name}`, stale: '✗ old text', refused: `✓ refuses ${name}` };
+    const text = { accepted: `text of ${name}`, stale: 'old text', refused: `refuses ${name}` };
     const kind = result === 'refused' ? result : `by-${name} ${result}`;
     return { kind, fromMs, toMs: LENGTH_MS, text: text[result] };
   });
   return [...workers, { about: 'The', name: 'file', bars: contents }];
 }
 
-const run = (checksTokens: boolean): Lane[] =>
-  makeLanes(
-    drawTrace(simulate(lateWrite({ checksTokens }), { untilMs: LENGTH_MS, isTraced: true })),
-  );
+function run(checksTokens: boolean): Lane[] {
+  const scenario = lateWrite({ checksTokens });
+  return makeLanes(drawTrace(simulate(scenario, { untilMs: LENGTH_MS, isTraced: true }), scenario));
+}
 
 const PANELS = [
   {
@@ -118,7 +118,7 @@ export function Story(): JSX.Element {
           playedMs.value = isPlaying ? undefined : 0;
         }}
       >
-        {isPlaying ? '■ Stop' : '▶ Watch what goes wrong'}
+        {isPlaying ? 'Stop' : 'Watch what goes wrong'}
       </button>
       <ol class="steps">
         {STEPS.map(([text], i) => (

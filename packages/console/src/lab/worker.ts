@@ -12,15 +12,13 @@ import {
 import { CATALOGUE, findAlgorithm } from '../../../lab/src/catalogue.ts';
 import { measureCost } from '../../../lab/src/measure.ts';
 import { compareSetting, type Figure, SETTINGS } from '../../../lab/src/settings/index.ts';
-import { simulate } from '../../../lab/src/simulate.ts';
-import { findChoice } from './choices.ts';
 import { loadOf, SIZES } from './costs.ts';
-import { drawTrace, type Picture } from './picture.ts';
-import { type RunState, scenarioOf } from './run-state.ts';
+import { type Recording, record } from './recording.ts';
+import type { RunState } from './run-state.ts';
 
 /** By name: what a task gets, and what it sends. */
 export interface Tasks {
-  readonly run: readonly [RunState, Picture];
+  readonly run: readonly [RunState, Recording];
   readonly figures: readonly [setting: string, readonly Figure[]];
   readonly costs: readonly [algorithm: string, { readonly members: number; messages: number }];
   /** What one kind of fault does to one algorithm. */
@@ -37,8 +35,7 @@ type Perform<Name extends keyof Tasks> = (input: Tasks[Name][0]) => Generator<Ta
 
 const TASKS: { readonly [Name in keyof Tasks]: Perform<Name> } = {
   *run(state) {
-    const { untilMs } = findChoice(state.setting, state.choice);
-    yield drawTrace(simulate(scenarioOf(state), { untilMs, isTraced: true }));
+    yield record(state);
   },
   *figures(name) {
     const setting = SETTINGS.find((known) => known.name === name);

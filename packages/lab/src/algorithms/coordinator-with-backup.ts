@@ -88,6 +88,11 @@ export function coordinatorWithBackup(
       office: office.start({ ...self, members: VOTERS }, record),
     }),
 
+    describe: (state) => ({
+      ...(state.office.self.id < VOTERS && office.describe!(state.office)),
+      ...lock.describe!(state.lock),
+    }),
+
     step(state, input, now) {
       const { id } = state.office.self;
       switch (input.type) {

@@ -183,6 +183,8 @@ export function coordinator(options: CoordinatorOptions): CoordinatorMachine {
       grantor: 0,
     }),
 
+    describe: ({ office }) => (office ? { role: 'coordinator' } : {}),
+
     step(state, input, now) {
       const { office, self } = state;
       switch (input.type) {

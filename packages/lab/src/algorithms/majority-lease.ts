@@ -202,6 +202,11 @@ export function majorityLease(
       heldUntilMs: 0,
     }),
 
+    describe: ({ promised, accepted, acceptedUntilMs }) => ({
+      ballot: promised,
+      ...(accepted && { votedFor: accepted.owner.id, voteEndsAt: acceptedUntilMs }),
+    }),
+
     step(state, input, now) {
       switch (input.type) {
         case 'start':

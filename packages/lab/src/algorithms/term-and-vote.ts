@@ -40,6 +40,8 @@ export interface VoteState {
   term: number;
   votedFor: number | undefined;
   isLeading: boolean;
+  /** Whether it has asked for votes in this term, and has heard of no leader since. */
+  isCandidate: boolean;
   readonly votes: Set<number>;
 }
 
@@ -56,6 +58,7 @@ export function termAndVote(options: VoteOptions): Algorithm<VoteState, VoteMess
     const { id } = state.self;
     state.term++;
     state.votedFor = id;
+    state.isCandidate = true;
     state.votes.clear();
     return [
       persist(state),
@@ -85,6 +88,7 @@ export function termAndVote(options: VoteOptions): Algorithm<VoteState, VoteMess
     state.term = term;
     state.votedFor = undefined;
     state.isLeading = false;
+    state.isCandidate = false;
     return wasLeading ? [EXIT, clearTimer('announce'), waitForLeader(state, now)] : NOTHING;
   }
 
@@ -92,7 +96,10 @@ export function termAndVote(options: VoteOptions): Algorithm<VoteState, VoteMess
     const { type, term } = message;
     if (term < state.term) return NOTHING;
     const outputs = term > state.term ? enterTerm(state, term, now) : NOTHING;
-    if (type === 'HEARTBEAT') return [...outputs, waitForLeader(state, now)];
+    if (type === 'HEARTBEAT') {
+ state.isCandidate = false;
+ return [...outputs, waitForLeader(state, now)];
+}
     if (type === 'VOTE')
       return state.votedFor === state.self.id ? count(state, from, now) : outputs;
     if (state.votedFor !== undefined && state.votedFor !== from) return outputs;
@@ -111,8 +118,14 @@ export function termAndVote(options: VoteOptions): Algorithm<VoteState, VoteMess
       term: record?.term ?? 0,
       votedFor: record?.votedFor,
       isLeading: false,
+      isCandidate: false,
       votes: new Set(),
     }),
+
+    describe({ term, votedFor, isLeading, isCandidate, votes }) {
+      if (!isLeading && !isCandidate) return { role: 'follower', term, votedFor };
+      return { role: isLeading ? 'leader' : 'candidate', term, votedFor, votes: votes.size };
+    },
 
     step(state, input, now) {
       switch (input.type) {

@@ -5,15 +5,15 @@ import { constant, uniform } from '../world/laws.ts';
 import { links } from '../world/network.ts';
 import { randomWalks } from '../world/places.ts';
 import { randomFaults } from '../world/random-faults.ts';
-import type { Scenario } from '../world/scenario.ts';
+import type { Fault, Scenario } from '../world/scenario.ts';
 import { type Choice, meanWaitMs, type Setting } from './setting.ts';
 
 const members = 16;
 const sideMetres = 100;
 export const CHURN_MS = 60_000;
 
-/** The last phone joins late. Others leave without notice, perhaps with the token, and come back. */
-export function churn(topology: Topology, seed: number): Scenario {
+/** Phones leave without notice, perhaps with the token, and come back. */
+function walk(topology: Topology, seed: number): Scenario {
   const places = randomWalks({ members, sideMetres, metresPerSecond: 2, seed });
   return {
     algorithm: mobileToken(topology, { answerWithinMs: 100, roundMs: 2_000 }),
@@ -22,22 +22,28 @@ export function churn(topology: Topology, seed: number): Scenario {
     area: { places, sideMetres, rangeMetres: 45 },
     workload: { requests: 'each-member', thinkMs: uniform(0, 4_000), holdMs: constant(80) },
     resource: { delayMs: constant(1), checksTokens: true },
-    faults: [
-      { atMs: 0, type: 'crash', member: members - 1 },
-      { atMs: 5_000, type: 'restart', member: members - 1, memory: 'kept' },
-      ...randomFaults(
-        { kinds: ['crash'], members, untilMs: CHURN_MS, count: 6 },
-        seededRandom(seed),
-      ),
-    ],
+    faults: randomFaults(
+      { kinds: ['crash'], members, untilMs: CHURN_MS, count: 6 },
+      seededRandom(seed),
+    ),
     seed,
   };
+}
+
+/** The same walk, but the last phone joins late. */
+export function churn(topology: Topology, seed: number): Scenario {
+  const scenario = walk(topology, seed);
+  const lateJoin: Fault[] = [
+    { atMs: 0, type: 'crash', member: members - 1 },
+    { atMs: 5_000, type: 'restart', member: members - 1, memory: 'kept' },
+  ];
+  return { ...scenario, faults: [...lateJoin, ...scenario.faults!] };
 }
 
 function circulate(name: string, topology: Topology): Choice {
   return {
     name,
-    scenario: (seed) => churn(topology, seed),
+    scenario: (seed) => walk(topology, seed),
     untilMs: CHURN_MS,
     isTraced: true,
     runs: 10,

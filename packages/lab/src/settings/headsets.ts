@@ -13,6 +13,7 @@ const WRITE_MS = 1;
 const TTL_MS = 250;
 const RETRY_MS = 40;
 const DRIFT = 0.001;
+const SWITCHED_OFF_MS = 1_000;
 
 const backup = coordinatorWithBackup({
   ttlMs: TTL_MS,
@@ -86,10 +87,17 @@ export const headsets: Setting = {
     },
     {
       name: 'Ricart-Agrawala, one headset switched off',
-      scenario: room(ricartAgrawala, [{ atMs: 0, type: 'crash', member: 0 }]),
+      scenario: room(ricartAgrawala, [{ atMs: SWITCHED_OFF_MS, type: 'crash', member: 0 }]),
       untilMs: 4_000,
+      isTraced: true,
       predictions: [
-        { what: 'changes', unit: 'count', theory: 0, measure: ({ entries }) => entries },
+        {
+          what: 'changes after that',
+          unit: 'count',
+          theory: 0,
+          measure: ({ trace }) =>
+            trace.filter(({ type, atMs }) => type === 'enter' && atMs > SWITCHED_OFF_MS).length,
+        },
       ],
     },
   ],

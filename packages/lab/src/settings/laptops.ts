@@ -11,6 +11,8 @@ const LAPTOPS = 7;
 /** Each is awake a third of the time. */
 const PARTS = 3;
 const TTL_MS = 10_000;
+/** The laptops that sleep do so from this time on. It falls into the second lease. */
+const ASLEEP_MS = 700;
 
 const group: Omit<Scenario, 'workload' | 'faults' | 'seed'> = {
   algorithm: majorityLease({ ttlMs: TTL_MS, retryAfterMs: 200 }),
@@ -55,15 +57,15 @@ export const laptops: Setting = {
             requests: 'each-member',
             requesters: everyone.filter(isAwake).slice(0, 1),
             thinkMs: constant(0),
-            holdMs: constant(TTL_MS),
+            holdMs: constant(400),
           },
           seed,
           faults: everyone
             .filter((member) => !isAwake(member))
-            .map((member) => ({ atMs: 0, type: 'crash', member })),
+            .map((member) => ({ atMs: ASLEEP_MS, type: 'crash', member })),
         };
       },
-      untilMs: 1_000,
+      untilMs: 1_500,
       runs: PARTS ** LAPTOPS,
       isExhaustive: true,
       predictions: [
@@ -71,7 +73,7 @@ export const laptops: Setting = {
           what: 'time in which one can get the lease',
           unit: 'share',
           theory: quorumAvailability(LAPTOPS, (LAPTOPS + 1) / 2, 1 / PARTS),
-          measure: ({ entries }) => entries,
+          measure: ({ progress }) => ((progress.lastEntryMs ?? 0) > ASLEEP_MS ? 1 : 0),
         },
       ],
     },

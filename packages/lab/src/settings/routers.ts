@@ -5,11 +5,13 @@ import { PAIR } from '../algorithms/pair-with-witness.ts';
 import { type Algorithm, allMembers } from '../machine.ts';
 import { quorumAvailability, witnessAvailability } from '../theory/forms.ts';
 import { constant } from '../world/laws.ts';
-import { LOST, links } from '../world/network.ts';
+import { type Delay, LOST, links } from '../world/network.ts';
 import { type Choice, combination, type Prediction, type Setting } from './setting.ts';
 
 const lease = { ttlMs: 3_000, renewEveryMs: 1_000, retryAfterMs: 100 };
-const UNTIL_MS = 5_000;
+const FAILURE_MS = 1_500;
+/** By then a lease from before the failure has ended. */
+const UNTIL_MS = 8_000;
 /** Each machine works three quarters of the time. */
 const PARTS = 4;
 const UP = 1 - 1 / PARTS;
@@ -22,16 +24,16 @@ function failing(algorithm: Algorithm, members: number): Choice['scenario'] {
     workload: PAIR,
     medium: links({ delayMs: constant(1) }),
     faults: allMembers({ members })
-      // In the first run, only router 0 fails.
-      .filter((member) => combination(seed, member, PARTS) === 1)
-      .map((member) => ({ atMs: 0, type: 'crash', member })),
+      // In the first run, only router 1 fails. With a witness, it is the active one.
+      .filter((member) => combination(seed, (member + members - 1) % members, PARTS) === 1)
+      .map((member) => ({ atMs: FAILURE_MS, type: 'crash', member })),
   });
 }
 
-/** The routers 0 and 1 reach the witness, but not each other. */
+/** After the cut, the routers 0 and 1 reach the witness, but not each other. */
 function cut(algorithm: Algorithm, members: number): Choice['scenario'] {
-  const delayMs = (_: unknown, { from, to }: { from: number; to: number }): number =>
-    from + to === 1 ? LOST : 1;
+  const delayMs: Delay = (_, { from, to }, nowMs) =>
+    from + to === 1 && nowMs >= FAILURE_MS ? LOST : 1;
   return (seed) => ({ algorithm, members, seed, workload: PAIR, medium: links({ delayMs }) });
 }
 

@@ -13,7 +13,7 @@ test('the first run of the routers shows what the witness is good for', () => {
   const [{ scenario, untilMs }] = routers.choices as [(typeof routers.choices)[0]];
   const { holders } = simulate(scenario(1), { untilMs });
   expect({ faults: scenario(1).faults, holders }).toEqual({
-    faults: [{ atMs: 0, type: 'crash', member: 0 }],
-    holders: [1],
+    faults: [{ atMs: 1_500, type: 'crash', member: 1 }],
+    holders: [0],
   });
 });

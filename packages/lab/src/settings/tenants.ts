@@ -33,6 +33,7 @@ function elections(
         const random = tenant === 0 ? self.random : seededRandom(self.id);
         return election.start({ ...self, random }, records?.[tenant]);
       }),
+    describe: (states) => quiet.describe!(states[0]!),
     step: (states, input, now) =>
       tenants.flatMap((election, tenant): Output<TenantMessage, readonly Record[]>[] => {
         if (input.type === 'message' && separates && input.message.tenant !== tenant) return [];

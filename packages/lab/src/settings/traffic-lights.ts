@@ -1,40 +1,46 @@
 /** Traffic lights of a green wave: they elect a coordinator, and a power cut restarts all of them but the coordinator. */
 import { termAndVote } from '../algorithms/term-and-vote.ts';
+import { otherMembers } from '../machine.ts';
+import { simulate } from '../simulate.ts';
 import { electionTime } from '../theory/elections.ts';
 import { constant } from '../world/laws.ts';
 import { links } from '../world/network.ts';
-import type { Fault } from '../world/scenario.ts';
+import type { Fault, Scenario } from '../world/scenario.ts';
 import type { Choice, Prediction, Setting } from './setting.ts';
 
 const DELAY_MS = 20;
 const WRITE_MS = 10;
 const TIMEOUT_MS = 1_000;
-const OTHERS = [1, 2, 3, 4, 5, 6, 7, 8];
 const CUT_MS = 5_000;
 const RESTART_MS = 8_000;
 
 function corridor(memory: 'kept' | 'lost'): Choice['scenario'] {
-  const faults: readonly Fault[] = [
-    { atMs: CUT_MS, type: 'partition', groups: [[0], OTHERS] },
-    ...OTHERS.flatMap((member): Fault[] => [
-      { atMs: CUT_MS, type: 'crash', member },
-      { atMs: RESTART_MS, type: 'restart', member, memory },
-    ]),
-  ];
-  return (seed) => ({
-    algorithm: termAndVote({ timeoutMs: TIMEOUT_MS, heartbeatEveryMs: TIMEOUT_MS / 5 }),
-    members: 9,
-    medium: links({ delayMs: constant(DELAY_MS) }),
-    workload: {
-      requests: 'each-member',
-      requesters: [],
-      thinkMs: constant(0),
-      holdMs: constant(Number.POSITIVE_INFINITY),
-    },
-    writeMs: WRITE_MS,
-    seed,
-    faults,
-  });
+  return (seed) => {
+    const healthy: Scenario = {
+      algorithm: termAndVote({ timeoutMs: TIMEOUT_MS, heartbeatEveryMs: TIMEOUT_MS / 5 }),
+      members: 9,
+      medium: links({ delayMs: constant(DELAY_MS) }),
+      workload: {
+        requests: 'each-member',
+        requesters: [],
+        thinkMs: constant(0),
+        holdMs: constant(Number.POSITIVE_INFINITY),
+      },
+      writeMs: WRITE_MS,
+      seed,
+    };
+    // The seed decides which light coordinates, so a run without the power cut finds it.
+    const [spared = 0] = simulate(healthy, { untilMs: CUT_MS }).holders;
+    const others = otherMembers({ id: spared, members: healthy.members });
+    const faults: readonly Fault[] = [
+      { atMs: CUT_MS, type: 'partition', groups: [[spared], others] },
+      ...others.flatMap((member): Fault[] => [
+        { atMs: CUT_MS, type: 'crash', member },
+        { atMs: RESTART_MS, type: 'restart', member, memory },
+      ]),
+    ];
+    return { ...healthy, faults };
+  };
 }
 
 const coordinators = (theory: number): Prediction => ({

@@ -1,5 +1,6 @@
 /** What happens in a run, as data: the input of the checks, of diagrams and of printed traces. */
 import type { Message } from '../machine.ts';
+import type { Host } from './host.ts';
 import type { Fault } from './scenario.ts';
 
 /**
@@ -26,7 +27,10 @@ export type GroupEvent = { readonly atMs: number } & (
       readonly member: number;
       readonly entry: number;
       readonly token: number | undefined;
+      readonly sentAtMs: number;
       readonly isAccepted: boolean;
+      /** The highest token that the resource has seen, including this one. */
+      readonly mark: number | undefined;
     }
   | { readonly type: 'fault'; readonly fault: Fault }
   /** The end of a pause. */
@@ -61,4 +65,6 @@ export interface Observer {
   group(event: GroupEvent): void;
   /** Costs time, so only a trace should have it. */
   detail?(event: DetailEvent): void;
+  /** Called whenever the state, the timers or the clock of a host may have changed. */
+  inspect?(host: Host, atMs: number): void;
 }

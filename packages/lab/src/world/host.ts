@@ -18,6 +18,8 @@ export type HostEvent =
       readonly localMs: number;
     }
   | { readonly type: 'request'; readonly member: number; readonly incarnation: number }
+  /** The application is due to write to the resource again. */
+  | { readonly type: 'work'; readonly member: number; readonly entry: number }
   /** The application has finished what it needed the lock for. */
   | { readonly type: 'finish'; readonly member: number; readonly entry: number };
 

@@ -44,6 +44,8 @@ interface Resource {
   readonly delayMs: Law;
   /** Whether it refuses a token below the highest one that it has seen. */
   readonly checksTokens: boolean;
+  /** A holder also writes so often while it holds the lock. By default it does not. */
+  readonly writeEveryMs?: number;
 }
 
 export interface Scenario<M extends Message = Message> {

@@ -19,6 +19,7 @@ export type WorldEvent =
       readonly member: number;
       readonly entry: number;
       readonly token: number | undefined;
+      readonly sentAtMs: number;
     };
 
 /** What the members sent and stored so far. */
@@ -57,7 +58,7 @@ export class World {
   /** The group of each member during a partition. */
   #sides: readonly number[] | undefined;
   /** The highest token that the resource has seen. */
-  #mark = Number.NEGATIVE_INFINITY;
+  #mark: number | undefined;
 
   constructor(scenario: Scenario, observer: Observer) {
     this.#scenario = scenario;
@@ -138,6 +139,7 @@ export class World {
         if (!host.isRunning) break;
         if (fault.clock === 'stops') host.stoppedMs += fault.forMs;
         this.#keepBusy(host, this.nowMs + fault.forMs);
+        this.#observer.inspect?.(host, this.nowMs);
         break;
       }
       case 'delay':
@@ -190,6 +192,7 @@ export class World {
       host.write = undefined;
       host.record = write.record;
       this.#perform(host, write.outputs, write.next);
+      this.#observer.inspect?.(host, this.nowMs);
     } else this.#emit({ atMs: this.nowMs, type: 'resume', member });
     this.#readInbox(host);
   }
@@ -228,6 +231,9 @@ export class World {
       case 'request':
         if (event.incarnation === host.starts) this.#request(host);
         break;
+      case 'work':
+        if (host.entry === event.entry) this.#work(host);
+        break;
       case 'finish':
         if (host.entry === event.entry) this.#finish(host);
     }
@@ -251,6 +257,7 @@ export class World {
   #handle(host: Host, input: Input, leastMs = 0): void {
     const localMs = Math.max(host.localTime(this.nowMs), leastMs);
     this.#perform(host, this.#scenario.algorithm.step(host.state, input, localMs), 0);
+    this.#observer.inspect?.(host, this.nowMs);
   }
 
   #perform(host: Host, outputs: readonly Output[], from: number): void {
@@ -334,11 +341,18 @@ export class World {
     host.entry = entry;
     host.token = token;
     this.#emit({ atMs: this.nowMs, type: 'enter', member: host.id, entry, token });
-    this.#affect(host);
+    this.#work(host);
     const finishMs = this.nowMs + this.#scenario.workload.holdMs(this.#workloadRandom);
     if (finishMs < Number.POSITIVE_INFINITY) {
       this.#queue.push(finishMs, { type: 'finish', member: host.id, entry });
     }
+  }
+
+  #work(host: Host): void {
+    this.#affect(host);
+    const everyMs = this.#scenario.resource?.writeEveryMs;
+    if (everyMs === undefined) return;
+    this.#queue.push(this.nowMs + everyMs, { type: 'work', member: host.id, entry: host.entry! });
   }
 
   #finish(host: Host): void {
@@ -363,14 +377,21 @@ export class World {
     const { resource } = this.#scenario;
     if (!resource) return;
     const atMs = this.nowMs + resource.delayMs(this.#resourceRandom);
-    this.#queue.push(atMs, { type: 'effect', member: id, entry: entry!, token });
+    this.#queue.push(atMs, {
+      type: 'effect',
+      member: id,
+      entry: entry!,
+      token,
+      sentAtMs: this.nowMs,
+    });
   }
 
-  #reachResource({ member, entry, token }: WorldEvent & { readonly type: 'effect' }): void {
-    const isStale = token !== undefined && token < this.#mark;
+  #reachResource(effect: WorldEvent & { readonly type: 'effect' }): void {
+    const { token } = effect;
+    const isStale = token !== undefined && token < (this.#mark ?? token);
     const isAccepted = !isStale || !this.#scenario.resource!.checksTokens;
     if (token !== undefined && !isStale) this.#mark = token;
-    this.#emit({ atMs: this.nowMs, type: 'effect', member, entry, token, isAccepted });
+    this.#emit({ atMs: this.nowMs, ...effect, isAccepted, mark: this.#mark });
   }
 
   // The network

@@ -1,0 +1,120 @@
+/** A member on the stage: a disc with its timer as a ring, and its role, term and vote in words. */
+import type { JSX } from 'preact';
+import type { Layout } from './layout.ts';
+import type { MemberNow } from './moment.ts';
+import type { Scene } from './scenes.ts';
+import { capitalize, formatMember, formatRunningMs, formatToken } from './words.ts';
+
+const STATES = {
+  holds: 'holds the lock',
+  waits: 'waits',
+  paused: 'paused',
+  crashed: 'crashed',
+  cut: 'cut off',
+};
+
+/** The one or two words that matter most. */
+function describeRole({ states, status }: MemberNow): string {
+  const trouble = (['crashed', 'paused', 'cut'] as const).find((state) => states.includes(state));
+  if (trouble) return STATES[trouble];
+  if (states.includes('holds')) return status?.role === 'leader' ? 'leader' : 'holder';
+  return status?.role ?? (states.includes('waits') ? 'waits' : '');
+}
+
+function describeTerm({ status, token }: MemberNow): string {
+  if (status?.term !== undefined) return `term ${status.term}`;
+  if (token !== undefined) return `token ${formatToken(token)}`;
+  return status?.ballot ? `ballot ${status.ballot}` : '';
+}
+
+function describeVote({ status }: MemberNow): string {
+  if (status?.votes) return status.votes === 1 ? '1 vote' : `${status.votes} votes`;
+  return status?.votedFor === undefined ? '' : `voted for ${formatMember(status.votedFor)}`;
+}
+
+function describeTimer({ status, leftMs, states }: MemberNow): string {
+  if (!status?.timer || leftMs === undefined) return '';
+  if (leftMs === 0 && states.includes('paused')) return 'timer is overdue';
+  return `${status.timer.title} ${formatRunningMs(leftMs, status.timer.totalMs)}`;
+}
+
+function describeBriefly(now: MemberNow): string {
+  const { states, status } = now;
+  if (states.includes('paused') || states.includes('crashed')) return describeRole(now);
+  if (states.includes('holds')) return describeTerm(now) || describeRole(now);
+  if (status?.votedFor === undefined) return describeTerm(now) || describeRole(now);
+  const term = status.term === undefined ? '' : `term ${status.term}, `;
+  return `${term}for ${formatMember(status.votedFor)}`;
+}
+
+export function Member(props: {
+  readonly member: number;
+  readonly now: MemberNow;
+  readonly layout: Layout;
+  readonly scene: Scene;
+  readonly onClick: () => void;
+}): JSX.Element {
+  const { member, now, layout, scene, onClick } = props;
+  const { states, status, leftMs = 0 } = now;
+  const [x, y] = layout.places[member]!;
+  const letter = formatMember(member);
+  const [role, term] = [describeRole(now), describeTerm(now)];
+  const standing = [term, describeVote(now)].filter(Boolean).join(', ');
+  const state = states.map((name) => STATES[name]).join(', ') || 'idle';
+  const summary = [`${letter}: ${state}`, standing].filter(Boolean).join('; ');
+  const share = status?.timer ? Math.min(1, leftMs / status.timer.totalMs || 0) : 0;
+  const side = x < layout.resource[0] - 1 ? 'left' : 'right';
+  return (
+    <div
+      class={`member ${side} ${states.join(' ')}`}
+      data-role={status?.role}
+      style={{ translate: `${x}px ${y}px` }}
+    >
+      <button type="button" aria-label={summary} title={summary} onClick={onClick}>
+        <svg class="dial" viewBox="-16 -16 32 32" aria-hidden="true">
+          <circle class="track" r="15" />
+          {share > 0 && (
+            <circle
+              class="ring"
+              r="15"
+              pathLength={1}
+              stroke-dasharray={`${share.toFixed(2)} 1`}
+              transform="rotate(-90)"
+            />
+          )}
+          <circle class="disc" r="12.4" />
+          {layout.detail === 'full' && (
+            <path class="icon" d={scene.icon} transform="scale(.85) translate(-8 -8)" />
+          )}
+        </svg>
+        {layout.detail !== 'full' && <span class="letter">{letter}</span>}
+      </button>
+      {layout.detail === 'compact' && <div class="label">{describeBriefly(now)}</div>}
+      {layout.detail === 'full' && (
+        <div class="label">
+          <div>
+            <b>
+              {capitalize(scene.member)} {letter}
+            </b>{' '}
+            {role && <span class="role">{role}</span>}
+          </div>
+          <div>
+{standing}
+{status?.votes && <Votes votes={status.votes} />}
+</div>
+          <div class="faint">{describeTimer(now)}</div>
+        </div>
+      )}
+    </div>
+  );
+}
+
+/** A dot for each vote, in the colour in which it travelled. */
+function Votes({ votes }: { readonly votes: number }): JSX.Element {
+  const width = 7 * votes;
+  return (
+    <svg class="votes" width={width} height="8" aria-hidden="true">
+      <path d={`M3 4${'h0m7 0'.repeat(votes)}`} />
+    </svg>
+  );
+}

@@ -1,0 +1,61 @@
+/**
+ * The speed at which a run is played. Runs last from a second to days, so the page slows down until each sentence can be read,
+ * and hurries through times in which nothing happens. The order of events stays that of the simulation.
+ */
+import { countUntil } from './search.ts';
+
+/** Pairs of a simulated time and the time at which it is played. Both rise, and times in between are interpolated. */
+export type Pace = readonly (readonly [simulatedMs: number, playedMs: number])[];
+
+interface Stop {
+  readonly atMs: number;
+  /** The least time of playing until the next stop. */
+  readonly readMs: number;
+}
+
+/** In which a run is played if nothing slows it down or hurries it. */
+const RUN_PLAYED_MS = 40_000;
+const SILENCE_PLAYED_MS_MAX = 2_000;
+const GAP_PLAYED_MS_MAX = 5_000;
+
+/** `stops` begin at 0 and rise strictly. `busyMs` are the times at which something moves, in any order. */
+export function makePace(stops: readonly Stop[], busyMs: readonly number[], endMs: number): Pace {
+  const times = [...new Set([...stops.map(({ atMs }) => atMs), ...busyMs, endMs])]
+    .filter((ms) => ms <= endMs)
+    .sort((a, b) => a - b);
+  const pace: [number, number][] = [[0, 0]];
+  for (const [i, { readMs }] of stops.entries()) {
+    const next = stops[i + 1];
+    const last = countUntil(times, next?.atMs ?? endMs, (ms) => ms);
+    const gap = times.slice(pace.length - 1, last);
+    const lengths = gap
+      .slice(1)
+      .map((ms, at) => Math.min(SILENCE_PLAYED_MS_MAX, ((ms - gap[at]!) * RUN_PLAYED_MS) / endMs));
+    const sum = lengths.reduce((a, b) => a + b, 0);
+    const playedMs = Math.max(readMs, next ? Math.min(sum, GAP_PLAYED_MS_MAX) : sum);
+    for (const [at, length] of lengths.entries()) {
+      pace.push([gap[at + 1]!, pace.at(-1)![1] + (length * playedMs) / sum]);
+    }
+  }
+  return pace;
+}
+
+export function toPlayed(pace: Pace, simulatedMs: number): number {
+  return interpolate(pace, simulatedMs, 0);
+}
+
+export function toSimulated(pace: Pace, playedMs: number): number {
+  return interpolate(pace, playedMs, 1);
+}
+
+function interpolate(pace: Pace, ms: number, from: 0 | 1): number {
+  const to = from === 0 ? 1 : 0;
+  const next = Math.max(
+    1,
+    countUntil(pace, ms, (pair) => pair[from]),
+  );
+  const [before, after] = [pace[next - 1]!, pace[next]];
+  if (!after) return before[to];
+  const part = Math.max(0, ms - before[from]) / (after[from] - before[from]);
+  return before[to] + part * (after[to] - before[to]);
+}

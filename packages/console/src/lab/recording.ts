@@ -1,0 +1,38 @@
+/** Simulates a run, and prepares all that the page needs to play it. */
+import { simulate } from '../../../lab/src/simulate.ts';
+import { findChoice } from './choices.ts';
+import { narrate, type Sentence } from './narration.ts';
+import { makePace, type Pace } from './pace.ts';
+import { drawTrace, MEMBERS_MAX, type Picture } from './picture.ts';
+import { type RunState, scenarioOf } from './run-state.ts';
+import { findScene } from './scenes.ts';
+import { recordStatus, type Status } from './statuses.ts';
+
+export interface Recording extends Picture {
+  readonly sentences: readonly Sentence[];
+  readonly pace: Pace;
+  /** The page opens at the first write of a healthy group, when terms, votes and the mark have values. */
+  readonly opensAtMs: number;
+}
+
+export function record(state: RunState): Recording {
+  const scenario = scenarioOf(state);
+  const { algorithm, members } = scenario;
+  const statuses = Array.from({ length: Math.min(members, MEMBERS_MAX) }, (): Status[] => []);
+  const outcome = simulate(scenario, {
+    untilMs: findChoice(state.setting, state.choice).untilMs,
+    isTraced: true,
+    inspect(host, atMs) {
+      if (host.id < MEMBERS_MAX) recordStatus(statuses[host.id]!, host, { algorithm, atMs });
+    },
+  });
+  const picture = { ...drawTrace(outcome, scenario), statuses };
+  const sentences = narrate(picture, findScene(state.setting));
+  const busyMs = [
+    ...picture.messages.flatMap(({ atMs, arrivesAtMs }) => [atMs, arrivesAtMs]),
+    ...picture.writes.map(({ atMs }) => atMs),
+  ];
+  const pace = makePace(sentences, busyMs, picture.endMs);
+  const opensAtMs = sentences.findLast(({ tone }) => tone === 'healthy')?.atMs ?? 0;
+  return { ...picture, sentences, pace, opensAtMs };
+}

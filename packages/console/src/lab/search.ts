@@ -1,0 +1,23 @@
+/** Finds a time in a sorted list. Each frame does so in lists with many thousand items. */
+
+/** The number of items whose time is at most `atMs`. */
+export function countUntil<T>(
+  items: readonly T[],
+  atMs: number,
+  time: (item: T) => number,
+): number {
+  let [low, high] = [0, items.length];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (time(items[middle]!) <= atMs) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+export function findLatest<T extends { readonly atMs: number }>(
+  items: readonly T[],
+  atMs: number,
+): T | undefined {
+  return items[countUntil(items, atMs, (item) => item.atMs) - 1];
+}

@@ -1,0 +1,37 @@
+/** How the page writes members, tokens and times. */
+
+/** Members have letters, so that every number on the page is a token, a term or a time: A to Z, then AA, AB and so on. */
+export function formatMember(member: number): string {
+  const letter = String.fromCharCode(65 + (member % 26));
+  return member < 26 ? letter : formatMember(Math.floor(member / 26) - 1) + letter;
+}
+
+const NUMBERS_PER_EPOCH = 2 ** 32;
+
+/** A token with an epoch in its upper bits is written as `epoch:number`. */
+export function formatToken(token: number): string {
+  const epoch = Math.floor(token / NUMBERS_PER_EPOCH);
+  return epoch === 0 ? `${token}` : `${epoch}:${token % NUMBERS_PER_EPOCH}`;
+}
+
+export function capitalize(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1);
+}
+
+const numbers = new Intl.NumberFormat('en', { maximumFractionDigits: 3 });
+
+function findUnit(ms: number): readonly [name: string, unitMs: number] {
+  if (ms >= 600_000) return ['min', 60_000];
+  return ms >= 1_000 ? ['s', 1_000] : ['ms', 1];
+}
+
+export function formatMs(ms: number): string {
+  const [name, unitMs] = findUnit(ms);
+  return `${numbers.format(ms / unitMs)} ${name}`;
+}
+
+/** For a time that keeps changing. Unit and precision follow from `greatestMs`, so that the text keeps its shape. */
+export function formatRunningMs(ms: number, greatestMs: number): string {
+  const [name, unitMs] = findUnit(greatestMs);
+  return `${(ms / unitMs).toFixed(greatestMs / unitMs < 200 ? 1 : 0)} ${name}`;
+}
