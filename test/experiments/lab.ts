@@ -1,6 +1,9 @@
 /**
  * Runs the laboratory: costs against theory, all algorithms under the faults that they claim to tolerate, churn, and the speed of
  * the simulator. The control are well-known mistakes, each of which must be found.
+ *
+ * Then it looks at every setting of the page in Chromium (`lab/page.ts`); `--long` looks at every algorithm of each setting.
+ * `--screenshots FOLDER` saves what it sees.
  */
 
 import { RING, type Topology, TREE } from '../../packages/lab/src/algorithms/mobile-token.ts';
@@ -11,13 +14,16 @@ import { describeStep } from '../../packages/lab/src/trace.ts';
 import { randomScenario, runTrial } from '../../packages/lab/src/trial.ts';
 import type { Context, Experiment, Report, Results } from '../../scripts/experiment.ts';
 import { runChurn, withoutRepair } from './lab/churn.ts';
+import { checkPage } from './lab/page.ts';
 import { isFastEnough, measureSpeed } from './lab/speed.ts';
 
 const SIZES = [4, 9, 16, 64];
 const STEPS_MAX = 30;
 
 export const experiment: Experiment = {
-  about: 'the algorithms of the laboratory cost what theory says, and survive their faults',
+  about:
+    'the algorithms of the laboratory cost what theory says, and survive their faults; its page shows them',
+  needs: { chromium: 'chromium' },
   run,
 };
 
@@ -43,8 +49,9 @@ async function run(context: Context): Promise<Report> {
   const control = findMistakes(context);
   const broke = control.broke && unrepaired.every((count) => count > 0);
   const speed = measureSpeed();
+  const page = await checkPage(context);
   return {
-    ok: unequal === 0 && failures === 0 && ring === 0 && tree === 0 && broke,
+    ok: page.ok && unequal === 0 && failures === 0 && ring === 0 && tree === 0 && broke,
     meetsTargets: isFastEnough(speed),
     results: {
       'costs compared with theory': rows.length,
@@ -56,8 +63,14 @@ async function run(context: Context): Promise<Report> {
       'events per second': speed.eventsPerSecond,
       'events per second with checks': speed.checkedEventsPerSecond,
       'seconds for 1,000 simulated minutes': speed.minutesSeconds,
+      ...page.results,
     },
-    control: { ...control, 'violations without repair (ring, tree)': unrepaired.join(', '), broke },
+    control: {
+      ...control,
+      'violations without repair (ring, tree)': unrepaired.join(', '),
+      ...page.control,
+      broke: broke && page.control.broke === true,
+    },
   };
 }
 

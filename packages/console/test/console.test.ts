@@ -389,35 +389,60 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   });
 
   describe('the laboratory', () => {
+    test('without motion, a run plays as one still picture for each sentence', async () => {
+      const page = await open('lab/', { reducedMotion: 'reduce' });
+      await page.locator('.sentence', { hasText: 'All is well' }).waitFor();
+      const pictures = await page.evaluate<number>(`new Promise((resolve) => {
+        const seen = new Set();
+        const look = () => {
+          if (!document.querySelector('.sentence').textContent.includes('All is well')) return resolve(seen.size);
+          seen.add(document.querySelector('.map').innerHTML);
+          requestAnimationFrame(look);
+        };
+        look();
+      })`);
+      expect(pictures).toBe(1);
+      await page.getByRole('button', { name: 'holds the lock, paused' }).waitFor();
+    });
+
+    test('one button pauses the holder for long enough that its write comes late', async () => {
+      const page = await open('lab/#/run?setting=group&at=0');
+      await page.getByRole('button', { name: 'Pause the holder' }).click();
+      await page.getByText('The guard refuses a late write').waitFor();
+      await page.getByRole('button', { name: 'Previous event' }).click();
+      await page.getByRole('button', { name: 'Next event' }).click();
+      await page.getByRole('button', { name: 'Play' }).waitFor();
+    });
+
     test('shows a late write without and with a guard, step by step', async () => {
-      const page = await open('lab/');
-      await page.getByText('✗ old text').waitFor();
+      const page = await open('lab/#/story');
+      await page.locator('.bar.stale').waitFor();
       await page.clock.install();
       await page.getByRole('button', { name: 'Watch what goes wrong' }).click();
       await page.clock.fastForward(6_000);
       await page.locator('[aria-current=step]', { hasText: 'A freezes' }).waitFor();
-      expect(await page.getByText('✗ old text').count()).toBe(0);
+      expect(await page.locator('.bar.stale').count()).toBe(0);
       await page.clock.fastForward(12_000);
-      await page.getByText('✗ old text').waitFor();
-      await page.getByText('✓ refuses A').waitFor();
+      await page.locator('.bar.stale').waitFor();
+      await page.getByText('refuses A').waitFor();
     });
 
     test('a run is played, broken by hand, and shared by its address', async () => {
-      const page = await open('lab/#/run');
+      const page = await open('lab/#/run?setting=group');
       await page.getByText('Nothing went wrong').waitFor();
-      await page.getByRole('button', { name: 'Play' }).click();
       await page.getByRole('button', { name: 'Stop' }).click();
+      await page.getByRole('button', { name: 'Play' }).click();
       await page.getByRole('slider', { name: 'Time' }).fill('1020');
-      await page.getByRole('button', { name: 'Pause' }).click();
+      await page.getByRole('button', { name: 'Pause', exact: true }).click();
       await page.getByText('The guard refuses a late write').waitFor();
-      await page.getByLabel('with a guard').uncheck();
+      await page.getByRole('button', { name: 'Remove the guard' }).click();
       const late = page.locator('li', { hasText: 'It replaces newer data' });
       await late.getByRole('button').click();
-      for (const member of ['member 0', 'member 1']) {
+      for (const member of ['Select A', 'Select B']) {
         await page.getByRole('button', { name: member }).click();
       }
       await page.getByRole('button', { name: 'Separate' }).click();
-      await page.getByText('the network splits into 0+1 and 2+3+4').waitFor();
+      await page.locator('li', { hasText: 'the network cuts off members A and B' }).waitFor();
       await page.waitForURL(/partition.*at=2/);
       await page.getByText('waits until the end').first().waitFor();
       const shown = await page.locator('article').textContent();
@@ -427,22 +452,26 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     });
 
     test('a click on the map pauses a member, cuts it off and reconnects it', async () => {
-      const page = await open('lab/#/run?at=1020');
+      const page = await open('lab/#/run?setting=group&at=1020');
       await page.getByRole('button', { name: 'holds the lock' }).click();
       await page.getByText('The guard refuses a late write').waitFor();
       await page.getByLabel('A click on a member').selectOption('cut');
       await page.getByRole('button', { name: 'holds the lock, paused' }).click();
       await page.locator('.broken[d^=M]').waitFor({ state: 'attached' });
       await page.getByRole('button', { name: 'cut off' }).click();
-      await page.getByText('the network is repaired').waitFor();
-      const robots = await open('lab/#/run?setting=robots');
-      await robots.getByRole('button', { name: '1: cut off' }).waitFor();
+      await page.locator('li', { hasText: 'the network is repaired' }).waitFor();
+      await page.getByLabel('A click on a member').selectOption('crash');
+      await page.getByRole('button', { name: 'B: idle' }).click();
+      await page.getByRole('button', { name: 'B: crashed' }).click();
+      await page.locator('li', { hasText: 'member B starts again' }).waitFor();
+      const robots = await open('lab/#/run?setting=robots&at=21000');
+      await robots.getByRole('button', { name: 'B: cut off' }).waitFor();
     });
 
     test('draws 16 members in less than a sixtieth of a second', async () => {
-      const page = await open('lab/#/run?choice=Lamport&members=16');
+      const page = await open('lab/#/run?setting=group&choice=Lamport&members=16');
       await page.getByText('Nothing went wrong').waitFor();
-      await page.getByRole('button', { name: 'Play' }).click();
+      await page.getByRole('button', { name: 'Stop' }).waitFor();
       const devTools = await page.context().newCDPSession(page);
       // Only the time of the processor counts, because other tests run at the same time.
       await devTools.send('Performance.enable', { timeDomain: 'threadTicks' });
@@ -488,7 +517,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
         .first()
         .getByText('stops in 3')
         .waitFor();
-      for (const title of ['Advice', 'Compare', 'Break it yourself', 'The late write']) {
+      for (const title of ['Advice', 'Compare', 'Step by step', 'Laboratory']) {
         await page.getByRole('link', { name: title }).first().click();
         await page.locator(`nav [aria-current]:text('${title}')`).waitFor();
         expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);

@@ -88,7 +88,7 @@ function toSystem(setting: Setting): System {
     scenario({ seed, isGuarded }: RunOptions): Scenario {
       const own = scenario(seed);
       const resource = own.resource ?? {
-        delayMs: constant(untilMs / 10_000),
+        delayMs: constant(untilMs / 100_000),
         checksTokens: true,
         writeEveryMs: untilMs / 25,
       };

@@ -1,6 +1,6 @@
 /** Draws a part of a run as a space-time diagram: time from left to right, a row for each member, and the resource below. */
 import type { Picture } from './picture.ts';
-import { formatMs, formatToken } from './words.ts';
+import { formatMs, formatToken, roundUpMs } from './words.ts';
 
 export interface View {
   readonly picture: Picture;
@@ -64,7 +64,9 @@ function makeReserve(context: CanvasRenderingContext2D): Canvas['reserve'] {
   };
 }
 
-function label(canvas: Canvas, text: string, [left, middle]: readonly [number, number]): void {
+type Label = readonly [text: string, place: readonly [left: number, middle: number]];
+
+function label(canvas: Canvas, text: string, [left, middle]: Label[1]): void {
   if (canvas.reserve(text, left, middle)) canvas.context.fillText(text, left, middle);
 }
 
@@ -86,11 +88,14 @@ export function draw(context: CanvasRenderingContext2D, view: View): void {
   drawOverlaps(canvas);
   drawRows(canvas);
   const names = drawMessages(canvas);
-  drawPeriods(canvas);
+  const titles = drawPeriods(canvas);
   drawPartitions(canvas);
+  // A later bar covers an earlier one, so its title comes first.
+  context.fillStyle = colours.ink;
+  for (const title of titles.reverse()) label(canvas, ...title);
   // The names of messages get the room that is left.
   context.fillStyle = colours.faint;
-  for (const [text, place] of names) label(canvas, text, place);
+  for (const name of names) label(canvas, ...name);
   const now = canvas.x(atMs);
   context.globalAlpha = 1 - FUTURE;
   context.fillStyle = colours.raised;
@@ -99,7 +104,7 @@ export function draw(context: CanvasRenderingContext2D, view: View): void {
   drawWrites(canvas);
   drawAxis(canvas);
   context.fillStyle = colours.ink;
-  context.fillRect(now - 1, 0, 2, height - AXIS_HEIGHT);
+  context.fillRect(now - 1, 0, 2, canvas.bottom);
 }
 
 function drawOverlaps({ context, picture, x, bottom, colours, fromMs, toMs }: Canvas): void {
@@ -125,45 +130,34 @@ function drawRows({ context, members, width, y, bottom, colours }: Canvas): void
   context.strokeRect(-1, bottom, width + 2, RESOURCE_HEIGHT);
 }
 
-function drawPeriods(canvas: Canvas): void {
+/** Returns the titles of the bars that are long enough for one. */
+function drawPeriods(canvas: Canvas): Label[] {
   const { context, picture, x, y, rowHeight, colours, fromMs, toMs } = canvas;
-  const half = Math.min(9, rowHeight / 2 - 2);
+  const fills = {
+    waits: colours.faint,
+    holds: colours.well,
+    paused: colours.late,
+    crashed: colours.edge,
+  };
+  const titles: Label[] = [];
   for (const period of picture.periods) {
     if (period.toMs < fromMs || period.fromMs > toMs) continue;
-    const left = Math.max(-2, x(period.fromMs));
-    const right = x(Math.min(period.toMs, toMs)) + (period.toMs > toMs ? 2 : 0);
-    const length = Math.max(1, right - left);
-    const middle = y(period.member);
-    switch (period.state) {
-      case 'waits':
-        context.fillStyle = colours.faint;
-        context.fillRect(left, middle - 1, length, 2);
-        break;
-      case 'holds':
-        context.fillStyle = colours.well;
-        context.fillRect(left, middle - half, length, 2 * half);
-        context.fillStyle = colours.ink;
-        if (period.token !== undefined && length > 80)
-          label(canvas, `token ${formatToken(period.token)}`, [left + 5, middle + 1]);
-        break;
-      case 'paused':
-        context.fillStyle = colours.late;
-        context.fillRect(left, middle - half, length, 2 * half);
-        context.fillStyle = colours.ink;
-        if (length > 55) label(canvas, 'paused', [left + 5, middle + 1]);
-        break;
-      case 'crashed':
-        context.fillStyle = colours.edge;
-        context.fillRect(left, middle - half, length, 2 * half);
-        context.fillStyle = colours.ink;
-        if (length > 55) label(canvas, 'crashed', [left + 5, middle + 1]);
-    }
+    const { state, member, token } = period;
+    const left = Math.max(0, x(period.fromMs));
+    const length = Math.max(2, x(Math.min(period.toMs, toMs)) - left);
+    const half = state === 'waits' ? 1 : rowHeight / 2 - 2;
+    context.fillStyle = fills[state];
+    context.fillRect(left, y(member) - half, length, 2 * half);
+    const held = token === undefined ? '' : `token ${formatToken(token)}`;
+    const title = { waits: '', holds: held, paused: state, crashed: state }[state];
+    if (title && length > 7 * title.length + 5) titles.push([title, [left + 5, y(member) + 1]]);
   }
+  return titles;
 }
 
 /** Returns the names of the messages with their places, if there are few enough to be read. */
-function drawMessages(canvas: Canvas): [string, [number, number]][] {
-  const names: [string, [number, number]][] = [];
+function drawMessages(canvas: Canvas): Label[] {
+  const names: Label[] = [];
   const { context, picture, x, y, colours, fromMs, toMs } = canvas;
   const seen = picture.messages.filter(({ atMs, arrivesAtMs }) => {
     const endMs = arrivesAtMs === Number.POSITIVE_INFINITY ? atMs : arrivesAtMs;
@@ -193,14 +187,12 @@ function drawMessages(canvas: Canvas): [string, [number, number]][] {
   return names;
 }
 
-function drawPartitions(canvas: Canvas): void {
-  const { context, picture, x, y, bottom, colours } = canvas;
+function drawPartitions({ context, picture, x, bottom, colours }: Canvas): void {
   context.fillStyle = colours.ink;
   for (const fault of picture.faults) {
     if (fault.type !== 'partition') continue;
     const left = x(fault.atMs);
     for (let top = 0; top < bottom; top += 8) context.fillRect(left, top, 2, 4);
-    label(canvas, fault.groups.length === 0 ? 'reconnected' : 'split', [left + 6, y(0) + 1]);
   }
 }
 
@@ -224,15 +216,9 @@ function drawWrites(canvas: Canvas): void {
   context.font = FONT;
 }
 
-/** The next of 1, 2, 5, 10, 20 … */
-export function roundUp(value: number): number {
-  const power = 10 ** Math.floor(Math.log10(value));
-  return [1, 2, 5, 10].find((factor) => factor * power >= value * 0.999)! * power;
-}
-
 function drawAxis(canvas: Canvas): void {
   const { context, width, x, bottom, colours, fromMs, toMs } = canvas;
-  const stepMs = roundUp((90 * (toMs - fromMs)) / width);
+  const stepMs = roundUpMs((90 * (toMs - fromMs)) / width);
   context.fillStyle = colours.faint;
   for (let ms = Math.ceil(fromMs / stepMs) * stepMs; ms <= toMs; ms += stepMs) {
     context.fillRect(x(ms), bottom + RESOURCE_HEIGHT, 1, 5);

@@ -11,6 +11,8 @@ export interface Size {
 export interface Layout {
   /** `full`: three lines beside each member. `compact`: its letter, and one line below. `dense`: only its letter. */
   readonly detail: 'full' | 'compact' | 'dense';
+  /** On a wide stage, members have room for their icons. */
+  readonly isWide: boolean;
   readonly radius: number;
   readonly places: readonly Point[];
   readonly resource: Point;
@@ -18,15 +20,17 @@ export interface Layout {
 }
 
 const WIDE = 720;
+/** From this width on, labels beside the members leave enough room for the writes. */
+const FULL = 860;
 const LABEL_WIDTH = 176;
 const MARGIN = 14;
 
 /** The members stand in a ring around the resource, which leaves each a free way to it. */
 export function layOutRing(count: number, { width, height }: Size): Layout {
   const isWide = width >= WIDE;
-  const [fullMax, compactMax] = isWide ? [9, 16] : [0, 9];
+  const [fullMax, compactMax] = [width >= FULL ? 9 : 0, isWide ? 16 : 9];
   const detail = count <= fullMax ? 'full' : count <= compactMax ? 'compact' : 'dense';
-  const radius = { full: 32, compact: 22, dense: isWide ? 19 : 13 }[detail];
+  const radius = { full: 32, compact: isWide ? 26 : 22, dense: isWide ? 23 : 13 }[detail];
   const [besides, below] = { full: [LABEL_WIDTH, 0], compact: [16, 18], dense: [0, 0] }[detail];
   const radiusX = Math.min(width / 2 - radius - MARGIN - besides!, 1.1 * height);
   const radiusY = (height - below!) / 2 - radius - MARGIN;
@@ -39,7 +43,14 @@ export function layOutRing(count: number, { width, height }: Size): Layout {
   ];
   const [, middle] = toStage([0, count > 6 ? 1 / stretch - 1 : 0]);
   const resourceSize = sizeResource(isWide);
-  return { detail, radius, places: ring.map(toStage), resource: [width / 2, middle], resourceSize };
+  return {
+    detail,
+    isWide,
+    radius,
+    places: ring.map(toStage),
+    resource: [width / 2, middle],
+    resourceSize,
+  };
 }
 
 function sizeResource(isWide: boolean): Size {
@@ -84,7 +95,7 @@ export function layOutArea(
 ): Layout {
   const isWide = width >= WIDE;
   const resourceSize = sizeResource(isWide);
-  const radius = isWide ? 19 : 13;
+  const radius = isWide ? 24 : 13;
   const edge = radius + MARGIN;
   const resource: Point = isWide
     ? [width - resourceSize.width / 2 - 2 * MARGIN, height / 2]
@@ -95,8 +106,8 @@ export function layOutArea(
     const [x, y] = area.places(member, atMs).map((metres) => metres / area.sideMetres);
     return [edge + (right - edge) * x!, edge + (bottom - edge) * y!];
   });
-  for (let round = 0; round < 8; round++) places = stepAside(places, 2 * radius + 4);
-  return { detail: 'dense', radius, places, resource, resourceSize };
+  for (let round = 0; round < 16; round++) places = stepAside(places, 2 * radius + 8);
+  return { detail: 'dense', isWide, radius, places, resource, resourceSize };
 }
 
 /** Moves each member away from those that cover it. */

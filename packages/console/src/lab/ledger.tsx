@@ -2,17 +2,7 @@
 import { computed } from '@preact/signals';
 import type { JSX } from 'preact';
 import { findSystem } from './choices.ts';
-import {
-  forMs,
-  holder,
-  nowMs,
-  playFrom,
-  recording,
-  scene,
-  setGuard,
-  state,
-  strike,
-} from './playback.ts';
+import { hold, nowMs, pauseHolder, recording, scene, setGuard, state } from './playback.ts';
 import { countUntil } from './search.ts';
 import { formatMember, formatToken } from './words.ts';
 import { summarizeWrites } from './write-summary.ts';
@@ -23,11 +13,6 @@ const RESULTS = { accepted: 'accepted', refused: 'refused', stale: 'did harm' };
 const arrived = computed(() =>
   countUntil(recording.value?.writes ?? [], nowMs.value, ({ atMs }) => atMs),
 );
-
-function pauseHolder(): void {
-  strike([{ type: 'pause', member: holder.value!, forMs: forMs.value, clock: 'runs' }]);
-  playFrom(nowMs.value);
-}
 
 export function Ledger(): JSX.Element {
   const rows = summarizeWrites(recording.value?.writes.slice(0, arrived.value) ?? [], ROWS_MAX);
@@ -44,7 +29,9 @@ export function Ledger(): JSX.Element {
               {count > 1 && `${count} `}
               {RESULTS[result]}
             </span>
-            {result === 'refused' && <span class="why">The mark was already {formatToken(mark!)}.</span>}
+            {result === 'refused' && (
+              <span class="why">The mark was already {formatToken(mark!)}.</span>
+            )}
             {result === 'stale' && <span class="why">It overwrote newer data.</span>}
           </li>
         ))}
@@ -55,7 +42,7 @@ export function Ledger(): JSX.Element {
             {isGuarded ? 'Remove the guard' : 'Put the guard back'}
           </button>
         )}
-        <button type="button" disabled={holder.value === undefined} onClick={pauseHolder}>
+        <button type="button" disabled={!hold.value} onClick={pauseHolder}>
           Pause the holder
         </button>
       </div>

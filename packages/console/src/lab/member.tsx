@@ -83,8 +83,16 @@ export function Member(props: {
             />
           )}
           <circle class="disc" r="12.4" />
-          {layout.detail === 'full' && (
-            <path class="icon" d={scene.icon} transform="scale(.85) translate(-8 -8)" />
+          {layout.isWide && (
+            <path
+              class="icon"
+              d={scene.icon}
+              transform={
+                layout.detail === 'full'
+                  ? 'scale(.85) translate(-8 -8)'
+                  : 'scale(.62) translate(-8 -15.5)'
+              }
+            />
           )}
         </svg>
         {layout.detail !== 'full' && <span class="letter">{letter}</span>}
@@ -94,14 +102,14 @@ export function Member(props: {
         <div class="label">
           <div>
             <b>
-              {capitalize(scene.member)} {letter}
+              {capitalize(member === scene.witness ? 'witness' : scene.member)} {letter}
             </b>{' '}
             {role && <span class="role">{role}</span>}
           </div>
           <div>
-{standing}
-{status?.votes && <Votes votes={status.votes} />}
-</div>
+            {standing}
+            {status?.votes && <Votes votes={status.votes} />}
+          </div>
           <div class="faint">{describeTimer(now)}</div>
         </div>
       )}

@@ -43,9 +43,15 @@ export function narrate(picture: Picture, scene: Scene): Sentence[] {
   const start = `All ${picture.members.toLocaleString('en')} ${scene.member}s start healthy`;
   const drafts: Draft[] = [
     { atMs: 0, tone: 'healthy', text: start },
-    ...[tellRequests, tellElections, tellHolders, tellFaults, tellLoss, tellWrites].flatMap(
-      (tell) => tell(run),
-    ),
+    ...[
+      tellRequests,
+      tellCoordinators,
+      tellElections,
+      tellHolders,
+      tellFaults,
+      tellLoss,
+      tellWrites,
+    ].flatMap((tell) => tell(run)),
   ];
   return drafts
     .sort((a, b) => a.atMs - b.atMs || tones.indexOf(b.tone) - tones.indexOf(a.tone))
@@ -57,18 +63,40 @@ export function narrate(picture: Picture, scene: Scene): Sentence[] {
     }));
 }
 
-/** Only requests in an idle group are told. In a busy one they would hide everything else. */
-function tellRequests({ periods, name, scene }: Run): Draft[] {
+/** Only the request that ends an idle time is told, and the release that begins one. All others would hide the rest. */
+function tellRequests({ periods, name, scene: { lock } }: Run): Draft[] {
   const drafts: Draft[] = [];
-  let busyUntilMs = 0;
-  for (const { state, member, fromMs: atMs, toMs } of periods) {
-    if (state !== 'waits' && state !== 'holds') continue;
-    if (state === 'waits' && atMs > busyUntilMs) {
-      drafts.push({ atMs, tone: 'routine', text: `${name(member)} asks for ${scene.lock}` });
+  let latest: MemberPeriod | undefined;
+  const tellRelease = (): void => {
+    if (latest?.why !== 'released' || latest.toMs === latest.fromMs) return;
+    drafts.push({
+      atMs: latest.toMs,
+      tone: 'routine',
+      text: `${name(latest.member)} releases ${lock}`,
+    });
+  };
+  for (const period of periods.filter(({ state }) => state === 'waits' || state === 'holds')) {
+    const { state, member, fromMs: atMs, toMs } = period;
+    if (state === 'waits' && atMs > (latest?.toMs ?? 0)) {
+      tellRelease();
+      drafts.push({ atMs, tone: 'routine', text: `${name(member)} asks for ${lock}` });
     }
-    busyUntilMs = Math.max(busyUntilMs, toMs);
+    if (toMs >= (latest?.toMs ?? 0)) latest = period;
   }
+  tellRelease();
   return drafts;
+}
+
+function tellCoordinators({ statuses, name }: Run): Draft[] {
+  return statuses.flatMap((own, member) =>
+    own
+      .filter(({ role }, i) => role === 'coordinator' && role !== own[i - 1]?.role)
+      .map(({ atMs }) => ({
+        atMs,
+        tone: 'change',
+        text: `${name(member)} becomes the coordinator`,
+      })),
+  );
 }
 
 /** The first candidate of each term. */

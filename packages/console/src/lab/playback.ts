@@ -2,13 +2,14 @@
 import { batch, computed, effect, signal } from '@preact/signals';
 import type { Fault } from '../../../lab/src/world/scenario.ts';
 import { findChoice } from './choices.ts';
-import { roundUp } from './draw.ts';
 import { toPlayed, toSimulated } from './pace.ts';
+import type { Period } from './picture.ts';
 import type { Recording } from './recording.ts';
 import { correct, formatRun, parseRun, type RunState } from './run-state.ts';
 import { findScene } from './scenes.ts';
 import { findLatest } from './search.ts';
 import { startTask } from './start-task.ts';
+import { roundUpMs } from './words.ts';
 
 export const state = signal(parseRun(new URLSearchParams()).state);
 export const recording = signal<Recording | undefined>(undefined);
@@ -37,13 +38,18 @@ export const nowMs = computed(() =>
   isCalm.value && isPlaying.value ? (sentence.value?.atMs ?? 0) : positionMs.value,
 );
 
-/** Of several members that believe that they hold the lock, the latest one. */
-export const holder = computed(() => {
+const holds = computed(
+  () => recording.value?.periods.filter(({ state }) => state === 'holds') ?? [],
+);
+/** The present hold, the latest of several, or the next one if the lock is free. */
+export const hold = computed(() => {
   const atMs = nowMs.value;
-  return recording.value?.periods.findLast(
-    ({ state, fromMs, toMs }) => state === 'holds' && fromMs <= atMs && toMs > atMs,
-  )?.member;
+  const isPresent = ({ fromMs, toMs }: Period): boolean => fromMs <= atMs && atMs < toMs;
+  return holds.value.findLast(isPresent) ?? holds.value.find(({ fromMs }) => fromMs > atMs);
 });
+export const holder = computed(() =>
+  hold.value && hold.value.fromMs <= nowMs.value ? hold.value.member : undefined,
+);
 
 /** The diagram shows about as much time as playing passes in this time, and at most so many messages. */
 const WINDOW = { playedMs: 18_000, messages: 600 };
@@ -53,13 +59,16 @@ export const spanMs = computed(() => {
     WINDOW.playedMs / (toPlayed(pace, endMs.value) || 1),
     WINDOW.messages / (messages.length || 1),
   );
-  const wantedMs = state.value.spanMs || roundUp(share * endMs.value);
+  const wantedMs = state.value.spanMs || roundUpMs(share * endMs.value);
   return Math.max(endMs.value / 1e6, Math.min(wantedMs, endMs.value));
 });
 
 export const typedMs = signal<number | undefined>(undefined);
-/** How long a pause or a delay lasts. */
-export const forMs = computed(() => typedMs.value ?? roundUp(endMs.value / 10));
+/** How long a pause or a delay lasts. By default it is long enough for a takeover, if the run has time for one. */
+export const forMs = computed(() => {
+  const takeoverMs = Math.min(1.5 * (recording.value?.patienceMs ?? 0), endMs.value / 3);
+  return typedMs.value ?? roundUpMs(Math.max(endMs.value / 10, takeoverMs));
+});
 
 export function stopAt(ms: number): void {
   batch(() => {
@@ -89,6 +98,15 @@ export function strike(faults: readonly NewFault[]): void {
   batch(() => {
     movedMs.value = atMs;
     change({ faults: [...state.value.faults, ...faults.map((fault) => ({ atMs, ...fault }))] });
+  });
+}
+
+export function pauseHolder(): void {
+  const { member, fromMs } = hold.value!;
+  batch(() => {
+    stopAt(Math.max(nowMs.value, fromMs));
+    strike([{ type: 'pause', member, forMs: forMs.value, clock: 'runs' }]);
+    mode.value = 'playing';
   });
 }
 

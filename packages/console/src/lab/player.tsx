@@ -1,7 +1,6 @@
 /** The controls of time: play and stop, the slider, the speed, and how much the diagram shows. */
 import type { JSX } from 'preact';
 import { Select } from './choice-fields.tsx';
-import { roundUp } from './draw.ts';
 import {
   change,
   endMs,
@@ -13,12 +12,12 @@ import {
   speed,
   stopAt,
 } from './playback.ts';
-import { formatRunningMs } from './words.ts';
+import { formatRunningMs, roundUpMs } from './words.ts';
 
 const SPEEDS = [0.25, 0.5, 1, 2, 4, 16];
 
 function zoom(factor: number): void {
-  change({ spanMs: Math.min(endMs.value, roundUp(spanMs.value * factor)) });
+  change({ spanMs: Math.min(endMs.value, roundUpMs(spanMs.value * factor)) });
 }
 
 function stepBack(): void {
@@ -84,7 +83,7 @@ export function Player(): JSX.Element {
 }
 
 function Slider(): JSX.Element {
-  const time = formatRunningMs(nowMs.value, endMs.value);
+  const time = formatRunningMs(nowMs.value, Math.max(nowMs.value, spanMs.value));
   return (
     <>
       <input

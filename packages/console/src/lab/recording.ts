@@ -6,13 +6,15 @@ import { makePace, type Pace } from './pace.ts';
 import { drawTrace, MEMBERS_MAX, type Picture } from './picture.ts';
 import { type RunState, scenarioOf } from './run-state.ts';
 import { findScene } from './scenes.ts';
-import { recordStatus, type Status } from './statuses.ts';
+import { findPatienceMs, recordStatus, type Status } from './statuses.ts';
 
 export interface Recording extends Picture {
   readonly sentences: readonly Sentence[];
   readonly pace: Pace;
   /** The page opens at the first write of a healthy group, when terms, votes and the mark have values. */
   readonly opensAtMs: number;
+  /** After so long, the others replace a silent holder. */
+  readonly patienceMs: number;
 }
 
 export function record(state: RunState): Recording {
@@ -34,5 +36,5 @@ export function record(state: RunState): Recording {
   ];
   const pace = makePace(sentences, busyMs, picture.endMs);
   const opensAtMs = sentences.findLast(({ tone }) => tone === 'healthy')?.atMs ?? 0;
-  return { ...picture, sentences, pace, opensAtMs };
+  return { ...picture, sentences, pace, opensAtMs, patienceMs: findPatienceMs(statuses.flat()) };
 }

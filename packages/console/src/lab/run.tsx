@@ -37,7 +37,7 @@ export function Run(): JSX.Element {
       <p class="faint">
         Time runs to the right. Green bar: the member believes that it holds the lock. Thick line:
         it waits. Thin lines: messages. Yellow background: several members believe that they hold
-        the lock.
+        the lock. Dashed line: the network splits or is repaired.
       </p>
       <Faults />
       <Findings picture={recording.value} moveTo={stopAt} />

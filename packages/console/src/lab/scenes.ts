@@ -7,6 +7,8 @@ export interface Scene {
   /** What a holder has, as in "gets the lock". */
   readonly lock: string;
   readonly resource: string;
+  /** The member that only votes. */
+  readonly witness?: number;
 }
 
 const LAPTOP = 'M3 3h10v8H3zM1 13.5h14';
@@ -39,6 +41,7 @@ const SCENES: Readonly<Record<string, Partial<Scene>>> = {
     member: 'router',
     lock: 'the lead',
     resource: 'route table',
+    witness: 2,
   },
   rovers: {
     icon: 'M1 7h14v4H1zM11 7V2h3M3 13v1M8 13v1M13 13v1',

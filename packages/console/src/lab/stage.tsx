@@ -81,7 +81,9 @@ function World({ shown, size }: { readonly shown: Recording; readonly size: Size
     some.map(([a, b]) => `M${layout.places[a]}L${layout.places[b]}`).join('');
   const alive = links.filter((link) => !link.some(isDown));
   const way = (member: number): string => `M${layout.places[member]}L${layout.resource}`;
-  const ways = members.flatMap(({ states }, member) => (states.includes('holds') ? way(member) : []));
+  const ways = members.flatMap(({ states }, member) =>
+    states.includes('holds') ? way(member) : [],
+  );
   const late = sentence.value?.write;
   const findFault = (member: number): NewFault => {
     if (action.value === 'cut') return { type: 'partition', groups: toggleCut(moment, member) };
@@ -90,7 +92,10 @@ function World({ shown, size }: { readonly shown: Recording; readonly size: Size
     return isDown(member) ? { type: 'restart', member, memory: 'kept' } : { type: 'crash', member };
   };
   return (
-    <div class={`world ${layout.detail}`} style={{ '--radius': `${layout.radius}px` }}>
+    <div
+      class={`world ${layout.detail} ${layout.isWide ? 'wide' : 'narrow'}`}
+      style={{ '--radius': `${layout.radius}px` }}
+    >
       <svg class="layer" aria-hidden="true">
         <path
           class={area ? 'link own' : links.length > 4 * count ? 'link many' : 'link'}
@@ -98,7 +103,7 @@ function World({ shown, size }: { readonly shown: Recording; readonly size: Size
         />
         <path class="broken" d={lines(alive.filter(isBroken))} />
         <path class="way" d={ways.join('')} />
-<path class="way late" d={late ? way(late.member) : ''} />
+        <path class="way late" d={late ? way(late.member) : ''} />
       </svg>
       <Messages
         flights={isCalm.value && isPlaying.value ? [] : findFlights(shown, atMs)}

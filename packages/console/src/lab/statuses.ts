@@ -18,17 +18,19 @@ export interface Status extends Standing {
 }
 
 export const VOTE_TIMER = 'vote ends in';
+const LEASE_TIMER = 'lease ends in';
+const ELECTION_TIMER = 'election in';
 
 /** By the names that the algorithms use. Of several timers, the page shows the first one in this list. */
 const TIMERS = Object.entries({
-  expire: 'lease ends in',
+  expire: LEASE_TIMER,
   'office: expire': 'office ends in',
   'grant ends': 'grant ends in',
   vote: VOTE_TIMER,
-  elect: 'election in',
-  '0: elect': 'election in',
+  elect: ELECTION_TIMER,
+  '0: elect': ELECTION_TIMER,
   'no answer': 'takes over in',
-  'no leader': 'election in',
+  'no leader': ELECTION_TIMER,
   announce: 'heartbeat in',
   '0: announce': 'heartbeat in',
   try: 'asks again in',
@@ -56,4 +58,12 @@ export function recordStatus(
   if (algorithm.describe || timer?.dueMs !== last?.timer?.dueMs) {
     statuses.push({ ...standing, atMs, timer });
   }
+}
+
+/** The longest time for which a member waits for a silent holder, or 0 if members wait without end. */
+export function findPatienceMs(statuses: readonly Status[]): number {
+  return statuses.reduce((ms, { timer }) => {
+    const isDeadline = timer?.title === LEASE_TIMER || timer?.title === ELECTION_TIMER;
+    return isDeadline ? Math.max(ms, timer.totalMs) : ms;
+  }, 0);
 }

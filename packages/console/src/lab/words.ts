@@ -21,8 +21,16 @@ export function capitalize(text: string): string {
 const numbers = new Intl.NumberFormat('en', { maximumFractionDigits: 3 });
 
 function findUnit(ms: number): readonly [name: string, unitMs: number] {
+  if (ms >= 3_600_000) return ['h', 3_600_000];
   if (ms >= 600_000) return ['min', 60_000];
   return ms >= 1_000 ? ['s', 1_000] : ['ms', 1];
+}
+
+/** The next of 1, 2, 5, 10, 20 … in the unit in which the time is written. */
+export function roundUpMs(ms: number): number {
+  const [, unitMs] = findUnit(ms);
+  const power = unitMs * 10 ** Math.floor(Math.log10(ms / unitMs));
+  return [1, 2, 5, 10].find((factor) => factor * power >= ms * 0.999)! * power;
 }
 
 export function formatMs(ms: number): string {
@@ -33,5 +41,5 @@ export function formatMs(ms: number): string {
 /** For a time that keeps changing. Unit and precision follow from `greatestMs`, so that the text keeps its shape. */
 export function formatRunningMs(ms: number, greatestMs: number): string {
   const [name, unitMs] = findUnit(greatestMs);
-  return `${(ms / unitMs).toFixed(greatestMs / unitMs < 200 ? 1 : 0)} ${name}`;
+  return `${(ms / unitMs).toFixed(greatestMs / unitMs < (unitMs === 1 ? 20 : 200) ? 1 : 0)} ${name}`;
 }

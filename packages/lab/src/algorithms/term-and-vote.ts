@@ -97,9 +97,9 @@ export function termAndVote(options: VoteOptions): Algorithm<VoteState, VoteMess
     if (term < state.term) return NOTHING;
     const outputs = term > state.term ? enterTerm(state, term, now) : NOTHING;
     if (type === 'HEARTBEAT') {
- state.isCandidate = false;
- return [...outputs, waitForLeader(state, now)];
-}
+      state.isCandidate = false;
+      return [...outputs, waitForLeader(state, now)];
+    }
     if (type === 'VOTE')
       return state.votedFor === state.self.id ? count(state, from, now) : outputs;
     if (state.votedFor !== undefined && state.votedFor !== from) return outputs;

@@ -1,0 +1,29 @@
+import { expect, test } from 'vitest';
+import { makePace, toPlayed, toSimulated } from './pace.ts';
+
+const stops = [0, 1, 50_000].map((atMs) => ({ atMs, readMs: 1_500 }));
+const everyTenthSecond = Array.from({ length: 1_000 }, (_, i) => 100 * i);
+
+test('a sentence stays long enough to be read, however soon the next one follows', () => {
+  expect(toPlayed(makePace(stops, [], 100_000), 1)).toBe(1_500);
+});
+
+test('a long wait for the next sentence is shortened, and a silent one even more', () => {
+  const waitMs = (busyMs: number[]): number =>
+    toPlayed(makePace(stops, busyMs, 100_000), 50_000) - 1_500;
+  expect(waitMs(everyTenthSecond)).toBeCloseTo(5_000);
+  expect(waitMs([])).toBeCloseTo(2_000);
+});
+
+test('playing passes through every simulated time in order, and stops at the end', () => {
+  const pace = makePace(stops, [...everyTenthSecond, Number.POSITIVE_INFINITY], 100_000);
+  const times = [0, 0.5, 1, 77, 50_000, 99_999, 100_000];
+  const played = times.map((ms) => toPlayed(pace, ms));
+  expect(played).toEqual([...new Set(played)].sort((a, b) => a - b));
+  for (const [i, ms] of played.entries()) expect(toSimulated(pace, ms)).toBeCloseTo(times[i]!);
+  expect(toSimulated(pace, 1e9)).toBe(100_000);
+});
+
+test('a sentence at the very end of a run takes no time', () => {
+  expect(makePace(stops, [], 50_000).flat().every(Number.isFinite)).toBe(true);
+});

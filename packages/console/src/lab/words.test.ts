@@ -1,0 +1,16 @@
+import { expect, test } from 'vitest';
+import { formatMember, formatMs, formatRunningMs, formatToken, roundUpMs } from './words.ts';
+
+test('members have letters, and tokens show their epoch', () => {
+  expect([0, 25, 26, 31].map(formatMember)).toEqual(['A', 'Z', 'AA', 'AF']);
+  expect([7, 5 * 2 ** 32 + 12].map(formatToken)).toEqual(['7', '5:12']);
+});
+
+test('a rounded time is round in the unit in which it is written', () => {
+  const times = [0.3, 130, 3_600, 700_000, 30_000_000].map((ms) => formatMs(roundUpMs(ms)));
+  expect(times).toEqual(['0.5 ms', '200 ms', '5 s', '20 min', '10 h']);
+});
+
+test('a timer keeps its unit while it runs down', () => {
+  expect([1_500, 40].map((ms) => formatRunningMs(ms, 2_000))).toEqual(['1.5 s', '0.0 s']);
+});
