@@ -18,12 +18,10 @@ export async function openLaboratory({ cleanup, log }: Context): Promise<Page> {
   cleanup(() => browser.close());
   log(`Chromium ${browser.version()}`);
   const page = await browser.newPage({ viewport: DESKTOP });
-  await page
-    .context()
-    .route('**', (route) =>
-      route.fulfill({
-        path: join('packages/console/dist/lab', new URL(route.request().url()).pathname),
-      }),
-    );
+  await page.context().route('**', (route) =>
+    route.fulfill({
+      path: join('packages/console/dist/lab', new URL(route.request().url()).pathname),
+    }),
+  );
   return page;
 }

@@ -22,7 +22,7 @@ export interface Layout {
 const WIDE = 720;
 /** From this width on, labels beside the members leave enough room for the writes. */
 const FULL = 860;
-const LABEL_WIDTH = 176;
+const LABEL_WIDTH = 184;
 const MARGIN = 14;
 
 /** The members stand in a ring around the resource, which leaves each a free way to it. */
@@ -30,7 +30,11 @@ export function layOutRing(count: number, { width, height }: Size): Layout {
   const isWide = width >= WIDE;
   const [fullMax, compactMax] = [width >= FULL ? 9 : 0, isWide ? 16 : 9];
   const detail = count <= fullMax ? 'full' : count <= compactMax ? 'compact' : 'dense';
-  const radius = { full: 32, compact: isWide ? 26 : 22, dense: isWide ? 23 : 13 }[detail];
+  const radius = {
+    full: 32,
+    compact: isWide ? 26 : 22,
+    dense: isWide ? Math.min(24, width / 36) : 13,
+  }[detail];
   const [besides, below] = { full: [LABEL_WIDTH, 0], compact: [16, 18], dense: [0, 0] }[detail];
   const radiusX = Math.min(width / 2 - radius - MARGIN - besides!, 1.1 * height);
   const radiusY = (height - below!) / 2 - radius - MARGIN;

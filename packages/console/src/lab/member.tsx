@@ -16,8 +16,10 @@ const STATES = {
 /** The one or two words that matter most. */
 function describeRole({ states, status }: MemberNow): string {
   const trouble = (['crashed', 'paused', 'cut'] as const).find((state) => states.includes(state));
+  const holder = status?.role === 'leader' ? 'leader' : 'holder';
+  if (trouble === 'paused' && states.includes('holds')) return `paused ${holder}`;
   if (trouble) return STATES[trouble];
-  if (states.includes('holds')) return status?.role === 'leader' ? 'leader' : 'holder';
+  if (states.includes('holds')) return holder;
   return status?.role ?? (states.includes('waits') ? 'waits' : '');
 }
 
@@ -40,7 +42,8 @@ function describeTimer({ status, leftMs, states }: MemberNow): string {
 
 function describeBriefly(now: MemberNow): string {
   const { states, status } = now;
-  if (states.includes('paused') || states.includes('crashed')) return describeRole(now);
+  const stopped = states.find((state) => state === 'paused' || state === 'crashed');
+  if (stopped) return stopped;
   if (states.includes('holds')) return describeTerm(now) || describeRole(now);
   if (status?.votedFor === undefined) return describeTerm(now) || describeRole(now);
   const term = status.term === undefined ? '' : `term ${status.term}, `;

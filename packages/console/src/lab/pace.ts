@@ -7,7 +7,7 @@ import { countUntil } from './search.ts';
 /** Pairs of a simulated time and the time at which it is played. Both rise, and times in between are interpolated. */
 export type Pace = readonly (readonly [simulatedMs: number, playedMs: number])[];
 
-interface Stop {
+export interface Stop {
   readonly atMs: number;
   /** The least time of playing until the next stop. */
   readonly readMs: number;

@@ -34,6 +34,14 @@ test('without the guard, the same write does harm', () => {
   );
 });
 
+test('the harm stays in the resource for as long as it takes to read of it', () => {
+  const { writes, pace } = open({ guard: 'no' });
+  const late = writes.findIndex(({ result }) => result === 'stale');
+  expect(toPlayed(pace, writes[late + 1]!.atMs) - toPlayed(pace, writes[late]!.atMs)).toBeCloseTo(
+    4_000,
+  );
+});
+
 test('a guard cannot help if two leaders have the same term', () => {
   const recording = open({
     setting: 'traffic-lights',

@@ -2,7 +2,7 @@
 import { simulate } from '../../../lab/src/simulate.ts';
 import { findChoice } from './choices.ts';
 import { narrate, type Sentence } from './narration.ts';
-import { makePace, type Pace } from './pace.ts';
+import { makePace, type Pace, type Stop } from './pace.ts';
 import { drawTrace, MEMBERS_MAX, type Picture } from './picture.ts';
 import { type RunState, scenarioOf } from './run-state.ts';
 import { findScene } from './scenes.ts';
@@ -34,7 +34,17 @@ export function record(state: RunState): Recording {
     ...picture.messages.flatMap(({ atMs, arrivesAtMs }) => [atMs, arrivesAtMs]),
     ...picture.writes.map(({ atMs }) => atMs),
   ];
-  const pace = makePace(sentences, busyMs, picture.endMs);
+  const pace = makePace(listStops(sentences, picture), busyMs, picture.endMs);
   const opensAtMs = sentences.findLast(({ tone }) => tone === 'healthy')?.atMs ?? 0;
   return { ...picture, sentences, pace, opensAtMs, patienceMs: findPatienceMs(statuses.flat()) };
+}
+
+/** The time to read a verdict passes before the next write arrives, so that the resource still shows what the sentence says. */
+function listStops(sentences: readonly Sentence[], { writes }: Picture): Stop[] {
+  return sentences.flatMap((sentence, i) => {
+    if (sentence.write?.atMs !== sentence.atMs) return sentence;
+    const next = writes.find(({ atMs }) => atMs > sentence.atMs);
+    const isInterrupted = next && next.atMs < (sentences[i + 1]?.atMs ?? Number.POSITIVE_INFINITY);
+    return isInterrupted ? [sentence, { atMs: next.atMs, readMs: 0 }] : sentence;
+  });
 }

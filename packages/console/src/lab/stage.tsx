@@ -1,4 +1,4 @@
-/** The world at the time shown: the members around the resource, their links and votes, and the messages and writes on their way. */
+/** The world at the time shown: the members around the resource, their links, and the messages and writes on their way. */
 import { signal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useMemo, useRef } from 'preact/hooks';
@@ -149,7 +149,7 @@ function Messages(props: {
 }
 
 const LEGEND = (
-  <ul class="legend">
+  <ul class="symbols">
     {[
       ['ring', 'timer', 'M8 2a6 6 0 1 1-6 6'],
       ['message', 'message', 'M8 8h0'],
