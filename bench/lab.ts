@@ -1,4 +1,7 @@
-/** Counts the frames of the laboratory's page in Chromium while it plays its first run, and runs of 16 members. The control is the page at rest. */
+/**
+ * Counts the frames of the laboratory's page in Chromium while it plays its first run, and runs of 16 members. The control is the
+ * page at rest.
+ */
 import type { Context, Experiment, Report } from '../scripts/experiment.ts';
 import { LABORATORY, openLaboratory } from '../test/experiments/lab/browser.ts';
 

@@ -33,6 +33,7 @@ export const RESOURCE_HEIGHT = 24;
 const FUTURE = 0.35;
 const FONT = '11px system-ui, sans-serif';
 const LINE_HEIGHT = 14;
+const TEXT_GAP = 10;
 /** With more messages in view, their names would cover the diagram. */
 const NAMED_MESSAGES_MAX = 40;
 
@@ -47,14 +48,16 @@ interface Canvas extends View {
   y(member: number): number;
   /** The lower edge of the members' rows. */
   readonly bottom: number;
-  /** Takes the room for a text. Returns false if an earlier text has some of it. */
+  /** Takes the room for a text. Returns false if an earlier text has some of it, or if an edge would cut it. */
   reserve(text: string, left: number, middle: number): boolean;
 }
 
-function makeReserve(context: CanvasRenderingContext2D): Canvas['reserve'] {
+function makeReserve(context: CanvasRenderingContext2D, width: number): Canvas['reserve'] {
   const taken: { left: number; right: number; middle: number }[] = [];
   return (text, left, middle) => {
-    const right = left + context.measureText(text).width + 10;
+    const end = left + context.measureText(text).width;
+    if (left < 0 || end > width) return false;
+    const right = end + TEXT_GAP;
     const isFree = taken.every(
       (box) =>
         right <= box.left || box.right <= left || Math.abs(box.middle - middle) >= LINE_HEIGHT,
@@ -78,7 +81,7 @@ export function draw(context: CanvasRenderingContext2D, view: View): void {
     x: (ms) => ((ms - fromMs) / (toMs - fromMs)) * width,
     y: (member) => (member + 0.5) * rowHeight,
     bottom: members * rowHeight,
-    reserve: makeReserve(context),
+    reserve: makeReserve(context, width),
   };
   const height = heightOf(members, rowHeight);
   context.font = FONT;
