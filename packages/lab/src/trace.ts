@@ -76,7 +76,7 @@ function describe(event: TraceEvent): string {
   }
 }
 
-export function describeFault(fault: Fault): string {
+function describeFault(fault: Fault): string {
   switch (fault.type) {
     case 'crash':
       return `member ${fault.member} crashes`;
