@@ -408,12 +408,12 @@ export class Client implements AsyncDisposable {
   close(options: CloseOptions = {}): Promise<void> {
     checkOptions(options, { drain: true });
     const drainMs = parseDurationStrict(options.drain ?? 0, 'drain');
-    if (drainMs > 0 && !this.#closing) return this.drain(drainMs).then(() => this.close());
+    if (drainMs > 0 && !this.#closing) return this.#drain(drainMs).then(() => this.close());
     if (!this.#closing) {
       this.#closing = this.#close();
       this.#afterClose = this.#closing
         .then(nextTurn, nextTurn)
-        .then(this.#context.drain.closed.resolve);
+        .then(this.#context.drain.ended.resolve);
     }
     return this.#closing;
   }
@@ -422,8 +422,13 @@ export class Client implements AsyncDisposable {
     return this.close();
   }
 
-  /** The waiting of `close`, after which locks can still be taken. @internal */
+  /** Waits as `close` does, but locks can still be taken afterwards. @internal */
   async drain(drainMs: number): Promise<void> {
+    await this.#drain(drainMs);
+    this.#context.drain.ended.resolve();
+  }
+
+  async #drain(drainMs: number): Promise<void> {
     const { clock, drain, log } = this.#context;
     const idle = drain.begin(this.#scheduler.stopAll()).then(() => true);
     if (await waitAtMost(clock, drainMs, idle)) return;

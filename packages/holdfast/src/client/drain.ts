@@ -3,8 +3,8 @@ import { type Deferred, deferred } from '../base/deferred.ts';
 import { HoldfastError } from '../model/errors.ts';
 
 export class Drain {
-  /** The client resolves this after `close` has resolved. */
-  readonly closed: Deferred<void> = deferred();
+  /** The client resolves this when the `close` or `drain` that has begun the drain has ended. */
+  readonly ended: Deferred<void> = deferred();
   /** The client runs these when it closes, and waits a moment for them before it frees its locks. */
   readonly handovers = new Set<() => unknown>();
   readonly #begun = new AbortController();

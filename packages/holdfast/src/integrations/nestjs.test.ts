@@ -1,4 +1,5 @@
 /** Runs the example of docs/guides/frameworks.md in two applications of NestJS. */
+import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as common from '@nestjs/common';
@@ -91,6 +92,22 @@ test('a shutdown by a signal waits for all work of the client, but not beyond `d
   expect([...finished].sort()).toEqual(['lock', 'tick']);
   expect(forgotten.held).toBe(false);
 });
+
+test('a provider can await its leader in its last hook', async () => {
+  const leads = EXAMPLE.replace(
+    'class Reports {',
+    'class Reports {\nasync onApplicationShutdown() { await this.leading; }',
+  );
+  const app = await start(
+    leads.replace('providers: [Reports]', "providers: [{ provide: 'reports', useClass: Reports }]"),
+  );
+  const election = app.get(Client).election('e');
+  const leading = election.lead(({ signal }) => once(signal, 'abort'));
+  app.get('reports').leading = leading;
+  await eventually(async () => (await election.leader()) !== undefined, 'the leader');
+  await (app.close as (signal: string) => Promise<void>)('SIGTERM');
+  await expect(leading).resolves.toBeUndefined();
+}, 10_000);
 
 test('control: with the decorator of @nestjs/schedule, each instance runs each tick', async () => {
   const theirs = EXAMPLE.replace(

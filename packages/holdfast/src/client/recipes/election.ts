@@ -130,7 +130,7 @@ export class Election {
       // The end of this call often ends the program, which must not cut off the work that still drains.
       // Within another grant, the caller is such work itself.
       const isDrained = drain.signal.aborted && signal.reason === drain.signal.reason;
-      if (isDrained && !options.within) await drain.closed.promise;
+      if (isDrained && !options.within) await drain.ended.promise;
     }
   }
 
