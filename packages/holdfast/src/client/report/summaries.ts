@@ -9,16 +9,19 @@ import type { SessionContext } from '../session/context.ts';
 import type { Sessions } from '../session/sessions.ts';
 
 export const SUMMARY_EVERY_MS = 3_000;
-/** A summary lasts until the window of a survey has passed its interval, and then ends by itself. */
+/** A summary stays until the client replaces it, but at most this long. */
 const LIFE_MS = 2 * SUMMARY_EVERY_MS;
 const COUNTED_MAX = 1_000;
 export const REPORTED_MAX = 10;
 const WAITED_MS_MIN = 100;
 
-/** The value of a record. The interval begins with its first grant, and is in milliseconds since 1970. */
+/** The value of a record. */
 export interface Summary {
-  readonly fromMs: number;
-  readonly untilMs: number;
+  /**
+   * The time since the client's previous summary, but at most `LIFE_MS`. A summary is visible for about that long, so
+   * each grant counts once. For example, ten clients with a grant every 10 s show six summaries of one grant in 6 s.
+   */
+  readonly durationMs: number;
   readonly waits: readonly Waits[];
 }
 
@@ -33,6 +36,8 @@ export class SummaryReporter {
   readonly #context: SessionContext;
   readonly #sessions: Sessions;
   readonly #waits = new Map<string, Waits>();
+  #key: string | undefined;
+  #previousAtMs = Number.NEGATIVE_INFINITY;
   #isRefused = false;
 
   constructor(context: SessionContext, sessions: Sessions) {
@@ -54,23 +59,24 @@ export class SummaryReporter {
   async #reportLater(): Promise<void> {
     const { closed } = this.#context;
     const clock = inBackground(this.#context.clock);
-    const fromMs = clock.wall();
     await sleep(clock, SUMMARY_EVERY_MS, closed);
     const waits = [...this.#waits.values()]
       .filter(({ totalMs }) => totalMs >= WAITED_MS_MIN)
       .sort((a, b) => b.totalMs - a.totalMs);
     this.#waits.clear();
+    const durationMs = Math.min(Math.round(clock.now() - this.#previousAtMs), LIFE_MS);
+    this.#previousAtMs = clock.now();
     if (waits.length === 0) return;
     const limit = abortAfter(clock, SUMMARY_EVERY_MS, undefined, closed);
-    const summary = { fromMs, untilMs: clock.wall(), waits: waits.slice(0, REPORTED_MAX) };
+    const summary = { durationMs, waits: waits.slice(0, REPORTED_MAX) };
     await this.#write(summary, limit.signal).finally(limit.unlink);
   }
 
   async #write(summary: Summary, signal: AbortSignal): Promise<void> {
     try {
       const session = await this.#sessions.openUnrenewed(LIFE_MS, signal);
-      const key = this.#context.namespace + reservedKey('summary', `by-${session.id}`);
-      const changes = [{ key, value: JSON.stringify(summary), isEphemeral: true }];
+      this.#key ??= this.#context.namespace + reservedKey('summary', `by-${session.id}`);
+      const changes = [{ key: this.#key, value: JSON.stringify(summary), isEphemeral: true }];
       await session.send({ type: 'write', expect: [], holds: [], changes }, signal);
     } catch (error) {
       this.#isRefused =

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { setUp } from '../../../../../test/support/clients.ts';
-import { sleep } from '../../base/clock.ts';
+import { type Clock, sleep } from '../../base/clock.ts';
 import { type Client, connect } from '../client.ts';
 import { write } from '../write.ts';
 import { findCycles } from './deadlocks.ts';
@@ -65,7 +65,7 @@ test('the waits of all clients make a lock hot, free locks do not, and idle clie
   leave(work(hf, 'busy'));
   await pass(7_000);
   expect(await texts(hf)).toEqual([
-    expect.stringMatching(/"hot" changes hands 10 times a second, and callers wait 29\d ms/),
+    expect.stringMatching(/"hot" changes hands 10 times a second, and callers wait 300 ms/),
   ]);
   await pass(4_000);
   const { lastToken } = await engine.status();
@@ -91,6 +91,28 @@ test('the rate of a lock is true if each of its clients reports only now and the
     expect(findings).toEqual([]);
   }
 });
+
+test.each([-60_000, 6_000])(
+  'a hot lock shows if the clocks of its clients are %d ms off',
+  async (skewMs) => {
+    const { hf, pass, clock, engine } = await setUp();
+    const skewed: Clock = {
+      now: () => clock.now(),
+      uptime: () => clock.uptime(),
+      wall: () => clock.wall() + skewMs,
+      wakeAt: (atMs, wake) => clock.wakeAt(atMs, wake),
+    };
+    const client = await connect(engine, { clock: skewed, log: () => {} });
+    const work = async (): Promise<void> => {
+      while (clock.now() < 8_000) await client.lock('hot').run(() => sleep(clock, 100));
+    };
+    for (let count = 0; count < 4; count++) leave(work());
+    await pass(7_000);
+    expect(await texts(hf)).toEqual([
+      expect.stringContaining('"hot" changes hands 10 times a second'),
+    ]);
+  },
+);
 
 test('the group of the processes with schedules is no lock of the application', async () => {
   const { hf, other, pass } = await setUp();
@@ -182,10 +204,9 @@ test('damaged records are left out or named as a gap', async () => {
   const { hf } = await setUp();
   for (const key of ['summary/a', 'refused/1/a', 'schedule/a'])
     await hf.cell(`.holdfast/${key}`).update(() => '{"waits":[null,1]}');
-  const nowMs = hf.context.clock.wall();
   for (const [at, summary] of [
-    { fromMs: nowMs - 6_000, untilMs: nowMs, waits: [null, 1, { name: 'a', count: {} }] },
-    { fromMs: { valueOf: 1, toString: 1 }, untilMs: nowMs },
+    { durationMs: 3_000, waits: [null, 1, { name: 'a', count: {} }] },
+    { durationMs: { valueOf: 1, toString: 1 }, waits: [] },
   ].entries()) {
     const changes = [{ key: `.holdfast/summary/${at}`, value: JSON.stringify(summary) }];
     await write(hf.context, { expect: [], changes }, hf.context.closed);

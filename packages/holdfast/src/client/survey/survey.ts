@@ -65,9 +65,7 @@ export function survey(
       readAll('locks', namespace, (query) =>
         requests.retry((limit) => engine.queues(query, limit), signal),
       ).then((all) => all.filter(({ name }) => !isSchedulersGroup(name))),
-      readRecords('summaries', namespace + reservedKey('summary', ''), (records) =>
-        addUpSummaries(records, atMs),
-      ),
+      readRecords('summaries', namespace + reservedKey('summary', ''), addUpSummaries),
       readRecords('schedules', schedulesPrefix(namespace), (records) =>
         parseSchedules(records, namespace),
       ),
