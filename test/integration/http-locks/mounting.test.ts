@@ -106,6 +106,20 @@ test('the console answers only at its path', async () => {
   expect(await send('/holdfast?api=overview')).toBe(200);
 });
 
+test('a trailing slash leads to the console, and not around a login on its exact path', async () => {
+  const handler = consoleHandler(await openClient(), OPEN);
+  const app = new Hono()
+    .use('/holdfast', async (c, next) => (c.req.header('cookie') ? await next() : c.text('', 401)))
+    .all('/holdfast/*', (c) => handler(c.req.raw));
+  const server = createServer(getRequestListener(app.fetch, { overrideGlobalObjects: false }));
+  onTestFinished(() => server.close().closeAllConnections());
+  const url = `http://${await listenAt(server)}/holdfast/?api=overview`;
+  const headers = { [CONSOLE_HEADER]: '1' };
+  expect((await fetch(url, { headers })).status).toBe(401);
+  const response = await fetch(url, { headers: { ...headers, cookie: 'ann' } });
+  expect(await response.json()).toHaveProperty('ageMs');
+});
+
 for (const [name, mount, target] of [
   ['the lock API', lockApiHandler, ACQUIRE],
   ['the console', consoleHandler, '/holdfast?api=overview'],

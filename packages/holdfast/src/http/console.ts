@@ -65,7 +65,11 @@ export function consoleHandler(hf: Client, options: ConsoleOptions): Handler {
   };
   const answer = secure(async (request) => {
     await checkAccess(request, options);
-    if (new URL(request.url).pathname !== options.path)
+    const { pathname, search } = new URL(request.url);
+    // The application's login may cover only the exact path, so the path with a slash serves nothing itself.
+    if (pathname === `${options.path}/`)
+      return new Response(null, { status: 307, headers: { location: options.path + search } });
+    if (pathname !== options.path)
       throw new HoldfastError('not-found', `the console is at ${options.path}`);
     return await routeConsole(request, source);
   });
