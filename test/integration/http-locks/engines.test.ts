@@ -119,7 +119,7 @@ for (const [title, programs, start] of ENGINES) {
       const copies = Promise.all(
         [a, b].map((one) => one.acquire({ name, ttlMs: 2_000, waitMs: 60_000 }, key)),
       );
-      await untilWaiters(name, 2);
+      await untilWaiters(name, 1);
       await sleep(2_200);
       await grant.release();
       const [first, second] = await copies;
@@ -129,33 +129,37 @@ for (const [title, programs, start] of ENGINES) {
     });
 
     test.for([0, 20_000])(
-      'only a repeat takes over the claim that a killed replica has left (waitMs %d)',
+      'only a repeat ends the claim with which a killed replica holds the lock (waitMs %d)',
       async (waitMs) => {
         const [name, key] = [`killed/${waitMs}`, randomUUID()];
         const body = { name, ttlMs: 600_000, holder: 'ada' };
         const grant = await hf.lock(name).acquire();
         await killWhileWaiting(url, { body, key, observer: a });
-        const next = hf.lock(name).acquire();
-        await untilWaiters(name, 2);
-        const early = waitMs > 0 ? b.acquire({ ...body, waitMs }, key) : undefined;
-        if (early) await untilWaiters(name, 3).then(() => sleep(300));
-        else await grant.release();
+        await grant.release();
         const strangers = await Promise.all([
           a.acquire({ ...body, waitMs: 2_000 }),
           a.acquire({ ...body, holder: 'eve' }, key),
         ]);
-        expect(strangers).toMatchObject([{ status: 409 }, { status: 409 }]);
-        await grant.release();
-        const held = await (early ?? b.acquire(body, key));
-        expect(held).toMatchObject({ status: 200 });
+        expect(strangers).toMatchObject(Array(2).fill({ status: 409, holder: 'ada' }));
+        const held = await b.acquire({ ...body, waitMs }, key);
+        // Programs in other languages pass no generation to their guard.
+        expect(held).toMatchObject({ status: 200, grant: { generation: 0 } });
         expect(await a.acquire(body, key)).toEqual(held);
         expect(await a.renew(held)).toMatchObject({ status: 200 });
         await a.release(held);
-        // The repeat has kept its place before the later waiter.
-        await using later = await next;
-        expect(later.token).toBeGreaterThan(held.grant.token);
+        expect((await a.inspect(name)).holders).toEqual([]);
       },
     );
+
+    test('a repeat that gives up leaves no waiting claim of a killed replica', async () => {
+      const [name, key] = ['killed/waiting', randomUUID()];
+      const body = { name, ttlMs: 600_000 };
+      const grant = await hf.lock(name).acquire();
+      await killWhileWaiting(url, { body, key, observer: a });
+      expect(await b.acquire(body, key)).toMatchObject({ status: 409 });
+      await grant.release();
+      expect(await a.inspect(name)).toMatchObject({ holders: [], waiters: [] });
+    });
 
     test('a grant expires without renewals, and its handle does not fit a later grant of its key', async () => {
       const [name, key] = ['expiry', randomUUID()];

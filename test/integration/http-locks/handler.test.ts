@@ -54,7 +54,6 @@ function untilWaiter(api: Caller): Promise<void> {
 type Hook = (apply: () => Promise<readonly Result[]>) => Promise<readonly Result[]>;
 
 const isWrite = ({ type }: Operation): boolean => type === 'write';
-const isMove = ({ type }: Operation): boolean => type === 'move';
 const isCommit = (operation: Operation): boolean =>
   operation.type === 'write' && operation.changes.some(({ value }) => value?.includes('"token"'));
 
@@ -142,9 +141,8 @@ test('a repeat gets the grant of a copy whose caller has left and whose commit g
   const { hf, api } = await start({}, other.hf);
   const [key, left] = [randomUUID(), new AbortController()];
   intercept(hf, isCommit, async (apply) => {
-    left.abort();
-    await sleep(50);
     await apply();
+    left.abort();
     return deferred<never>().promise;
   });
   await expect(api.acquire({ name }, key, left.signal)).rejects.toThrow('aborted');
@@ -154,35 +152,86 @@ test('a repeat gets the grant of a copy whose caller has left and whose commit g
   expect(await other.api.renew(held)).toMatchObject({ status: 200 });
 });
 
-test('a slow copy whose claim is being taken over cannot commit, and answers with the same grant', async () => {
+test('a slow copy whose claim is being ended cannot commit, and answers with the same grant', async () => {
   const [{ hf, api }, key] = [await start(), randomUUID()];
-  const [commit, move] = [delayFirst(hf, isCommit), delayFirst(hf, isMove)];
+  const commit = delayFirst(hf, isCommit);
   const slow = api.acquire({ name }, key);
   const letCommitArrive = await commit;
-  const repeat = api.acquire({ name }, key);
-  const letMoveArrive = await move;
-  letCommitArrive();
-  await sleep(300);
-  letMoveArrive();
-  expect(await repeat).toMatchObject({ status: 200, grant: { generation: 1 } });
-  expect(await slow).toEqual(await repeat);
-  expect(await api.renew(await slow)).toMatchObject({ status: 200 });
+  const end = hf.engine.end.bind(hf.engine);
+  vi.spyOn(hf.engine, 'end').mockImplementationOnce(async (...args) => {
+    letCommitArrive();
+    await sleep(300);
+    await end(...args);
+  });
+  const repeat = await api.acquire({ name }, key);
+  expect(repeat).toMatchObject({ status: 200, grant: { generation: 0 } });
+  expect(await slow).toEqual(repeat);
+  expect(await api.renew(repeat)).toMatchObject({ status: 200 });
 });
 
-test('a late takeover leaves a claim alone whose grant the caller has', async () => {
+test('a late repeat leaves a claim alone whose grant the caller has', async () => {
   const [{ hf, api }, key] = [await start(), randomUUID()];
-  const isTakeover = (one: Operation): boolean =>
-    one.type === 'write' && one.changes[0]!.value === null;
-  const [commit, takeover] = [delayFirst(hf, isCommit), delayFirst(hf, isTakeover)];
+  const commit = delayFirst(hf, isCommit);
   const slow = api.acquire({ name }, key);
   const letCommitArrive = await commit;
+  const ticket = delayFirst(hf, isWrite);
   const repeat = api.acquire({ name }, key);
-  const letTakeoverArrive = await takeover;
+  const letTicketArrive = await ticket;
   letCommitArrive();
   const held = await slow;
-  letTakeoverArrive();
+  letTicketArrive();
   expect(await repeat).toEqual(held);
   expect(await api.renew(held)).toMatchObject({ status: 200 });
+});
+
+test('a copy waits again when the copy that has ended its claim gives up', async () => {
+  const [{ api }, key] = [await start(), randomUUID()];
+  const first = await api.acquire(LONG_WAIT);
+  const waiting = api.acquire(LONG_WAIT, key);
+  await untilWaiter(api);
+  expect(await api.acquire({ ...LONG_WAIT, waitMs: 300 }, key)).toMatchObject({ status: 409 });
+  await untilWaiter(api);
+  await api.release(first);
+  expect(await waiting).toMatchObject({ status: 200 });
+});
+
+test('simultaneous copies settle on one claim, and get one grant', async () => {
+  const [{ hf, api }, key] = [await start(), randomUUID()];
+  const first = await api.acquire(LONG_WAIT);
+  const open = vi.spyOn(hf.engine, 'open');
+  const copies = Promise.all(Array.from({ length: 8 }, () => api.acquire(LONG_WAIT, key)));
+  await eventually(() => open.mock.calls.length >= 8, 'the copies');
+  await sleep(700);
+  expect(open).toHaveBeenCalledTimes(8);
+  expect((await api.inspect(name)).waiters).toHaveLength(1);
+  await api.release(first);
+  const answers = await copies;
+  expect(answers[0]).toMatchObject({ status: 200 });
+  expect(answers).toEqual(Array(8).fill(answers[0]));
+});
+
+test('waiters do not read the queue, neither while they wait nor when they give up', async () => {
+  const { hf, api } = await start();
+  await api.acquire(LONG_WAIT);
+  const queues = vi.spyOn(hf.engine, 'queues');
+  const waits = Array.from({ length: 20 }, () => api.acquire({ name, waitMs: 500 }));
+  expect(await Promise.all(waits)).toMatchObject(Array(20).fill({ status: 409 }));
+  expect(queues.mock.calls.filter(([query]) => Object(query).needsWaiters !== false)).toEqual([]);
+});
+
+test('a forged ticket does not make a repeat end the claim of another caller', async () => {
+  const [{ hf, api }, key] = [await start(), randomUUID()];
+  const held = await api.acquire(LONG_WAIT);
+  const waiting = api.acquire(LONG_WAIT, key);
+  await untilWaiter(api);
+  const { items } = await hf.engine.records({ prefix: 'shop/.holdfast/http/', limit: 9 });
+  const ticket = items.find((one) => one.key.includes('-ticket-'))!;
+  const value = ticket.value.replace(/ .*/, ` ${held.grant.sessionId}`);
+  await write(hf.context, { changes: [{ key: `${ticket.key}x`, value }] }, hf.context.closed);
+  expect(await api.acquire({ ...LONG_WAIT, waitMs: 0 }, key)).toMatchObject({ status: 409 });
+  expect(await api.renew(held)).toMatchObject({ status: 200 });
+  await api.release(held);
+  await waiting;
 });
 
 test('if records are refused, a release works and an acquire leaves the lock free', async () => {
@@ -302,7 +351,7 @@ test('a server obeys users and tenants', async () => {
   expect(await bob.acquire({ name }, key)).toMatchObject({ status: 410 });
 });
 
-test('on a server, a user takes over the claim that a killed replica has left', async () => {
+test('on a server, a user ends the claim that a killed replica has left', async () => {
   await using fixture = await ServerFixture.openWithAccessControl();
   const [bob, key] = [await addUser(fixture, 'bob'), randomUUID()];
   const first = await bob.acquire(LONG_WAIT);
@@ -311,7 +360,7 @@ test('on a server, a user takes over the claim that a killed replica has left', 
   const url = `etcd://bob@127.0.0.1:${fixture.server.port}`;
   await killWhileWaiting(url, { body: LONG_WAIT, key, observer: bob });
   await bob.release(first);
-  expect(await bob.acquire(LONG_WAIT, key)).toMatchObject({ grant: { generation: 1 } });
+  expect(await bob.acquire(LONG_WAIT, key)).toMatchObject({ grant: { generation: 0 } });
 });
 
 test('a forged record does not make its caller end another lock', async () => {

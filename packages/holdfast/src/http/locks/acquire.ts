@@ -1,41 +1,60 @@
 /**
- * Acquires a lock for an HTTP caller. Copies of one request may run at the same time, on different replicas. Each waits
- * on a session of its own. The first that holds the lock commits the record, and all answer with the grant in it. If
- * that copy does not commit soon, another one takes over its claim.
+ * Acquires a lock for an HTTP caller. Copies of one request may run at the same time, on different replicas. Only the
+ * newest waits for the lock and commits the record, and all answer with the grant in it. An earlier copy tries again
+ * only after the newest has left, so copies cannot end each other for ever.
  */
-import { linkAbort } from '../../base/abort.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
 import { acquireOn } from '../../client/acquire.ts';
 import type { ClientContext } from '../../client/context.ts';
-import { withLimits } from '../../client/limits.ts';
+import { hasTimedOut, withLimits } from '../../client/limits.ts';
 import { ANSWER_MS_MAX, TRY_TIMEOUT_MS } from '../../client/session/requests.ts';
 import { notAcquiredError } from '../../client/waiting.ts';
 import type { Hold } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { type AcquireRequest, RequestCopy } from './copy.ts';
-import { type AcquireRecord, readRecord, recordKey } from './records.ts';
+import { type AcquireRecord, readRecord } from './records.ts';
 
-/** The pause before each look at other copies, and before a takeover. Most acquires have ended by then. */
-const COPY_CHECK_MS = 100;
+/** The pause after an interrupted attempt, so that a fault which persists causes no busy loop. */
+const PAUSE_MS = 100;
+
+/** An attempt is `interrupted` by another copy, or by the loss of its session or its claim. */
+type Outcome = AcquireRecord | 'taken' | 'interrupted';
 
 /** The grant in the record may have ended. Errors: `not-acquired`, `conflict`. */
 export async function acquire(
   context: ClientContext,
   request: AcquireRequest,
 ): Promise<AcquireRecord> {
-  const step = <T>(work: (...args: [ClientContext, AcquireRequest, AbortSignal]) => Promise<T>) =>
-    inTime({ context, request }, (signal) => work(context, request, signal));
-  const explain = async (error: unknown): Promise<never> => {
-    // A session also ends when its user loses access. Then this read fails with that reason.
-    if (HoldfastError.is(error, 'session-lost')) await step(readRecord);
-    throw error;
-  };
-  const record =
-    (await step(readRecord)) ?? (await attempt(await step(RequestCopy.open)).catch(explain));
+  const record = await findOrCommit(context, request);
   if (record.ttlMs === request.ttlMs && record.holder === request.holder) return record;
   const text =
     'this Idempotency-Key was used with another ttlMs or holder: make a new one for each acquire';
   throw new HoldfastError('conflict', text);
+}
+
+async function findOrCommit(
+  context: ClientContext,
+  request: AcquireRequest,
+): Promise<AcquireRecord> {
+  const { clock } = context;
+  const step = <T>(work: (...args: [ClientContext, AcquireRequest, AbortSignal]) => Promise<T>) =>
+    inTime({ context, request }, (signal) => work(context, request, signal));
+  const startMs = clock.now();
+  // A request that only tries still needs time for the answer of a later copy.
+  const untilMs = startMs + Math.max(request.waitMs, ANSWER_MS_MAX);
+  let { waitMs } = request;
+  let isOver = false;
+  for (;;) {
+    // A session also ends when its user loses access. Then this read fails with that reason.
+    const found = await step(readRecord);
+    if (found) return found;
+    if (isOver) throw await describeTaken(context, request);
+    const copy = await step(RequestCopy.open);
+    const outcome = await attempt(copy, waitMs);
+    if (typeof outcome === 'object') return outcome;
+    isOver = outcome === 'taken' || !(await waitForRetry(copy, untilMs));
+    waitMs = Math.max(0, startMs + request.waitMs - clock.now());
+  }
 }
 
 function inTime<T>(
@@ -45,7 +64,7 @@ function inTime<T>(
   return withLimits(context, { wait: ANSWER_MS_MAX, signal: request.signal }, work);
 }
 
-async function attempt(copy: RequestCopy): Promise<AcquireRecord> {
+async function attempt(copy: RequestCopy, waitMs: number): Promise<Outcome> {
   const { session, context } = copy;
   const { sessions, clock } = context;
   const leave = async (): Promise<void> => {
@@ -56,88 +75,56 @@ async function attempt(copy: RequestCopy): Promise<AcquireRecord> {
   };
   sessions.lastWrites.add(leave);
   try {
-    await inTime(copy, (signal) => copy.writeTicket(signal));
-    const hold = await waitForLock(copy);
-    const record = hold && (await copy.commit(hold));
-    return record ?? (await inTime(copy, (signal) => findGrantOfCopy(copy, signal)));
+    if (!(await inTime(copy, (signal) => copy.writeTicket(signal)))) return 'interrupted';
+    await inTime(copy, (signal) => copy.endEarlierCopies(signal));
+    const hold = await waitForLock(copy, waitMs);
+    return hold ? ((await copy.commit(hold)) ?? 'interrupted') : 'taken';
+  } catch (error) {
+    if (HoldfastError.is(error, 'not-acquired')) return 'taken';
+    const isLost = HoldfastError.is(error, 'session-lost') || HoldfastError.is(error, 'grant-lost');
+    if (isLost && !context.closing()) return 'interrupted';
+    throw error;
   } finally {
     await leave();
     sessions.lastWrites.delete(leave);
   }
 }
 
-/** Returns `undefined` if the lock was not free in time, or if another copy has committed. */
-async function waitForLock(copy: RequestCopy): Promise<Hold | undefined> {
-  const { context, request, session } = copy;
-  const { name, waitMs } = request;
-  const { controller, signal, unlink } = linkAbort(request.signal);
-  let takenOver: Hold | undefined;
-  const withdraw = (hold?: Hold): void => {
-    takenOver ??= hold;
-    controller.abort(notAcquiredError(name, undefined));
-  };
-  // If a stream fails, the wait goes on, and the look at the holder after it still finds the other copy.
-  const onQueued = (): void => {
-    const ignore = (): void => {};
-    waitForRecord(copy, signal).then(() => withdraw(), ignore);
-    takeOverEarlierClaim(copy, signal).then((hold) => hold && withdraw(hold), ignore);
-  };
-  const names = [context.namespace + name];
-  const terms = { name, names, mode: 'exclusive', wait: waitMs > 0, onQueued } as const;
-  try {
-    const claim = await withLimits(context, { wait: waitMs, signal }, (limit) =>
-      acquireOn(context, session, terms, limit),
-    );
-    return claim?.holds[0];
-  } catch (error) {
-    if (HoldfastError.is(error, 'not-acquired')) return takenOver;
-    throw error;
-  } finally {
-    unlink();
-    controller.abort();
-  }
-}
-
-async function waitForRecord(
-  { context, request }: RequestCopy,
-  signal: AbortSignal,
-): Promise<void> {
-  await sleep(context.clock, COPY_CHECK_MS, signal);
-  const updates = context.reader.followRecords(recordKey(context, request), signal);
-  for await (const { records } of updates) if (records.length > 0) return;
-}
-
-/** Waits until an earlier copy holds the lock. Returns `undefined` if the queue has none, so that most waiters follow no holders. */
-async function takeOverEarlierClaim(
-  copy: RequestCopy,
-  signal: AbortSignal,
+/** Returns `undefined` if the lock is taken and `waitMs` is 0. Errors: `not-acquired`. */
+async function waitForLock(
+  { context, request: { name, signal }, session }: RequestCopy,
+  waitMs: number,
 ): Promise<Hold | undefined> {
-  const { reader, clock, namespace } = copy.context;
-  const name = namespace + copy.request.name;
-  await sleep(clock, COPY_CHECK_MS, signal);
-  const { holders, waiters } = await reader.queue(name, signal);
-  const first = [...holders, ...waiters].find((claim) => copy.isOfRequest(claim));
-  if (first?.session === copy.session.id) return undefined;
-  for await (const [holder] of reader.followHolders(name, signal)) {
-    if (!holder || !copy.isOfRequest(holder)) continue;
-    await sleep(clock, COPY_CHECK_MS, signal);
-    const hold = await copy.takeOver(holder, signal);
-    if (hold) return hold;
-  }
-  return undefined;
+  const names = [context.namespace + name];
+  const terms = { name, names, mode: 'exclusive', wait: waitMs > 0 } as const;
+  const claim = await withLimits(context, { wait: waitMs, signal }, (limit) =>
+    acquireOn(context, session, terms, limit),
+  );
+  return claim?.holds[0];
 }
 
-/** Goes on while the holder is a copy of this request that has not committed. Errors: `not-acquired`. */
-async function findGrantOfCopy(copy: RequestCopy, signal: AbortSignal): Promise<AcquireRecord> {
+/** Returns `false` if the time of the request runs out first. */
+async function waitForRetry(copy: RequestCopy, untilMs: number): Promise<boolean> {
   const { context, request } = copy;
-  for (;;) {
-    const [holder] = (await context.reader.queue(context.namespace + request.name, signal)).holders;
-    const found = await readRecord(context, request, signal);
-    if (found) return found;
-    if (!holder || !copy.isOfRequest(holder)) throw notAcquiredError(request.name, holder);
-    await sleep(context.clock, COPY_CHECK_MS, signal);
-    const hold = await copy.takeOver(holder, signal);
-    const record = hold && (await copy.commit(hold));
-    if (record) return record;
-  }
+  const wait = untilMs - context.clock.now();
+  if (wait <= 0) return false;
+  return await withLimits(context, { wait, signal: request.signal }, async (signal) => {
+    try {
+      await sleep(context.clock, PAUSE_MS, signal);
+      await copy.waitForLaterCopies(signal);
+      return true;
+    } catch (error) {
+      if (hasTimedOut(signal)) return false;
+      throw error;
+    }
+  });
+}
+
+/** Reads only the holder, because the queue may have thousands of waiters that all give up. */
+async function describeTaken(
+  { reader, namespace, closed }: ClientContext,
+  { name }: AcquireRequest,
+): Promise<HoldfastError> {
+  const queues = await reader.glanceAt([namespace + name], closed, false);
+  return notAcquiredError(name, queues?.[0]?.holders[0]);
 }

@@ -1,18 +1,19 @@
 /**
  * One copy of a request for a lock. Its replica may die while its claim is in the queue, and the caller has no handle
- * for that claim. So another copy of the same request may take the claim over.
+ * for that claim. So each copy ends the sessions of all earlier copies before it claims.
  *
- * A copy cannot tell a dead replica from a slow one, and must not take a claim whose grant the caller already has. So
- * each copy writes a *ticket* before it claims, and can commit only while its ticket exists. A takeover first deletes
- * the holder's ticket, in a write that fails if the holder has committed. A copy without a ticket takes nothing over, so
- * copies cannot pass a claim back and forth.
+ * A copy cannot tell a dead replica from a slow one, and must not end a grant that the caller already has. So it begins
+ * with one write, which fails if a copy has committed. That write stores the id of its session under two keys:
+ * - The key `newest` is the same for all copies. A commit expects its version, so no earlier copy can commit any more.
+ * - The *ticket* is the copy's own key. It lasts as long as the session, so that every later copy finds that session.
  */
 import type { ClientContext } from '../../client/context.ts';
 import { withLimits } from '../../client/limits.ts';
 import { ANSWER_MS_MAX } from '../../client/session/requests.ts';
 import { Session } from '../../client/session/session.ts';
-import type { Change, Claim, Hold } from '../../engine/contract.ts';
+import type { Hold } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { reservedKey } from '../../model/names.ts';
 import type { Token } from '../../model/token.ts';
 import { DRIFT } from './grants.ts';
 import {
@@ -20,8 +21,9 @@ import {
   type AcquireRecord,
   hash,
   putRecord,
+  putSigned,
+  readSigned,
   recordKey,
-  ticketKey,
 } from './records.ts';
 
 export interface AcquireRequest extends AcquireId {
@@ -38,7 +40,10 @@ export class RequestCopy {
   readonly session: Session;
   /** After a commit, another copy may have given the grant to the caller, so the session must stay. */
   mayBeCommitted = false;
-  #ticketVersion: Token = 0;
+  readonly #newestKey: string;
+  readonly #ticketPrefix: string;
+  /** The version of the ticket and of `newest`, as this copy has written them. */
+  #version: Token = 0;
 
   /** Unlike the client's own sessions, that of a copy stays at the engine when this process stops renewing it. */
   static async open(
@@ -63,55 +68,67 @@ export class RequestCopy {
     this.context = context;
     this.request = request;
     this.session = session;
+    const prefix = context.namespace + reservedKey('http', request.name, requestTag(request));
+    this.#newestKey = `${prefix}-newest`;
+    this.#ticketPrefix = `${prefix}-ticket-`;
   }
 
-  async writeTicket(signal: AbortSignal): Promise<void> {
-    const changes = [{ key: this.#ticketKey(this.session.id), value: '1', isEphemeral: true }];
-    const answer = await this.session.send(
-      { type: 'write', expect: [], holds: [], changes },
-      signal,
-    );
-    if (answer.type === 'written') this.#ticketVersion = answer.version;
-  }
-
-  /** Whether a claim belongs to this or another copy of the request. */
-  isOfRequest(claim: Claim): boolean {
-    return claim.host === requestTag(this.request) && claim.mode === 'exclusive';
-  }
-
-  /** Moves the claim of a copy to this session, with its token. Returns `undefined` if that copy has committed or left. */
-  async takeOver(holder: Claim, signal: AbortSignal): Promise<Hold | undefined> {
+  /** Makes this copy the newest. Returns `false` if a copy has committed. */
+  async writeTicket(signal: AbortSignal): Promise<boolean> {
     const { context, request, session } = this;
-    const { token, generation } = holder;
-    const hold = { name: context.namespace + request.name, token, generation };
-    if (holder.session === session.id) return hold;
-    const deleteTicket = { key: this.#ticketKey(holder.session), value: null };
-    if (!(await this.#writeIfUncommitted(hold, [deleteTicket], signal))) return undefined;
-    const { id } = session.newClaim([hold.name]);
-    const { type } = await session.send({ type: 'move', id, hold }, signal);
-    return type === 'done' ? { ...hold, generation: generation + 1 } : undefined;
+    const expect = [{ key: recordKey(context, request), version: 0 }];
+    const changes = this.#keys.map((key) => putSigned(request, key, session.id));
+    const answer = await session.send({ type: 'write', expect, holds: [], changes }, signal);
+    if (answer.type !== 'written') return false;
+    this.#version = answer.version;
+    return true;
   }
 
-  /** Goes on if the caller disconnects, so that its next copy finds the grant. Returns `undefined` if the hold or the ticket is gone. */
+  /** Ends the sessions, and so the claims, of all copies whose tickets are older than that of this copy. */
+  async endEarlierCopies(signal: AbortSignal): Promise<void> {
+    const { engine, reader, requests } = this.context;
+    for (const ticket of await reader.list(this.#ticketPrefix, signal)) {
+      const earlier = ticket.version < this.#version && readSigned(this.request, ticket);
+      if (earlier) await requests.retry((limit) => engine.end(earlier, limit), signal);
+    }
+  }
+
+  /** Waits until the newest copy has committed or left, unless this copy is the newest. */
+  async waitForLaterCopies(signal: AbortSignal): Promise<void> {
+    const { reader } = this.context;
+    for (;;) {
+      const { items, history } = await reader.records({ exactly: [this.#newestKey] }, signal);
+      const [newest] = items;
+      if (!newest || readSigned(this.request, newest) === this.session.id) return;
+      await reader.waitForChange(newest, history, signal);
+    }
+  }
+
+  /**
+   * Goes on if the caller disconnects, so that its next copy finds the grant. Returns `undefined` if the hold is gone, or
+   * if a later copy has begun.
+   */
   async commit(hold: Hold): Promise<AcquireRecord | undefined> {
     const { context, request, session } = this;
     const record = {
       token: hold.token,
-      generation: hold.generation,
       sessionId: session.id,
       authorityName: session.authority,
       holder: request.holder,
       ttlMs: request.ttlMs,
     };
-    const changes = [
-      putRecord(context, request, record),
-      { key: this.#ticketKey(session.id), value: null },
+    const expect = [
+      { key: recordKey(context, request), version: 0 },
+      { key: this.#newestKey, version: this.#version },
     ];
+    const deletes = this.#keys.map((key) => ({ key, value: null }));
+    const changes = [putRecord(context, request, record), ...deletes];
     this.mayBeCommitted = true;
     try {
-      this.mayBeCommitted = await withLimits(context, { wait: ANSWER_MS_MAX }, (signal) =>
-        this.#writeIfUncommitted(hold, changes, signal),
+      const { type } = await withLimits(context, { wait: ANSWER_MS_MAX }, (signal) =>
+        session.send({ type: 'write', expect, holds: [hold], changes }, signal),
       );
+      this.mayBeCommitted = type === 'written';
     } catch (error) {
       this.mayBeCommitted = HoldfastError.from(error).outcome === 'unknown';
       throw error;
@@ -119,29 +136,12 @@ export class RequestCopy {
     return this.mayBeCommitted ? record : undefined;
   }
 
-  /** Writes only while the hold lasts, no copy has committed, and this copy has its ticket. */
-  async #writeIfUncommitted(
-    hold: Hold,
-    changes: readonly Change[],
-    signal: AbortSignal,
-  ): Promise<boolean> {
-    const expect = [
-      { key: recordKey(this.context, this.request), version: 0 },
-      { key: this.#ticketKey(this.session.id), version: this.#ticketVersion },
-    ];
-    const write = { type: 'write', expect, holds: [hold], changes } as const;
-    return (await this.session.send(write, signal)).type === 'written';
-  }
-
-  #ticketKey(sessionId: string): string {
-    return ticketKey(this.context, this.request, sessionId);
+  get #keys(): string[] {
+    return [this.#newestKey, this.#ticketPrefix + hash(this.session.id).slice(0, 22)];
   }
 }
 
-/**
- * Takes the place of the host in a claim, so that the copies of a request recognize each other. A reader of the engine
- * sees the tag, but cannot make a request that has it.
- */
+/** The same for all copies of a request. A reader of the engine sees the tag, but cannot make a request that has it. */
 function requestTag({ secret, holder, ttlMs }: AcquireRequest): string {
   return `http-${hash(`${secret} ${ttlMs} ${holder}`).slice(0, 22)}`;
 }

@@ -112,7 +112,7 @@ class LockApi {
     const record = await acquire(this.#context, request).finally(() => {
       this.#waitsLeft += waits;
     });
-    const { token, generation, holder, sessionId, authorityName } = record;
+    const { token, holder, sessionId, authorityName } = record;
     const handle = { name, secret, token };
     const lock = this.#context.namespace + name;
     return {
@@ -121,7 +121,7 @@ class LockApi {
         (limit) => renew(this.#context, { ...handle, record }, limit),
         signal,
       ),
-      grant: { lock, token, holder, generation, sessionId, authorityName },
+      grant: { lock, token, holder, generation: 0, sessionId, authorityName },
     };
   }
 

@@ -7,7 +7,7 @@
 
 import { createHash, createHmac } from 'node:crypto';
 import type { ClientContext } from '../../client/context.ts';
-import type { Change } from '../../engine/contract.ts';
+import type { Change, StoredRecord } from '../../engine/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkName, reservedKey } from '../../model/names.ts';
 import type { Token } from '../../model/token.ts';
@@ -26,7 +26,6 @@ export interface Handle extends AcquireId {
 
 export interface AcquireRecord {
   readonly token: Token;
-  readonly generation: number;
   readonly sessionId: string;
   readonly authorityName: string | undefined;
   readonly holder: string;
@@ -55,35 +54,29 @@ export function recordKey({ namespace }: ClientContext, { name, secret }: Acquir
   return namespace + reservedKey('http', name, hash(secret));
 }
 
-/** See `copy.ts`. */
-export function ticketKey(
-  { namespace }: ClientContext,
-  { name, secret }: AcquireId,
-  sessionId: string,
-): string {
-  return namespace + reservedKey('http', name, `ticket-${hash(secret + sessionId)}`);
-}
-
 export async function readRecord(
   context: ClientContext,
   id: AcquireId,
   signal: AbortSignal,
 ): Promise<(AcquireRecord & { readonly version: Token }) | undefined> {
   const stored = await context.reader.record(recordKey(context, id), signal);
-  const text = stored?.value.slice(stored.value.indexOf(' ') + 1) ?? '';
-  // Compares hashes, so that the time reveals nothing of the signature.
-  if (!stored || hash(stored.value) !== hash(sign(id, text))) return undefined;
-  return { ...(JSON.parse(text) as AcquireRecord), version: stored.version };
+  const text = stored && readSigned(id, stored);
+  return text ? { ...(JSON.parse(text) as AcquireRecord), version: stored.version } : undefined;
 }
 
 export function putRecord(context: ClientContext, id: AcquireId, record: AcquireRecord): Change {
-  return {
-    key: recordKey(context, id),
-    value: sign(id, JSON.stringify(record)),
-    isEphemeral: true,
-  };
+  return putSigned(id, recordKey(context, id), JSON.stringify(record));
 }
 
-function sign({ secret }: AcquireId, text: string): string {
-  return `${createHmac('sha256', secret).update(text).digest('base64url')} ${text}`;
+/** The signature covers the key, so the value is not valid under another one. */
+export function putSigned({ secret }: AcquireId, key: string, text: string): Change {
+  const signature = createHmac('sha256', secret).update(`${key}\0${text}`).digest('base64url');
+  return { key, value: `${signature} ${text}`, isEphemeral: true };
+}
+
+/** Returns `undefined` if the value is forged. */
+export function readSigned(id: AcquireId, { key, value }: StoredRecord): string | undefined {
+  const text = value.slice(value.indexOf(' ') + 1);
+  // Compares hashes, so that the time reveals nothing of the signature.
+  return hash(value) === hash(putSigned(id, key, text).value!) ? text : undefined;
 }
