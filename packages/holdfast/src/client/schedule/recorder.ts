@@ -1,6 +1,7 @@
 /** Stores how the attempts of a schedule have ended. Repeats each write after a failure, for as long as that is useful. */
 import { abortable } from '../../base/abort.ts';
 import { sleep } from '../../base/clock.ts';
+import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { ClientContext } from '../context.ts';
 import type { Grant } from '../grant.ts';
@@ -24,6 +25,8 @@ export interface AttemptRecorderOptions {
   readonly name: string;
   readonly rules: Rules;
   readonly reporter: ScheduleReporter;
+  readonly turns: ConcurrencyLimit;
+  readonly stopSignal: AbortSignal;
   readonly isStopped: () => boolean;
   /** Called when the outcome of an attempt is stored. */
   readonly onChange: (change: Change) => void;
@@ -38,7 +41,7 @@ export class AttemptRecorder {
 
   /** Records the outcome under the lock. Rejects when the lock is no longer held. */
   async record(grant: Grant, attempt: Attempt, outcome: Outcome): Promise<void> {
-    const { context, name, rules, onChange } = this.#options;
+    const { context, name, rules, turns, onChange } = this.#options;
     const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
       const isRecorded = !(await deleteRunning(at, name, attempt.tick.atMs, grant));
       if (!present || isRecorded) return { state: present };
@@ -48,7 +51,10 @@ export class AttemptRecorder {
       grant.ensureHeld();
       onChange(await changeState(context, name, step, { grant, historyMax: rules.historyMax }));
     };
-    await this.#persist(record, () => grant.held);
+    await this.#persist(
+      () => turns.run(record, grant.session.signal),
+      () => grant.held,
+    );
   }
 
   /**
@@ -56,7 +62,7 @@ export class AttemptRecorder {
    * started.
    */
   async recordLate(grant: Grant, attempt: Attempt, outcome: Outcome): Promise<boolean> {
-    const { context, name, rules, isStopped, onChange } = this.#options;
+    const { context, name, rules, turns, stopSignal, isStopped, onChange } = this.#options;
     const { atMs, attempts } = attempt.tick;
     const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
       if (await isReported(at, name, attempt)) return { state: present };
@@ -68,7 +74,10 @@ export class AttemptRecorder {
     const record = async (): Promise<void> => {
       change = await changeState(context, name, step, { wait: 0, historyMax: rules.historyMax });
     };
-    await this.#persist(record, () => !isStopped()).catch(() => {});
+    await this.#persist(
+      () => turns.run(record, stopSignal),
+      () => !isStopped(),
+    ).catch(() => {});
     if (!change?.state) return false;
     onChange(change);
     return true;

@@ -8,7 +8,7 @@
  */
 import { sleep } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
+import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { ClientContext } from '../context.ts';
 import type { Grant } from '../grant.ts';
@@ -70,6 +70,11 @@ export class ScheduleRunner implements Schedule {
   readonly #reporter: ScheduleReporter;
   readonly #recorder: AttemptRecorder;
   readonly #starts: ConcurrencyLimit;
+  /**
+   * The starts and ends of ticks change one record, so those of this process take turns. Otherwise a backlog of
+   * overlapping ticks would conflict with each other until none is recorded in time.
+   */
+  readonly #turns = new ConcurrencyLimit(1);
   /** The attempts of this process, by tick. */
   readonly #attempts = new Map<number, RunningAttempt>();
   /** The ticks that any process runs. */
@@ -114,6 +119,8 @@ export class ScheduleRunner implements Schedule {
       name,
       rules: settings,
       reporter: this.#reporter,
+      turns: this.#turns,
+      stopSignal: this.#stopped.signal,
       isStopped: () => this.isStopped,
       onChange: (change) => {
         this.#reporter.onChange(change);
@@ -415,7 +422,8 @@ export class ScheduleRunner implements Schedule {
         return { ...next, state: { ...next.state, by, seenMs: clock.wall() } };
       };
       const options = { grant, historyMax: this.#settings.historyMax };
-      const change = await changeState(context, this.name, step, options).catch((error) => {
+      const store = () => changeState(context, this.name, step, options);
+      const change = await this.#turns.run(store, grant.session.signal).catch((error) => {
         // The start may have been stored despite the error. Then every process would wait for the end of this attempt.
         if (chosen) void this.#recorder.handOver(grant, chosen.atMs);
         throw error;
