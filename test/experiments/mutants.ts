@@ -87,11 +87,9 @@ async function shareOut<Item, Result>(
 /** A file that fails without a fault says nothing about faults, and is left out. */
 async function runClean(context: Context, copy: Copy, file: string): Promise<CleanRun | undefined> {
   const coverage = join(context.scratch, `${file.replaceAll('/', '-')}.json`);
-  const beganMs = performance.now();
   const failure = await copy.runTests([file], { coverage });
   if (failure) return void context.log(`FAILS without a fault: ${file} ${failure.test ?? ''}`);
-  const tookMs = performance.now() - beganMs;
-  return { file, tookMs, scripts: JSON.parse(readFileSync(coverage, 'utf8')) };
+  return { file, ...JSON.parse(readFileSync(coverage, 'utf8')) };
 }
 
 /** Every place is as likely as any other. */

@@ -4,11 +4,12 @@ import type { Profiler } from 'node:inspector';
 import { type Mutation, offsetOfLine } from './mutations.ts';
 
 /** A fault in a central line is reached by every test. Those beyond this time are left out, which can only lower the score. */
-const TESTS_MS_MAX = 90_000;
+const TESTS_MS_MAX = 60_000;
 
 /** The run of a test file without any fault. */
 export interface CleanRun {
   readonly file: string;
+  /** Without the start of Vitest and the loading of modules, which the files of one run share. */
   readonly tookMs: number;
   readonly scripts: readonly Profiler.ScriptCoverage[];
 }
@@ -23,8 +24,8 @@ export function chooseTests(runs: readonly CleanRun[], mutation: Mutation): stri
   const chosen: string[] = [];
   let totalMs = 0;
   for (const { file, tookMs } of [...own, ...others]) {
-    if (totalMs < TESTS_MS_MAX) chosen.push(file);
     totalMs += tookMs;
+    if (totalMs < TESTS_MS_MAX || chosen.length === 0) chosen.push(file);
   }
   return chosen;
 }
