@@ -146,6 +146,20 @@ describe('stored marks', () => {
     await again.close();
   });
 
+  it('are folded into a floor although they are ahead of the clock, if witnesses have certified them', async () => {
+    const marks = FileMarks.open(fresh(), { forgetAfter: '4d' });
+    const raise = (token: number, name: string, day: number) =>
+      marks.raise(
+        { ...grant(token, name), certifiedBy: 'all' },
+        'reusable',
+        Date.UTC(2026, 0, day),
+      );
+    await raise(2 ** 52, 'idle', 1);
+    await raise(2 ** 52 + 1, 'other', 7);
+    expect(await marks.mark('idle')).toEqual({ token: 2 ** 52, isFloor: true });
+    await marks.close();
+  });
+
   it('are damaged when their file is empty', async () => {
     const root = fresh();
     const marks = FileMarks.open(root);
