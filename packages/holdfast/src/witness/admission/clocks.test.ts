@@ -11,6 +11,7 @@ import { guardFiles } from '../../guard/file/index.ts';
 import { parseCertified, SignedUse } from '../../guard/grants/certified-grant.ts';
 import { parsePolicy } from '../policy.ts';
 import { createWitness, Witness } from '../witness.ts';
+import { admit, type LockState, tokenAt, UNKNOWN_LOCK } from './rules.ts';
 
 const DAY_MS = 86_400_000;
 const RIGHT_MS = 1_750_000_000_000;
@@ -143,6 +144,37 @@ test('a jump ahead during a request shortens the lease for its holder too', asyn
   const { certification } = await alice.lock('a').acquire();
   clock.skip(5_000);
   expect(certification!.isLive).toBe(false);
+});
+
+test('a jump ahead during a renewal does not end the grant', async () => {
+  const { group, pass, join, setAhead } = await start();
+  const grant = await (await join('alice')).lock('a').acquire();
+  group.network = (sent) => group.deliver(sent).finally(() => setAhead(60_000));
+  await pass(12_000);
+  expect(grant.held).toBe(true);
+});
+
+test('after clocks are set back, the lock is free when the wait that the error names is over', async () => {
+  const { clock, group, pass, join, setAhead } = await start();
+  await (await join('alice')).lock('a').acquire();
+  setAhead(100_000);
+  await pass(4_000);
+  group.network = async (sent) =>
+    sent.path === '/release' ? new Response('', { status: 503 }) : group.deliver(sent);
+  setAhead(0);
+  const refusal = await (await join('bob')).refusal('a');
+  clock.skip(Number(/wait (\d+) s/.exec(refusal!)![1]) * 1_000);
+  expect(await (await join('bob')).refusal('a')).toBe('granted');
+});
+
+test('a stored vote without its times keeps other grants out', () => {
+  const claims = { group: 'all', lock: 'a', key: 'k', holder: 'bob', token: tokenAt(RIGHT_MS) };
+  const vote = { token: 1, key: 'other', holder: 'alice', expiresAtMs: RIGHT_MS + 5_000 };
+  const state = { ...UNKNOWN_LOCK, vote } as LockState;
+  const situation = { nowMs: RIGHT_MS, steadyMs: 0, floor: 0, isCertified: false };
+  expect(() => admit(state, { ...claims, expiresAtMs: RIGHT_MS + 5_000 }, situation)).toThrow(
+    'alice has the lock',
+  );
 });
 
 test.each(['restart', 'resume'])('witnesses that %s after a year sign at once', async (how) => {

@@ -106,8 +106,10 @@ export class WitnessedLease implements Certification {
       sentAtMs + this.#leaseMs,
       clock.now() + expiresAtMs - groupTime(policy, clock),
     );
+    // A renewal never shortens a vote in steady time, so the deadline of the previous certificate still holds.
+    const previousMs = certificate ? this.#deadlineMs : -Infinity;
     // The clock of a guard may be ahead.
-    this.#deadlineMs = endMs - SKEW_MS;
+    this.#deadlineMs = Math.max(previousMs, endMs - SKEW_MS);
     this.#cancelDeadline();
     this.#cancelDeadline = clock.wakeAt(this.#deadlineMs, () => this.#expire(), true);
   }

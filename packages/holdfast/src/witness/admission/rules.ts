@@ -99,10 +99,11 @@ function checkNewGrant(
   if (token <= releasedToken) throw staleError(`token ${token} is not above ${releasedToken}`);
 }
 
-/** How long a vote still keeps other grants out. */
+/** How long a vote still keeps other grants out. A damaged vote never ends. */
 function timeLeft(vote: Vote | undefined, { nowMs, steadyMs }: Times): number {
   if (!vote || vote.isReleased) return 0;
-  return Math.ceil(Math.max(vote.expiresAtMs + SKEW_MS - nowMs, vote.heldUntilMs - steadyMs));
+  const leftMs = Math.max(vote.expiresAtMs + SKEW_MS - nowMs, vote.heldUntilMs - steadyMs);
+  return Number.isNaN(leftMs) ? Infinity : Math.ceil(leftMs);
 }
 
 /** Errors: `invalid-argument` for wrong times. */

@@ -133,13 +133,14 @@ export class Votes {
     return { nowMs: groupTime(policy, clock), steadyMs: clock.now() + this.#steadyOffsetMs };
   }
 
-  /** The line that it names lets all that was signed expire. Whole minutes make honest witnesses name similar lines. */
+  /** The wait and the line that it names let all that was signed expire. Whole minutes make honest witnesses name similar lines. */
   #setBackError({ nowMs }: Times): HoldfastError {
     const behindMs = this.#latestMs - nowMs;
-    const aheadMs = this.#options.policy.aheadMs + behindMs + LEASE_MS_MAX + SKEW_MS;
+    const waitMs = behindMs + LEASE_MS_MAX + SKEW_MS;
+    const aheadMs = this.#options.policy.aheadMs + waitMs;
     return new HoldfastError(
       'unavailable',
-      `its clock was set back by ${Math.ceil(behindMs / 1_000)} s after it had signed: if the clock is right now, wait that long, or restart witnesses, holders and guards with the line "ahead ${Math.ceil(aheadMs / 60_000) * 60}" in the policy`,
+      `its clock was set back by ${Math.ceil(behindMs / 1_000)} s after it had signed: if the clock is right now, wait ${Math.ceil(waitMs / 1_000)} s, or restart witnesses, holders and guards with the line "ahead ${Math.ceil(aheadMs / 60_000) * 60}" in the policy`,
     );
   }
 
