@@ -308,7 +308,7 @@ async function tryRollbacks(keeper: LyingKeeper): Promise<number> {
 async function replaceKeeper({ group, log, state }: LyingKeeper, liars: number) {
   const old = group.open();
   const [head] = await exchangeHeads(log, { timeout: '30s' }, { offered: state.head });
-  const line = writeFilesLine({ ...log.line, generation: 2, root: head!.root }, log.policy);
+  const line = writeFilesLine(log.draftSuccessor(head!), log.policy);
   const policy = group.policy.replace(/^files .*/m, line);
   writeFileSync(group.policyFile, policy);
   await Promise.all(group.members.slice(liars).map((one) => one.kill().then(() => one.start())));

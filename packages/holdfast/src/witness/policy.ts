@@ -54,7 +54,7 @@ export interface FilesLine {
   readonly key: VerifierKey;
   /** The lock of a file, as for `guardFiles`. */
   readonly lock: string;
-  /** Rises with each successor of the log. */
+  /** Rises with each successor of the log, see `nextGeneration`. */
   readonly generation: number;
   /** Of the trie before the first commit. */
   readonly root: string;

@@ -80,8 +80,8 @@ command
 
   holdfast keeper continue old.policy --policy new.policy
 
-Use it to replace a witness or the key, or if a log is stuck. First stop the holders and the keeper, because later commits
-to the old log are left out. A quorum of the old witnesses must be running. Put the line in the place of the old one,
+Use it to replace a witness or the key, or if a log is stuck. First stop the holders and the keeper, because witnesses
+refuse a line that leaves out a commit. A quorum of the old witnesses must be running. Put the line in the place of the old one,
 and restart everything with the new policy. The keeper goes on with its store, or with an empty one.`,
   )
   .argument('<old>', 'the policy that has been in use')
@@ -95,12 +95,7 @@ and restart everything with the new policy. The keeper goes on with its store, o
     if (key.name !== line.key.name)
       throw invalidArgument(`the new key must have the name ${line.key.name}`);
     const [head] = await exchangeHeads(log, {}, { mayHaveEnded: true });
-    print(
-      writeFilesLine(
-        { ...line, key, generation: line.generation + 1, root: head!.root },
-        readPolicy(policy),
-      ),
-    );
+    print(writeFilesLine({ ...log.draftSuccessor(head!), key }, readPolicy(policy)));
     return 0;
   });
 

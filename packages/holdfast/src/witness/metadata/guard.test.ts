@@ -280,7 +280,7 @@ test('a successor log includes a commit that was certified but not stored, and s
   await expect(record('paid', guard, giveUp.signal)).rejects.toMatchObject({ outcome: 'unknown' });
   group.network = group.deliver;
   const [head] = await exchangeHeads(log, witnesses);
-  const line = writeFilesLine({ ...log.line, generation: 2, root: head!.root }, log.policy);
+  const line = writeFilesLine(log.draftSuccessor(head!), log.policy);
   const next = group.open(undefined, group.policy.replace(/^files .*/m, line));
   await group.restart(group.policy.replace(/^files .*/m, line));
   await (await guardMetadata(new LogKeeper(hf, next, key), { witnesses: next })).verify(
@@ -299,7 +299,9 @@ test('a log is refused with other witnesses, and a store without one of its leav
   const [leaf] = await stored();
   await hf.transact((at) => at.delete(leaf!.key));
   group.network = down;
-  await expect(new LogKeeper(hf, witnesses, key).load()).rejects.toMatchObject({ code: 'corrupt' });
+  await expect(new LogKeeper(hf, witnesses, key).load()).rejects.toMatchObject({
+    code: 'unavailable',
+  });
   group.network = group.deliver;
   await new LogKeeper(hf, witnesses, key).load();
   expect(await stored()).toContainEqual(

@@ -10,7 +10,7 @@ import { parseObject } from '../../base/text.ts';
 import type { Client } from '../../client/client.ts';
 import type { Change, StoredRecord } from '../../engine/contract.ts';
 import type { Witnesses } from '../../model/certification.ts';
-import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 import { readText, requireGroup, type WitnessGroup } from '../group.ts';
 import { parseSecretKey, type SignerKey, signNote } from '../note.ts';
@@ -61,7 +61,7 @@ interface Stored {
   readonly progress: Progress | undefined;
 }
 
-/** Keeps a log in the engine of `hf`, until that closes. Errors: `invalid-argument`, `unsupported`, `corrupt`. */
+/** Keeps a log in the engine of `hf`, until that closes. Errors: `invalid-argument`, `unsupported`, and those of `load`. */
 export async function openKeeper(hf: Client, options: KeeperOptions): Promise<Keeper> {
   checkOptions(options, { witnesses: true, key: true });
   if (!hf?.context) throw invalidArgument('hf: expected the result of `await connect(…)`');
@@ -171,10 +171,11 @@ export class LogKeeper implements Keeper {
       try {
         await this.#complete(stored, stored.progress.pending);
       } catch (error) {
-        // Witnesses refuse a proposal while they lack leaves, and if this store has lost commits.
+        // Witnesses refuse a proposal while they lack leaves.
         this.#supplier.supply(this.#log.policy.witnesses);
-        if (!HoldfastError.is(error, 'stale')) throw error;
+        // A proposal that the log has passed is void, whatever the reason for its refusal is.
         if (await this.#followWitnesses(stored)) continue;
+        if (!HoldfastError.is(error, 'stale')) throw error;
         throw new HoldfastError(
           'stale',
           `witnesses have voted for a commit that this store has lost, see holdfast keeper continue: ${error.message}`,
@@ -203,7 +204,10 @@ export class LogKeeper implements Keeper {
     return true;
   }
 
-  /** Reads the leaves again only if another keeper has changed them. Gets those that are missing from the witnesses. */
+  /**
+   * Reads the leaves again only if another keeper has changed them. Gets those that are missing from the witnesses.
+   * Errors: `unavailable`; `stale` if the witnesses refuse this log.
+   */
   async load(): Promise<Stored> {
     for (;;) {
       const stored = await this.#readProgress();
@@ -215,20 +219,8 @@ export class LogKeeper implements Keeper {
         if (stored.progress?.origin === this.#log.origin) return stored;
         await this.#save(stored, { head: '' });
       } else if ((await this.#readProgress()).record?.version === stored.record?.version) {
-        await this.#repair(stored, head, trie);
+        if (!(await this.#followWitnesses(stored))) await this.#restore(stored, head, trie);
       }
-    }
-  }
-
-  /** Errors: `corrupt`. */
-  async #repair(stored: Stored, head: Head, known: Trie): Promise<void> {
-    try {
-      if (!(await this.#followWitnesses(stored))) await this.#restore(stored, head, known);
-    } catch (error) {
-      throw new HoldfastError(
-        'corrupt',
-        `this store does not have the files of commit ${head.number} of ${this.#log.origin}, and could not get them from the witnesses: ${errorMessage(error)}`,
-      );
     }
   }
 

@@ -31,6 +31,11 @@ export function writeFilesLine(line: Omit<FilesLine, 'id'>, policy: Policy): str
   return `files ${line.key.text} ${line.lock} ${line.generation} ${line.root} ${computeId(line, policy)}`;
 }
 
+/** The generation of a successor counts the commits that it includes, so a witness sees whether one is left out. */
+export function nextGeneration(generation: number, commits: number): number {
+  return generation + commits + 1;
+}
+
 /** A new witness does not know the votes of its predecessor. So the id binds a log to its witnesses. */
 function computeId({ key, lock, generation, root }: Omit<FilesLine, 'id'>, policy: Policy): string {
   const witnesses = policy.witnesses.map((witness) => witness.key.text).sort();
@@ -97,6 +102,12 @@ export class MetadataLog {
     const given = parseObject(json);
     const head = this.readHead(given?.head);
     return { head, trie: readProof(given?.proof, head.root) };
+  }
+
+  /** The line of a successor that starts with the state of `head`. */
+  draftSuccessor({ root, number }: Head): Omit<FilesLine, 'id'> {
+    const { key, lock, generation } = this.line;
+    return { key, lock, root, generation: nextGeneration(generation, number) };
   }
 
   draftHead(previous: Head, root: string): DraftHead {

@@ -1,18 +1,22 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { fillGaps, listChanges, listGaps, readParts, writeParts } from './parts.ts';
+import { listChanges, listGaps, PartReceiver, readParts, writeParts } from './parts.ts';
 import { hashTrie, listLeaves, type Trie, type Update, update } from './trie.ts';
 
 const change = fc.tuple(fc.nat(200).map(String), fc.option(fc.constantFrom('x', 'y'), { freq: 3 }));
 const batch = fc.uniqueArray(change, { selector: ([key]) => key, size: 'medium' });
 const toMap = (trie: Trie) => new Map(listLeaves(trie).map(({ key, value }) => [key, value]));
 
-function copy(source: Trie, older: Trie): { trie: Trie; messages: string[] } {
+function copy(
+  source: Trie,
+  older: Trie,
+  receiver = new PartReceiver(),
+): { trie: Trie; messages: string[] } {
   const messages: string[] = [];
-  let trie = fillGaps(hashTrie(source), [older], []);
+  let trie = receiver.fill(hashTrie(source), [older]);
   while (listGaps(trie).length > 0 && messages.length < 1_000) {
     messages.push(JSON.stringify(writeParts(source, listGaps(trie))));
-    trie = fillGaps(hashTrie(source), [older, trie], readParts(JSON.parse(messages.at(-1)!)));
+    trie = receiver.fill(hashTrie(source), [older], readParts(JSON.parse(messages.at(-1)!)));
   }
   return { trie, messages };
 }
@@ -40,6 +44,25 @@ test('messages fit into an answer, and leave out what the receiver has', () => {
   expect(copy(update(older, [['new', 'x']]), older).messages.join().length).toBeLessThan(30_000);
 });
 
+test('a newer root discards no node, until the nodes of other tries are too many', () => {
+  const build = (size: number, value: string) =>
+    update(
+      null,
+      Array.from({ length: size }, (_, i): Update => [`${i}`, value]),
+    );
+  const [first, receiver] = [build(2_000, 'x'), new PartReceiver()];
+  copy(first, null, receiver);
+  const second = update(first, [['new', 'x']]);
+  expect(listGaps(receiver.fill(hashTrie(second), []))).toEqual(['']);
+  receiver.trim(null);
+  expect(copy(second, null, receiver).messages.length).toBeLessThan(5);
+  const other = build(25_000, 'y');
+  receiver.fill(hashTrie(other), [], [other]);
+  receiver.trim(second);
+  expect(listGaps(receiver.fill(hashTrie(other), []))).toEqual(['']);
+  expect(listGaps(receiver.fill(hashTrie(second), []))).toEqual([]);
+}, 60_000);
+
 test('a part with another hash fills no gap', () => {
   const [certified, forged] = ['paid', 'unpaid'].map((value) =>
     update(null, [
@@ -48,5 +71,5 @@ test('a part with another hash fills no gap', () => {
     ]),
   );
   const parts = readParts(writeParts(forged!, ['', '0', '1']));
-  expect(listGaps(fillGaps(hashTrie(certified!), [forged!], parts))).toEqual(['']);
+  expect(listGaps(new PartReceiver().fill(hashTrie(certified!), [forged!], parts))).toEqual(['']);
 });

@@ -1,6 +1,6 @@
 /**
  * Copies a trie in parts. The receiver begins with the hash of the root, which is one *gap*. It fills each gap with a node
- * of that hash, from an older trie or from a part that it has received. So a sender can add nothing false.
+ * of that hash, from an older trie or from any part that it has received. So a sender can add nothing false.
  *
  * A path names a gap by the sides that lead to it. In `[0, [1, a, HASH], c]`, the gap has the path `01`.
  */
@@ -21,6 +21,8 @@ const PART_DEPTH = 5;
 const PARTS_BYTES = 32_768;
 /** A branch with the hash of one child. */
 const BRANCH_BYTES = 54;
+/** A receiver may keep this many nodes, and twice those of its copy, before it drops the nodes of other tries. */
+const SPARE_NODES = 50_000;
 
 /** The branches that are known to have no gap. With it, a search skips what has been copied. */
 const whole = new WeakSet<object>();
@@ -41,30 +43,59 @@ export function listGaps(trie: Trie): string[] {
   return paths;
 }
 
-/** `trie` may be the hash of a root. `older` and `parts` may have gaps too. */
-export function fillGaps(trie: Trie, older: readonly Trie[], parts: readonly Trie[]): Trie {
-  if (trie === null || trie === hashTrie(null)) return null;
-  const isNode = (one: Trie) => one !== null && typeof one !== 'string';
-  const byHash = new Map(parts.filter(isNode).map((part) => [hashTrie(part), part]));
-  const fill = (given: Node, near: readonly Node[]): Node => {
-    const hash = hashTrie(given);
-    const same = near.filter(isNode).filter((one) => hashTrie(one) === hash);
-    const found = same.find((one) => 'key' in one || whole.has(one));
-    const node = found ?? (isNode(given) ? given : (byHash.get(hash) ?? same[0] ?? given));
-    if (typeof node === 'string' || 'key' in node || whole.has(node)) return node;
-    const part = byHash.get(hash);
-    const sources = part ? [...near, part] : near;
-    const children = node.children.map((child, side) =>
-      fill(
-        child,
-        sources.flatMap((one) => descend(one, node.bit, side)),
-      ),
+/** Keeps nodes by their hash. So a trie that changes while it is copied needs only its new nodes. */
+export class PartReceiver {
+  #nodes = new Map<string, Node>();
+  #sizeMax = SPARE_NODES;
+
+  /** Returns what is known of the trie of `root`, and keeps the nodes of `parts` that belong to it. `older` has no gaps. */
+  fill(root: string, older: readonly Trie[], parts: readonly Trie[] = []): Trie {
+    if (root === hashTrie(null)) return null;
+    const offered = indexNodes(parts);
+    const fill = (hash: string, near: readonly Node[]): Node => {
+      const shared = near.find((one) => hashTrie(one) === hash);
+      if (shared) return shared;
+      let node = this.#nodes.get(hash) ?? offered.get(hash) ?? hash;
+      if (typeof node === 'string') return node;
+      if ('bit' in node && !whole.has(node)) {
+        const { bit } = node;
+        const below = (side: number) => near.flatMap((one) => descend(one, bit, side));
+        const children = node.children.map((child, side) => fill(hashTrie(child), below(side)));
+        node = { bit, children, hash };
+        if (children.every(isWhole)) whole.add(node);
+      }
+      this.#nodes.set(hash, node);
+      return node;
+    };
+    // The search marks the branches of older tries as whole.
+    for (const one of older) listGaps(one);
+    return fill(
+      root,
+      older.filter((one) => one !== null),
     );
-    return { bit: node.bit, children, hash };
+  }
+
+  /** Keeps only the nodes of `copy` if there are too many others. */
+  trim(copy: Trie): void {
+    if (this.#nodes.size <= this.#sizeMax) return;
+    this.#nodes = indexNodes([copy]);
+    this.#sizeMax = 2 * this.#nodes.size + SPARE_NODES;
+  }
+}
+
+function isWhole(node: Node): boolean {
+  return typeof node !== 'string' && ('key' in node || whole.has(node));
+}
+
+function indexNodes(tries: readonly Trie[]): Map<string, Node> {
+  const nodes = new Map<string, Node>();
+  const add = (node: Trie): void => {
+    if (node === null || typeof node === 'string') return;
+    nodes.set(hashTrie(node), node);
+    if ('bit' in node) node.children.forEach(add);
   };
-  // The search finds the whole branches of older tries, which are then shared and not copied.
-  for (const one of older) listGaps(one);
-  return fill(trie, older.filter(isNode));
+  tries.forEach(add);
+  return nodes;
 }
 
 /** The nodes of another trie that may be at one side of a branch with this bit. */

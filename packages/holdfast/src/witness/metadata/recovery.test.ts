@@ -5,6 +5,7 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { temporaryDirectory } from '../../../../../test/support/directory.ts';
 import { filesLine } from '../../../../../test/support/metadata.ts';
 import { startLocalGroup } from '../../../../../test/support/witnesses.ts';
+import { deferred } from '../../base/deferred.ts';
 import { type Client, connect } from '../../client/client.ts';
 import { generateSecretKey, parseSecretKey } from '../note.ts';
 import { applyPlan } from '../signer-store.ts';
@@ -37,15 +38,15 @@ async function start() {
   onTestFinished(() => group[Symbol.asyncDispose]());
   const key = join(temporaryDirectory(), 'orders.key');
   writeFileSync(key, secret);
-  const open = async (hf: Client, policy?: string) => {
-    const witnesses = group.open('alice', policy);
+  const open = async (hf: Client, policy?: string, holder: 'alice' | 'bob' = 'alice') => {
+    const witnesses = group.open(holder, policy);
     return await guardMetadata(await openKeeper(hf, { witnesses, key }), { hf, witnesses });
   };
   /** Does what `holdfast keeper continue` does. Returns the new policy. */
   const continueLog = async (): Promise<string> => {
     const log = MetadataLog.find(group.open().policy);
     const [head] = await exchangeHeads(log, group.open(), { mayHaveEnded: true });
-    const line = writeFilesLine({ ...log.line, generation: 2, root: head!.root }, log.policy);
+    const line = writeFilesLine(log.draftSuccessor(head!), log.policy);
     return group.policy.replace(/^files .*/m, line);
   };
   const stop = (name: string): void => {
@@ -148,6 +149,100 @@ test('a witness that has missed commits signs only when it has their files, and 
   const { items } = await group.engines[0]!.records({ prefix: 'witness/files/', limit: 1_000 });
   expect(items).toHaveLength(33 + 33 + 1 + 1);
 });
+
+test('a witness that has missed commits signs again, although commits are faster than each transfer', async () => {
+  const { group, stop, orders } = await start();
+  stop('d');
+  for (let i = 0; i < 20; i++) await record(orders, `${i}`);
+  let hasSigned = false;
+  let commit = deferred<void>();
+  group.network = async (sent) => {
+    if (sent.to === 'd' && sent.path === '/put-leaves') await commit.promise;
+    const answer = await group.deliver(sent);
+    hasSigned ||= sent.to === 'd' && sent.path === '/sign-commit' && answer.ok;
+    return answer;
+  };
+  for (let i = 0; i < 12 && !hasSigned; i++) {
+    await record(orders, `new-${i}`);
+    commit.resolve();
+    commit = deferred<void>();
+  }
+  expect(hasSigned).toBe(true);
+});
+
+test.each(['its own store', 'a backup', 'an empty store'])(
+  'a successor that leaves out an acknowledged commit is refused, with a keeper on %s',
+  async (from) => {
+    const { group, store, open, continueLog, stop, orders } = await start();
+    await record(orders, '1', 'unpaid');
+    const early = await continueLog();
+    const other = await newStore(from === 'a backup' ? store : undefined);
+    stop('d');
+    await record(orders, '1', 'paid');
+    await group.restart(early);
+    group.network = group.deliver;
+    const used = from === 'its own store' ? store : other;
+    const write = (guard: MetadataGuard) => guard.withLock('orders/2', () => {}, { wait: '2s' });
+    const read = (guard: MetadataGuard) => guard.verify('1', 'unpaid');
+    for (const use of [write, read])
+      await expect(open(used, early).then(use)).rejects.toThrow('leaves out commit 4');
+    const policy = await continueLog();
+    await group.restart(policy);
+    // Witness d may have voted for the refused successor, and must sign now.
+    stop('a');
+    const next = await open(used, policy);
+    await record(next, '2');
+    await next.verify('1', 'paid');
+  },
+);
+
+test('a witness with a commit that was never acknowledged joins a successor once that has a commit', async () => {
+  const { group, open, continueLog, stop, orders } = await start();
+  await record(orders, '1');
+  const policy = await continueLog();
+  group.network = (sent) =>
+    sent.path === '/put-leaves' || (sent.path === '/head' && sent.to !== 'a')
+      ? down()
+      : group.deliver(sent);
+  await expect(orders.withLock('orders/2', () => {}, { wait: '2s' })).rejects.toThrow('too few');
+  await group.restart(policy);
+  group.network = group.deliver;
+  const next = await open(await newStore(), policy);
+  await record(next, '3');
+  stop('b');
+  await record(next, '4');
+  expect(await listPaths(next)).toEqual([...'134']);
+});
+
+test('a keeper on a backup drops an old proposal of a holder that has been revoked since', async () => {
+  const { group, store, open, orders } = await start();
+  let backup: Promise<Client> | undefined;
+  group.network = async (sent) => {
+    if (sent.path === '/sign-commit') backup ??= newStore(store);
+    await backup;
+    return await group.deliver(sent);
+  };
+  for (const name of '12') await record(orders, name);
+  const policy = group.policy.replace(/^holder alice.*\n/m, '');
+  await group.restart(policy);
+  const next = await open(await backup!, policy, 'bob');
+  await record(next, '3');
+  expect(await listPaths(next)).toEqual([...'123']);
+});
+
+test.each(['/head', '/get-leaves'])(
+  'an empty keeper of a successor is unavailable while witnesses do not answer %s',
+  async (path) => {
+    const { group, open, continueLog, orders } = await start();
+    await record(orders, '1');
+    const [policy, store] = [await continueLog(), await newStore()];
+    await group.restart(policy);
+    group.network = (sent) => (sent.path === path ? down() : group.deliver(sent));
+    await expect(open(store, policy)).rejects.toMatchObject({ code: 'unavailable' });
+    group.network = group.deliver;
+    await (await open(store, policy)).verify('1', 'paid');
+  },
+);
 
 test('a witness gives the files to no stranger', async () => {
   const { group, orders } = await start();

@@ -3,13 +3,13 @@
  * if it has all leaves, so each certified state can be rebuilt from any of its honest signers (ADR 213).
  */
 import { SerialQueue } from '../../base/collections/serial-queue.ts';
-import type { Change } from '../../engine/contract.ts';
+import type { Change, StoredRecord } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Policy } from '../policy.ts';
 import { put, type SignerStore, unchanged } from '../signer-store.ts';
 import { leafChange, readLeaves, splitWrites } from './leaves.ts';
-import { type Head, MetadataLog, type State } from './log.ts';
-import { fillGaps, listChanges, listGaps } from './parts.ts';
+import { type Head, MetadataLog, nextGeneration, type State } from './log.ts';
+import { listChanges, listGaps, PartReceiver } from './parts.ts';
 import { hashJson, hashTrie, type Trie, type Update, update } from './trie.ts';
 
 /** The last vote for any log of one name. */
@@ -19,13 +19,21 @@ interface Vote {
   readonly updates: readonly Update[];
 }
 
+/** The newest certified commit of any log of one name. */
+interface LastCommit {
+  readonly generation: number;
+  readonly number: number;
+}
+
 interface Copy {
-  /** The stored leaves. They are older than the head while `next` has gaps. */
+  /** The stored leaves. They are older than the head until all leaves of the head are here. */
   trie: Trie;
   /** `trie` after the updates of the last vote. */
   voted: Trie;
-  /** What the witness has of the leaves of the head. */
-  next: Trie;
+  /** The nodes of all transfers and proposals since the last vote. */
+  received: PartReceiver;
+  /** What the witness has of the state that the keeper is sending. */
+  target: Trie;
 }
 
 export function headKey(origin: string): string {
@@ -39,11 +47,20 @@ function endedError(): HoldfastError {
   );
 }
 
+function newCopy(trie: Trie, voted: readonly Update[]): Copy {
+  return { trie, voted: update(trie, voted), received: new PartReceiver(), target: null };
+}
+
+function fill({ trie, voted, received }: Copy, root: string, parts?: readonly Trie[]): Trie {
+  return received.fill(root, [trie, voted], parts);
+}
+
 export class Replica {
   readonly log: MetadataLog;
   readonly #store: SignerStore;
   /** A successor has the same prefix, and so takes the leaves over. */
   readonly #prefix: string;
+  readonly #lastCommitKey: string;
   readonly #queue = new SerialQueue();
   #copy: Copy | undefined;
 
@@ -51,6 +68,7 @@ export class Replica {
     this.#store = store;
     this.log = log;
     this.#prefix = `witness/files/${hashJson(log.line.key.name)}/`;
+    this.#lastCommitKey = `witness/last-commit/${hashJson(log.line.key.name)}`;
   }
 
   /** Errors: `stale` unless the policy has this log, and those of `MetadataLog.find`. */
@@ -59,18 +77,37 @@ export class Replica {
     return new Replica(store, MetadataLog.find(policy, `${origin}`));
   }
 
-  /** A vote for a successor ends a log for good, also if the witness gets its old policy back. Errors: `stale`. */
+  /** Refuses a log that has ended, or that would undo a commit of its predecessor. Errors: `stale`. */
   async ensureCurrent(): Promise<void> {
+    await this.#ensureNotEnded();
+    await this.#ensureNoCommitIsSkipped();
+  }
+
+  /** A vote for a successor ends a log for good, also if the witness gets its old policy back. */
+  async #ensureNotEnded(): Promise<void> {
     const vote = await this.#readVote();
     if (vote && vote.origin !== this.log.origin && vote.generation >= this.log.line.generation)
       throw endedError();
   }
 
-  /** Stores the head if it is the newest. Returns the gaps that are left in the leaves of the newest. */
+  /** A quorum has stored each acknowledged commit, so a successor that starts before one gets no quorum. */
+  async #ensureNoCommitIsSkipped(): Promise<void> {
+    const { last } = await this.#readLastCommit();
+    const { generation } = this.log.line;
+    if (last.generation < generation && generation < nextGeneration(last.generation, last.number))
+      throw new HoldfastError(
+        'stale',
+        `this log leaves out commit ${last.number} of the previous log: repeat holdfast keeper continue with the old policy`,
+      );
+  }
+
+  /** Stores the head if it is the newest. Returns the gaps in its leaves, or none if the witness is up to date. */
   receive(head: Head, parts: readonly Trie[]): Promise<string[]> {
     return this.#inTurn(async (copy) => {
-      await this.#advance(copy, head, parts);
-      return listGaps(copy.next);
+      const trie = fill(copy, head.root, parts);
+      if (parts.length > 0) copy.target = trie;
+      const newest = await this.#advance(copy, head);
+      return hashTrie(copy.trie) === newest.root ? [] : listGaps(trie);
     });
   }
 
@@ -87,7 +124,9 @@ export class Replica {
     sign: (changes: readonly Change[]) => Promise<T>,
   ): Promise<T> {
     return this.#inTurn(async (copy) => {
-      const newest = await this.#advance(copy, state.head, [state.trie, trie]);
+      // A witness that is behind follows the proposals that it refuses. Otherwise a busy log would outrun each transfer.
+      for (const one of [state.trie, trie]) fill(copy, hashTrie(one), [one]);
+      const newest = await this.#advance(copy, state.head);
       // A keeper may repeat a commit that another keeper has completed.
       if (newest.number > state.head.number && newest.root !== hashTrie(trie))
         throw new HoldfastError(
@@ -107,7 +146,7 @@ export class Replica {
           throw error;
         },
       );
-      copy.voted = update(copy.trie, updates);
+      this.#copy = newCopy(copy.trie, updates);
       return signed;
     });
   }
@@ -122,15 +161,16 @@ export class Replica {
 
   #inTurn<T>(work: (copy: Copy) => Promise<T>): Promise<T> {
     return this.#queue.next(async () => {
-      await this.ensureCurrent();
+      await this.#ensureNotEnded();
       this.#copy ??= await this.#load();
+      this.#copy.received.trim(this.#copy.target);
       return await work(this.#copy);
     });
   }
 
   async #load(): Promise<Copy> {
     const trie = await readLeaves((query) => this.#store.read(query), this.#prefix);
-    return { trie, voted: update(trie, (await this.#readVote())?.updates ?? []), next: trie };
+    return newCopy(trie, (await this.#readVote())?.updates ?? []);
   }
 
   async #readVote(): Promise<Vote | undefined> {
@@ -138,18 +178,25 @@ export class Replica {
     return record && JSON.parse(record.value);
   }
 
+  async #readLastCommit(): Promise<{ record: StoredRecord | undefined; last: LastCommit }> {
+    const record = await this.#store.get(this.#lastCommitKey);
+    return { record, last: record ? JSON.parse(record.value) : { generation: 0, number: 0 } };
+  }
+
   /** Returns the newest head. The stored leaves change only when all those of that head are here. */
-  async #advance(copy: Copy, offered: Head, parts: readonly Trie[]): Promise<Head> {
+  async #advance(copy: Copy, offered: Head): Promise<Head> {
+    // A certified commit shows that a quorum has accepted the start of this log.
+    if (offered.number === 0) await this.#ensureNoCommitIsSkipped();
     const head = await this.#storeHead(offered);
-    copy.next = fillGaps(head.root, [copy.trie, copy.voted, copy.next], parts);
-    if (hashTrie(copy.trie) === head.root || listGaps(copy.next).length > 0) return head;
-    const changes = listChanges(copy.trie, copy.next).map((one) => leafChange(this.#prefix, one));
+    const next = fill(copy, head.root);
+    if (hashTrie(copy.trie) === head.root || listGaps(next).length > 0) return head;
+    const changes = listChanges(copy.trie, next).map((one) => leafChange(this.#prefix, one));
     // After a write that fails, only the store knows which leaves it has.
     this.#copy = undefined;
     for (const some of splitWrites(changes))
       await this.#store.change(async () => ({ expect: [], changes: some }));
-    copy.trie = copy.next;
-    copy.voted = copy.next;
+    copy.trie = next;
+    copy.voted = next;
     this.#copy = copy;
     return head;
   }
@@ -162,7 +209,13 @@ export class Replica {
       const known = this.log.readHead(stored?.value ?? '');
       newest = known.number >= offered.number ? known : offered;
       if (newest === known) return undefined;
-      return { expect: [unchanged(key, stored)], changes: [put(key, offered.text)] };
+      const { record, last } = await this.#readLastCommit();
+      const commit: LastCommit = { generation: this.log.line.generation, number: offered.number };
+      const later = commit.generation < last.generation ? last : commit;
+      return {
+        expect: [unchanged(key, stored), unchanged(this.#lastCommitKey, record)],
+        changes: [put(key, offered.text), put(this.#lastCommitKey, JSON.stringify(later))],
+      };
     });
     return newest;
   }

@@ -13,7 +13,7 @@ import type { SignerKey } from '../note.ts';
 import type { KnownWitness } from '../policy.ts';
 import type { Witness } from '../witness.ts';
 import type { MetadataLog, State } from './log.ts';
-import { fillGaps, listGaps, readParts, writeParts } from './parts.ts';
+import { listGaps, PartReceiver, readParts, writeParts } from './parts.ts';
 import { hashJson, type Trie } from './trie.ts';
 
 /** How a keeper reaches its witnesses. */
@@ -52,7 +52,7 @@ export class LeafSupplier {
   }
 
   async #send(witness: KnownWitness, { head, trie }: State): Promise<void> {
-    // Each message fills the first gap. So a witness that names it again has a newer head, or lies.
+    // Each message fills the first gap. So a witness that names it again has restarted, or lies.
     const filled = new Set<unknown>();
     for (let gaps: unknown[] = []; ; ) {
       const parts = writeParts(trie, gaps);
@@ -77,10 +77,11 @@ export async function answerPutLeaves(witness: Witness, request: string): Promis
 export async function fetchLeaves(link: Link, root: string, known: Trie): Promise<Trie> {
   const { controller, signal, unlink } = linkAbort(link.signal);
   const fetchFrom = async (witness: KnownWitness): Promise<Trie> => {
-    let trie = fillGaps(root, [known], []);
+    const receiver = new PartReceiver();
+    let trie = receiver.fill(root, [known]);
     for (let gaps = listGaps(trie); gaps.length > 0; ) {
       const answer = await post({ ...link, signal }, witness, ['get-leaves', { root, gaps }]);
-      trie = fillGaps(trie, [known], readParts(answer?.parts));
+      trie = receiver.fill(root, [known], readParts(answer?.parts));
       const [asked] = gaps;
       gaps = listGaps(trie);
       if (gaps[0] === asked)

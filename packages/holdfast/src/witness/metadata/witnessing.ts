@@ -78,7 +78,7 @@ interface HeadOptions {
 
 /**
  * Returns the heads of a quorum, the newest first. None is older than `offered`. Errors: those of `askWitnesses`, where
- * `stale` means that the log has ended.
+ * `stale` means that the log has ended, or leaves out a commit of its predecessor.
  */
 export async function exchangeHeads(
   log: MetadataLog,
