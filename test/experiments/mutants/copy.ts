@@ -72,12 +72,14 @@ export class Copy {
     const progress = join(this.#folder, 'progress.txt');
     writeFileSync(progress, '');
     const vitest = [
-      ...['node_modules/vitest/vitest.mjs', 'run', ...files, '--bail=1', '--maxWorkers=1'],
+      ...['node_modules/vitest/vitest.mjs', 'run', ...files, '--bail=1'],
       ...[`--testTimeout=${TEST_MS_MAX}`, '--reporter=./scripts/progress-reporter.mjs'],
       ...(only ? ['-t', only.replaceAll(' > ', ' ').replace(/[^\w ]/g, '.')] : []),
     ];
     const env = {
       ...process.env,
+      // The option `--maxWorkers` does not reach the projects of the configuration.
+      VITEST_MAX_WORKERS: '1',
       HOLDFAST_TEST_ORDER: files.join(),
       HOLDFAST_TEST_PROGRESS: progress,
       HOLDFAST_TEST_COVERAGE: coverage,

@@ -1,6 +1,7 @@
 /** Finds the test files that run the line of a planted fault. */
 import { readFileSync } from 'node:fs';
 import type { Profiler } from 'node:inspector';
+import { basename } from 'node:path';
 import { type Mutation, offsetOfLine } from './mutations.ts';
 
 /** A fault in a central line is reached by every test. Those beyond this time are left out, which can only lower the score. */
@@ -14,10 +15,12 @@ export interface CleanRun {
   readonly scripts: readonly Profiler.ScriptCoverage[];
 }
 
-/** The test beside the source comes first, and then the quickest. */
+/** Tests with the name of the source come first, because coverage misses child processes. The quickest follow. */
 export function chooseTests(runs: readonly CleanRun[], mutation: Mutation): string[] {
   const offset = offsetOfLine(readFileSync(mutation.file, 'utf8'), mutation);
-  const own = runs.filter(({ file }) => file === mutation.file.replace(/\.ts$/, '.test.ts'));
+  const own = runs.filter(
+    ({ file }) => basename(file, '.test.ts') === basename(mutation.file, '.ts'),
+  );
   const others = runs
     .filter((run) => !own.includes(run) && hasRun(run, mutation.file, offset))
     .sort((a, b) => a.tookMs - b.tookMs);
