@@ -5,7 +5,7 @@
 
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
-import { ETCD, LIBRARY } from '../../scripts/workspaces.mjs';
+import { LIBRARY } from '../../scripts/workspaces.mjs';
 
 const FOLDERS = ['packages', 'test', 'scripts', 'bench', 'examples'] as const;
 
@@ -53,18 +53,6 @@ export function isTest(path: string): boolean {
 /** Resolves a relative reference from the file that contains it. */
 export function resolveFrom(path: string, reference: string): string {
   return posix.join(posix.dirname(path), reference);
-}
-
-/**
- * Returns every file of the tree that a string names: an import, the URL of a worker, or a program.
- */
-export function references(file: SourceFile, tree: SourceTree): string[] {
-  const quoted = [...file.code.matchAll(/['"`]([^'"`\n]+\.(?:ts|mjs))['"`]/g)].map((m) => m[1]!);
-  return quoted
-    .flatMap((name) => [resolveFrom(file.path, name), posix.normalize(name)])
-    .filter((path) => tree.has(path))
-    .concat(importedFromLibrary(file, tree))
-    .concat(file.code.includes(`'${ETCD.manifest.name}'`) ? ETCD.entryPoints[0]!.source : []);
 }
 
 /** The files that define the names which a file imports from entry points of the library. */

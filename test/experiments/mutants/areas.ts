@@ -49,6 +49,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       ...['grants', 'marks', 'database', 'resource', 'gate', 'file', 'seals', 'postgres'].map(
         (folder) => `${SOURCES}/guard/${folder}/*`,
       ),
+      ...['database/durable', 'mysql', 'orms'].map((folder) => `${SOURCES}/guard/${folder}/*`),
       `${SOURCES}/test-authority.test.ts`,
       `${TESTS}/guard-*`,
     ],

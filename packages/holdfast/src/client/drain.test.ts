@@ -119,3 +119,10 @@ test('a client that closes delays only the locks that it has held', async () => 
   await held.release();
   expect(await queues()).toMatchObject([{ name: 'held' }]);
 });
+
+test('a drain whose work ends in time logs nothing', async () => {
+  const { hf, clock, finish, logged } = await setUp();
+  const work = () => new Promise<void>((resolve) => clock.wakeAt(clock.now() + 1_000, resolve));
+  await finish(Promise.all([hf.lock('a').run(work), hf.close({ drain: '30s' })]));
+  expect(logged).toEqual([]);
+});

@@ -33,3 +33,13 @@ test('a logger with a method for each level gets the fields first', () => {
   toLogFunction(logger)('warn', 'lost', { reason: 'revoked' });
   expect(logger.warn).toHaveBeenCalledWith({ reason: 'revoked' }, 'lost');
 });
+
+test('clients without a log warn about each error of a schedule or a leader, which no call returns', () => {
+  using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {});
+  const log = toLogFunction(undefined);
+  log('error', 'tick', { schedule: 's' });
+  log('error', 'leader', { election: 'e' });
+  log('error', 'call', {});
+  log('warn', 'retry', { schedule: 's' });
+  expect(warn.mock.calls.map(([text]) => text)).toEqual(['tick', 'leader']);
+});

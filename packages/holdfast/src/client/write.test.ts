@@ -115,3 +115,12 @@ it('a report of a stale token survives a lost answer, and is unknown if it is gi
   expect(await finish(hf.reportStale(1_000, { trusted: true }))).toEqual({ raised: true });
   expect((await finish(hf.lock('a').acquire())).token).toBeGreaterThan(1_000);
 });
+
+it('a unique name whose first attempt is refused reports that nothing has changed', async () => {
+  const { hf, tables } = await setUp();
+  tables.isFull = true;
+  await expect(hf.unique('ada').claim('1')).rejects.toMatchObject({
+    code: 'no-space',
+    outcome: 'rejected',
+  });
+});

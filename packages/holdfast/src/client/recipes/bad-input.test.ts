@@ -47,6 +47,9 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
     connect('etcd://127.0.0.1:1', { engine: { compactAfter: 5 } as never }),
   'a PostgreSQL engine with a mistyped option': () =>
     connect('postgres://127.0.0.1:1/a', { engine: { poll: 5 } as never }),
+  'a health check with a mistyped option': () =>
+    connect('memory:', { health: { helthy: () => true } as never }),
+  'a health check with a wrong time': () => connect('memory:', { health: { loopLag: 'short' } }),
   'a client with a wrong time': () => connect('memory:', { ttl: '5 seconds' }),
   'a forced release without a reason': () => hf.lock('x').forceRelease(missing),
   'a version as bigint': () => hf.cell('x').compareAndSet(7n as never, 'a'),

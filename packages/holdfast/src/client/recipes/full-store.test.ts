@@ -29,3 +29,17 @@ it('a client without a session can free locks and delete records', async () => {
     [],
   ]);
 });
+
+it('only a full store limits the sessions that hold nothing', async () => {
+  const { engine, tables } = await setUp();
+  const open = () =>
+    engine.open({
+      ttlMs: 1_000,
+      life: 'ttl',
+      by: { holder: 'a', host: 'b', pid: 1 },
+      namespace: '',
+    });
+  await Promise.all(Array.from({ length: 200 }, open));
+  tables.isFull = true;
+  await expect(open()).rejects.toMatchObject({ code: 'no-space' });
+});

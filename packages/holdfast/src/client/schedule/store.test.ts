@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { setUp } from '../../../../../test/support/clients.ts';
 import { turn } from '../../../../../test/support/waiting.ts';
 import { deferred } from '../../base/deferred.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
@@ -49,3 +50,18 @@ test.each(['removed', 'removed and defined again'])(
     expect(await isCancelled.promise).toBe(true);
   },
 );
+
+test('a schedule that was removed while its process was cut off does not get its pause back', async () => {
+  const { hf, other, link, pass } = await setUp();
+  hf.schedule('s', '0 0 1 1 *', () => {});
+  await pass(1_000);
+  await other.schedules.pause('s');
+  await pass(1_000);
+  const partition = link.partition();
+  link.cutStreams();
+  await other.schedules.remove('s');
+  await pass(1_000);
+  partition.uninstall();
+  await pass(60_000);
+  expect(await other.schedules.list()).toMatchObject([{ name: 's', state: 'waiting' }]);
+});

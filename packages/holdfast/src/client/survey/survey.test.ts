@@ -231,3 +231,12 @@ test.each([{ seenMs: [0, 0] }, { open: [0] }, { more: [[]] }, { cron: '1,'.repea
     expect(await gapsWith({ ...state, ...change })).toHaveLength(1);
   },
 );
+
+test('the newest refusal comes first', async () => {
+  const { hf, pass } = await setUp();
+  for (const token of [2, 3, 1]) {
+    hf.reportRefusal({ guard: 'http', resource: 'orders', token, mark: 9 });
+    await pass(2_000);
+  }
+  expect((await survey(hf.context)).refusals.map(({ token }) => token)).toEqual([1, 3, 2]);
+});

@@ -194,3 +194,17 @@ test('a restore stays above tokens that were ahead of the clock', async () => {
   await restore([backup], path);
   expect((await (await member(path)).status()).lastToken).toBeGreaterThan(2 ** 47);
 });
+
+test('a lock that was handed to a waiter is still held after a restart', async () => {
+  const path = temporaryDirectory();
+  const first = await member(path);
+  const sessions = [await first.open(SESSION), await first.open(SESSION)];
+  for (const { id } of sessions)
+    await first.apply({ session: id, number: 1, operations: [claim('a')] });
+  const [waiter] = (await first.queues({ exactly: ['a'] })).items[0]!.waiters;
+  await first.end(sessions[0]!.id);
+  await first.close();
+  expect((await (await member(path)).queues({ exactly: ['a'] })).items).toMatchObject([
+    { holders: [{ token: waiter!.token }], waiters: [] },
+  ]);
+});

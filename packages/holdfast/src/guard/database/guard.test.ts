@@ -121,6 +121,14 @@ describe.skipIf(!installed(...postgresCommands))(
       await fails(db.once('a', nothing, { wait: '300ms' }), 'deadline-exceeded');
     });
 
+    test.each(['listMarks', 'deleteMark'])(
+      '`once` is refused if the adapter lacks %s',
+      async (method) => {
+        const { open } = await start();
+        await fails(open({}, { [method]: undefined }).once('a', nothing), 'unsupported');
+      },
+    );
+
     test('slow work outlasts the idle limit and its wait', async () => {
       const { open, value } = await start();
       const slow = (tx: Sql) => pause(2_500).then(() => writeNote(tx, 'a', 'slow'));

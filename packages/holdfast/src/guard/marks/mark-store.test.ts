@@ -50,6 +50,18 @@ describe('stored marks', () => {
     warn.mockRestore();
   });
 
+  it('refuse new names that a client may have invented when they are full', async () => {
+    const table = MarkTable.openStandalone(fresh());
+    const marks = new FileMarks(table);
+    const raise = (given: VerifiedGrant) => marks.raise(given, 'reusable', 1);
+    await raise(grant(1));
+    vi.spyOn(table, 'sizeBytes', 'get').mockReturnValue(2 ** 28);
+    await expect(raise(grant(2, 'new'))).rejects.toMatchObject({ code: 'resource-exhausted' });
+    expect((await raise(grant(2))).admitted).toBe(true);
+    expect((await raise({ ...grant(2, 'new'), isSealed: true })).admitted).toBe(true);
+    await marks.close();
+  });
+
   it('are reported as unavailable while another process keeps them locked', async () => {
     const [root, clock] = [fresh(), new ManualClock()];
     const marks = new FileMarks(MarkTable.openStandalone(root, clock));
