@@ -22,7 +22,7 @@ const STEPS_MAX = 30;
 
 export const experiment: Experiment = {
   about:
-    'the algorithms of the laboratory cost what theory says, and survive their faults; its page shows them',
+    'the laboratory’s algorithms cost what theory says and survive faults; its page shows them',
   needs: { chromium: 'chromium' },
   run,
 };
