@@ -32,6 +32,11 @@ describe.each(['journal', 'checkpoint', 'changes', 'backup'])('%s', (name) => {
   });
 });
 
+test('a journal whose batches have shifted into the padding of an earlier one is not taken for torn', async () => {
+  const target = targets.find((one) => one.name === 'journal')!;
+  expect((await fuzzRecords(target, 1_263_140_409, { inputs: 1 })).finding).toBeUndefined();
+});
+
 describe('control: a reader of the journal with one fault is found out', () => {
   test.each(Object.keys(FAULTY_READERS))('it %s', async (name) => {
     const recovery = await plantInReader(scratch, name);

@@ -115,14 +115,16 @@ export function isTornEnd(file: Bytes, at: number, salt?: number): boolean {
   const hasHead = !isBlank(file, at, at + SECTOR_BYTES);
   if (hasHead && getUint32(file, at + HEAD_SUM_AT) !== headSum(file, at)) return false;
   const end = hasHead ? at + BATCH_HEAD + getUint32(file, at + 8) : at;
-  for (let next = at + roundToSectors(end - at); next < file.length; next += SECTOR_BYTES) {
+  const paddedEnd = at + roundToSectors(end - at);
+  for (let next = paddedEnd; next < file.length; next += SECTOR_BYTES) {
     // Checks the salt first, so that a value of a client is never decoded as a batch.
     if (getUint32(file, next + SALT_AT) === salt && decodeBatch(file, next)) return false;
   }
   if (!hasHead) return true;
   // The batch was longer than the rest of the segment, and the crash came before the file had grown.
   if (end > file.length) return file.length >= getUint32(file, at + SEGMENT_BYTES_AT);
-  return countBlank(file, at + SECTOR_BYTES, end) > getUint32(file, at + BLANKS_AT);
+  // A crash loses whole sectors. Zeros beside other bytes in the last sector are damage.
+  return countBlank(file, at + SECTOR_BYTES, paddedEnd) > getUint32(file, at + BLANKS_AT);
 }
 
 function headSum(file: Bytes, at: number): number {
