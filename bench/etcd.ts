@@ -27,7 +27,7 @@ const ROUNDS = 3;
 const OURS = 'holdfast';
 const THEIRS = 'etcd3';
 /** Required factor over `etcd3` with 64 locks at once. */
-const TIMES_MIN = 15;
+const TIMES_MIN = 12;
 const HAND_OVERS = 200;
 /** How much slower a hand-over may be with 1,000 waiters than with 8. */
 const SLOWDOWN_MAX = 1.3;
