@@ -64,15 +64,9 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   'client/schedule': CLIENT,
   'internal.ts': ['*'],
   'index.ts': [...CLIENT, 'engine/etcd-options.ts', 'engine/open.ts'],
-  guard: [...COMMON, 'client/schedule', 'postgres', 'guard/postgres/own-client.ts'],
-  // Loaded only by a guard that has got no client.
-  'guard/postgres/own-client.ts': [
-    ...CLIENT,
-    'engine',
-    'engine/open.ts',
-    'engine/postgres',
-    'postgres',
-  ],
+  guard: [...COMMON, 'client/schedule', 'postgres'],
+  'guard/index.ts': ['model', 'guard', 'database'],
+  database: [...CLIENT, 'engine', 'engine/open.ts', 'guard', 'http', 'postgres'],
   witness: [...CLIENT, 'engine/pages.ts', 'engine/open.ts', 'guard'],
   integrations: [...CLIENT, 'engine/pages.ts', 'guard', 'cli/run'],
   http: CLIENT,
@@ -205,7 +199,7 @@ const SOURCE_BANS: readonly Ban[] = [
     pattern: /\basync_hooks\b|\bAsyncLocalStorage\b/,
     instead: 'an argument: pools and queues pass the async context on to other tasks',
     // The storage belongs to Mongoose, and exists only if the application has asked for it.
-    except: ['guard/mongodb/clients.ts'],
+    except: ['database/mongodb/clients.ts'],
   },
   { pattern: /\bexport default\b/, instead: 'a named export' },
 ];

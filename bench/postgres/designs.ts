@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import { guardPostgres } from '../../packages/holdfast/src/guard/postgres/index.ts';
+import { guardPostgres } from '../../packages/holdfast/src/database/postgres/index.ts';
 import { holdfast, type Locks, runWith, serveLoads } from '../support/lock-client.ts';
 
 export const PROGRAM: string = import.meta.url;

@@ -7,7 +7,7 @@ import assert from 'node:assert/strict';
 import type { ChildProcess } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import { guardPostgres } from '../../packages/holdfast/src/guard/postgres/index.ts';
+import { guardPostgres } from '../../packages/holdfast/src/database/postgres/index.ts';
 import { connectKubernetes } from '../../packages/holdfast/src/integrations/kubernetes/index.ts';
 import type { Context, Experiment, Results } from '../../scripts/experiment.ts';
 import { accepts, stopProcess } from '../support/servers/daemon.ts';

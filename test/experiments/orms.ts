@@ -160,12 +160,12 @@ function runTests({ options, log }: Context): Report {
   const results = {
     PostgreSQL: run(
       '',
-      'guard/orms',
-      'guard/postgres/transaction.test',
-      'guard/postgres/with-lock.test',
+      'database/orms',
+      'database/postgres/transaction.test',
+      'database/postgres/with-lock.test',
     ),
-    MariaDB: run('MariaDB', 'guard/mysql'),
-    MySQL: run('MySQL', 'guard/mysql'),
+    MariaDB: run('MariaDB', 'database/mysql'),
+    MySQL: run('MySQL', 'database/mysql'),
   };
   return { ok: Object.values(results).every(Boolean), results, control: {} };
 }

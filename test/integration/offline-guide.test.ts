@@ -4,7 +4,10 @@ import { transformSync } from 'esbuild';
 import pg from 'pg';
 import { expect, it, onTestFinished } from 'vitest';
 import * as offline from '../../packages/holdfast/src/client/offline/index.ts';
-import { guardPostgres, protectTable } from '../../packages/holdfast/src/guard/postgres/index.ts';
+import {
+  guardPostgres,
+  protectTable,
+} from '../../packages/holdfast/src/database/postgres/index.ts';
 import * as holdfast from '../../packages/holdfast/src/index.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../support/servers/postgres.ts';

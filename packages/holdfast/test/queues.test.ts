@@ -15,7 +15,7 @@ import { type Redis, startRedis } from '../../../test/support/servers/redis.ts';
 import { within } from '../../../test/support/waiting.ts';
 import { deferred } from '../src/base/deferred.ts';
 import { connect } from '../src/client/client.ts';
-import { guardPostgres } from '../src/guard/postgres/index.ts';
+import { guardPostgres } from '../src/database/postgres/index.ts';
 
 const PAGE = readFileSync('docs/guides/queues.md', 'utf8');
 const [PROGRAM, BULLMQ, PG_BOSS] = [...PAGE.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code!);

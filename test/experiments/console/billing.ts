@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 import pg from 'pg';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { listenAt } from '../../../packages/holdfast/src/cli/metrics-server.ts';
-import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import type { Context } from '../../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
 

@@ -1,6 +1,6 @@
 /** `worker.ts URL PROVIDER`: a billing run that waits for the provider at its third payment, until it is killed. */
 import pg from 'pg';
-import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
 
 const [url, provider] = process.argv.slice(2) as [string, string];

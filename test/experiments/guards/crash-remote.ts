@@ -6,11 +6,11 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import {
   guardObjects,
   type ObjectGuard,
 } from '../../../packages/holdfast/src/guard/object/index.ts';
-import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
 import { guardRedis, type RedisGuard } from '../../../packages/holdfast/src/guard/redis/index.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { markOf } from '../../support/marks.ts';

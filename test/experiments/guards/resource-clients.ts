@@ -9,10 +9,10 @@ import { createConnection, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import { Redis } from 'ioredis';
 import pg from 'pg';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
 import { refusalOf } from '../../../packages/holdfast/src/guard/http/problems.ts';
 import { guardObjects } from '../../../packages/holdfast/src/guard/object/index.ts';
-import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
 import { guardRedis } from '../../../packages/holdfast/src/guard/redis/index.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 

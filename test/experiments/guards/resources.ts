@@ -15,13 +15,13 @@ import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import {
   guardCache,
   varnishCache,
   varnishVcl,
 } from '../../../packages/holdfast/src/guard/cache/index.ts';
 import { guardProxy } from '../../../packages/holdfast/src/guard/http/index.ts';
-import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
 import { guardStream } from '../../../packages/holdfast/src/guard/stream/index.ts';
 import { startVarnish } from '../../support/servers/cache.ts';
 import { ObjectServer } from '../../support/servers/object-server.ts';

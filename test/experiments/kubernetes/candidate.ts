@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
 import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
-import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { connectKubernetes } from '../../../packages/holdfast/src/integrations/kubernetes/index.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 

@@ -18,7 +18,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       `${SOURCES}/client/**`,
       `${SOURCES}/integrations/*`,
       `${SOURCES}/integrations/web-locks/*`,
-      `${SOURCES}/guard/database/guard.test.ts`,
+      `${SOURCES}/database/adapter/guard.test.ts`,
       `${SOURCES}/guard/grants/*`,
       `${SOURCES}/witness/group.test.ts`,
       `${TESTS}/*`,
@@ -42,14 +42,16 @@ export const AREAS: Readonly<Record<string, Area>> = {
   },
   guards: {
     share: 0.25,
-    sources: ['', '/grants', '/marks', '/database'].map((folder) => `${SOURCES}/guard${folder}/*`),
+    sources: ['guard', 'guard/grants', 'guard/marks', 'database', 'database/adapter'].map(
+      (folder) => `${SOURCES}/${folder}/*`,
+    ),
     tests: [
       `${SOURCES}/guard/attempts.test.ts`,
       `${SOURCES}/guard/fence.test.ts`,
-      ...['grants', 'marks', 'database', 'resource', 'gate', 'file', 'seals', 'postgres'].map(
+      ...['grants', 'marks', 'resource', 'gate', 'file', 'seals'].map(
         (folder) => `${SOURCES}/guard/${folder}/*`,
       ),
-      ...['database/durable', 'mysql', 'orms'].map((folder) => `${SOURCES}/guard/${folder}/*`),
+      `${SOURCES}/database/**`,
       `${SOURCES}/test-authority.test.ts`,
       `${TESTS}/guard-*`,
     ],

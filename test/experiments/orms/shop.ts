@@ -1,11 +1,11 @@
 /** What both processes of the experiment `orms` have: each client with its guard. */
 
-import type { DatabaseGuardOptions } from '../../../packages/holdfast/src/guard/index.ts';
-import { guardMysql } from '../../../packages/holdfast/src/guard/mysql/index.ts';
+import { guardMysql } from '../../../packages/holdfast/src/database/mysql/index.ts';
 import {
   guardPostgres,
   type PostgresGuard,
-} from '../../../packages/holdfast/src/guard/postgres/index.ts';
+} from '../../../packages/holdfast/src/database/postgres/index.ts';
+import type { DatabaseGuardOptions } from '../../../packages/holdfast/src/guard/index.ts';
 import { type Client, HoldfastError } from '../../../packages/holdfast/src/index.ts';
 import { ORMS, type Orm } from '../../support/orms/clients.ts';
 import { MYSQL_ORMS } from '../../support/orms/mysql-clients.ts';

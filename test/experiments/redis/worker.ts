@@ -7,7 +7,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import pg from 'pg';
 import { type Deferred, deferred } from '../../../packages/holdfast/src/base/deferred.ts';
-import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { connect, type Grant, HoldfastError } from '../../../packages/holdfast/src/index.ts';
 import { realRedlock } from '../../support/real-redlock.ts';
 import { type Command, type Event, type Settings, TTL_MS } from './messages.ts';

@@ -5,7 +5,7 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import type { Grant } from '../../../packages/holdfast/src/index.ts';
 import type { Entry } from '../chaos/messages.ts';
 import { append, bank, db, hf, report, serve, settings, stopSignal } from '../chaos/service.ts';

@@ -4,11 +4,11 @@
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import { findServerError } from '../../../packages/holdfast/src/guard/postgres/errors.ts';
+import { findServerError } from '../../../packages/holdfast/src/database/postgres/errors.ts';
 import {
   guardPostgres,
   type PostgresGuard,
-} from '../../../packages/holdfast/src/guard/postgres/index.ts';
+} from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { connect, HoldfastError } from '../../../packages/holdfast/src/index.ts';
 import {
   type Command,

@@ -2,8 +2,9 @@
  * Turns a process into a later release, by adding steps to the schemas of engine and guard. It is loaded with `--import`,
  * before the library reads the steps. The variable RELEASE names the release.
  */
+
+import { SOURCES as GUARD } from '../../../packages/holdfast/src/database/postgres/sql/gen/sources.ts';
 import { SOURCES as ENGINE } from '../../../packages/holdfast/src/engine/postgres/sql/gen/sources.ts';
-import { SOURCES as GUARD } from '../../../packages/holdfast/src/guard/postgres/sql/gen/sources.ts';
 
 export type Release = 'present' | 'compatible' | 'breaking' | 'unmarked';
 

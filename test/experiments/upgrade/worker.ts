@@ -1,7 +1,7 @@
 /** A process of `upgrade`. It uses locks, the guard and a schedule without a pause, and reports the result of each call. */
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
 
 export interface Outcome {

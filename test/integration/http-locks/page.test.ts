@@ -9,7 +9,7 @@ import { promisify } from 'node:util';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { type Client, connect } from '../../../packages/holdfast/src/client/client.ts';
-import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { installed } from '../../support/servers/daemon.ts';
 import { holdfast, waitForOutput } from '../../support/servers/holdfast.ts';
 import { type Postgres, postgresCommands, startPostgres } from '../../support/servers/postgres.ts';

@@ -1,14 +1,14 @@
 /** The subjects of the guard suite that keep their data in PostgreSQL, and an adapter for it with every optional method. */
 import pg from 'pg';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
-import { assembleGuard } from '../../../packages/holdfast/src/guard/database/guard.ts';
-import type { DatabaseAdapter } from '../../../packages/holdfast/src/guard/index.ts';
-import { withConnection } from '../../../packages/holdfast/src/guard/migration/database.ts';
-import { admitBackend, takeOver } from '../../../packages/holdfast/src/guard/migration/mark.ts';
+import { assembleGuard } from '../../../packages/holdfast/src/database/guard.ts';
 import {
   guardPostgres,
   refuseTransactionControl,
-} from '../../../packages/holdfast/src/guard/postgres/index.ts';
+} from '../../../packages/holdfast/src/database/postgres/index.ts';
+import type { DatabaseAdapter } from '../../../packages/holdfast/src/guard/index.ts';
+import { withConnection } from '../../../packages/holdfast/src/guard/migration/database.ts';
+import { admitBackend, takeOver } from '../../../packages/holdfast/src/guard/migration/mark.ts';
 import type { GuardFixture, GuardSubject } from '../../../packages/holdfast/src/testing/index.ts';
 
 export interface Sql {

@@ -10,7 +10,7 @@ import postgres4 from 'postgres4';
 import type {
   PostgresClient,
   TransactionOf,
-} from '../../../packages/holdfast/src/guard/postgres/index.ts';
+} from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { openPool } from './database.ts';
 import {
   type Library,

@@ -1,8 +1,11 @@
 /** The same few operations in each library that serves both PostgreSQL and MySQL. The compiler checks them against `OrmTransaction`. */
 import knex from 'knex';
 import { type Dialect, Kysely, sql } from 'kysely';
-import type { Foreign } from '../../../packages/holdfast/src/guard/orms/foreign.ts';
-import type { OrmClient, OrmTransaction } from '../../../packages/holdfast/src/guard/orms/index.ts';
+import type { Foreign } from '../../../packages/holdfast/src/database/orms/foreign.ts';
+import type {
+  OrmClient,
+  OrmTransaction,
+} from '../../../packages/holdfast/src/database/orms/index.ts';
 import { generatePrisma } from './prisma.ts';
 
 export interface Sale {

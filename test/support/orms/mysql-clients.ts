@@ -8,7 +8,7 @@ import { createPool, type RowDataPacket } from 'mysql2/promise';
 import type {
   MysqlClient,
   MysqlTransaction,
-} from '../../../packages/holdfast/src/guard/mysql/index.ts';
+} from '../../../packages/holdfast/src/database/mysql/index.ts';
 import {
   type Library,
   type Operations,

@@ -1,7 +1,7 @@
 /** Makes a subject of the guard suite from any client of PostgreSQL or MySQL. */
-import { guardMysql } from '../../../packages/holdfast/src/guard/mysql/index.ts';
-import type { OrmClient } from '../../../packages/holdfast/src/guard/orms/index.ts';
-import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { guardMysql } from '../../../packages/holdfast/src/database/mysql/index.ts';
+import type { OrmClient } from '../../../packages/holdfast/src/database/orms/index.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import type { GuardSubject } from '../../../packages/holdfast/src/testing/index.ts';
 import type { Library, Sale } from './libraries.ts';
 

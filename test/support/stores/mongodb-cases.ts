@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import { type ClientSession, MongoClient } from 'mongodb';
 import { type Model, Mongoose, type mongo } from 'mongoose';
-import { guardMongo } from '../../../packages/holdfast/src/guard/mongodb/index.ts';
+import { guardMongo } from '../../../packages/holdfast/src/database/mongodb/index.ts';
 import { startMongo } from '../servers/mongodb.ts';
 import { type Cases, type Fixture, held } from './cases.ts';
 import { mongoNotes } from './mongodb.ts';

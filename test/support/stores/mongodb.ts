@@ -1,6 +1,6 @@
 /** Notes in MongoDB, through the official driver. */
 import { type ClientSession, MongoClient } from 'mongodb';
-import { guardMongo } from '../../../packages/holdfast/src/guard/mongodb/index.ts';
+import { guardMongo } from '../../../packages/holdfast/src/database/mongodb/index.ts';
 import { startMongo } from '../servers/mongodb.ts';
 import type { Notes, Store } from './notes.ts';
 

@@ -5,7 +5,7 @@ import {
   type PoolConnection,
   type RowDataPacket,
 } from 'mysql2/promise';
-import { guardMysql } from '../../../packages/holdfast/src/guard/mysql/index.ts';
+import { guardMysql } from '../../../packages/holdfast/src/database/mysql/index.ts';
 import { startMysql } from '../servers/mysql.ts';
 import { byName, type Notes, type Store } from './notes.ts';
 

@@ -1,7 +1,7 @@
 /** Notes in PostgreSQL, through pg. */
 import { existsSync } from 'node:fs';
 import pg from 'pg';
-import { guardPostgres } from '../../../packages/holdfast/src/guard/postgres/index.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { openEmptyDatabase, readNote, writeNote } from '../guards/databases.ts';
 import { startPostgres } from '../servers/postgres.ts';
 import { eventually } from '../waiting.ts';

@@ -4,7 +4,7 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import Database from 'better-sqlite3';
-import { guardSqlite } from '../../../packages/holdfast/src/guard/sqlite/index.ts';
+import { guardSqlite } from '../../../packages/holdfast/src/database/sqlite/index.ts';
 import { freshDirectory } from '../servers/daemon.ts';
 import { buildBetterSqlite } from './better-sqlite3.ts';
 import { type Cases, type Fixture, held } from './cases.ts';

@@ -1,7 +1,7 @@
 /** Notes in SQLite. They use only what better-sqlite3 and node:sqlite have in common. */
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
-import { guardSqlite } from '../../../packages/holdfast/src/guard/sqlite/index.ts';
+import { guardSqlite } from '../../../packages/holdfast/src/database/sqlite/index.ts';
 import { buildBetterSqlite } from './better-sqlite3.ts';
 import { byName, type Notes, type Store } from './notes.ts';
 

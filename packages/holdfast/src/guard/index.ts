@@ -3,6 +3,27 @@
  * sealed tokens. Each guard of Holdfast is an entry point of its own.
  */
 
+export type { DatabaseAdapter, TransactionScope } from '../database/adapter/contract.ts';
+export type {
+  AsJson,
+  DurableCalls,
+  EffectAttempt,
+  EffectOptions,
+  EffectRecovery,
+  JobOptions,
+  JobRules,
+  JobRun,
+  OnceOptions,
+  ScheduleJobOptions,
+} from '../database/durable/calls.ts';
+export {
+  type DatabaseFenceOptions,
+  type DatabaseGuard,
+  type DatabaseGuardOptions,
+  type DatabaseLockOptions,
+  guardDatabase,
+} from '../database/guard.ts';
+export type { WorkContext } from '../database/joined-calls.ts';
 export type { GrantData, GrantLike, HeldGrant, LockKind } from '../model/grant.ts';
 export type {
   SealClaims,
@@ -19,27 +40,6 @@ export type {
   Jobs,
   ResolveEffectOptions,
 } from '../model/work.ts';
-export type { DatabaseAdapter, TransactionScope } from './database/adapter.ts';
-export type {
-  AsJson,
-  DurableCalls,
-  EffectAttempt,
-  EffectOptions,
-  EffectRecovery,
-  JobOptions,
-  JobRules,
-  JobRun,
-  OnceOptions,
-  ScheduleJobOptions,
-} from './database/durable/calls.ts';
-export {
-  type DatabaseFenceOptions,
-  type DatabaseGuard,
-  type DatabaseGuardOptions,
-  type DatabaseLockOptions,
-  guardDatabase,
-} from './database/guard.ts';
-export type { WorkContext } from './database/joined-calls.ts';
 export type { TokenRule } from './fence.ts';
 export {
   type Gate,

@@ -85,7 +85,7 @@ beforeAll(async () => {
 /** The files that open a guard, its cases, and whether this machine has its server. */
 const SUITES: readonly (readonly [files: string, cases: SuiteCase[], canRun?: boolean])[] = [
   ['guard/cache/agent.ts', guardSuite(cacheSubject)],
-  ['guard/database/guard.ts', guardSuite(adapterSubject(postgresUrl)), hasPostgres],
+  ['database/guard.ts', guardSuite(adapterSubject(postgresUrl)), hasPostgres],
   ['guard/file/guard.ts', guardSuite(fileSubject)],
   ['guard/gate/gate.ts', guardSuite(gateSubject)],
   ['guard/git/install.ts', guardSuite(gitSubject)],
@@ -93,16 +93,16 @@ const SUITES: readonly (readonly [files: string, cases: SuiteCase[], canRun?: bo
   ['guard/http/proxy.ts', guardSuite(proxySubject)],
   ['guard/migration/guard.ts', guardSuite(migrationSubject(postgresUrl)), hasPostgres],
   [
-    'guard/mongodb/guard.ts',
+    'database/mongodb/guard.ts',
     storeSuite(() => createMongoFixture(mongo.url), MONGO_CASES),
     hasMongo,
   ],
-  ['guard/mysql/guard.ts', guardSuite(ormSubject('mysql', () => mysql2)), hasMysql],
+  ['database/mysql/guard.ts', guardSuite(ormSubject('mysql', () => mysql2)), hasMysql],
   ['guard/object/guard.ts', guardSuite(objectSubject)],
-  ['guard/postgres/guard.ts', guardSuite(postgresSubject(postgresUrl)), hasPostgres],
+  ['database/postgres/guard.ts', guardSuite(postgresSubject(postgresUrl)), hasPostgres],
   ['guard/redis/guard.ts', guardSuite(redisSubject(() => redis.url)), hasRedis],
   ['guard/resource/guard.ts', guardSuite(resourceSubject())],
-  ['guard/sqlite/guard.ts', storeSuite(createSqliteFixture, SQLITE_CASES), hasCompiler],
+  ['database/sqlite/guard.ts', storeSuite(createSqliteFixture, SQLITE_CASES), hasCompiler],
   ['guard/stream/guard.ts', guardSuite(streamSubject)],
   ['witness/metadata/guard.ts', guardSuite(metadataSubject)],
 ];
@@ -114,7 +114,7 @@ for (const [files, cases, canRun = true] of SUITES) {
 }
 
 // `prove orms` runs the whole suite with Mongoose, and with node:sqlite.
-describe.skipIf(!hasMongo)('guard/mongodb/guard.ts with Mongoose', () => {
+describe.skipIf(!hasMongo)('database/mongodb/guard.ts with Mongoose', () => {
   for (const [name, run] of Object.entries(MONGOOSE_CASES))
     test(name, async () => withScene(await createMongooseFixture(mongo.url), run));
 });
@@ -123,7 +123,6 @@ describe('the list of suites', () => {
   const SHARED_PARTS = [
     'guard/grants/',
     'guard/marks/',
-    'guard/orms/',
     'guard/seals/',
     'guard/metrics.ts',
     'testing/guard/suite.ts',

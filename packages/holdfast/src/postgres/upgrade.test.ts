@@ -14,13 +14,13 @@ import {
 import { MAIN } from '../../../../test/support/servers/holdfast.ts';
 import { eventually, within } from '../../../../test/support/waiting.ts';
 import { systemClock } from '../base/node/system.ts';
+import { guardPostgres } from '../database/postgres/index.ts';
+import { GUARD_SCHEMA } from '../database/postgres/sql/schema.ts';
 import { open } from '../engine/postgres/open.ts';
 import { engineSchema, grantsSql } from '../engine/postgres/schema.ts';
 import { withConnection } from '../guard/migration/database.ts';
 import { takeOver } from '../guard/migration/mark.ts';
 import { SOURCES as MIGRATION_SOURCES } from '../guard/migration/sql/gen/sources.ts';
-import { guardPostgres } from '../guard/postgres/index.ts';
-import { GUARD_SCHEMA } from '../guard/postgres/sql/schema.ts';
 import { type Schema, stepsSql, versionSql, withRetriesSql } from './steps.ts';
 import { compareVersion } from './upgrade.ts';
 
@@ -45,7 +45,7 @@ const earlier = (schema: Schema): Schema => ({ ...schema, steps: schema.steps.sl
 const printSql = (...args: string[]): string =>
   String(execFileSync(process.execPath, [MAIN, 'sql', ...args]));
 
-test.each(['engine/postgres', 'guard/postgres', 'guard/migration'])(
+test.each(['engine/postgres', 'database/postgres', 'guard/migration'])(
   'the steps of %s are numbered from 1, without a gap',
   (folder) => {
     const files = readdirSync(`packages/holdfast/src/${folder}/sql`).filter((name) =>

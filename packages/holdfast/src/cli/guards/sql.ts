@@ -1,7 +1,8 @@
 /** `holdfast sql`: prints the steps that create and upgrade the schemas of Holdfast in PostgreSQL. */
+
+import { literal } from '../../database/postgres/literal.ts';
+import { type Roles, tryInstallSql } from '../../database/postgres/sql/schema.ts';
 import * as engine from '../../engine/postgres/schema.ts';
-import { literal } from '../../guard/postgres/literal.ts';
-import { type Roles, tryInstallSql } from '../../guard/postgres/sql/schema.ts';
 import { ownerSql, versionSql, withRetriesSql } from '../../postgres/steps.ts';
 import { Command } from '../command.ts';
 import { printDocument } from '../output.ts';

@@ -3,9 +3,9 @@
  * nothing: its address may be mistyped, and its version may be newer than that of the application.
  */
 import { existsSync } from 'node:fs';
-import type { DatabaseAdapter } from '../../guard/database/adapter.ts';
-import type { Port } from '../../guard/database/durable/port.ts';
-import type { SqliteDatabase } from '../../guard/sqlite/connection.ts';
+import type { DatabaseAdapter } from '../../database/adapter/contract.ts';
+import type { Port } from '../../database/durable/port.ts';
+import type { SqliteDatabase } from '../../database/sqlite/connection.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { importPeer } from '../../peer.ts';
 
@@ -30,7 +30,7 @@ export function findDriver(url: string): (url: string) => Promise<Connection> {
 
 async function connectPostgres(connectionString: string): Promise<Connection> {
   const { Pool } = await importPeer<typeof import('pg')>('pg', 'postgres://');
-  const { findPostgresPort } = await import('../../guard/postgres/guard.ts');
+  const { findPostgresPort } = await import('../../database/postgres/guard.ts');
   const pool = new Pool({
     connectionString,
     max: POOL_SIZE,
@@ -43,8 +43,8 @@ async function connectPostgres(connectionString: string): Promise<Connection> {
 
 async function connectMysql(uri: string): Promise<Connection> {
   const { createPool } = await importPeer<typeof import('mysql2')>('mysql2', 'mysql://');
-  const { chooseDriver } = await import('../../guard/mysql/clients/index.ts');
-  const { openAdapter } = await import('../../guard/mysql/guard.ts');
+  const { chooseDriver } = await import('../../database/mysql/clients/index.ts');
+  const { openAdapter } = await import('../../database/mysql/guard.ts');
   const pool = createPool({
     uri,
     connectionLimit: POOL_SIZE,
@@ -66,8 +66,8 @@ async function connectMysql(uri: string): Promise<Connection> {
 
 async function connectMongo(url: string): Promise<Connection> {
   const { MongoClient } = await importPeer<typeof import('mongodb')>('mongodb', 'mongodb://');
-  const { chooseDriver } = await import('../../guard/mongodb/clients.ts');
-  const { COLLECTION, mongoAdapter } = await import('../../guard/mongodb/adapter.ts');
+  const { chooseDriver } = await import('../../database/mongodb/clients.ts');
+  const { COLLECTION, mongoAdapter } = await import('../../database/mongodb/adapter.ts');
   const client = new MongoClient(url, {
     serverSelectionTimeoutMS: ANSWER_MS_MAX,
     socketTimeoutMS: ANSWER_MS_MAX,
@@ -87,8 +87,8 @@ async function connectMongo(url: string): Promise<Connection> {
 async function connectSqlite(url: string): Promise<Connection> {
   const path = url.replace(/^sqlite:(\/\/)?/i, '');
   if (!existsSync(path)) throw new HoldfastError('not-found', 'there is no such file');
-  const { SqliteAdapter } = await import('../../guard/sqlite/adapter.ts');
-  const sqlite = await import('../../guard/sqlite/connection.ts');
+  const { SqliteAdapter } = await import('../../database/sqlite/adapter.ts');
+  const sqlite = await import('../../database/sqlite/connection.ts');
   const database = new (await loadSqlite())(path);
   return {
     async findPort() {
@@ -115,7 +115,7 @@ async function loadSqlite(): Promise<new (path: string) => SqliteDatabase> {
 
 /** Leaves out the probe of `guardDatabase`, which writes. */
 async function openPort<Tx>(adapter: DatabaseAdapter<Tx>): Promise<Port<unknown>> {
-  const { assembleGuard } = await import('../../guard/database/guard.ts');
-  const { adapterPort } = await import('../../guard/database/adapter-port.ts');
+  const { assembleGuard } = await import('../../database/guard.ts');
+  const { adapterPort } = await import('../../database/adapter-port.ts');
   return adapterPort(assembleGuard(adapter, {}).database);
 }

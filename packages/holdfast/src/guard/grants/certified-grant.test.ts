@@ -8,11 +8,11 @@ import { turn } from '../../../../../test/support/waiting.ts';
 import { startLocalGroup } from '../../../../../test/support/witnesses.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { connect } from '../../client/client.ts';
+import { guardPostgres } from '../../database/postgres/index.ts';
 import { guardCache } from '../cache/index.ts';
 import { type FileGuardOptions, type Files, guardFiles } from '../file/index.ts';
 import { guardProxy } from '../http/index.ts';
 import { guardObjects } from '../object/index.ts';
-import { guardPostgres } from '../postgres/index.ts';
 import { guardRedis } from '../redis/index.ts';
 import { guardStream } from '../stream/index.ts';
 

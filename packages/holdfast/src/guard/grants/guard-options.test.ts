@@ -2,13 +2,13 @@
 import { Duplex, Writable } from 'node:stream';
 import { expect, test } from 'vitest';
 import { freshDirectory } from '../../../../../test/support/servers/daemon.ts';
+import { guardPostgres } from '../../database/postgres/guard.ts';
 import { guardCache } from '../cache/agent.ts';
 import { nginxCache } from '../cache/targets.ts';
 import { guardFiles } from '../file/guard.ts';
 import { guardHttp } from '../http/guard.ts';
 import { guardProxy } from '../http/proxy.ts';
 import { guardObjects } from '../object/guard.ts';
-import { guardPostgres } from '../postgres/guard.ts';
 import { guardRedis } from '../redis/index.ts';
 import { fetchSealKeys } from '../seals/fetched-seal-keys.ts';
 import { sealKeySet } from '../seals/seal.ts';

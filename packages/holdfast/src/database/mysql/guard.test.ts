@@ -1,0 +1,315 @@
+/** Each client on a real server. `prove orms --long` runs this file with all clients, and on MySQL too. */
+import { execFileSync } from 'node:child_process';
+import { setTimeout as pause } from 'node:timers/promises';
+import { createPool, type Pool, type RowDataPacket } from 'mysql2/promise';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import {
+  CREATE_SALES,
+  MYSQL_ORMS,
+  type MysqlOrm,
+} from '../../../../../test/support/orms/mysql-clients.ts';
+import { installed } from '../../../../../test/support/servers/daemon.ts';
+import { type Mysql, startMysql } from '../../../../../test/support/servers/mysql.ts';
+import { type Client, connect } from '../../client/client.ts';
+import { openMemoryEngine } from '../../engine/memory.ts';
+import type { DatabaseGuard } from '../../guard/index.ts';
+import type { Foreign } from '../orms/foreign.ts';
+import { guardMysql, type MysqlGuardOptions } from './index.ts';
+
+const product = process.env.HOLDFAST_TEST_MYSQL as 'MariaDB' | 'MySQL' | undefined;
+/** By default, one client for each driver. */
+const clients = product ? Object.keys(MYSQL_ORMS) : ['mysql2', 'Kysely', 'Prisma'];
+const lacking = !installed('mariadbd');
+let server: Mysql;
+let admin: Pool;
+let hf: Client;
+
+const select = async (text: string) => (await admin.query<RowDataPacket[]>(text))[0];
+const customers = async () =>
+  (await select('select customer from sales order by id')).map((row) => row.customer);
+
+beforeAll(async () => {
+  if (lacking) return;
+  server = await startMysql(product);
+  admin = createPool({ uri: server.url, multipleStatements: true });
+  await admin.query(`${CREATE_SALES}; create table stock (id int primary key, pieces int);
+    insert into stock values ${Array.from({ length: 50 }, (_, id) => `(${id}, 0)`)}; create procedure hidden() commit`);
+  hf = await connect(openMemoryEngine());
+}, 120_000);
+afterAll(async () => {
+  await Promise.all([hf?.close(), admin?.end()]);
+  await server?.stop();
+});
+beforeEach(async () => void (await admin.query('delete from sales')));
+
+describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
+  let orm: MysqlOrm;
+  let db: DatabaseGuard<unknown>;
+  const sell = async (tx: unknown, customer = 'ann') => await orm.sell(tx, { seat: '1', customer });
+  const record = (value: string) => `insert into sales (customer) values (${value})`;
+  const reopen = (options: MysqlGuardOptions) =>
+    guardMysql(orm.client, { hf, poolSize: 3, ...options });
+
+  beforeAll(async () => {
+    orm = await MYSQL_ORMS[name]!(server.url, 3);
+    db = await reopen({});
+  }, 60_000);
+  afterAll(() => orm.close());
+
+  it('refuses statements that commit by themselves', async () => {
+    for (const text of [
+      'commit',
+      'begin',
+      'create table t (a int)',
+      'call hidden()',
+      'set autocommit = 1',
+      'do 1; commit',
+      '/*! commit */',
+    ]) {
+      const refused = db.withLock('a', (tx) => sell(tx).then(() => orm.raw(tx, text)));
+      await expect(refused, text).rejects.toThrow();
+      expect(await customers(), text).toEqual([]);
+    }
+    const control = orm.transact(async (tx) => {
+      await sell(tx);
+      await orm.raw(tx, 'call hidden()');
+      throw new Error('no');
+    });
+    await expect(control).rejects.toThrow();
+    expect(await customers()).toEqual(['ann']);
+  });
+
+  it('goes on after a failed statement, and after a failed nested transaction', async () => {
+    const failing = (inner: unknown) =>
+      sell(inner, 'bob').then(() => Promise.reject(new Error('no')));
+    await db.withLock('a', async (tx) => {
+      await expect(async () => orm.raw(tx, 'insert into stock values (1, 0)')).rejects.toThrow();
+      if (orm.nest) await expect(orm.nest(tx, failing)).rejects.toThrow(/^no$/);
+      await sell(tx, "it's; commit");
+    });
+    expect(await customers()).toEqual(["it's; commit"]);
+  });
+
+  it('sends nothing after a deadlock, although the work has queued it and caught the error', async () => {
+    const work = async (tx: unknown): Promise<void> => {
+      const other = await admin.getConnection();
+      // InnoDB rolls back the transaction with fewer changes.
+      await other.query('begin; update stock set pieces = pieces + 1 where id > 5');
+      await orm.raw(tx, 'update stock set pieces = pieces + 1 where id = 1');
+      const waiting = other.query('update stock set pieces = 0 where id = 1; rollback');
+      const victim = orm.raw(tx, 'update stock set pieces = 0 where id = 9');
+      await Promise.allSettled([victim, orm.raw(tx, record("'queued'")), waiting]);
+      other.release();
+    };
+    await expect(db.withLock('a', work)).rejects.toMatchObject({ code: 'conflict' });
+    expect(await customers()).toEqual([]);
+    if (name !== 'mysql2') return;
+    await orm.transact(work);
+    expect(await customers(), 'control').toEqual(['queued']);
+  });
+
+  it('stores nothing after its connection was killed, or after its end', async () => {
+    const killed = db.withLock('a', async (tx) => {
+      await sell(tx);
+      await orm.raw(tx, `do get_lock('${name}', 0)`);
+      const { id } = (await select(`select is_used_lock('${name}') as id`))[0]!;
+      await admin.query(`kill ${id}`);
+      await sell(tx).catch(() => sell(tx));
+    });
+    await expect(killed).rejects.toMatchObject({ code: 'unavailable' });
+    const { ended } = await db.withLock('a', (tx) => ({ ended: tx }));
+    await db.withLock('a', () => expect(sell(ended)).rejects.toThrow());
+    expect(await customers()).toEqual([]);
+  });
+
+  it('reports a lost connection as such, although the client wraps the error', async () => {
+    const killed = db.withLock('a', (tx) => orm.raw(tx, 'do sleep(40)')).catch((error) => error);
+    const find = () =>
+      select("select id from information_schema.processlist where info = 'do sleep(40)'");
+    await expect.poll(find, { timeout: 10_000 }).toHaveLength(1);
+    await admin.query(`kill ${(await find())[0]!.id}`);
+    expect(await killed).toMatchObject({ name: 'HoldfastError', code: 'unavailable' });
+  });
+
+  it('ends the running statement at the time limit', async () => {
+    const hung = db.withLock('a', (tx) => sell(tx).then(() => orm.raw(tx, 'do sleep(50)')), {
+      timeLimit: '300ms',
+    });
+    await expect(hung).rejects.toMatchObject({ code: 'deadline-exceeded' });
+    await hf.lock('a').run((grant) => db.enter(grant, (tx) => sell(tx, 'bob'), { wait: '3s' }));
+    expect(await customers()).toEqual(['bob']);
+  });
+
+  it('outlives `idleTimeout` while the work awaits, but not while the process is paused', async () => {
+    const hasty = await reopen({ idleTimeout: '1s' });
+    await hasty.withLock('a', (tx) => pause(1_300).then(() => sell(tx)));
+    const paused = hasty.withLock('a', async (tx) => {
+      await sell(tx, 'paused');
+      // The other process waits for the mark, and this one waits for the other.
+      const program = `const c = require('mysql2').createConnection('${server.url}');
+        c.query('select * from holdfast_marks for update', (error) => process.exit(error ? 1 : 0))`;
+      execFileSync(process.execPath, ['-e', program], { timeout: 8_000 });
+    });
+    await expect(paused).rejects.toMatchObject({ code: 'unavailable' });
+    await hasty.withLock('a', (tx) => sell(tx, 'bob'));
+    expect(await customers()).toEqual(['ann', 'bob']);
+  });
+
+  it('gives the connection its settings back', async () => {
+    const single = await MYSQL_ORMS[name]!(server.url, 1);
+    onTestFinished(async () => void (await single.close()));
+    const settings = record(
+      "concat_ws(' ', connection_id(), @@wait_timeout, @@net_read_timeout, @@net_write_timeout, @@innodb_lock_wait_timeout, @@autocommit)",
+    );
+    await single.raw(single.client, 'set wait_timeout = 777');
+    await single.raw(single.client, settings);
+    const own = await guardMysql(single.client, { hf, poolSize: 1 });
+    await own.withLock('a', (tx) => single.raw(tx, settings));
+    await expect(own.withLock('a', () => Promise.reject(new Error('no')))).rejects.toThrow(/^no$/);
+    await single.raw(single.client, settings);
+    const [before, within, after] = await customers();
+    expect(within).not.toBe(before);
+    expect(after).toBe(before);
+  });
+
+  it('sees the newest rows under a joined lock, and commits both or neither', async () => {
+    const failing = db.withLock('a', async (tx) => {
+      await orm.find(tx, '1');
+      await sell(orm.client, 'meanwhile');
+      expect(
+        await db.withLock('b', (same) => sell(same).then(() => orm.find(same, '1')), {
+          within: tx,
+        }),
+      ).toHaveLength(2);
+      await db.withLock('a', () => {});
+    });
+    await expect(failing).rejects.toMatchObject({ code: 'deadlock' });
+    expect(await customers()).toEqual(['meanwhile']);
+  });
+
+  it('fences a transaction of the application, unless its snapshot misses a commit', async () => {
+    const lock = `own/${name}`;
+    const [old, next] = [await hf.lock(lock).run(String), await hf.lock(lock).run(String)];
+    const sellWith = (grant: string, before?: (tx: unknown) => PromiseLike<unknown>) =>
+      orm.transact(async (tx) => {
+        await before?.(tx);
+        await db.fence(grant, { within: tx, lock });
+        await sell(tx, grant === old ? 'old' : 'next');
+      });
+    await sellWith(old);
+    const readEarly = (tx: unknown) => orm.find(tx, '1').then(() => db.enter(old, sell, { lock }));
+    await expect(sellWith(next, readEarly)).rejects.toMatchObject({ code: 'conflict' });
+    await sellWith(next);
+    await expect(sellWith(old)).rejects.toMatchObject({ code: 'stale' });
+    await expect(db.fence(next, { within: orm.client, lock })).rejects.toMatchObject({
+      code: 'invalid-argument',
+    });
+    expect(await customers()).toEqual(['old', 'ann', 'next']);
+  });
+});
+
+describe.skipIf(lacking)('the guard', () => {
+  it('refuses a table without transactions, with the remedy', async () => {
+    await admin.query('create table visits (id int) engine = MyISAM');
+    onTestFinished(async () => void (await admin.query('drop table visits')));
+    await expect(guardMysql(admin)).rejects.toMatchObject({
+      code: 'unsupported',
+      message: expect.stringContaining('alter table `visits` engine = InnoDB'),
+    });
+    await guardMysql(admin, { unprotectedTables: ['visits'] });
+  });
+
+  it('needs no right to create tables once its own exists', async () => {
+    await admin.query(
+      "create database other; create user app@'127.0.0.1'; grant select, insert, update, delete on other.* to app@'127.0.0.1'",
+    );
+    const url = server.url.replace('/test', '/other');
+    const [owner, app] = [createPool(url), createPool(url.replace('root', 'app'))];
+    onTestFinished(() => owner.end().then(() => app.end()));
+    await expect(guardMysql(app)).rejects.toMatchObject({
+      code: 'permission-denied',
+      message: expect.stringContaining('create table'),
+    });
+    await guardMysql(owner);
+    await guardMysql(app);
+  });
+
+  it('forgets unused marks, and still refuses their tokens', async () => {
+    const db = await guardMysql(admin, { hf, forgetAfter: '200ms' });
+    onTestFinished(db.close);
+    const old = await hf.lock('unused').run(String);
+    await db.withLock('unused', () => {});
+    const find = () => select("select 1 from holdfast_marks where mark like '%unused%'");
+    expect(await find()).toHaveLength(1);
+    await expect.poll(() => db.withLock('a', find), { timeout: 10_000 }).toEqual([]);
+    await expect(db.enter(old, () => {}, { lock: 'unused' })).rejects.toMatchObject({
+      code: 'too-old',
+    });
+  });
+
+  it('sends the values that a query had when it was called', async () => {
+    const row = { customer: '' };
+    await (await guardMysql(admin, { hf })).withLock('a', (tx) =>
+      Promise.all(
+        ['ann', 'bob'].flatMap((customer) => {
+          row.customer = customer;
+          const sql = 'insert into sales set ?';
+          return [tx.query(sql, row), tx.query({ sql, values: [row] })];
+        }),
+      ),
+    );
+    expect(await customers()).toEqual(['ann', 'ann', 'bob', 'bob']);
+  });
+
+  it('keeps the connection from the work', async () => {
+    await (await guardMysql(admin, { hf })).withLock('a', async (tx) => {
+      for (const method of [
+        'commit',
+        'rollback',
+        'beginTransaction',
+        'release',
+        'destroy',
+        'prepare',
+        'changeUser',
+      ])
+        await expect(async () => (tx as Foreign)[method](), method).rejects.toThrow('not allowed');
+    });
+  });
+
+  it.each<[string, (tx: Foreign) => AsyncIterable<unknown>]>([
+    ['mysql2', (tx) => tx.connection.query('select * from stock').stream()],
+    ['Kysely', (tx) => tx.selectFrom('stock').selectAll().stream()],
+    ['Knex', (tx) => tx('stock').stream()],
+    ['TypeORM', (tx) => tx.queryRunner.stream('select * from stock')],
+  ])('refuses a stream of %s, which would block the transaction', async (name, stream) => {
+    const orm = await MYSQL_ORMS[name]!(server.url, 1);
+    onTestFinished(async () => void (await orm.close()));
+    const db = await guardMysql(orm.client, { hf });
+    const streaming = db.withLock('a', async (tx) => {
+      for await (const _ of await stream(tx)) await orm.raw(tx, 'do 1');
+    });
+    await expect(streaming).rejects.toThrow('in pages');
+    await db.withLock('a', (tx) => orm.raw(tx, 'do 1'));
+  });
+
+  it('runs `afterCommit` without the connection and the lock, and passes its error on', async () => {
+    const orm = await MYSQL_ORMS.Sequelize!(server.url, 1);
+    onTestFinished(async () => void (await orm.close()));
+    const db = await guardMysql(orm.client, { hf });
+    const hook = () => db.withLock('a', () => Promise.reject(new Error('no')), { wait: '1s' });
+    const work = (tx: Foreign) => tx.afterCommit(hook);
+    await expect(db.withLock('a', work)).rejects.toThrow(/^no$/);
+    await expect(hf.lock('b').run((grant) => db.enter(grant, work))).rejects.toThrow(/^no$/);
+  });
+
+  it('commits a tick once, although the server crashes during it', async () => {
+    const db = await guardMysql(admin, { hf });
+    let runs = 0;
+    const schedule = db.schedule('billing', '0 0 1 1 *', async (tx) => {
+      await tx.query("insert into sales (customer) values ('ann')");
+      if (++runs === 1) server = await server.kill().then(server.restart);
+    });
+    await schedule.run();
+    expect([runs, await customers()]).toEqual([2, ['ann']]);
+  }, 60_000);
+});

@@ -1,0 +1,882 @@
+/** The guard's SQL: the rule, the function `admit`, and protected tables. */
+import fc from 'fast-check';
+import pg from 'pg';
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { lateKeys } from '../../../../../test/support/late-keys.ts';
+import { grantOfStep, RULE_CASES } from '../../../../../test/support/rule-cases.ts';
+import { installed } from '../../../../../test/support/servers/daemon.ts';
+import {
+  type PgBouncer,
+  type Postgres,
+  postgresCommands,
+  startPgBouncer,
+  startPostgres,
+} from '../../../../../test/support/servers/postgres.ts';
+import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
+import { generateSealKey, sealKeySet, sealToken } from '../../guard/seals/seal.ts';
+import type { GrantData } from '../../model/grant.ts';
+import { databaseError } from './errors.ts';
+import { guardPostgres, type PostgresGuard, protectTable, unprotectTable } from './index.ts';
+import { literal } from './literal.ts';
+import { installSql } from './sql/schema.ts';
+
+/** A grant whose holder never notices its loss. */
+const held = (lock: string, token: number) => ({ lock, token, ensureHeld: () => {} });
+
+/** Calls the SQL function, as a program in another language does. */
+async function admit(tx: pg.PoolClient, grant: GrantData, rule = 'reusable'): Promise<void> {
+  const { lock, token, generation, sessionId, authorityName } = grant;
+  const text =
+    'select holdfast_guard.admit($1, $2, $3, generation => $4, session => $5, authority => $6)';
+  await tx.query(text, [lock, token, rule, generation, sessionId, authorityName]).catch((error) => {
+    throw databaseError(error);
+  });
+}
+
+const admitRead = (tx: pg.PoolClient, grant: GrantData) => admit(tx, grant, 'read');
+
+async function markOf(pool: pg.Pool, lock: string): Promise<number> {
+  return Number(
+    (await pool.query('select holdfast_guard.mark_of($1) as mark', [lock])).rows[0].mark,
+  );
+}
+
+const lacking = !installed(...postgresCommands, 'pgbouncer');
+
+describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgresql-15)', () => {
+  let server: Postgres;
+  let pooler: PgBouncer;
+  let pool: pg.Pool;
+  let guard: PostgresGuard<pg.PoolClient>;
+
+  beforeAll(async () => {
+    server = await startPostgres({ settings: { fsync: 'off' } });
+    pooler = await startPgBouncer(server);
+    pool = new pg.Pool({ connectionString: server.url, max: 8 });
+    guard = await guardPostgres(pool);
+  });
+
+  afterAll(async () => {
+    await pool?.end();
+    await pooler?.stop();
+    await server?.stop();
+  });
+
+  beforeEach(async () => {
+    await pool.query('drop table if exists seat, account');
+    await pool.query(
+      'delete from holdfast_guard.mark; delete from holdfast_guard.authority; delete from holdfast_guard.floor; insert into holdfast_guard.floor (token) values (0)',
+    );
+    await pool.query('create table seat (id text primary key, owner text)');
+    await pool.query('create table account (id text primary key, balance int)');
+  });
+
+  async function transaction<T>(body: (tx: pg.PoolClient) => Promise<T>, from = pool): Promise<T> {
+    const tx = await from.connect();
+    try {
+      await tx.query('begin');
+      const result = await body(tx);
+      await tx.query('commit');
+      return result;
+    } catch (error) {
+      await tx.query('rollback');
+      throw error;
+    } finally {
+      tx.release();
+    }
+  }
+
+  it('can be installed by many processes that start together', async () => {
+    const start = async (): Promise<void> => {
+      await pool.query(installSql({ apps: ['pg_monitor'] }));
+      await protectTable(pool, 'seat', { lock: 'seat/{id}' });
+    };
+    for (let round = 0; round < 5; round++) await Promise.all(Array.from({ length: 8 }, start));
+  });
+
+  it('can be opened by many processes at the same time if the default isolation is serializable', async () => {
+    const options = '-c default_transaction_isolation=serializable';
+    const strict = new pg.Pool({ connectionString: server.url, max: 8, options });
+    const open = (): Promise<unknown> => guardPostgres(strict);
+    await Promise.all(Array.from({ length: 40 }, open)).finally(() => strict.end());
+  });
+
+  it('protects a table again without waiting for those that use it', async () => {
+    await pool.query(`drop table if exists event;
+      create table event (id int) partition by list (id);
+      create table event_1 partition of event for values in (1)`);
+    const protect = async (): Promise<void> => {
+      await protectTable(pool, 'seat', { lock: 'seat/{id}' });
+      await protectTable(pool, 'event', { lock: 'events' });
+    };
+    await protect();
+    await transaction(async (tx) => {
+      await tx.query('select * from seat, event');
+      await protect();
+    });
+    // A trigger that was disabled, as for an import, is replaced.
+    await pool.query('alter table seat disable trigger all');
+    await protect();
+    await expect(pool.query('delete from seat')).resolves.toBeDefined();
+    await expect(pool.query(`insert into seat values ('1')`)).rejects.toMatchObject({
+      code: 'HF002',
+    });
+  });
+
+  it('opens and protects again while another transaction has locked a partition', async () => {
+    await pool.query(`drop table if exists event;
+      create table event (id int) partition by list (id);
+      create table event_1 partition of event for values in (1)`);
+    await protectTable(pool, 'event', { lock: 'events' });
+    const options = '-c lock_timeout=1000';
+    const starting = new pg.Pool({ connectionString: server.url, max: 1, options });
+    await transaction(async (tx) => {
+      await tx.query('lock table event_1 in access exclusive mode');
+      await guardPostgres(starting);
+      await protectTable(starting, 'event', { lock: 'events' });
+    }).finally(() => starting.end());
+  });
+
+  it('gives up to protect a table that is in use, because all others would wait', async () => {
+    await transaction(async (tx) => {
+      await tx.query('select * from seat');
+      await expect(protectTable(pool, 'seat', { lock: 'seats' })).rejects.toMatchObject({
+        code: 'deadline-exceeded',
+        message: expect.stringContaining('try again'),
+      });
+    });
+    await protectTable(pool, 'seat', { lock: 'seats' });
+  });
+
+  it.each(RULE_CASES)('follows the rule: $name', async ({ floor = 0, steps }) => {
+    await pool.query('update holdfast_guard.floor set token = $1', [floor]);
+    const db = await guardPostgres(pool, { lock: 'r', kind: 'read-write-lock' });
+    for (const step of steps) {
+      const grant = grantOfStep('r', step);
+      const rule = step.access === 'single-use' ? step.access : undefined;
+      const shown = step.access === 'fence' ? db.fence(grant) : db.enter(grant, () => {}, { rule });
+      const verdict = await shown.then(
+        () => 'admitted',
+        (error) => error.code,
+      );
+      expect(verdict, JSON.stringify(step)).toBe(step.expected);
+    }
+  });
+
+  it('names the holder that has raised the mark', async () => {
+    await guard.fence({ ...held('seat/1', 34), holder: 'worker-2' });
+    const stale = guard.fence(held('seat/1', 33));
+    await expect(stale).rejects.toThrow(/^stale: token 33 < mark 34 \(raised by worker-2 at 20/);
+  });
+
+  it('needs the name of the lock for a received grant, and lets no reader write', async () => {
+    const text = JSON.stringify(held('seat/1', 5));
+    const clear = (tx: pg.PoolClient) => tx.query('delete from seat');
+    await expect(guard.enter(text, clear)).rejects.toThrow('say which one');
+    await guard.enter([text], clear, { lock: 'seat/1' });
+    const reader = { ...held('r', 5), kind: 'read-write-lock', mode: 'read' } as const;
+    await expect(guard.enter(reader, clear)).rejects.toThrow('read-only transaction');
+  });
+
+  it('forgets unused marks, but none that is read, or ahead of the clock', async () => {
+    const marks = { unused: 5, read: 3, invented: 2 ** 52 };
+    for (const [lock, token] of Object.entries(marks)) await guard.fence(held(lock, token));
+    await transaction((tx) => admitRead(tx, held('unused', 8)));
+    await pool.query(
+      `update holdfast_guard.mark set at = '2020-01-01'; update holdfast_guard.reader set at = '2020-01-01'`,
+    );
+    await transaction((tx) => admitRead(tx, held('read', 4)));
+    const forgetful = await guardPostgres(pool, { forgetAfter: '1h' });
+    const unaware = transaction(async (tx) => {
+      await tx.query('set transaction isolation level repeatable read; select from seat');
+      await forgetful.fence(held('used', 2));
+      await forgetful.close();
+      await admit(tx, held('new', 7));
+    });
+    await expect(unaware).rejects.toMatchObject({ code: 'conflict' });
+    const { rows } = await pool.query('select resource from holdfast_guard.mark order by 1');
+    expect(rows.map(({ resource }) => resource)).toEqual(['invented', 'read', 'used']);
+    await expect(guard.fence(held('unused', 7))).rejects.toMatchObject({ code: 'too-old' });
+    await guard.fence(held('used', 2));
+    await guard.fence(held('unused', 9));
+  });
+
+  it('writes any text into SQL unchanged, whatever the settings of the session', async () => {
+    const unit = fc.oneof(
+      fc.constantFrom(...`'"\\$?;-\n`),
+      fc.string({ unit: 'binary', maxLength: 1 }),
+    );
+    const texts = fc.sample(fc.string({ unit }), 2_000).filter((text) => !text.includes('\0'));
+    const select = `select encode(convert_to(one, 'UTF8'), 'hex') as hex from unnest(${literal(texts)}) one`;
+    for (const setting of ['standard_conforming_strings = off', `client_encoding = 'SJIS'`]) {
+      const { rows } = await transaction((tx) =>
+        tx.query(`set local ${setting}`).then(() => tx.query(select)),
+      );
+      expect(rows.map(({ hex }) => String(Buffer.from(hex, 'hex')))).toEqual(texts);
+    }
+    await expect(guard.fence(held('a\0', 5))).rejects.toMatchObject({ code: 'invalid-argument' });
+  });
+
+  it('refuses a number above the highest token', async () => {
+    const call = transaction((tx) => admit(tx, held('r', 2 ** 53)));
+    await expect(call).rejects.toMatchObject({ code: 'token-invalid' });
+  });
+
+  it('reports an unreachable database, and that nothing has changed', async () => {
+    const opening = guardPostgres(new pg.Pool({ host: '127.0.0.1', port: 1 }));
+    await expect(opening).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+  });
+
+  it('reports a refused login, also behind PgBouncer', async () => {
+    for (const { url } of [server, pooler]) {
+      const stranger = new pg.Pool({ connectionString: url.replace('postgres@', 'nobody@') });
+      await expect(guardPostgres(stranger)).rejects.toMatchObject({ code: 'unauthenticated' });
+    }
+  });
+
+  it('admits a holder that has written as a reader in plain SQL, without a generation', async () => {
+    await transaction((tx) => admit(tx, held('r', 5)));
+    const read = `begin; select holdfast_guard.admit('r', 5, 'read'); commit`;
+    await expect(pool.query(read)).resolves.toBeDefined();
+  });
+
+  it('refuses writes when the column that names the lock of each row was renamed', async () => {
+    await pool.query(`insert into seat values ('1', 'x')`);
+    await protectTable(pool, 'seat', { lock: 'seat/{id}' });
+    await pool.query('alter table seat rename id to number');
+    const write = (lock: string): Promise<unknown> =>
+      guard.enter(held(lock, 5), (tx) => tx.query(`update seat set owner = 'y'`));
+    for (const lock of ['seat/1', 'seat/']) {
+      await expect(write(lock)).rejects.toMatchObject({
+        code: '42703',
+        message: expect.stringContaining('no column id'),
+        hint: expect.stringContaining('unprotect'),
+      });
+    }
+    await expect(protectTable(pool, 'seat', { lock: 'seat/{id}' })).rejects.toThrow('no column id');
+    await expect(protectTable(pool, 'seat', { lock: '{number}/{id}' })).rejects.toThrow(
+      'write one column',
+    );
+    await unprotectTable(pool, 'seat');
+    await protectTable(pool, 'seat', { lock: 'seat/{number}' });
+    await write('seat/1');
+  });
+
+  it('forgets a mark whose transaction was rolled back, also to a savepoint', async () => {
+    await protectTable(pool, 'seat', { lock: 'seats' });
+    await transaction(async (tx) => {
+      await tx.query('savepoint s');
+      await admit(tx, held('seats', 50));
+      await tx.query('rollback to savepoint s');
+      await tx.query('savepoint t');
+      await expect(tx.query(`insert into seat values ('1', 'x')`)).rejects.toMatchObject({
+        code: 'HF002',
+      });
+      await tx.query('rollback to savepoint t');
+    });
+    expect(await markOf(pool, 'seats')).toBe(0);
+  });
+
+  it('makes a newer token wait for the effect of the older one, never the reverse', async () => {
+    const older = await pool.connect();
+    await older.query('begin');
+    await admit(older, held('r', 33));
+    const order: string[] = [];
+    const newer = transaction((tx) => admit(tx, held('r', 34))).then(() => order.push('newer'));
+    await new Promise((resolve) => setTimeout(resolve, 100));
+    order.push('older');
+    await older.query('commit');
+    older.release();
+    await newer;
+    expect(order).toEqual(['older', 'newer']);
+  });
+
+  it('ends at the highest token after a race', async () => {
+    const tokens = Array.from({ length: 40 }, (_, i) => ((i * 17) % 40) + 1);
+    const admitted: number[] = [];
+    await Promise.all(
+      tokens.map((token) =>
+        transaction(async (tx) => {
+          await admit(tx, held('race', token));
+          await tx.query(`insert into account values ($1, 1)`, [String(token)]);
+        }).then(
+          () => admitted.push(token),
+          () => {},
+        ),
+      ),
+    );
+    expect(await markOf(pool, 'race')).toBe(40);
+    expect(admitted).toContain(40);
+    expect((await pool.query('select * from account')).rowCount).toBe(admitted.length);
+  });
+
+  it('refuses writes of plain psql to a protected table, and says what to do', async () => {
+    await protectTable(pool, 'seat', { lock: 'seats' });
+    for (const statement of [
+      `insert into seat values ('1', 'ghost')`,
+      `update seat set owner = 'ghost'`,
+      'delete from seat',
+      'truncate seat',
+    ]) {
+      const { code, stderr } = await server.psql(statement);
+      expect(code).not.toBe(0);
+      expect(stderr).toContain("table public.seat is protected by the lock 'seats'");
+      expect(stderr).toContain(`select holdfast_guard.admit('seats', TOKEN)`);
+    }
+    const passing = await server.psql(
+      `begin; select holdfast_guard.admit('seats', 34); insert into seat values ('1', 'p'); commit`,
+    );
+    expect(passing).toMatchObject({ code: 0 });
+    expect((await server.psql(`update seat set owner = 'ghost'`)).code).not.toBe(0);
+    const stale = await server.psql(
+      `begin; select holdfast_guard.admit('seats', 33); update seat set owner = 'x'; commit`,
+    );
+    expect(stale.stderr).toContain('stale: token 33 < mark 34');
+    expect((await server.psql('select owner from seat')).stdout).toBe('p');
+  });
+
+  it('refuses an admission outside of a transaction, where it would protect nothing', async () => {
+    const bare = await pool.connect();
+    try {
+      await expect(admit(bare, held('r', 5))).rejects.toMatchObject({
+        code: 'invalid-argument',
+        message: expect.stringContaining('outside of a transaction'),
+      });
+      expect((await server.psql(`select holdfast_guard.admit('r', 5)`)).stderr).toContain(
+        'outside',
+      );
+      await expect(admitRead(bare, held('r', 5))).rejects.toThrow('outside');
+      expect(await markOf(pool, 'r')).toBe(0);
+      await bare.query('begin');
+      await admitRead(bare, held('r', 4));
+      await admit(bare, held('r', 5));
+      await admitRead(bare, held('r', 5));
+      await bare.query('commit');
+      // Refused outside of a transaction even though it would not raise the mark.
+      await expect(admitRead(bare, held('r', 5))).rejects.toThrow('outside');
+      // Statements that are sent in one text.
+      await bare.query('begin');
+      for (const text of [
+        `select holdfast_guard.admit('r', 5); insert into account values ('a', 1); commit`,
+        `/* trace */ begin; select holdfast_guard.admit('r', 5); delete from account; commit`,
+        `select holdfast_guard.admit('r', 5); delete from account`,
+        `select '/* --', holdfast_guard.admit('r', 5); /* trace */ delete from account`,
+      ]) {
+        await bare.query(text);
+      }
+      for (const text of [
+        `/* trace */ select holdfast_guard.admit('r', 5); -- trace`,
+        `select holdfast_guard.admit('r', 5) /* a; b */`,
+        `select holdfast_guard.admit('r; s', 5) -- a; b`,
+        `select holdfast_guard.admit('r', 5), $$; it's$$, $a$; b$a$ as "; c"`,
+      ]) {
+        await expect(bare.query(text), text).rejects.toMatchObject({ code: 'HF004' });
+      }
+      await bare.query('set standard_conforming_strings = off');
+      await bare.query(`begin; select holdfast_guard.admit('r', 5); delete from account; commit`);
+      await bare.query('reset standard_conforming_strings');
+      // One statement that admits and writes.
+      await bare.query(`do $$ begin perform holdfast_guard.admit('r', 6); end $$`);
+      expect(await markOf(pool, 'r')).toBe(6);
+    } finally {
+      bare.release();
+    }
+  });
+
+  it('protects partitions, also when they are written to and truncated directly', async () => {
+    await pool.query(`drop table if exists event;
+      create table event (id int, day int) partition by list (day);
+      create table event_1 partition of event for values in (1)`);
+    await protectTable(pool, 'event', { lock: 'events' });
+    await pool.query('create table event_2 partition of event for values in (2)');
+    await transaction(async (tx) => {
+      await admit(tx, held('events', 1));
+      await tx.query('insert into event values (1, 1), (2, 2)');
+    });
+    for (const statement of [
+      'insert into event_1 values (3, 1)',
+      'update event_2 set id = 3',
+      'delete from event_1',
+      'truncate event_1',
+      'truncate event',
+    ]) {
+      await expect(pool.query(statement), statement).rejects.toMatchObject({ code: 'HF002' });
+    }
+    const mistyped = protectTable(pool, 'evnet', { lock: 'events' });
+    await expect(mistyped).rejects.toMatchObject({ code: 'invalid-argument' });
+    await expect(protectTable(pool, 'event', { lock: 'others' })).rejects.toThrow(
+      "by the lock 'events'",
+    );
+    for (const missing of ['', undefined]) {
+      const unnamed = protectTable(pool, 'seat', { lock: missing as string });
+      await expect(unnamed).rejects.toThrow('name the lock that protects table');
+    }
+    await protectTable(pool, 'event', { lock: 'events' });
+    await expect(pool.query('truncate event_2')).rejects.toMatchObject({ code: 'HF002' });
+  });
+
+  it('refuses writes that come through a parent table, also one that is attached later', async () => {
+    await pool.query(`drop table if exists parent, base cascade;
+      create table parent (id int, day int) partition by list (day);
+      create table part partition of parent for values in (1);
+      create table late (id int, day int);
+      create table base (id int);
+      create table child () inherits (base);
+      insert into part values (1, 1);
+      insert into late values (1, 2);
+      insert into child values (1)`);
+    for (const table of ['part', 'late', 'child'])
+      await protectTable(pool, table, { lock: `lock/${table}` });
+    await pool.query('alter table parent attach partition late for values in (2)');
+    await unprotectTable(pool, 'parent');
+    for (const [statement, lock] of [
+      ['update parent set id = 2', 'lock/part'],
+      ['update parent set id = 2 where day = 2', 'lock/late'],
+      ['insert into parent values (2, 1)', 'lock/part'],
+      ['delete from parent', 'lock/part'],
+      ['truncate parent', 'lock/part'],
+      ['truncate late', 'lock/late'],
+      ['update base set id = 2', 'lock/child'],
+      ['delete from base', 'lock/child'],
+      ['truncate base', 'lock/child'],
+    ]) {
+      await expect(pool.query(statement!), statement).rejects.toThrow(
+        `protected by the lock '${lock}'`,
+      );
+    }
+    await guard.enter(held('lock/part', 1), (tx) =>
+      tx.query('update parent set id = 3 where day = 1'),
+    );
+  });
+
+  it('gives the lock of a row one name, whatever the settings of the session', async () => {
+    const settings = `set local timezone = 'Europe/Berlin'; set local datestyle = 'SQL, DMY';
+      set local intervalstyle = 'sql_standard'; set local extra_float_digits = -5;
+      set local bytea_output = 'escape'`;
+    const time = new Date(Date.UTC(2026, 0, 31, 23, 59, 59, 120));
+    for (const [type, value, name] of [
+      ['timestamptz', time, time.toISOString()],
+      ['timestamptz', 'infinity', 'infinity'],
+      ['timestamptz', '0044-03-15 00:00:00+00 BC', '0044-03-15T00:00:00+00:00 BC'],
+      ['timestamp', '2026-01-31 23:59:59', '2026-01-31T23:59:59'],
+      ['date', '2026-01-31', '2026-01-31'],
+      ['interval', '1 day 2 hours', '1 day 02:00:00'],
+      ['double precision', 0.1 + 0.2, String(0.1 + 0.2)],
+      ['bytea', Buffer.from([1, 255]), '\\x01ff'],
+      ['bigint', '9007199254740993', '9007199254740993'],
+    ]) {
+      await pool.query(`drop table if exists slot; create table slot (id ${type})`);
+      await protectTable(pool, 'slot', { lock: 'slot/{id}' });
+      await guard.enter(held(`slot/${name}`, 1), async (tx) => {
+        await tx.query(settings);
+        await tx.query('insert into slot values ($1)', [value]);
+      });
+    }
+  });
+
+  it('protects rows that do not fit into jsonb', async () => {
+    await pool.query('drop table if exists event; create table event (id int, body json)');
+    await protectTable(pool, 'event', { lock: 'event/{id}' });
+    const body = String.raw`{"text": "a\u0000b"}`;
+    await guard.enter(held('event/1', 1), async (tx) => {
+      await tx.query('insert into event values (1, $1)', [body]);
+      await tx.query(`update event set body = '{}'`);
+      await tx.query('update event set body = $1', [body]);
+      await tx.query('delete from event');
+      await tx.query('insert into event values (1, $1)', [body]);
+    });
+    for (const statement of ['update event set id = 2', 'delete from event']) {
+      const bare = pool.query(statement);
+      await expect(bare).rejects.toThrow("protected by the lock 'event/1'");
+    }
+    const other = guard.enter(held('event/1', 1), (tx) => tx.query('update event set id = 2'));
+    await expect(other).rejects.toThrow("protected by the lock 'event/2'");
+  });
+
+  it('uses no operator or function of the caller', async () => {
+    await protectTable(pool, 'seat', { lock: 'seat/{id}' });
+    await transaction(async (tx) => {
+      await admit(tx, held('seat/1', 1));
+      await tx.query(`insert into seat values ('1', 'a')`);
+    });
+    const { stderr } = await server.psql(`
+      create schema evil;
+      create function evil.mine(text, text) returns text language sql as $$ select 'seat/2' $$;
+      create operator evil.|| (leftarg = text, rightarg = text, function = evil.mine);
+      set search_path = evil, public, pg_catalog;
+      begin;
+      select holdfast_guard.admit('seat/2', 1);
+      update public.seat set owner = 'ghost';
+      commit`);
+    expect(stderr).toContain("protected by the lock 'seat/1'");
+  });
+
+  it('limits the wait for an earlier holder if the session does not', async () => {
+    await pool.query(`create table limits (text text);
+      create function note_limit() returns trigger language plpgsql as $$
+        begin insert into public.limits values (current_setting('lock_timeout')); return new; end $$;
+      create trigger note_limit before insert on holdfast_guard.mark
+        for each row execute function note_limit()`);
+    try {
+      for (const setting of ['0', '5s']) {
+        await transaction(async (tx) => {
+          await tx.query(`set local lock_timeout = '${setting}'`);
+          await admit(tx, held(setting, 5));
+          await admitRead(tx, held('s', 5));
+          const { rows } = await tx.query('show lock_timeout');
+          expect(rows).toEqual([{ lock_timeout: setting }]);
+        });
+      }
+      const { rows } = await pool.query('select text from limits');
+      expect(rows.map(({ text }) => text)).toEqual(['1min', '1min', '5s', '5s']);
+    } finally {
+      await pool.query('drop function note_limit cascade; drop table limits');
+    }
+  });
+
+  it('leaves the lock_timeout of the session and of the transaction as they are', async () => {
+    const options = '-c lock_timeout=7s';
+    const session = new pg.Pool({ connectionString: server.url, max: 1, options });
+    const steps: ((tx: pg.PoolClient) => Promise<unknown>)[] = [
+      (tx) => admit(tx, held('r', 5)),
+      (tx) => admitRead(tx, held('s', 5)),
+      (tx) => tx.query(`select holdfast_guard.protect('seat', 'seats')`),
+    ];
+    for (const step of steps) {
+      await transaction(async (tx) => {
+        await tx.query('set local lock_timeout = 0');
+        await step(tx);
+        expect((await tx.query('show lock_timeout')).rows).toEqual([{ lock_timeout: '0' }]);
+      }, session);
+      expect((await session.query('show lock_timeout')).rows).toEqual([{ lock_timeout: '7s' }]);
+    }
+    await session.end();
+  });
+
+  it('admits if the session checks constraints immediately', async () => {
+    await transaction(async (tx) => {
+      await tx.query('set constraints all immediate');
+      await admit(tx, held('r', 5));
+      await tx.query(`insert into account values ('a', 1)`);
+    });
+    expect(await markOf(pool, 'r')).toBe(5);
+  });
+
+  it('refuses earlier holders of a grant that another process has resumed', async () => {
+    const write = (grant: PresentedGrant): Promise<unknown> => guard.enter(grant, async () => {});
+    const resumed = { ...held('r', 5), generation: 2 };
+    await write(held('r', 5));
+    await write(resumed);
+    await write(resumed);
+    for (const earlier of [held('r', 5), { ...resumed, generation: 1 }]) {
+      await expect(write(earlier)).rejects.toThrow('has resumed this grant');
+      const read = transaction((tx) => admitRead(tx, earlier));
+      await expect(read).rejects.toMatchObject({ code: 'stale' });
+    }
+    await transaction((tx) => admitRead(tx, resumed));
+    await write(held('r', 6));
+  });
+
+  it('a read under a resumed grant allows no write, and does not use up its token', async () => {
+    await protectTable(pool, 'seat', { lock: 'r' });
+    const resumed = { ...held('r', 5), generation: 2 };
+    const read = () => transaction((tx) => admitRead(tx, resumed));
+    const writeOnce = () => guard.enter(resumed, async () => {}, { rule: 'single-use' });
+    const writeAsReader = transaction(async (tx) => {
+      await admitRead(tx, resumed);
+      await tx.query('delete from seat');
+    });
+    await expect(writeAsReader).rejects.toMatchObject({ code: 'HF002' });
+    await read();
+    await writeOnce();
+    await read();
+    await expect(writeOnce()).rejects.toThrow('each token acts only once');
+  });
+
+  it('does not compare the tokens of two authorities', async () => {
+    const show = (authorityName: string): Promise<unknown> =>
+      guard.enter({ ...held('r', 5), authorityName }, async () => {});
+    await show('a');
+    await expect(show('b')).rejects.toMatchObject({ code: 'wrong-lock' });
+    const read = (authorityName: string): Promise<unknown> =>
+      transaction((tx) => admitRead(tx, { ...held('other', 6), authorityName }));
+    await read('a');
+    await expect(read('b')).rejects.toMatchObject({ code: 'wrong-lock' });
+  });
+
+  it('protects each row with its own mark, and a change of the key needs both grants', async () => {
+    await protectTable(pool, 'seat', { lock: 'seat/{id}' });
+    await transaction(async (tx) => {
+      await admit(tx, held('seat/1', 10));
+      await tx.query(`insert into seat values ('1', 'a')`);
+      await tx.query('savepoint s');
+      await expect(tx.query(`insert into seat values ('2', 'a')`)).rejects.toThrow("'seat/2'");
+      await tx.query('rollback to savepoint s');
+      await expect(tx.query(`update seat set id = '2'`)).rejects.toThrow("'seat/2'");
+      await tx.query('rollback to savepoint s');
+      await expect(tx.query('truncate seat')).rejects.toThrow('cannot be truncated');
+      await tx.query('rollback to savepoint s');
+      await admit(tx, held('seat/2', 3));
+      await tx.query(`update seat set id = '2'`);
+    });
+    expect((await server.psql('select id from seat')).stdout).toBe('2');
+  });
+
+  const createApp = `do $$ begin create role app; exception when duplicate_object then null; end $$`;
+
+  it('cannot be bypassed by a role that may only write to the table', async () => {
+    await pool.query(createApp);
+    await pool.query('grant all on seat to app');
+    await protectTable(pool, 'seat', { lock: 'seats' });
+    const flood = `set role app; begin; select holdfast_guard.admit('seats', 9007199254740991); commit`;
+    expect((await server.psql(flood)).stderr).toContain('permission denied');
+    await pool.query(installSql({ apps: ['app'] }));
+    const { stderr } = await server.psql(`set role app; update holdfast_guard.mark set mark = 0`);
+    expect(stderr).toContain('permission denied');
+    const forged = await server.psql(
+      `set role app; begin; select set_config('holdfast.passed', 'seats', true);
+       insert into seat values ('1', 'ghost'); commit`,
+    );
+    expect(forged.stderr).toContain('is protected');
+    const allowed = await server.psql(
+      `set role app; begin; select holdfast_guard.admit('seats', 5); insert into seat values ('1', 'a'); commit`,
+    );
+    expect(allowed.code).toBe(0);
+  });
+
+  it('does not admit the next transaction of a pooled connection (PgBouncer)', async () => {
+    await protectTable(pool, 'seat', { lock: 'seats' });
+    const pooled = new pg.Pool({ connectionString: pooler.url, max: 10 });
+    try {
+      await Promise.all(
+        Array.from({ length: 30 }, async (_, i) => {
+          if (i % 2) {
+            await transaction(async (tx) => {
+              await admit(tx, held('seats', 7));
+              await tx.query('insert into seat values ($1, $2)', [`with-${i}`, 'a']);
+            }, pooled);
+          } else {
+            const bare = pooled.query('insert into seat values ($1, $2)', [`without-${i}`, 'a']);
+            await expect(bare).rejects.toMatchObject({ code: 'HF002' });
+          }
+        }),
+      );
+      const { rows } = await pool.query(`select count(*)::int as n from seat`);
+      expect(rows).toEqual([{ n: 15 }]);
+    } finally {
+      await pooled.end();
+    }
+  });
+
+  it('has one mark for each lock, whatever options the guard has', async () => {
+    const shared = { ...held('orders', 9), kind: 'read-write-lock', mode: 'write' } as const;
+    const readWrite = await guardPostgres(pool, { kind: 'read-write-lock' });
+    const write = (
+      by: PostgresGuard<pg.PoolClient>,
+      grant: PresentedGrant,
+      options = {},
+    ): Promise<unknown> => by.enter(grant, (tx) => tx.query('delete from seat'), options);
+    await write(readWrite, shared);
+    const stale = write(readWrite, { ...shared, token: 5 }, { lock: 'orders' });
+    await expect(stale).rejects.toThrow('5 < mark 9');
+    // A plain lock and a read-write lock of the same name are different locks, for a protected table too.
+    await protectTable(pool, 'seat', { lock: 'orders' });
+    await write(guard, held('orders', 3), { lock: 'orders' });
+    const other = write(readWrite, shared, { lock: 'orders' });
+    await expect(other).rejects.toMatchObject({ code: 'wrong-lock' });
+    expect(await markOf(pool, '.holdfast/read-write-lock//orders')).toBe(9);
+    expect(await markOf(pool, 'orders')).toBe(3);
+  });
+
+  it('refuses grants of another lock or kind than it was opened for', async () => {
+    const orders = await guardPostgres(pool, { lock: 'orders' });
+    const permits = await guardPostgres(pool, { kind: 'semaphore' });
+    const pass = (
+      by: PostgresGuard<pg.PoolClient>,
+      lock: string,
+      expected?: string,
+    ): Promise<unknown> =>
+      by.enter(held(lock, 5), async () => {}, expected ? { lock: expected } : {});
+    await pass(orders, 'orders');
+    const wrong = { code: 'wrong-lock' };
+    await expect(pass(orders, 'seats')).rejects.toMatchObject(wrong);
+    await expect(pass(orders, 'orders', 'seats')).rejects.toMatchObject(wrong);
+    await expect(pass(permits, 'orders')).rejects.toThrow('protected by a semaphore');
+    await expect(orders.fence(held('seats', 5))).rejects.toMatchObject(wrong);
+    const long = guard.enter(held('x'.repeat(513), 5), async () => {});
+    await expect(long).rejects.toMatchObject({ code: 'invalid-argument' });
+  });
+
+  it('admits a permit whose name has the greatest length', async () => {
+    const permits = await guardPostgres(pool, { kind: 'semaphore' });
+    const permit = { ...held('x'.repeat(512), 5), kind: 'semaphore', slot: 7 } as const;
+    await permits.enter(permit, async () => {});
+    await expect(permits.fence({ ...permit, token: 4 })).rejects.toThrow('4 < mark 5');
+    await permits.fence({ ...permit, token: 4, slot: 6 });
+  });
+
+  it('makes newer writers wait for readers, and refuses older ones', async () => {
+    await transaction((tx) => admit(tx, held('r', 10)));
+    const reader = await pool.connect();
+    await reader.query('begin');
+    await admitRead(reader, held('r', 20));
+    let wrote = false;
+    const writer = transaction((tx) => admit(tx, held('r', 30))).then(() => {
+      wrote = true;
+    });
+    await new Promise((resolve) => setTimeout(resolve, 100));
+    expect(wrote).toBe(false);
+    await reader.query('commit');
+    reader.release();
+    await writer;
+    await expect(transaction((tx) => admitRead(tx, held('r', 20)))).rejects.toThrow(
+      'stale: token 20 < mark 30',
+    );
+    await transaction((tx) => admitRead(tx, held('r', 40)));
+    await transaction((tx) => admitRead(tx, held('r', 35)));
+    await expect(transaction((tx) => admit(tx, held('r', 39)))).rejects.toThrow(
+      'stale: token 39 < mark 40',
+    );
+  });
+
+  it('admits concurrent readers, each with its own grant', async () => {
+    await transaction((tx) => admit(tx, held('r', 10)));
+    const read = (token: number, meanwhile = async () => {}): Promise<void> =>
+      transaction(async (tx) => {
+        await tx.query(`set local lock_timeout = '5s'`);
+        await admitRead(tx, held('r', token));
+        await meanwhile();
+      });
+    await read(20);
+    await read(21, () => read(23, () => read(22, () => read(21))));
+    // The rows of older readers do not accumulate.
+    await read(24);
+    const { rows } = await pool.query('select token::int from holdfast_guard.reader');
+    expect(rows).toEqual([{ token: 24 }]);
+    await expect(transaction((tx) => admit(tx, held('r', 23)))).rejects.toThrow(
+      'stale: token 23 < mark 24',
+    );
+  });
+
+  it('refuses an older writer that has waited for a reader', async () => {
+    await transaction((tx) => admit(tx, held('r', 10)));
+    let older: Promise<unknown> | undefined;
+    await transaction(async (tx) => {
+      await admitRead(tx, held('r', 20));
+      older = transaction((late) => admit(late, held('r', 15))).catch((error) => error);
+      await new Promise((resolve) => setTimeout(resolve, 100));
+    });
+    expect(await older).toMatchObject({ code: 'stale', details: { token: 15, mark: 20 } });
+  });
+
+  it('admits serializable writers of different locks at the same time', async () => {
+    const write = (lock: string, meanwhile = async () => {}): Promise<void> =>
+      transaction(async (tx) => {
+        await tx.query('set transaction isolation level serializable');
+        await admit(tx, held(lock, 5));
+        await meanwhile();
+      });
+    await write('a', () => write('b', () => write('c')));
+  });
+
+  it('finds a newer reader that has ended after the snapshot of the writer', async () => {
+    await transaction((tx) => admit(tx, held('r', 10)));
+    for (const level of ['repeatable read', 'serializable']) {
+      const write = transaction(async (tx) => {
+        await tx.query(`set transaction isolation level ${level}`);
+        await tx.query('select from account');
+        await transaction((reader) => admitRead(reader, held('r', 20)));
+        await admit(tx, held('r', 15));
+      });
+      await expect(write, level).rejects.toMatchObject({ code: 'conflict' });
+      await pool.query('delete from holdfast_guard.reader');
+      await transaction(async (tx) => {
+        await tx.query(`set transaction isolation level ${level}`);
+        await admit(tx, held('r', 10));
+      });
+    }
+  });
+
+  it('admits only sealed tokens if they are required', async () => {
+    const keys = sealKeySet([generateSealKey('k')]);
+    const open = (): Promise<PostgresGuard<pg.PoolClient>> =>
+      guardPostgres(pool, { seal: { keys: lateKeys(keys).keys, required: true } });
+    const strict = await open();
+    await expect(strict.fence({ lock: 'r', token: 2 ** 52 })).rejects.toMatchObject({
+      code: 'token-unsealed',
+    });
+    const claims = { tenant: '', resource: 'r', holder: 'h', expiresAtMs: Date.now() + 60_000 };
+    const sealed = sealToken(keys, { ...claims, token: 7 });
+    await strict.enter(sealed, () => {}, { lock: 'r' });
+    expect(await markOf(pool, 'r')).toBe(7);
+  });
+
+  it('can be installed by several processes at the same time, whatever another role locks', async () => {
+    await pool.query('create role stranger login');
+    await pool.query('create database fresh');
+    const url = server.url.replace(/postgres$/, 'fresh');
+    const fresh = new pg.Pool({ connectionString: url, max: 6, options: '-c lock_timeout=5000' });
+    const stranger = new pg.Client(url.replace('postgres@', 'stranger@'));
+    try {
+      await stranger.connect();
+      await stranger.query(`
+        select pg_advisory_lock(hashtextextended('holdfast_guard install', 0));
+        select pg_advisory_lock(hashtextextended('holdfast_guard protect', 0))`);
+      await Promise.all(Array.from({ length: 6 }, () => guardPostgres(fresh)));
+      await stranger.query(`begin; select holdfast_guard.mark_of('a')`);
+      await fresh.query('create table seat (id text)');
+      const protect = (): Promise<void> => protectTable(fresh, 'seat', { lock: 'seats' });
+      await Promise.all([guardPostgres(fresh), protect(), protect()]);
+    } finally {
+      await stranger.end();
+      await fresh.end();
+    }
+  });
+
+  it('can be installed many times concurrently, and refuses objects that were changed', async () => {
+    await Promise.all(Array.from({ length: 4 }, () => pool.query(installSql())));
+    await pool.query('create database bare');
+    const bare = new pg.Pool({ connectionString: server.url.replace(/postgres$/, 'bare'), max: 2 });
+    try {
+      await guardPostgres(bare);
+      await bare.query(
+        `create or replace function holdfast_guard.admit(lock text, token bigint,
+           rule text default 'reusable', holder text default null, generation bigint default 0,
+           session text default null, authority text default null, namespace text default null,
+           is_permanent boolean default false, wait_ms integer default null) returns bigint
+         language sql as 'select token'`,
+      );
+      await expect(guardPostgres(bare)).rejects.toThrow('cannot be guarded: it admitted');
+    } finally {
+      await bare.end();
+    }
+  });
+
+  it('gives no role the default privileges of the database', async () => {
+    await pool.query(createApp);
+    await pool.query('create database generous');
+    const url = server.url.replace(/postgres$/, 'generous');
+    const generous = new pg.Pool({ connectionString: url, max: 1 });
+    try {
+      await generous.query(`alter default privileges grant all on tables to app;
+        alter default privileges grant all on functions to app`);
+      await generous.query(installSql());
+      for (const text of [
+        'update holdfast_guard.mark set mark = 0',
+        `select holdfast_guard.admit('r', 5)`,
+      ]) {
+        const use = generous.query(`set role app; ${text}`);
+        await expect(use, text).rejects.toThrow('permission denied');
+      }
+      expect(await markOf(generous, 'r')).toBe(0);
+    } finally {
+      await generous.end();
+    }
+  });
+
+  it('refuses names of columns and roles that do not exist as invalid arguments', async () => {
+    const invalid = { code: 'invalid-argument', outcome: 'rejected' };
+    await expect(protectTable(pool, 'seat', { lock: 'seat/{nr}' })).rejects.toMatchObject(invalid);
+    await expect(pool.query(installSql({ apps: ['ap'] }))).rejects.toThrow('does not exist');
+  });
+});

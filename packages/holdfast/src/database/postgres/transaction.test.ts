@@ -1,0 +1,911 @@
+/** Transactions that the guard runs, with each client, as a role that owns nothing. */
+import { execFileSync } from 'node:child_process';
+import { once } from 'node:events';
+import { rmSync, writeFileSync } from 'node:fs';
+import { type AddressInfo, createConnection, createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
+import knex from 'knex';
+import { Kysely, PostgresDialect, sql } from 'kysely';
+import pg from 'pg';
+import postgres from 'postgres';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { locate } from '../../../../../scripts/packages.mjs';
+import { ORMS, type Orm } from '../../../../../test/support/orms/clients.ts';
+import {
+  asRole,
+  customersOf,
+  openPool,
+  prepareShop,
+} from '../../../../../test/support/orms/database.ts';
+import { installed } from '../../../../../test/support/servers/daemon.ts';
+import {
+  loseStandby,
+  type PgBouncer,
+  type Postgres,
+  postgresCommands,
+  startPgBouncer,
+  startPostgres,
+  whileCancellingWaits,
+} from '../../../../../test/support/servers/postgres.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { deferred } from '../../base/deferred.ts';
+import { connect } from '../../client/client.ts';
+import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import type { Foreign } from '../orms/foreign.ts';
+import {
+  guardPostgres,
+  type PostgresClient,
+  type PostgresGuard,
+  type PostgresGuardOptions,
+  protectTable,
+  type TransactionOf,
+} from './index.ts';
+
+/** A grant whose holder never notices its loss. */
+const held = (lock: string, token: number) => ({ lock, token, ensureHeld: () => {} });
+
+/** Blocks the event loop, as a pause of the process does. */
+const block = (ms: number) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+
+/** Members of a client of `pg` that are missing in its type. */
+interface Wired {
+  readonly connection: {
+    readonly stream: { destroy(): void; pause(): void; resume(): void };
+  };
+}
+
+const lacking = !installed(...postgresCommands, 'pgbouncer');
+let server: Postgres;
+let pooler: PgBouncer;
+let owner: pg.Pool;
+let pool: pg.Pool;
+let url: string;
+let guard: PostgresGuard<pg.PoolClient>;
+
+beforeAll(async () => {
+  if (lacking) return;
+  server = await startPostgres({ settings: { fsync: 'off' } });
+  owner = await prepareShop(server);
+  pooler = await startPgBouncer(server, { role: 'app' });
+  url = asRole(server.url, 'app');
+  pool = openPool(url);
+  guard = await guardPostgres(pool);
+});
+
+afterAll(async () => {
+  await Promise.all([pool?.end(), owner?.end()]);
+  await pooler?.stop();
+  await server?.stop();
+});
+
+beforeEach(async () => {
+  await owner.query(`delete from sales; delete from holdfast_guard.mark; delete from holdfast_guard.work;
+    delete from holdfast_guard.authority; drop table if exists seat;
+    create table seat (id text primary key, owner text); grant select, insert, delete on seat to app`);
+});
+
+const customers = () => customersOf(owner, '1');
+
+async function markOf(lock: string): Promise<number> {
+  return (await pool.query('select holdfast_guard.mark_of($1)::int as mark', [lock])).rows[0].mark;
+}
+
+async function enterOn<C extends PostgresClient, T>(
+  client: C,
+  grant: PresentedGrant,
+  work: (tx: TransactionOf<C>) => Promise<T>,
+  options?: PostgresGuardOptions,
+): Promise<T> {
+  return await (await guardPostgres(client, options)).enter(grant, work);
+}
+
+/** A proxy that can cut the connection of the next commit, before or after the database gets it. */
+async function startCutter() {
+  const cutter = { url: '', when: '' };
+  const proxy = createServer({ noDelay: true }, (client) => {
+    const database = createConnection({ port: server.port, host: '127.0.0.1', noDelay: true });
+    database.on('error', () => {}).pipe(client);
+    client.on('error', () => {}).on('close', () => database.end().resume());
+    client.on('data', (data) => {
+      const when = /commit\0/i.test(String(data)) && cutter.when;
+      if (when !== 'before') database.write(data);
+      if (!when) return;
+      cutter.when = '';
+      client.destroy();
+    });
+  }).listen(0, '127.0.0.1');
+  await once(proxy, 'listening');
+  onTestFinished(() => void proxy.close());
+  cutter.url = url.replace(`${server.port}`, `${(proxy.address() as AddressInfo).port}`);
+  return cutter;
+}
+
+describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, open) => {
+  let orm: Orm;
+  let db: PostgresGuard<unknown>;
+  const refusals: string[] = [];
+  const grant = held('r', 5);
+  const sell = (tx: unknown, customer = 'ann') => orm.sell(tx, { seat: '1', customer });
+  const openAt = async (at: string, options?: PostgresGuardOptions) => {
+    const own = await open(at, 1);
+    onTestFinished(async () => void (await own.close()));
+    return await guardPostgres(own.client, options);
+  };
+
+  // With one connection, a stray statement would reach the next transaction.
+  beforeAll(async () => {
+    orm = await open(url, 1);
+    db = await guardPostgres(orm.client, { onRefuse: ({ error }) => refusals.push(error.code) });
+  });
+  afterAll(() => orm.close());
+
+  it('commits, and reports the refusals of the mark and of a protected table', async () => {
+    await protectTable(owner, 'seat', { lock: 'seats' });
+    await db.enter(grant, sell);
+    const stale = { code: 'stale', outcome: 'rejected', details: { token: 4, mark: 5 } };
+    await expect(db.enter(held('r', 4), sell)).rejects.toMatchObject(stale);
+    const wrong = db.enter(grant, (tx) => orm.raw(tx, 'delete from seat'));
+    await expect(wrong).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
+    expect(refusals).toEqual(['stale', 'wrong-lock']);
+    expect(await customers()).toEqual(['ann']);
+  });
+
+  it('reports the rollback after a failed statement whose error the work has caught', async () => {
+    const swallowing = db.enter(grant, async (tx) => {
+      await sell(tx);
+      await orm.raw(tx, 'select 1 / 0').then(null, () => {});
+    });
+    const message = expect.stringContaining('rolled the transaction back');
+    await expect(swallowing).rejects.toMatchObject({ message, outcome: 'rejected' });
+    expect(await customers()).toEqual([]);
+  });
+
+  it('goes on after a nested transaction has failed', async () => {
+    const failing = async (inner: unknown): Promise<void> => {
+      await sell(inner, 'bob');
+      throw new Error('no');
+    };
+    await db.enter(grant, async (tx) => {
+      if (orm.nest) await expect(orm.nest(tx, failing)).rejects.toThrow(/^no$/);
+      await sell(tx);
+    });
+    expect(await customers()).toEqual(['ann']);
+  });
+
+  it('stores no statement that waits while another one fails, or that comes after the work', async () => {
+    const failing = db.enter(grant, (tx) => [orm.raw(tx, 'select 1 / 0'), sell(tx), sell(tx)]);
+    await expect(failing).rejects.toThrow();
+    const own = new Error('no');
+    const forgetful = db.enter(grant, async (tx) => {
+      const sellAll = async (): Promise<void> => {
+        for (let i = 0; i < 20; i++) await sell(tx);
+      };
+      sellAll().catch(() => {});
+      throw own;
+    });
+    await expect(forgetful).rejects.toBe(own);
+    const { ended } = await db.enter(grant, (tx) => ({ ended: tx }));
+    await db.enter(grant, () => expect(async () => await sell(ended)).rejects.toThrow());
+    expect(await customers()).toEqual([]);
+  });
+
+  it('refuses a commit of the work, also within a longer text', async () => {
+    for (const text of ['commit', '/* trace */ commit', 'select 1; commit; begin']) {
+      const open = db.enter(grant, (tx) => sell(tx).then(() => orm.raw(tx, text)));
+      await expect(open, text).rejects.toThrow();
+      expect(await customers(), text).toEqual([]);
+    }
+  });
+
+  it('reports a commit that is hidden by the old syntax of strings', async () => {
+    const message = expect.stringContaining('has ended the transaction');
+    for (const end of ['commit', 'rollback', 'commit; begin', 'commit and chain']) {
+      const hidden = db.enter(grant, async (tx) => {
+        await orm.raw(tx, 'set local standard_conforming_strings = off');
+        await orm.raw(tx, String.raw`select '\''; ${end} -- '`);
+      });
+      await expect(hidden, end).rejects.toMatchObject({ message, outcome: 'unknown' });
+    }
+  });
+
+  it('keeps the error of a constraint that is checked at the commit', async () => {
+    await owner.query('alter table seat add unique (owner) deferrable initially deferred');
+    const insert = `insert into seat values ('1', 'ann'), ('2', 'ann')`;
+    const error = await db.enter(grant, (tx) => orm.raw(tx, insert)).catch((one) => one);
+    expect(String(error)).toMatch(/unique/i);
+    expect(HoldfastError.is(error)).toBe(false);
+  });
+
+  it('reports a serialization failure of the commit as a conflict', async () => {
+    await owner.query(`
+      create or replace function conflict() returns trigger language plpgsql as $$ begin raise serialization_failure; end $$;
+      create constraint trigger conflict after insert on seat initially deferred for each row execute function conflict()`);
+    const write = db.enter(grant, (tx) => orm.raw(tx, `insert into seat values ('1')`));
+    await expect(write).rejects.toMatchObject({ code: 'conflict', outcome: 'rejected' });
+  });
+
+  it.each(['directly', 'through PgBouncer'])('explains a closed connection %s', async (way) => {
+    const hasty = await openAt(way === 'directly' ? url : pooler.url, { idleTimeout: '250ms' });
+    const paused = hasty.enter(grant, async (tx) => {
+      await sell(tx);
+      // psql waits for the lock of the mark, and the event loop waits for psql.
+      execFileSync(locate('psql')!, [url, '-c', `select holdfast_guard.admit('r', 6, 'fence')`]);
+    });
+    await expect(paused).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
+    const patient = way === 'directly' ? db : await openAt(pooler.url);
+    const end = (tx: unknown) => orm.raw(tx, 'select pg_terminate_backend(pg_backend_pid())');
+    const ended = patient.enter(held('r', 6), (tx) => [end(tx), sell(tx), sell(tx)]);
+    await expect(ended).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+    await patient.enter(held('r', 7), (tx) => sell(tx, 'bob'));
+    expect(await customers()).toEqual(['bob']);
+  });
+
+  it('repeats work with `once` whose backend was ended between two statements', async () => {
+    let runs = 0;
+    const end = `select pg_terminate_backend(pid) from pg_locks where relation = 'sales'::regclass and mode = 'RowExclusiveLock'`;
+    const work = async (tx: unknown): Promise<void> => {
+      await sell(tx);
+      if (++runs === 1) await pool.query(end).then(() => pause(100));
+    };
+    await db.once('a', work, { grant });
+    expect([runs, await customers()]).toEqual([2, ['ann']]);
+  });
+
+  it('has an unknown outcome after a lost commit, and one effect with `once`', async () => {
+    const cutter = await startCutter();
+    const cut = await openAt(cutter.url);
+    cutter.when = 'after';
+    const unknown = { code: 'unavailable', outcome: 'unknown' };
+    await expect(cut.enter(grant, sell)).rejects.toMatchObject(unknown);
+    for (const when of ['before', 'after']) {
+      cutter.when = when;
+      const work = (tx: unknown) => sell(tx, when).then(() => 'sold');
+      expect(await cut.once(when, work)).toBe('sold');
+      expect(await cut.once(when, work)).toBe('sold');
+    }
+    expect(await customers()).toEqual(['ann', 'before', 'after']);
+  });
+
+  it('saves the intent and the answer of an effect, although their commits are not confirmed', async () => {
+    const cutter = await startCutter();
+    const cut = await openAt(cutter.url);
+    let calls = 0;
+    const call = () => {
+      cutter.when = 'after';
+      return `call ${++calls}`;
+    };
+    cutter.when = 'after';
+    await cut.effect('e', { call, store: async (tx, answer) => void (await sell(tx, answer)) });
+    expect([calls, await customers(), await cut.effects.list()]).toEqual([1, ['call 1'], []]);
+  });
+
+  it('stops waiting for an earlier holder after `wait`, and at its signal', async () => {
+    await guard.enter(grant, async () => {
+      const late = { code: 'deadline-exceeded', outcome: 'rejected' };
+      await expect(db.enter(grant, sell, { wait: 0 })).rejects.toMatchObject(late);
+      const signal = AbortSignal.timeout(30);
+      await expect(db.enter(grant, sell, { signal })).rejects.toMatchObject(late);
+    });
+    await db.enter(grant, (tx) => sell(tx, 'bob'));
+    expect(await customers()).toEqual(['bob']);
+  });
+
+  it('has the isolation of its guard, and is not accepted in place of the client', async () => {
+    const strict = await guardPostgres(orm.client, { isolation: 'serializable' });
+    await strict.enter(grant, async (tx) => {
+      await expect(guardPostgres(tx as never)).rejects.toThrow('takes no open transaction');
+      await orm.raw(
+        tx,
+        `insert into sales values (0, '1', current_setting('transaction_isolation'))`,
+      );
+    });
+    expect(await customers()).toEqual(['serializable']);
+  });
+});
+
+describe.skipIf(lacking)('work that takes effect once', () => {
+  const sell = (tx: pg.PoolClient) =>
+    tx.query(`insert into sales (seat, customer) values ('1', 'ann')`);
+
+  it('runs once for each id, and again after it has failed', async () => {
+    const failure = new HoldfastError('unavailable', 'another service');
+    let runs = 0;
+    const failing = guard.once('a', () => Promise.reject(++runs && failure));
+    await expect(failing).rejects.toBe(failure);
+    expect(runs).toBe(1);
+    await Promise.all([...'rrrs'].map((id) => guard.once(id, sell)));
+    expect(await customers()).toHaveLength(2);
+  });
+
+  it('keeps ids for `rememberFor`', async () => {
+    const brief = await guardPostgres(pool, { rememberFor: '1ms' });
+    await guard.once('kept', sell);
+    await brief.once('expired', () => pause(3));
+    await brief.close();
+    await pause(3);
+    const sweeper = await guardPostgres(pool);
+    await sweeper.once('kept', sell);
+    await sweeper.close();
+    const { rows } = await owner.query(
+      `select value::json->>'name' as id from holdfast_guard.work where key like 'item%'`,
+    );
+    expect(rows).toEqual([{ id: 'kept' }]);
+  });
+
+  it.each(['read committed', 'repeatable read', 'serializable'] as const)(
+    'is shared by two guards, of which one has a single connection through PgBouncer, at %s',
+    async (isolation) => {
+      await using hf = await connect('memory:', { log: () => {} });
+      const single = new pg.Pool({ connectionString: pooler.url, max: 1 });
+      await using _ = { [Symbol.asyncDispose]: () => single.end() };
+      await using a = await guardPostgres(single, { hf, isolation });
+      await using b = await guardPostgres(pool, { hf, isolation });
+      const store = async (tx: pg.PoolClient) => void (await sell(tx));
+      const calls = [a, b].flatMap((db) => [
+        db.once('o', store),
+        db.job('j', (job) => job.commit(1, store)),
+        db.effect('e', { call: () => 1, store }),
+      ]);
+      await Promise.all(calls);
+      const nested = a.once('outer', async () => await a.effect('inner', { call: () => 1, store }));
+      await expect(nested).rejects.toMatchObject({ code: 'deadlock' });
+      expect(await customers()).toHaveLength(3);
+    },
+  );
+
+  it('stores each page of a job once, after a lost confirmation and a database that went back', async () => {
+    const cutter = await startCutter();
+    const cut = new pg.Pool({ connectionString: cutter.url }).on('error', () => {});
+    await using _ = { [Symbol.asyncDispose]: () => cut.end() };
+    await using hf = await connect('memory:', { log: () => {} });
+    await using db = await guardPostgres(cut, { hf });
+    await db.job('j', async (job) => {
+      for (let page = job.checkpoint ?? 0; page < 3; page++) {
+        await job.commit(page + 1, async (tx) => {
+          await tx.query(`insert into sales (seat, customer) values ('1', '${page}')`);
+          if (page === 0) cutter.when = 'after';
+        });
+        if (page === 0) await owner.query('create table saved as table holdfast_guard.work');
+        if (page !== 1 || job.attempt > 1) continue;
+        await owner.query(`delete from sales where customer = '1';
+          update holdfast_guard.work w set value = s.value from saved s where s.key = w.key; drop table saved`);
+      }
+    });
+    expect(await customers()).toEqual(['0', '1', '2']);
+  });
+
+  it('is not repeated after `idleTimeout`', async () => {
+    const hasty = await guardPostgres(pool, { idleTimeout: '250ms' });
+    let runs = 0;
+    const slow = hasty.once('a', () => ++runs && block(600));
+    await expect(slow).rejects.toMatchObject({ code: 'deadline-exceeded' });
+    expect(runs).toBe(1);
+  });
+
+  it('is repeated only when its last run has ended', async () => {
+    const steps: string[] = [];
+    const cut = (tx: pg.PoolClient) => (tx as unknown as Wired).connection.stream.destroy();
+    const work = async (tx: pg.PoolClient) => {
+      if (steps.push('begin') === 1) await pause(300, cut(tx));
+      steps.push('end');
+    };
+    await guard.once('a', work);
+    expect(steps).toEqual(['begin', 'end', 'begin', 'end']);
+  });
+
+  it('does not conflict with serializable work under other locks', async () => {
+    await using strict = await guardPostgres(pool, { isolation: 'serializable' });
+    let runs = 0;
+    const enter = (lock: string) =>
+      strict.once(lock, () => pause(300, ++runs), { grant: held(lock, 5) });
+    await Promise.all([...'abcd'].map(enter));
+    expect(runs).toBe(4);
+  });
+
+  it('loses no tick to a serialization failure', async () => {
+    await using hf = await connect('memory:', { log: () => {} });
+    await using strict = await guardPostgres(pool, { hf, isolation: 'serializable' });
+    const haveRead = deferred<void>();
+    let runs = 0;
+    const job = async (tx: pg.PoolClient) => {
+      await tx.query('select from sales');
+      if (++runs === 2) haveRead.resolve();
+      await haveRead.promise;
+      await sell(tx);
+    };
+    await Promise.all(['a', 'b'].map((name) => strict.schedule(name, '0 0 1 1 *', job).run()));
+    expect(runs).toBeGreaterThan(2);
+    expect(await customers()).toHaveLength(2);
+  });
+
+  it('is given up if it ends its connection each time', async () => {
+    const end = (tx: pg.PoolClient) => tx.query('select pg_terminate_backend(pg_backend_pid())');
+    const failing = guard.once('a', end);
+    await expect(failing).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+  });
+
+  it('is rolled back at the time limit of its tick, and done if the limit ends during the commit', async () => {
+    await using hf = await connect('memory:', { log: () => {} });
+    const db = await guardPostgres(pool, { hf });
+    const start = (name: string, statement: string) => {
+      const job = (tx: pg.PoolClient) =>
+        sell(tx)
+          .then(() => tx.query(statement))
+          .then(() => 1n);
+      return db.schedule(name, '0 0 1 1 *', job, { timeLimit: '300ms' }).run();
+    };
+    await expect(start('slow', 'select pg_sleep(0.6)')).rejects.toMatchObject({
+      code: 'job-failed',
+    });
+    expect(await customers()).toEqual([]);
+    // PostgreSQL reads the rows of such a cursor during the commit.
+    const late = start('late', 'declare c cursor with hold for select pg_sleep(0.6)::text');
+    expect(await late).toMatchObject({ state: 'done', result: '"1"' });
+    expect(await customers()).toEqual(['ann']);
+  });
+});
+
+describe.skipIf(lacking)('the particular cases of each client', () => {
+  it('ends a holder that is paused within a statement, but only for a newer grant', async () => {
+    const sqlClient = postgres(url, { max: 1 });
+    const next = await guardPostgres(pool, { idleTimeout: '300ms' });
+    const reading = deferred<void>();
+    const read = async (tx: postgres.TransactionSql) =>
+      await tx`select generate_series(1, 3)`.cursor(() => new Promise(() => reading.resolve()));
+    const paused = enterOn(sqlClient, held('r', 5), read, { idleTimeout: '300ms' }).catch(
+      (one) => one,
+    );
+    await reading.promise;
+    for (const token of [4, 5]) {
+      const late = next.fence(held('r', token), { wait: '1500ms' });
+      await expect(late).rejects.toMatchObject({ code: 'deadline-exceeded' });
+    }
+    await next.fence(held('r', 6), { wait: '10s' });
+    expect(await paused).toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+    await sqlClient.end({ timeout: 0 });
+  });
+
+  it('refuses a commit in a fragment of postgres.js, but not in a value', async () => {
+    const client = postgres(url, { max: 1 });
+    onTestFinished(() => client.end());
+    await enterOn(client, held('r', 5), async (tx) => {
+      await expect(tx`select 1; ${tx`${[tx`commit`]}`}`.simple()).rejects.toThrow('not allowed');
+      expect(await tx`select ${'; commit'} as text`).toEqual([{ text: '; commit' }]);
+    });
+  });
+
+  it('keeps the extensions of Prisma', async () => {
+    const { client, sell, close } = await ORMS.Prisma!(url, 1);
+    const extended = (client as Foreign).$extends({
+      result: { sale: { price: { compute: () => 5 } } },
+    });
+    const sale = enterOn(extended, held('r', 5), async (tx) =>
+      sell(tx, { seat: '1', customer: 'ann' }),
+    );
+    expect(await sale.finally(close)).toMatchObject({ price: 5 });
+  });
+
+  it.each(['commit', 'rollback'] as const)('stores nothing after `%s` of Knex', async (end) => {
+    const client = knex({ client: 'pg', connection: url });
+    const ending = enterOn(client, held('r', 5), async (tx) => {
+      await tx('seat').insert({ id: '1' });
+      await tx[end]();
+    });
+    await expect(ending).rejects.toThrow('is not allowed here');
+    expect(await client('seat')).toEqual([]);
+    await client.destroy();
+  });
+
+  it('reports a connection that fails between two queries, and the process continues', async () => {
+    const work = guard.enter(held('seats', 5), async (tx) => {
+      const { rows } = await tx.query('select pg_backend_pid() as pid');
+      await pool.query('select pg_terminate_backend($1)', [rows[0].pid]);
+      await new Promise((resolve) => setTimeout(resolve, 100));
+      await tx.query('select 1');
+    });
+    await expect(work).rejects.toThrow();
+    await pool.query('select 1');
+  });
+
+  it('reports a backend that has ended as a lost connection, also if the socket stays open', async () => {
+    const proxy = createServer((inbound) => {
+      const outbound = createConnection(server.port, '127.0.0.1').on('error', () => {});
+      inbound.on('error', () => {}).on('data', (data) => outbound.write(data));
+      inbound.on('close', () => outbound.destroy());
+      outbound.pipe(inbound, { end: false });
+    }).listen(0, '127.0.0.1');
+    await once(proxy, 'listening');
+    const { port } = proxy.address() as AddressInfo;
+    const far = openPool(url.replace(`:${server.port}`, `:${port}`));
+    onTestFinished(() => far.end().then(() => void proxy.close()));
+    const db = await guardPostgres(far, { idleTimeout: '500ms' });
+    const end = (tx: pg.PoolClient) => tx.query('select pg_terminate_backend(pg_backend_pid())');
+    const ended = db.enter(held('r', 5), end);
+    await expect(ended).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+  });
+
+  it('admits first, commits, and rolls back after an error', async () => {
+    await protectTable(owner, 'seat', { lock: 'seats' });
+    const sit = (
+      token: number,
+      id: string,
+      then = async (): Promise<void> => {},
+    ): Promise<number> =>
+      guard.enter(held('seats', token), async (tx) => {
+        const { rowCount } = await tx.query('insert into seat values ($1)', [id]);
+        await then();
+        return rowCount ?? 0;
+      });
+    expect(await sit(5, 'a')).toBe(1);
+    await expect(sit(4, 'b')).rejects.toMatchObject({ code: 'stale' });
+    const failing = sit(6, 'c', async () => {
+      throw new Error('no');
+    });
+    await expect(failing).rejects.toThrow('no');
+    await expect(
+      guard.enter(held('tables', 9), (tx) => tx.query('delete from seat')),
+    ).rejects.toMatchObject({ code: 'wrong-lock', message: expect.stringContaining("'seats'") });
+    // The work ignores a failed statement. Then the database rolls back even if the client commits.
+    const unseen = guard.enter(held('seats', 7), async (tx) => {
+      await tx.query('select 1 / 0').catch(() => {});
+    });
+    await expect(unseen).rejects.toThrow('rolled the transaction back');
+    expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'a' }]);
+    expect(await markOf('seats')).toBe(5);
+  });
+
+  it('reuses no connection of Kysely whose rollback was not answered', async () => {
+    const impatient = new pg.Pool({ connectionString: url, max: 1, query_timeout: 300 });
+    const db = new Kysely<unknown>({ dialect: new PostgresDialect({ pool: impatient }) });
+    const slow = enterOn(db, held('r', 5), async (tx) => {
+      await sql`insert into seat values ('half')`.execute(tx);
+      await sql`select pg_sleep(1.3)`.execute(tx).catch((cause) => {
+        throw new Error('too slow', { cause });
+      });
+    });
+    await expect(slow).rejects.toThrow('too slow');
+    await guard.fence(held('r', 6));
+    await enterOn(db, held('r', 6), (tx) => sql`insert into seat values ('next')`.execute(tx));
+    expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'next' }]);
+    await db.destroy();
+  });
+
+  it('refuses the statements of postgres.js after its connection was lost', async () => {
+    const sqlClient = postgres(url, { max: 1 });
+    let late!: () => Promise<unknown>;
+    const lost = enterOn(sqlClient, held('r', 5), async (tx) => {
+      late = async () => await tx`insert into seat values ('late')`;
+      const [row] = await tx`select pg_backend_pid() as pid`;
+      await pool.query('select pg_terminate_backend($1)', [row!.pid]);
+      await pause(100);
+    });
+    await expect(lost).rejects.toThrow();
+    await sqlClient`select 1`;
+    await expect(late()).rejects.toMatchObject({ code: 'closed' });
+    await sqlClient.end();
+  });
+
+  it.each(['returns', 'throws', 'throws in a savepoint'])(
+    'leaves the next transaction of postgres.js alone when work whose connection was lost %s',
+    async (end) => {
+      const sqlClient = postgres(url, { max: 1, onnotice: () => {} });
+      const [isLost, goOn] = [deferred<void>(), deferred<void>()];
+      const loseConnection = async (tx: postgres.TransactionSql): Promise<void> => {
+        const [row] = await tx`select pg_backend_pid() as pid`;
+        await pool.query('select pg_terminate_backend($1)', [row!.pid]);
+        isLost.resolve(await pause(100));
+        await goOn.promise;
+        if (end !== 'returns') throw new Error('no');
+      };
+      const lost = enterOn(sqlClient, held('r', 5), (tx) =>
+        end.endsWith('savepoint') ? tx.savepoint(loseConnection) : loseConnection(tx),
+      );
+      const failure = expect(lost).rejects.toThrow();
+      await isLost.promise;
+      await enterOn(sqlClient, held('r', 6), async (tx) => {
+        await tx`insert into seat values ('next')`;
+        goOn.resolve();
+        await tx`select pg_sleep(0.1)`;
+      });
+      await failure;
+      expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'next' }]);
+      await sqlClient.end();
+    },
+  );
+
+  it('rolls back if the grant is released before the end, for example by a forgotten await', async () => {
+    let isHeld = true;
+    const ensureHeld = (): void => {
+      if (!isHeld) throw new HoldfastError('grant-lost', 'it was released');
+    };
+    const late = guard.enter({ ...held('seats', 5), ensureHeld }, async (tx) => {
+      await tx.query(`insert into seat values ('late')`);
+      isHeld = false;
+    });
+    await expect(late).rejects.toMatchObject({ code: 'grant-lost' });
+    expect((await pool.query('select id from seat')).rows).toEqual([]);
+  });
+
+  it('refuses statements that begin or end a transaction, before they do harm', async () => {
+    const sqlClient = postgres(url, { max: 1 });
+    const refused = {
+      code: 'invalid-argument',
+      message: expect.stringContaining('Use a savepoint'),
+      outcome: 'rejected',
+    };
+    const control = ['begin', ' START  transaction read write', 'commit;', 'end', 'abort'];
+    control.push('rollback', 'rollback work', 'rollback and chain', `prepare transaction 'x'`);
+    const allowed = ['savepoint s', 'rollback to s', 'Rollback Work  to savepoint s', 'release s'];
+    const tryAll = async (send: (text: string) => Promise<unknown>): Promise<void> => {
+      for (const text of control) await expect(send(text), text).rejects.toMatchObject(refused);
+      for (const text of allowed) await send(text);
+    };
+    await guard.enter(held('r', 5), async (tx) => {
+      await tryAll((text) => tx.query(text));
+      await tryAll((text) => tx.query({ text }));
+    });
+    await enterOn(sqlClient, held('r', 5), async (tx) => {
+      await tryAll(async (text) => await tx.unsafe(text));
+      await expect((async () => await tx`commit`)()).rejects.toMatchObject(refused);
+    });
+    await sqlClient.end();
+  });
+
+  it('reports a refused statement to the callback or the query object that pg would use', async () => {
+    const refused = { code: 'invalid-argument' };
+    await guard.enter(held('r', 5), async (tx) => {
+      const reports = await Promise.all([
+        new Promise((report) => tx.query('begin', report)),
+        new Promise((report) => tx.query('begin', [], report)),
+        new Promise((report) => tx.query({ text: 'begin', callback: report } as pg.QueryConfig)),
+        new Promise((report) => tx.query(new pg.Query('begin')).on('error', report)),
+      ]);
+      expect(reports).toMatchObject([refused, refused, refused, refused]);
+    });
+  });
+
+  it('keeps the connection when the work tries to release or end it', async () => {
+    await protectTable(owner, 'seat', { lock: 'seats' });
+    const single = new pg.Pool({ connectionString: url, max: 1 });
+    const refused = { code: 'invalid-argument', outcome: 'rejected' };
+    for (const method of ['release', 'end'] as const) {
+      let other: Promise<unknown> | undefined;
+      const run = enterOn(single, held('seats', 5), async (tx) => {
+        other = single.query(`insert into seat values ('no grant')`);
+        other.catch(() => {});
+        await (tx as unknown as pg.PoolClient & pg.Client)[method]();
+      });
+      await expect(run, method).rejects.toMatchObject(refused);
+      await expect(other, method).rejects.toMatchObject({ code: 'HF002' });
+    }
+    await single.end();
+  });
+
+  it('refuses a nested transaction of the same grant, which would wait for itself', async () => {
+    const outer = guard.enter(held('r', 5), () => guard.enter(held('r', 5), () => {}));
+    await expect(outer).rejects.toMatchObject({ code: 'deadlock' });
+  });
+
+  it('refuses a statement after the end, for example by a forgotten await', async () => {
+    const own = new pg.Pool({ connectionString: url, max: 1 });
+    const sqlClient = postgres(url, { max: 1 });
+    const late: (() => Promise<unknown>)[] = [];
+    await enterOn(own, held('r', 5), async (tx) => {
+      const { query } = tx;
+      late.push(() => tx.query(`insert into seat values ('pg')`));
+      late.push(() => query(`insert into seat values ('pg, taken out')`));
+    });
+    await enterOn(sqlClient, held('r', 5), async (tx) => {
+      late.push(async () => await tx`insert into seat values ('postgres.js')`);
+      late.push(async () => await tx.unsafe(`insert into seat values ('postgres.js, unsafe')`));
+      await tx.savepoint(async (inner) => {
+        await inner`select 1`;
+        late.push(async () => await inner`insert into seat values ('postgres.js, savepoint')`);
+      });
+    });
+    const failing = enterOn(own, held('r', 5), async (tx) => {
+      late.push(() => tx.query(`insert into seat values ('pg, failed')`));
+      throw new Error('no');
+    });
+    await expect(failing).rejects.toThrow('no');
+    const refuseAll = async (): Promise<void> => {
+      for (const run of late) await expect(run()).rejects.toMatchObject({ code: 'closed' });
+    };
+    await enterOn(own, held('r', 6), refuseAll);
+    await enterOn(sqlClient, held('r', 7), refuseAll);
+    await Promise.all([own.end(), sqlClient.end()]);
+    expect((await pool.query('select id from seat')).rows).toEqual([]);
+  });
+
+  it('refuses a query of postgres.js that was created before the end and sent after it', async () => {
+    const sqlClient = postgres(url, { max: 1 });
+    const file = join(tmpdir(), `holdfast-late-${process.pid}.sql`);
+    writeFileSync(file, `insert into seat values ('file')`);
+    try {
+      const run = <T>(token: number, work: (tx: postgres.TransactionSql) => Promise<T>) =>
+        enterOn(sqlClient, held('r', token), work);
+      const made = await run(5, async (tx) => ({
+        tagged: tx`insert into seat values ('tagged')`,
+        unsafe: tx.unsafe(`insert into seat values ('unsafe')`),
+        file: tx.file(file),
+        // The query is sent in time, but the driver reads the file first.
+        reading: Promise.allSettled([tx.file(file)]),
+      }));
+      const outcomes = await run(6, async () => {
+        const [reading] = await made.reading;
+        return [reading, ...(await Promise.allSettled([made.tagged, made.unsafe, made.file]))];
+      });
+      const refused = { status: 'rejected', reason: { code: 'closed' } };
+      expect(outcomes).toMatchObject([refused, refused, refused, refused]);
+      await run(7, async (tx) => await tx.file(file));
+      expect((await pool.query('select id from seat')).rows).toEqual([{ id: 'file' }]);
+    } finally {
+      rmSync(file);
+      await sqlClient.end();
+    }
+  });
+
+  it('ends a transaction of postgres.js only after its savepoints', async () => {
+    const sqlClient = postgres(url, { max: 1 });
+    const forgotten = await enterOn(sqlClient, held('r', 5), async (tx) => ({
+      savepoint: tx.savepoint(async (inner) => {
+        await inner`insert into seat values ('inner')`;
+        await pool.query('select pg_sleep(0.05)');
+        const [row] = await inner`select pg_current_xact_id_if_assigned() is not null as within`;
+        return row;
+      }),
+    }));
+    expect(await forgotten.savepoint).toEqual({ within: true });
+    await sqlClient.end();
+  });
+
+  it('sends the queries in an array that the work returns, as postgres.js does', async () => {
+    const sqlClient = postgres(url, { max: 1 });
+    const insert = (tx: postgres.TransactionSql) => [
+      tx`insert into seat values ('a') returning id`,
+      tx`insert into seat values ('b') returning id`,
+    ];
+    const results = await enterOn(sqlClient, held('r', 5), insert as never);
+    expect(results).toEqual([[{ id: 'a' }], [{ id: 'b' }]]);
+    expect((await pool.query('select id from seat')).rowCount).toBe(2);
+    await sqlClient.end();
+  });
+
+  /** Admits a newer holder that does not wait for long. */
+  const admitNext = (wait: number) => guard.fence({ lock: 'r', token: 6 }, { wait });
+
+  it('does not wait for a holder that is paused within its transaction', async () => {
+    // psql waits for the lock of the mark, and the event loop waits for psql.
+    const wait = async () =>
+      execFileSync(locate('psql')!, [url, '-c', `select holdfast_guard.admit('r', 6, 'fence')`]);
+    const paused = enterOn(pool, held('r', 5), wait, { idleTimeout: '400ms' });
+    await expect(paused).rejects.toMatchObject({
+      code: 'deadline-exceeded',
+      message: expect.stringContaining('idleTimeout'),
+      outcome: 'rejected',
+    });
+    expect(await markOf('r')).toBe(6);
+    const setting = await guard.enter(held('r', 7), (tx) =>
+      tx.query(`select current_setting('idle_in_transaction_session_timeout') as text`),
+    );
+    expect(setting.rows).toEqual([{ text: '10s' }]);
+    for (const idleTimeout of [-1, 10, 'long']) {
+      await expect(guardPostgres(pool, { idleTimeout })).rejects.toMatchObject({
+        code: 'invalid-argument',
+      });
+    }
+  });
+
+  it('returns a closed connection to the pool while the work still waits for one', async () => {
+    const single = new pg.Pool({ connectionString: url, max: 1 });
+    let late: Promise<unknown> | undefined;
+    const wait = async (tx: pg.PoolClient): Promise<void> => {
+      block(300);
+      late = single.query('select 1').then(() => tx.query(`insert into seat values ('late')`));
+      await late;
+    };
+    const outer = enterOn(single, held('r', 5), wait, { idleTimeout: '50ms' });
+    await expect(outer).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
+    await expect(late).rejects.toMatchObject({ code: 'closed' });
+    await single.end();
+  });
+
+  it('does not wait for a holder that is paused while it reads a large result', async () => {
+    const paused = enterOn(
+      pool,
+      held('r', 5),
+      async (tx) => {
+        const { stream } = (tx as unknown as Wired).connection;
+        stream.pause();
+        const reading = tx.query(`select repeat('x', 1000) from generate_series(1, 100000)`);
+        await pool
+          .query(`select holdfast_guard.admit('r', 6, 'fence')`)
+          .finally(() => stream.resume());
+        await reading;
+      },
+      { idleTimeout: '200ms' },
+    );
+    await expect(paused).rejects.toThrow();
+    expect(await markOf('r')).toBe(6);
+  });
+
+  it('reuses no connection on which a transaction could not begin', async () => {
+    const single = new pg.Pool({ connectionString: url, max: 1 });
+    const client = await single.connect();
+    const { query } = client;
+    // The first message fails after its first statement.
+    client.query = ((text: string) => {
+      client.query = query;
+      return client.query(`${text}; select 1 / 0`);
+    }) as typeof query;
+    client.release();
+    await expect(enterOn(single, held('r', 5), async () => {})).rejects.toThrow('zero');
+    expect((await single.query('select 1 as one')).rows).toEqual([{ one: 1 }]);
+    await single.end();
+  });
+
+  it('reports a timeout while it waits for an earlier holder', async () => {
+    const earlier = enterOn(pool, held('r', 6), () => admitNext(50));
+    await expect(earlier).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
+  });
+
+  it('keeps the reason for which a statement of the work was refused', async () => {
+    const admitOlder = guard.enter(held('r', 6), (tx) =>
+      tx.query(`select holdfast_guard.admit('r', 2)`),
+    );
+    await expect(admitOlder).rejects.toMatchObject({
+      code: 'stale',
+      details: { token: 2, mark: 6 },
+    });
+  });
+
+  it('does not wait for ever for an answer when the network is lost', async () => {
+    const clock = new ManualClock();
+    const own = new pg.Pool({ connectionString: url, max: 1 });
+    const timed = await guardPostgres(own, { clock });
+    const runLost = async (token: number, work: () => void, waitMs: number): Promise<unknown> => {
+      let isLost = false;
+      const run = timed.enter(held('r', token), async (tx) => {
+        (tx as unknown as Wired).connection.stream.pause();
+        isLost = true;
+        work();
+      });
+      const outcome = run.catch((error: unknown) => error);
+      await expect.poll(() => isLost && clock.pending, { timeout: 10_000 }).toBe(1);
+      clock.advance(waitMs);
+      return await outcome;
+    };
+    const fail = (): void => {
+      throw new Error('the lock was lost');
+    };
+    expect(await runLost(5, fail, 10_000)).toMatchObject({ message: 'the lock was lost' });
+    // The guard tries to cancel a statement that may still run.
+    clock.advance(100);
+    await expect.poll(() => clock.pending).toBe(0);
+    const unknown = { code: 'unavailable', outcome: 'unknown' };
+    expect(await runLost(6, () => {}, 60_000)).toMatchObject(unknown);
+    await timed.enter(held('r', 7), async () => {});
+    expect(clock.pending).toBe(0);
+    await own.end();
+  });
+});
+
+it.skipIf(lacking).each(['pg', 'Kysely'])(
+  '%s: a commit whose wait for the standby is cancelled has an unknown outcome',
+  async (name) => {
+    const server = await startPostgres();
+    const pool = new pg.Pool({ connectionString: server.url }).on('error', () => {});
+    onTestFinished(() => pool.end().finally(() => server.stop()));
+    const client = name === 'pg' ? pool : new Kysely({ dialect: new PostgresDialect({ pool }) });
+    const guard = await guardPostgres(client);
+    await loseStandby(server);
+    const entered = guard.enter(held('a', 1), () => {});
+    await expect(whileCancellingWaits(server, entered)).rejects.toMatchObject({
+      outcome: 'unknown',
+      message: expect.stringContaining('synchronous standby'),
+    });
+  },
+);
