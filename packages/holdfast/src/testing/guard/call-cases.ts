@@ -1,9 +1,14 @@
 /** The cases about one call of a guard: its locks, its handle, its end, and what it reports. */
 import assert from 'node:assert/strict';
 import { deferred } from '../../base/deferred.ts';
+import { andThen } from './and-then.ts';
 import { allowTimeFor, type Case, LOCK, OTHER_LOCK } from './scene.ts';
 
 const FAILURE = new Error('the work has failed');
+
+function fail(): never {
+  throw FAILURE;
+}
 
 export const CALL_CASES: readonly Case[] = [
   {
@@ -11,7 +16,7 @@ export const CALL_CASES: readonly Case[] = [
     needs: ['withLock'],
     async run(scene) {
       const calls = [1, 2, 3].map((result) =>
-        scene.guard.withLock(LOCK, (handle) => scene.append(handle, 'x').then(() => result)),
+        scene.guard.withLock(LOCK, (handle) => andThen(scene.append(handle, 'x'), () => result)),
       );
       assert.deepEqual(await Promise.all(calls), [1, 2, 3]);
       assert.equal(await scene.value(), 'xxx');
@@ -22,7 +27,7 @@ export const CALL_CASES: readonly Case[] = [
     needs: ['withLock'],
     async run(scene) {
       await assert.rejects(
-        scene.guard.withLock(LOCK, () => Promise.reject(FAILURE)),
+        scene.guard.withLock(LOCK, (handle) => andThen(scene.fixture.read(handle, 'a'), fail)),
         FAILURE,
       );
       await scene.guard.withLock(LOCK, (handle) => scene.append(handle, 'x'));
@@ -31,7 +36,7 @@ export const CALL_CASES: readonly Case[] = [
   },
   {
     name: 'a nested call for the same lock fails, and does not hang',
-    needs: ['withLock'],
+    needs: ['withLock', 'asyncWork'],
     async run({ guard }) {
       const nested = async () => await guard.withLock(LOCK, () => {});
       await assert.rejects(guard.withLock(LOCK, nested), { code: 'deadlock' });
@@ -42,9 +47,11 @@ export const CALL_CASES: readonly Case[] = [
     needs: ['withLock', 'multiLock', 'names'],
     async run(scene) {
       const older = { a: await scene.grant(), b: await scene.grant(OTHER_LOCK) };
-      await scene.guard.withLock([OTHER_LOCK, LOCK], async (handle) => {
-        for (const name of ['a', 'b']) await scene.fixture.write(handle, name, 'new');
-      });
+      await scene.guard.withLock([OTHER_LOCK, LOCK], (handle) =>
+        andThen(scene.fixture.write(handle, 'a', 'new'), () =>
+          scene.fixture.write(handle, 'b', 'new'),
+        ),
+      );
       for (const [name, grant] of Object.entries(older)) {
         await assert.rejects(scene.write(grant, 'refused', name), { code: 'stale' });
         assert.equal(await scene.value(name), 'new');
@@ -53,7 +60,7 @@ export const CALL_CASES: readonly Case[] = [
   },
   {
     name: 'work that has lost its lock neither blocks the next holder nor writes',
-    needs: ['withLock'],
+    needs: ['withLock', 'asyncWork'],
     async run(scene) {
       const [hasLost, wake] = [deferred<void>(), deferred<void>()];
       const older = scene.guard.withLock(LOCK, (handle) =>
@@ -73,8 +80,7 @@ export const CALL_CASES: readonly Case[] = [
     name: 'the writes of failed work are undone',
     needs: ['rollback'],
     async run(scene) {
-      const work = (handle: unknown) =>
-        scene.append(handle, 'x').then(() => Promise.reject(FAILURE));
+      const work = (handle: unknown) => andThen(scene.append(handle, 'x'), fail);
       await assert.rejects(scene.guard.enter(await scene.grant(), work, { lock: LOCK }), FAILURE);
       assert.equal(await scene.value(), undefined);
     },
@@ -117,7 +123,7 @@ export const CALL_CASES: readonly Case[] = [
   },
   {
     name: 'a call that is aborted during its work outlasts the work, which writes no more',
-    needs: ['signal', 'interruption'],
+    needs: ['signal', 'interruption', 'asyncWork'],
     async run(scene) {
       const controller = new AbortController();
       let hasWoken = false;
@@ -127,7 +133,7 @@ export const CALL_CASES: readonly Case[] = [
         hasWoken = true;
       };
       const options = { lock: LOCK, signal: controller.signal };
-      const call: Promise<void> = scene.guard.enter(
+      const call: Promise<unknown> = scene.guard.enter(
         await scene.grant(),
         (handle) => scene.append(handle, 'x', pause),
         options,

@@ -119,7 +119,7 @@ export const FENCING_CASES: readonly Case[] = [
     [false, true].map(
       (hasMark): Case => ({
         name: `no update is lost if the ${first} holder pauses after its read, ${hasMark ? 'with' : 'without'} an earlier mark`,
-        needs: ['ordering'],
+        needs: ['ordering', 'asyncWork'],
         run: (scene) => overlap(scene, first, hasMark),
       }),
     ),
@@ -140,7 +140,7 @@ export const FENCING_CASES: readonly Case[] = [
   },
   {
     name: 'what a newer holder has read stays, although an older one writes continuously',
-    needs: ['ordering'],
+    needs: ['ordering', 'asyncWork'],
     async run(scene) {
       const other = await scene.open();
       await repeat(TAKEOVERS, (round) => takeOver(scene, other, round));
@@ -148,7 +148,7 @@ export const FENCING_CASES: readonly Case[] = [
   },
   {
     name: 'no update is lost if the work tries to commit by itself',
-    needs: ['ordering', 'rollback', 'transactionControl'],
+    needs: ['ordering', 'rollback', 'transactionControl', 'asyncWork'],
     async run(scene) {
       const { fixture } = scene;
       assert.ok(
@@ -226,8 +226,8 @@ async function overlap(scene: Scene, first: 'older' | 'newer', hasMark: boolean)
   const other = await scene.open();
   if (hasMark) await scene.write(older, '-');
   const hasRead = { older: deferred<void>(), newer: deferred<void>() };
-  const calls: Promise<void>[] = [];
-  const start = (holder: 'older' | 'newer'): Promise<void> => {
+  const calls: Promise<unknown>[] = [];
+  const start = (holder: 'older' | 'newer'): Promise<unknown> => {
     const [index, guard, grant] = holder === 'older' ? [0, scene.guard, older] : [1, other, newer];
     const pause = (): Promise<void> => {
       hasRead[holder].resolve();
@@ -245,7 +245,7 @@ async function overlap(scene: Scene, first: 'older' | 'newer', hasMark: boolean)
 }
 
 /** Each call appends its index, and has a newer token than the calls before it. */
-async function expectOrder(scene: Scene, calls: readonly Promise<void>[]): Promise<void> {
+async function expectOrder(scene: Scene, calls: readonly Promise<unknown>[]): Promise<void> {
   const results = await Promise.allSettled(calls);
   await calls.at(-1);
   const value = (await scene.value()) ?? '';

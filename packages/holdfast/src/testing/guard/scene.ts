@@ -6,6 +6,7 @@ import type { Client } from '../../client/client.ts';
 import type { AdmissionEvent, RefusalEvent } from '../../guard/grants/guard-options.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import type { GrantData } from '../../model/grant.ts';
+import { andThen } from './and-then.ts';
 import type { GuardFeature, GuardFixture, GuardUnderTest } from './subject.ts';
 
 export interface Case {
@@ -86,10 +87,10 @@ export class Scene {
   }
 
   /** Reads `a`, awaits `pause`, and writes it with one more character. A lost update loses a character. */
-  async append(handle: unknown, character: string, pause?: () => Promise<unknown>): Promise<void> {
-    const before = (await this.fixture.read(handle, 'a')) ?? '';
-    await pause?.();
-    await this.fixture.write(handle, 'a', before + character);
+  append(handle: unknown, character: string, pause?: () => Promise<unknown>): unknown {
+    return andThen(this.fixture.read(handle, 'a'), (before) =>
+      andThen(pause?.(), () => this.fixture.write(handle, 'a', (before ?? '') + character)),
+    );
   }
 
   /** Reads as a new holder. */

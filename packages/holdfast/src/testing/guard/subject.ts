@@ -16,9 +16,10 @@ export interface GuardFixture<Handle> {
   /** Opens a guard as another process would: it should share nothing with the other guards but the resource. */
   open(options: GuardSuiteOptions): Promise<GuardUnderTest<Handle>>;
   /** Returns undefined before the first write. */
-  read(handle: Handle, name: string): Promise<string | undefined>;
-  write(handle: Handle, name: string, value: string): Promise<unknown>;
-  /** Tries to commit as careless work would. A guard needs it unless it lacks `rollback` or `transactionControl`. */
+  read(handle: Handle, name: string): string | undefined | Promise<string | undefined>;
+  /** Like `read`, it may return a promise, unless the guard lacks `asyncWork`. */
+  write(handle: Handle, name: string, value: string): unknown;
+  /** Tries to commit as careless work would. A guard needs it unless it lacks `asyncWork`, `rollback` or `transactionControl`. */
   commit?(handle: Handle): Promise<unknown>;
   /**
    * Takes and releases a lock, and returns a grant whose holder has not noticed the release. Only a guard that does not
@@ -46,6 +47,8 @@ export type GuardFeature =
   | 'withLock'
   /** `withLock` takes several names at once. */
   | 'multiLock'
+  /** The work may return a promise. */
+  | 'asyncWork'
   /** The guard protects more than one name. */
   | 'names'
   /** Two guards can be open on one resource at once. */
