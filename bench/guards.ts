@@ -150,7 +150,10 @@ async function openNotes(context: Context, name: StoreName): Promise<Notes> {
   if (name === 'sqlite') {
     const nativeBinding = await buildBetterSqlite({ isOptimized: true });
     const folder = await mkdtemp(`${context.scratch}/sqlite-`);
-    return sqliteNotes(() => new Database(`${folder}/notes.db`, { nativeBinding }));
+    // The plain commit must be as durable as that of the guard.
+    return sqliteNotes(() =>
+      new Database(`${folder}/notes.db`, { nativeBinding }).exec('pragma synchronous = full'),
+    );
   }
   const store = await STORES[name]();
   return await store.open((await store.start(context)).address);

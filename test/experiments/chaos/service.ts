@@ -121,8 +121,8 @@ async function recordTick(tx: unknown, { scheduledAt }: Tick): Promise<void> {
 }
 
 /** Each write gets a new name, so that a doubled one shows. */
-export function append(tx: unknown, list: string, value: Transfer | Entry): Promise<unknown> {
-  return bank.write(tx, `${list}/${randomUUID()}`, JSON.stringify(value));
+export async function append(tx: unknown, list: string, value: Transfer | Entry): Promise<void> {
+  await bank.write(tx, `${list}/${randomUUID()}`, JSON.stringify(value));
 }
 
 function pauseIfAsked(work: Work): void {

@@ -8,6 +8,7 @@ import { guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
 import { guardObjects } from '../../../packages/holdfast/src/guard/object/index.ts';
 import { guardRedis } from '../../../packages/holdfast/src/guard/redis/index.ts';
 import type { Client } from '../../../packages/holdfast/src/index.ts';
+import { andThen } from '../../../packages/holdfast/src/testing/guard/and-then.ts';
 import type { Context } from '../../../scripts/experiment.ts';
 import { startPostgres } from '../../support/servers/postgres.ts';
 import { startRedis } from '../../support/servers/redis.ts';
@@ -167,8 +168,10 @@ function databaseForm(name: StoreName, wait: string): Form {
       return {
         update(change) {
           sent.clear();
-          const work = async (tx: unknown) =>
-            notes.write(tx, 'text', change(String(await notes.read(tx, 'text'))));
+          const work = (tx: unknown) =>
+            andThen(notes.read(tx, 'text'), (text) =>
+              notes.write(tx, 'text', change(String(text))),
+            );
           return guard.withLock(LOCK, work, { wait });
         },
         peek: async () => String((await notes.readAll()).text),

@@ -2,6 +2,7 @@
 import { randomUUID } from 'node:crypto';
 import type { JobRun } from '../../../packages/holdfast/src/guard/index.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
+import { andThen } from '../../../packages/holdfast/src/testing/guard/and-then.ts';
 import { STORES } from '../../support/stores/index.ts';
 import {
   type EffectTask,
@@ -85,7 +86,7 @@ async function run(task: Task): Promise<unknown> {
 }
 
 /** Each write makes a new row, so that no key hides a repeated one. */
-function insert(tx: unknown, id: string, value: unknown): Promise<unknown> {
+function insert(tx: unknown, id: string, value: unknown): unknown {
   return notes.write(tx, `${id}#${randomUUID()}`, String(value));
 }
 
@@ -128,10 +129,7 @@ function runEffect(task: EffectTask): Promise<unknown> {
   steps.begin('intent');
   return db.effect(task.id, {
     call: ({ key }) => callProvider(task, hasKey ? { 'idempotency-key': key } : {}),
-    async store(tx, answer) {
-      await insert(tx, task.id, answer);
-      return answer;
-    },
+    store: (tx, answer) => andThen(insert(tx, task.id, answer), () => answer),
     ...(hasKey && { recover: () => 'call-again' as const }),
     lock: `login/${task.id}`,
     timeLimit: CALL_LIMIT,
@@ -144,10 +142,9 @@ function callUnderLock(task: EffectTask): Promise<void> {
     async (grant) => {
       if (await db.enter(grant, (tx) => notes.read(tx, task.id))) return;
       const answer = await callProvider(task, {});
-      await db.enter(grant, async (tx) => {
-        await insert(tx, task.id, answer);
-        await notes.write(tx, task.id, 'done');
-      });
+      await db.enter(grant, (tx) =>
+        andThen(insert(tx, task.id, answer), () => notes.write(tx, task.id, 'done')),
+      );
     },
     { wait },
   );

@@ -1,25 +1,27 @@
 /** Runs all cases of one client of SQLite or MongoDB, and a late write with and without the guard. Prints JSON. */
 import assert from 'node:assert/strict';
-import { type Cases, type Fixture, storeSuite, withScene } from '../../support/stores/cases.ts';
+import type { SuiteCase } from '../../../packages/holdfast/src/testing/index.ts';
+import { type Fixture, storeSuite, withScene } from '../../support/stores/cases.ts';
 import {
   createMongoFixture,
   createMongooseFixture,
   MONGO_CASES,
   MONGOOSE_CASES,
 } from '../../support/stores/mongodb-cases.ts';
-import { createSqliteFixture, SQLITE_CASES } from '../../support/stores/sqlite-cases.ts';
+import { createSqliteFixture, sqliteSuite } from '../../support/stores/sqlite-cases.ts';
 
 const [client, url = ''] = process.argv.slice(2);
 if (client === 'better-sqlite3' || client === 'node:sqlite')
-  await prove(() => createSqliteFixture(client), SQLITE_CASES);
-else if (client === 'mongodb') await prove(() => createMongoFixture(url), MONGO_CASES);
-else await prove(() => createMongooseFixture(url), MONGOOSE_CASES);
+  await prove(() => createSqliteFixture(client), sqliteSuite(client));
+else if (client === 'mongodb') {
+  const create = () => createMongoFixture(url);
+  await prove(create, storeSuite(create, MONGO_CASES));
+} else {
+  const create = () => createMongooseFixture(url);
+  await prove(create, storeSuite(create, MONGOOSE_CASES));
+}
 
-async function prove<F extends Fixture<unknown>>(
-  create: () => Promise<F>,
-  own: Cases<F>,
-): Promise<void> {
-  const cases = storeSuite(create, own);
+async function prove(create: () => Promise<Fixture<unknown>>, cases: SuiteCase[]): Promise<void> {
   const failures: string[] = [];
   for (const { name, run } of cases)
     await run().catch((error) => failures.push(`${name}: ${error}`));

@@ -85,7 +85,9 @@ async function startDatabase(name: StoreName) {
     await expect(
       db.effect(`login${HOSTILE}`, {
         call: () => SECRET,
-        store: (_, answer) => Promise.reject(new Error(answer)),
+        store(_, answer) {
+          throw new Error(answer);
+        },
       }),
     ).rejects.toThrow();
     return { hf, db, locks };

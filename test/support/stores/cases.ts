@@ -119,9 +119,10 @@ const COMMON: Cases<Fixture<unknown>> = {
   },
   async 'timeLimit ends hung work, which then writes nothing'({ db, write, readAll }) {
     let kept: unknown;
-    const hang = (tx: unknown) => {
+    const hang = async (tx: unknown) => {
       kept = tx;
-      return write(tx, 'b', 'hung').then(() => new Promise(nothing));
+      await write(tx, 'b', 'hung');
+      await new Promise(nothing);
     };
     await assert.rejects(db.withLock('a', hang, { timeLimit: '100ms' }), {
       code: 'deadline-exceeded',

@@ -2,34 +2,58 @@
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout as pause } from 'node:timers/promises';
-import Database from 'better-sqlite3';
+import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
+import type Database from 'better-sqlite3';
 import { guardSqlite } from '../../../packages/holdfast/src/database/sqlite/index.ts';
+import { guardSuite, type SuiteCase } from '../../../packages/holdfast/src/testing/index.ts';
 import { freshDirectory } from '../servers/daemon.ts';
-import { buildBetterSqlite } from './better-sqlite3.ts';
-import { type Cases, type Fixture, held } from './cases.ts';
-import { sqliteNotes } from './sqlite.ts';
+import { type Cases, type Fixture, held, withScene } from './cases.ts';
+import { loadSqlite, type SqliteClient, sqliteNotes } from './sqlite.ts';
 
 type Db = Database.Database;
 
 interface SqliteFixture extends Fixture<Db> {
-  /** Connects to a second file, which has no write-ahead log. */
-  connectOther(): Db;
+  /** Opens a connection to the notes, and runs `setup` on it. */
+  connect(setup?: string, options?: object): Db;
+  /** The same for a second file, which has no write-ahead log. */
+  connectOther(setup?: string): Db;
 }
 
 const INSERT = `insert into notes values ('a', 'x')`;
+const YEARLY = '0 0 1 1 *';
+const NOT_SYNCHRONOUS = { code: 'invalid-argument', message: /must be synchronous/ };
+const nothing = (): void => {};
 
-export async function createSqliteFixture(
-  client: 'better-sqlite3' | 'node:sqlite' = 'better-sqlite3',
-): Promise<SqliteFixture> {
-  const isBuiltIn = client === 'node:sqlite';
-  const Class: typeof Database = isBuiltIn ? (await import(client)).DatabaseSync : Database;
-  const options = isBuiltIn ? {} : { nativeBinding: await buildBetterSqlite() };
+/** The guard suite, and the cases of this file. */
+export function sqliteSuite(client: SqliteClient): SuiteCase[] {
+  const create = () => createSqliteFixture(client);
+  return [
+    ...guardSuite({
+      create: () => create().then((fixture) => ({ ...fixture, open: fixture.guard })),
+      lacks: { asyncWork: 'work that awaits would keep all other writers out of the file' },
+    }),
+    ...Object.entries(CASES).map(([name, run]) => ({
+      name,
+      run: async () => withScene(await create(), run),
+    })),
+  ];
+}
+
+export async function createSqliteFixture(client: SqliteClient): Promise<SqliteFixture> {
+  const open = await loadSqlite(client);
   const directory = freshDirectory('sqlite');
-  const notes = sqliteNotes(() => new Class(join(directory, 'notes.db'), options));
+  const connectTo =
+    (file: string) =>
+    (setup = '', options = {}) => {
+      const database = open(join(directory, file), options);
+      database.exec(setup);
+      return database;
+    };
+  const notes = sqliteNotes(connectTo('notes.db'));
   return {
     ...notes,
-    connectOther: () => new Class(join(directory, 'other.db'), options),
+    connect: connectTo('notes.db'),
+    connectOther: connectTo('other.db'),
     commit: async (tx) => tx.exec('commit'),
     listKeys: () =>
       notes.transaction(async (tx) =>
@@ -42,7 +66,89 @@ export async function createSqliteFixture(
   };
 }
 
-export const SQLITE_CASES: Cases<SqliteFixture> = {
+function readSetting(database: Db, name: string): unknown {
+  return Object.values(database.prepare(`pragma ${name}`).get()!)[0];
+}
+
+/** Runs `calls` while another connection writes in each turn of the event loop. It fails if it meets a lock. */
+async function writeDuring(other: Db, calls: () => Promise<unknown>): Promise<void> {
+  let isRunning = true;
+  const write = async () => {
+    for (; isRunning; await nextTurn()) other.exec('begin immediate; rollback');
+  };
+  // Without a wait, the first lock shows as an error.
+  other.exec('pragma busy_timeout = 0');
+  const stop = () => {
+    isRunning = false;
+  };
+  await Promise.all([write(), calls().finally(stop)]).finally(() => other.close());
+}
+
+const CASES: Cases<SqliteFixture> = {
+  async 'work that returns a promise is rolled back at once, in every call'({
+    db,
+    connect,
+    readAll,
+  }) {
+    const other = connect('pragma busy_timeout = 0');
+    const rests: Promise<unknown>[] = [];
+    const work = (tx: Db) => {
+      tx.exec(INSERT);
+      const rest = Promise.resolve().then(() => {
+        other.exec('begin immediate; rollback');
+        assert.throws(() => tx.exec(INSERT));
+      });
+      rests.push(rest);
+      return rest.then(() => Promise.reject(new Error('no caller awaits this')));
+    };
+    await assert.rejects(db.enter(held(1, 'b'), work), { ...NOT_SYNCHRONOUS, outcome: 'rejected' });
+    await assert.rejects(db.withLock('a', work), { ...NOT_SYNCHRONOUS, outcome: 'rejected' });
+    await assert.rejects(db.once('o', work), NOT_SYNCHRONOUS);
+    await assert.rejects(db.schedule('s', YEARLY, work).run(), /must be synchronous/);
+    await assert.rejects(
+      db.job('j', (job) => job.commit(1, work)),
+      NOT_SYNCHRONOUS,
+    );
+    await assert.rejects(db.effect('e', { call: () => 'paid', store: work }), NOT_SYNCHRONOUS);
+    assert.equal((await Promise.all(rests)).length, 6);
+    assert.deepEqual(await readAll(), {});
+    assert.equal(await db.effect('e', { call: () => 'paid again' }), 'paid');
+    other.close();
+  },
+  async 'a query that would start when it is awaited is refused, and never starts'({ db }) {
+    let starts = 0;
+    // biome-ignore lint/suspicious/noThenProperty: query builders have this form
+    const query = { then: (resolve: (count: number) => void) => resolve(++starts) };
+    await assert.rejects(
+      db.withLock('a', () => query),
+      NOT_SYNCHRONOUS,
+    );
+    assert.equal(starts, 0);
+  },
+  async 'an async function is refused before the call of an effect, and before the first tick'({
+    db,
+  }) {
+    let calls = 0;
+    const effect = { call: () => ++calls, async store() {} };
+    await assert.rejects(db.effect('e', effect), NOT_SYNCHRONOUS);
+    await assert.rejects(
+      db.job('j', (job) => job.effect('e', effect)),
+      NOT_SYNCHRONOUS,
+    );
+    assert.equal(calls, 0);
+    assert.throws(() => db.schedule('s', YEARLY, async () => {}), NOT_SYNCHRONOUS);
+  },
+  async 'a call cannot join a transaction, and its caller commits nothing'({ db, readAll }) {
+    const work = (tx: Db) => {
+      tx.exec(INSERT);
+      void db.withLock('b', nothing, { tx });
+    };
+    await assert.rejects(db.withLock('a', work), {
+      code: 'invalid-argument',
+      message: /cannot join/,
+    });
+    assert.deepEqual(await readAll(), {});
+  },
   async 'statements and iterators fail after their work, and do not hinder its commit'({
     db,
     readAll,
@@ -91,19 +197,42 @@ export const SQLITE_CASES: Cases<SqliteFixture> = {
     });
     assert.deepEqual(await readAll(), { a: 'x' });
   },
-  async 'a nested call that does not join fails at once, also through another guard'({
+  async 'a call that the work starts runs after its commit, also through another guard'({
     db,
     guard,
     hf,
+    read,
+    write,
   }) {
-    for (const inner of [db, await guard({ hf })]) {
-      await assert.rejects(
-        db.withLock('a', async () => await inner.withLock('b', () => {})),
-        { code: 'deadlock' },
-      );
+    for (const [value, inner] of Object.entries({ same: db, other: await guard({ hf }) })) {
+      const { later } = await db.withLock('a', (tx) => {
+        const later = inner.withLock('b', (next) => read(next, 'a'));
+        write(tx, 'a', value);
+        return { later };
+      });
+      assert.equal(await later, value);
     }
   },
-  async 'other tasks never meet the lock of work that awaits no I/O'({
+  async 'no turn of the event loop meets the lock of any call'({ db, connect, write }) {
+    const work = (tx: Db) => write(tx, 'a', 'x');
+    await writeDuring(connect(), async () => {
+      await db.withLock(
+        Array.from({ length: 100 }, (_, index) => `n${index}`),
+        work,
+      );
+      await assert.rejects(
+        db.withLock('a', () => pause(20)),
+        NOT_SYNCHRONOUS,
+      );
+      await assert.rejects(db.enter(held(1, 'n0'), work), { code: 'stale' });
+      await db.once('o', work, { lock: 'a' });
+      await db.schedule('s', YEARLY, work).run();
+      await db.job('j', (job) => job.commit(1, work));
+      await db.effect('e', { call: () => pause(5), store: work });
+      await db.jobs.list();
+    });
+  },
+  async 'a task that was running before the call never meets its lock'({
     db,
     transaction,
     write,
@@ -124,35 +253,130 @@ export const SQLITE_CASES: Cases<SqliteFixture> = {
   }) {
     await using db = await guardSqlite(connectOther);
     const other = connectOther();
-    const blockers = {
-      'deadline-exceeded': 'begin immediate',
-      conflict: 'begin; select * from holdfast_marks',
-    };
-    for (const [code, sql] of Object.entries(blockers)) {
+    for (const sql of ['begin immediate', 'begin; select * from holdfast_marks']) {
       other.exec(sql);
-      await assert.rejects(db.fence(held(1, code), { wait: 0 }), { code, outcome: 'rejected' });
-      await Promise.all([
-        db.fence(held(1, code), { wait: '3s' }),
-        pause(50).then(() => other.exec('commit')),
-      ]);
+      await assert.rejects(db.fence(held(1), { wait: '50ms' }), {
+        code: 'deadline-exceeded',
+        outcome: 'rejected',
+      });
+      await Promise.all([db.fence(held(1)), pause(50).then(() => other.exec('commit'))]);
     }
     other.close();
   },
-  async 'a shared connection, another client and a file without a journal are refused'({
+  async 'the guard holds no lock while it waits for a reader'({ connectOther }) {
+    await using db = await guardSqlite(connectOther);
+    const reader = connectOther('begin; select * from holdfast_marks');
+    await writeDuring(connectOther(), () =>
+      Promise.all([db.fence(held(1)), pause(100).then(() => reader.close())]),
+    );
+  },
+  async 'a transaction of the application is fenced, if it is open on the same file'({
+    db,
+    connect,
     connectOther,
   }) {
-    const database = connectOther();
+    const [own, foreign] = [connect('begin'), connectOther('begin')];
+    await db.fence(held(2), { tx: own });
+    await assert.rejects(db.fence(held(1), { tx: own }), { code: 'stale' });
+    own.exec('commit');
+    await assert.rejects(db.fence(held(1)), { code: 'stale' });
+    for (const tx of [own, foreign]) {
+      await assert.rejects(db.fence(held(3), { tx }), /a connection to the guarded file/);
+      tx.close();
+    }
+  },
+  async 'neither the opening function nor the work weakens the settings of the guard'({ connect }) {
+    await using db = await guardSqlite(() => connect('pragma synchronous = off'));
+    await db.enter(held(1), (tx) => {
+      assert.equal(readSetting(tx, 'synchronous'), 3);
+      for (const setting of [
+        'synchronous = off',
+        'fullfsync=0',
+        'BUSY_TIMEOUT(5000)',
+        'main.journal_mode = memory',
+        '"main" . "locking_mode" = exclusive',
+        'query_only /* */ = off',
+      ]) {
+        assert.throws(() => tx.exec(`select 1; pragma ${setting}`), /is not allowed here/, setting);
+        if (tx.pragma) assert.throws(() => tx.pragma(setting), /is not allowed here/, setting);
+      }
+      tx.exec('pragma user_version = 2; pragma defer_foreign_keys = on; pragma table_info(notes)');
+    });
+  },
+  async 'the marks are found, whatever form the connection gives to rows and names'({
+    db,
+    connect,
+  }) {
+    const setup = `pragma short_column_names = off; pragma full_column_names = on;
+      create temp table holdfast_marks (key primary key, mark)`;
+    await using odd = await guardSqlite(() => {
+      const database = connect(setup, { returnArrays: true, readBigInts: true });
+      database.defaultSafeIntegers?.();
+      return database;
+    });
+    await db.fence(held(2));
+    await assert.rejects(odd.fence(held(1)), { code: 'stale' });
+    await assert.rejects(odd.effect('e', { call: () => assert.fail() }), { code: 'in-doubt' });
+    assert.equal((await odd.effects.list()).length, 1);
+  },
+  async 'a save that changes no row fails the call'({ db, connect, readAll }) {
+    connect(
+      'create trigger skip before insert on holdfast_marks begin select raise(ignore); end',
+    ).close();
+    const work = (tx: Db) => void tx.exec(INSERT);
+    await assert.rejects(db.enter(held(1), work), { code: 'corrupt' });
+    await assert.rejects(db.once('o', work), { code: 'corrupt' });
+    assert.deepEqual(await readAll(), {});
+  },
+  async 'a shared connection is refused, and stays as it was'({ connectOther }) {
+    const shared = connectOther('pragma busy_timeout = 1234');
+    const describe = () =>
+      ['busy_timeout', 'synchronous', 'schema_version'].map((name) => readSetting(shared, name));
+    const before = describe();
+    const refusal = { code: 'invalid-argument', message: /a connection of its own/ };
+    await assert.rejects(
+      guardSqlite(() => shared),
+      refusal,
+    );
     // @ts-expect-error: the guard needs a connection of its own
-    await assert.rejects(guardSqlite(database), /a connection of its own/);
+    await assert.rejects(guardSqlite(shared), refusal);
+    assert.deepEqual(describe(), before);
+    shared.close();
+  },
+  async 'unsafe modes are refused, and their connections closed'({ connectOther }) {
+    for (const setting of [
+      'journal_mode = off',
+      'journal_mode = memory',
+      'locking_mode = exclusive',
+    ]) {
+      const opened: Db[] = [];
+      const open = () => {
+        const database = connectOther();
+        opened.push(database);
+        database.unsafeMode?.();
+        Object(database).enableDefensive?.(false);
+        database.exec(`pragma ${setting}`);
+        return database;
+      };
+      await assert.rejects(guardSqlite(open), {
+        code: 'unsupported',
+        message: new RegExp(setting),
+      });
+      for (const database of opened) assert.throws(() => database.exec('select 1'), /not open/);
+    }
+  },
+  async 'the guard opens while another connection writes'({ connectOther }) {
+    const writer = connectOther('begin exclusive');
+    const [db] = await Promise.all([
+      guardSqlite(connectOther),
+      pause(50).then(() => writer.close()),
+    ]);
+    assert.equal(await db.enter(held(1), (tx) => readSetting(tx, 'synchronous')), 3);
+    await db.close();
+  },
+  async 'another client is refused'() {
     const foreign = () => ({ prepare() {}, exec() {}, close() {} });
     // @ts-expect-error: this is no supported client
     await assert.rejects(guardSqlite(foreign), { code: 'unsupported' });
-    database.unsafeMode?.();
-    Object(database).enableDefensive?.(false);
-    database.exec('pragma journal_mode = off');
-    await assert.rejects(
-      guardSqlite(() => database),
-      /journal_mode = wal/,
-    );
   },
 };

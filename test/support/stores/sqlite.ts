@@ -7,12 +7,19 @@ import { byName, type Notes, type Store } from './notes.ts';
 
 const WRITE = 'insert into notes values (?, ?) on conflict do update set value = excluded.value';
 
-export function sqliteNotes(connect: () => Database.Database): Notes<Database.Database> {
-  const open = () => {
-    const database = connect();
-    database.exec('pragma synchronous = full');
-    return database;
-  };
+export type SqliteClient = 'better-sqlite3' | 'node:sqlite';
+
+/** Returns a function that opens a connection. */
+export async function loadSqlite(
+  client: SqliteClient,
+): Promise<(path: string, options?: object) => Database.Database> {
+  const isBuiltIn = client === 'node:sqlite';
+  const Class: typeof Database = isBuiltIn ? (await import(client)).DatabaseSync : Database;
+  const addon = isBuiltIn ? {} : { nativeBinding: await buildBetterSqlite() };
+  return (path, options) => new Class(path, { ...addon, ...options });
+}
+
+export function sqliteNotes(open: () => Database.Database): Notes<Database.Database> {
   const own = open();
   own.exec(
     'pragma journal_mode = wal; create table if not exists notes (name text primary key, value text)',
@@ -36,9 +43,8 @@ export function sqliteNotes(connect: () => Database.Database): Notes<Database.Da
       last = result.catch(() => {});
       return result;
     },
-    read: async (tx, name) =>
-      byName(tx.prepare('select * from notes where name = ?').all(name))[name],
-    write: async (tx, name, value) => tx.prepare(WRITE).run(name, value),
+    read: (tx, name) => byName(tx.prepare('select * from notes where name = ?').all(name))[name],
+    write: (tx, name, value) => tx.prepare(WRITE).run(name, value),
     readAll: async () => byName(own.prepare('select * from notes').all()),
     close: async () => own.close(),
   };
@@ -51,9 +57,7 @@ export const store: Store = {
     return { address: path };
   },
   async open(path, onStatement) {
-    const nativeBinding = await buildBetterSqlite();
-    return sqliteNotes(
-      () => new Database(path, { nativeBinding, verbose: (text) => onStatement?.(String(text)) }),
-    );
+    const connect = await loadSqlite('better-sqlite3');
+    return sqliteNotes(() => connect(path, { verbose: onStatement }));
   },
 };

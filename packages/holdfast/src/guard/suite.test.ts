@@ -50,7 +50,7 @@ import {
   MONGO_CASES,
   MONGOOSE_CASES,
 } from '../../../../test/support/stores/mongodb-cases.ts';
-import { createSqliteFixture, SQLITE_CASES } from '../../../../test/support/stores/sqlite-cases.ts';
+import { sqliteSuite } from '../../../../test/support/stores/sqlite-cases.ts';
 import { guardSuite, type SuiteCase } from '../testing/index.ts';
 import type { DatabaseAdapter } from './index.ts';
 
@@ -102,7 +102,7 @@ const SUITES: readonly (readonly [files: string, cases: SuiteCase[], canRun?: bo
   ['database/postgres/guard.ts', guardSuite(postgresSubject(postgresUrl)), hasPostgres],
   ['guard/redis/guard.ts', guardSuite(redisSubject(() => redis.url)), hasRedis],
   ['guard/resource/guard.ts', guardSuite(resourceSubject())],
-  ['database/sqlite/guard.ts', storeSuite(createSqliteFixture, SQLITE_CASES), hasCompiler],
+  ['database/sqlite/guard.ts', sqliteSuite('better-sqlite3'), hasCompiler],
   ['guard/stream/guard.ts', guardSuite(streamSubject)],
   ['witness/metadata/guard.ts', guardSuite(metadataSubject)],
 ];

@@ -14,6 +14,7 @@ import { openMemoryEngine } from '../../engine/memory.ts';
 import type { DatabaseGuardOptions, EffectAttempt, JobRun } from '../../guard/index.ts';
 import { type Client, connect, HoldfastError } from '../../index.ts';
 import { REPORTS_MAX } from '../../model/work.ts';
+import { andThen } from '../../testing/guard/and-then.ts';
 import { Rows } from './rows.ts';
 
 type Guard = Awaited<ReturnType<Notes['guard']>>;
@@ -67,15 +68,21 @@ function defineTests(name: StoreName): void {
   let other: Guard;
   let namespace = '';
   let tests = 0;
+  /** On SQLite, the work of a transaction is synchronous. */
+  const canAwait = name !== 'sqlite';
 
   const open = async (options: DatabaseGuardOptions = { hf }): Promise<Guard> => {
     const guard = await notes.guard(options);
     opened.push(guard);
     return guard;
   };
-  const append = (text: unknown) => async (tx: unknown) => {
-    await notes.write(tx, namespace, `${(await notes.read(tx, namespace)) ?? ''}${text}`);
-  };
+  /** Work that appends a text, and returns the result of `finish`. */
+  const append =
+    (text: unknown, finish: () => unknown = () => {}) =>
+    (tx: unknown) =>
+      andThen(notes.read(tx, namespace), (before) =>
+        andThen(notes.write(tx, namespace, `${before ?? ''}${text}`), finish),
+      );
   const written = async () => (await notes.readAll())[namespace];
   const importPages = (afterTwo?: () => unknown) => async (job: Run) => {
     for (let page = job.checkpoint ?? 0; page < 4; page++) {
@@ -110,8 +117,8 @@ function defineTests(name: StoreName): void {
   });
 
   it('once commits one of many calls, and all get the stored result', async () => {
-    await expect(db.once('a', (tx) => append('x')(tx).then(fail))).rejects.toThrow('secret');
-    const work = (tx: unknown) => append('a')(tx).then(() => [new Date(0), `'\\\0é😀`]);
+    await expect(db.once('a', append('x', fail))).rejects.toThrow('secret');
+    const work = append('a', () => [new Date(0), `'\\\0é😀`]);
     const results = await Promise.all([
       db.once('a', work),
       other.once('a', work),
@@ -124,9 +131,12 @@ function defineTests(name: StoreName): void {
 
   it('bad values and ids are refused before the commit', async () => {
     for (const value of [1n, NaN, { a: new Map() }, fail, 'x'.repeat(65_535)])
-      await expect(db.once('a', (tx) => append('x')(tx).then(() => value))).rejects.toThrow(
-        'at most 65536 bytes',
-      );
+      await expect(
+        db.once(
+          'a',
+          append('x', () => value),
+        ),
+      ).rejects.toThrow('at most 65536 bytes');
     await refuses(
       db.job('j', (job) => job.commit(NaN, append('x'))),
       'invalid-argument',
@@ -150,7 +160,7 @@ function defineTests(name: StoreName): void {
     await refuses(db.job('k', fail), 'stale');
   });
 
-  it('an effect that loses its lock during store takes it again', async () => {
+  it.runIf(canAwait)('an effect that loses its lock during store takes it again', async () => {
     const call = vi.fn(() => 'a');
     let runs = 0;
     const store = async (tx: unknown, answer: string) => {
@@ -165,11 +175,7 @@ function defineTests(name: StoreName): void {
     expect([call.mock.calls.length, runs, await written()]).toEqual([1, 2, 'a']);
   });
 
-  it('a call that waits for itself fails, and a wait for another one ends', async () => {
-    await refuses(
-      db.once('a', async () => await db.once('a', fail)),
-      'deadlock',
-    );
+  it('a job or an effect that waits for itself fails', async () => {
     await refuses(
       db.job('j', async () => await db.job('j', fail)),
       'deadlock',
@@ -177,16 +183,26 @@ function defineTests(name: StoreName): void {
     await expect(
       db.effect('e', { call: async () => await db.effect('e', { call: fail }) }),
     ).rejects.toMatchObject({ cause: { code: 'deadlock' } });
-    const slow = hang();
-    const stop = new AbortController();
-    const first = refuses(db.once('a', slow.work, { signal: stop.signal }), 'cancelled');
-    await slow.begun;
-    await refuses(other.once('a', fail, { wait: '100ms' }), 'deadline-exceeded');
-    stop.abort();
-    expect(await db.once('a', () => 2)).toBe(2);
-    slow.end();
-    await first;
   });
+
+  it.runIf(canAwait)(
+    'once fails if it waits for itself, and its wait for another call ends',
+    async () => {
+      await refuses(
+        db.once('a', async () => await db.once('a', fail)),
+        'deadlock',
+      );
+      const slow = hang();
+      const stop = new AbortController();
+      const first = refuses(db.once('a', slow.work, { signal: stop.signal }), 'cancelled');
+      await slow.begun;
+      await refuses(other.once('a', fail, { wait: '100ms' }), 'deadline-exceeded');
+      stop.abort();
+      expect(await db.once('a', () => 2)).toBe(2);
+      slow.end();
+      await first;
+    },
+  );
 
   it('a job goes on from its checkpoint, and its former worker gets the same result', async () => {
     const slow = hang();
@@ -277,19 +293,22 @@ function defineTests(name: StoreName): void {
     expect(await other.effect('e', { call: fail })).toBe('paid');
   });
 
-  it.each(['once', 'effect'])('the drain of the client waits for %s', async (kind) => {
-    const slow = hang();
-    const running =
-      kind === 'once'
-        ? db.once('a', (tx) => slow.work().then(() => append('a')(tx)))
-        : db.effect('a', { call: slow.work, store: append('a') });
-    await slow.begun;
-    const closing = hf.close({ drain: '20s' }).then(() => 'closed');
-    const early = await Promise.race([closing, pause(100, 'waits')]);
-    slow.end();
-    await Promise.all([closing, running]);
-    expect([early, await written()]).toEqual(['waits', 'a']);
-  });
+  it.each(canAwait ? ['once', 'effect'] : ['effect'])(
+    'the drain of the client waits for %s',
+    async (kind) => {
+      const slow = hang();
+      const running =
+        kind === 'once'
+          ? db.once('a', (tx) => slow.work().then(() => append('a')(tx)))
+          : db.effect('a', { call: slow.work, store: append('a') });
+      await slow.begun;
+      const closing = hf.close({ drain: '20s' }).then(() => 'closed');
+      const early = await Promise.race([closing, pause(100, 'waits')]);
+      slow.end();
+      await Promise.all([closing, running]);
+      expect([early, await written()]).toEqual(['waits', 'a']);
+    },
+  );
 
   it.each(['job', 'tick'])(
     'a client that closes hands over its %s without a failure',
@@ -409,7 +428,7 @@ function defineTests(name: StoreName): void {
       ),
     );
     expect(await effectStates()).toBe('answered');
-    const store = (tx: unknown, answer: string) => append(answer)(tx).then(() => 1);
+    const store = (tx: unknown, answer: string) => append(answer, () => 1)(tx);
     expect(
       await Promise.all([
         db.effect('e', { call, store, lock: 'l' }),

@@ -11,9 +11,9 @@ export type SqliteDatabase = {
   | { readonly isTransaction: boolean; location(): string | null }
 );
 
-export interface Statement {
-  all(...values: unknown[]): Record<string, string>[];
-  run(...values: unknown[]): unknown;
+interface Statement {
+  all(...values: unknown[]): object[];
+  run(...values: unknown[]): { readonly changes: number | bigint };
 }
 
 const SQLITE_BUSY = 5;
@@ -51,8 +51,18 @@ export class Connection {
     return path ? realpathSync(path) : undefined;
   }
 
+  /** Returns each row as a list, because the names of its columns depend on the connection's settings. */
+  query(sql: string, ...values: unknown[]): string[][] {
+    return this.#prepare(sql).all(...values).map(Object.values);
+  }
+
+  /** Returns the number of changed rows. */
+  run(sql: string, ...values: unknown[]): number {
+    return Number(this.#prepare(sql).run(...values).changes);
+  }
+
   /** Prepares each statement of the guard only once. */
-  prepare(sql: string): Statement {
+  #prepare(sql: string): Statement {
     const statement = this.#statements.get(sql) ?? (this.database.prepare(sql) as Statement);
     this.#statements.set(sql, statement);
     return statement;

@@ -1,0 +1,43 @@
+/** What reaches the disk. The cases for both clients are in test/support/stores/sqlite-cases.ts. */
+import { execFile } from 'node:child_process';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
+import { beforeAll, describe, expect, test } from 'vitest';
+import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
+import { temporaryDirectory } from '../../../../../test/support/directory.ts';
+import { installed } from '../../../../../test/support/servers/daemon.ts';
+import { loadSqlite } from '../../../../../test/support/stores/sqlite.ts';
+import { guardSqlite } from './index.ts';
+
+const PROGRAM = fileURLToPath(
+  new URL('../../../../../test/support/stores/sqlite-effect.ts', import.meta.url),
+);
+/** SQLite changes its files with `pwrite64`. Without a write-ahead log, the removal of the journal is the commit. */
+const STRACE = ['-e', 'trace=/^(write|pwrite64|unlink|unlinkat|fsync|fdatasync)$'];
+
+describe.skipIf(!installed('g++', 'make'))('SQLite (needs g++ and make)', () => {
+  let connect: Awaited<ReturnType<typeof loadSqlite>>;
+  beforeAll(async () => {
+    connect = await loadSqlite('better-sqlite3');
+  }, 600_000);
+
+  test.skipIf(!installed('strace')).each(['wal', 'delete'])(
+    'each step of an effect is on the disk before the next, with journal_mode = %s (needs strace)',
+    async (mode) => {
+      const path = join(temporaryDirectory(), 'shop.db');
+      connect(path).exec(`pragma journal_mode = ${mode}`).close();
+      const args = [...STRACE, process.execPath, ...SOURCE_FLAGS, PROGRAM, path];
+      const { stderr } = await promisify(execFile)('strace', args, { timeout: 100_000 });
+      const events = stderr.match(/pwrite|unlink|sync(?=\()|(?<="step )\w+/g)!;
+      const before = (step: string) => events[events.indexOf(step) - 1];
+      expect(['call', 'store', 'done'].map(before)).toEqual(['sync', 'sync', 'sync']);
+    },
+    120_000,
+  );
+
+  test('a database in memory needs no journal on the disk', async () => {
+    await using db = await guardSqlite(() => connect(':memory:'));
+    expect([await db.once('a', () => 1), await db.once('a', () => 2)]).toEqual([1, 1]);
+  });
+});
