@@ -2,8 +2,8 @@
 
 import { guardMysql } from '../../../packages/holdfast/src/database/mysql/index.ts';
 import {
+  type DatabaseGuard,
   guardPostgres,
-  type PostgresGuard,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import type { DatabaseGuardOptions } from '../../../packages/holdfast/src/guard/index.ts';
 import { type Client, HoldfastError } from '../../../packages/holdfast/src/index.ts';
@@ -15,7 +15,7 @@ export const IDLE_MS = 4_000;
 export interface Shop {
   readonly name: string;
   readonly orm: Orm;
-  readonly db: PostgresGuard<unknown>;
+  readonly db: DatabaseGuard<unknown>;
 }
 
 /** The experiment uses only what the clients and guards of both databases have in common. */
@@ -27,7 +27,7 @@ export function openGuard(
   url: string,
   { client }: Orm,
   options: DatabaseGuardOptions,
-): Promise<PostgresGuard<unknown>> {
+): Promise<DatabaseGuard<unknown>> {
   return (
     url.startsWith('mysql:') ? (guardMysql as unknown as typeof guardPostgres) : guardPostgres
   )(client, options);

@@ -2,7 +2,7 @@
 import { Injectable, Module } from '@nestjs/common';
 import { TypeOrmModule } from '@nestjs/typeorm';
 import { Client, connect, type Schedule } from 'holdfast';
-import { guardPostgres, type PostgresGuard } from 'holdfast/guard/postgres';
+import { type DatabaseGuard, guardPostgres } from 'holdfast/guard/postgres';
 import { Cron, HoldfastModule } from 'holdfast/nestjs';
 import { Column, DataSource, Entity, type EntityManager, PrimaryGeneratedColumn } from 'typeorm';
 
@@ -14,7 +14,7 @@ export class Sale {
 
 @Injectable()
 export class Shop {
-  db!: PostgresGuard<EntityManager>;
+  db!: DatabaseGuard<EntityManager>;
   reopening!: Schedule;
   reports = 0;
 

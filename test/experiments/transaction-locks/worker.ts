@@ -6,8 +6,8 @@ import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
 import { findServerError } from '../../../packages/holdfast/src/database/postgres/errors.ts';
 import {
+  type DatabaseGuard,
   guardPostgres,
-  type PostgresGuard,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { connect, HoldfastError } from '../../../packages/holdfast/src/index.ts';
 import {
@@ -32,8 +32,8 @@ const [engineUrl = '', connectionString = ''] = process.argv.slice(2);
 process.on('disconnect', () => process.exit());
 const pool = new pg.Pool({ connectionString }).on('error', () => {});
 const hf = await connect(engineUrl, { ttl: TTL_MS, wait: '1m', log: () => {} });
-const guards = new Map<string, PostgresGuard<Tx>>();
-const readerGuards = new Map<string, PostgresGuard<Tx>>();
+const guards = new Map<string, DatabaseGuard<Tx>>();
+const readerGuards = new Map<string, DatabaseGuard<Tx>>();
 for (const isolation of ISOLATIONS) {
   const options = { hf, isolation, idleTimeout: IDLE_MS };
   guards.set(isolation, await guardPostgres(pool, options));
@@ -55,7 +55,7 @@ async function runWithLock(id: number, job: Job): Promise<Result> {
     const fromMs = nowMs();
     const { number, isTransactionLock } = await read(tx, name);
     const others = joined
-      ? await db.withLock(joined, (same) => append(same, joined), { within: tx })
+      ? await db.withLock(joined, (same) => append(same, joined), { tx })
       : await delay(id, job, isTransactionLock).then(() => []);
     await tx.query(APPEND, [name, number + 1, id]);
     return [{ name, isTransactionLock, fromMs }, ...others];

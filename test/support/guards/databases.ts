@@ -1,12 +1,18 @@
 /** The subjects of the guard suite that keep their data in PostgreSQL, and an adapter for it with every optional method. */
 import pg from 'pg';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
-import { assembleGuard } from '../../../packages/holdfast/src/database/guard.ts';
+import { adapterSource } from '../../../packages/holdfast/src/database/adapter/dialect.ts';
+import { Database } from '../../../packages/holdfast/src/database/database.ts';
+import { createGuard } from '../../../packages/holdfast/src/database/guard.ts';
 import {
   guardPostgres,
   refuseTransactionControl,
 } from '../../../packages/holdfast/src/database/postgres/index.ts';
-import type { DatabaseAdapter } from '../../../packages/holdfast/src/guard/index.ts';
+import type {
+  DatabaseAdapter,
+  DatabaseGuard,
+  DatabaseGuardOptions,
+} from '../../../packages/holdfast/src/guard/index.ts';
 import { withConnection } from '../../../packages/holdfast/src/guard/migration/database.ts';
 import { admitBackend, takeOver } from '../../../packages/holdfast/src/guard/migration/mark.ts';
 import type { GuardFixture, GuardSubject } from '../../../packages/holdfast/src/testing/index.ts';
@@ -98,6 +104,13 @@ async function createFixture(
   };
 }
 
+export function guardWithoutProbe(
+  adapter: DatabaseAdapter<Sql>,
+  options: DatabaseGuardOptions,
+): DatabaseGuard<Sql> {
+  return createGuard(new Database(adapterSource(adapter), options));
+}
+
 /** Leaves out the probe, so that the suite itself must find a planted fault. */
 export function adapterSubject(
   url: () => string,
@@ -105,7 +118,7 @@ export function adapterSubject(
 ): GuardSubject<Sql> {
   return {
     create: () =>
-      createFixture(url(), (pool) => async (options) => assembleGuard(adapt(pool), options).guard),
+      createFixture(url(), (pool) => async (options) => guardWithoutProbe(adapt(pool), options)),
   };
 }
 

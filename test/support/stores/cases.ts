@@ -47,7 +47,7 @@ const COMMON: Cases<Fixture<unknown>> = {
     const older = await hf.lock('b').run(String);
     await db.withLock('a', async (tx) => {
       await write(tx, 'a', 'debit');
-      await db.withLock(['a', 'b'], (inner) => write(inner, 'b', 'credit'), { within: tx });
+      await db.withLock(['a', 'b'], (inner) => write(inner, 'b', 'credit'), { tx });
       assert.deepEqual(await readAll(), {});
       assert.equal(await hf.lock('b').tryAcquire(), undefined);
     });
@@ -61,11 +61,14 @@ const COMMON: Cases<Fixture<unknown>> = {
     write,
     readAll,
   }) {
-    const fail = (within: unknown) => db.withLock('b', () => Promise.reject(FAILURE), { within });
+    const fail = (outer: unknown) => db.withLock('b', () => Promise.reject(FAILURE), { tx: outer });
     const ends: [(tx: unknown) => unknown, object][] = [
       [fail, FAILURE],
       [(tx) => fail(tx).catch(nothing), /had joined it has failed/],
-      [(within) => void db.withLock('b', () => pause(50), { within }).catch(nothing), /still runs/],
+      [
+        (outer) => void db.withLock('b', () => pause(50), { tx: outer }).catch(nothing),
+        /still runs/,
+      ],
       [
         () =>
           hf
@@ -77,7 +80,7 @@ const COMMON: Cases<Fixture<unknown>> = {
     ];
     for (const [end, error] of ends) {
       const work = async (tx: unknown) => {
-        await db.withLock('b', () => write(tx, 'b', 'credit'), { within: tx });
+        await db.withLock('b', () => write(tx, 'b', 'credit'), { tx });
         await end(tx);
       };
       await assert.rejects(db.withLock('a', work), error);
@@ -91,20 +94,20 @@ const COMMON: Cases<Fixture<unknown>> = {
     write,
   }) {
     await db.enter(held(2), nothing);
-    const [ended, newer] = await transaction(async (within) => {
-      await db.fence(held(2), { within });
+    const [ended, newer] = await transaction(async (outer) => {
+      await db.fence(held(2), { tx: outer });
       const reading = db.enter(held(3), (tx) => read(tx, 'a'));
       await pause(200);
-      await write(within, 'a', 'own');
-      return [within, reading];
+      await write(outer, 'a', 'own');
+      return [outer, reading];
     });
     assert.equal(await newer, 'own');
     await assert.rejects(
-      transaction((within) => db.fence(held(2), { within })),
+      transaction((outer) => db.fence(held(2), { tx: outer })),
       { code: 'stale' },
     );
-    for (const within of [ended, {}, null])
-      await assert.rejects(db.fence(held(4), { within }), { code: 'invalid-argument' });
+    for (const outer of [ended, {}, null])
+      await assert.rejects(db.fence(held(4), { tx: outer }), { code: 'invalid-argument' });
   },
   async 'a mark is not weakened by a refused grant, or by one that names no session'({
     db,
@@ -114,7 +117,9 @@ const COMMON: Cases<Fixture<unknown>> = {
     await db.enter(inSession('1'), nothing);
     await db.enter(held(5), nothing);
     await assert.rejects(db.enter(held(1), nothing), { code: 'stale' });
-    await transaction((within) => assert.rejects(db.fence(held(1), { within }), { code: 'stale' }));
+    await transaction((outer) =>
+      assert.rejects(db.fence(held(1), { tx: outer }), { code: 'stale' }),
+    );
     await assert.rejects(db.enter(inSession('2'), nothing), { code: 'stale' });
   },
   async 'timeLimit ends hung work, which then writes nothing'({ db, write, readAll }) {

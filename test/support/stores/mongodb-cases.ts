@@ -88,9 +88,9 @@ export const MONGO_CASES: Cases<MongoFixture> = {
     assert.deepEqual(await readAll(), {});
   },
   async 'a lock cannot join a snapshot from before its last holder'({ db, write }) {
-    const work = async (within: ClientSession) => {
+    const work = async (outer: ClientSession) => {
       await db.withLock('b', (session) => write(session, 'b', 'new'));
-      await db.withLock('b', () => assert.fail('the work has run'), { within });
+      await db.withLock('b', () => assert.fail('the work has run'), { tx: outer });
     };
     await assert.rejects(db.withLock('a', work), { code: 'conflict' });
   },

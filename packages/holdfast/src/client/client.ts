@@ -139,7 +139,8 @@ export async function connectWith(
   return new Client(engine, options, { ownsEngine: true });
 }
 
-function checkClientOptions(options: ClientOptions): void {
+/** @internal */
+export function checkClientOptions(options: ClientOptions): void {
   checkOptions(options, CLIENT_OPTIONS);
   const { ttl = TTL_MS_DEFAULT, drift = 0, health = {}, namespace = '', holder = '' } = options;
   parseTtl(ttl);

@@ -1,152 +1,165 @@
-/** The guard over a `DatabaseAdapter`. It runs work in a transaction that begins by locking and raising the marks. */
-
-import { realClock } from '../base/node/system.ts';
-import type { Grant } from '../client/grant.ts';
-import type { RunOptions } from '../client/recipes/lockable.ts';
-import { checkImplementation, LIMIT_MS_MAX } from '../guard/contract.ts';
-import { GrantVerifier } from '../guard/grants/grant-verifier.ts';
-import {
-  checkGuardOptions,
-  type GuardOptions,
-  refuseForgetting,
-} from '../guard/grants/guard-options.ts';
+/** The object that users call `db`. It is the same on every database. */
+import { abortable } from '../base/abort.ts';
+import { waitAtMost } from '../base/clock.ts';
+import type { Client, CloseOptions } from '../client/client.ts';
+import { notFencedInTime } from '../guard/contract.ts';
+import { checkRule } from '../guard/fence.ts';
 import type { PresentedGrant } from '../guard/grants/presented-grant.ts';
-import type { EnterOptions, Guard } from '../guard/guard.ts';
-import { Forgetting } from '../guard/marks/forgetting.ts';
-import { type Duration, parseDurationStrict } from '../model/duration.ts';
+import { type ConsoleOptions, consoleHandler } from '../http/console.ts';
+import type { Handler } from '../http/node-handler.ts';
+import { parseDurationStrict } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
 import type { Fenceable } from '../model/grant.ts';
 import { checkOptions } from '../model/options.ts';
-import type { DatabaseAdapter } from './adapter/contract.ts';
-import { probeAdapter } from './adapter/probe.ts';
-import { adapterPort, ensureCanSweep } from './adapter-port.ts';
-import { withAfterCommit } from './after-commit.ts';
+import { isTestAuthority } from '../test-authority.ts';
+import { Call } from './call.ts';
+import { Database, toAdmission } from './database.ts';
+import type { DialectSource } from './dialect.ts';
 import { assembleCalls } from './durable/assemble.ts';
 import type { DurableCalls } from './durable/calls.ts';
 import { Rows } from './durable/rows.ts';
-import { GuardedDatabase } from './guarded-database.ts';
-import type { WorkContext } from './joined-calls.ts';
-import { Locker } from './with-lock.ts';
+import type {
+  DatabaseEnterOptions,
+  DatabaseFenceOptions,
+  DatabaseGuardOptions,
+  DatabaseLockOptions,
+} from './options.ts';
+import { WAIT_MS, type WorkContext } from './transaction.ts';
+import { waitForTurn } from './turns.ts';
+import { withLock } from './with-lock.ts';
 
-export interface DatabaseGuardOptions extends GuardOptions {
+/** The work gets a transaction, which is committed when the work returns, and rolled back when it throws. */
+export interface DatabaseGuard<Tx> extends DurableCalls<Tx>, Fenceable, AsyncDisposable {
+  /** The client that takes the locks. It also has elections, semaphores, and the controls of schedules. */
+  readonly client: Client;
   /**
-   * How long a process may be paused within a transaction, if the database can enforce that. On every database, work
-   * under a received grant may be silent only for so long. @default '10s'
+   * Takes up to 1,000 locks in sorted order, runs the work, and releases them. The call settles after the work, and
+   * keeps its locks until then, unless it has a `timeLimit`. If a lock is lost after the work has begun, the outcome is
+   * unknown. There may be no token; if you need one, take the lock with `client`, and call `enter`.
    */
-  readonly idleTimeout?: Duration | undefined;
-  /** How long finished ticks, jobs, effects and results of `once` are kept. After that, their ids can run again. @default '30d' */
-  readonly rememberFor?: Duration | undefined;
-}
-
-export interface DatabaseLockOptions<Tx>
-  extends Pick<RunOptions, 'wait' | 'signal' | 'timeLimit' | 'ttl'> {
-  /**
-   * The `tx` of an enclosing `withLock` or `enter`. The work then runs in that transaction, which keeps this lock until
-   * it ends, and cannot commit if the work fails. `wait` is then 10 s by default.
-   */
-  readonly within: Tx | undefined;
-}
-
-export interface DatabaseFenceOptions<Own> extends EnterOptions {
-  /**
-   * A transaction that you have begun yourself. Call `fence` before you read, and roll back if it fails. No newer holder
-   * can then work until that transaction has ended.
-   */
-  readonly within?: Own | undefined;
-}
-
-/**
- * The work gets a transaction, which is committed when the work returns. It is rolled back, together with its mark, when
- * the work throws, the caller aborts, the grant ends, or the guard is closed. `fence` commits a mark by itself.
- */
-export interface DatabaseGuard<Tx, Own = Tx> extends Guard<Tx>, DurableCalls<Tx>, Fenceable {
   withLock<T>(
-    name: string | readonly string[],
-    work: (tx: Tx, grant: Grant) => T | PromiseLike<T>,
-    options?: RunOptions,
-  ): Promise<T>;
-  /** Joins the transaction of enclosing work. */
-  withLock<T>(
-    name: string | readonly string[],
+    names: string | readonly string[],
     work: (tx: Tx, context: WorkContext) => T | PromiseLike<T>,
-    options: DatabaseLockOptions<Tx>,
+    options?: DatabaseLockOptions<Tx>,
   ): Promise<T>;
-  fence(grant: PresentedGrant, options?: DatabaseFenceOptions<Own>): Promise<void>;
+  /** Runs the work under a grant that this or another process holds. Errors: `stale`, `too-old`, `wrong-lock`, `token-invalid`. */
+  enter<T>(
+    grant: PresentedGrant,
+    work: (tx: Tx, context: WorkContext) => T | PromiseLike<T>,
+    options?: DatabaseEnterOptions,
+  ): Promise<T>;
+  /** Raises the mark, in a transaction of its own or in yours. */
+  fence(grant: PresentedGrant, options?: DatabaseFenceOptions<Tx>): Promise<void>;
+  /** Within work whose transaction is implicit, runs `work` outside of it: nothing fences it, and no rollback undoes it. */
+  outside<T>(work: () => T): T;
+  /** Returns a handler that serves the console for the locks, schedules, jobs and effects of this guard. */
+  console(options: Omit<ConsoleOptions, 'guards'>): Handler;
+  /**
+   * Stops the schedules, waits up to `drain` for running calls, and rolls back the rest. Closes `client`, unless you have
+   * passed it as `hf`. Your pool or ORM stays open.
+   */
+  close(options?: CloseOptions): Promise<void>;
 }
 
 const ENTER_OPTIONS = { lock: 'string', wait: true, signal: true } as const;
 
-/**
- * Makes a guard of an adapter, whose table must exist, and proves that the adapter commits and rolls back. Errors:
- * `invalid-argument`, `unsupported`, `unavailable`.
- */
-export async function guardDatabase<Tx>(
-  adapter: DatabaseAdapter<Tx>,
-  options: DatabaseGuardOptions = {},
-): Promise<DatabaseGuard<Tx>> {
-  const { guard, database } = assembleGuard(adapter, options);
-  await probeAdapter(database);
-  return guard;
-}
-
-/** Sends nothing to the database. */
-export function assembleGuard<Tx>(
-  adapter: DatabaseAdapter<Tx>,
+/** The caller has checked the options. Errors: `wrong-lock`, and those of `connect` and of the dialect. */
+export async function openGuard<Tx>(
+  source: DialectSource,
   options: DatabaseGuardOptions,
-): { guard: DatabaseGuard<Tx>; database: GuardedDatabase<Tx> } {
-  checkImplementation(adapter, ['transaction', 'lockMark', 'saveMark', 'readMark']);
-  if (Object(adapter.pool) !== adapter.pool)
-    throw invalidArgument('pool: expected the object that owns the connections');
-  if (!(adapter.poolSize >= 1)) throw invalidArgument('poolSize: expected 1 or more');
-  checkGuardOptions(options, { idleTimeout: true, rememberFor: true });
-  const canSweep = adapter.listMarks && adapter.deleteMark;
-  const lack = `the adapter ${adapter.name} lacks listMarks or deleteMark`;
-  if (!canSweep) refuseForgetting(options, lack);
-  const verifier = new GrantVerifier(adapter.name, {
-    ...options,
-    clock: options.clock ?? realClock,
-  });
-  const database = new GuardedDatabase(adapter, verifier, {
-    idleMs: parseIdleTimeout(options),
-    forgetting: Forgetting.after(options.forgetAfter),
-  });
-  const locker = new Locker(database, options);
-  const rows = new Rows(adapterPort(database), verifier, options);
-  const calls = assembleCalls(rows);
-  const close = () => rows.close().then(() => database.close());
-  const guard: DatabaseGuard<Tx> = {
-    withLock: withAfterCommit(locker.withLock.bind(locker)),
-    enter: withAfterCommit<Guard<Tx>['enter']>(async (presented, work, entry = {}) => {
-      checkOptions(entry, ENTER_OPTIONS);
-      if (typeof work !== 'function') throw invalidArgument('expected enter(grant, work, options)');
-      const grants = await verifier.verify(presented, { lock: entry.lock, mustKnowLock: true });
-      return await database.enter(grants, entry, (open) => open.work(work));
-    }),
-    async fence(presented, entry: DatabaseFenceOptions<unknown> = {}) {
-      checkOptions(entry, { ...ENTER_OPTIONS, within: true });
-      const { lock, within } = entry;
-      const grants = await verifier.verify(presented, { lock, mustKnowLock: within !== undefined });
-      await (within === undefined
-        ? database.enter(grants, entry)
-        : database.admitWithin(within, grants, entry));
-    },
-    ...calls,
-    schedule(...args) {
-      ensureCanSweep(adapter);
-      return calls.schedule(...args);
-    },
-    scheduleJob(...args) {
-      ensureCanSweep(adapter);
-      return calls.scheduleJob(...args);
-    },
-    close,
-    [Symbol.asyncDispose]: close,
-  };
-  return { guard, database };
+): Promise<DatabaseGuard<Tx>> {
+  const own = options.hf
+    ? undefined
+    : await (await import('./own-client.ts')).openOwnClient(source, options);
+  try {
+    const database = new Database(source, options, own);
+    await database.dialect.open();
+    // A guard that has named no engine may be meant only for the grants of others.
+    if (options.hf ?? options.locks) await checkEngine(database);
+    return createGuard(database, own);
+  } catch (error) {
+    await own?.close();
+    throw error;
+  }
 }
 
-function parseIdleTimeout({ idleTimeout = '10s' }: DatabaseGuardOptions): number {
-  const idleMs = Math.ceil(parseDurationStrict(idleTimeout, 'idleTimeout'));
-  if (idleMs === 0) throw invalidArgument('idleTimeout: expected more than 0');
-  return Math.min(idleMs, LIMIT_MS_MAX);
+async function checkEngine({ hf, dialect }: Database): Promise<void> {
+  const authority = (await hf?.engine?.status())?.authority;
+  if (authority && !isTestAuthority(authority)) await dialect.checkEngine(authority);
+}
+
+/** Sends nothing to the database. `own` is the client that the guard has opened itself. */
+export function createGuard<Tx>(database: Database, own?: Client): DatabaseGuard<Tx> {
+  const { verifier, dialect } = database;
+  const rows = new Rows<Tx>(database);
+  const guard: DatabaseGuard<Tx> = {
+    get client() {
+      return database.requireClient();
+    },
+    withLock: (names, work, options) => withLock(database, { names, work }, options),
+    async enter(presented, work, options = {}) {
+      checkOptions(options, { ...ENTER_OPTIONS, rule: true, repeat: 'boolean' });
+      if (typeof work !== 'function') throw invalidArgument('expected enter(grant, work, options)');
+      const { lock, signal, repeat } = options;
+      const rule = checkRule(options.rule);
+      const call = new Call(database, options);
+      return await call.run(async () => {
+        const grants = await verifier.verify(presented, { lock, mustKnowLock: true });
+        const request = { grants, rule, waitMs: call.waitMs, signal, repeat };
+        return await database.enter(request, (open) => call.work(open, work));
+      });
+    },
+    fence: (presented, options = {}) => fence(database, presented, options),
+    outside: (work) => (dialect.outside ? dialect.outside(work) : work()),
+    console: (options) => consoleHandler(guard.client, { ...options, guards: [guard] }),
+    ...assembleCalls(rows),
+    close: (options = {}) => close(rows, own, options),
+    [Symbol.asyncDispose]: () => guard.close(),
+  };
+  // The getter throws if the guard has no engine, and frameworks read all properties of the objects that they inject.
+  return Object.defineProperty(guard, 'client', { enumerable: false });
+}
+
+async function fence(
+  database: Database,
+  presented: PresentedGrant,
+  options: DatabaseFenceOptions<unknown>,
+): Promise<void> {
+  checkOptions(options, { ...ENTER_OPTIONS, tx: true });
+  const { verifier, dialect, clock } = database;
+  const { lock, tx } = options;
+  const call = new Call(database, options);
+  await call.run(async () => {
+    const { waitMs, signal } = call;
+    const grants = await verifier.verify(presented, { lock, mustKnowLock: tx !== undefined });
+    if (tx === undefined)
+      return await database.enter({ grants, rule: 'fence', waitMs, signal }, async () => {});
+    const admission = toAdmission({ grants }, waitMs);
+    const timeoutError = () => notFencedInTime('fence');
+    await waitForTurn(
+      clock,
+      { waitMs: admission.waitMs ?? WAIT_MS, signal, timeoutError },
+      (limit) => {
+        limit?.throwIfAborted();
+        return abortable(dialect.admitForeign(tx, admission), limit);
+      },
+    );
+    for (const grant of grants) verifier.reportAdmitted(grant);
+  });
+}
+
+async function close<Tx>(
+  rows: Rows<Tx>,
+  own: Client | undefined,
+  options: CloseOptions,
+): Promise<void> {
+  checkOptions(options, { drain: true });
+  const { database } = rows;
+  const drainMs = parseDurationStrict(options.drain ?? 0, 'drain');
+  const idle = database.drain.begin(rows.stopSchedules());
+  // The drain of a client also waits for the calls of the guard.
+  if (drainMs > 0) await (own?.drain(drainMs) ?? waitAtMost(database.clock, drainMs, idle));
+  // Jobs record their end while they still have their locks.
+  await rows.close();
+  await Promise.all([own?.close(), database.close()]);
 }

@@ -1,146 +1,158 @@
 /** The calls of `withLock` that have joined one transaction. It keeps their locks until it ends. */
 import { abortable } from '../base/abort.ts';
-import type { Clock } from '../base/clock.ts';
-import type { Grant } from '../client/grant.ts';
-import type { RunOptions } from '../client/recipes/lockable.ts';
-import { type Duration, parseDuration } from '../model/duration.ts';
-import { errorMessage, HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
-import { TimeLimit } from '../model/time-limit.ts';
-import { Turns } from './turns.ts';
+import { errorMessage, HoldfastError, invalidArgument } from '../model/errors.ts';
+import { lockKey, refuseDeadlock } from '../model/nesting.ts';
+import type { Call } from './call.ts';
+import { type Database, type OpenTransaction, toAdmission } from './database.ts';
+import { Leases, NAMES_MAX, tooManyNames } from './leases.ts';
+import type { Joined, Work } from './transaction.ts';
+import { type Turn, Turns } from './turns.ts';
 
-export interface WorkContext {
-  /** Aborts when the transaction can no longer commit: the lock or the connection was lost, or a limit has ended. */
-  readonly signal: AbortSignal;
-}
-
-interface OuterTransaction {
-  /** The names with which the transaction has begun, with their namespace. */
+interface Locks {
+  /** Sorted, and without the namespace. */
   readonly names: readonly string[];
-  beforeCommit?: (() => Promise<void>) | undefined;
-  ensureUsable(): void;
-  stop(error: unknown): void;
-  stopWith(signal: AbortSignal | undefined): (() => void) | undefined;
+  /** The names, for messages. */
+  readonly name: string;
+  readonly needsLease: boolean;
 }
 
-interface Parts {
-  readonly clock: Clock;
-  readonly namespace: string;
-  /** Takes a lock until the transaction ends. */
-  hold(name: string, waitMs: number, ttl: Duration | undefined): Promise<void>;
-  /** Returns one of these names that the transaction no longer holds. */
-  findReleased(names: readonly string[]): Promise<string | null | undefined>;
-}
+/**
+ * How long a transaction waits in the database for a further transaction lock. It occupies its connection anyway, and
+ * waits longer than PostgreSQL's usual `deadlock_timeout` of one second, so that a deadlock is found.
+ */
+const HOLD_WAIT_MS = 1_500;
 
-export type JoinOptions = Pick<RunOptions, 'wait' | 'signal' | 'timeLimit' | 'ttl'>;
-
-/** A database cannot see a cycle in which a lease takes part, so the wait of a second lock must end. */
-const WAIT_MS = 10_000;
-/** Each name takes places in the server's table of locks, which all connections share. */
-const NAMES_MAX = 100;
-const LOSSES: readonly string[] = ['deadline-exceeded', 'unavailable', 'cancelled', 'closed'];
-
-/** A lost transaction was rolled back, but its work may have had other effects, such as those of a nested call. */
-export function afterWorkHasBegun(error: unknown): unknown {
-  return HoldfastError.is(error) && LOSSES.includes(error.code)
-    ? withOutcome(error, 'unknown')
-    : error;
-}
-
-/** Returns the transaction that the option `within` names, unless it names a grant. Errors: `invalid-argument`. */
-export function findOuter<T>(
-  within: unknown,
-  database: { find(tx: unknown): T | undefined },
-): T | undefined {
-  const outer = database.find(within);
-  if (outer || within === undefined || typeof (within as Grant)?.ensureHeld === 'function')
-    return outer;
-  throw invalidArgument(
-    'within: expected a grant, or the tx that this guard has passed to enclosing work (not a nested transaction of it). In a transaction of your own, take the lock first, and call fence(grant, { within: tx })',
-  );
-}
-
-export class JoinedCalls {
-  readonly #outer: OuterTransaction;
-  readonly #parts: Parts;
-  /** The names that calls have added to those of the transaction. */
-  readonly #names = new Set<string>();
+export class JoinedCalls implements Joined {
+  readonly #database: Database;
+  readonly #outer: OpenTransaction;
+  /** The names that the transaction holds exclusively from its beginning, with their namespace. */
+  readonly #ownNames: ReadonlySet<string>;
+  /** The names that calls have added, without the namespace. */
+  readonly #joined = new Set<string>();
   /** The database cannot keep two calls in one transaction apart. */
   readonly #turns: Turns;
+  readonly #leases: Leases[] = [];
   #running = 0;
 
-  constructor(outer: OuterTransaction, parts: Parts) {
+  private constructor(database: Database, outer: OpenTransaction) {
+    const { hold, grants } = outer.plan;
+    this.#database = database;
     this.#outer = outer;
-    this.#parts = parts;
-    this.#turns = new Turns(parts.clock);
-    outer.beforeCommit = () => this.#ensureComplete();
+    // Readers and the holders of permits share their lock, and have marks of other names.
+    this.#ownNames = new Set(hold?.names ?? grants.map(({ resource }) => resource));
+    this.#turns = new Turns(database.clock);
+    outer.joined = this;
+  }
+
+  /** Errors: `invalid-argument`. */
+  static of(database: Database, tx: unknown): JoinedCalls {
+    const outer = database.find(tx);
+    if (!outer)
+      throw invalidArgument(
+        'tx: expected the tx that this guard has passed to enclosing work (not a nested transaction of it). In a transaction of your own, take the lock first, and call fence(grant, { tx })',
+      );
+    database.dialect.ensureSupports('joins');
+    return outer.joined instanceof JoinedCalls ? outer.joined : new JoinedCalls(database, outer);
   }
 
   /** If a lock is not free in time, the transaction can still commit. If the work fails, it cannot. */
-  async run<T>(
-    names: string | readonly string[],
-    work: () => Promise<T>,
-    options: JoinOptions,
-  ): Promise<T> {
-    const { wait, signal, timeLimit } = options;
-    const waitMs = wait === undefined ? undefined : parseDuration(wait, 'wait');
-    const limit = TimeLimit.of(this.#parts.clock, timeLimit);
-    const sorted = [...new Set([names].flat())].sort();
-    const holdAndWork = async ([name, ...rest]: readonly string[]): Promise<T> => {
-      if (name === undefined) {
-        this.#outer.ensureUsable();
-        limit?.start(sorted.join('", "'));
-        return await this.orStop(abortable(work(), limit?.signal));
+  async run<Tx, T>(call: Call, joining: Locks & { readonly work: Work<Tx, T> }): Promise<T> {
+    const outer = this.#outer;
+    const turns: Turn[] = [];
+    const holdAndWork = async (): Promise<T> => {
+      for (const name of joining.names) {
+        const turn = this.#takeTurn(call, name);
+        turns.push(turn);
+        if (turn.ready) await turn.ready;
       }
-      const timeoutError = () =>
-        new HoldfastError('not-acquired', `"${name}" was not free in time`);
-      return await this.#turns.run({ key: name, name, waitMs, signal, timeoutError }, async () => {
-        await this.#hold(name, waitMs ?? WAIT_MS, options);
-        return await holdAndWork(rest);
-      });
+      await this.#hold(call, joining);
+      outer.ensureUsable();
+      call.limit?.start(joining.name);
+      return await this.#orStop(abortable(call.work(outer, joining.work), call.limit?.signal));
     };
-    const unlink = this.#outer.stopWith(signal);
+    const unlink = outer.stopWith(call.options.signal);
     this.#running++;
     try {
-      return await holdAndWork(sorted);
+      return await call.running.run([], holdAndWork);
     } finally {
       this.#running--;
-      unlink?.();
-      limit?.cancel();
+      for (const turn of turns) turn.end();
+      unlink();
+      call.end();
     }
   }
 
-  async #hold(name: string, waitMs: number, { ttl }: JoinOptions): Promise<void> {
-    const { namespace, hold } = this.#parts;
-    const outer = this.#outer;
-    outer.ensureUsable();
-    if (outer.names.includes(namespace + name)) return;
-    if (this.#names.has(name)) return await this.orStop(this.#ensureHeld([name]));
-    if (this.#names.size >= NAMES_MAX) {
-      const text = `a transaction can join at most ${NAMES_MAX} locks: take one lock for all rows, or use several transactions`;
-      throw new HoldfastError('resource-exhausted', text);
-    }
-    this.#names.add(name);
+  release(): Promise<unknown> {
+    return Promise.all(this.#leases.splice(0).map((leases) => leases.release()));
+  }
+
+  #takeTurn({ waitMs, running }: Call, name: string): Turn {
+    const timeoutError = () => new HoldfastError('not-acquired', `"${name}" was not free in time`);
+    const { signal } = this.#outer;
+    return this.#turns.take({ key: name, name, waitMs, signal, timeoutError }, running);
+  }
+
+  async #hold(call: Call, { names, name, needsLease }: Locks): Promise<void> {
+    const { namespace } = this.#database;
+    this.#outer.ensureUsable();
+    await this.#orStop(this.#ensureHeld(names.filter((one) => this.#joined.has(one))));
+    const added = names.filter(
+      (one) => !this.#joined.has(one) && !this.#ownNames.has(namespace + one),
+    );
+    if (added.length === 0) return;
+    if (this.#ownNames.size + this.#joined.size + added.length > NAMES_MAX) throw tooManyNames();
+    for (const one of added) this.#joined.add(one);
     try {
-      await hold(name, waitMs, ttl);
+      const isHeld = !needsLease && (await this.#orStop(this.#tryHold(call, added, name)));
+      if (!isHeld) await this.#holdLeases(call, added);
     } catch (error) {
-      this.#names.delete(name);
+      for (const one of added) this.#joined.delete(one);
       throw error;
     }
   }
 
+  async #tryHold({ waitMs }: Call, added: readonly string[], name: string): Promise<boolean> {
+    const { dialect, namespace, clock } = this.#database;
+    const { driver, running } = this.#outer;
+    const authority = dialect.transactionLocks?.authority;
+    if (!authority || !driver.tryHold) return false;
+    const names = added.map((one) => namespace + one);
+    const keys = names.map((one) => lockKey(authority, one));
+    const isHeld = driver.tryHold(names, Math.min(waitMs ?? HOLD_WAIT_MS, HOLD_WAIT_MS));
+    await refuseDeadlock(clock, isHeld, { name, keys: () => keys });
+    if (!(await isHeld)) return false;
+    this.#outer.ensureUsable();
+    for (const key of keys) running.add(key);
+    return true;
+  }
+
+  async #holdLeases(call: Call, names: readonly string[]): Promise<void> {
+    const outer = this.#outer;
+    const leases = new Leases(this.#database, outer.running);
+    const grants = await leases.take(names, call, outer.signal);
+    // A call that the work has not awaited may get its leases after the end of the transaction.
+    if (outer.phase === 'working' && !outer.isInterrupted) this.#leases.push(leases);
+    else await leases.release();
+    outer.endWithGrants(grants);
+    await this.#orStop(outer.driver.admit(toAdmission({ grants }, call.waitMs)));
+    for (const grant of grants) this.#database.verifier.reportAdmitted(grant);
+  }
+
   /** The transaction must not commit half of a call, nor work whose lock was released. Errors: `invalid-argument`. */
-  async #ensureComplete(): Promise<void> {
+  async ensureComplete(): Promise<void> {
     if (this.#running > 0) {
       throw invalidArgument(
         'a call that has joined the transaction still runs: await it before the work returns',
       );
     }
-    await this.#ensureHeld([...this.#names]);
+    await this.#ensureHeld([...this.#joined]);
   }
 
   /** A rollback to an earlier savepoint releases a name. It is never taken again, so one that is held now was held all the time. */
   async #ensureHeld(joined: readonly string[]): Promise<void> {
-    const released = await this.#parts.findReleased(joined);
+    if (joined.length === 0) return;
+    const { namespace } = this.#database;
+    const released = await this.#outer.driver.findReleased(joined.map((name) => namespace + name));
     if (!released) return;
     throw invalidArgument(
       `a rollback to a savepoint from before its call has released "${released}": join a lock outside of nested transactions that may fail`,
@@ -148,12 +160,15 @@ export class JoinedCalls {
   }
 
   /** If the step fails, the transaction cannot commit, even if the enclosing work catches the error. */
-  async orStop<T>(step: Promise<T>): Promise<T> {
+  async #orStop<T>(step: Promise<T>): Promise<T> {
+    const outer = this.#outer;
     try {
       return await step;
     } catch (cause) {
+      // A conflict is a failure of the whole transaction, which may then be repeated.
+      if (HoldfastError.is(cause, 'conflict') && !outer.isWorkError(cause)) outer.stop(cause);
       const text = `the transaction cannot commit, because a call that had joined it has failed: ${errorMessage(cause)}`;
-      this.#outer.stop(new HoldfastError('invalid-argument', text, { cause }));
+      outer.stop(new HoldfastError('invalid-argument', text, { cause }), { isProvisional: true });
       throw cause;
     }
   }

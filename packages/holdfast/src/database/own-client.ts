@@ -1,22 +1,29 @@
-/** The client of a guard that was opened without `hf`. Other guards never load this file. */
-import { Client, type ClientOptions } from '../client/client.ts';
+/** The client of a guard that was opened without `hf`. */
+import { Client, checkClientOptions, connect } from '../client/client.ts';
 import { OnDemandEngine } from '../engine/on-demand.ts';
 import { openEngine } from '../engine/open.ts';
 import { loadPg, type PgPool } from '../postgres/driver.ts';
+import type { DialectSource } from './dialect.ts';
+import type { DatabaseGuardOptions } from './options.ts';
 
-/** `reveal` returns a pool of `pg`, or the settings for one. The engine only copies how that pool connects. */
-export function connectOnDemand(
-  reveal: () => object | Promise<object>,
-  options: ClientOptions,
-): Client {
+/** Without `locks`, the engine is in the guarded database if it can be, and connects when it is first used. */
+export async function openOwnClient(
+  { reveal }: DialectSource,
+  { locks, namespace, ttl, holder, log, observer, engine, clock, tracer }: DatabaseGuardOptions,
+): Promise<Client | undefined> {
+  const options = { namespace, ttl, holder, log, observer, engine, clock, tracer };
+  if (locks !== undefined) return await connect(locks, options);
+  checkClientOptions(options);
+  if (!reveal) return undefined;
+  // The engine only copies how the pool connects.
   const open = async () => {
     const given = await reveal();
     const pool =
       'totalCount' in given
         ? (given as PgPool)
         : new (await loadPg()).Pool(given as Record<string, unknown>);
-    return await openEngine(pool, { clock: options.clock });
+    return await openEngine(pool, { clock, ...engine });
   };
-  const engine = new OnDemandEngine({ name: 'postgres', allowsPermanentRecords: true }, open);
-  return new Client(engine, options, { ownsEngine: true });
+  const onDemand = new OnDemandEngine({ name: 'postgres', allowsPermanentRecords: true }, open);
+  return new Client(onDemand, options, { ownsEngine: true });
 }

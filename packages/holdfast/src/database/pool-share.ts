@@ -2,8 +2,8 @@
  * Keeps the guard's transactions from taking the last connection of the pool. Work may query the pool, by mistake or in
  * a nested call. If all connections belonged to such work, it would wait for ever, and keep its locks.
  */
+
 import { abortable } from '../base/abort.ts';
-import type { Clock } from '../base/clock.ts';
 import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
 import { HoldfastError } from '../model/errors.ts';
 import {
@@ -13,28 +13,8 @@ import {
   type Key,
   type RunningWork,
 } from '../model/nesting.ts';
+import { type Transaction, WAIT_MS } from './transaction.ts';
 import { takePlace, waitForTurn } from './turns.ts';
-
-/** A transaction that has no connection yet. */
-export interface PooledTransaction {
-  /** The names of its locks, for messages. */
-  readonly names: readonly string[];
-  readonly signal: AbortSignal;
-  /** Calls `listener` when the transaction has given up its connection. */
-  onEnd(listener: () => void): void;
-  /** Makes `run` fail with this error. */
-  stop(error: unknown): void;
-  /** While the work runs, it holds `key`, its connection. */
-  run<T>(key: Key, work: () => Promise<T>): Promise<T>;
-}
-
-interface Request {
-  readonly clock: Clock;
-  readonly transaction: PooledTransaction;
-  readonly waitMs: number;
-  /** Other processes may be waiting for this call. */
-  readonly hasLease: boolean;
-}
 
 type Place = ReturnType<typeof takePlace>;
 
@@ -43,13 +23,14 @@ const shares = new WeakMap<object, PoolShare>();
 let count = 0;
 
 export class PoolShare {
-  readonly #key: Key = `connection ${++count}`;
+  /** For the deadlock detection, running work holds this key while it has a connection. */
+  readonly key: Key = `connection ${++count}`;
   readonly #size: number;
   readonly #places: ConcurrencyLimit;
   /** For the calls without which the open transactions cannot end. */
   readonly #last: ConcurrencyLimit;
   /** The calls that wait for the last connection, with the open transactions that wait for them. */
-  readonly #nested = new Map<Request, readonly RunningWork[]>();
+  readonly #nested = new Map<Transaction, readonly RunningWork[]>();
 
   private constructor(size: number) {
     this.#size = size;
@@ -64,52 +45,60 @@ export class PoolShare {
     return share;
   }
 
-  /** Runs a transaction when it may take a connection. Errors: `deadline-exceeded`, `deadlock`. */
-  async run<T>(request: Request, work: () => Promise<T>): Promise<T> {
-    const { clock, transaction, waitMs } = request;
+  /**
+   * Takes a place until the transaction ends. Returns a promise only if it has to wait. If no place becomes free, the
+   * transaction is stopped with `deadline-exceeded` or `deadlock`.
+   */
+  enter(transaction: Transaction): Promise<void> | undefined {
     const place = takePlace(this.#places);
     transaction.onEnd(place.leave);
-    if (place.turn) {
-      try {
-        const patience = { waitMs, signal: transaction.signal, timeoutError };
-        await waitForTurn(clock, patience, (limit) => this.#wait(request, place, limit));
-      } catch (error) {
-        transaction.stop(error);
-      }
-    }
-    return await transaction.run(this.#key, work);
+    return place.turn && this.#waitOrStop(transaction, place);
   }
 
-  async #wait(request: Request, place: Place, limit: AbortSignal | undefined): Promise<void> {
-    const { clock, transaction } = request;
-    const needsLast = () => this.#needsLast(request);
+  async #waitOrStop(transaction: Transaction, place: Place): Promise<void> {
+    const { clock, waitMs = WAIT_MS } = transaction.plan;
+    try {
+      const patience = { waitMs, signal: transaction.signal, timeoutError };
+      await waitForTurn(clock, patience, (limit) => this.#wait(transaction, place, limit));
+    } catch (error) {
+      transaction.stop(error);
+    }
+  }
+
+  async #wait(
+    transaction: Transaction,
+    place: Place,
+    limit: AbortSignal | undefined,
+  ): Promise<void> {
+    const { clock } = transaction.plan;
+    const needsLast = () => this.#needsLast(transaction);
     await checkWhileWaiting(clock, abortable(place.turn!, limit), needsLast, { isUrgent: false });
     if (!place.isWaiting()) return;
     const last = takePlace(this.#last);
     transaction.onEnd(last.leave);
     try {
       const turn = last.turn && abortable(Promise.race([place.turn, last.turn]), limit);
-      if (turn) await checkWhileWaiting(clock, turn, () => this.#checkForDeadlock(request));
+      if (turn) await checkWhileWaiting(clock, turn, () => this.#checkForDeadlock(transaction));
     } finally {
-      this.#nested.delete(request);
+      this.#nested.delete(transaction);
     }
     (place.isWaiting() ? place : last).leave();
   }
 
   /** If all open transactions wait for locks, their holders may in turn be waiting for a lease of this process. */
-  #needsLast({ hasLease }: Request): boolean {
-    if (findStuck(this.#key).length > 0) return true;
-    return hasLease && new Set(findWaiting(this.#key)).size >= this.#places.max;
+  #needsLast({ plan }: Transaction): boolean {
+    if (findStuck(this.key).length > 0) return true;
+    return plan.grants.length > 0 && new Set(findWaiting(this.key)).size >= this.#places.max;
   }
 
-  #checkForDeadlock(request: Request): false {
-    const own = findStuck(this.#key);
-    this.#nested.set(request, own);
-    const stuck = new Set([...this.#nested.values()].flat().filter((work) => work.has(this.#key)));
+  #checkForDeadlock(transaction: Transaction): false {
+    const own = findStuck(this.key);
+    this.#nested.set(transaction, own);
+    const stuck = new Set([...this.#nested.values()].flat().filter((work) => work.has(this.key)));
     if (own.length === 0 || stuck.size < this.#size) return false;
-    const cycle = request.transaction.names;
+    const cycle = transaction.names;
     const subject = cycle.length > 0 ? `"${cycle.join('", "')}"` : 'this call';
-    const text = `${subject} would never get a connection: all ${this.#size} of the pool belong to transactions that wait for nested calls. Join the enclosing transaction with { within: tx }, or enlarge the pool`;
+    const text = `${subject} would never get a connection: all ${this.#size} of the pool belong to transactions that wait for nested calls. Join the enclosing transaction with { tx }, or enlarge the pool`;
     throw new HoldfastError('deadlock', text, { cycle });
   }
 }

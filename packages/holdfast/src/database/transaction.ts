@@ -1,298 +1,460 @@
 /**
- * One transaction of an adapter: what stops it, and what a failure means in each phase.
+ * One transaction of the guard, on any database: its phases, its time limits, and what stops it.
  *
- * The work runs in `run`, not inside the adapter's callback, which only waits for it. So the transaction can end at once
- * when its grant is lost, while the call still outlasts its work.
+ *     run(body)                    driver
+ *       │ ── transact ───────────▶ begins; raises the marks, or takes the names
+ *       │ ◀──────────── lend ───── waits
+ *      body ◀──── checkStatement ─ each statement of the work
+ *       │ ── lend settles ───────▶ commits, or rolls back
+ *
+ * Many clients offer a transaction only inside a callback. The body runs in `run`, while that callback only waits. So a
+ * transaction can end at once when its lock is lost, and the call still outlasts its work.
  */
-import { abortable, onAbort } from '../base/abort.ts';
+import { onAbort } from '../base/abort.ts';
 import type { Clock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
-import type { Grant } from '../client/grant.ts';
+import type { TokenRule } from '../guard/fence.ts';
 import type { LockGrant } from '../guard/grants/verified-grant.ts';
-import { abortError, errorMessage, HoldfastError, type Outcome } from '../model/errors.ts';
+import { abortError, HoldfastError } from '../model/errors.ts';
 import { type Key, RunningWork } from '../model/nesting.ts';
-import type { DatabaseAdapter } from './adapter/contract.ts';
-import type { PooledTransaction } from './pool-share.ts';
+import { endedError, lostCommitError, notBegunError } from './errors.ts';
+import { awaitEach, type WorkHooks } from './work-hooks.ts';
 
-/** How long a commit or a rollback may take. The system reports a lost network only after many minutes. */
-const ANSWER_MS_MAX = 60_000;
-const KEEP_ALIVES_PER_IDLE_LIMIT = 4;
-
-export interface TransactionPlan {
-  readonly clock: Clock;
-  readonly waitMs: number;
-  readonly idleMs: number;
-  /** Stops the transaction, and ends the wait for its commit. */
-  readonly signal: AbortSignal;
-  /** The transaction stops when this grant ends. The guard's own transactions have none. */
+export interface Admission {
+  /** One entry for each lock, in the order of their names. */
   readonly grants: readonly LockGrant[];
+  readonly rule: TokenRule | 'fence';
+  /** How long the admission may wait for earlier holders. It is absent if the caller has set no limit. */
+  readonly waitMs: number | undefined;
+  /** How long an earlier holder gets to commit, before its transaction is ended. */
+  readonly graceMs: number;
 }
 
-export class AdapterTransaction<Tx> implements PooledTransaction {
-  /** Runs after the work. If it fails, the transaction is rolled back. */
-  beforeCommit: (() => Promise<void>) | undefined;
-  readonly #adapter: DatabaseAdapter<Tx>;
-  readonly #plan: TransactionPlan;
-  readonly #stopping = new AbortController();
-  /** Settles the callback of the adapter: it resolves for a commit, and rejects for a rollback. */
-  readonly #decision = deferred<void>();
-  readonly #endListeners: (() => void)[] = [];
-  readonly #running = new RunningWork();
-  /** The grants of the calls that have joined. */
-  readonly #joined: Grant[] = [];
-  #workError: unknown;
-  #usedAtMs = 0;
+export interface Plan extends Admission {
+  readonly clock: Clock;
+  /** The names to hold as transaction locks, and how long to wait for them in the database. */
+  readonly hold?: { readonly names: readonly string[]; readonly waitMs: number } | undefined;
+  /** How long the process may be paused, before the database should roll back. */
+  readonly idleMs: number;
+  /** Whether only statements of the guard will run. They need not have the isolation level of the user's work. */
+  readonly isInternal: boolean;
+}
+
+/** Sends the statements that begin, keep and end a transaction. */
+export interface TransactionDriver {
+  /** Begins, carries out the plan, and awaits `lend`. Commits if that resolves, and rolls back after any error. */
+  transact(): Promise<unknown>;
+  /** Restarts the idle limit of the database. `silentMs` is the time since the last statement of the work. */
+  keepAlive(silentMs: number): void;
+  /** Surrounds each work of the user, outside its hooks. */
+  aroundWork?<T>(work: () => Promise<T>): Promise<T>;
+  /** The last check before the commit. It returns a promise only if it has to wait. */
+  finish?(): Promise<unknown> | undefined;
+  /** Ends the statement that stopped work may be running. */
+  cancelStatement?(): void;
+  /** Turns the reason for a failure into the error for the caller. */
+  explain?(error: unknown): unknown;
+}
+
+/** The calls that have joined a transaction. */
+export interface Joined {
+  /** Runs after a successful body, and prevents the commit if it fails. */
+  ensureComplete(): Promise<void>;
+  /** Releases their leases. Never rejects. */
+  release(): Promise<unknown>;
+}
+
+export interface WorkContext {
+  /** Aborts when the transaction can no longer commit: the lock or the connection was lost, or a limit has ended. */
+  readonly signal: AbortSignal;
+}
+
+export type Work<Tx, T> = (tx: Tx, context: WorkContext) => T | PromiseLike<T>;
+
+/** How long a transaction waits for a connection and for earlier holders, if its caller has set no limit. */
+export const WAIT_MS = 60_000;
+/** Even with `wait: 0`, a new connection needs time. */
+const OPENING_MS_MIN = 2_000;
+/**
+ * How long to wait for a commit, because the system reports a lost network only after many minutes. The limit is
+ * generous: a commit checks deferred constraints and may wait for a replica.
+ */
+const COMMIT_MS_MAX = 60_000;
+const CLOSING_COMMIT_MS_MAX = 1_000;
+const KEEP_ALIVES_PER_IDLE_LIMIT = 4;
+
+export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
+  readonly plan: Plan;
+  readonly driver: Driver;
+  /** Tells the deadlock detection what the body holds. */
+  readonly running: RunningWork = new RunningWork();
+  joined: Joined | undefined;
+  /** Called once if the work sends no statement for the idle limit. */
+  onLongSilence: (() => void) | undefined;
   #phase: 'opening' | 'working' | 'committing' | 'rolling back' = 'opening';
-  #tx: Tx | undefined;
+  /** How the connection was given up: by the driver, or without waiting for it. */
+  #end: 'completed' | 'interrupted' | undefined;
+  /** Why the transaction cannot commit. A provisional reason gives way to the error of the body. */
+  #failure: { readonly error: unknown; readonly isProvisional?: boolean } | undefined;
+  /** The reason of `signal`, which is made on demand because most work does not read it. */
+  #stopReason: unknown;
+  #controller: AbortController | undefined;
+  #tx: unknown;
+  #hooks: WorkHooks = {};
+  #workState: 'not begun' | 'begun' | 'has used tx' = 'not begun';
+  #workError: unknown;
+  #wasPaused = false;
+  /** When this process last sent a statement, or had the chance to. */
+  #activeAtMs = 0;
+  #statementAtMs = 0;
+  /** The result of `lend`. */
+  readonly #decision = deferred<void>();
+  readonly #grantChecks: (() => void)[] = [];
+  readonly #endListeners: (() => void)[] = [];
+  /** Continues `run` while it waits for the driver. */
+  #wake = (): void => {};
   #cancelTimer = (): void => {};
 
-  constructor(adapter: DatabaseAdapter<Tx>, plan: TransactionPlan) {
-    this.#adapter = adapter;
-    this.#plan = plan;
+  constructor(plan: Plan, createDriver: (transaction: Transaction) => Driver) {
+    this.plan = plan;
+    this.driver = createDriver(this);
   }
 
+  /** The names of the locks with which the transaction begins, with their namespace. */
   get names(): readonly string[] {
-    return this.#plan.grants.map(({ lockName }) => lockName);
+    return this.plan.hold?.names ?? this.plan.grants.map(({ lockName }) => lockName);
   }
 
+  /** How long it may take to get a connection, and to carry out the plan. */
+  get openingMs(): number {
+    return Math.max(this.plan.waitMs ?? WAIT_MS, OPENING_MS_MIN);
+  }
+
+  get phase(): 'opening' | 'working' | 'committing' | 'rolling back' {
+    return this.#phase;
+  }
+
+  get isInterrupted(): boolean {
+    return this.#end === 'interrupted';
+  }
+
+  /** Whether the process was paused for so long that the database may have rolled back. */
+  get wasPaused(): boolean {
+    return this.#wasPaused;
+  }
+
+  /** The client's own transaction object. */
+  get tx(): unknown {
+    return this.#tx;
+  }
+
+  get hasWorked(): boolean {
+    return this.#workState !== 'not begun';
+  }
+
+  get hasUsedTx(): boolean {
+    return this.#workState === 'has used tx';
+  }
+
+  /** Why the transaction was stopped or interrupted, if it was. */
+  get stopReason(): unknown {
+    return this.#stopReason;
+  }
+
+  /** Aborts when the transaction is stopped or interrupted. */
   get signal(): AbortSignal {
-    return this.#plan.signal;
-  }
-
-  /** Aborts when the transaction is given up. */
-  get stopSignal(): AbortSignal {
-    return this.#stopping.signal;
-  }
-
-  /** What the user's work has thrown of its own accord. */
-  get workError(): unknown {
-    return this.#workError;
-  }
-
-  /** Exists while the work runs. */
-  get tx(): Tx {
-    return this.#tx as Tx;
-  }
-
-  onEnd(listener: () => void): void {
-    this.#endListeners.push(listener);
-  }
-
-  /** Gives up the connection at once. */
-  stop(error: unknown): void {
-    this.#stopping.abort(error);
-    this.#end();
-  }
-
-  stopWith(signal: AbortSignal | undefined): (() => void) | undefined {
-    if (signal?.aborted) throw abortError(signal, 'rejected');
-    return signal && onAbort(signal, () => this.stop(abortError(signal, this.#outcome)));
-  }
-
-  /** Keeps a further grant until the transaction ends, and stops if the grant ends first. */
-  keep(grant: Grant): void {
-    const release = () => void grant.release().catch(() => {});
-    if (this.#isOpen) this.onEnd(release);
-    else release();
-    this.ensureUsable();
-    this.#joined.push(grant);
-    for (const key of grant.claim.keys) this.#running.add(key);
-    grant.onEnd(() => this.#checkGrant());
-  }
-
-  /** Settles after the work has. */
-  async run<T>(key: Key, work: () => Promise<T>): Promise<T> {
-    const running = this.#running;
-    this.onEnd(running.end);
-    try {
-      this.#watch();
-      const opened = deferred<void>();
-      const ended = abortable(this.#transact(opened.resolve), this.#stopping.signal);
-      await Promise.race([opened.promise, ended]);
-      let result: T;
-      try {
-        this.ensureUsable();
-        result = await running.run([key], work);
-        await this.beforeCommit?.();
-        this.ensureUsable();
-      } catch (error) {
-        // Stopped work fails with a cancelled statement, and the caller needs the reason for the stop.
-        const { aborted, reason } = this.#stopping.signal;
-        const isOfJoinedCall =
-          HoldfastError.is(reason, 'invalid-argument') && reason.cause === error;
-        if (aborted) throw isOfJoinedCall ? error : reason;
-        this.#finish('rolling back');
-        await ended.catch(() => {});
-        throw error;
-      }
-      this.#finish('committing');
-      await ended;
-      return result;
-    } finally {
-      this.#end();
+    if (!this.#controller) {
+      this.#controller = new AbortController();
+      if (this.#stopReason) this.#controller.abort(this.#stopReason);
     }
-  }
-
-  /** Runs work of the user. */
-  work<T>(work: (tx: Tx) => T | PromiseLike<T>): Promise<T> {
-    if (!this.#adapter.keepAlive && this.#hasReceivedGrant) this.#limitSilence();
-    const run = async (): Promise<T> => {
-      try {
-        return await work(this.tx);
-      } catch (error) {
-        if (error !== this.#stopping.signal.reason) this.#workError = error;
-        throw error;
-      }
-    };
-    return this.#adapter.aroundWork?.(this.tx, run) ?? run();
-  }
-
-  /** Runs statements of the guard. Unlike those of the user, they are not awaited after a stop. */
-  async prepare<T>(statements: (tx: Tx) => Promise<T>): Promise<T> {
-    try {
-      return await abortable(statements(this.tx), this.#stopping.signal);
-    } catch (error) {
-      throw adapterError(this.#adapter.name, error, 'rejected');
-    }
-  }
-
-  readonly ensureUsable = (): void => {
-    this.#usedAtMs = this.#plan.clock.now();
-    this.#checkGrant();
-    this.#stopping.signal.throwIfAborted();
-    if (this.#isOpen) return;
-    throw new HoldfastError(
-      'closed',
-      'the transaction has ended: await each statement within the work',
-    );
-  };
-
-  get #isOpen(): boolean {
-    return (
-      !this.#stopping.signal.aborted && (this.#phase === 'opening' || this.#phase === 'working')
-    );
-  }
-
-  get #hasReceivedGrant(): boolean {
-    return this.#plan.grants.length > 0 && !this.#plan.grants[0]!.ensureHeld;
-  }
-
-  get #outcome(): Outcome {
-    return this.#phase === 'committing' ? 'unknown' : 'rejected';
-  }
-
-  #watch(): void {
-    const { signal, grants } = this.#plan;
-    this.onEnd(this.stopWith(signal)!);
-    this.ensureUsable();
-    const unlink = grants[0]?.onEnd?.(() => this.#checkGrant());
-    if (unlink) this.onEnd(unlink);
-  }
-
-  /** The end of a grant does not stop a commit that is on its way: the database decides about that. */
-  #checkGrant(): void {
-    try {
-      if (!this.#isOpen) return;
-      this.#plan.grants[0]?.ensureHeld?.();
-      for (const grant of this.#joined) grant.ensureHeld();
-    } catch (error) {
-      this.stop(error);
-    }
-  }
-
-  async #transact(onOpen: () => void): Promise<void> {
-    const { name } = this.#adapter;
-    const { waitMs, idleMs } = this.#plan;
-    const { signal } = this.#stopping;
-    const body = async (tx: Tx): Promise<void> => {
-      signal.throwIfAborted();
-      if (this.#phase !== 'opening') throw this.#misuse();
-      this.#phase = 'working';
-      this.#tx = tx;
-      this.#keepAlive();
-      onOpen();
-      await abortable(this.#decision.promise, signal);
-    };
-    try {
-      await this.#adapter.transaction(body, {
-        ensureOpen: this.ensureUsable,
-        signal,
-        waitMs,
-        idleMs,
-      });
-      if (this.#isOpen) throw this.#misuse();
-    } catch (cause) {
-      const error = adapterError(name, cause, this.#outcome);
-      if (this.#phase === 'working') this.stop(error);
-      throw error;
-    }
-  }
-
-  #misuse(): HoldfastError {
-    const text = `${this.#adapter.name}: \`transaction\` must call its body once, and await it`;
-    return new HoldfastError('unsupported', text, { outcome: 'unknown' });
-  }
-
-  #finish(phase: 'committing' | 'rolling back'): void {
-    this.#phase = phase;
-    this.#setTimer(ANSWER_MS_MAX, () =>
-      this.stop(adapterError(this.#adapter.name, 'no answer came in time', this.#outcome)),
-    );
-    if (phase === 'committing') this.#decision.resolve();
-    else this.#decision.reject(new HoldfastError('cancelled', 'the work has failed'));
+    return this.#controller.signal;
   }
 
   /**
-   * A paused process sends nothing, so the database can tell it from slow work. The end of a received grant cannot be
-   * observed, so only the idle limit keeps its hung work from blocking all later holders.
+   * Runs the body in the transaction. Settles after the body, and after the commit or the rollback. `keys` tell the
+   * deadlock detection what the body holds.
    */
-  #keepAlive(): void {
-    if (!this.#adapter.keepAlive || this.#hasReceivedGrant || !this.#isOpen) return;
-    const send = async () => {
+  async run<T>(body: () => Promise<T>, keys: readonly Key[] = []): Promise<T> {
+    let result: T | undefined;
+    if (!this.#end) await this.#begin();
+    try {
       this.ensureUsable();
-      await this.#adapter.keepAlive?.(this.tx);
+      result = await this.running.run(keys, body);
+      if (this.joined && !this.#failure) await this.joined.ensureComplete();
+      this.ensureUsable();
+      const finishing = this.driver.finish?.();
+      if (finishing) await this.unlessInterrupted(finishing);
+      this.#commit();
+    } catch (error) {
+      this.#rollBack(error);
+    }
+    if (!this.#end) await this.#waitForDriver();
+    if (this.joined) await this.joined.release();
+    if (!this.#failure) return result as T;
+    throw this.#explain(this.#failure.error);
+  }
+
+  /** Calls a callback of the user, as the client's own transaction would. */
+  work<Tx, T>(work: Work<Tx, T>): Promise<T> {
+    const { call, around, refresh } = this.#hooks;
+    const isJoined = this.hasWorked;
+    if (!isJoined) this.#workState = 'begun';
+    const start = () => work(this.#tx as Tx, contextOf(this));
+    const run = async (): Promise<T> => {
+      try {
+        if (isJoined && refresh) await refresh();
+        return await (call ? call(start) : awaitEach(start()));
+      } catch (error) {
+        if (error !== this.#stopReason) this.#workError = error;
+        throw error;
+      }
     };
-    // If the connection is lost, the next statement or the commit reports that.
-    const repeat = () => this.#keepAlive();
-    this.#setTimer(
-      this.#plan.idleMs / KEEP_ALIVES_PER_IDLE_LIMIT,
-      () => void send().then(repeat, repeat),
+    const withHooks = around && !isJoined ? () => around(run) : run;
+    return this.driver.aroundWork?.(withHooks) ?? withHooks();
+  }
+
+  /** Whether the user's work has thrown this error of its own accord. */
+  isWorkError(error: unknown): boolean {
+    return this.hasWorked && error === this.#workError;
+  }
+
+  /** Runs the client's hooks, if the user's work has committed. */
+  runAfterCommit(): Promise<unknown> | undefined {
+    return this.hasWorked && this.#end && !this.#failure ? this.#hooks.afterCommit?.() : undefined;
+  }
+
+  /** Hands the open transaction to the body. The driver commits if this resolves, and rolls back if it rejects. */
+  lend(tx: unknown, hooks: WorkHooks = {}): Promise<void> {
+    if (this.#end) return Promise.reject(endedError());
+    this.#phase = 'working';
+    this.#tx = tx;
+    this.#hooks = hooks;
+    this.#activeAtMs = this.plan.clock.now();
+    this.#statementAtMs = this.#activeAtMs;
+    this.#keepAliveLater();
+    this.#wake();
+    return this.#decision.promise;
+  }
+
+  /**
+   * Returns an error if the driver must not send a statement of the work. A late one would run outside the transaction,
+   * where nothing fences it.
+   */
+  checkStatement(): Error | undefined {
+    const refusal = this.#findRefusal();
+    if (refusal) return refusal;
+    this.#statementAtMs = this.#activeAtMs;
+    if (this.hasWorked) this.#workState = 'has used tx';
+    return undefined;
+  }
+
+  ensureUsable(): void {
+    const refusal = this.#findRefusal();
+    if (refusal) throw refusal;
+  }
+
+  /** Settles like a step of the driver, or rejects as soon as the transaction is interrupted. */
+  unlessInterrupted<T>(step: PromiseLike<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      step.then(resolve, reject);
+      this.onInterruption(reject);
+    });
+  }
+
+  onInterruption(listener: (error: unknown) => void): void {
+    this.onEnd(() => this.isInterrupted && listener(this.#failure!.error));
+  }
+
+  /** Calls `listener` once, when the transaction has given up its connection, even if its work hangs. */
+  onEnd(listener: () => void): void {
+    if (this.#end) listener();
+    else this.#endListeners.push(listener);
+  }
+
+  /** Refuses further statements and the commit. The transaction keeps its locks until the body settles. */
+  stop(error: unknown, { isProvisional = false } = {}): void {
+    if (this.#phase === 'opening') this.interrupt(error);
+    if (this.#phase !== 'working' || this.#failure) return;
+    this.#failure = { error, isProvisional };
+    this.#abort(error);
+  }
+
+  /** Gives up the connection at once, although the body may go on. */
+  interrupt(error: unknown): void {
+    if (this.#end) return;
+    this.#end = 'interrupted';
+    this.#failure ??= { error };
+    const isWorking = this.#phase === 'working';
+    if (isWorking) {
+      this.#noteActivity();
+      this.#decision.reject(endedError());
+    }
+    this.#abort(isWorking ? this.#explain(error) : error);
+    this.#cleanUp();
+  }
+
+  /** Gives up the connection and the joined locks, unless the commit is on its way. The database then decides the outcome. */
+  abandon(error: unknown): void {
+    if (this.#phase === 'committing') return;
+    this.interrupt(error);
+    void this.joined?.release();
+  }
+
+  /** Like `abandon`, but a commit gets only a moment for its answer. */
+  close(closed: AbortSignal): void {
+    this.abandon(closed.reason);
+    this.#interruptAfter(CLOSING_COMMIT_MS_MAX, () => abortError(closed, 'unknown'));
+  }
+
+  /** Calls `act` if the signal aborts before the transaction has ended. Returns a function that undoes this call. */
+  follow(signal: AbortSignal | undefined, act: (signal: AbortSignal) => void): () => void {
+    if (signal?.aborted) act(signal);
+    if (!signal || signal.aborted) return () => {};
+    const unlink = onAbort(signal, () => act(signal));
+    this.onEnd(unlink);
+    return unlink;
+  }
+
+  stopWith(signal: AbortSignal | undefined): () => void {
+    return this.follow(signal, (aborted) => this.stop(abortError(aborted, 'rejected')));
+  }
+
+  abandonWith(signal: AbortSignal | undefined): void {
+    this.follow(signal, (aborted) => this.abandon(abortError(aborted, 'rejected')));
+  }
+
+  /** Interrupts the transaction when one of these grants, which this process holds, is released or lost. */
+  endWithGrants(grants: readonly LockGrant[]): void {
+    // The locks of one grant share its `onEnd`, and need only one check.
+    for (const [onEnd, { ensureHeld }] of new Map(grants.map((grant) => [grant.onEnd, grant]))) {
+      if (!ensureHeld) continue;
+      // `ensureHeld` may itself end the grant, which calls `check` again. The loss must be reported only once.
+      let isChecking = false;
+      const check = (): void => {
+        if (isChecking || this.#end || this.#phase === 'committing') return;
+        isChecking = true;
+        try {
+          ensureHeld();
+          isChecking = false;
+        } catch (error) {
+          this.interrupt(error);
+        }
+      };
+      this.#grantChecks.push(check);
+      if (onEnd) this.onEnd(onEnd(check));
+    }
+  }
+
+  #begin(): Promise<void> {
+    const opened = this.#waitForDriver();
+    this.#interruptAfter(this.openingMs, notBegunError);
+    this.driver.transact().then(
+      () => this.#complete(this.#phase === 'committing' ? undefined : { error: earlyEndError() }),
+      (error) => this.#complete({ error }),
     );
+    return opened;
   }
 
-  /** Stands in for the idle limit of a database that has none. */
-  #limitSilence(): void {
-    const { clock, idleMs } = this.#plan;
-    const check = (): void => {
-      const leftMs = this.#usedAtMs + idleMs - clock.now();
-      const text = `the work under a received grant has begun no statement for ${idleMs} ms, and was rolled back: await slow things before enter, or raise idleTimeout`;
-      if (leftMs > 0) this.#setTimer(leftMs, check);
-      else this.stop(new HoldfastError('deadline-exceeded', text));
-    };
-    if (this.#isOpen) this.#setTimer(idleMs, check);
+  #waitForDriver(): Promise<void> {
+    return new Promise((resolve) => {
+      this.#wake = resolve;
+    });
   }
 
-  #setTimer(ms: number, wake: () => void): void {
-    const { clock } = this.#plan;
+  #commit(): void {
+    this.ensureUsable();
+    this.#phase = 'committing';
+    this.#interruptAfter(COMMIT_MS_MAX, () => lostCommitError('no answer came in time'));
+    this.#decision.resolve();
+  }
+
+  /** Stopped work fails with a refused or cancelled statement, but its caller needs the reason for the stop. */
+  #rollBack(error: unknown): void {
+    if (!this.#failure || this.#failure.isProvisional) this.#failure = { error };
+    if (this.#end) return;
+    this.#noteActivity();
+    this.#phase = 'rolling back';
+    this.#interruptAfter(this.plan.idleMs, endedError);
+    this.#decision.reject(endedError());
+  }
+
+  /** The driver has settled. During the work, that means that the connection is lost. */
+  #complete(failure: { readonly error: unknown } | undefined): void {
+    if (this.#phase === 'working') this.interrupt(failure!.error);
+    if (this.#end) return;
+    this.#end = 'completed';
+    this.#failure ??= failure;
+    this.#cleanUp();
+  }
+
+  #abort(reason: unknown): void {
+    if (this.#stopReason) return;
+    this.#stopReason = reason;
+    this.#controller?.abort(reason);
+    if (this.#phase !== 'committing') this.driver.cancelStatement?.();
+  }
+
+  #cleanUp(): void {
     this.#cancelTimer();
-    this.#cancelTimer = clock.wakeAt(clock.now() + ms, wake);
-  }
-
-  #end(): void {
-    this.#cancelTimer();
+    this.running.end();
     for (const listener of this.#endListeners.splice(0)) listener();
+    this.#wake();
+  }
+
+  #findRefusal(): Error | undefined {
+    if (this.#phase === 'working') this.#noteActivity();
+    for (const check of this.#grantChecks) check();
+    if (!this.#failure && this.#phase !== 'committing') return undefined;
+    const reason = this.#failure?.error;
+    return HoldfastError.is(reason) ? reason : endedError();
+  }
+
+  #explain(error: unknown): unknown {
+    return this.driver.explain ? this.driver.explain(error) : error;
+  }
+
+  /** A paused process sends nothing. So the database can tell it from work that awaits something slow. */
+  #keepAliveLater(): void {
+    const { idleMs } = this.plan;
+    this.#setTimer(idleMs / KEEP_ALIVES_PER_IDLE_LIMIT, () => {
+      this.#noteActivity();
+      this.#keepAliveLater();
+      const silentMs = this.#activeAtMs - this.#statementAtMs;
+      this.driver.keepAlive(silentMs);
+      if (silentMs < idleMs) return;
+      this.onLongSilence?.();
+      this.onLongSilence = undefined;
+    });
+  }
+
+  #noteActivity(): void {
+    const nowMs = this.plan.clock.now();
+    this.#wasPaused ||= nowMs - this.#activeAtMs >= this.plan.idleMs;
+    this.#activeAtMs = nowMs;
+  }
+
+  #interruptAfter(ms: number, makeError: () => unknown): void {
+    this.#setTimer(ms, () => this.interrupt(makeError()));
+  }
+
+  /** Each phase needs one timer, which replaces that of the phase before. */
+  #setTimer(ms: number, wake: () => void): void {
+    const { clock } = this.plan;
+    this.#cancelTimer();
+    if (!this.#end) this.#cancelTimer = clock.wakeAt(clock.now() + ms, wake);
   }
 }
 
-/** An adapter that throws a `HoldfastError` knows the code and the outcome better. */
-export function adapterError(name: string, cause: unknown, outcome: Outcome): HoldfastError {
-  if (HoldfastError.is(cause)) return cause;
-  const problem =
-    outcome === 'unknown'
-      ? 'the commit was not confirmed, and may have succeeded'
-      : 'the transaction has failed';
-  return new HoldfastError('unavailable', `${name}: ${problem}: ${errorMessage(cause)}`, {
-    cause,
-    outcome,
-  });
+function contextOf(transaction: Transaction): WorkContext {
+  return {
+    get signal() {
+      return transaction.signal;
+    },
+  };
+}
+
+function earlyEndError(): HoldfastError {
+  const text =
+    'the guard cannot work with this client, because it has not run the transaction to its end';
+  return new HoldfastError('unsupported', text, { outcome: 'unknown' });
 }

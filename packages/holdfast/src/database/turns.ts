@@ -20,42 +20,65 @@ export interface TurnRequest extends Patience {
   readonly lock?: Key;
 }
 
+export interface Turn {
+  /** Absent if the turn has begun at once. Errors: `deadlock`, and those of the request. */
+  readonly ready: Promise<void> | undefined;
+  /** The number of calls that were before this one. */
+  readonly ahead: number;
+  /** Gives up the turn or the wait for it, and can be called again. */
+  end(): void;
+}
+
 let count = 0;
 
 /** One call at a time for each key, in the order of arrival. */
 export class Turns {
   readonly #clock: Clock;
   readonly #id = ++count;
-  readonly #queues = new Map<Key, ConcurrencyLimit>();
+  readonly #queues = new Map<Key, { readonly limit: ConcurrencyLimit; calls: number }>();
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
-  /** The turn ends when `work` settles, or earlier with `endTurn`. Errors: `deadlock`, and those of the request. */
-  async run<T>(request: TurnRequest, work: (endTurn: () => void) => Promise<T>): Promise<T> {
+  /** The deadlock detection takes `holder` for the owner of the turn. */
+  take(request: TurnRequest, holder: RunningWork): Turn {
     const { key, name, lock } = request;
-    const queue = this.#queues.get(key) ?? new ConcurrencyLimit(1);
+    const queue = this.#queues.get(key) ?? { limit: new ConcurrencyLimit(1), calls: 0 };
     this.#queues.set(key, queue);
     const turnKey = `turn ${this.#id} ${key}`;
-    const { turn, leave } = takePlace(queue);
-    const running = new RunningWork();
-    const endTurn = (): void => {
-      running.end();
+    const { turn, leave } = takePlace(queue.limit);
+    let hasEnded = false;
+    const end = (): void => {
+      if (hasEnded) return;
+      hasEnded = true;
+      holder.remove(turnKey);
       leave();
-      if (queue.isIdle && this.#queues.get(key) === queue) this.#queues.delete(key);
+      if (--queue.calls === 0) this.#queues.delete(key);
     };
-    try {
-      if (turn) {
-        const wait = { name, keys: () => (lock ? [lock, turnKey] : [turnKey]) };
-        await waitForTurn(this.#clock, request, (limit) =>
-          refuseDeadlock(this.#clock, abortable(turn, limit), wait),
-        );
+    const wait = async (turn: Promise<void>): Promise<void> => {
+      const keys = () => (lock ? [lock, turnKey] : [turnKey]);
+      await waitForTurn(this.#clock, request, (limit) =>
+        refuseDeadlock(this.#clock, abortable(turn, limit), { name, keys }),
+      );
+      holder.add(turnKey);
+    };
+    if (!turn) holder.add(turnKey);
+    return { ready: turn && wait(turn), ahead: queue.calls++, end };
+  }
+
+  /** Runs `work` in a turn, which ends when the work settles, or earlier with `endTurn`. */
+  run<T>(request: TurnRequest, work: (endTurn: () => void) => Promise<T>): Promise<T> {
+    const running = new RunningWork();
+    return running.run([], async () => {
+      const { ready, end } = this.take(request, running);
+      try {
+        if (ready) await ready;
+        return await work(end);
+      } finally {
+        end();
       }
-      return await running.run([turnKey], () => work(endTurn));
-    } finally {
-      endTurn();
-    }
+    });
   }
 }
 

@@ -14,6 +14,6 @@ test('the work gets the session of its own client of MongoDB', () => {
 
 test('joined work gets the type of the enclosing transaction', () => {
   const join = (db: Awaited<ReturnType<typeof guardSqlite<Database.Database>>>) =>
-    db.withLock('a', (within, { token }) => db.withLock(`${token}`, (tx) => tx, { within }));
+    db.withLock('a', (tx, { signal }) => db.withLock('b', (same) => same, { tx, signal }));
   expectTypeOf(join).returns.resolves.toEqualTypeOf<Database.Database>();
 });

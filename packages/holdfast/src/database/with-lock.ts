@@ -1,96 +1,221 @@
-/** `withLock` over an adapter. It takes a lease, and begins a transaction or joins an open one. */
-import type { Client } from '../client/client.ts';
-import type { Grant } from '../client/grant.ts';
-import type { RunOptions } from '../client/recipes/lockable.ts';
-import type { GuardOptions } from '../guard/grants/guard-options.ts';
-import { checkWork, chooseLock } from '../guard/guard.ts';
-import { checkOptions } from '../model/options.ts';
-import type { GuardedDatabase } from './guarded-database.ts';
-import {
-  afterWorkHasBegun,
-  findOuter,
-  JoinedCalls,
-  type JoinOptions,
-  type WorkContext,
-} from './joined-calls.ts';
-import type { AdapterTransaction } from './transaction.ts';
+/** `withLock` holds its names with the transaction itself if it can, and else with leases. With `tx`, it joins. */
+import { abortable } from '../base/abort.ts';
+import { TRY_TIMEOUT_MS } from '../client/session/requests.ts';
+import { tell } from '../client/waiting.ts';
+import { matchesLock } from '../guard/grants/guard-options.ts';
+import { checkWork } from '../guard/guard.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
+import { lockKey } from '../model/nesting.ts';
+import { checkOptions, type OptionNames } from '../model/options.ts';
+import { Call } from './call.ts';
+import type { Database, OpenTransaction, Request } from './database.ts';
+import { NEEDS_LEASE } from './dialect.ts';
+import { JoinedCalls } from './joined-calls.ts';
+import { sortNames } from './leases.ts';
+import type { DatabaseLockOptions } from './options.ts';
+import type { Work } from './transaction.ts';
+import { type Turn, waitForTurn } from './turns.ts';
 
-type Names = string | readonly string[];
-type Options = Omit<RunOptions, 'within'> & { readonly within?: unknown };
-/** Only work that has begun its own transaction gets a whole grant. */
-type Work<Tx, T> = (tx: Tx, grant: never) => T | PromiseLike<T>;
+type Options = DatabaseLockOptions<unknown>;
 
-export class Locker<Tx> {
-  readonly #database: GuardedDatabase<Tx>;
-  readonly #options: GuardOptions;
-  readonly #joined = new WeakMap<AdapterTransaction<Tx>, JoinedCalls>();
+const OPTIONS: OptionNames<Options> = {
+  wait: true,
+  signal: true,
+  timeLimit: true,
+  ttl: true,
+  within: true,
+  guards: true,
+  onWait: 'function',
+  repeat: 'boolean',
+  tx: true,
+};
+/** A call waits this long for a transaction lock. Then it joins the engine's queue, where it needs no connection. */
+const HOLD_WAIT_MS = 100;
+/** A database cannot see a cycle in which a lease takes part, so the wait of a joined call must end. */
+const JOINED_WAIT_MS = 10_000;
+const LOSSES: readonly string[] = ['grant-lost', 'stale'];
+const INTERRUPTIONS: readonly string[] = [
+  'deadline-exceeded',
+  'unavailable',
+  'cancelled',
+  'closed',
+  'not-acquired',
+];
 
-  constructor(database: GuardedDatabase<Tx>, options: GuardOptions) {
+const haveWarned = new WeakSet<Database>();
+
+export async function withLock<Tx, T>(
+  database: Database,
+  { names, work }: { readonly names: string | readonly string[]; readonly work: Work<Tx, T> },
+  options: Options = {},
+): Promise<T> {
+  const sorted = sortNames(database, names);
+  checkWork(work);
+  checkOptions(options, OPTIONS);
+  const { tx, within, wait = JOINED_WAIT_MS } = options;
+  if (database.find(within))
+    throw invalidArgument('within: expected a grant; to join a transaction, pass { tx }');
+  const call = new Call(database, tx === undefined ? options : { ...options, wait });
+  const locked = new LockedWork(database, call, { names: sorted, work, options });
+  try {
+    if (tx !== undefined) return await locked.join(tx);
+    const result = await call.run(() => locked.run());
+    if (sorted.length > 0 && !call.worked?.hasUsedTx) warnOfUnusedTx(database, sorted);
+    return result;
+  } catch (error) {
+    if (!call.worked || !HoldfastError.is(error)) throw error;
+    // The transaction was rolled back, but its work may have had other effects, such as those of a nested call.
+    const isInterrupted = INTERRUPTIONS.includes(error.code) && !call.worked.isWorkError(error);
+    throw isInterrupted || LOSSES.includes(error.code) ? withOutcome(error, 'unknown') : error;
+  }
+}
+
+interface Task<Tx, T> {
+  /** Sorted, and without the namespace. */
+  readonly names: readonly string[];
+  readonly work: Work<Tx, T>;
+  readonly options: Options;
+}
+
+class LockedWork<Tx, T> {
+  readonly #database: Database;
+  readonly #call: Call;
+  readonly #task: Task<Tx, T>;
+  /** The names, for messages. */
+  readonly #name: string;
+  #turn: Turn | undefined;
+
+  constructor(database: Database, call: Call, task: Task<Tx, T>) {
     this.#database = database;
-    this.#options = options;
+    this.#call = call;
+    this.#task = task;
+    this.#name = describeNames(task.names);
   }
 
-  async withLock<T>(names: Names, work: Work<Tx, T>, options: Options = {}): Promise<T> {
-    const lock = chooseLock(this.#options, names);
-    checkWork(work);
-    const database = this.#database;
-    const { wait, signal, within } = options;
-    const outer = findOuter(within, database);
-    let begun: AdapterTransaction<Tx> | undefined;
-    const start = (open: AdapterTransaction<Tx>, context: WorkContext): Promise<T> => {
-      begun = open;
-      return open.work((tx) => work(tx, context as never));
-    };
-    const use = async (grant: Grant, begin: () => void): Promise<T> => {
-      const grants = await database.verifier.verify(grant, { mustKnowLock: true });
-      return await database.enter(grants, { wait, signal }, (open) => {
-        begin();
-        return start(open, grant);
-      });
-    };
+  async run(): Promise<T> {
+    const locks = this.#needsLease() ? undefined : this.#database.dialect.transactionLocks;
+    if (locks && !locks.authority) await this.#waitForEngine(locks.locate());
+    const authority = locks?.authority;
+    if (!authority) return await this.#underLeases();
+    const turn = this.#takeTurn(authority);
     try {
-      if (!outer) return await lock.use(use, options as RunOptions);
-      checkOptions<JoinOptions & { within?: unknown }>(options, {
-        wait: true,
-        signal: true,
-        timeLimit: true,
-        ttl: true,
-        within: true,
-      });
-      return await this.#join(outer).run(
-        names,
-        () => start(outer, { signal: outer.stopSignal }),
-        options,
-      );
+      if (turn.ready) await turn.ready;
+      return await this.#underTransactionLocks(authority);
     } catch (error) {
-      throw begun && error !== begun.workError ? afterWorkHasBegun(error) : error;
+      if (error !== NEEDS_LEASE) throw error;
+      return await this.#underLeases();
+    } finally {
+      turn.end();
     }
   }
 
-  #join(outer: AdapterTransaction<Tx>): JoinedCalls {
-    const known = this.#joined.get(outer);
-    if (known) return known;
-    const database = this.#database;
-    const checks = new Map<string, () => Promise<boolean>>();
-    const calls: JoinedCalls = new JoinedCalls(outer, {
-      clock: database.verifier.clock,
-      namespace: (this.#options.hf as Partial<Client>).context?.namespace ?? '',
-      hold: async (name, wait, ttl) => {
-        const grant = await chooseLock(this.#options, name).acquire({
-          wait,
-          ttl,
-          signal: outer.stopSignal,
-        });
-        outer.keep(grant);
-        const grants = await database.verifier.verify(grant, { mustKnowLock: true });
-        checks.set(name, await calls.orStop(database.enterWithin(outer, grants)));
-      },
-      async findReleased(names) {
-        for (const name of names) if (!(await checks.get(name)?.())) return name;
-        return undefined;
-      },
-    });
-    this.#joined.set(outer, calls);
-    return calls;
+  join(tx: unknown): Promise<T> {
+    const { names, work, options } = this.#task;
+    if (options.repeat !== undefined)
+      throw invalidArgument(
+        'repeat: only a whole transaction is repeated, so pass it to the outer call',
+      );
+    const joining = { names, name: this.#name, needsLease: this.#needsLease(), work };
+    return JoinedCalls.of(this.#database, tx).run(this.#call, joining);
   }
+
+  /** With a closed client or the wrong lock, a call takes the path of a lease too, which reports these errors. */
+  #needsLease(): boolean {
+    const { names, options } = this.#task;
+    const { context, namespace } = this.#database;
+    const { seal, lock: pattern } = this.#database.options;
+    if ((options.ttl ?? options.within ?? options.guards) !== undefined) return true;
+    if (names.length === 0 || seal?.required || context?.closing()) return true;
+    return pattern !== undefined && !names.every((name) => matchesLock(pattern, namespace + name));
+  }
+
+  #waitForEngine(locating: Promise<unknown>): Promise<void> {
+    const { waitMs, signal } = this.#call;
+    const timeoutError = () =>
+      new HoldfastError('unavailable', `"${this.#name}": no answer from the engine in time`);
+    const patience = { waitMs: waitMs === 0 ? TRY_TIMEOUT_MS : waitMs, signal, timeoutError };
+    return waitForTurn(this.#database.clock, patience, (limit) => abortable(locating, limit));
+  }
+
+  /** The turn is for the first name only. That of a later name would be held out of order. */
+  #takeTurn(authority: string): Turn {
+    const { turns, namespace } = this.#database;
+    const { waitMs, signal, running } = this.#call;
+    const name = this.#task.names[0]!;
+    const key = lockKey(authority, namespace + name);
+    const timeoutError = () =>
+      new HoldfastError(
+        'not-acquired',
+        `"${name}" was not free in time; another call of this process is ahead`,
+      );
+    const turn = turns.take({ key, lock: key, name, waitMs, signal, timeoutError }, running);
+    const { onWait } = this.#task.options;
+    if (turn.ready && onWait) tell(onWait, { holder: undefined, ahead: turn.ahead });
+    this.#turn = turn;
+    return turn;
+  }
+
+  #underTransactionLocks(authority: string): Promise<T> {
+    const { namespace, verifier, clock, context } = this.#database;
+    const { closed, instrumentation } = context!;
+    const names = this.#task.names.map((name) => namespace + name);
+    const hold = { names, waitMs: Math.min(this.#call.waitMs ?? HOLD_WAIT_MS, HOLD_WAIT_MS) };
+    return this.#transact({ hold }, (open) => {
+      open.follow(closed, () => open.close(closed));
+      open.ensureUsable();
+      for (const name of names) {
+        open.running.add(lockKey(authority, name));
+        verifier.reportHeld(name);
+      }
+      if (!instrumentation) return this.#work(open);
+      const held = { name: this.#task.names.join(' '), waitMs: clock.now() - this.#call.sinceMs };
+      return instrumentation.holdInTransaction(held, open, () => this.#work(open));
+    });
+  }
+
+  #underLeases(): Promise<T> {
+    const { names, options } = this.#task;
+    const idleMs = this.#database.chooseIdleMs(options.ttl);
+    return this.#call.withLeases(names, (grants) =>
+      this.#transact({ grants, idleMs }, (open) => this.#work(open)),
+    );
+  }
+
+  #transact(locks: Request, body: (open: OpenTransaction) => Promise<T>): Promise<T> {
+    const { waitMs, limit } = this.#call;
+    const { signal, repeat, within } = this.#task.options;
+    const watch = (open: OpenTransaction): void => {
+      open.abandonWith(limit?.signal);
+      open.stopWith(within?.signal);
+    };
+    return this.#database.transact({ waitMs, signal, repeat, watch, ...locks }, body);
+  }
+
+  #work(open: OpenTransaction): Promise<T> {
+    const { limit } = this.#call;
+    // Work that hangs after the loss of its lock must not hold up the other calls of this process.
+    if (this.#turn) open.onInterruption(this.#turn.end);
+    if (limit) limit.start(this.#name);
+    else open.onLongSilence = () => this.#warnOfSilence(open.plan.idleMs);
+    return this.#call.work(open, this.#task.work);
+  }
+
+  /** The guard cannot end silent work, because it may await a slow service and not be deadlocked. */
+  #warnOfSilence(waitedMs: number): void {
+    const text = `the work of "${this.#name}" has sent no statement for a long time, and keeps its lock. Does it query the pool in place of tx, or nest a call without { tx }? If it may hang, give it a timeLimit`;
+    this.#database.log('warn', text, { name: this.#name, waitedMs });
+  }
+}
+
+function warnOfUnusedTx(database: Database, names: readonly string[]): void {
+  if (haveWarned.has(database)) return;
+  haveWarned.add(database);
+  const name = describeNames(names);
+  const text = `the work of "${name}" has not used its tx. Only what it writes through tx is protected: pass tx on, or set the option context. For a lock without a transaction, use db.client.lock(name).run(work)`;
+  database.log('warn', text, { name, isAboutUsage: true });
+}
+
+/** Joins names for a message, which adds the outer quotes. */
+function describeNames(names: readonly string[]): string {
+  return (names.length > 4 ? [...names.slice(0, 3), '…'] : names).join('", "');
 }

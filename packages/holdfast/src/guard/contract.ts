@@ -21,7 +21,11 @@ export function checkImplementation<T extends { readonly name: string }>(
 }
 
 export function parseWait({ wait = '1m' }: EnterOptions): number {
-  return Math.min(Math.max(Math.ceil(parseDuration(wait, 'wait')), WAIT_MS_MIN), LIMIT_MS_MAX);
+  return clampWait(parseDuration(wait, 'wait'));
+}
+
+export function clampWait(waitMs: number): number {
+  return Math.min(Math.max(Math.ceil(waitMs), WAIT_MS_MIN), LIMIT_MS_MAX);
 }
 
 export function notFencedInTime(guard: string): HoldfastError {

@@ -4,6 +4,7 @@
  */
 
 export type { DatabaseAdapter, TransactionScope } from '../database/adapter/contract.ts';
+export { guardDatabase } from '../database/adapter/guard.ts';
 export type {
   AsJson,
   DurableCalls,
@@ -16,14 +17,15 @@ export type {
   OnceOptions,
   ScheduleJobOptions,
 } from '../database/durable/calls.ts';
-export {
-  type DatabaseFenceOptions,
-  type DatabaseGuard,
-  type DatabaseGuardOptions,
-  type DatabaseLockOptions,
-  guardDatabase,
-} from '../database/guard.ts';
-export type { WorkContext } from '../database/joined-calls.ts';
+export type { DatabaseGuard } from '../database/guard.ts';
+export type {
+  DatabaseEnterOptions,
+  DatabaseFenceOptions,
+  DatabaseGuardOptions,
+  DatabaseLockOptions,
+  RepeatOption,
+} from '../database/options.ts';
+export type { WorkContext } from '../database/transaction.ts';
 export type { GrantData, GrantLike, HeldGrant, LockKind } from '../model/grant.ts';
 export type {
   SealClaims,

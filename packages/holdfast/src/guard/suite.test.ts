@@ -85,7 +85,7 @@ beforeAll(async () => {
 /** The files that open a guard, its cases, and whether this machine has its server. */
 const SUITES: readonly (readonly [files: string, cases: SuiteCase[], canRun?: boolean])[] = [
   ['guard/cache/agent.ts', guardSuite(cacheSubject)],
-  ['database/guard.ts', guardSuite(adapterSubject(postgresUrl)), hasPostgres],
+  ['database/adapter/guard.ts', guardSuite(adapterSubject(postgresUrl)), hasPostgres],
   ['guard/file/guard.ts', guardSuite(fileSubject)],
   ['guard/gate/gate.ts', guardSuite(gateSubject)],
   ['guard/git/install.ts', guardSuite(gitSubject)],

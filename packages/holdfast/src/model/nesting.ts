@@ -48,7 +48,7 @@ export function lockKey(authority: string, name: string): Key {
 
 /** Work of this process that holds something. */
 export class RunningWork {
-  readonly #keys: Key[] = [];
+  readonly #keys = new Set<Key>();
   #frame: (() => unknown) | undefined;
   #frameName: string | undefined;
 
@@ -67,23 +67,26 @@ export class RunningWork {
   }
 
   add(key: Key): void {
-    this.#keys.push(key);
+    this.#keys.add(key);
     worksByKey.set(key, (worksByKey.get(key) ?? new Set()).add(this));
   }
 
+  remove(key: Key): void {
+    this.#keys.delete(key);
+    const works = worksByKey.get(key);
+    if (works?.delete(this) && works.size === 0) worksByKey.delete(key);
+  }
+
   get keys(): readonly Key[] {
-    return this.#keys;
+    return [...this.#keys];
   }
 
   has(key: Key): boolean {
-    return this.#keys.includes(key);
+    return this.#keys.has(key);
   }
 
   readonly end = (): void => {
-    for (const key of this.#keys.splice(0)) {
-      const works = worksByKey.get(key);
-      if (works?.delete(this) && works.size === 0) worksByKey.delete(key);
-    }
+    for (const key of this.#keys) this.remove(key);
     if (this.#frameName) worksByFrame.delete(this.#frameName);
   };
 

@@ -4,9 +4,9 @@ import { abortAfter, waitAtMost } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { withoutCredentials } from '../../base/url.ts';
 import type { WorkSource } from '../../client/survey/work.ts';
+import { Database as GuardedDatabase } from '../../database/database.ts';
 import { operateEffects, operateJobs } from '../../database/durable/operator.ts';
 import { Rows } from '../../database/durable/rows.ts';
-import { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { type Connection, findDriver } from './drivers.ts';
 
@@ -115,10 +115,10 @@ class Database implements WorkSource, AsyncDisposable {
 
   async #openGuard(): Promise<WorkSource> {
     this.#connection ??= await this.#connect(this.#url);
-    const port = await this.#connection.findPort();
-    if (!port)
+    const source = await this.#connection.findDialect();
+    if (!source)
       throw new HoldfastError('not-found', 'no guard has used this database; is --database right?');
-    this.#rows = new Rows(port, new GrantVerifier('database', {}), { namespace: this.#namespace });
+    this.#rows = new Rows(new GuardedDatabase(source, { namespace: this.#namespace }));
     return { jobs: operateJobs(this.#rows), effects: operateEffects(this.#rows) };
   }
 

@@ -3,8 +3,9 @@
  * nothing: its address may be mistyped, and its version may be newer than that of the application.
  */
 import { existsSync } from 'node:fs';
-import type { DatabaseAdapter } from '../../database/adapter/contract.ts';
-import type { Port } from '../../database/durable/port.ts';
+import { systemClock } from '../../base/node/system.ts';
+import { adapterSource } from '../../database/adapter/dialect.ts';
+import type { DialectSource } from '../../database/dialect.ts';
 import type { SqliteDatabase } from '../../database/sqlite/connection.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { importPeer } from '../../peer.ts';
@@ -12,7 +13,7 @@ import { importPeer } from '../../peer.ts';
 /** Its sockets time out or are unreferenced, so that a silent server cannot keep the process running. */
 export interface Connection {
   /** Returns `undefined` if the database lacks the tables of a guard. */
-  findPort(): Promise<Port<unknown> | undefined>;
+  findDialect(): Promise<DialectSource | undefined>;
   close(): Promise<unknown>;
 }
 
@@ -30,7 +31,9 @@ export function findDriver(url: string): (url: string) => Promise<Connection> {
 
 async function connectPostgres(connectionString: string): Promise<Connection> {
   const { Pool } = await importPeer<typeof import('pg')>('pg', 'postgres://');
-  const { findPostgresPort } = await import('../../database/postgres/guard.ts');
+  const { chooseDriver } = await import('../../database/postgres/clients/index.ts');
+  const { postgresSource } = await import('../../database/postgres/dialect.ts');
+  const { hasSchema } = await import('../../database/postgres/setup.ts');
   const pool = new Pool({
     connectionString,
     max: POOL_SIZE,
@@ -38,7 +41,13 @@ async function connectPostgres(connectionString: string): Promise<Connection> {
     query_timeout: ANSWER_MS_MAX,
   });
   pool.on('error', () => {}).on('acquire', (client) => Object(client).unref());
-  return { findPort: () => findPostgresPort(pool), close: () => pool.end() };
+  return {
+    async findDialect() {
+      const driver = await chooseDriver(pool);
+      return (await hasSchema(driver, systemClock)) ? postgresSource(driver) : undefined;
+    },
+    close: () => pool.end(),
+  };
 }
 
 async function connectMysql(uri: string): Promise<Connection> {
@@ -52,13 +61,13 @@ async function connectMysql(uri: string): Promise<Connection> {
   }).promise();
   pool.on('connection', (connection) => Object(connection).stream.unref());
   return {
-    async findPort() {
+    async findDialect() {
       const [tables] = await pool.query({
         sql: `show tables like 'holdfast_marks'`,
         timeout: ANSWER_MS_MAX,
       });
       if ((tables as unknown[]).length === 0) return undefined;
-      return await openPort(await openAdapter(await chooseDriver(pool), POOL_SIZE));
+      return adapterSource(await openAdapter(await chooseDriver(pool), POOL_SIZE));
     },
     close: () => pool.end(),
   };
@@ -73,12 +82,12 @@ async function connectMongo(url: string): Promise<Connection> {
     socketTimeoutMS: ANSWER_MS_MAX,
   });
   return {
-    async findPort() {
+    async findDialect() {
       const db = (await client.connect()).db();
       const found = await db
         .listCollections({ name: COLLECTION }, { nameOnly: true, authorizedCollections: true })
         .toArray();
-      return found.length > 0 ? await openPort(mongoAdapter(await chooseDriver(db))) : undefined;
+      return found.length > 0 ? adapterSource(mongoAdapter(await chooseDriver(db))) : undefined;
     },
     close: () => client.close(),
   };
@@ -91,7 +100,7 @@ async function connectSqlite(url: string): Promise<Connection> {
   const sqlite = await import('../../database/sqlite/connection.ts');
   const database = new (await loadSqlite())(path);
   return {
-    async findPort() {
+    async findDialect() {
       database.exec(`pragma busy_timeout = ${ANSWER_MS_MAX}`);
       const tables = database
         .prepare(`select 1 from sqlite_master where name = 'holdfast_marks'`)
@@ -99,7 +108,7 @@ async function connectSqlite(url: string): Promise<Connection> {
       if (tables.length === 0) return undefined;
       // From here on the guard waits, without blocking the event loop.
       database.exec('pragma busy_timeout = 0');
-      return await openPort(new SqliteAdapter(new sqlite.Connection(database), database));
+      return adapterSource(new SqliteAdapter(new sqlite.Connection(database), database));
     },
     close: async () => database.close(),
   };
@@ -111,11 +120,4 @@ async function loadSqlite(): Promise<new (path: string) => SqliteDatabase> {
   return DatabaseSync?.prototype.location
     ? DatabaseSync
     : await importPeer('better-sqlite3', 'sqlite:');
-}
-
-/** Leaves out the probe of `guardDatabase`, which writes. */
-async function openPort<Tx>(adapter: DatabaseAdapter<Tx>): Promise<Port<unknown>> {
-  const { assembleGuard } = await import('../../database/guard.ts');
-  const { adapterPort } = await import('../../database/adapter-port.ts');
-  return adapterPort(assembleGuard(adapter, {}).database);
 }

@@ -176,7 +176,7 @@ export class Lockable<G extends Grant> {
   }
 }
 
-/** Takes the lock, runs the task, and releases the lock. `run` and the `withLock` of every guard end up here. @internal */
+/** Takes the lock, runs the task, and releases the lock. `run` and the `withLock` of the guards that are no database end up here. @internal */
 export async function runWithLock<G extends Grant, T>(
   context: ClientContext,
   terms: LockTerms<G>,
@@ -312,8 +312,8 @@ async function fenceAndWork<G extends Grant, T>(grant: G, attempt: Attempt<G, T>
   return result;
 }
 
-/** Raises the marks of all guards. A raised mark is no effect of the work, so every failure has the outcome `rejected`. */
-async function fenceAll(
+/** Raises the marks of all guards. A raised mark is no effect of the work, so every failure has the outcome `rejected`. @internal */
+export async function fenceAll(
   guards: readonly Fenceable[],
   grant: Grant,
   call: AbortSignal,
@@ -380,7 +380,8 @@ function toTryCall(options: RunOptions): LockCall {
   );
 }
 
-function checkGuards(guards: FenceOptions['guards']): readonly Fenceable[] {
+/** @internal */
+export function checkGuards(guards: FenceOptions['guards']): readonly Fenceable[] {
   if (Array.isArray(guards) && guards.every((one) => typeof one?.fence === 'function'))
     return guards;
   throw invalidArgument(

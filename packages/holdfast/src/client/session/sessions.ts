@@ -61,7 +61,8 @@ export class Sessions {
   readonly #leases = new Set<Certification>();
   readonly #context: SessionContext;
   readonly #options: SessionOptions;
-  readonly #ttlMs: number;
+  /** The TTL of the client, for calls that name none. */
+  readonly ttlMs: number;
   readonly #health: Health | undefined;
   readonly #live = new Map<string, Session>();
   readonly #opening = new SharedCalls<Session>();
@@ -75,7 +76,7 @@ export class Sessions {
   constructor(context: SessionContext, options: SessionOptions) {
     this.#context = context;
     this.#options = options;
-    this.#ttlMs = parseTtl(options.ttl ?? TTL_MS_DEFAULT);
+    this.ttlMs = parseTtl(options.ttl ?? TTL_MS_DEFAULT);
     this.#health = options.health && new Health(context, options.health);
   }
 
@@ -88,7 +89,7 @@ export class Sessions {
    * just lost.
    */
   async forClaim({ ttl, delayMs = 0 }: SessionTerms, signal: AbortSignal): Promise<Session> {
-    const ttlMs = ttl === undefined ? this.#ttlMs : parseTtl(ttl);
+    const ttlMs = ttl === undefined ? this.ttlMs : parseTtl(ttl);
     if (this.#health) await this.#health.waitUntilPassing(ttlMs, signal);
     // A claim with a lock-delay gets its own session, because the delay would apply to all claims of that session.
     const isSeparate = delayMs > 0 || this.#context.engine.properties.hasSessionPerClaim;
@@ -103,7 +104,7 @@ export class Sessions {
    * write.
    */
   async forWrite(signal: AbortSignal): Promise<Session> {
-    const kind = { key: `${this.#ttlMs}`, ttlMs: this.#ttlMs, delayMs: 0 };
+    const kind = { key: `${this.ttlMs}`, ttlMs: this.ttlMs, delayMs: 0 };
     const session = this.#find(kind.key) ?? (await this.#open(kind, signal));
     for (const { batches } of this.#ending.keys()) {
       if (batches.sending) await abortable(batches.sending, signal);
@@ -120,8 +121,8 @@ export class Sessions {
     signal: AbortSignal,
     by: Identity = this.#context.identity,
   ): Promise<UnrenewedSession> {
-    const opened = await this.#request({ ttlMs, life: 'ttl', by }, signal, this.#ttlMs);
-    const batches = new Batches(this.#context, { id: opened.id, ttlMs: this.#ttlMs }, () => {});
+    const opened = await this.#request({ ttlMs, life: 'ttl', by }, signal, this.ttlMs);
+    const batches = new Batches(this.#context, { id: opened.id, ttlMs: this.ttlMs }, () => {});
     const abandon = (error: unknown): never => {
       batches.abandon(HoldfastError.from(error));
       throw error;

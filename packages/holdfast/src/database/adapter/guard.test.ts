@@ -2,6 +2,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import {
+  guardWithoutProbe,
   openEmptyDatabase,
   pgAdapter,
   readNote,
@@ -27,7 +28,6 @@ import {
 } from '../../guard/index.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { eventually } from '../../testing/waiting.ts';
-import { assembleGuard } from '../guard.ts';
 
 /** A grant whose holder never notices its loss. */
 const held = (token: number, lock: string | string[] = 'a') => ({
@@ -82,7 +82,7 @@ describe.skipIf(!installed(...postgresCommands))(
         options: DatabaseGuardOptions = {},
         changes: Partial<DatabaseAdapter<Sql>> = {},
       ) => {
-        guards.push(assembleGuard({ ...good, ...changes }, { hf, ...options }).guard);
+        guards.push(guardWithoutProbe({ ...good, ...changes }, { hf, ...options }));
         return guards.at(-1)!;
       };
       const countRows = async () => (await pool.query('select from marks')).rowCount;
@@ -209,7 +209,7 @@ describe.skipIf(!installed(...postgresCommands))(
     test('a nested call that waits for the row or the only connection of its caller fails', async () => {
       const { db, open } = await start();
       await fails(
-        db.withLock('a', async (_, grant) => await db.enter(grant, nothing)),
+        db.enter(held(1), async () => await db.enter(held(1), nothing)),
         'deadlock',
       );
       const single = open({}, { poolSize: 1 });
@@ -390,7 +390,7 @@ describe.skipIf(!installed(...postgresCommands))(
       const { db, value } = await start();
       const call = db.withLock('a', async (tx) => {
         await tx.query('savepoint s');
-        await db.withLock('b', nothing, { within: tx });
+        await db.withLock('b', nothing, { tx });
         await tx.query('rollback to s');
         await writeNote(tx, 'a', 'x');
       });
@@ -399,12 +399,14 @@ describe.skipIf(!installed(...postgresCommands))(
     });
 
     test('an incomplete adapter and a damaged mark are refused', async () => {
-      const { db, open, pool } = await start();
+      const { db, good, pool } = await start();
       const missing = undefined as never;
-      expect(() => open({}, { lockMark: missing })).toThrow('lockMark');
-      expect(() => open({}, { pool: missing })).toThrow('pool:');
-      expect(() => open({}, { poolSize: missing })).toThrow('poolSize');
-      expect(() => open({ forgetAfter: '1h' }, { listMarks: missing })).toThrow('lacks listMarks');
+      await expect(guardDatabase({ ...good, lockMark: missing }, {})).rejects.toThrow('lockMark');
+      await expect(guardDatabase({ ...good, pool: missing }, {})).rejects.toThrow('pool:');
+      await expect(guardDatabase({ ...good, poolSize: missing }, {})).rejects.toThrow('poolSize');
+      await expect(
+        guardDatabase({ ...good, listMarks: missing }, { forgetAfter: '1h' }),
+      ).rejects.toThrow('lacks listMarks');
       await db.fence(held(5));
       await pool.query('update marks set mark = left(mark, 10)');
       await fails(db.fence(held(1)), 'corrupt');

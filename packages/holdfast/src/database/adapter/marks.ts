@@ -8,11 +8,13 @@ import { NO_MARK } from '../../guard/fence.ts';
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import type { Sweep } from '../../guard/marks/forgetting.ts';
-import { type Access, highestToken, type Mark } from '../../guard/marks/mark.ts';
+import { type Access, ensureComparable, highestToken, type Mark } from '../../guard/marks/mark.ts';
 import { markKey, parseMark, raiseMark } from '../../guard/marks/mark-text.ts';
 import { parseToken } from '../../model/token.ts';
 import { isTestAuthority } from '../../test-authority.ts';
-import type { DatabaseAdapter } from './contract.ts';
+import type { DialectHost, Text, Texts } from '../dialect.ts';
+import type { BuiltInAdapter, WantedMark } from './built-in.ts';
+import { createTexts } from './texts.ts';
 
 const AUTHORITY = 'authority';
 const FLOOR = 'floor';
@@ -22,63 +24,75 @@ const MARKS_END = 'g';
 /** Limits how long a sweep keeps rows locked. */
 const PAGE_ROWS = 100;
 
-export class DatabaseMarks<Tx> {
-  readonly #adapter: DatabaseAdapter<Tx>;
+export class Marks<Tx> {
+  /** The pinned authority, once this process has seen it committed. */
+  authority: string | undefined;
+  readonly #adapter: BuiltInAdapter<Tx>;
   readonly #verifier: GrantVerifier;
   readonly #refreshMs: number | undefined;
 
-  constructor(
-    adapter: DatabaseAdapter<Tx>,
-    verifier: GrantVerifier,
-    refreshMs: number | undefined,
-  ) {
+  constructor(adapter: BuiltInAdapter<Tx>, { verifier, forgetting }: DialectHost) {
     this.#adapter = adapter;
     this.#verifier = verifier;
-    this.#refreshMs = refreshMs;
+    this.#refreshMs = forgetting?.intervalMs;
   }
 
-  /** Pins this authority if it is the first. Returns the pinned one. */
-  async pin(tx: Tx, authority: string): Promise<string> {
-    if (isTestAuthority(authority)) return authority;
-    const pinned =
-      (await this.#adapter.readMark(tx, AUTHORITY)) ??
-      (await this.#adapter.lockMark(tx, AUTHORITY));
-    if (!pinned) await this.#adapter.saveMark(tx, AUTHORITY, authority);
-    return pinned || authority;
-  }
-
-  /** Errors: `stale`, `too-old`, `wrong-lock`, `grant-lost`, `corrupt`. */
-  async raise(tx: Tx, grants: readonly LockGrant[], access: Access): Promise<void> {
-    const keys = grants.map(markKey);
-    // All locks come before the first read, which fixes the snapshot in some databases.
-    const marks = await this.#lock(tx, keys);
-    if (isTestAuthority(grants[0]!.authority)) return await this.#raiseForTest(tx, grants, access);
-    const floor = keys.every((key) => marks.get(key)) ? undefined : await this.#readFloor(tx);
-    const use = { verifier: this.#verifier, access, refreshMs: this.#refreshMs };
-    for (const [index, key] of keys.entries()) {
-      const text = raiseMark(marks.get(key) ?? floor, grants[index]!, use);
-      if (text !== undefined) await this.#adapter.saveMark(tx, key, text);
-    }
+  needsPin({ authority }: LockGrant): boolean {
+    return Boolean(authority) && authority !== this.authority && !isTestAuthority(authority);
   }
 
   /**
-   * Like `raise`, but may store the mark of a new holder before it has compared it. So the caller must roll back after
-   * a failure, which the guard cannot ensure in a transaction of the application.
+   * Raises the marks at the beginning of a transaction of the guard. That is rolled back after a refusal, so the usual
+   * mark can be stored before it is compared. Errors: `stale`, `too-old`, `wrong-lock`, `grant-lost`, `corrupt`.
    */
-  async raiseEagerly(tx: Tx, grants: readonly LockGrant[], access: Access): Promise<void> {
+  raiseFirst(tx: Tx, grants: readonly LockGrant[], access: Access): Promise<void> {
+    const isUsual = access === 'reusable' && !isTestAuthority(grants[0]!.authority);
+    return this.#raise(tx, grants, { access, isEager: isUsual && !!this.#adapter.swapMark });
+  }
+
+  /** Raises the marks in a transaction that has begun earlier. A second one for the pin could wait for this one. */
+  async raiseLate(tx: Tx, grants: readonly LockGrant[]): Promise<void> {
     const grant = grants[0]!;
-    const isUsual =
-      grants.length === 1 && access === 'reusable' && !isTestAuthority(grant.authority);
-    if (!this.#adapter.swapMark || !isUsual) return await this.raise(tx, grants, access);
-    const key = markKey(grant);
+    if (this.needsPin(grant)) {
+      const texts = createTexts(this.#adapter, (request) => request(tx));
+      ensureComparable({ authority: await pinAuthority(texts, grant.authority!) }, grant);
+    }
+    await this.#raise(tx, grants, { access: 'reusable', isEager: false });
+  }
+
+  /** Whether this grant is the newest writer. */
+  async isRaised(tx: Tx, grant: LockGrant): Promise<boolean> {
+    const key = isTestAuthority(grant.authority) ? testKey(grant) : markKey(grant);
+    return parseMark(await this.#adapter.readMark(tx, key))?.token === grant.token;
+  }
+
+  async #raise(
+    tx: Tx,
+    grants: readonly LockGrant[],
+    { access, isEager }: { readonly access: Access; readonly isEager: boolean },
+  ): Promise<void> {
     const verifier = this.#verifier;
-    // The mark is written in any case, so it always gets the present time.
-    const use = { verifier, access, atMs: verifier.clock.wall(), refreshMs: -Infinity };
-    const expected = raiseMark(undefined, grant, use)!;
-    const stored = parseMark(await this.#adapter.swapMark(tx, key, expected));
-    const text = raiseMark(stored ?? (await this.#readFloor(tx)), grant, use)!;
-    if (!isDeepStrictEqual(JSON.parse(text), JSON.parse(expected)))
-      await this.#adapter.saveMark(tx, key, text);
+    // A mark that is stored in any case always gets the present time.
+    const refreshMs = isEager ? -Infinity : this.#refreshMs;
+    const use = { verifier, access, atMs: verifier.clock.wall(), refreshMs };
+    const wanted = grants.map((grant) => ({
+      key: markKey(grant),
+      grant,
+      raised: isEager ? raiseMark(undefined, grant, use) : undefined,
+    }));
+    // All locks come before the first read, which fixes the snapshot in some databases.
+    const stored = await this.#lock(tx, wanted);
+    if (isTestAuthority(grants[0]!.authority)) return await this.#raiseForTest(tx, grants, access);
+    const floor = wanted.every(({ key }) => stored.get(key))
+      ? undefined
+      : await this.#readFloor(tx);
+    const changes = new Map<string, string>();
+    for (const { key, grant, raised } of wanted) {
+      const text = raiseMark(parseMark(stored.get(key)) ?? floor, grant, use);
+      if (text && !(raised && isDeepStrictEqual(JSON.parse(text), JSON.parse(raised))))
+        changes.set(key, text);
+    }
+    await this.#save(tx, changes);
   }
 
   /** The application's marks stay locked and unchanged. Beside each of them, one more mark belongs to the latest test. */
@@ -92,49 +106,23 @@ export class DatabaseMarks<Tx> {
     }
   }
 
-  /** Whether this grant is the newest writer. */
-  async isRaised(tx: Tx, grant: LockGrant): Promise<boolean> {
-    const key = isTestAuthority(grant.authority) ? testKey(grant) : markKey(grant);
-    return parseMark(await this.#adapter.readMark(tx, key))?.token === grant.token;
-  }
-
-  /** Reads one page of the table. `last` is absent on the last page. */
-  async findUnused(
-    tx: Tx,
-    after: string,
-    sweep: Sweep,
-  ): Promise<{ keys: string[]; last: string | undefined }> {
-    const rows = await this.#adapter.listMarks!(tx, after, PAGE_ROWS);
-    const unused = rows.filter(
-      ({ key, mark }) => MARK_KEY.test(key) && isUnused(parseMark(mark), sweep),
-    );
-    const last = rows[PAGE_ROWS - 1]?.key;
-    return {
-      keys: unused.map(({ key }) => key),
-      last: last && last < MARKS_END ? last : undefined,
-    };
-  }
-
-  /** Folds marks into the floor, except those that a holder has used since `findUnused`. */
-  async forget(tx: Tx, keys: readonly string[], sweep: Sweep): Promise<void> {
-    let highest = NO_MARK;
-    for (const [key, mark] of await this.#lock(tx, keys)) {
-      if (!isUnused(mark, sweep)) continue;
-      if (mark) highest = Math.max(highest, highestToken(mark));
-      await this.#adapter.deleteMark!(tx, key);
-    }
-    if (highest === NO_MARK) return;
-    const floor = await this.#adapter.lockMark(tx, FLOOR);
-    if (!floor || parseToken(floor) < highest)
-      await this.#adapter.saveMark(tx, FLOOR, `${highest}`);
-  }
-
   /** Every transaction locks in the order of the keys, so that no two wait for each other. */
-  async #lock(tx: Tx, keys: readonly string[]): Promise<Map<string, Mark | undefined>> {
-    const marks = new Map<string, Mark | undefined>();
-    for (const key of [...keys].sort())
-      marks.set(key, parseMark(await this.#adapter.lockMark(tx, key)));
-    return marks;
+  async #lock(tx: Tx, wanted: readonly WantedMark[]): Promise<ReadonlyMap<string, Text>> {
+    const adapter = this.#adapter;
+    const sorted = wanted.toSorted((a, b) => (a.key < b.key ? -1 : 1));
+    if (adapter.lockMarks) return await adapter.lockMarks(tx, sorted);
+    const texts = new Map<string, Text>();
+    for (const { key, raised } of sorted)
+      texts.set(
+        key,
+        await (raised ? adapter.swapMark!(tx, key, raised) : adapter.lockMark(tx, key)),
+      );
+    return texts;
+  }
+
+  async #save(tx: Tx, texts: ReadonlyMap<string, string>): Promise<void> {
+    if (this.#adapter.saveMarks && texts.size > 0) await this.#adapter.saveMarks(tx, texts);
+    else for (const [key, text] of texts) await this.#adapter.saveMark(tx, key, text);
   }
 
   /** A guard without `forgetAfter` reads the floor too, because another guard may forget marks. */
@@ -142,6 +130,49 @@ export class DatabaseMarks<Tx> {
     const floor = await this.#adapter.readMark(tx, FLOOR);
     return floor ? { token: parseToken(floor), isFloor: true } : undefined;
   }
+}
+
+export function readAuthority(texts: Texts): Promise<Text> {
+  return texts.read(AUTHORITY);
+}
+
+/** Pins this authority if it is the first. Returns the pinned one. */
+export async function pinAuthority(texts: Texts, authority: string): Promise<string> {
+  const pinned = (await texts.read(AUTHORITY)) ?? (await texts.lock(AUTHORITY));
+  if (!pinned) await texts.save(AUTHORITY, authority);
+  return pinned || authority;
+}
+
+/** Reads one page of the table, in the order of the keys. `last` is absent on the last page. */
+export async function findUnused(
+  texts: Texts,
+  after: string,
+  sweep: Sweep,
+): Promise<{ keys: string[]; last: string | undefined }> {
+  const rows = await texts.list(after, PAGE_ROWS);
+  const unused = rows.filter(
+    ([key, mark]) => MARK_KEY.test(key) && isUnused(parseMark(mark), sweep),
+  );
+  const last = rows[PAGE_ROWS - 1]?.[0];
+  return { keys: unused.map(([key]) => key), last: last && last < MARKS_END ? last : undefined };
+}
+
+/** Folds marks into the floor, except those that a holder has used since `findUnused`. */
+export async function forgetMarks(
+  texts: Texts,
+  keys: readonly string[],
+  sweep: Sweep,
+): Promise<void> {
+  let highest = NO_MARK;
+  for (const key of keys) {
+    const mark = parseMark(await texts.lock(key));
+    if (!isUnused(mark, sweep)) continue;
+    if (mark) highest = Math.max(highest, highestToken(mark));
+    await texts.delete(key);
+  }
+  if (highest === NO_MARK) return;
+  const floor = await texts.lock(FLOOR);
+  if (!floor || parseToken(floor) < highest) await texts.save(FLOOR, `${highest}`);
 }
 
 function testKey(grant: LockGrant): string {

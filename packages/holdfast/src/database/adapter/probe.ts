@@ -1,28 +1,38 @@
 /** Proves that an adapter commits and rolls back. A client that only looks like a known one could do neither. */
+import { toHex } from '../../base/bytes.ts';
+import { systemRandom } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import type { GuardedDatabase } from '../guarded-database.ts';
+import type { DialectHost } from '../dialect.ts';
+import type { BuiltInAdapter } from './built-in.ts';
 
-/** The row holds a count that only rises, so that processes can probe at the same time. */
-const KEY = 'probe';
-const STEP_MS_MAX = 60_000;
-
-/** Errors: `unsupported`, `unavailable`, `deadline-exceeded`. */
-export async function probeAdapter<Tx>(database: GuardedDatabase<Tx>): Promise<void> {
-  const { adapter } = database;
-  const transact = <T>(statements: (tx: Tx) => Promise<T>) =>
-    database.runStatements(statements, { waitMs: STEP_MS_MAX, limitMs: STEP_MS_MAX });
-  const count = await transact(async (tx) => {
-    const next = (Number(await adapter.lockMark(tx, KEY)) || 0) + 1;
-    await adapter.saveMark(tx, KEY, `${next}`);
+/**
+ * A process that dies during its probe may keep its row locked, so each probe has a row of its own, and deletes it. An
+ * adapter that cannot delete has one row for all, whose count only rises. Errors: `unsupported`, `unavailable`,
+ * `deadline-exceeded`.
+ */
+export async function probeAdapter<Tx>(
+  { name, deleteMark }: BuiltInAdapter<Tx>,
+  host: DialectHost,
+): Promise<void> {
+  const key = deleteMark ? `probe${toHex(systemRandom.bytes(8))}` : 'probe';
+  const count = await host.runStatements(async (texts) => {
+    const next = (Number(await texts.lock(key)) || 0) + 1;
+    await texts.save(key, `${next}`);
     return next;
-  });
+  }, {});
   const rollback = new HoldfastError('cancelled', 'the probe rolls back');
-  await transact(async (tx) => {
-    await adapter.lockMark(tx, KEY);
-    await adapter.saveMark(tx, KEY, 'not rolled back');
-    throw rollback;
-  }).catch((error) => error === rollback || Promise.reject(error));
-  if (Number(await transact((tx) => adapter.lockMark(tx, KEY))) >= count) return;
-  const text = `${adapter.name}: the client does not commit and roll back as it is told. Use a supported client, and keep the marks in a table that has transactions`;
+  await host
+    .runStatements(
+      (texts) => texts.swap(key, 'not rolled back').then(() => Promise.reject(rollback)),
+      {},
+    )
+    .catch((error) => error === rollback || Promise.reject(error));
+  const stored = await host.runStatements(async (texts) => {
+    const text = await texts.lock(key);
+    if (deleteMark) await texts.delete(key);
+    return Number(text);
+  }, {});
+  if (stored >= count) return;
+  const text = `${name}: the client does not commit and roll back as it is told. Use a supported client, and keep the marks in a table that has transactions`;
   throw new HoldfastError('unsupported', text);
 }

@@ -1,5 +1,4 @@
 /** Puts together the calls that all database guards share. */
-import { withAfterCommit } from '../after-commit.ts';
 import type { DurableCalls } from './calls.ts';
 import { runEffect } from './effect.ts';
 import { runJob } from './job.ts';
@@ -9,14 +8,11 @@ import type { Rows } from './rows.ts';
 import { scheduleJobs, scheduleTransactions } from './schedule.ts';
 
 export function assembleCalls<Tx>(rows: Rows<Tx>): DurableCalls<Tx> {
-  /** Makes `close({ drain })` wait for a call that may hold no lock. */
-  const countAsWork = <T>(call: Promise<T>): Promise<T> =>
-    call.finally(rows.context?.drain.beginWork());
+  /** Makes `close({ drain })` wait for a call, also between its transactions. */
+  const countAsWork = <T>(call: Promise<T>): Promise<T> => call.finally(rows.database.beginWork());
   return {
-    once: withAfterCommit<DurableCalls<Tx>['once']>((id, work, options) =>
-      countAsWork(runOnce(rows, { id, work }, options)),
-    ),
-    job: (id, work, options) => runJob(rows, { id, work: work as never }, options),
+    once: (id, work, options) => runOnce(rows, { id, work }, options),
+    job: (id, work, options) => countAsWork(runJob(rows, { id, work: work as never }, options)),
     effect: (id, options) => countAsWork(runEffect(rows, { id }, options)),
     schedule: scheduleTransactions(rows),
     scheduleJob: scheduleJobs(rows),

@@ -1,4 +1,5 @@
 /** The calls for work that outlives its worker, which all database guards have (docs/reference/jobs.md). */
+
 import type { Recurrence } from '../../client/schedule/expression.ts';
 import type { Schedule } from '../../client/schedule/schedule.ts';
 import type { ScheduleOptions } from '../../client/schedule/scheduler.ts';
@@ -6,6 +7,7 @@ import type { Tick } from '../../client/schedule/tick.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import type { Duration } from '../../model/duration.ts';
 import type { DurableWaitOptions, Effects, Jobs } from '../../model/work.ts';
+import type { RepeatOption } from '../options.ts';
 
 /** A value after it was stored as JSON: a `Date` has become a string. */
 export type AsJson<T> = T extends { toJSON(): infer J }
@@ -14,7 +16,7 @@ export type AsJson<T> = T extends { toJSON(): infer J }
     ? { [K in keyof T]: AsJson<T[K]> }
     : T;
 
-export interface OnceOptions extends DurableWaitOptions {
+export interface OnceOptions extends DurableWaitOptions, RepeatOption {
   /** A lock to take for the transaction. In an effect, it covers `store`, and not `call`. */
   readonly lock?: string | readonly string[] | undefined;
   /** In place of `lock`: a grant that is already held. */

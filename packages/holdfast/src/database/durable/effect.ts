@@ -1,4 +1,5 @@
 /** A call to the outside, in four steps that each outlive the process: intent, call, answer, store. */
+
 import { abortable, linkAbort } from '../../base/abort.ts';
 import { deferred } from '../../base/deferred.ts';
 import { parseDurationStrict } from '../../model/duration.ts';
@@ -10,13 +11,13 @@ import {
   withOutcome,
 } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
-import { withAfterCommit } from '../after-commit.ts';
+import type { Texts } from '../dialect.ts';
+import { WAIT_MS } from '../transaction.ts';
 import { waitForTurn } from '../turns.ts';
 import type { EffectAttempt, EffectOptions } from './calls.ts';
 import { addAnswer, closeEffect, type EffectRow, idempotencyKey, isDecided } from './effect-row.ts';
 import { ONCE_OPTIONS, prepareLock } from './once.ts';
-import type { Texts } from './port.ts';
-import { type LockedRow, parseWait, type Request, type Rows, WAIT_MS, waitError } from './rows.ts';
+import { type LockedRow, parseWait, type Request, type Rows, waitError } from './rows.ts';
 import { decodeValue, encodeValue } from './values.ts';
 
 interface Subject {
@@ -68,11 +69,8 @@ export async function runEffect<Tx, T>(
       waitMs: parseWait(options.wait),
       timeoutError: () => waitError(id),
     };
-    const run = (_id: string, store: Options<Tx>['store']) => {
-      const effect = new Effect(rows, subject, { ...options, store, signal });
-      return rows.turns.run(turn, () => effect.run());
-    };
-    return decodeValue(await withAfterCommit(run)(id, options.store));
+    const effect = new Effect(rows, subject, { ...options, signal });
+    return decodeValue(await rows.turns.run(turn, () => effect.run()));
   } finally {
     unlink();
   }
@@ -284,7 +282,8 @@ class Effect<Tx> {
         return await this.#tryStore(answered);
       } catch (error) {
         const isLost = HoldfastError.is(error) && LOSSES.includes(error.code);
-        if (!isLost || this.#options.lock === undefined || tries === STORES_MAX) throw error;
+        const mayRetry = this.#options.lock !== undefined && this.#rows.mayRepeat(this.#options);
+        if (!isLost || !mayRetry || tries === STORES_MAX) throw error;
       }
     }
   }

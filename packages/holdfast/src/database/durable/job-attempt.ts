@@ -1,12 +1,13 @@
 /** One attempt of a job. Each of its writes shows the grant, and compares the attempt's id and the count of commits. */
+
 import { type LinkedAbort, linkAbort } from '../../base/abort.ts';
 import type { Grant } from '../../client/grant.ts';
 import { abortError, HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { withAfterCommit } from '../after-commit.ts';
+import { Call } from '../call.ts';
+import type { Texts } from '../dialect.ts';
 import type { JobRun } from './calls.ts';
 import { runEffect } from './effect.ts';
 import type { JobRow } from './job-row.ts';
-import type { Texts } from './port.ts';
 import type { Request, Rows } from './rows.ts';
 import { parseRow, rowKey } from './table.ts';
 import { decodeValue, encodeValue } from './values.ts';
@@ -84,7 +85,10 @@ export class JobAttempt<Tx> {
       get checkpoint() {
         return readCheckpoint();
       },
-      commit: withAfterCommit(this.#commit.bind(this)),
+      commit: (checkpoint, work) => {
+        const call = new Call(this.#rows.database);
+        return call.run(() => this.#commit(call, checkpoint, work));
+      },
       effect: async (name, options) => {
         this.#rows.checkId(name);
         return await runEffect(this.#rows, { id: `${id}/${name}`, job }, options);
@@ -92,7 +96,7 @@ export class JobAttempt<Tx> {
     };
   }
 
-  async #commit(value: unknown, given?: (tx: Tx) => unknown): Promise<void> {
+  async #commit(call: Call, value: unknown, given?: (tx: Tx) => unknown): Promise<void> {
     const { id, request } = this.#holder;
     this.#ensureRunning();
     if (given !== undefined && typeof given !== 'function')
@@ -110,7 +114,7 @@ export class JobAttempt<Tx> {
     try {
       await this.#rows.transact(
         id,
-        { ...request, signal: this.#stop.signal },
+        { ...request, call, signal: this.#stop.signal },
         async ({ texts, work }) => {
           // Writing before comparing saves a round trip. A refusal rolls the write back.
           const stored = parseRow<JobRow>(await texts.swap(this.#key, JSON.stringify(next)));

@@ -49,10 +49,9 @@ export async function runJob<Tx, T>(
   rows.checkId(id);
   checkOptions(options, { ...RULES, wait: true, signal: true, ttl: true });
   if (typeof work !== 'function') throw invalidArgument('expected job(id, work, options)');
-  if (!rows.options.hf) throw invalidArgument('a job takes a lock: open the guard with { hf }');
   const { wait, ttl } = options;
   const job = { id, work, wait, signal: options.signal, ...parseRules(options) };
-  const lock = chooseLock(rows.options, id);
+  const lock = chooseLock({ ...rows.database.options, hf: rows.database.requireLocks() }, id);
   const { signal, unlink } = linkAbort(options.signal, rows.closing);
   let hasHeld = false;
   let refusals = 0;

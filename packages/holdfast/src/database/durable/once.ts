@@ -1,14 +1,21 @@
 /** Work that commits once. Its row is its lock, and is saved in the transaction of the work. */
+
 import type { Tick } from '../../client/schedule/tick.ts';
-import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
-import { chooseLock } from '../../guard/guard.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
+import { Call } from '../call.ts';
+import { sortNames } from '../leases.ts';
 import type { OnceOptions } from './calls.ts';
 import type { Request, Rows } from './rows.ts';
 import { decodeValue, encodeValue } from './values.ts';
 
-export const ONCE_OPTIONS = { wait: true, signal: true, lock: true, grant: true } as const;
+export const ONCE_OPTIONS = {
+  wait: true,
+  signal: true,
+  lock: true,
+  grant: true,
+  repeat: 'boolean',
+} as const;
 
 interface Once<Tx> {
   readonly id: string;
@@ -41,7 +48,8 @@ export async function commitTick<Tx>(
   await commitOnce(
     rows,
     { id: tick.id, work, encode },
-    { grant: tick, signal: tick.signal, wait: Infinity },
+    // The work of a tick loads its own objects, and another replica would repeat it too.
+    { grant: tick, signal: tick.signal, wait: Infinity, repeat: true },
   );
   return result;
 }
@@ -64,17 +72,18 @@ function commitOnce<Tx>(
 
 /** Checks the options `lock` and `grant`, and returns a function that runs a transaction under them. */
 export function prepareLock<Tx>(
-  rows: Rows<Tx>,
-  { lock, grant, wait, signal }: OnceOptions,
+  { database }: Rows<Tx>,
+  { lock, grant, wait, signal, repeat }: OnceOptions,
 ): <T>(transact: (request: Request) => Promise<T>) => Promise<T> {
   if (lock !== undefined && grant !== undefined) throw invalidArgument('pass either lock or grant');
-  const lockable = lock === undefined ? undefined : chooseLock(rows.options, lock);
+  const names = lock === undefined ? undefined : sortNames(database, lock);
   return (transact) => {
-    const enter = async (held: PresentedGrant | undefined) => {
-      const grants =
-        held === undefined ? undefined : await rows.verifier.verify(held, { mustKnowLock: true });
-      return await transact({ grants, wait, signal, hasWork: true });
-    };
-    return lockable ? lockable.use(enter, { wait, signal }) : enter(grant);
+    const call = new Call(database, { wait: wait === Infinity ? undefined : wait, signal });
+    const enter = (grants?: Request['grants']) => transact({ grants, wait, signal, repeat, call });
+    return call.run(async () => {
+      if (names) return await call.withLeases(names, enter);
+      if (grant === undefined) return await enter();
+      return await enter(await database.verifier.verify(grant, { mustKnowLock: true }));
+    });
   };
 }

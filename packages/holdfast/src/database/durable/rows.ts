@@ -1,20 +1,26 @@
 /** Runs the transactions on the rows of one guard. Each reads its row first, so it is safe to repeat after any failure. */
+
 import { linkAbort } from '../../base/abort.ts';
 import { toHex } from '../../base/bytes.ts';
 import { type Clock, sleep, waitAtMost } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { systemRandom } from '../../base/node/system.ts';
-import type { Client } from '../../client/client.ts';
 import type { ClientContext } from '../../client/context.ts';
+import type { Schedule } from '../../client/schedule/schedule.ts';
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
-import type { GuardOptions } from '../../guard/grants/guard-options.ts';
+import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { type Duration, parseDuration, parseDurationStrict } from '../../model/duration.ts';
 import { abortError, HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import { checkName } from '../../model/names.ts';
 import type { DurableWaitOptions } from '../../model/work.ts';
 import { testAuthorities } from '../../test-authority.ts';
+import type { Call } from '../call.ts';
+import type { Database, OpenTransaction } from '../database.ts';
+import type { Texts } from '../dialect.ts';
+import { notRepeatedError } from '../errors.ts';
+import type { RepeatOption } from '../options.ts';
+import { WAIT_MS } from '../transaction.ts';
 import { Turns } from '../turns.ts';
-import type { Port, PortRequest, PortTransaction, Texts } from './port.ts';
 import {
   listRows,
   parseRow,
@@ -26,15 +32,24 @@ import {
   TEST_PREFIX,
 } from './table.ts';
 
-export interface RowsOptions extends GuardOptions {
-  /** For a command, which has no client. */
-  readonly namespace?: string | undefined;
-  readonly rememberFor?: Duration | undefined;
+export interface Request extends DurableWaitOptions, RepeatOption {
+  readonly grants?: readonly LockGrant[] | undefined;
+  /** Only a transaction that belongs to a call can run work of the user. */
+  readonly call?: Call;
+  /** The TTL of the job. A worker that is paused in this transaction should not block its successor for longer. */
+  readonly ttlMs?: number | undefined;
 }
 
-export interface Request extends PortRequest, DurableWaitOptions {}
+interface Step<Tx> {
+  readonly texts: Texts;
+  work<T>(work: (tx: Tx) => T | PromiseLike<T>): Promise<T>;
+}
 
-type Step<Tx> = Pick<PortTransaction<Tx>, 'texts' | 'work'>;
+/** A run of the user's work whose transaction was lost. */
+interface LostRun {
+  readonly error: HoldfastError;
+  readonly beganAtMs: number;
+}
 
 export interface LockedRow<Tx, R extends Row> extends Step<Tx> {
   /** If there is no row, the transaction must save one or fail, because the lock may have left an empty one. */
@@ -42,7 +57,6 @@ export interface LockedRow<Tx, R extends Row> extends Step<Tx> {
   save(next: Omit<R, 'kind' | 'name' | 'keepMs' | 'updatedAtMs'>): Promise<R>;
 }
 
-export const WAIT_MS = 60_000;
 /** With `wait: 0`, the database still needs time to answer. */
 const TRY_MS = 1_000;
 const PAUSE_MS_MAX = 500;
@@ -50,33 +64,33 @@ const PAUSE_MS_MAX = 500;
 const RUNS_MAX = 5;
 const SWEEP_EVERY_MS = 60_000;
 const CLOSE_MS_MAX = 5_000;
-const TEMPORARY: readonly string[] = ['unavailable', 'conflict', 'deadline-exceeded'];
+const TEMPORARY: readonly string[] = ['unavailable', 'deadline-exceeded'];
+/** The work of an evicted worker is only repeated, so its successor waits less than other holders do. */
+const JOB_GRACE_MS = 250;
 
 export class Rows<Tx> {
   readonly clock: Clock;
   readonly verifier: GrantVerifier;
-  readonly options: RowsOptions;
+  readonly database: Database;
   readonly context: ClientContext | undefined;
   /** Precedes each id in the name of its row. It keeps namespaces apart, and tests from the application and each other. */
   readonly prefix: string;
   readonly turns: Turns;
-  readonly #port: Port<Tx>;
+  readonly #schedules = new Set<Schedule>();
   readonly #keepMs: number;
   readonly #closing = new AbortController();
   readonly #pending = new Set<Promise<void>>();
   #sweepAtMs = -Infinity;
 
-  constructor(port: Port<Tx>, verifier: GrantVerifier, options: RowsOptions) {
-    this.clock = verifier.clock;
-    this.verifier = verifier;
-    this.options = options;
-    this.context = (options.hf as Partial<Client> | undefined)?.context;
+  constructor(database: Database) {
+    this.clock = database.clock;
+    this.verifier = database.verifier;
+    this.database = database;
+    this.context = database.context;
     const test = this.context && testAuthorities.get(this.context.engine.properties);
-    this.prefix =
-      (test ? `${TEST_PREFIX}${test}/` : '') + (this.context?.namespace ?? options.namespace ?? '');
+    this.prefix = (test ? `${TEST_PREFIX}${test}/` : '') + database.namespace;
     this.turns = new Turns(this.clock);
-    this.#port = port;
-    this.#keepMs = parseDurationStrict(options.rememberFor ?? '30d', 'rememberFor');
+    this.#keepMs = parseDurationStrict(database.options.rememberFor ?? '30d', 'rememberFor');
   }
 
   get closing(): AbortSignal {
@@ -87,6 +101,29 @@ export class Rows<Tx> {
   checkId(id: string): void {
     this.closing.throwIfAborted();
     checkName(id, this.context?.namespace ?? '');
+  }
+
+  mayRepeat({ repeat }: RepeatOption): boolean {
+    const { options, dialect } = this.database;
+    return repeat ?? options.repeat ?? !dialect.tracksChanges;
+  }
+
+  /** Returns a schedule that also stops when the guard closes. */
+  keep(schedule: Schedule): Schedule {
+    this.#schedules.add(schedule);
+    return {
+      name: schedule.name,
+      run: (limits) => schedule.run(limits),
+      backfill: (from, until, limits) => schedule.backfill(from, until, limits),
+      stop: (limits) => {
+        this.#schedules.delete(schedule);
+        return schedule.stop(limits);
+      },
+    };
+  }
+
+  stopSchedules(): Promise<unknown> {
+    return Promise.allSettled([...this.#schedules].map((schedule) => schedule.stop()));
   }
 
   /** Lets a writer recognize its own change of a row. */
@@ -128,7 +165,10 @@ export class Rows<Tx> {
     );
   }
 
-  /** Repeats a transaction until it commits. `wait` limits the time outside the user's work, whose errors are final. */
+  /**
+   * Repeats a transaction until it commits, also after an outage. `wait` limits the time outside the user's work, whose
+   * errors are final. Even if the work may not run again, the row is read again: the last commit may have succeeded.
+   */
   async transact<T>(
     id: string,
     request: Request,
@@ -144,46 +184,48 @@ export class Rows<Tx> {
         ? undefined
         : clock.wakeAt(clock.now() + waitMs, () => controller.abort(timeoutError()));
     let endWait = startWait();
-    let runs = 0;
     let mayHaveCommitted = false;
-    let last: { open: PortTransaction<Tx>; atMs: number; timeout?: HoldfastError } | undefined;
-    const attempt = (endTurn: () => void) =>
-      this.#port({ ...request, signal }, (open) => {
-        open.onEnd(endTurn);
-        const work: Step<Tx>['work'] = async (given) => {
-          // Unless the database has restarted, work that has met the idle limit would block again.
-          if (last?.timeout && ((await open.uptimeMs?.()) ?? 0) > clock.now() - last.atMs)
-            throw last.timeout;
-          endWait?.();
-          mayHaveCommitted = false;
-          last = { open, atMs: clock.now() };
-          runs++;
-          return await open.work(given);
-        };
-        return body({ texts: open.texts, work });
-      });
+    let refusal: HoldfastError | undefined;
+    const lost: LostRun[] = [];
     try {
       for (let pauseMs = 25; ; pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX)) {
-        const runsBefore = runs;
+        let beganAtMs: number | undefined;
+        const toStep = (open: OpenTransaction): Step<Tx> => ({
+          texts: open.driver.texts,
+          work: async (given) => {
+            mayHaveCommitted = false;
+            refusal = await this.#refuseRun(request, lost, open);
+            if (refusal) throw refusal;
+            endWait?.();
+            beganAtMs = clock.now();
+            return await request.call!.work(open, (tx: Tx) => given(tx));
+          },
+        });
+        const attempt = (endTurn: () => void) =>
+          this.#transactOnce({ ...request, signal }, (open) => {
+            open.onInterruption(endTurn);
+            return body(toStep(open));
+          });
         try {
           return await this.turns.run(
             { key: `row ${id}`, name: id, signal, timeoutError },
             attempt,
           );
         } catch (error) {
-          if (!HoldfastError.is(error) || last?.open.isWorkError(error) || error === last?.timeout)
+          if (
+            !HoldfastError.is(error) ||
+            request.call?.worked?.isWorkError(error) ||
+            error === refusal
+          )
             throw error;
           mayHaveCommitted ||= error.outcome === 'unknown';
-          const canRetry = TEMPORARY.includes(error.code) && !signal.aborted && runs < RUNS_MAX;
-          // A conflict is only a step of the wait, which may have ended during the rollback.
-          const reason =
-            signal.aborted && error.code === 'conflict' ? abortError(signal, 'rejected') : error;
-          if (!canRetry) throw mayHaveCommitted ? withOutcome(reason, 'unknown') : reason;
+          if (!TEMPORARY.includes(error.code) || signal.aborted)
+            throw mayHaveCommitted ? withOutcome(error, 'unknown') : error;
           failure = error;
         }
-        if (runs > runsBefore) {
+        if (beganAtMs !== undefined) {
           endWait = startWait();
-          if (failure.code === 'deadline-exceeded') last!.timeout = failure;
+          lost.push({ error: withOutcome(failure, 'rejected'), beganAtMs });
         }
         // The next transaction reports an abort.
         await sleep(clock, pauseMs, signal).catch(() => {});
@@ -220,16 +262,49 @@ export class Rows<Tx> {
     await waitAtMost(this.clock, CLOSE_MS_MAX, finishTasks());
   }
 
+  /** Returns an error if the user's work must not run again. */
+  async #refuseRun(
+    request: Request,
+    lost: readonly LostRun[],
+    { driver }: OpenTransaction,
+  ): Promise<HoldfastError | undefined> {
+    if (lost.length === 0) return undefined;
+    const { error, beganAtMs } = lost.at(-1)!;
+    if (!this.mayRepeat(request)) return notRepeatedError(error);
+    if (lost.length >= RUNS_MAX) return error;
+    // Unless the database has restarted, work that has met the idle limit would block again.
+    if (error.code !== 'deadline-exceeded' || !driver.readUptimeMs) return undefined;
+    const hasRestarted = (await driver.readUptimeMs()) <= this.clock.now() - beganAtMs;
+    return hasRestarted ? undefined : error;
+  }
+
+  #transactOnce<T>(request: Request, body: (open: OpenTransaction) => Promise<T>): Promise<T> {
+    const { database } = this;
+    const { grants = [], signal, call, ttlMs, wait } = request;
+    database.dialect.ensureSupports('rows');
+    const plan = {
+      grants,
+      signal,
+      waitMs: wait === Infinity ? undefined : parseWait(wait),
+      repeat: this.mayRepeat(request),
+      isInternal: !call,
+      ...(ttlMs && { idleMs: Math.ceil(Math.min(ttlMs, database.idleMs)), graceMs: JOB_GRACE_MS }),
+      // A row may have no newer holder who could end this transaction, so hung work must not keep it.
+      watch: (open: OpenTransaction) => open.abandonWith(signal),
+    };
+    return database.enter(plan, body);
+  }
+
   /** After a failure, the rows stay until the next sweep. */
   async #sweepIfDue(): Promise<void> {
     const { clock } = this;
     if (clock.now() < this.#sweepAtMs || this.closing.aborted) return;
     this.#sweepAtMs = Infinity;
     const nowMs = clock.wall();
-    const step = ({ texts }: { texts: Texts }) => sweepRows(texts, nowMs);
+    const step = (texts: Texts) => sweepRows(texts, nowMs);
     await this.beforeClose(async () => {
       for (let hasMore = true; hasMore && !this.closing.aborted; )
-        hasMore = await this.#port({}, step).catch(() => false);
+        hasMore = await this.database.runStatements(step, {}).catch(() => false);
     });
     this.#sweepAtMs = clock.now() + Math.min(SWEEP_EVERY_MS, this.#keepMs);
   }

@@ -5,8 +5,7 @@ import type { Client } from '../../client/client.ts';
 import type { Grant } from '../../client/grant.ts';
 import { waitForStop } from '../../client/schedule/schedule.ts';
 import { atomicJobs, Tick, tickId } from '../../client/schedule/tick.ts';
-import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { withAfterCommit } from '../after-commit.ts';
+import { errorMessage, invalidArgument } from '../../model/errors.ts';
 import type { DurableCalls } from './calls.ts';
 import { parseRules, runJobUnder } from './job.ts';
 import type { JobRow } from './job-row.ts';
@@ -16,14 +15,24 @@ import type { Rows } from './rows.ts';
 const RESUME_EVERY_MS = 30_000;
 
 export function scheduleTransactions<Tx>(rows: Rows<Tx>): DurableCalls<Tx>['schedule'] {
-  const commit = withAfterCommit((tick: Tick, work: (tx: Tx) => unknown) =>
-    commitTick(rows, tick, work),
-  );
   return (name, when, work, options) => {
-    const run = (tick: Tick) => commit(tick, (tx) => work(tx, tick));
-    atomicJobs.add(run);
-    return findClient(rows, work).schedule(name, when, run, options);
+    const run = toAtomicJob(rows, (tick) => commitTick(rows, tick, (tx) => work(tx, tick)));
+    return rows.keep(findClient(rows, work).schedule(name, when, run, options));
   };
+}
+
+/** A tick that a closing guard cuts short has not failed. The release of its lock leaves it to another replica. */
+function toAtomicJob<Tx>(rows: Rows<Tx>, commit: (tick: Tick) => Promise<unknown>): typeof commit {
+  const run = async (tick: Tick): Promise<unknown> => {
+    try {
+      return await commit(tick);
+    } catch (error) {
+      if (rows.closing.aborted || rows.context?.closing()) await tick.grant.release();
+      throw error;
+    }
+  };
+  atomicJobs.add(run);
+  return run;
 }
 
 export function scheduleJobs<Tx>(rows: Rows<Tx>): DurableCalls<Tx>['scheduleJob'] {
@@ -34,21 +43,10 @@ export function scheduleJobs<Tx>(rows: Rows<Tx>): DurableCalls<Tx>['scheduleJob'
         `a job runs until it is done, so timeLimit and overlap: 'cancel' do not apply: use stalledAfter, and db.jobs.cancel`,
       );
     const rules = parseRules({ retries, backOff, stalledAfter });
-    const run = async (tick: Tick): Promise<unknown> => {
+    const run = toAtomicJob(rows, (tick) => {
       const about = { ...rules, id: tick.id, tickAtMs: tick.scheduledAt.getTime() };
-      try {
-        return await runJobUnder(
-          rows,
-          { ...about, work: (job) => work(job as never, tick) },
-          tick.grant,
-        );
-      } catch (error) {
-        // The release leaves the tick to another replica.
-        if (rows.closing.aborted || hf.context.closing()) await tick.grant.release();
-        throw error;
-      }
-    };
-    atomicJobs.add(run);
+      return runJobUnder(rows, { ...about, work: (job) => work(job as never, tick) }, tick.grant);
+    });
     const schedule = hf.schedule(name, when, run, options);
     const { controller, signal, unlink } = linkAbort(
       rows.closing,
@@ -64,11 +62,8 @@ export function scheduleJobs<Tx>(rows: Rows<Tx>): DurableCalls<Tx>['scheduleJob'
       );
       return resumed;
     };
-    void resumeJobs(rows, { name, signal, resume }).then(() => {
-      unlink();
-      if (rows.closing.aborted) schedule.stop().catch(() => {});
-    });
-    return {
+    void resumeJobs(rows, { name, signal, resume }).then(unlink);
+    return rows.keep({
       name,
       run: (limits) => schedule.run(limits),
       backfill: (from, until, limits) => schedule.backfill(from, until, limits),
@@ -77,7 +72,7 @@ export function scheduleJobs<Tx>(rows: Rows<Tx>): DurableCalls<Tx>['scheduleJob'
         const stopping = Promise.all([schedule.stop(), resumed?.catch(() => {})]).then(() => {});
         return waitForStop(hf.context, name, stopping, limits);
       },
-    };
+    });
   };
 }
 
@@ -110,14 +105,10 @@ async function resumeJobs<Tx>(
   }
 }
 
-function findClient<Tx>({ options: { hf } }: Rows<Tx>, work: unknown): Client {
-  if (!hf) throw invalidArgument('schedule takes locks: open the guard with { hf }');
-  if (!hf.schedule)
-    throw new HoldfastError(
-      'unsupported',
-      'Kubernetes Leases keep no schedules: connect `hf` to PostgreSQL or Redis',
-    );
+function findClient<Tx>({ database }: Rows<Tx>, work: unknown): Client {
+  database.drain.signal.throwIfAborted();
+  database.dialect.ensureSupports('rows');
   if (typeof work !== 'function')
     throw invalidArgument('expected schedule(name, when, job, options)');
-  return hf as Client;
+  return database.requireClient();
 }

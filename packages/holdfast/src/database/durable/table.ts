@@ -9,7 +9,7 @@
  */
 import { createHash } from 'node:crypto';
 import { REPORTS_MAX } from '../../model/work.ts';
-import type { Texts } from './port.ts';
+import type { Texts } from '../dialect.ts';
 
 const KINDS = ['once', 'job', 'effect'] as const;
 const HASH_LENGTH = 32;

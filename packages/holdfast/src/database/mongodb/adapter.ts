@@ -4,7 +4,7 @@
  * sees all that earlier holders have committed.
  */
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
-import type { DatabaseAdapter } from '../adapter/contract.ts';
+import type { BuiltInAdapter } from '../adapter/built-in.ts';
 import type { Driver, Session } from './clients.ts';
 import { runWithSession, trackDocuments } from './mongoose.ts';
 import { lendSession } from './session.ts';
@@ -20,7 +20,7 @@ const POOL_SIZE = 100;
 /** `LockTimeout`, `WriteConflict` and `SnapshotUnavailable`. */
 const CONFLICTS: readonly number[] = [24, 112, 246];
 
-export function mongoAdapter({ db, mongoose }: Driver): DatabaseAdapter<Session> {
+export function mongoAdapter({ db, mongoose }: Driver): BuiltInAdapter<Session> {
   const marks = db.collection(COLLECTION, { readPreference: 'primary' });
   const lastRequests = new WeakMap<Session, Promise<unknown>>();
   const track = <T>(session: Session, request: Promise<T>): Promise<T> => {
@@ -38,6 +38,7 @@ export function mongoAdapter({ db, mongoose }: Driver): DatabaseAdapter<Session>
     name: 'mongodb',
     pool: db.client,
     poolSize: db.client.options.maxPoolSize || POOL_SIZE,
+    tracksChanges: mongoose !== undefined,
     async transaction(body, { ensureOpen, signal }) {
       const session = db.client.startSession();
       const lent = lendSession(session, ensureOpen);
@@ -68,7 +69,7 @@ export function mongoAdapter({ db, mongoose }: Driver): DatabaseAdapter<Session>
     },
     async adopt(own) {
       if ((own as Partial<Session>)?.inTransaction?.()) return own as Session;
-      throw invalidArgument('within: expected a session whose transaction has begun');
+      throw invalidArgument('tx: expected a session whose transaction has begun');
     },
     lockMark: (session, _id) => lock(session, _id, {}),
     swapMark: (session, _id, mark) => lock(session, _id, { $set: { mark } }),

@@ -1,6 +1,8 @@
 /** Opens the guard for MongoDB. */
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
-import { type DatabaseGuard, type DatabaseGuardOptions, guardDatabase } from '../guard.ts';
+import { adapterSource } from '../adapter/dialect.ts';
+import { type DatabaseGuard, openGuard } from '../guard.ts';
+import { checkDatabaseOptions, type DatabaseGuardOptions } from '../options.ts';
 import { COLLECTION, mongoAdapter } from './adapter.ts';
 import { chooseDriver, type Db, type MongoDatabase, type SessionOf } from './clients.ts';
 
@@ -15,9 +17,10 @@ export async function guardMongo<D extends MongoDatabase>(
   database: D,
   options: DatabaseGuardOptions = {},
 ): Promise<DatabaseGuard<SessionOf<D>>> {
+  checkDatabaseOptions(options, {});
   const driver = await chooseDriver(database).catch(explainFailure);
   await prepareDatabase(driver.db).catch(explainFailure);
-  return (await guardDatabase(mongoAdapter(driver), options)) as DatabaseGuard<SessionOf<D>>;
+  return await openGuard(adapterSource(mongoAdapter(driver)), options);
 }
 
 async function prepareDatabase(db: Db): Promise<void> {

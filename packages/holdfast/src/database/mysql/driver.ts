@@ -1,4 +1,5 @@
 /** What the guard for MySQL needs from a client. */
+import type { Transact } from '../orms/bridge.ts';
 
 type Rows = readonly Readonly<Record<string, unknown>>[];
 export type Query = (text: string) => Promise<Rows>;
@@ -7,6 +8,7 @@ export interface Driver {
   /** Identifies the pool. */
   readonly pool: object;
   readonly poolSize?: number | undefined;
+  readonly tracksChanges?: boolean | undefined;
   /** Lends a connection that is in no transaction. */
   borrow<T>(use: (connection: Connection) => Promise<T>): Promise<T>;
 }
@@ -19,7 +21,7 @@ export interface Connection {
   /** Closes the socket, if the client can. */
   destroy?(): void;
   /** Calls `transact` with the client's transaction object, whose statements all go through `gate`. */
-  wrap(gate: StatementGate, transact: (tx: object) => Promise<void>): Promise<unknown>;
+  wrap(gate: StatementGate, transact: Transact): Promise<unknown>;
 }
 
 export interface StatementGate {

@@ -167,8 +167,8 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     await own.withLock('a', (tx) => single.raw(tx, settings));
     await expect(own.withLock('a', () => Promise.reject(new Error('no')))).rejects.toThrow(/^no$/);
     await single.raw(single.client, settings);
-    const [before, within, after] = await customers();
-    expect(within).not.toBe(before);
+    const [before, outer, after] = await customers();
+    expect(outer).not.toBe(before);
     expect(after).toBe(before);
   });
 
@@ -178,7 +178,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
       await sell(orm.client, 'meanwhile');
       expect(
         await db.withLock('b', (same) => sell(same).then(() => orm.find(same, '1')), {
-          within: tx,
+          tx,
         }),
       ).toHaveLength(2);
       await db.withLock('a', () => {});
@@ -193,15 +193,16 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     const sellWith = (grant: string, before?: (tx: unknown) => PromiseLike<unknown>) =>
       orm.transact(async (tx) => {
         await before?.(tx);
-        await db.fence(grant, { within: tx, lock });
+        await db.fence(grant, { tx, lock });
         await sell(tx, grant === old ? 'old' : 'next');
       });
     await sellWith(old);
-    const readEarly = (tx: unknown) => orm.find(tx, '1').then(() => db.enter(old, sell, { lock }));
+    const readEarly = (tx: unknown) =>
+      orm.find(tx, '1').then(() => db.enter(old, (tx) => sell(tx), { lock }));
     await expect(sellWith(next, readEarly)).rejects.toMatchObject({ code: 'conflict' });
     await sellWith(next);
     await expect(sellWith(old)).rejects.toMatchObject({ code: 'stale' });
-    await expect(db.fence(next, { within: orm.client, lock })).rejects.toMatchObject({
+    await expect(db.fence(next, { tx: orm.client, lock })).rejects.toMatchObject({
       code: 'invalid-argument',
     });
     expect(await customers()).toEqual(['old', 'ann', 'next']);
@@ -236,7 +237,7 @@ describe.skipIf(lacking)('the guard', () => {
 
   it('forgets unused marks, and still refuses their tokens', async () => {
     const db = await guardMysql(admin, { hf, forgetAfter: '200ms' });
-    onTestFinished(db.close);
+    onTestFinished(() => db.close());
     const old = await hf.lock('unused').run(String);
     await db.withLock('unused', () => {});
     const find = () => select("select 1 from holdfast_marks where mark like '%unused%'");

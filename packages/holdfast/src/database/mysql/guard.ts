@@ -1,12 +1,12 @@
 /** The guard for MySQL and MariaDB: an adapter for `guardDatabase`, with any of their clients. */
 
-import { checkGuardOptions } from '../../guard/grants/guard-options.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import type { DatabaseAdapter } from '../adapter/contract.ts';
-import { type DatabaseGuard, type DatabaseGuardOptions, guardDatabase } from '../guard.ts';
+import type { BuiltInAdapter } from '../adapter/built-in.ts';
+import { adapterSource } from '../adapter/dialect.ts';
+import { type DatabaseGuard, openGuard } from '../guard.ts';
+import { checkDatabaseOptions, type DatabaseGuardOptions } from '../options.ts';
 import type { Foreign } from '../orms/foreign.ts';
 import { chooseSender } from '../orms/index.ts';
-import { runWork } from '../orms/work.ts';
 import { chooseDriver, type MysqlClient, type MysqlTransaction } from './clients/index.ts';
 import { type Driver, type Query, toText } from './driver.ts';
 import { databaseError } from './errors.ts';
@@ -34,20 +34,18 @@ export async function guardMysql<C extends MysqlClient>(
   client: C,
   options: MysqlGuardOptions = {},
 ): Promise<DatabaseGuard<MysqlTransaction<C>>> {
-  checkGuardOptions(options, {
-    idleTimeout: true,
-    rememberFor: true,
+  checkDatabaseOptions(options, {
     poolSize: 'number',
     unprotectedTables: true,
   });
   const driver = await chooseDriver(client);
-  const { poolSize = driver.poolSize || POOL_SIZE, unprotectedTables = [], ...common } = options;
+  const { poolSize = driver.poolSize || POOL_SIZE, unprotectedTables = [] } = options;
   if (!Array.isArray(unprotectedTables))
     throw invalidArgument('unprotectedTables: expected a list of names');
   const adapter = await openAdapter(driver, poolSize, (query) =>
     prepareTables(query, unprotectedTables),
   );
-  return await guardDatabase(adapter, common);
+  return await openGuard(adapterSource(adapter), options);
 }
 
 /** Without `prepare`, it changes nothing in the database. */
@@ -55,7 +53,7 @@ export async function openAdapter(
   driver: Driver,
   poolSize: number,
   prepare?: (query: Query) => Promise<void>,
-): Promise<DatabaseAdapter<Foreign>> {
+): Promise<BuiltInAdapter<Foreign>> {
   const preparing = driver.borrow(async ({ query }) => {
     await prepare?.(query);
     return toText((await query('select @@session.sql_mode as mode'))[0]?.mode);
@@ -65,25 +63,26 @@ export async function openAdapter(
   return createAdapter(database, poolSize);
 }
 
-function createAdapter(database: Database, poolSize: number): DatabaseAdapter<Foreign> {
+function createAdapter(database: Database, poolSize: number): BuiltInAdapter<Foreign> {
   const open = new WeakMap<object, { transaction: Transaction; marks: Marks }>();
   const marksOf = (tx: object): Marks => open.get(tx)?.marks ?? (tx as SnapshotMarks);
   return {
     name: 'mysql',
     pool: database.driver.pool,
     poolSize,
+    tracksChanges: database.driver.tracksChanges ?? false,
     transaction: (body, scope) =>
       database.driver.borrow((connection) => {
         const transaction = new Transaction(database, connection, scope);
-        return transaction.transact((tx) => {
+        return transaction.transact((tx, hooks) => {
           open.set(tx, { transaction, marks: new Marks(transaction.query) });
-          return body(tx);
+          return body(tx, hooks);
         });
       }),
     async aroundWork(tx, work) {
       await marksOf(tx).raiseVersions();
       try {
-        return await runWork(tx, work);
+        return await work();
       } catch (error) {
         // ORMs wrap the error of a deadlock or a lost connection, after which a tick must be repeated.
         const loss = open.get(tx)?.transaction.loss;
@@ -108,5 +107,5 @@ async function adopt(tx: unknown): Promise<SnapshotMarks> {
     return result?.rows ?? (Array.isArray(result?.[0]) ? result[0] : result);
   };
   if (await isInTransaction(query)) return new SnapshotMarks(query);
-  throw invalidArgument('within: expected an open transaction; begin it before you call fence');
+  throw invalidArgument('tx: expected an open transaction; begin it before you call fence');
 }

@@ -2,10 +2,12 @@
  * One transaction on a borrowed connection. After a deadlock, InnoDB rolls back and goes on to run what the client has
  * queued. So statements are sent one at a time, and after each error the guard asks whether the transaction still exists.
  */
+
 import { onAbort } from '../../base/abort.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { HoldfastError } from '../../model/errors.ts';
 import type { TransactionScope } from '../adapter/contract.ts';
+import type { Transact } from '../orms/bridge.ts';
 import { hasTriedToEnd } from '../orms/index.ts';
 import type { Connection, Driver, Query, StatementGate } from './driver.ts';
 import { databaseError, findErrorNumber } from './errors.ts';
@@ -43,10 +45,10 @@ export class Transaction implements StatementGate {
     this.#scope = scope;
   }
 
-  async transact(body: (tx: object) => Promise<void>): Promise<void> {
+  async transact(body: Transact): Promise<void> {
     let outcome: Promise<void> | undefined;
-    const transact = (tx: object): Promise<void> => {
-      outcome = this.#transact(tx, body);
+    const transact: Transact = (tx, hooks) => {
+      outcome = this.#transact(tx, () => body(tx, hooks));
       return outcome;
     };
     // Knex settles before the work has ended if the work calls `commit` or `rollback`.

@@ -2,16 +2,16 @@
  * A bridge connects an ORM or a query builder to the guards for PostgreSQL and MySQL. The guard borrows a connection from
  * the library's pool, and the library makes its own transaction object on a view of it that checks every statement.
  */
+import type { WorkHooks } from '../work-hooks.ts';
 import type { Foreign } from './foreign.ts';
 
 /**
  * Calls `transact` with a library's transaction object, which sends its statements to `connection`. The guard skips the
  * library's `begin`, `commit` and `rollback`, and sends its own within `transact`.
  */
-export type Wrap = (
-  connection: Foreign,
-  transact: (tx: Foreign) => Promise<void>,
-) => Promise<unknown>;
+export type Wrap = (connection: Foreign, transact: Transact) => Promise<unknown>;
+
+export type Transact = (tx: Foreign, hooks?: WorkHooks) => Promise<void>;
 
 interface Library {
   /** Undefined for other databases and drivers. */
@@ -21,6 +21,8 @@ interface Library {
   readonly poolSize?: number | undefined;
   /** Returns a pool of the driver, or the settings for one. It is absent if the library hides them. */
   readonly reveal?: (() => object | Promise<object>) | undefined;
+  /** Whether the library remembers which objects it has saved, and would not save them again after a rollback. */
+  readonly tracksChanges?: boolean | undefined;
   readonly wrap: Wrap;
 }
 

@@ -73,6 +73,6 @@ export function chooseSender(tx: Foreign): (text: string) => unknown {
   if (tx?.execute) return (text) => tx.execute(text);
   if (typeof tx === 'function') return tx;
   throw invalidArgument(
-    'within: expected your open transaction, or a function that runs a statement in it and returns its rows',
+    'tx: expected your open transaction, or a function that runs a statement in it and returns its rows',
   );
 }

@@ -3,7 +3,7 @@
  * identity map, because entities that were loaded before the lock may be out of date.
  */
 import { controlError } from '../../guard/contract.ts';
-import type { Bridge, KyselyBridge } from './bridge.ts';
+import type { Bridge, KyselyBridge, Transact } from './bridge.ts';
 import type { Foreign } from './foreign.ts';
 import { knexBridge } from './knex.ts';
 import { bindKysely, kyselyBridge } from './kysely.ts';
@@ -18,6 +18,7 @@ export async function mikroOrmBridge(em: Foreign): Promise<Bridge | undefined> {
   const builder = source.getKnex ? knexBridge(source.getKnex()) : bridgeVersion7(em, source);
   return {
     ...builder,
+    tracksChanges: true,
     wrap: (connection, transact) =>
       builder.wrap(connection, (transaction) => transactOnFork(em, transaction, transact)),
   };
@@ -36,11 +37,7 @@ function bridgeVersion7(em: Foreign, source: Foreign): KyselyBridge {
 }
 
 /** The fork keeps its ended transaction, so that a late flush fails. Without one, it would write through the pool. */
-function transactOnFork(
-  root: Foreign,
-  transaction: Foreign,
-  transact: (tx: object) => Promise<void>,
-): Promise<void> {
+function transactOnFork(root: Foreign, transaction: Foreign, transact: Transact): Promise<void> {
   const parent = root.fork({ disableTransactions: false });
   const em = parent.fork({ cloneEventManager: true });
   em.setTransactionContext(transaction);

@@ -65,7 +65,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
     await db.withLock('a', async (em) => {
       await read(em);
       await rename('cy');
-      expect(await db.withLock('b', read, { within: em })).toBe('cy');
+      expect(await db.withLock('b', read, { tx: em })).toBe('cy');
     });
   });
 
@@ -108,7 +108,7 @@ describe.skipIf(!hasPostgres)('the work', () => {
       em.transactional(async () => {
         await read();
         await pool.query("update sales set customer = 'bob'");
-        expect(await db.withLock('b', read, { within: em })).toBe('bob');
+        expect(await db.withLock('b', read, { tx: em })).toBe('bob');
       }),
     );
   });

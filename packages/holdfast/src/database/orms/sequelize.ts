@@ -1,8 +1,6 @@
 /** The bridge to Sequelize. The work gets a `Transaction`, which is also that of its context under `Sequelize.useCLS`. */
-import { afterCommit } from '../after-commit.ts';
 import type { DriverBridge } from './bridge.ts';
 import type { Foreign } from './foreign.ts';
-import { workHooks } from './work.ts';
 
 const DRIVERS: Readonly<Record<string, DriverBridge['driver']>> = {
   postgres: 'pg',
@@ -15,6 +13,7 @@ export function sequelizeBridge(sequelize: Foreign): DriverBridge {
     driver: DRIVERS[sequelize.getDialect()],
     pool: manager,
     poolSize: (manager.pool.write ?? manager.pool).maxSize,
+    tracksChanges: true,
     // A hook may supply passwords that expire.
     reveal: async () => ({
       ...(await readSettings(sequelize)),
@@ -38,15 +37,16 @@ export function sequelizeBridge(sequelize: Foreign): DriverBridge {
         isolationLevel: null,
       });
       const context = sequelize.Sequelize._cls;
-      if (context) workHooks.set(tx, { around: (work) => runInContext(context, tx, work) });
       try {
-        await transact(tx);
+        await transact(tx, {
+          around: (work) => (context ? runInContext(context, tx, work) : work()),
+          // The guard skips this statement, so only the hooks run.
+          afterCommit: () => tx.commit(),
+        });
       } catch (error) {
         if (!tx.finished) await tx.rollback();
         throw error;
       }
-      // The guard skips this statement, so only the hooks run.
-      afterCommit.set(tx, () => tx.commit());
     },
   };
 }

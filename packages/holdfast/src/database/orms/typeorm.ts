@@ -19,6 +19,7 @@ export function typeormBridge(source: Foreign): DriverBridge {
     driver: DRIVERS[options.type],
     pool,
     poolSize: options.extra?.max ?? options.extra?.connectionLimit ?? options.poolSize,
+    tracksChanges: true,
     reveal: () => pool,
     async acquire() {
       const lent = await driver.obtainMasterConnection();

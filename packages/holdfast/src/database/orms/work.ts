@@ -1,56 +1,37 @@
-/** What an ORM does around the work in its own transactions: it sets an async context, flushes, and calls subscribers. */
-import { afterCommit } from '../after-commit.ts';
+/** Tells the subscribers of an ORM about a transaction with work. */
+import type { WorkHooks } from '../work-hooks.ts';
+import type { Transact } from './bridge.ts';
 
-interface WorkHooks {
-  /** Runs the work, after the guard has fenced and before it commits. */
-  around<T>(work: () => Promise<T>): Promise<T>;
-  /** Reloads what the ORM has cached. */
-  refresh?(): Promise<void>;
-}
-
-/** By the ORM's transaction object. */
-export const workHooks = new WeakMap<object, WorkHooks>();
-
-const started = new WeakSet<object>();
-
-/** A second call is that of a joined lock. Entities that were loaded without that lock may be out of date. */
-export function runWork<T>(tx: object, work: () => Promise<T>): Promise<T> {
-  const hooks = workHooks.get(tx);
-  if (!hooks) return work();
-  if (started.has(tx)) return hooks.refresh?.().then(work) ?? work();
-  started.add(tx);
-  return hooks.around(work);
-}
-
-interface Subscribed extends Partial<WorkHooks> {
+interface Subscribed extends Pick<WorkHooks, 'around' | 'refresh'> {
   notify(moment: 'Before' | 'After', step: 'Start' | 'Commit' | 'Rollback'): Promise<unknown>;
 }
 
-/** Tells an ORM's subscribers about a transaction with work. What they write before the commit is a part of the work. */
+/** What subscribers write before the commit is a part of the work. */
 export async function transactWithEvents(
   tx: object,
-  transact: (tx: object) => Promise<void>,
+  transact: Transact,
   { notify, around = (work) => work(), ...hooks }: Subscribed,
 ): Promise<void> {
-  workHooks.set(tx, {
-    ...hooks,
-    async around(work) {
-      await notify('Before', 'Start');
-      await notify('After', 'Start');
-      const result = await around(work);
-      await notify('Before', 'Commit');
-      return result;
-    },
-  });
+  let hasStarted = false;
   try {
-    await transact(tx);
+    await transact(tx, {
+      ...hooks,
+      async around(work) {
+        hasStarted = true;
+        await notify('Before', 'Start');
+        await notify('After', 'Start');
+        const result = await around(work);
+        await notify('Before', 'Commit');
+        return result;
+      },
+      afterCommit: () => notify('After', 'Commit'),
+    });
   } catch (error) {
     // The caller needs the reason for the rollback, not the error of a subscriber.
-    if (started.has(tx))
+    if (hasStarted)
       await notify('Before', 'Rollback')
         .then(() => notify('After', 'Rollback'))
         .catch(() => {});
     throw error;
   }
-  afterCommit.set(tx, () => notify('After', 'Commit'));
 }

@@ -1,5 +1,7 @@
 /** Converts the errors of PostgreSQL, however the client has wrapped them. */
-import { type ErrorCode, errorMessage, HoldfastError } from '../../model/errors.ts';
+
+import { type ErrorCode, HoldfastError } from '../../model/errors.ts';
+import { describeCause, lostCommitError } from '../errors.ts';
 
 export interface ServerError {
   /** The SQLSTATE. */
@@ -68,7 +70,11 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
 /** Converts the error of a statement of the guard, whose transaction has not committed. */
 export function databaseError(cause: unknown): HoldfastError {
   if (HoldfastError.is(cause)) return cause;
-  const { state = '', message = describe(cause), detail } = findServerError(cause) ?? {};
+  const { state = '', message = describeCause(cause), detail } = findServerError(cause) ?? {};
+  if (state === '53200') {
+    const text = `PostgreSQL: ${message}. If calls take hundreds of names, run fewer of them at once, or raise max_locks_per_transaction`;
+    return new HoldfastError('resource-exhausted', text, { cause });
+  }
   // PgBouncer has one state for all its errors.
   const isLogin = state === '08P01' && /authentication failed|no such user/i.test(message);
   const code = isLogin ? 'unauthenticated' : (CODES[state] ?? CODES[state.slice(0, 2)]);
@@ -97,17 +103,12 @@ function hiddenCommitError(cause: unknown): HoldfastError {
 }
 
 export function unsuitableClient(problem: string, cause?: unknown): HoldfastError {
-  const text = `the guard cannot work with this client, because ${problem}. Pass a pool of pg, and fence your own transactions with fence(grant, { within })`;
+  const text = `the guard cannot work with this client, because ${problem}. Pass a pool of pg, and fence your own transactions with fence(grant, { tx })`;
   return new HoldfastError('unsupported', text, { cause });
 }
 
-export function lostCommitError(cause: unknown): HoldfastError {
-  const text = `the answer to the commit was lost: ${describe(cause)}`;
-  return new HoldfastError('unavailable', text, { outcome: 'unknown', cause });
-}
-
 export function lostConnectionError(cause: unknown): HoldfastError {
-  const text = `the connection was lost, and the transaction was rolled back: ${describe(cause)}`;
+  const text = `the connection was lost, and the transaction was rolled back: ${describeCause(cause)}`;
   return new HoldfastError('unavailable', text, { cause });
 }
 
@@ -115,14 +116,4 @@ export function idleError(cause: unknown): HoldfastError {
   const text =
     'the process was paused, or its event loop was blocked, for longer than `idleTimeout`, and the database rolled the transaction back';
   return new HoldfastError('deadline-exceeded', text, { cause });
-}
-
-export function endedError(): HoldfastError {
-  const text = 'the transaction has ended: await each of its statements before the work returns';
-  return new HoldfastError('closed', text);
-}
-
-/** Node's error for a host with several addresses has a code and no message. */
-function describe(error: unknown): string {
-  return errorMessage(error) || String((error as Wrapper).code);
 }

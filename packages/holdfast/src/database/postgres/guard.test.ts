@@ -16,7 +16,7 @@ import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../../guard/seals/seal.ts';
 import type { GrantData } from '../../model/grant.ts';
 import { databaseError } from './errors.ts';
-import { guardPostgres, type PostgresGuard, protectTable, unprotectTable } from './index.ts';
+import { type DatabaseGuard, guardPostgres, protectTable, unprotectTable } from './index.ts';
 import { literal } from './literal.ts';
 import { installSql } from './sql/schema.ts';
 
@@ -47,7 +47,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
   let server: Postgres;
   let pooler: PgBouncer;
   let pool: pg.Pool;
-  let guard: PostgresGuard<pg.PoolClient>;
+  let guard: DatabaseGuard<pg.PoolClient>;
 
   beforeAll(async () => {
     server = await startPostgres({ settings: { fsync: 'off' } });
@@ -672,7 +672,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     const shared = { ...held('orders', 9), kind: 'read-write-lock', mode: 'write' } as const;
     const readWrite = await guardPostgres(pool, { kind: 'read-write-lock' });
     const write = (
-      by: PostgresGuard<pg.PoolClient>,
+      by: DatabaseGuard<pg.PoolClient>,
       grant: PresentedGrant,
       options = {},
     ): Promise<unknown> => by.enter(grant, (tx) => tx.query('delete from seat'), options);
@@ -692,7 +692,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     const orders = await guardPostgres(pool, { lock: 'orders' });
     const permits = await guardPostgres(pool, { kind: 'semaphore' });
     const pass = (
-      by: PostgresGuard<pg.PoolClient>,
+      by: DatabaseGuard<pg.PoolClient>,
       lock: string,
       expected?: string,
     ): Promise<unknown> =>
@@ -799,7 +799,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
 
   it('admits only sealed tokens if they are required', async () => {
     const keys = sealKeySet([generateSealKey('k')]);
-    const open = (): Promise<PostgresGuard<pg.PoolClient>> =>
+    const open = (): Promise<DatabaseGuard<pg.PoolClient>> =>
       guardPostgres(pool, { seal: { keys: lateKeys(keys).keys, required: true } });
     const strict = await open();
     await expect(strict.fence({ lock: 'r', token: 2 ** 52 })).rejects.toMatchObject({

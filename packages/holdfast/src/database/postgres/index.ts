@@ -1,13 +1,6 @@
-export type { WorkContext } from '../joined-calls.ts';
+export type { DatabaseGuard } from '../guard.ts';
 export type { OrmClient, OrmTransaction } from '../orms/index.ts';
 export type { PostgresClient, TransactionOf } from './clients/index.ts';
-export {
-  guardPostgres,
-  type PostgresEnterOptions,
-  type PostgresFenceOptions,
-  type PostgresGuard,
-  type PostgresGuardOptions,
-} from './guard.ts';
+export { guardPostgres, type PostgresGuardOptions } from './guard.ts';
 export { type ProtectOptions, protectTable, unprotectTable } from './setup.ts';
 export { refuseTransactionControl } from './transaction-control.ts';
-export type { PostgresLockOptions } from './with-lock.ts';

@@ -17,3 +17,9 @@ function escapeCharacter(character: string): string {
 export function call(name: string, ...values: readonly (Value | readonly string[])[]): string {
   return `holdfast_guard.${name}(${values.map(literal)})`;
 }
+
+/** Like `call`, for functions with so many arguments that their order is easily mistaken. */
+export function callByName(name: string, values: Readonly<Record<string, Value>>): string {
+  const list = Object.entries(values).map(([key, value]) => `${key} => ${literal(value)}`);
+  return `holdfast_guard.${name}(${list})`;
+}

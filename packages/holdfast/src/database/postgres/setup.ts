@@ -7,10 +7,11 @@ import { versionSql } from '../../postgres/steps.ts';
 import { compareVersion, retryWhileBusy } from '../../postgres/upgrade.ts';
 import { chooseDriver, type PostgresClient } from './clients/index.ts';
 import { findServerError } from './errors.ts';
+import type { Driver, Query } from './gate.ts';
+import { runStatements } from './gate.ts';
 import { call } from './literal.ts';
 import { HAS_WRONG_RIGHTS } from './sql/rights.ts';
 import { GUARD_SCHEMA, tryInstallSql } from './sql/schema.ts';
-import { type Driver, type Query, runStatements } from './transaction.ts';
 
 const READ_VERSION = `select ${versionSql(GUARD_SCHEMA.name)} as answer`;
 

@@ -40,7 +40,6 @@ describe.skipIf(!hasPostgres)('an engine in memory', () => {
 
     for (const name of ['NODE_ENV', 'VITEST']) vi.stubEnv(name, undefined);
     onTestFinished(() => void vi.unstubAllEnvs());
-    const replica = await open('memory:');
-    await expect(replica.db.withLock('a', () => {})).rejects.toMatchObject({ code: 'wrong-lock' });
+    await expect(open('memory:')).rejects.toMatchObject({ code: 'wrong-lock' });
   });
 });

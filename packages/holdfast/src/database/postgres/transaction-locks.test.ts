@@ -75,7 +75,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
       await tx.query(`begin isolation level ${level}; select 1`);
       await grant.release();
       await db.withLock('a', nothing);
-      await expect(db.fence(text, { within: tx, lock: 'a' })).rejects.toMatchObject(STALE);
+      await expect(db.fence(text, { tx, lock: 'a' })).rejects.toMatchObject(STALE);
     },
   );
 
@@ -101,7 +101,7 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     onTestFinished(() => tx.release(true));
     await tx.query('begin isolation level repeatable read; select 1');
     await db.withLock('a', nothing);
-    await expect(db.fence(stale, { within: tx, lock: 'a' })).rejects.toMatchObject({
+    await expect(db.fence(stale, { tx, lock: 'a' })).rejects.toMatchObject({
       code: 'conflict',
     });
   });
@@ -189,10 +189,10 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
       await hf.lock('orders/1').run(nothing, { guards: [db] });
     }
     await expect(first.db.withLock('crm/a', nothing)).rejects.toMatchObject(WRONG_LOCK);
-    const intruder = await open(url, {
+    const intruder = open(url, {
       hf: await startClient(temporaryDirectory(), { namespace: 'orders/' }),
     });
-    await expect(intruder.db.withLock('2', nothing)).rejects.toMatchObject(WRONG_LOCK);
+    await expect(intruder).rejects.toMatchObject(WRONG_LOCK);
   });
 
   it('are not taken in a copy of the database of the engine', async () => {

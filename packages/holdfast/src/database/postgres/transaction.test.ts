@@ -36,9 +36,9 @@ import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Foreign } from '../orms/foreign.ts';
 import {
+  type DatabaseGuard,
   guardPostgres,
   type PostgresClient,
-  type PostgresGuard,
   type PostgresGuardOptions,
   protectTable,
   type TransactionOf,
@@ -63,7 +63,7 @@ let pooler: PgBouncer;
 let owner: pg.Pool;
 let pool: pg.Pool;
 let url: string;
-let guard: PostgresGuard<pg.PoolClient>;
+let guard: DatabaseGuard<pg.PoolClient>;
 
 beforeAll(async () => {
   if (lacking) return;
@@ -125,7 +125,7 @@ async function startCutter() {
 
 describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, open) => {
   let orm: Orm;
-  let db: PostgresGuard<unknown>;
+  let db: DatabaseGuard<unknown>;
   const refusals: string[] = [];
   const grant = held('r', 5);
   const sell = (tx: unknown, customer = 'ann') => orm.sell(tx, { seat: '1', customer });
@@ -144,9 +144,9 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
 
   it('commits, and reports the refusals of the mark and of a protected table', async () => {
     await protectTable(owner, 'seat', { lock: 'seats' });
-    await db.enter(grant, sell);
+    await db.enter(grant, (tx) => sell(tx));
     const stale = { code: 'stale', outcome: 'rejected', details: { token: 4, mark: 5 } };
-    await expect(db.enter(held('r', 4), sell)).rejects.toMatchObject(stale);
+    await expect(db.enter(held('r', 4), (tx) => sell(tx))).rejects.toMatchObject(stale);
     const wrong = db.enter(grant, (tx) => orm.raw(tx, 'delete from seat'));
     await expect(wrong).rejects.toMatchObject({ code: 'wrong-lock', outcome: 'rejected' });
     expect(refusals).toEqual(['stale', 'wrong-lock']);
@@ -250,16 +250,16 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
       await sell(tx);
       if (++runs === 1) await pool.query(end).then(() => pause(100));
     };
-    await db.once('a', work, { grant });
+    await db.once('a', work, { grant, repeat: true });
     expect([runs, await customers()]).toEqual([2, ['ann']]);
   });
 
   it('has an unknown outcome after a lost commit, and one effect with `once`', async () => {
     const cutter = await startCutter();
-    const cut = await openAt(cutter.url);
+    const cut = await openAt(cutter.url, { repeat: true });
     cutter.when = 'after';
     const unknown = { code: 'unavailable', outcome: 'unknown' };
-    await expect(cut.enter(grant, sell)).rejects.toMatchObject(unknown);
+    await expect(cut.enter(grant, (tx) => sell(tx))).rejects.toMatchObject(unknown);
     for (const when of ['before', 'after']) {
       cutter.when = when;
       const work = (tx: unknown) => sell(tx, when).then(() => 'sold');
@@ -285,9 +285,9 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
   it('stops waiting for an earlier holder after `wait`, and at its signal', async () => {
     await guard.enter(grant, async () => {
       const late = { code: 'deadline-exceeded', outcome: 'rejected' };
-      await expect(db.enter(grant, sell, { wait: 0 })).rejects.toMatchObject(late);
+      await expect(db.enter(grant, (tx) => sell(tx), { wait: 0 })).rejects.toMatchObject(late);
       const signal = AbortSignal.timeout(30);
-      await expect(db.enter(grant, sell, { signal })).rejects.toMatchObject(late);
+      await expect(db.enter(grant, (tx) => sell(tx), { signal })).rejects.toMatchObject(late);
     });
     await db.enter(grant, (tx) => sell(tx, 'bob'));
     expect(await customers()).toEqual(['bob']);

@@ -10,9 +10,9 @@ import { type Postgres, startPostgres } from '../../../../../test/support/server
 import { deferred } from '../../base/deferred.ts';
 import { type Client, connect } from '../../client/client.ts';
 import {
+  type DatabaseGuard,
   guardPostgres,
   type PostgresClient,
-  type PostgresGuard,
   type PostgresGuardOptions,
   protectTable,
 } from './index.ts';
@@ -62,12 +62,12 @@ async function countStatements(text: string): Promise<number> {
   return (await admin.query(running, [text])).rowCount!;
 }
 
-/** `onWait` needs the queue, so a call with it always takes a lease. */
-const WAYS = { 'a transaction lock': {}, 'a lease': { onWait: () => {} } };
+/** A call with a `ttl` always takes a lease. */
+const WAYS = { 'a transaction lock': {}, 'a lease': { ttl: '10s' } };
 
 describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (name, open) => {
   let orm: Orm;
-  let db: PostgresGuard<unknown>;
+  let db: DatabaseGuard<unknown>;
   const sell = (tx: unknown, customer = 'ann') => orm.sell(tx, { seat: '1', customer });
 
   beforeAll(async () => {
@@ -109,7 +109,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
     const transfer = (fail: boolean) =>
       db.withLock('from', async (tx) => {
         await sell(tx, 'debit');
-        await db.withLock('to', (same) => sell(same, 'credit'), { within: tx });
+        await db.withLock('to', (same) => sell(same, 'credit'), { tx });
         expect(await hf.lock('to').tryAcquire()).toBeUndefined();
         if (fail) throw new Error('no');
       });
@@ -131,7 +131,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
   it('fences a transaction that the application has begun', async () => {
     const sellWith = (grant: string, customer: string) =>
       orm.transact(async (tx) => {
-        await db.fence(grant, { within: tx, lock: 'own' });
+        await db.fence(grant, { tx, lock: 'own' });
         await sell(tx, customer);
       });
     const stale = await hf.lock('own').run(String);
@@ -281,7 +281,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
     const nested = db.withLock('a', () => db.withLock('b', insertAnn, way), way);
     await expect(nested).rejects.toMatchObject({
       ...DEADLOCK,
-      message: expect.stringContaining('within'),
+      message: expect.stringContaining('{ tx }'),
     });
   });
 
@@ -361,7 +361,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
       tx.query('insert into seat values ($1)', [id]);
     await db.withLock(
       'seat/1',
-      (tx) => sit('1')(tx).then(() => db.withLock('seat/2', sit('2'), { within: tx })),
+      (tx) => sit('1')(tx).then(() => db.withLock('seat/2', sit('2'), { tx })),
       way,
     );
     await expect(db.withLock('seat/1', sit('2'), way)).rejects.toMatchObject({
@@ -377,8 +377,8 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     const append = async (tx: pg.PoolClient) =>
       insert(tx, `${(await tx.query('select from sales')).rowCount}`);
     for (const name of ['a', 'b'])
-      await db.withLock('a', (within) =>
-        Promise.all([1, 2].map(() => db.withLock(name, append, { within }))),
+      await db.withLock('a', (outer) =>
+        Promise.all([1, 2].map(() => db.withLock(name, append, { tx: outer }))),
       );
     expect(await customers()).toEqual(['0', '1', '2', '3']);
   });
@@ -387,19 +387,21 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     const { db } = await openProcess();
     const half = (tx: pg.PoolClient) =>
       insert(tx, 'half').then(() => Promise.reject(new Error('no')));
-    const caught = db.withLock('a', (within) => db.withLock('b', half, { within }).catch(() => {}));
+    const caught = db.withLock('a', (outer) =>
+      db.withLock('b', half, { tx: outer }).catch(() => {}),
+    );
     await expect(caught).rejects.toThrow('cannot commit');
     const forgotten = db.withLock(
       'a',
-      (within) => void db.withLock('b', insertAnn, { within }).catch(() => {}),
+      (outer) => void db.withLock('b', insertAnn, { tx: outer }).catch(() => {}),
     );
     await expect(forgotten).rejects.toThrow('await it');
     await using _ = await hf.lock('b').acquire();
-    await db.withLock('a', async (within) => {
-      await expect(db.withLock('b', half, { within, wait: '100ms' })).rejects.toMatchObject({
+    await db.withLock('a', async (outer) => {
+      await expect(db.withLock('b', half, { tx: outer, wait: '100ms' })).rejects.toMatchObject({
         code: 'not-acquired',
       });
-      await insert(within);
+      await insert(outer);
     });
     expect(await customers()).toEqual(['ann']);
   });
@@ -408,9 +410,9 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     const { db } = await openProcess();
     const grant = await hf.lock('b').acquire();
     void pause(300).then(grant.release);
-    await db.withLock('a', async (within) => {
-      await db.withLock('b', insertAnn, { within });
-      await db.withLock('b', insertAnn, { within });
+    await db.withLock('a', async (outer) => {
+      await db.withLock('b', insertAnn, { tx: outer });
+      await db.withLock('b', insertAnn, { tx: outer });
       expect((await hf.lock('b').inspect()).holder?.token).toBeGreaterThan(grant.token);
     });
     expect((await hf.lock('b').inspect()).holders).toEqual([]);
@@ -421,12 +423,12 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     const { db } = await openProcess();
     const isFree = async () => (await hf.lock('b').tryRun(() => {})).ran;
     let wasFree: boolean | undefined;
-    const failing = db.withLock('a', async (within) => {
+    const failing = db.withLock('a', async (outer) => {
       const fail = async (): Promise<void> => {
-        await within.query('select 1 / 0').catch(() => {});
+        await outer.query('select 1 / 0').catch(() => {});
         wasFree = await isFree();
       };
-      await db.withLock('b', fail, { within });
+      await db.withLock('b', fail, { tx: outer });
     });
     await expect(failing).rejects.toThrow('rolled the transaction back');
     expect(wasFree).toBe(false);
@@ -434,16 +436,18 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
 
   it('prevents the commit if a rollback to an earlier savepoint has released it', async () => {
     const { db } = await openProcess();
-    const careless = db.withLock('a', async (within) => {
-      await within.query('savepoint s');
-      await db.withLock('b', (tx) => tx.query('rollback to s').then(() => insert(tx)), { within });
+    const careless = db.withLock('a', async (outer) => {
+      await outer.query('savepoint s');
+      await db.withLock('b', (tx) => tx.query('rollback to s').then(() => insert(tx)), {
+        tx: outer,
+      });
     });
     await expect(careless).rejects.toThrow('has released "b"');
-    const again = db.withLock('a', async (within) => {
-      await within.query('savepoint s');
-      await db.withLock('b', insertAnn, { within });
-      await within.query('rollback to s');
-      await db.withLock('b', () => insert(admin, 'without the lock'), { within });
+    const again = db.withLock('a', async (outer) => {
+      await outer.query('savepoint s');
+      await db.withLock('b', insertAnn, { tx: outer });
+      await outer.query('rollback to s');
+      await db.withLock('b', () => insert(admin, 'without the lock'), { tx: outer });
     });
     await expect(again).rejects.toThrow('has released "b"');
     expect(await customers()).toEqual([]);
@@ -451,8 +455,10 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
 
   it('is still held after the work has changed its role', async () => {
     const { db } = await openProcess();
-    await db.withLock('a', (within) =>
-      db.withLock('b', insertAnn, { within }).then(() => within.query('set local role pg_monitor')),
+    await db.withLock('a', (outer) =>
+      db
+        .withLock('b', insertAnn, { tx: outer })
+        .then(() => outer.query('set local role pg_monitor')),
     );
     expect(await customers()).toEqual(['ann']);
   });
@@ -463,8 +469,8 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
       insert(tx, 'debit')
         .then(() => pause(300))
         .then(() => insert(tx, 'credit'));
-    const forgetful = (within: pg.PoolClient) =>
-      pause(150, void db.withLock('b', transfer, { within }).catch(() => {}));
+    const forgetful = (outer: pg.PoolClient) =>
+      pause(150, void db.withLock('b', transfer, { tx: outer }).catch(() => {}));
     await expect(own.lock('a').run((grant) => db.enter(grant, forgetful))).rejects.toThrow(
       'await it',
     );
@@ -474,9 +480,9 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
   it('takes no further locks in the server when it is joined again', async () => {
     const { db } = await openProcess();
     const count = 'select from pg_locks where pid = pg_backend_pid()';
-    await db.withLock('a', async (within) => {
-      for (let at = 0; at < 100; at++) await db.withLock('b', insertAnn, { within });
-      expect((await within.query(count)).rowCount).toBeLessThan(50);
+    await db.withLock('a', async (outer) => {
+      for (let at = 0; at < 100; at++) await db.withLock('b', insertAnn, { tx: outer });
+      expect((await outer.query(count)).rowCount).toBeLessThan(50);
     });
   });
 
@@ -486,9 +492,9 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
       from: string,
       to: string,
     ) =>
-      db.withLock(from, async (within) => {
-        await insert(within, 'debit').then(() => pause(300));
-        await db.withLock(to, (tx) => insert(tx, 'credit'), { within });
+      db.withLock(from, async (outer) => {
+        await insert(outer, 'debit').then(() => pause(300));
+        await db.withLock(to, (tx) => insert(tx, 'credit'), { tx: outer });
       });
     const [one, other] = await Promise.all([openProcess(), openProcess()]);
     const outcomes = await Promise.allSettled([transfer(one, 'a', 'b'), transfer(other, 'b', 'a')]);
@@ -498,19 +504,19 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
     expect(await customers()).toEqual(['debit', 'credit']);
   });
 
-  it('is refused above `read committed`, in a foreign transaction, and beyond 100 names', async () => {
+  it('is refused above `read committed`, in a foreign transaction, and beyond 1,000 names', async () => {
     const [{ db }, { db: strict }] = await Promise.all([
       openProcess(),
       openProcess({ isolation: 'serializable' }),
     ]);
     await expect(
-      strict.withLock('a', (within) => strict.withLock('b', insertAnn, { within })),
+      strict.withLock('a', (outer) => strict.withLock('b', insertAnn, { tx: outer })),
     ).rejects.toThrow('all locks at once');
     await expect(
-      strict.withLock('a', (within) => db.withLock('b', insertAnn, { within })),
+      strict.withLock('a', (outer) => db.withLock('b', insertAnn, { tx: outer })),
     ).rejects.toThrow('fence(grant');
-    const many = db.withLock('a', async (within) => {
-      for (let at = 0; at <= 100; at++) await db.withLock(`row/${at}`, () => {}, { within });
+    const many = db.withLock('a', async (outer) => {
+      for (let at = 0; at < 1_000; at++) await db.withLock(`row/${at}`, () => {}, { tx: outer });
     });
     await expect(many).rejects.toMatchObject({ code: 'resource-exhausted' });
   });
@@ -523,8 +529,8 @@ describe.skipIf(!hasPostgres)('honest mistakes', () => {
     onTestFinished(() => tx.release(true));
     await tx.query('begin');
     await hf.lock('a').run(async (grant) => {
-      await expect(db.fence(grant, { within: (sql) => ({ sql }) })).rejects.toThrow('must run');
-      await db.fence(grant, { within: (sql) => tx.query(sql) });
+      await expect(db.fence(grant, { tx: (sql) => ({ sql }) })).rejects.toThrow('must run');
+      await db.fence(grant, { tx: (sql) => tx.query(sql) });
     });
   });
 
@@ -560,7 +566,7 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
     onTestFinished(() => paused.release(true));
     await paused.query('begin');
     await hf.lock('a').run(async (grant) => {
-      await db.fence(grant, { within: paused });
+      await db.fence(grant, { tx: paused });
       const foreign = { lock: 'a', token: grant.token + 1, authorityName: 'other' };
       await expect(next.fence(foreign, { wait: '300ms' })).rejects.toThrow();
       await paused.query('select 1');
@@ -603,7 +609,7 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
     await hf.lock('a').run(async (grant) => {
       const slow = db.enter(grant, (tx) => pause(1_600).then(() => insert(tx)));
       await pause(100);
-      await Promise.all([slow, db.enter(grant, insert), other.enter(grant, insert)]);
+      await Promise.all([slow, db.enter(grant, insertAnn), other.enter(grant, insertAnn)]);
     });
     expect(await customers()).toHaveLength(3);
   });

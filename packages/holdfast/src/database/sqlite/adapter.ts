@@ -27,6 +27,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements DatabaseAdapter<
   readonly name = 'sqlite';
   readonly pool: object;
   readonly poolSize = 1;
+  readonly tracksChanges = false;
   readonly #connection: Connection;
   readonly #open = new WeakMap<D, { connection: Connection; ensureOpen(): void }>();
   #hasTable = false;
@@ -67,7 +68,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements DatabaseAdapter<
     const connection = isDatabase(own) ? new Connection(own) : undefined;
     if (!connection?.isInTransaction || connection.findFile() !== this.#connection.findFile()) {
       throw invalidArgument(
-        'within: expected a connection to the guarded file, after its `begin immediate`',
+        'tx: expected a connection to the guarded file, after its `begin immediate`',
       );
     }
     // A deferred transaction has no lock before its first write.

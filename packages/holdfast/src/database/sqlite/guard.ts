@@ -1,6 +1,8 @@
 /** Opens the guard for SQLite. */
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import { type DatabaseGuard, type DatabaseGuardOptions, guardDatabase } from '../guard.ts';
+import { adapterSource } from '../adapter/dialect.ts';
+import { type DatabaseGuard, openGuard } from '../guard.ts';
+import { checkDatabaseOptions, type DatabaseGuardOptions } from '../options.ts';
 import { SqliteAdapter } from './adapter.ts';
 import { Connection, isDatabase, type SqliteDatabase } from './connection.ts';
 
@@ -16,6 +18,7 @@ export async function guardSqlite<D extends SqliteDatabase>(
   open: () => D,
   options: DatabaseGuardOptions = {},
 ): Promise<DatabaseGuard<D>> {
+  checkDatabaseOptions(options, {});
   const connection = openConnection(open);
   const file = connection.findFile() ?? connection;
   const pool = pools.get(file) ?? new Set();
@@ -27,9 +30,8 @@ export async function guardSqlite<D extends SqliteDatabase>(
   };
   try {
     connection.database.exec('pragma busy_timeout = 0');
-    const guard = await guardDatabase(new SqliteAdapter<D>(connection, pool), options);
-    const close = () => guard.close().then(disconnect);
-    return { ...guard, close, [Symbol.asyncDispose]: close };
+    const adapter = Object.assign(new SqliteAdapter<D>(connection, pool), { close: disconnect });
+    return await openGuard(adapterSource(adapter), options);
   } catch (error) {
     disconnect();
     throw error;

@@ -1,4 +1,4 @@
-/** Claims beside a transaction that holds their name with `hold_name`. */
+/** Claims beside a transaction that holds their name with `hold_names`. */
 import type pg from 'pg';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { runCommand } from '../../../../../test/support/commands.ts';
@@ -52,8 +52,11 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     const tx = await connectPg(url);
     const take = async () => {
       await tx.query('begin');
-      const { rows } = await tx.query('select holdfast.hold_name($1, 100, $2)', [name, IDLE_MS]);
-      expect(rows[0].hold_name).not.toBeNull();
+      const { rows } = await tx.query('select holdfast.hold_names(array[$1], 100, $2)', [
+        name,
+        IDLE_MS,
+      ]);
+      expect(rows[0].hold_names).not.toBeNull();
     };
     await take();
     return { name, tx, take };
@@ -127,8 +130,8 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     const readers = Promise.all([lock.acquire('read'), lock.acquire('read')]);
     await expect.poll(() => statesOf(name)).toBe('waiting waiting');
     await tx.query('commit');
-    const { rows } = await tx.query('select holdfast.hold_name($1, 100, 1000)', [name]);
-    expect(rows).toEqual([{ hold_name: null }]);
+    const { rows } = await tx.query('select holdfast.hold_names(array[$1], 100, 1000)', [name]);
+    expect(rows).toEqual([{ hold_names: null }]);
     await within(readers, 'the grants', 1_000);
   });
 

@@ -172,16 +172,17 @@ export function ensureComparable(
     refuse(grant, new HoldfastError('wrong-lock', text));
   }
   if (!authority || !known.authority || authority === known.authority) return;
-  refuse(grant, new HoldfastError('wrong-lock', otherAuthority(authority, known.authority)));
+  refuse(grant, otherAuthorityError(authority, known.authority));
 }
 
-function otherAuthority(granted: string, known: string): string {
-  return (
+export function otherAuthorityError(granted: string, known: string): HoldfastError {
+  return new HoldfastError(
+    'wrong-lock',
     `the grant is of the authority ${granted}, and ${known} was here before: their tokens cannot be compared. ` +
-    'Does this process use another directory or URL for its locks than the others? Then connect to theirs, and pass that client to the guard as `hf`. In tests, give each engine in memory a fresh resource. ' +
-    `Has a client invented the name ${known}? Then remove it (docs/reference/guards.md, "Removing a mark"). ` +
-    'To move to another store, copy the old one: holdfast copy OLD NEW. ' +
-    `Only if the store of ${known} is lost for good, let the new one take its place: holdfast adopt STORE ${known}`
+      'Does this process use another directory or URL for its locks than the others? Then connect to theirs, and pass that client to the guard as `hf`. In tests, give each engine in memory a fresh resource. ' +
+      `Has a client invented the name ${known}? Then remove it (docs/reference/guards.md, "Removing a mark"). ` +
+      'To move to another store, copy the old one: holdfast copy OLD NEW. ' +
+      `Only if the store of ${known} is lost for good, let the new one take its place: holdfast adopt STORE ${known}`,
   );
 }
 

@@ -6,12 +6,23 @@ import { compile } from '../../orms/kysely.ts';
 import type { Connection, Driver, StatementGate } from '../driver.ts';
 import { streamError } from '../statements.ts';
 
-export function kyselyDriver({ pool, poolSize, provide, wrap }: KyselyBridge): Driver {
+export function kyselyDriver({
+  pool,
+  poolSize,
+  tracksChanges,
+  provide,
+  wrap,
+}: KyselyBridge): Driver {
   const adapt = (connection: Foreign): Connection => ({
     query: async (text) => (await connection.executeQuery(compile(text))).rows,
     wrap: (gate, transact) => wrap(checkedConnection(connection, gate), transact),
   });
-  return { pool, poolSize, borrow: (use) => provide((connection) => use(adapt(connection))) };
+  return {
+    pool,
+    poolSize,
+    tracksChanges,
+    borrow: (use) => provide((connection) => use(adapt(connection))),
+  };
 }
 
 function checkedConnection(connection: Foreign, gate: StatementGate): object {

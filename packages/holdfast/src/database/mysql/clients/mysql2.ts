@@ -33,7 +33,13 @@ export function poolDriver(pool: Foreign, wrap: Wrap): Driver {
   });
 }
 
-export function mysql2Driver({ pool, poolSize, acquire, wrap }: DriverBridge): Driver {
+export function mysql2Driver({
+  pool,
+  poolSize,
+  tracksChanges,
+  acquire,
+  wrap,
+}: DriverBridge): Driver {
   async function borrow<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
     const { connection, release } = await acquire();
     const broken = deferred<never>();
@@ -75,7 +81,7 @@ export function mysql2Driver({ pool, poolSize, acquire, wrap }: DriverBridge): D
       release(isBroken);
     }
   }
-  return { pool, poolSize, borrow };
+  return { pool, poolSize, tracksChanges, borrow };
 }
 
 type Start = (done: (error?: unknown, ...results: unknown[]) => void) => void;

@@ -8,7 +8,7 @@ import {
   type OrmTransaction,
   wrapInDrizzle,
 } from '../../orms/index.ts';
-import type { Driver } from '../transaction.ts';
+import type { Driver } from '../gate.ts';
 import { kyselyDriver } from './kysely.ts';
 import { bridgeDriver, poolDriver } from './pg.ts';
 import { postgresJsDriver } from './postgres-js.ts';
@@ -39,7 +39,7 @@ export async function chooseDriver(client: Foreign): Promise<Driver> {
     client ? 'unsupported' : 'invalid-argument',
     'expected a pool of pg, the sql of postgres.js, Drizzle on one of these, or Prisma, TypeORM, Sequelize, MikroORM, Kysely or Knex on PostgreSQL. ' +
       'The guard begins its own transactions, so it takes no open transaction, single connection or HTTP driver. ' +
-      'With another library, pass a pool of pg, and fence your own transactions with fence(grant, { within })',
+      'With another library, pass a pool of pg, and fence your own transactions with fence(grant, { tx })',
   );
 }
 

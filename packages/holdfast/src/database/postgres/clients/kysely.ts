@@ -8,27 +8,35 @@ import type { KyselyBridge } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { compile } from '../../orms/kysely.ts';
 import { unsuitableClient } from '../errors.ts';
-import type { Answer, Driver, Transaction } from '../transaction.ts';
+import type { Answer, Driver, StatementGate } from '../gate.ts';
 import { runOnConnection } from './pg.ts';
 
-export function kyselyDriver({ provide, wrap, pool, poolSize, reveal }: KyselyBridge): Driver {
+export function kyselyDriver({
+  provide,
+  wrap,
+  pool,
+  poolSize,
+  reveal,
+  tracksChanges,
+}: KyselyBridge): Driver {
   const wires = new WeakMap<object, EventEmitter>();
-  const transact = (transaction: Transaction) =>
+  const transact = (gate: StatementGate) =>
     provide(async (connection: Foreign) => {
       const execute = (sql: unknown) => connection.executeQuery(compile(sql));
       const wire = wires.get(connection) ?? (await findWire(execute));
       wires.set(connection, wire);
-      const send = (text: string) => readAnswer(wire, execute(text));
-      const stopListening = listen(wire, transaction);
+      const send = (text: string) =>
+        gate.transaction.unlessInterrupted(readAnswer(wire, execute(text)));
+      const stopListening = listen(wire, gate);
       // The pool closes a client that has had an error.
       const discard = (cause: unknown): void => {
-        transaction.interrupt(cause);
+        gate.transaction.interrupt(cause);
         wire.emit('error', new Error('the rollback has failed', { cause }));
       };
-      const checked = checkedConnection(connection, transaction);
-      await runOnConnection(transaction, { send, checked, discard }, wrap).finally(stopListening);
+      const checked = checkedConnection(connection, gate);
+      await runOnConnection(gate, { send, checked, discard }, wrap).finally(stopListening);
     });
-  return { transact, pool, poolSize, reveal };
+  return { transact, pool, poolSize, reveal, tracksChanges };
 }
 
 /** Kysely drops the rows of a text with several statements. The answer is the last value that arrives. */
@@ -63,7 +71,7 @@ async function findWire(send: (sql: unknown) => Promise<unknown>): Promise<Event
 }
 
 /** A client without a listener throws its error into the event of the protocol connection that has caused it. */
-function listen(wire: EventEmitter, { loseConnection, onNotice }: Transaction): () => void {
+function listen(wire: EventEmitter, { loseConnection, onNotice }: StatementGate): () => void {
   const { emit } = wire;
   wire.emit = (event, ...args) => {
     try {
@@ -81,14 +89,14 @@ function listen(wire: EventEmitter, { loseConnection, onNotice }: Transaction): 
   };
 }
 
-function checkedConnection(connection: Foreign, transaction: Transaction): object {
+function checkedConnection(connection: Foreign, gate: StatementGate): object {
   const check = ({ sql }: Foreign): void => {
-    const refusal = transaction.checkStatement(sql);
+    const refusal = gate.checkStatement(sql);
     if (refusal) throw refusal;
   };
   return {
     async executeQuery(query: Foreign, ...rest: unknown[]) {
-      if (transaction.isLibraryControl(query.sql)) return { rows: [] };
+      if (gate.isLibraryControl(query.sql)) return { rows: [] };
       check(query);
       return await connection.executeQuery(query, ...rest);
     },

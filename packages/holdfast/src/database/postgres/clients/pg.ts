@@ -9,14 +9,15 @@ import { invalidArgument } from '../../../model/errors.ts';
 import type { DriverBridge, Wrap } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { hasTriedToEnd } from '../../orms/index.ts';
+import type { WorkHooks } from '../../work-hooks.ts';
 import { unsuitableClient } from '../errors.ts';
-import type { Driver, Query, Transaction } from '../transaction.ts';
+import type { Answer, Driver, OpenConnection, Query, StatementGate } from '../gate.ts';
 
 export interface BorrowedConnection {
-  /** Sends a text of the guard, which may have several statements. */
+  /** Sends a text of the guard, which may have several statements. Rejects as soon as the transaction is interrupted. */
   readonly send: Query;
   readonly isBusy?: () => boolean;
-  /** The connection for the work. It passes each statement to `Transaction.checkStatement` first. */
+  /** The connection for the work. It passes each statement to `StatementGate.checkStatement` first. */
   readonly checked: Foreign;
   /** Keeps the pool from using the connection again. */
   discard(error: unknown): void;
@@ -24,9 +25,9 @@ export interface BorrowedConnection {
 
 export function poolDriver(pool: Foreign, wrap?: Wrap): Driver {
   if (!pool.listeners('acquire').includes(outliveErrors)) pool.on('acquire', outliveErrors);
-  const transact = async (transaction: Transaction): Promise<void> => {
+  const transact = async (gate: StatementGate): Promise<void> => {
     const client = await pool.connect();
-    await runOnClient(transaction, client, { wrap, release: (broken) => client.release(broken) });
+    await runOnClient(gate, client, { wrap, release: (broken) => client.release(broken) });
   };
   return { transact, pool, poolSize: pool.options?.max, reveal: () => pool };
 }
@@ -41,16 +42,23 @@ function outliveErrors(client: EventEmitter): void {
 
 function ignore(): void {}
 
-export function bridgeDriver({ acquire, wrap, pool, poolSize, reveal }: DriverBridge): Driver {
-  const transact = async (transaction: Transaction): Promise<void> => {
+export function bridgeDriver({
+  acquire,
+  wrap,
+  pool,
+  poolSize,
+  reveal,
+  tracksChanges,
+}: DriverBridge): Driver {
+  const transact = async (gate: StatementGate): Promise<void> => {
     const { connection, release } = await acquire();
-    await runOnClient(transaction, connection, { wrap, release });
+    await runOnClient(gate, connection, { wrap, release });
   };
-  return { transact, pool, poolSize, reveal };
+  return { transact, pool, poolSize, reveal, tracksChanges };
 }
 
 async function runOnClient(
-  transaction: Transaction,
+  gate: StatementGate,
   client: Foreign,
   { wrap, release }: { readonly wrap: Wrap | undefined; release(isBroken: boolean): void },
 ): Promise<void> {
@@ -58,68 +66,70 @@ async function runOnClient(
   const discard = (): void => {
     isBroken = true;
   };
-  const send = async (text: string) =>
-    [await client.query(text)].flat().findLast(({ rows }) => rows.length > 0)?.rows[0].answer;
+  const send: Query = (text) =>
+    new Promise((resolve, reject) => {
+      gate.transaction.onInterruption(reject);
+      client.query(text).then((results: Foreign) => resolve(findAnswer(results)), reject);
+    });
   const isBusy = (): boolean => client.readyForQuery === false;
   // If the connection fails between two queries, the client emits an event, which would otherwise end the process.
-  client.on('error', transaction.loseConnection);
-  client.on('notice', transaction.onNotice);
+  client.on('error', gate.loseConnection);
+  client.on('notice', gate.onNotice);
   try {
-    const checked = checkedClient(client, transaction);
-    await runOnConnection(transaction, { send, isBusy, checked, discard }, wrap);
+    const checked = checkedClient(client, gate);
+    await runOnConnection(gate, { send, isBusy, checked, discard }, wrap);
   } finally {
-    if (!isBroken) client.off('error', transaction.loseConnection);
-    client.off('notice', transaction.onNotice);
+    if (!isBroken) client.off('error', gate.loseConnection);
+    client.off('notice', gate.onNotice);
     release(isBroken);
   }
 }
 
-export async function runOnConnection(
-  transaction: Transaction,
+function findAnswer(results: Foreign): Answer {
+  return [results].flat().findLast((result) => result?.rows?.length > 0)?.rows[0].answer;
+}
+
+export function runOnConnection(
+  gate: StatementGate,
   connection: BorrowedConnection,
   wrap: Wrap | undefined,
-): Promise<void> {
-  if (!transaction.isOpening) return;
-  if (!wrap) return await transact(transaction, connection, connection.checked);
+): Promise<unknown> {
+  if (gate.transaction.isInterrupted) return Promise.resolve();
+  if (!wrap) return transact(gate, connection, { tx: connection.checked });
   let outcome: Promise<void> | undefined;
-  const work = async (tx: Foreign): Promise<void> => {
-    if (!transaction.hasLibraryBegun)
-      throw unsuitableClient('it sends its statements past the guard');
-    outcome = transact(transaction, connection, tx);
+  const work = async (tx: Foreign, hooks?: WorkHooks): Promise<void> => {
+    if (!gate.hasLibraryBegun) throw unsuitableClient('it sends its statements past the guard');
+    outcome = transact(gate, connection, { tx, hooks });
     await outcome;
   };
   // Knex settles before the work has ended if the work calls `commit` or `rollback`.
-  await wrap(connection.checked, work).finally(() => outcome);
+  return wrap(connection.checked, work).finally(() => outcome);
 }
 
-async function transact(transaction: Transaction, connection: BorrowedConnection, tx: Foreign) {
-  const { opening, closing } = transaction.plan;
-  const send = (...texts: string[]) =>
-    transaction.unlessInterrupted(connection.send(texts.join('; ')));
-  const ensureUsable = (): void => {
+async function transact(
+  gate: StatementGate,
+  { send, isBusy, discard }: BorrowedConnection,
+  { tx, hooks }: Pick<OpenConnection, 'tx' | 'hooks'>,
+): Promise<void> {
+  const { opening, closing } = gate.script;
+  const finish = (): undefined => {
     if (hasTriedToEnd(tx)) throw controlError('commit or rollback');
   };
   try {
-    const answer = await send('begin', ...opening);
-    await transaction.lend({
-      tx,
-      query: send,
-      answer,
-      isBusy: connection.isBusy,
-      finish: ensureUsable,
-    });
-    await send(...closing, 'commit');
+    const answer = await send(['begin', ...opening].join('; '));
+    await gate.lend({ tx, hooks, query: send, answer, isBusy, finish });
+    await send([...closing, 'commit'].join('; '));
   } catch (error) {
-    await send('rollback').catch(connection.discard);
+    await send('rollback').catch(discard);
     throw error;
   }
 }
 
-function checkedClient(client: Foreign, transaction: Transaction): Foreign {
+function checkedClient(client: Foreign, gate: StatementGate): Foreign {
   const query = (...args: Foreign[]): unknown => {
     const text = args[0]?.text ?? args[0];
-    if (transaction.isLibraryControl(text)) return answer(args, undefined);
-    const refusal = transaction.checkStatement(text);
+    if (gate.isLibraryControl(text)) return answer(args, undefined);
+    const refusal = gate.checkStatement(text);
     return refusal ? answer(args, refusal) : client.query(...args);
   };
   const own: Foreign = { query, release: refuseRelease, end: refuseRelease };

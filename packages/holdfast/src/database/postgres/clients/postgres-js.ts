@@ -2,19 +2,22 @@
  * Runs a transaction of postgres.js. After a connection has failed, this client sends the statements of its transaction
  * on the next connection, or ends the process. So nothing may reach it from then on, not even its own rollback.
  */
+
 import { readFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { finished } from 'node:stream/promises';
+import { endedError } from '../../errors.ts';
 import type { Wrap } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
-import { endedError, findServerError } from '../errors.ts';
-import type { Driver, Transaction } from '../transaction.ts';
+import { awaitEach } from '../../work-hooks.ts';
+import { findServerError } from '../errors.ts';
+import type { Driver, StatementGate } from '../gate.ts';
 
 export function postgresJsDriver(sql: Foreign, wrap: Wrap = (tx, work) => work(tx)): Driver {
-  const transact = async (transaction: Transaction): Promise<void> => {
+  const transact = async (gate: StatementGate): Promise<void> => {
     let hasBegun = false;
     const begin = async (): Promise<void> => {
-      const connection = new Connection(transaction);
+      const connection = new Connection(gate);
       try {
         await sql.begin((tx: Foreign) => {
           hasBegun = true;
@@ -70,19 +73,19 @@ function toPgSettings({
 }
 
 class Connection {
-  readonly #transaction: Transaction;
+  readonly #gate: StatementGate;
   readonly #savepoints: Promise<unknown>[] = [];
   /** A statement beside a running `copy` would fail the transaction. */
   #copies = 0;
   #isClosed = false;
   #failure: unknown;
 
-  constructor(transaction: Transaction) {
-    this.#transaction = transaction;
+  constructor(gate: StatementGate) {
+    this.#gate = gate;
   }
 
   async run(tx: Foreign, wrap: Wrap): Promise<void> {
-    const { opening, closing } = this.#transaction.plan;
+    const { opening, closing } = this.#gate.script;
     const query = async (text: string) => {
       // Without `values`, the client may transform the names of columns.
       const rows = await this.#intercept(tx.unsafe(text).values(), () => undefined);
@@ -95,7 +98,13 @@ class Connection {
       // The client ends a failed savepoint with a statement, which must be sent before the transaction ends.
       const endSavepoints = () => Promise.allSettled(this.#savepoints);
       const work = (own: Foreign) =>
-        this.#transaction.lend({ tx: own, query, answer, isBusy, finish: endSavepoints });
+        this.#gate.lend({
+          tx: own,
+          query,
+          answer,
+          isBusy,
+          finish: endSavepoints,
+        });
       await wrap(this.#checked(tx), work).finally(endSavepoints);
       for (const text of closing) await query(text);
     } catch (error) {
@@ -119,7 +128,7 @@ class Connection {
     const isFatal = error?.severity === 'FATAL';
     if (!isFatal && !error?.syscall && !String(error?.code).startsWith('CONNECTION_')) return;
     this.#isClosed = true;
-    this.#transaction.loseConnection(error);
+    this.#gate.loseConnection(error);
   }
 
   async #hangIfClosed(): Promise<void> {
@@ -128,7 +137,7 @@ class Connection {
 
   #checked(tx: Foreign): Foreign {
     const check = (query: Foreign) =>
-      this.#intercept(query, (text) => this.#transaction.checkStatement(text));
+      this.#intercept(query, (text) => this.#gate.checkStatement(text));
     const own: Foreign = {
       unsafe: (...args: Foreign[]) => check(tx.unsafe(...args)),
       file: (...args: Foreign[]) => readFirst(tx.file(...args), args[0], own.unsafe('').handler),
@@ -148,19 +157,20 @@ class Connection {
   }
 
   #refuse(statement: string): never {
-    throw this.#transaction.checkStatement(statement);
+    throw this.#gate.checkStatement(statement);
   }
 
   /** The work of a savepoint gets a separate `sql`. */
   async #savepoint(tx: Foreign, args: Foreign[]): Promise<unknown> {
-    const refusal = this.#transaction.checkStatement('savepoint');
+    const refusal = this.#gate.checkStatement('savepoint');
     if (refusal) throw refusal;
     const work = args[0]?.raw ? (sql: Foreign) => sql(...args) : args.at(-1);
+    const run = async (inner: Foreign) => await awaitEach(work(this.#checked(inner)));
     const savepoint = tx.savepoint((inner: Foreign) =>
-      awaitWork(() => work(this.#checked(inner))).finally(() => this.#hangIfClosed()),
+      run(inner).finally(() => this.#hangIfClosed()),
     );
     this.#savepoints.push(savepoint);
-    return await this.#transaction.unlessInterrupted(savepoint);
+    return await this.#gate.transaction.unlessInterrupted(savepoint);
   }
 
   /** The client sends a query with its `handler` when it is awaited, which may be long after it was created. */
@@ -198,12 +208,6 @@ function textOf(query: Foreign): string {
     value instanceof query.constructor ? textOf(value) : ' ';
   const inserted = (value: Foreign): string => [value].flat().map(fragment).join(' ');
   return String.raw({ raw: query.strings }, ...query.args.map(inserted));
-}
-
-/** Work may return an array of queries, as with `sql.begin`. They are sent only when they are awaited. */
-export async function awaitWork<T>(work: () => T | PromiseLike<T>): Promise<T> {
-  const result = work();
-  return (await (Array.isArray(result) ? Promise.all(result) : result)) as T;
 }
 
 /** Reads the file before the check. The client would read it between the check and the sending. */

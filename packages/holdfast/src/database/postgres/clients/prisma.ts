@@ -3,15 +3,15 @@
 import type { Foreign } from '../../orms/foreign.ts';
 import { transactWithPrisma } from '../../orms/prisma.ts';
 import { findServerError } from '../errors.ts';
-import type { Answer, Driver, Transaction } from '../transaction.ts';
+import type { Answer, Driver, StatementGate } from '../gate.ts';
 
 export function prismaDriver(prisma: Foreign): Driver {
-  const transact = async (transaction: Transaction): Promise<void> => {
-    const { opening, closing } = transaction.plan;
+  const transact = async (gate: StatementGate): Promise<void> => {
+    const { opening, closing } = gate.script;
     const ownTexts = new Set<unknown>();
     const running = new Set<Promise<unknown>>();
     const intercept = async (text: unknown, send: () => Promise<unknown>): Promise<unknown> => {
-      const refusal = !ownTexts.has(text) && transaction.checkStatement(text);
+      const refusal = !ownTexts.has(text) && gate.checkStatement(text);
       if (refusal) throw refusal;
       const operation = send();
       running.add(operation);
@@ -26,14 +26,14 @@ export function prismaDriver(prisma: Foreign): Driver {
         let answer: Answer;
         for (const text of opening) answer = (await query(text)) ?? answer;
         // A nested write has several statements, and Prisma would send the rest of them after the rollback.
-        await transaction
+        await gate
           .lend({ tx, query, answer, isBusy: () => running.size > 0 })
           .finally(() => Promise.allSettled(running));
         for (const text of closing) await query(text);
       } catch (error) {
         // Prisma does not tell whether its connection has failed.
         const isConnected = await query('select 1').then(() => true, isAborted);
-        if (!isConnected) transaction.loseConnection(error);
+        if (!isConnected) gate.loseConnection(error);
         throw error;
       }
     };

@@ -5,27 +5,24 @@
 import type { Clock } from '../../../base/clock.ts';
 import { HoldfastError } from '../../../model/errors.ts';
 import { databaseError, findServerError, unsuitableClient } from '../errors.ts';
+import type { Answer, Driver, Query } from '../gate.ts';
+import { runScript } from '../gate.ts';
 import { literal } from '../literal.ts';
-import { type Answer, type Driver, type Query, Transaction } from '../transaction.ts';
 
-const OPENING_MS_MAX = 60_000;
 const TRANSACTION_ID = 'select pg_catalog.pg_current_xact_id()::text as answer';
-const ISOLATION = `select pg_catalog.current_setting('transaction_isolation') as answer`;
+const SETTINGS = `select pg_catalog.json_build_object('role', pg_catalog.current_setting('role'),
+  'isolation', pg_catalog.current_setting('transaction_isolation'))::text as answer`;
 const REFUSAL = `do $$ begin raise exception using errcode = 'HF001', detail = '{}',
   message = 'holdfast checks that its client reports errors; nothing is wrong'; end $$`;
 
-/** Returns the isolation level of the client's transactions. Errors: `unsupported`, and those of the database. */
-export async function probeClient(driver: Driver, clock: Clock): Promise<Answer> {
-  const plan = {
-    opening: [TRANSACTION_ID],
-    closing: [],
-    clock,
-    idleMs: 0,
-    openingMsMax: OPENING_MS_MAX,
-  };
+/** Returns the settings with which the client's transactions begin. Errors: `unsupported`, and those of the database. */
+export async function probeClient(
+  driver: Driver,
+  clock: Clock,
+): Promise<{ isolation: string; role: string }> {
   const ids: Answer[] = [];
   const transact = <T>(work: (query: Query) => Promise<T>) =>
-    new Transaction(plan).run(driver, async ({ query, answer }) => {
+    runScript(driver, { clock, opening: [TRANSACTION_ID] }, async ({ query, answer }) => {
       ids.push(answer);
       if (!answer || answer !== (await query(TRANSACTION_ID))) {
         throw unsuitableClient('its statements do not share a transaction');
@@ -41,7 +38,7 @@ export async function probeClient(driver: Driver, clock: Clock): Promise<Answer>
     return error;
   };
   try {
-    const isolation = await transact((query) => query(ISOLATION));
+    const settings = await transact((query) => query(SETTINGS));
     const own = new Error('the probe rolls back');
     const rollback = await fail(() => Promise.reject(own));
     const refusal = await fail((query) => query(REFUSAL));
@@ -58,7 +55,7 @@ export async function probeClient(driver: Driver, clock: Clock): Promise<Answer>
     if (!HoldfastError.is(refusal, 'stale') || findServerError(refusal)?.detail !== '{}') {
       throw unsuitableClient('it does not report the errors of the database', refusal);
     }
-    return isolation;
+    return JSON.parse(settings!);
   } catch (error) {
     throw databaseError(error);
   }

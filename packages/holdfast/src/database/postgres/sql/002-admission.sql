@@ -3,7 +3,8 @@
 -- Transactions of the guard take these advisory locks, whose keys are hashes with different seeds:
 --   1214, of the name:  shared under a lease, and exclusive for a transaction lock
 --   1216, of the mark:  shared for a reader, and otherwise exclusive
---   1217, of the mark and the authority:  shared, with the token mixed in. It only tells others which holder this is.
+--   1217 and 1218:  shared. They only tell others which holder this is; see show_holder.
+--   1219, of a key in the table `work`:  exclusive
 
 -- Identifies the present transaction for cancel_statement.
 create function holdfast_guard.backend_id() returns text language sql stable as $body$
@@ -16,23 +17,47 @@ language sql set search_path = pg_catalog, pg_temp as $body$
   where concat(pid, '/', extract(epoch from xact_start)) = backend_id and state = 'active'
 $body$;
 
+-- Evaluates an expression under another role, and then returns to the present one. It has only the rights of its caller,
+-- who could set that role too. In separate statements, a parallel query of the work could run under the wrong role.
+create function holdfast_guard.evaluate_as(other_role text, expression text) returns text language plpgsql as $body$
+declare
+  present_role text := pg_catalog.current_setting('role');
+  answer text;
+begin
+  perform pg_catalog.set_config('role', other_role, true);
+  execute pg_catalog.concat('select (', expression, ')::text') into answer;
+  perform pg_catalog.set_config('role', present_role, true);
+  return answer;
+end
+$body$;
+
 -- Sets the limits that end a transaction whose process is paused or gone:
 -- - idle_in_transaction_session_timeout, for a process that is paused between statements;
 -- - tcp_user_timeout, for a process that is paused while it reads a large result;
 -- - client_connection_check_interval, which Windows lacks, for a process that dies during a long statement;
--- - lock_timeout, for a nested transaction that waits for a row of its caller, where PostgreSQL sees no cycle.
+-- - lock_timeout, for a nested transaction that waits for a row of its caller, where PostgreSQL sees no cycle. It is
+--   at least ten seconds, so that a short TTL does not fail ordinary waits for a row.
 create function holdfast_guard.limit_idle(idle_ms integer) returns text language sql as $body$
   select pg_catalog.concat(pg_catalog.set_config('idle_in_transaction_session_timeout', idle_ms::text, true),
     pg_catalog.set_config('tcp_user_timeout', idle_ms::text, true),
     case when pg_catalog.textne(pg_catalog.current_setting('dynamic_shared_memory_type'), 'windows')
       then pg_catalog.set_config('client_connection_check_interval', '1000', true) end,
     case when pg_catalog.texteq(pg_catalog.current_setting('lock_timeout'), '0')
-      then pg_catalog.set_config('lock_timeout', idle_ms::text, true) end)
+      then pg_catalog.set_config('lock_timeout', greatest(idle_ms, 10000)::text, true) end)
 $body$;
 
 -- Orders holders by token and generation.
 create function holdfast_guard.rank_of(token bigint, generation bigint) returns bigint language sql immutable as $body$
   select pg_catalog.int8or(pg_catalog.int8shl(token, 8), least(generation, 255))
+$body$;
+
+-- Shows a holder in pg_locks, because others cannot read its mark before the commit. The first key reveals its rank to the
+-- holders of the same authority, and the second to grants that name none. Any other advisory key could look like a rank,
+-- so the third confirms it, and ties it to the lock.
+create function holdfast_guard.show_holder(lock text, rank bigint, authority text) returns boolean language sql as $body$
+  select pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.int8xor(pg_catalog.hashtextextended(coalesce(authority, ''), 1217), rank))
+    and pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.int8xor(pg_catalog.hashtextextended('', 1217), rank))
+    and pg_catalog.pg_try_advisory_xact_lock_shared(pg_catalog.hashtextextended(pg_catalog.concat(rank, ' ', lock), 1218))
 $body$;
 
 -- Waits a moment for the transactions of earlier holders, and then ends their backends, whatever they are doing: they
@@ -43,13 +68,14 @@ create function holdfast_guard.make_way(
 ) returns boolean language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
   mark_key bigint := hashtextextended(lock, 1216);
-  holder_key bigint := hashtextextended(concat(lock, ' ', authority), 1217);
+  authority_key bigint := hashtextextended(coalesce(authority, ''), 1217);
+  own_rank bigint := holdfast_guard.rank_of(token, generation);
   usual_wait text;
 begin
   if (case when is_reader then pg_try_advisory_xact_lock_shared(mark_key) else pg_try_advisory_xact_lock(mark_key) end) then
     return true;
   end if;
-  perform pg_try_advisory_xact_lock_shared(holder_key # holdfast_guard.rank_of(token, generation));
+  perform holdfast_guard.show_holder(lock, own_rank, authority);
   begin
     usual_wait := current_setting('lock_timeout');
     perform set_config('lock_timeout', grace_ms::text, true);
@@ -64,7 +90,8 @@ begin
       and database = (select oid from pg_database where datname = current_database())
     group by pid
     having bool_or(key = mark_key and (mode = 'ExclusiveLock' or not is_reader))
-      and bool_or(key # holder_key between 0 and holdfast_guard.rank_of(token, generation) - 1)
+      and array_agg(key) && array_agg(hashtextextended(concat(key # authority_key, ' ', lock), 1218))
+        filter (where key # authority_key between 0 and own_rank - 1)
   ) earlier;
   return true;
 exception when insufficient_privilege then
@@ -119,10 +146,7 @@ begin
   end if;
   -- The mark is locked, so a new statement finds all that the earlier holders of this lock have stored.
   pinned := holdfast_guard.pin(name, namespace, authority);
-  -- These locks show this holder's token to `make_way`. There are two, because a later grant may or may not name its
-  -- authority.
-  setting := pg_try_advisory_xact_lock_shared(hashtextextended(concat(lock, ' ', pinned), 1217) # holdfast_guard.rank_of(token, generation))
-    and pg_try_advisory_xact_lock_shared(hashtextextended(lock || ' ', 1217) # holdfast_guard.rank_of(token, generation));
+  setting := holdfast_guard.show_holder(lock, holdfast_guard.rank_of(token, generation), pinned);
   has_readers := exists (select from holdfast_guard.reader r where r.resource = lock);
   if rule = 'read' then
     perform holdfast_guard.add_reader(present, token, generation, session);
@@ -161,6 +185,18 @@ begin
     insert into holdfast_guard.authority values (namespace, authority, clock_timestamp());
   end if;
   return authority;
+end
+$body$;
+
+-- Returns the authority that would keep this one out of a namespace, if there is one. Pins nothing.
+create function holdfast_guard.find_other_authority(namespace text, authority text) returns text
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
+begin
+  perform holdfast_guard.pin(namespace, namespace, authority);
+  raise exception using errcode = 'HF009', message = 'undo';
+exception
+  when sqlstate 'HF009' then return null;
+  when sqlstate 'HF005' then return holdfast_guard.pin(namespace, namespace, null);
 end
 $body$;
 

@@ -1,5 +1,5 @@
 -- Transaction locks. Where the engine is in this database, a transaction can hold a name without a lease: it has the
--- name's advisory lock in exclusive mode, and has found no claim (`hold_name` of the engine). It raises no mark, so a
+-- name's advisory lock in exclusive mode, and has found no claim (`hold_names` of the engine). It raises no mark, so a
 -- mark cannot refuse the lease holder before it. That holder is refused because its claim is gone.
 
 -- Notes that the engine of an authority is in this database. Returns whether transaction locks may be used.
@@ -27,7 +27,7 @@ begin
   end if;
   return true;
 exception when sqlstate 'HF005' then
-  -- Another authority is pinned. The admission of the first grant reports that to the user.
+  -- Another authority is pinned. The opening of the guard, or the admission of the first grant, reports that to the user.
   return false;
 end
 $body$;
@@ -50,21 +50,26 @@ create function holdfast_guard.advice_to_move(engine text) returns text language
     'update holdfast_guard.engine set schema = null, last_token = %I.last_token() where schema = %L', engine, engine)
 $body$;
 
--- Completes a transaction lock. `authority` is the result of the engine's hold_name: null if the name was not taken.
-create function holdfast_guard.hold(name text, engine text, authority text, idle_ms integer) returns text
+-- Completes transaction locks. `authority` is the result of the engine's hold_names: null if the names were not taken.
+create function holdfast_guard.hold(names text[], engine text, authority text, idle_ms integer) returns text
 language plpgsql strict security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
 declare
+  held text := current_setting('holdfast.held', true);
+  wanted text;
   setting text;
 begin
-  if not exists (select from holdfast_guard.engine e where e.authority = hold.authority and e.schema = engine
-    and e.authority = (select a.name from holdfast_guard.authority a
-      where a.namespace <= hold.name collate "C" and starts_with(hold.name, a.namespace) order by a.namespace desc, a.at limit 1)
-    and not exists (select from holdfast_guard.mark m where m.resource = hold.name and m.is_permanent))
-  then
-    raise exception using errcode = 'HF005', message = format('the lock %L belongs to another engine, or to a permanent token', name);
-  end if;
-  if idle_ms > 0 then setting := holdfast_guard.limit_idle(idle_ms); end if;
-  setting := set_config('holdfast.held', concat(current_setting('holdfast.held', true), '<', hashtextextended(name, 1214), '>'), true);
+  foreach wanted in array names loop
+    if not exists (select from holdfast_guard.engine e where e.authority = hold.authority and e.schema = engine
+      and e.authority = (select a.name from holdfast_guard.authority a
+        where a.namespace <= wanted collate "C" and starts_with(wanted, a.namespace) order by a.namespace desc, a.at limit 1)
+      and not exists (select from holdfast_guard.mark m where m.resource = wanted and m.is_permanent))
+    then
+      raise exception using errcode = 'HF005', message = format('the lock %L belongs to another engine, or to a permanent token', wanted);
+    end if;
+    held := concat(held, '<', hashtextextended(wanted, 1214), '>');
+  end loop;
+  setting := holdfast_guard.limit_idle(idle_ms);
+  setting := set_config('holdfast.held', held, true);
   return holdfast_guard.backend_id();
 end
 $body$;
@@ -75,7 +80,7 @@ create function holdfast_guard.is_holder(lock text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
 declare
   key bigint := hashtextextended(lock, 1214);
-  hold constant text := 'holdfast_guard.hold(text, text, text, integer)';
+  hold constant text := 'holdfast_guard.hold(text[], text, text, integer)';
 begin
   if strpos(current_setting('holdfast.held', true), concat('<', key, '>')) > 0 then
     return (has_function_privilege(session_user, hold, 'execute')

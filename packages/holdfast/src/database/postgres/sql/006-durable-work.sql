@@ -5,8 +5,45 @@ create table holdfast_guard.work (key text collate "C" primary key, value text);
 create function holdfast_guard.begin_work(idle_ms integer) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
 begin
-  if idle_ms > 0 then perform holdfast_guard.limit_idle(idle_ms); end if;
+  perform holdfast_guard.limit_idle(idle_ms);
   return holdfast_guard.backend_id();
+end
+$body$;
+
+-- The holder of an advisory lock, if it waits for its client within a statement, where its idle limit does not count.
+-- `progress` changes whenever the client asks for more rows, or sends some.
+create function holdfast_guard.find_stalled(key bigint, out pid integer, out idle_ms bigint, out progress text)
+language sql set search_path = pg_catalog, pg_temp as $body$
+  select pg_stat_clear_snapshot();
+  with advisory as materialized (select * from pg_locks where locktype = 'advisory' and granted
+    and database = (select oid from pg_database where datname = current_database()))
+  select held.pid, idle.objid::bigint, concat_ws('/', held.pid, held.virtualtransaction, a.query_start,
+    (select c.bytes_processed from pg_stat_progress_copy c where c.pid = held.pid))
+  from advisory held join advisory idle on idle.pid = held.pid and idle.objsubid = 2 and idle.classid = 1215
+    join pg_stat_activity a on a.pid = held.pid and a.state = 'active' and a.wait_event = 'ClientRead'
+  where held.objsubid = 1 and (held.classid::bigint << 32 | held.objid::bigint) = key
+$body$;
+
+-- Waits for the transaction that has locked a key. A row has no newer holder who would end a paused one, so this function
+-- does, after the holder has stalled for its whole idle limit. It runs with the rights of its caller, like make_way.
+create function holdfast_guard.lock_work(wanted text, idle_ms integer) returns boolean
+language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $body$
+declare
+  key bigint := hashtextextended(wanted, 1219);
+  stalled record;
+begin
+  -- As with a transaction lock, this lock only publishes the idle limit in pg_locks.
+  perform pg_try_advisory_xact_lock_shared(1215, idle_ms);
+  if pg_try_advisory_xact_lock(key) then return true; end if;
+  select * into stalled from holdfast_guard.find_stalled(key);
+  begin
+    perform set_config('lock_timeout', stalled.idle_ms::text, true) where stalled.pid is not null;
+    perform pg_advisory_xact_lock(key);
+  exception when lock_not_available then
+    perform pg_terminate_backend(still.pid) from holdfast_guard.find_stalled(key) still where still.progress = stalled.progress;
+    raise;
+  end;
+  return true;
 end
 $body$;
 

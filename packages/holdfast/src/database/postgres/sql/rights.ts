@@ -8,13 +8,14 @@ import { ownerSql } from '../../../postgres/steps.ts';
 
 const APP_FUNCTIONS = [
   ...['admit', 'enter', 'forget', 'create_floor'],
-  ...['hold', 'pin_engine', 'refuse_copy', 'begin_test'],
+  ...['hold', 'pin_engine', 'refuse_copy', 'find_other_authority', 'begin_test'],
   ...['begin_work', 'swap_work', 'read_work', 'list_work', 'delete_work'],
 ];
 const PUBLIC_FUNCTIONS = [
   ...['mark_of', 'probe', 'require_pass', 'protect_statement', 'protect_row'],
   ...['protect', 'unprotect', 'lock_table', 'tables_of'],
-  ...['is_holder', 'make_way', 'rank_of', 'cancel_statement'],
+  ...['is_holder', 'make_way', 'rank_of', 'show_holder', 'cancel_statement'],
+  ...['evaluate_as', 'lock_work', 'find_stalled'],
 ];
 
 const SCHEMA = `(select oid from pg_catalog.pg_namespace where nspname = 'holdfast_guard')`;

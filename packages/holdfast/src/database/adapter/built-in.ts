@@ -1,0 +1,30 @@
+/** What the adapters of MySQL, SQLite and MongoDB can do beyond the public contract. */
+import type { LockGrant } from '../../guard/grants/verified-grant.ts';
+import type { Dialect, Text } from '../dialect.ts';
+import type { Admission } from '../transaction.ts';
+import type { WorkHooks } from '../work-hooks.ts';
+import type { DatabaseAdapter, TransactionScope } from './contract.ts';
+
+export interface BuiltInAdapter<Tx>
+  extends Omit<DatabaseAdapter<Tx>, 'transaction'>,
+    Partial<Pick<Dialect, 'tracksChanges' | 'outside' | 'close' | 'ensureSupports'>> {
+  /** Whether a newer holder ends the transactions of older ones. Work under a received grant may then be slow, too. */
+  readonly evicts?: boolean;
+  transaction(
+    body: (tx: Tx, hooks?: WorkHooks) => Promise<void>,
+    scope: BuiltInScope,
+  ): Promise<unknown>;
+  /** Locks the marks of an admission in this order, and returns their texts by key. It replaces `lockMark`. */
+  lockMarks?(tx: Tx, marks: readonly WantedMark[]): Promise<ReadonlyMap<string, Text>>;
+  /** Stores texts under keys that this transaction has locked. */
+  saveMarks?(tx: Tx, texts: ReadonlyMap<string, string>): Promise<unknown>;
+}
+
+export interface BuiltInScope extends TransactionScope, Pick<Admission, 'grants' | 'graceMs'> {}
+
+export interface WantedMark {
+  readonly key: string;
+  readonly grant: LockGrant;
+  /** Given only to an adapter that has `swapMark`, which must store this text as it locks the key. */
+  readonly raised?: string | undefined;
+}

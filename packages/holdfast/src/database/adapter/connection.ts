@@ -1,0 +1,140 @@
+/** Runs one transaction of the guard through an adapter. It begins by locking and raising the marks. */
+import { type LockGrant, refuse } from '../../guard/grants/verified-grant.ts';
+import { errorMessage, HoldfastError } from '../../model/errors.ts';
+import type { Connection, Text, Texts } from '../dialect.ts';
+import { lostCommitError } from '../errors.ts';
+import type { Admission, Transaction } from '../transaction.ts';
+import type { WorkHooks } from '../work-hooks.ts';
+import type { BuiltInAdapter } from './built-in.ts';
+import type { Marks } from './marks.ts';
+import { createTexts } from './texts.ts';
+
+export class AdapterConnection<Tx> implements Connection {
+  readonly #adapter: BuiltInAdapter<Tx>;
+  readonly #marks: Marks<Tx>;
+  readonly #transaction: Transaction;
+  /** A grant of each joined name. A savepoint undoes the marks of one admission together, so its names share one. */
+  readonly #joined = new Map<string, LockGrant>();
+  /** A keep-alive that is being sent must not count as a statement of the work. */
+  #keepAlive: 'none' | 'sending' | 'sent' = 'none';
+
+  constructor(adapter: BuiltInAdapter<Tx>, marks: Marks<Tx>, transaction: Transaction) {
+    this.#adapter = adapter;
+    this.#marks = marks;
+    this.#transaction = transaction;
+  }
+
+  get texts(): Texts {
+    return createTexts(this.#adapter, (request) => this.#run(request));
+  }
+
+  async transact(): Promise<void> {
+    const transaction = this.#transaction;
+    const { name } = this.#adapter;
+    const { grants, graceMs, idleMs } = transaction.plan;
+    const body = async (tx: Tx, hooks?: WorkHooks): Promise<void> => {
+      if (transaction.phase !== 'opening') {
+        const text = `${name}: \`transaction\` must call its body only once`;
+        throw new HoldfastError('unsupported', text, { outcome: 'unknown' });
+      }
+      transaction.ensureUsable();
+      if (grants.length > 0) await transaction.unlessInterrupted(this.#admitFirst(tx));
+      await transaction.lend(tx, hooks);
+    };
+    const ensureOpen = (): void => {
+      const refusal = this.#keepAlive !== 'sending' && transaction.checkStatement();
+      if (refusal) throw refusal;
+    };
+    try {
+      const { signal, openingMs: waitMs } = transaction;
+      await this.#adapter.transaction(body, {
+        ensureOpen,
+        signal,
+        waitMs,
+        idleMs,
+        grants,
+        graceMs,
+      });
+    } catch (cause) {
+      const isUnknown = transaction.phase === 'committing' && !HoldfastError.is(cause);
+      throw isUnknown ? lostCommitError(cause) : adapterError(name, cause);
+    }
+  }
+
+  aroundWork<T>(work: () => Promise<T>): Promise<T> {
+    return this.#adapter.aroundWork?.(this.#transaction.tx as Tx, work) ?? work();
+  }
+
+  /**
+   * The end of a received grant cannot be observed. Where no successor can end its transaction, only the idle limit keeps
+   * hung work from blocking all later holders. The guard stands in for a database that has no such limit.
+   */
+  keepAlive(silentMs: number): void {
+    const { grants, idleMs } = this.#transaction.plan;
+    const mayBeSilent = this.#adapter.evicts || grants.every(({ ensureHeld }) => ensureHeld);
+    if (mayBeSilent) void this.#sendKeepAlive();
+    else if (!this.#adapter.keepAlive && silentMs >= idleMs) {
+      const text = `the work under a received grant has begun no statement for ${idleMs} ms, and was rolled back: await slow things before enter, or raise idleTimeout`;
+      this.#transaction.interrupt(new HoldfastError('deadline-exceeded', text));
+    }
+  }
+
+  /** Leases hold the locks until the work settles, so the whole transaction can end at once. */
+  cancelStatement(): void {
+    this.#transaction.interrupt(this.#transaction.stopReason);
+  }
+
+  async admit({ grants }: Admission): Promise<void> {
+    await this.#run((tx) => this.#marks.raiseLate(tx, grants));
+    for (const { lockName } of grants) this.#joined.set(lockName, grants[0]!);
+  }
+
+  async findReleased(names: readonly string[]): Promise<Text> {
+    for (const grant of new Set(names.map((name) => this.#joined.get(name)!)))
+      if (!(await this.#run((tx) => this.#marks.isRaised(tx, grant)))) return grant.lockName;
+    return undefined;
+  }
+
+  async #admitFirst(tx: Tx): Promise<void> {
+    const { grants, rule } = this.#transaction.plan;
+    const grant = grants[0]!;
+    await this.#marks.raiseFirst(tx, grants, grant.isReader ? 'read' : rule);
+    if (rule === 'fence' || !grant.isReader) return;
+    if (this.#adapter.refuseWrites) return void (await this.#adapter.refuseWrites(tx));
+    const text = `${this.#adapter.name} cannot keep a reader from writing: acquire the lock for writing`;
+    refuse(grant, new HoldfastError('unsupported', text));
+  }
+
+  async #sendKeepAlive(): Promise<void> {
+    if (this.#keepAlive !== 'none') return;
+    try {
+      this.#transaction.ensureUsable();
+      this.#keepAlive = 'sending';
+      const answer = this.#adapter.keepAlive?.(this.#transaction.tx as Tx);
+      this.#keepAlive = 'sent';
+      await answer;
+    } catch {
+      // If the connection is lost, the next statement or the commit reports that.
+    } finally {
+      this.#keepAlive = 'none';
+    }
+  }
+
+  /** Runs statements of the guard. Unlike those of the user, they are not awaited after an interruption. */
+  async #run<T>(request: (tx: Tx) => Promise<T>): Promise<T> {
+    const transaction = this.#transaction;
+    try {
+      transaction.ensureUsable();
+      return await transaction.unlessInterrupted(request(transaction.tx as Tx));
+    } catch (error) {
+      throw adapterError(this.#adapter.name, error);
+    }
+  }
+}
+
+/** For a transaction that has not committed. An adapter that throws a `HoldfastError` knows the reason better. */
+export function adapterError(name: string, cause: unknown): HoldfastError {
+  if (HoldfastError.is(cause)) return cause;
+  const text = `${name}: the transaction has failed: ${errorMessage(cause)}`;
+  return new HoldfastError('unavailable', text, { cause });
+}

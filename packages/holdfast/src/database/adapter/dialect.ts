@@ -1,0 +1,126 @@
+/** The dialect of a database that keeps marks as texts in a table. The guard compares the tokens itself. */
+import type { LockGrant } from '../../guard/grants/verified-grant.ts';
+import type { Sweep } from '../../guard/marks/forgetting.ts';
+import { ensureComparable, otherAuthorityError } from '../../guard/marks/mark.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
+import type { Connection, Dialect, DialectHost, DialectSource, Limits } from '../dialect.ts';
+import type { Admission, Transaction } from '../transaction.ts';
+import type { BuiltInAdapter } from './built-in.ts';
+import { AdapterConnection, adapterError } from './connection.ts';
+import { findUnused, forgetMarks, Marks, pinAuthority, readAuthority } from './marks.ts';
+import { probeAdapter } from './probe.ts';
+
+/** Holders may wait behind a transaction of a sweep, so it must be short. */
+const SWEEP_LIMITS = { waitMs: 5_000 };
+
+export function adapterSource<Tx>(adapter: BuiltInAdapter<Tx>): DialectSource {
+  return { name: adapter.name, createDialect: (host) => new AdapterDialect(adapter, host) };
+}
+
+class AdapterDialect<Tx> implements Dialect {
+  readonly pool: object;
+  readonly poolSize: number;
+  readonly tracksChanges: boolean;
+  readonly #adapter: BuiltInAdapter<Tx>;
+  readonly #host: DialectHost;
+  readonly #marks: Marks<Tx>;
+
+  constructor(adapter: BuiltInAdapter<Tx>, host: DialectHost) {
+    this.pool = adapter.pool;
+    this.poolSize = adapter.poolSize;
+    // The guard knows nothing about the client of a user's adapter.
+    this.tracksChanges = adapter.tracksChanges ?? true;
+    this.#adapter = adapter;
+    this.#host = host;
+    this.#marks = new Marks(adapter, host);
+  }
+
+  async open(): Promise<void> {
+    const lack = this.#findLack();
+    if (lack && this.#host.forgetting)
+      throw invalidArgument(`forgetAfter is not supported: ${lack}`);
+    await probeAdapter(this.#adapter, this.#host);
+  }
+
+  async checkEngine(authority: string): Promise<void> {
+    const pinned = await this.#host.runStatements(readAuthority, {});
+    if (pinned && pinned !== authority) throw otherAuthorityError(authority, pinned);
+  }
+
+  createConnection(transaction: Transaction): Connection {
+    return new AdapterConnection(this.#adapter, this.#marks, transaction);
+  }
+
+  pinAuthority(grant: LockGrant, limits: Limits): Promise<void> | undefined {
+    return this.#marks.needsPin(grant) ? this.#pin(grant, limits) : undefined;
+  }
+
+  async admitForeign(tx: unknown, { grants }: Admission): Promise<void> {
+    const adapter = this.#adapter;
+    const { isReader } = grants[0]!;
+    if (!adapter.adopt || isReader) {
+      const text = `${adapter.name} cannot fence a transaction of yours${isReader ? ' for a reader' : ''}: call enter(grant, work)`;
+      throw new HoldfastError('unsupported', text);
+    }
+    try {
+      await this.#marks.raiseLate(await adapter.adopt(tx), grants);
+    } catch (error) {
+      throw adapterError(adapter.name, error);
+    }
+  }
+
+  async forget(sweep: Sweep): Promise<boolean> {
+    const host = this.#host;
+    for (let after = ''; ; ) {
+      const { keys, last } = await host.runStatements(
+        (texts) => findUnused(texts, after, sweep),
+        SWEEP_LIMITS,
+      );
+      // A holder may keep one of these rows locked, which must not end the sweep of the later pages.
+      if (keys.length > 0)
+        await host
+          .runStatements((texts) => forgetMarks(texts, keys, sweep), SWEEP_LIMITS)
+          .catch(() => {});
+      if (last === undefined) return true;
+      after = last;
+    }
+  }
+
+  ensureSupports(feature: 'joins' | 'rows'): void {
+    this.#adapter.ensureSupports?.(feature);
+    const lack = feature === 'rows' && this.#findLack();
+    if (lack)
+      throw new HoldfastError(
+        'unsupported',
+        `once, job, effect and schedule cannot remove old rows: ${lack}`,
+      );
+  }
+
+  outside<T>(work: () => T): T {
+    return this.#adapter.outside ? this.#adapter.outside(work) : work();
+  }
+
+  close(): unknown {
+    return this.#adapter.close?.();
+  }
+
+  /** The pin has a short transaction of its own. In that of the work, its row would block the holders of all locks. */
+  async #pin(grant: LockGrant, limits: Limits): Promise<void> {
+    try {
+      this.#marks.authority = await this.#host.runStatements(
+        (texts) => pinAuthority(texts, grant.authority!),
+        limits,
+      );
+    } catch (error) {
+      throw withOutcome(error, 'rejected');
+    }
+    ensureComparable({ authority: this.#marks.authority }, grant);
+  }
+
+  #findLack(): string | undefined {
+    const { name, listMarks, deleteMark } = this.#adapter;
+    return listMarks && deleteMark
+      ? undefined
+      : `the adapter ${name} lacks listMarks or deleteMark`;
+  }
+}

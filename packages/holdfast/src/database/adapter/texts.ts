@@ -1,0 +1,31 @@
+/** The table of an adapter, as one transaction sees it. */
+import type { Texts } from '../dialect.ts';
+import type { BuiltInAdapter } from './built-in.ts';
+
+/** Each request goes through `run`, which supplies the transaction. */
+export function createTexts<Tx>(
+  adapter: BuiltInAdapter<Tx>,
+  run: <T>(request: (tx: Tx) => Promise<T>) => Promise<T>,
+): Texts {
+  return {
+    lock: (key) => run((tx) => adapter.lockMark(tx, key)),
+    read: (key) => run((tx) => adapter.readMark(tx, key)),
+    save: (key, text) => run((tx) => adapter.saveMark(tx, key, text)),
+    swap: (key, text) =>
+      run(async (tx) => {
+        if (adapter.swapMark) return await adapter.swapMark(tx, key, text);
+        const before = await adapter.lockMark(tx, key);
+        await adapter.saveMark(tx, key, text);
+        return before;
+      }),
+    list: (after, limit) =>
+      run(async (tx) =>
+        (await adapter.listMarks!(tx, after, limit)).map(({ key, mark }) => [key, mark]),
+      ),
+    delete: (key) =>
+      run(async (tx) => {
+        await adapter.lockMark(tx, key);
+        await adapter.deleteMark!(tx, key);
+      }),
+  };
+}

@@ -1,0 +1,94 @@
+/**
+ * What a database supplies to the guard. A dialect knows statements and errors. The guard decides everything else: which
+ * locks to take, when to stop, and what to repeat. This contract is private; the public one is `adapter/contract.ts`.
+ */
+import type { ClientContext } from '../client/context.ts';
+import type { GrantVerifier } from '../guard/grants/grant-verifier.ts';
+import type { LockGrant } from '../guard/grants/verified-grant.ts';
+import type { Forgetting, Sweep } from '../guard/marks/forgetting.ts';
+import type { Admission, Transaction, TransactionDriver } from './transaction.ts';
+
+export interface Dialect {
+  /** The object that owns the connections. Guards with the same one share `poolSize`. */
+  readonly pool: object;
+  readonly poolSize: number;
+  /** Whether the client remembers which objects it has saved. After a rollback, it would not save them again. */
+  readonly tracksChanges: boolean;
+  readonly transactionLocks?: TransactionLocks | undefined;
+  /** Prepares the database, and proves that the client works as the guard expects. */
+  open(): Promise<void>;
+  /** Fails with `wrong-lock` if the database has the tokens of another engine. */
+  checkEngine(authority: string): Promise<void>;
+  /** Sends nothing before the connection's `transact`. */
+  createConnection(transaction: Transaction): Connection;
+  /** Runs before the transaction of a grant. Returns a promise only if the grant's authority is not pinned yet. */
+  pinAuthority?(grant: LockGrant, limits: Limits): Promise<void> | undefined;
+  /** Admits grants in a transaction that the application has begun. */
+  admitForeign(tx: unknown, admission: Admission): Promise<void>;
+  /** Forgets unused marks. Returns false if more are left. */
+  forget(sweep: Sweep): Promise<boolean>;
+  /** Throws if this database, as it is set up, cannot join a lock to a transaction, or keep the rows of `once`. */
+  ensureSupports(feature: 'joins' | 'rows'): void;
+  /** Runs `work` outside the async context in which a library finds the guard's transaction. */
+  outside?<T>(work: () => T): T;
+  close?(): unknown;
+}
+
+/** The statements of one transaction. Names of locks include their namespace. */
+export interface Connection extends TransactionDriver {
+  readonly texts: Texts;
+  /** Admits further grants during the work. */
+  admit(admission: Admission): Promise<void>;
+  /** Takes further transaction locks, in this order. Returns false, and takes none, if one of them needs a lease. */
+  tryHold?(names: readonly string[], waitMs: number): Promise<boolean>;
+  /** Returns one of these joined names that a rollback to a savepoint has released. */
+  findReleased(names: readonly string[]): Promise<Text>;
+  /** The time since the start of the database, where a restart can look like the idle limit. */
+  readUptimeMs?(): Promise<number>;
+}
+
+/** Where the engine is in the guarded database, a transaction can hold names by itself: one commit, and no lease. */
+export interface TransactionLocks {
+  /** The authority of the engine, once `locate` has found that its names can be held so. */
+  readonly authority: string | undefined;
+  locate(): Promise<unknown>;
+}
+
+/** A transaction fails with this error if a name of its plan cannot be held without a lease. Callers never see it. */
+export const NEEDS_LEASE: Error = new Error('the lock needs a lease');
+
+export type Text = string | null | undefined;
+
+/** Texts under keys, in one transaction. The methods have the meaning of those for marks in `DatabaseAdapter`. */
+export interface Texts {
+  lock(key: string): Promise<Text>;
+  read(key: string): Promise<Text>;
+  save(key: string, text: string): Promise<unknown>;
+  swap(key: string, text: string): Promise<Text>;
+  list(after: string, limit: number): Promise<readonly (readonly [key: string, text: string])[]>;
+  /** Locks the key itself. */
+  delete(key: string): Promise<unknown>;
+}
+
+export interface Limits {
+  readonly waitMs?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** What the guard supplies to its dialect. */
+export interface DialectHost {
+  readonly verifier: GrantVerifier;
+  readonly forgetting: Forgetting | undefined;
+  /** The inner parts of the client that takes the locks. A client of Kubernetes Leases does not show them. */
+  readonly context: ClientContext | undefined;
+  /** Runs statements of the guard in a transaction of their own, and again after a conflict. */
+  runStatements<T>(statements: (texts: Texts) => Promise<T>, limits: Limits): Promise<T>;
+}
+
+export interface DialectSource {
+  /** The kind of guard, for errors, reports and metrics. */
+  readonly name: string;
+  /** Returns a pool of `pg`, or settings for one, if the locks can be kept in the guarded database. */
+  readonly reveal?: (() => object | Promise<object>) | undefined;
+  createDialect(host: DialectHost): Dialect;
+}

@@ -1,0 +1,128 @@
+/**
+ * The leases of a call. Names are taken in sorted order, and no later name is held during the wait for an earlier one.
+ * So a call cannot deadlock with calls that nest in that order.
+ */
+import type { Grant } from '../client/grant.ts';
+import { withLimits } from '../client/limits.ts';
+import {
+  checkGuards,
+  fenceAll,
+  type Lockable,
+  type RunOptions,
+} from '../client/recipes/lockable.ts';
+import { LIMITS } from '../engine/contract.ts';
+import type { LockGrant } from '../guard/grants/verified-grant.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { checkName } from '../model/names.ts';
+import type { RunningWork } from '../model/nesting.ts';
+import type { Database } from './database.ts';
+
+/** On PostgreSQL, each name takes places in a table of locks that all connections share. */
+export const NAMES_MAX = 1_000;
+
+interface Taker {
+  readonly options: RunOptions;
+  /** What remains of the wait. It is read again for each name. */
+  readonly waitMs: number | undefined;
+}
+
+/** Returns the names in the order in which they are taken. Errors: `invalid-argument`, `resource-exhausted`. */
+export function sortNames(database: Database, given: string | readonly string[]): string[] {
+  const { kind = 'lock' } = database.options;
+  if (kind !== 'lock')
+    throw invalidArgument(
+      `withLock takes a plain lock: acquire the ${kind} yourself, and call enter(grant, work)`,
+    );
+  database.requireLocks();
+  if (typeof given === 'string') return [checkName(given, database.namespace)];
+  if (!Array.isArray(given))
+    throw invalidArgument(`expected the name of a lock, or a list of names, got ${given}`);
+  const names = [...new Set(given)].map((name) => checkName(name, database.namespace));
+  if (names.length > NAMES_MAX) throw tooManyNames();
+  return names.sort();
+}
+
+export function tooManyNames(): HoldfastError {
+  const text = `a transaction can hold at most ${NAMES_MAX} locks: take one lock for all rows, or use several transactions`;
+  return new HoldfastError('resource-exhausted', text);
+}
+
+export class Leases {
+  readonly #database: Database;
+  readonly #holder: RunningWork;
+  readonly #grants: Grant[] = [];
+
+  /** The deadlock detection takes `holder` for the owner of the leases. */
+  constructor(database: Database, holder: RunningWork) {
+    this.#database = database;
+    this.#holder = holder;
+  }
+
+  /** Takes all of these sorted names or none, and fences the caller's other guards. */
+  async take(names: readonly string[], taker: Taker, signal: AbortSignal): Promise<LockGrant[]> {
+    const { guards } = taker.options;
+    if (guards !== undefined) checkGuards(guards);
+    try {
+      for (let at = 0; at < names.length; at += LIMITS.names)
+        await this.#takeBatch(names.slice(at, at + LIMITS.names), taker, signal);
+      const verified: LockGrant[] = [];
+      for (const grant of [...this.#grants]) {
+        const limits = { wait: taker.waitMs, signal };
+        if (guards)
+          await withLimits(grant.context, limits, (call) => fenceAll(guards, grant, call));
+        verified.push(...(await this.#database.verifier.verify(grant)));
+      }
+      return verified;
+    } catch (error) {
+      await this.release(signal);
+      throw error;
+    }
+  }
+
+  /** Runs `work` in the span of the first lease, if the client has a tracer. */
+  inHoldSpan<T>(work: () => T): T {
+    const [grant] = this.#grants;
+    const instrumentation = grant?.context.instrumentation;
+    return instrumentation ? instrumentation.runInHoldSpan(grant, work) : work();
+  }
+
+  /** Never rejects. `signal` only shortens the wait for the engine's answer. */
+  release(signal?: AbortSignal): Promise<unknown> {
+    return Promise.all(this.#grants.splice(0).map((grant) => grant.releaseUntil(signal)));
+  }
+
+  async #takeBatch(names: readonly string[], taker: Taker, signal: AbortSignal): Promise<void> {
+    if (names.length > 1 && (await this.#tryAtOnce(names, taker, signal))) return;
+    const { ttl, within, onWait } = taker.options;
+    for (const name of names) {
+      const lock = this.#database.requireLocks().lock(name) as Lockable<Grant>;
+      this.#keep(await lock.acquire({ wait: taker.waitMs, signal, ttl, within, onWait }));
+    }
+  }
+
+  /** Takes free names with one request. It must not wait, because a waiting claim holds those of its names that are free. */
+  async #tryAtOnce(names: readonly string[], taker: Taker, signal: AbortSignal): Promise<boolean> {
+    const { hf, options } = this.#database;
+    // A seal and a pattern are checked for one name of a grant only.
+    if (!hf?.locks || options.seal || options.lock) return false;
+    const { ttl, within } = taker.options;
+    try {
+      const grant = await hf.locks(names).tryAcquire({ signal, ttl, within });
+      if (grant) this.#keep(grant);
+      return grant !== undefined;
+    } catch (error) {
+      // A try gives a silent engine only a moment, but the caller may be more patient.
+      if (HoldfastError.is(error, 'unavailable') && taker.waitMs !== 0) return false;
+      throw error;
+    }
+  }
+
+  #keep(grant: Grant): void {
+    const { keys } = grant.claim;
+    this.#grants.push(grant);
+    for (const key of keys) this.#holder.add(key);
+    grant.onEnd(() => {
+      for (const key of keys) this.#holder.remove(key);
+    });
+  }
+}

@@ -1,0 +1,93 @@
+/** The options of a database guard and of its calls. They are the same on every database. */
+import type { ClientOptions } from '../client/client.ts';
+import type { RunOptions } from '../client/recipes/lockable.ts';
+import type { EngineTarget } from '../engine/open.ts';
+import type { TokenRule } from '../guard/fence.ts';
+import { checkGuardOptions, type GuardOptions } from '../guard/grants/guard-options.ts';
+import type { EnterOptions } from '../guard/guard.ts';
+import { type Duration, parseDurationStrict } from '../model/duration.ts';
+import { invalidArgument } from '../model/errors.ts';
+import type { OptionNames } from '../model/options.ts';
+
+export interface RepeatOption {
+  /**
+   * Whether the work may run again after a rollback. A conflict, such as a deadlock, is then repeated until `wait` ends,
+   * or for a minute. Default: false in `withLock` and `enter`, whose work may have other effects. It is true in `once`,
+   * `store` and `job.commit`, except with TypeORM, Sequelize, MikroORM, Mongoose and adapters of your own, which may
+   * take an object of the first run for saved.
+   */
+  readonly repeat?: boolean | undefined;
+}
+
+/** The options of a client are for the one that the guard opens. With `hf`, pass them to `connect`. */
+export interface DatabaseGuardOptions
+  extends GuardOptions,
+    RepeatOption,
+    Pick<ClientOptions, 'namespace' | 'ttl' | 'holder' | 'log' | 'observer' | 'engine'> {
+  /** Where the locks are kept, as for `connect`: `redis://…`. Default on PostgreSQL: in the guarded database. */
+  readonly locks?: EngineTarget | undefined;
+  /**
+   * How long a process may be paused within a transaction, before the database rolls that back. Work that only awaits
+   * something slow is not paused. Default: the TTL, and at least a second.
+   */
+  readonly idleTimeout?: Duration | undefined;
+  /** How long finished ticks, jobs, effects and results of `once` are kept. After that, their ids can run again. @default '30d' */
+  readonly rememberFor?: Duration | undefined;
+}
+
+export interface DatabaseLockOptions<Tx> extends RunOptions, RepeatOption {
+  /**
+   * The `tx` of enclosing work. This work then runs in that transaction, which keeps the lock until it ends, and cannot
+   * commit if the work fails. `wait` is then 10 s by default.
+   */
+  readonly tx?: Tx | undefined;
+}
+
+export interface DatabaseEnterOptions extends EnterOptions, RepeatOption {
+  /** With `single-use`, a token commits only one transaction. @default 'reusable' */
+  readonly rule?: TokenRule | undefined;
+}
+
+export interface DatabaseFenceOptions<Tx> extends EnterOptions {
+  /**
+   * A transaction that you have begun yourself. On PostgreSQL and MySQL, it can also be a function that runs a statement
+   * in it and returns the rows. Call `fence` before you read, and roll back if it fails.
+   */
+  readonly tx?: Tx | ((sql: string) => unknown) | { query(sql: string): unknown } | undefined;
+}
+
+const CLIENT_OPTIONS = {
+  locks: true,
+  namespace: 'string',
+  ttl: true,
+  holder: 'string',
+  log: true,
+  observer: true,
+  engine: true,
+} as const;
+
+const OPTIONS: OptionNames<Omit<DatabaseGuardOptions, keyof GuardOptions>> = {
+  ...CLIENT_OPTIONS,
+  idleTimeout: true,
+  rememberFor: true,
+  repeat: 'boolean',
+};
+
+/** `own` names the options that only this database has. Errors: `invalid-argument`. */
+export function checkDatabaseOptions<T extends DatabaseGuardOptions>(
+  options: T,
+  own: OptionNames<Omit<T, keyof DatabaseGuardOptions>>,
+): void {
+  checkGuardOptions<DatabaseGuardOptions>(options, { ...OPTIONS, ...own });
+  const { hf, idleTimeout, locks } = options;
+  if (idleTimeout !== undefined && parseDurationStrict(idleTimeout, 'idleTimeout') === 0)
+    throw invalidArgument('idleTimeout: expected more than 0');
+  // A pattern of names would be taken for a directory, and each machine would have its own locks.
+  if (typeof locks === 'string' && locks.includes('{name}'))
+    throw invalidArgument('locks: expected a URL; the option for a pattern of names is `lock`');
+  const ignored = Object.keys(CLIENT_OPTIONS).find((name) => Object(options)[name] !== undefined);
+  if (hf && ignored)
+    throw invalidArgument(
+      `${ignored} has no effect beside hf: pass it to connect(), or replace hf with { locks: url }`,
+    );
+}

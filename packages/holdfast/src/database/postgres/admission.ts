@@ -1,0 +1,66 @@
+/** The statement that admits grants (`sql/002-admission.sql`), and the meaning of its refusals. */
+import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
+import type { LockGrant } from '../../guard/grants/verified-grant.ts';
+import { ensureComparable } from '../../guard/marks/mark.ts';
+import type { HoldfastError } from '../../model/errors.ts';
+import { isTestAuthority } from '../../test-authority.ts';
+import { type Admission, WAIT_MS } from '../transaction.ts';
+import { findServerError } from './errors.ts';
+import { call, callByName } from './literal.ts';
+
+/**
+ * Returns an SQL expression that admits all grants, in order. With `idleMs`, it is for a transaction of the guard, and its
+ * value identifies that transaction. Without, it also makes sure that the application has begun one.
+ */
+export function admissionSql(admission: Admission, idleMs?: number): string {
+  const calls = admission.grants.flatMap((grant) => listCalls(grant, admission, idleMs));
+  // A select list would hold only 1,664 calls.
+  return `(array[${calls.map((one) => `${one}::text`)}])[${calls.length}]`;
+}
+
+function listCalls(
+  grant: LockGrant,
+  { rule, waitMs, graceMs }: Admission,
+  idleMs: number | undefined,
+): string[] {
+  const { token, holder, generation = 0, session, authority, isReader = false } = grant;
+  const isTest = isTestAuthority(authority);
+  const namespace = isTest ? `~${authority}/` : (grant.namespace ?? '');
+  const lock = isTest ? `.holdfast/test//${namespace}${grant.resource}` : grant.resource;
+  const position = { lock, token, generation, authority };
+  const shown = {
+    ...position,
+    rule: isReader ? 'read' : rule,
+    holder,
+    session,
+    namespace,
+    is_permanent: grant.isPermanent ?? false,
+    wait_ms: waitMs && waitMs - graceMs,
+  };
+  const isWriter = !isReader && rule !== 'fence';
+  return [
+    callByName('make_way', { ...position, is_reader: isReader, grace_ms: graceMs }),
+    ...(isTest ? [call('begin_test', lock, grant.resource, isWriter, waitMs ?? WAIT_MS)] : []),
+    idleMs === undefined
+      ? callByName('admit', shown)
+      : callByName('enter', { ...shown, idle_ms: idleMs }),
+  ];
+}
+
+/** Converts a refusal by the SQL functions into the error that all guards use, and reports it. */
+export function explainRefusal(
+  error: HoldfastError,
+  grants: readonly LockGrant[],
+  verifier: GrantVerifier,
+): HoldfastError {
+  const { state = '', detail } = findServerError(error) ?? {};
+  if (!state.startsWith('HF') || !detail || grants.length === 0) return error;
+  const { resource, authority, mark, ...rest } = JSON.parse(detail);
+  const grant = grants.find((one) => one.resource === resource) ?? grants[0]!;
+  ensureComparable({ authority }, grant);
+  if (mark !== undefined)
+    return verifier.reportRefused(grant, { ...rest, token: mark, isFloor: state === 'HF008' });
+  // The engine in this database does not list the grant as a holder.
+  grant.onRefuse?.(error);
+  return error;
+}

@@ -1,0 +1,109 @@
+/** The dialect of PostgreSQL. Its marks are rows that only the guard's SQL functions read and change. */
+import { inspect } from 'node:util';
+import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
+import type { Sweep } from '../../guard/marks/forgetting.ts';
+import { otherAuthorityError } from '../../guard/marks/mark.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import type { Connection, Dialect, DialectHost, DialectSource } from '../dialect.ts';
+import { chooseSender } from '../orms/index.ts';
+import type { Admission, Transaction } from '../transaction.ts';
+import { admissionSql, explainRefusal } from './admission.ts';
+import { probeClient } from './clients/probe.ts';
+import { PostgresConnection, type Server } from './connection.ts';
+import { databaseError } from './errors.ts';
+import type { Answer, Driver } from './gate.ts';
+import { evaluate } from './gate.ts';
+import { call } from './literal.ts';
+import { prepareDatabase } from './setup.ts';
+import { PostgresLocks } from './transaction-locks.ts';
+
+interface Settings {
+  readonly isolation?: string | undefined;
+  readonly poolSize?: number | undefined;
+}
+
+/** The default size of a pool of `pg`. */
+const POOL_SIZE = 10;
+
+export function postgresSource(driver: Driver, settings: Settings = {}): DialectSource {
+  const createDialect = (host: DialectHost) => new PostgresDialect(driver, host, settings);
+  return { name: 'postgres', reveal: driver.reveal, createDialect };
+}
+
+class PostgresDialect implements Dialect, Server {
+  readonly pool: object;
+  readonly poolSize: number;
+  readonly tracksChanges: boolean;
+  readonly driver: Driver;
+  readonly verifier: GrantVerifier;
+  readonly isolation: string | undefined;
+  role = 'none';
+  readonly #namespace: string;
+  readonly #locks: PostgresLocks | undefined;
+  #isReadCommitted = false;
+
+  constructor(driver: Driver, { verifier, context }: DialectHost, settings: Settings) {
+    this.pool = driver.pool;
+    this.poolSize = settings.poolSize ?? driver.poolSize ?? POOL_SIZE;
+    this.tracksChanges = driver.tracksChanges ?? false;
+    this.driver = driver;
+    this.verifier = verifier;
+    this.isolation = settings.isolation;
+    this.#namespace = context?.namespace ?? '';
+    this.#locks = context && new PostgresLocks(context, (expression) => this.#evaluate(expression));
+  }
+
+  /** Above `read committed`, the snapshot of a transaction is older than the locks that it takes. */
+  get transactionLocks(): PostgresLocks | undefined {
+    return this.#isReadCommitted ? this.#locks : undefined;
+  }
+
+  async open(): Promise<void> {
+    const { clock } = this.verifier;
+    await prepareDatabase(this.driver, clock);
+    const usual = await probeClient(this.driver, clock);
+    this.role = usual.role;
+    this.#isReadCommitted = (this.isolation ?? usual.isolation) === 'read committed';
+  }
+
+  async checkEngine(authority: string): Promise<void> {
+    await this.#locks?.locate();
+    const other = await this.#evaluate(call('find_other_authority', this.#namespace, authority));
+    if (other) throw otherAuthorityError(authority, other);
+  }
+
+  createConnection(transaction: Transaction): Connection {
+    return new PostgresConnection(this, transaction);
+  }
+
+  async admitForeign(tx: unknown, admission: Admission): Promise<void> {
+    const send = chooseSender(tx);
+    const { token } = admission.grants[0]!;
+    try {
+      // Only the database joins the two parts of this proof. So a query that was built but never run does not pass.
+      const result = await send(
+        `select pg_catalog.concat('admitted', ${admissionSql(admission)}) as proof`,
+      );
+      if (inspect(result, { depth: 4 }).includes(`admitted${token}`)) return;
+    } catch (error) {
+      throw explainRefusal(databaseError(error), admission.grants, this.verifier);
+    }
+    throw invalidArgument('tx: the function must run the statement, and return its rows');
+  }
+
+  async forget({ beforeMs, tokenMax }: Sweep): Promise<boolean> {
+    const unusedMs = this.verifier.clock.wall() - beforeMs;
+    return (await this.#evaluate(call('forget', unusedMs, tokenMax))) !== 'false';
+  }
+
+  ensureSupports(feature: 'joins' | 'rows'): void {
+    if (feature !== 'joins' || this.#isReadCommitted) return;
+    throw invalidArgument(
+      'tx: above "read committed", the transaction would not see what the last holder of a second lock has written. Take all locks at once: withLock([a, b], work)',
+    );
+  }
+
+  #evaluate(expression: string): Promise<Answer> {
+    return evaluate(this.driver, this.verifier.clock, expression);
+  }
+}

@@ -1,0 +1,201 @@
+/**
+ * Stands between a transaction and a client of PostgreSQL. It gives the driver in `clients/` the statements of the guard,
+ * checks those of the work, and knows what an error means in each phase.
+ */
+import type { Clock } from '../../base/clock.ts';
+import { controlError } from '../../guard/contract.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../postgres/facts.ts';
+import { endedError } from '../errors.ts';
+import { Transaction, type TransactionDriver } from '../transaction.ts';
+import type { WorkHooks } from '../work-hooks.ts';
+import {
+  commitError,
+  databaseError,
+  findServerError,
+  idleError,
+  lostConnectionError,
+} from './errors.ts';
+import { findTransactionControl } from './transaction-control.ts';
+
+/** The text in the column `answer`, through which the guard's statements return their result. */
+export type Answer = string | null | undefined;
+
+/** Runs a statement of the guard, and returns the text in its column `answer`. */
+export type Query = (text: string) => Promise<Answer>;
+
+export interface Driver {
+  /** Begins, sends the gate's opening, awaits `lend`, sends the closing, and commits. Rolls back after an error. */
+  transact(gate: StatementGate): Promise<unknown>;
+  /** Identifies the pool. Clients that share their connections have the same object here, as far as they reveal it. */
+  readonly pool: object;
+  readonly poolSize?: number | undefined;
+  readonly tracksChanges?: boolean | undefined;
+  /**
+   * Returns a pool of `pg`, or settings for one, that connects to the client's database. It is absent if the client
+   * hides its settings.
+   */
+  readonly reveal?: (() => object | Promise<object>) | undefined;
+}
+
+/** The connection with an open transaction that a driver lends to the work. */
+export interface OpenConnection {
+  /** The client's own transaction object. */
+  readonly tx: object;
+  readonly hooks?: WorkHooks | undefined;
+  readonly query: Query;
+  /** The answer of the last statement of the opening that has returned a row. */
+  readonly answer: Answer;
+  /** Whether a statement is running, so that the client cannot send another. */
+  readonly isBusy?: (() => boolean) | undefined;
+  /** Runs after successful work, and counts as a part of it. */
+  readonly finish?: () => Promise<unknown> | undefined;
+}
+
+/** The guard's statements before and after the work. They share a round trip with `begin` and `commit`, if the client allows it. */
+interface Script {
+  readonly opening: readonly string[];
+  readonly closing: readonly string[];
+}
+
+/** An empty statement restarts the idle limit, and cannot fail, not even after a failed statement of the work. */
+const KEEP_ALIVE = '-- holdfast keeps this transaction alive';
+const OWN_IDLE_MS = 10_000;
+export const READ_COMMITTED = 'set transaction isolation level read committed';
+
+export class StatementGate implements TransactionDriver {
+  readonly transaction: Transaction;
+  readonly script: Script;
+  protected readonly driver: Driver;
+  protected connection: OpenConnection | undefined;
+  #isLost = false;
+  #isKeepAliveSent = false;
+  #hasLibraryBegun = false;
+
+  constructor(driver: Driver, transaction: Transaction, script: Script) {
+    this.driver = driver;
+    this.transaction = transaction;
+    this.script = script;
+  }
+
+  /** Whether a library's `begin` has reached `isLibraryControl`. That proves that the guard will see its other statements too. */
+  get hasLibraryBegun(): boolean {
+    return this.#hasLibraryBegun;
+  }
+
+  /** Exists while the body of the transaction runs. */
+  get open(): OpenConnection {
+    return this.connection!;
+  }
+
+  transact(): Promise<unknown> {
+    return this.driver.transact(this);
+  }
+
+  /** A driver calls this after the opening. It commits if the result resolves, and rolls back if it rejects. */
+  lend(connection: OpenConnection): Promise<void> {
+    this.connection = connection;
+    return this.transaction.lend(connection.tx, connection.hooks);
+  }
+
+  /** Returns an error if the driver must not send this statement. A `commit` would leave the later ones unprotected. */
+  checkStatement(text: unknown): Error | undefined {
+    const refusal = this.connection ? this.transaction.checkStatement() : endedError();
+    if (refusal) return refusal;
+    const control = findTransactionControl(String(text));
+    return control ? controlError(control) : undefined;
+  }
+
+  /** Whether this is a library's own `begin`, `commit` or `rollback`. Drivers skip such a statement, and send their own. */
+  isLibraryControl(text: unknown): boolean {
+    if (this.transaction.phase === 'working' && !this.transaction.isInterrupted) return false;
+    const control = findTransactionControl(String(text));
+    // A late text of the work that only contains a `commit` must be refused, not skipped.
+    if (!control || !String(text).trimStart().startsWith(control)) return false;
+    this.#hasLibraryBegun = true;
+    return true;
+  }
+
+  readonly loseConnection = (error: unknown): void => {
+    this.#isLost ||= !this.transaction.isInterrupted;
+    this.transaction.interrupt(error);
+  };
+
+  readonly onNotice = (notice: { readonly routine?: string }): void => {
+    if (!isStandbyWarning(notice)) return;
+    this.transaction.interrupt(
+      new HoldfastError('unavailable', UNCONFIRMED_COMMIT, { outcome: 'unknown' }),
+    );
+  };
+
+  keepAlive(): void {
+    const { query, isBusy } = this.open;
+    if (this.#isKeepAliveSent || isBusy?.()) return;
+    const onAnswer = (): void => {
+      this.#isKeepAliveSent = false;
+    };
+    this.#isKeepAliveSent = true;
+    query(KEEP_ALIVE).then(onAnswer, onAnswer);
+  }
+
+  finish(): Promise<unknown> | undefined {
+    const { finish, query } = this.open;
+    // After a pause the database may have closed the connection. A probe fails with a known outcome, which a commit
+    // would not.
+    return this.transaction.wasPaused ? query('select 1').then(finish) : finish?.();
+  }
+
+  explain(error: unknown): unknown {
+    if (HoldfastError.is(error)) return error;
+    const { phase, isInterrupted, wasPaused } = this.transaction;
+    const state = findServerError(error)?.state ?? '';
+    // These are the refusals of the guard's SQL, and conflicts.
+    if (phase === 'opening' || /^(HF|40001|40P01)/.test(state)) return databaseError(error);
+    if (state === '25P03') return idleError(error);
+    if (phase === 'committing') return commitError(error);
+    // The last message of a backend can arrive long before the end of its connection. The rollback then has no answer.
+    const hasBackendEnded = isInterrupted && state.startsWith('57P');
+    if (!this.#isLost && !hasBackendEnded) return error;
+    // PgBouncer and some clients drop the reason for which the database has closed the connection.
+    return wasPaused && !state.startsWith('57P') ? idleError(error) : lostConnectionError(error);
+  }
+}
+
+/** Runs a transaction that shows no grant. `body` gets the answer of the opening. */
+export function runScript<T>(
+  driver: Driver,
+  { clock, opening }: { readonly clock: Clock; readonly opening: readonly string[] },
+  body: (connection: OpenConnection) => Promise<T>,
+): Promise<T> {
+  const admission = { grants: [], rule: 'reusable', waitMs: undefined, graceMs: 0 } as const;
+  const plan = { ...admission, clock, idleMs: OWN_IDLE_MS, isInternal: true };
+  const transaction = new Transaction(
+    plan,
+    (made) => new StatementGate(driver, made, { opening, closing: [] }),
+  );
+  return transaction.run(() => body(transaction.driver.open));
+}
+
+/** Runs statements of the guard in a transaction of their own. */
+export async function runStatements<T>(
+  driver: Driver,
+  clock: Clock,
+  statements: (query: Query) => Promise<T>,
+): Promise<T> {
+  // The statements must see what a concurrent installer has committed, and a paused process must not keep a table
+  // locked.
+  const opening = [
+    READ_COMMITTED,
+    `set local idle_in_transaction_session_timeout = ${OWN_IDLE_MS}`,
+  ];
+  try {
+    return await runScript(driver, { clock, opening }, ({ query }) => statements(query));
+  } catch (error) {
+    throw databaseError(error);
+  }
+}
+
+/** Returns the value of an SQL expression, from a transaction of its own. */
+export function evaluate(driver: Driver, clock: Clock, expression: string): Promise<Answer> {
+  return runStatements(driver, clock, (query) => query(`select (${expression})::text as answer`));
+}
