@@ -176,7 +176,7 @@ async function pairTransactions(context: Context, name: StoreName): Promise<Pair
     {
       name,
       against: 'begin, update, durable commit',
-      plain: (i) => notes.transaction(update(i)),
+      plain: (i) => notes.transaction(async (tx) => update(i)(tx)),
       guarded,
     },
   ];

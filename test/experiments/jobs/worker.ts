@@ -110,7 +110,7 @@ async function importPages(job: JobRun<unknown, number>, { pages }: ImportTask):
 function importUnfenced({ id, pages }: ImportTask): Promise<void> {
   return hf.lock(id).run(
     async (grant) => {
-      const checkpoint = await notes.transaction((tx) => notes.read(tx, id));
+      const checkpoint = await notes.transaction(async (tx) => notes.read(tx, id));
       for (let page = Number(checkpoint ?? 0); page < pages; page++) {
         grant.ensureHeld();
         steps.begin(`page ${page}`);

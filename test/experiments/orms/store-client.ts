@@ -37,7 +37,7 @@ function countLost(fixture: Fixture<unknown>, isGuarded: boolean): Promise<numbe
     await db.withLock('a', (tx) => write(tx, 'a', 'new'));
     const writeLate = (tx: unknown) => write(tx, 'a', 'old');
     if (isGuarded) await assert.rejects(db.enter(old, writeLate, { lock: 'a' }), { code: 'stale' });
-    else await transaction(writeLate);
+    else await transaction(async (tx) => writeLate(tx));
     return (await readAll()).a === 'new' ? 0 : 1;
   });
 }

@@ -82,7 +82,7 @@ export const MONGO_CASES: Cases<MongoFixture> = {
       await assert.rejects(
         client.db().collection<{ _id: string }>('notes').insertOne({ _id: 'a' }, { session }),
       );
-      await assert.rejects(write(session, 'b', 'x'));
+      await assert.rejects(async () => write(session, 'b', 'x'));
     };
     await assert.rejects(db.enter(held(1), work), { code: 'unavailable', outcome: 'rejected' });
     assert.deepEqual(await readAll(), {});

@@ -17,7 +17,7 @@ export interface Notes<Tx = unknown> {
     }
   >;
   /** A transaction of the application, without the guard. */
-  transaction<T>(work: (tx: Tx) => T | PromiseLike<T>): Promise<T>;
+  transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
   /** `read` and `write` return promises, except on SQLite. Work for all databases chains them with `andThen`. */
   read(tx: Tx, name: string): string | undefined | Promise<string | undefined>;
   write(tx: Tx, name: string, value: string): unknown;

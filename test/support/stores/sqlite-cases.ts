@@ -118,9 +118,13 @@ const CASES: Cases<SqliteFixture> = {
   async 'a query that would start when it is awaited is refused, and never starts'({ db }) {
     let starts = 0;
     // biome-ignore lint/suspicious/noThenProperty: query builders have this form
-    const query = { then: (resolve: (count: number) => void) => resolve(++starts) };
+    const query: unknown = { then: (resolve: (count: number) => void) => resolve(++starts) };
     await assert.rejects(
       db.withLock('a', () => query),
+      NOT_SYNCHRONOUS,
+    );
+    await assert.rejects(
+      db.withLock('a', () => [1, query]),
       NOT_SYNCHRONOUS,
     );
     assert.equal(starts, 0);
@@ -224,7 +228,8 @@ const CASES: Cases<SqliteFixture> = {
         db.withLock('a', () => pause(20)),
         NOT_SYNCHRONOUS,
       );
-      await assert.rejects(db.enter(held(1, 'n0'), work), { code: 'stale' });
+      await db.fence(held(2, 'b'));
+      await assert.rejects(db.enter(held(1, 'b'), work), { code: 'stale' });
       await db.once('o', work, { lock: 'a' });
       await db.schedule('s', YEARLY, work).run();
       await db.job('j', (job) => job.commit(1, work));
@@ -239,7 +244,8 @@ const CASES: Cases<SqliteFixture> = {
     readAll,
   }) {
     const guarded = db.enter(held(1), (tx) => write(tx, 'a', 'x'));
-    for (let count = 1; count <= 30; count++) await transaction((tx) => write(tx, 'b', `${count}`));
+    for (let count = 1; count <= 30; count++)
+      await transaction(async (tx) => write(tx, 'b', `${count}`));
     await guarded;
     assert.deepEqual(await readAll(), { a: 'x', b: '30' });
   },

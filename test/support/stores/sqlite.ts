@@ -2,6 +2,7 @@
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { guardSqlite } from '../../../packages/holdfast/src/database/sqlite/index.ts';
+import type { DatabaseGuard } from '../../../packages/holdfast/src/guard/index.ts';
 import { buildBetterSqlite } from './better-sqlite3.ts';
 import { byName, type Notes, type Store } from './notes.ts';
 
@@ -37,7 +38,9 @@ export function sqliteNotes(open: () => Database.Database): Notes<Database.Datab
     }
   };
   return {
-    guard: (options) => guardSqlite(open, options),
+    // Code for all databases cannot prove to the compiler that its work is synchronous here.
+    guard: async (options) =>
+      (await guardSqlite(open, options)) as DatabaseGuard<Database.Database>,
     transaction(work) {
       const result = last.then(() => transact(work));
       last = result.catch(() => {});

@@ -29,6 +29,8 @@ export interface Dialect {
   forget(sweep: Sweep): Promise<boolean>;
   /** Throws if this database, as it is set up, cannot join a lock to a transaction, or keep the rows of `once`. */
   ensureSupports(feature: 'joins' | 'rows'): void;
+  /** Throws if a transaction would refuse this callback. A schedule and an effect ask before they begin. */
+  checkWork?(work: unknown): void;
   /** Runs `work` outside the async context in which a library finds the guard's transaction. */
   outside?<T>(work: () => T): T;
   close?(): unknown;

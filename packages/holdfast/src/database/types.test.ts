@@ -3,8 +3,9 @@ import type Database from 'better-sqlite3';
 import type { ClientSession, Db } from 'mongodb';
 import type { Connection, Mongoose, mongo } from 'mongoose';
 import { expectTypeOf, test } from 'vitest';
+import type { DatabaseGuard } from './guard.ts';
 import type { SessionOf } from './mongodb/index.ts';
-import type { guardSqlite } from './sqlite/index.ts';
+import type { SqliteGuard } from './sqlite/index.ts';
 
 test('the work gets the session of its own client of MongoDB', () => {
   expectTypeOf<SessionOf<Db>>().toEqualTypeOf<ClientSession>();
@@ -13,7 +14,25 @@ test('the work gets the session of its own client of MongoDB', () => {
 });
 
 test('joined work gets the type of the enclosing transaction', () => {
-  const join = (db: Awaited<ReturnType<typeof guardSqlite<Database.Database>>>) =>
+  const join = (db: DatabaseGuard<ClientSession>) =>
     db.withLock('a', (tx, { signal }) => db.withLock('b', (same) => same, { tx, signal }));
-  expectTypeOf(join).returns.resolves.toEqualTypeOf<Database.Database>();
+  expectTypeOf(join).returns.resolves.toEqualTypeOf<ClientSession>();
+});
+
+test('work on SQLite may return anything but a promise', () => {
+  const use = (db: SqliteGuard<Database.Database>) => {
+    // @ts-expect-error: the work is asynchronous
+    void db.withLock('a', async () => {});
+    // @ts-expect-error: the work may return a promise
+    void db.enter('grant', (tx) => tx.open || Promise.resolve());
+    // @ts-expect-error: the work is asynchronous
+    void db.once('a', async () => 1);
+    // @ts-expect-error: the work is asynchronous
+    db.schedule('a', '* * * * *', async () => {});
+    // @ts-expect-error: a call cannot join
+    void db.withLock('a', (tx) => void db.withLock('b', () => {}, { tx }));
+    void db.withLock('a', (tx) => tx.prepare('select 1').get());
+    return db.withLock('a', (tx) => (tx.open ? tx.name : undefined));
+  };
+  expectTypeOf(use).returns.resolves.toEqualTypeOf<string | undefined>();
 });

@@ -97,20 +97,17 @@ async function connectSqlite(url: string): Promise<Connection> {
   const path = url.replace(/^sqlite:(\/\/)?/i, '');
   if (!existsSync(path)) throw new HoldfastError('not-found', 'there is no such file');
   const { SqliteAdapter } = await import('../../database/sqlite/adapter.ts');
-  const sqlite = await import('../../database/sqlite/connection.ts');
   const database = new (await loadSqlite())(path);
+  const adapter = new SqliteAdapter(database);
   return {
     async findDialect() {
       database.exec(`pragma busy_timeout = ${ANSWER_MS_MAX}`);
       const tables = database
         .prepare(`select 1 from sqlite_master where name = 'holdfast_marks'`)
         .all();
-      if (tables.length === 0) return undefined;
-      // From here on the guard waits, without blocking the event loop.
-      database.exec('pragma busy_timeout = 0');
-      return adapterSource(new SqliteAdapter(new sqlite.Connection(database), database));
+      return tables.length > 0 ? adapterSource(adapter) : undefined;
     },
-    close: async () => database.close(),
+    close: async () => adapter.close(),
   };
 }
 

@@ -96,6 +96,10 @@ class AdapterDialect<Tx> implements Dialect {
       );
   }
 
+  checkWork(work: unknown): void {
+    this.#adapter.checkWork?.(work);
+  }
+
   outside<T>(work: () => T): T {
     return this.#adapter.outside ? this.#adapter.outside(work) : work();
   }

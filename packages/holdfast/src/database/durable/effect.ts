@@ -60,6 +60,7 @@ export async function runEffect<Tx, T>(
   rows.checkId(id);
   checkOptions(options, OPTIONS);
   if (!options.call) throw invalidArgument('expected effect(id, { call })');
+  rows.database.dialect.checkWork?.(options.store);
   const { signal, unlink } = linkAbort(options.signal, job?.signal, rows.closing);
   try {
     const turn = {

@@ -16,6 +16,7 @@ const RESUME_EVERY_MS = 30_000;
 
 export function scheduleTransactions<Tx>(rows: Rows<Tx>): DurableCalls<Tx>['schedule'] {
   return (name, when, work, options) => {
+    rows.database.dialect.checkWork?.(work);
     const run = toAtomicJob(rows, (tick) => commitTick(rows, tick, (tx) => work(tx, tick)));
     return rows.keep(findClient(rows, work).schedule(name, when, run, options));
   };

@@ -1,45 +1,45 @@
 /**
- * The adapter for SQLite. `begin immediate` locks the whole file, and with it every mark. SQLite's own wait for that lock
- * would block the event loop, so it is turned off, and a busy file is tried again later.
+ * The adapter for SQLite. A transaction locks the whole file, and with it every mark. From its `begin` to its `commit`, it
+ * awaits neither I/O nor timers, so the event loop runs no other task that could meet this lock.
  */
 import timers from 'node:timers/promises';
 import { onAbort } from '../../base/abort.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
-import type { DatabaseAdapter, TransactionScope } from '../adapter/contract.ts';
-import {
-  Connection,
-  isBusy,
-  isDatabase,
-  type SqliteDatabase,
-  type Statement,
-} from './connection.ts';
+import type { BuiltInAdapter } from '../adapter/built-in.ts';
+import type { TransactionScope } from '../adapter/contract.ts';
+import type { WorkHooks } from '../work-hooks.ts';
+import { Connection, isBusy, isDatabase, type SqliteDatabase } from './connection.ts';
 import { Handle } from './handle.ts';
+import { applySettings } from './settings.ts';
+import { refuseAsyncFunction, refusePromises } from './synchronous.ts';
 
-/** These are read once, so that the fake timers of a test do not stop a transaction. */
-const { setImmediate: nextTurn, setTimeout: pause } = timers;
-const COMMIT_PAUSE_MS = 10;
-/** A waiting commit keeps new readers out. */
-const COMMIT_MS_MAX = 10_000;
-const CREATE =
-  'create table if not exists holdfast_marks (key text primary key, mark text not null) without rowid';
+/** This is read once, so that the fake timers of a test do not stop a transaction. */
+const { setImmediate: nextTurn } = timers;
+/** Without `main`, a temporary table could hide this one. */
+const TABLE = 'main.holdfast_marks';
+const CREATE = `create table if not exists ${TABLE} (key text primary key, mark text not null) without rowid`;
 
-export class SqliteAdapter<D extends SqliteDatabase> implements DatabaseAdapter<D> {
+export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D> {
   readonly name = 'sqlite';
   readonly pool: object;
   readonly poolSize = 1;
   readonly tracksChanges = false;
+  readonly checkWork: (work: unknown) => void = refuseAsyncFunction;
   readonly #connection: Connection;
   readonly #open = new WeakMap<D, { connection: Connection; ensureOpen(): void }>();
-  #hasTable = false;
+  #isSetUp = false;
   #isReadOnly = false;
 
-  constructor(connection: Connection, pool: object) {
-    this.#connection = connection;
-    this.pool = pool;
+  constructor(database: D) {
+    this.#connection = new Connection(database);
+    this.pool = database;
   }
 
-  async transaction(body: (tx: D) => Promise<void>, scope: TransactionScope): Promise<void> {
-    // In a new turn of the event loop, no other task is ready. So none meets the lock of work that awaits no I/O.
+  async transaction(
+    body: (tx: D, hooks: WorkHooks) => Promise<void>,
+    scope: TransactionScope,
+  ): Promise<void> {
+    // In a new turn of the event loop, no promise of another task is ready to continue.
     await nextTurn();
     scope.ensureOpen();
     const connection = this.#connection;
@@ -49,18 +49,16 @@ export class SqliteAdapter<D extends SqliteDatabase> implements DatabaseAdapter<
     };
     const handle = new Handle(connection.database as D, ensureOpen);
     this.#open.set(handle.tx, { connection, ensureOpen });
-    takeWriteLock(connection, 'begin immediate');
-    // After an abort, the connection belongs to the next transaction at once.
+    unlessBusy(() => this.#begin());
+    // After an abort, the caller goes on without waiting for `body`.
     const unlink = onAbort(scope.signal, () => this.#reset(handle));
     try {
-      if (!this.#hasTable) this.#createTable();
-      await body(handle.tx);
+      await body(handle.tx, { call: (work) => this.#call(handle, work) });
       handle.endIterators();
-      await this.#commit(scope);
-      this.#hasTable = true;
+      commit(connection);
     } finally {
       unlink();
-      if (!scope.signal.aborted) this.#reset(handle);
+      this.#reset(handle);
     }
   }
 
@@ -72,7 +70,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements DatabaseAdapter<
       );
     }
     // A deferred transaction has no lock before its first write.
-    takeWriteLock(connection, 'delete from holdfast_marks where 0');
+    unlessBusy(() => connection.run(`delete from ${TABLE} where 0`));
     this.#open.set(own as D, { connection, ensureOpen: () => ensureTransaction(connection) });
     return own as D;
   }
@@ -82,70 +80,61 @@ export class SqliteAdapter<D extends SqliteDatabase> implements DatabaseAdapter<
   }
 
   async readMark(tx: D, key: string): Promise<string | undefined> {
-    return this.#prepare(tx, 'select mark from holdfast_marks where key = ?').all(key)[0]?.mark;
+    return this.#use(tx).query(`select mark from ${TABLE} where key = ?`, key)[0]?.[0];
   }
 
   async saveMark(tx: D, key: string, mark: string): Promise<void> {
-    this.#prepare(
-      tx,
-      'insert into holdfast_marks values (?, ?) on conflict (key) do update set mark = excluded.mark',
-    ).run(key, mark);
+    const sql = `insert into ${TABLE} values (?, ?) on conflict (key) do update set mark = excluded.mark`;
+    if (this.#use(tx).run(sql, key, mark) === 1) return;
+    throw new HoldfastError(
+      'corrupt',
+      'SQLite has not saved a row of holdfast_marks: remove the triggers on that table',
+    );
   }
 
   async listMarks(tx: D, after: string, limit: number): Promise<{ key: string; mark: string }[]> {
-    const list = this.#prepare(
-      tx,
-      'select key, mark from holdfast_marks where key > ? order by key limit ?',
-    );
-    return list.all(after, limit) as { key: string; mark: string }[];
+    const sql = `select key, mark from ${TABLE} where key > ? order by key limit ?`;
+    const rows = this.#use(tx).query(sql, after, limit);
+    return rows.map(([key, mark]) => ({ key: key!, mark: mark! }));
   }
 
   async deleteMark(tx: D, key: string): Promise<void> {
-    this.#prepare(tx, 'delete from holdfast_marks where key = ?').run(key);
+    this.#use(tx).run(`delete from ${TABLE} where key = ?`, key);
   }
 
   async refuseWrites(tx: D): Promise<void> {
-    tx.exec('pragma query_only = on');
+    this.#use(tx).database.exec('pragma query_only = on');
     this.#isReadOnly = true;
   }
 
-  #prepare(tx: D, sql: string): Statement {
+  close(): void {
+    this.#connection.close();
+  }
+
+  #use(tx: D): Connection {
     const { connection, ensureOpen } = this.#open.get(tx)!;
     ensureOpen();
-    return connection.prepare(sql);
+    return connection;
   }
 
-  #createTable(): void {
-    if (this.#connection.prepare('pragma journal_mode').all()[0]?.journal_mode === 'off') {
-      throw new HoldfastError(
-        'unsupported',
-        'SQLite cannot roll back without a journal: set `pragma journal_mode = wal`',
-      );
+  /** The setup can find the file busy too. As a part of the first transaction, it is then tried again. */
+  #begin(): void {
+    if (!this.#isSetUp) {
+      applySettings(this.#connection);
+      this.#connection.database.exec(CREATE);
+      this.#isSetUp = true;
     }
-    this.#connection.database.exec(CREATE);
+    // Without a write-ahead log, the commit of an `immediate` transaction would have to wait for readers.
+    this.#connection.run('begin exclusive');
   }
 
-  /** Without a write-ahead log, a commit must wait for all readers. */
-  async #commit({ signal, waitMs }: TransactionScope): Promise<void> {
-    for (let leftMs = Math.min(waitMs, COMMIT_MS_MAX); ; leftMs -= COMMIT_PAUSE_MS) {
-      signal.throwIfAborted();
-      ensureTransaction(this.#connection);
-      try {
-        return void this.#connection.prepare('commit').run();
-      } catch (cause) {
-        if (!this.#connection.isInTransaction) throw cause;
-        if (!isBusy(cause)) {
-          throw new HoldfastError(
-            'invalid-argument',
-            `SQLite has refused the commit: ${errorMessage(cause)}`,
-            { cause },
-          );
-        }
-        const text =
-          'readers have kept the transaction from committing: set `pragma journal_mode = wal`';
-        if (leftMs <= 0) throw new HoldfastError('conflict', text, { cause });
-      }
-      await pause(COMMIT_PAUSE_MS);
+  #call<T>(handle: Handle<D>, work: () => T): T {
+    try {
+      return refusePromises(work());
+    } catch (error) {
+      // Refused work continues after its first `await`, before the guard could roll back.
+      this.#reset(handle);
+      throw error;
     }
   }
 
@@ -163,14 +152,26 @@ export class SqliteAdapter<D extends SqliteDatabase> implements DatabaseAdapter<
   }
 }
 
-function takeWriteLock(connection: Connection, sql: string): void {
+function commit(connection: Connection): void {
+  ensureTransaction(connection);
   try {
-    connection.prepare(sql).run();
+    connection.run('commit');
+  } catch (cause) {
+    if (!connection.isInTransaction) throw cause;
+    const text = `SQLite has refused the commit: ${errorMessage(cause)}`;
+    throw new HoldfastError('invalid-argument', text, { cause });
+  }
+}
+
+/** Errors: `conflict`. */
+function unlessBusy(takeLock: () => void): void {
+  try {
+    takeLock();
   } catch (cause) {
     if (!isBusy(cause)) throw cause;
     throw new HoldfastError(
       'conflict',
-      'another connection writes to the file: try the transaction again',
+      'another connection has locked the file: try the transaction again',
       { cause },
     );
   }

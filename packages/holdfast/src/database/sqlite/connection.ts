@@ -53,12 +53,19 @@ export class Connection {
 
   /** Returns each row as a list, because the names of its columns depend on the connection's settings. */
   query(sql: string, ...values: unknown[]): string[][] {
-    return this.#prepare(sql).all(...values).map(Object.values);
+    return this.#prepare(sql)
+      .all(...values)
+      .map(Object.values);
   }
 
   /** Returns the number of changed rows. */
   run(sql: string, ...values: unknown[]): number {
     return Number(this.#prepare(sql).run(...values).changes);
+  }
+
+  /** Unlike the `close` of node:sqlite, this may be called twice. */
+  close(): void {
+    if (Object(this.database).isOpen !== false) this.database.close();
   }
 
   /** Prepares each statement of the guard only once. */

@@ -1,53 +1,94 @@
 /** Opens the guard for SQLite. */
+import type { Recurrence } from '../../client/schedule/expression.ts';
+import type { Schedule } from '../../client/schedule/schedule.ts';
+import type { ScheduleOptions } from '../../client/schedule/scheduler.ts';
+import type { Tick } from '../../client/schedule/tick.ts';
+import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { adapterSource } from '../adapter/dialect.ts';
+import type { AsJson, OnceOptions } from '../durable/calls.ts';
 import { type DatabaseGuard, openGuard } from '../guard.ts';
-import { checkDatabaseOptions, type DatabaseGuardOptions } from '../options.ts';
+import {
+  checkDatabaseOptions,
+  type DatabaseEnterOptions,
+  type DatabaseGuardOptions,
+  type DatabaseLockOptions,
+} from '../options.ts';
+import type { WorkContext } from '../transaction.ts';
 import { SqliteAdapter } from './adapter.ts';
-import { Connection, isDatabase, type SqliteDatabase } from './connection.ts';
+import { isDatabase, type SqliteDatabase } from './connection.ts';
+import type { Synchronous } from './synchronous.ts';
 
-/** The guards of one file count as one pool, so that a nested call fails instead of waiting for its caller. */
-const pools = new Map<string | Connection, Set<Connection>>();
+/** A database guard whose work is synchronous. For `job.commit` and `store`, that is checked only at run time. */
+export interface SqliteGuard<D>
+  extends Omit<DatabaseGuard<D>, 'withLock' | 'enter' | 'once' | 'schedule'> {
+  withLock<T>(
+    names: string | readonly string[],
+    work: (tx: D, context: WorkContext) => Synchronous<T>,
+    options?: Omit<DatabaseLockOptions<D>, 'tx'>,
+  ): Promise<T>;
+  enter<T>(
+    grant: PresentedGrant,
+    work: (tx: D, context: WorkContext) => Synchronous<T>,
+    options?: DatabaseEnterOptions,
+  ): Promise<T>;
+  once<T>(id: string, work: (tx: D) => Synchronous<T>, options?: OnceOptions): Promise<AsJson<T>>;
+  schedule<T>(
+    name: string,
+    when: Recurrence,
+    work: (tx: D, tick: Tick) => Synchronous<T>,
+    options?: ScheduleOptions,
+  ): Schedule;
+}
 
 /**
- * Guards an SQLite database, and creates the table `holdfast_marks` in it. `open` must return a new connection, which the
- * guard owns and closes. On a shared one, the statements of other tasks would fall into the guard's transactions.
- * Errors: `invalid-argument`, `unsupported`, `unavailable`.
+ * Guards an SQLite database, and creates the table `holdfast_marks` in it. Each call of `open` must return a new
+ * connection, which the guard owns and closes. Errors: `invalid-argument`, `unsupported`, `unavailable`, `wrong-lock`.
  */
 export async function guardSqlite<D extends SqliteDatabase>(
   open: () => D,
   options: DatabaseGuardOptions = {},
-): Promise<DatabaseGuard<D>> {
+): Promise<SqliteGuard<D>> {
   checkDatabaseOptions(options, {});
-  const connection = openConnection(open);
-  const file = connection.findFile() ?? connection;
-  const pool = pools.get(file) ?? new Set();
-  pools.set(file, pool.add(connection));
-  const disconnect = (): void => {
-    if (!pool.delete(connection)) return;
-    if (pool.size === 0) pools.delete(file);
-    connection.database.close();
-  };
+  const adapter = new SqliteAdapter(openOwnConnection(open));
   try {
-    connection.database.exec('pragma busy_timeout = 0');
-    const adapter = Object.assign(new SqliteAdapter<D>(connection, pool), { close: disconnect });
-    return await openGuard(adapterSource(adapter), options);
+    return refuseJoins(await openGuard<D>(adapterSource(adapter), options));
   } catch (error) {
-    disconnect();
+    adapter.close();
     throw error;
   }
 }
 
-function openConnection(open: () => unknown): Connection {
-  if (typeof open !== 'function') {
-    throw invalidArgument(
-      'the guard needs a connection of its own: call guardSqlite(() => new Database(path))',
+/** Only a second call shows whether `open` makes connections, or returns that of the application. */
+function openOwnConnection<D extends SqliteDatabase>(open: () => D): D {
+  if (typeof open !== 'function') throw sharedError();
+  const first = open();
+  if (!isDatabase(first)) {
+    throw new HoldfastError(
+      'unsupported',
+      'guardSqlite: return a Database of better-sqlite3, or a DatabaseSync of node:sqlite (Node.js 22.16 or newer)',
     );
   }
-  const database = open();
-  if (isDatabase(database)) return new Connection(database);
-  throw new HoldfastError(
-    'unsupported',
-    'guardSqlite: return a Database of better-sqlite3, or a DatabaseSync of node:sqlite (Node.js 22.16 or newer)',
+  const second = open();
+  if (second === first) throw sharedError();
+  first.close();
+  return second;
+}
+
+function sharedError(): HoldfastError {
+  return invalidArgument(
+    'the guard needs a connection of its own: call guardSqlite(() => new Database(path))',
   );
+}
+
+/** The error is thrown, and not returned as a promise. The enclosing work could not await that, and would commit. */
+function refuseJoins<D>(guard: DatabaseGuard<D>): DatabaseGuard<D> {
+  const { withLock } = guard;
+  guard.withLock = (names, work, options) => {
+    if (options?.tx === undefined) return withLock(names, work, options);
+    throw invalidArgument(
+      'on SQLite, a call cannot join a transaction, because its synchronous work cannot wait for a lock: take all names at once, with withLock([a, b], work)',
+    );
+  };
+  return guard;
 }

@@ -1,0 +1,24 @@
+/** Refuses work that awaits. It would keep the file locked while other code of the process runs. */
+import { isAsyncFunction, isPromise } from 'node:util/types';
+import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
+
+export type Synchronous<T> = T extends PromiseLike<unknown> ? never : T;
+
+export function refuseAsyncFunction(work: unknown): void {
+  if (isAsyncFunction(work)) throw asyncWorkError();
+}
+
+/** Returns the result of work, unless it is a promise, or an array with one. */
+export function refusePromises<T>(result: T): T {
+  const values: unknown[] = Array.isArray(result) ? result : [result];
+  if (!values.some((value) => typeof Object(value).then === 'function')) return result;
+  // The rest of the work fails at its next statement. Query builders are left alone, because `then` would start them.
+  for (const promise of values.filter(isPromise)) promise.catch(() => {});
+  throw asyncWorkError();
+}
+
+function asyncWorkError(): HoldfastError {
+  return invalidArgument(
+    'on SQLite, a callback that gets tx must be synchronous, because it locks the whole file: remove `async`, and return no promise. To await under a lock, use db.client.lock(name).run, and call db.enter(grant, work) in it',
+  );
+}
