@@ -102,7 +102,7 @@ async function runImport(): Promise<void> {
   );
   // A job that is done has all its pages, whichever processes have worked on it.
   for (let page = 0; page < PAGES; page++) confirm('imports', number * PAGES + page);
-  await bank.transaction((tx) => bank.write(tx, 'last imported', `${number}`));
+  await bank.transaction(async (tx) => bank.write(tx, 'last imported', `${number}`));
 }
 
 /** The bank is another database than the engine, so only these calls take transaction locks. */
@@ -111,7 +111,7 @@ async function lockInTransaction(): Promise<void> {
 }
 
 async function readNumber(name: string): Promise<number> {
-  return Number((await bank.transaction((tx) => bank.read(tx, name))) ?? 0);
+  return Number((await bank.transaction(async (tx) => bank.read(tx, name))) ?? 0);
 }
 
 function confirm(list: string, entry: Entry): void {
