@@ -39,7 +39,8 @@ export function pgAdapter(pool: pg.Pool): DatabaseAdapter<Sql> {
       signal.addEventListener('abort', disconnect);
       try {
         await client.query(
-          `begin; set local lock_timeout = ${waitMs}; set local idle_in_transaction_session_timeout = ${idleMs}`,
+          `begin; set local lock_timeout = ${waitMs}; set local idle_in_transaction_session_timeout = ${idleMs};
+          set local client_connection_check_interval = 100`,
         );
         const working = body({
           async query(text, values) {

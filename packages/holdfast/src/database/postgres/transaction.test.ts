@@ -385,6 +385,40 @@ describe.skipIf(lacking)('work that takes effect once', () => {
     expect(runs).toBe(1);
   });
 
+  it('reports no success for an object that Sequelize has saved before a rollback', async () => {
+    const orm = await ORMS.Sequelize!(url, 2);
+    onTestFinished(async () => void (await orm.close()));
+    await using db = await guardPostgres(orm.client);
+    const sale: Foreign = await orm.sell(orm.client, { seat: '1', customer: 'unpaid' });
+    let runs = 0;
+    const paying = db.once('pay', async (transaction) => {
+      await sale.set({ customer: 'paid' }).save({ transaction });
+      if (++runs === 1) await orm.raw(transaction, 'select pg_terminate_backend(pg_backend_pid())');
+    });
+    await expect(paying).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+    expect(await db.once('pay', () => 'not done before')).toBe('not done before');
+  });
+
+  it.each([
+    { holder: 'is paused within a statement', rowMs: Infinity, winner: 'second' },
+    { holder: 'reads a cursor for longer than `idleTimeout`', rowMs: 100, winner: 'first' },
+  ])('goes to the $winner caller if the first $holder', async ({ rowMs, winner }) => {
+    const client = postgres(url, { max: 1 });
+    onTestFinished(() => client.end({ timeout: 0 }));
+    await using db = await guardPostgres(client, { idleTimeout: '2s' });
+    const reading = deferred<void>();
+    const read = async (tx: postgres.TransactionSql) => {
+      await tx`select generate_series(1, 50)`.cursor(() => {
+        reading.resolve();
+        return rowMs === Infinity ? new Promise(() => {}) : pause(rowMs);
+      });
+      return 'first';
+    };
+    db.once('a', read, { repeat: false }).catch(() => {});
+    await reading.promise;
+    expect(await guard.once('a', () => 'second', { wait: '20s' })).toBe(winner);
+  });
+
   it('is repeated only when its last run has ended', async () => {
     const steps: string[] = [];
     const cut = (tx: pg.PoolClient) => (tx as unknown as Wired).connection.stream.destroy();
@@ -466,6 +500,19 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
     await next.fence(held('r', 6), { wait: '10s' });
     expect(await paused).toMatchObject({ code: 'unavailable', outcome: 'rejected' });
     await sqlClient.end({ timeout: 0 });
+  });
+
+  it('ends no holder for a stale grant, although its other advisory locks look like older tokens', async () => {
+    // Below such a token lies an eighth of all keys.
+    const token = Number.MAX_SAFE_INTEGER;
+    await guard.enter(held('r', token), async (tx) => {
+      await tx.query(
+        'select pg_advisory_xact_lock(hashint8extended(n, 0)) from generate_series(1, 200) n',
+      );
+      const stale = guard.fence(held('r', token - 1), { wait: 0 });
+      await expect(stale).rejects.toMatchObject({ code: 'deadline-exceeded' });
+    });
+    expect(await markOf('r')).toBe(token);
   });
 
   it('refuses a commit in a fragment of postgres.js, but not in a value', async () => {

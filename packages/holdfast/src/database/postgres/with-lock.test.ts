@@ -1,4 +1,4 @@
-/** `withLock` in ordinary code: slow work, nested calls, full pools and lost locks, with each client. */
+/** What is particular to `withLock` on PostgreSQL. `test/suites/database` has what all databases share. */
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import type pg from 'pg';
@@ -72,72 +72,16 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
 
   beforeAll(async () => {
     orm = await open(server.url, 3);
-    db = await guardPostgres(orm.client, { hf, idleTimeout: '1s', poolSize: 3 });
+    db = await guardPostgres(orm.client, { hf, poolSize: 3 });
   });
   afterAll(() => orm.close());
 
-  it('holds a free name with the transaction alone', async () => {
+  it('holds free names with the transaction alone, also for an observer', async () => {
     const { lastToken } = await hf.engine.status();
-    await db.withLock('free', (tx) => sell(tx));
-    expect(await customers()).toEqual(['ann']);
-    expect((await hf.engine.status()).lastToken).toBe(lastToken);
-  });
-
-  it('keeps the lock and the transaction while the work awaits a slow service', async () => {
-    const { db: other } = await openProcess();
-    let next: Promise<unknown> | undefined;
-    await db.withLock('slow', async (tx) => {
-      next = other.withLock('slow', (own) => insert(own, 'bob'));
-      await pause(1_600);
-      await sell(tx);
-    });
-    await next;
+    await db.withLock('free', (tx) => sell(tx), { onWait() {} });
+    await db.withLock(['from', 'to'], (tx) => sell(tx, 'bob'));
     expect(await customers()).toEqual(['ann', 'bob']);
-  });
-
-  it('cancels the running statement at the time limit', async () => {
-    const sleep = 'select pg_sleep(50)::text';
-    const hung = db.withLock('hung', (tx) => sell(tx).then(() => orm.raw(tx, sleep)), {
-      timeLimit: '300ms',
-    });
-    await expect(hung).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'unknown' });
-    await db.withLock('hung', (tx) => sell(tx, 'bob'), { wait: '5s' });
-    expect(await customers()).toEqual(['bob']);
-  });
-
-  it('commits the work of a second lock together with that of the first, or neither', async () => {
-    const transfer = (fail: boolean) =>
-      db.withLock('from', async (tx) => {
-        await sell(tx, 'debit');
-        await db.withLock('to', (same) => sell(same, 'credit'), { tx });
-        expect(await hf.lock('to').tryAcquire()).toBeUndefined();
-        if (fail) throw new Error('no');
-      });
-    await expect(transfer(true)).rejects.toThrow(/^no$/);
-    expect(await customers()).toEqual([]);
-    await transfer(false);
-    expect(await customers()).toEqual(['debit', 'credit']);
-  });
-
-  it('refuses a nested call of the same name at once, also below another lock', async () => {
-    const nested = db.withLock('a', async (tx) => {
-      await sell(tx, 'debit');
-      await db.withLock('b', () => db.withLock('a', (inner) => sell(inner, 'credit')));
-    });
-    await expect(nested).rejects.toMatchObject(DEADLOCK);
-    expect(await customers()).toEqual([]);
-  });
-
-  it('fences a transaction that the application has begun', async () => {
-    const sellWith = (grant: string, customer: string) =>
-      orm.transact(async (tx) => {
-        await db.fence(grant, { tx, lock: 'own' });
-        await sell(tx, customer);
-      });
-    const stale = await hf.lock('own').run(String);
-    await hf.lock('own').run((grant) => sellWith(String(grant), 'new'));
-    await expect(sellWith(stale, 'old')).rejects.toMatchObject({ code: 'stale' });
-    expect(await customers()).toEqual(['new']);
+    expect((await hf.engine.status()).lastToken).toBe(lastToken);
   });
 
   it(
@@ -158,12 +102,6 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
 });
 
 describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, way) => {
-  it('outlasts `idleTimeout` while it awaits', async () => {
-    const { db } = await openProcess({ idleTimeout: '1s' });
-    await db.withLock('a', (tx) => pause(1_600).then(() => insert(tx)), way);
-    expect(await customers()).toEqual(['ann']);
-  });
-
   it('keeps the lock after a failed statement, and after its signal, until it settles', async () => {
     const { db } = await openProcess();
     const controller = new AbortController();
@@ -245,37 +183,6 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
     await next.withLock('a', insertAnn, { wait: '5s' });
   });
 
-  it('lets a task wait that it has only started', async () => {
-    const { db } = await openProcess();
-    let started: Promise<unknown> | undefined;
-    const start = async (tx: pg.PoolClient): Promise<void> => {
-      started = db.withLock('a', (own) => insert(own, 'task'), way);
-      await pause(300);
-      await insert(tx);
-    };
-    await db.withLock('a', start, way);
-    await started;
-    expect(await customers()).toEqual(['ann', 'task']);
-  });
-
-  it('ends one of two transfers that wait for each other, and commits no half', async () => {
-    const { db } = await openProcess();
-    const transfer = (from: string, to: string) =>
-      db.withLock(
-        from,
-        async (tx) => {
-          await insert(tx, `debit ${from}`).then(() => pause(200));
-          await db.withLock(to, (inner) => insert(inner, `credit ${to}`), way);
-        },
-        way,
-      );
-    const outcomes = await Promise.allSettled([transfer('a', 'b'), transfer('b', 'a')]);
-    expect(outcomes.filter(({ status }) => status === 'rejected')).toMatchObject([
-      { reason: DEADLOCK },
-    ]);
-    expect((await customers()).join()).toMatch(/^debit (a,credit b|b,credit a)$/);
-  });
-
   it('refuses a nested call for which a pool of one has no connection', async () => {
     const { db } = await openProcess({ max: 1 });
     const nested = db.withLock('a', () => db.withLock('b', insertAnn, way), way);
@@ -319,7 +226,7 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
   }, 20_000);
 
   it('ends a nested transaction that waits for a row of the enclosing one', async () => {
-    const { db } = await openProcess({ idleTimeout: '1s', max: 2 });
+    const { db } = await openProcess({ max: 2 });
     await insert(admin);
     const update = (tx: pg.PoolClient) => tx.query(`update sales set customer = 'bob'`);
     const nested = db.withLock(
@@ -372,40 +279,6 @@ describe.skipIf(!hasPostgres).each(Object.entries(WAYS))('work under %s', (_, wa
 });
 
 describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
-  it('lets calls of one name take turns, also for the name of the transaction', async () => {
-    const { db } = await openProcess();
-    const append = async (tx: pg.PoolClient) =>
-      insert(tx, `${(await tx.query('select from sales')).rowCount}`);
-    for (const name of ['a', 'b'])
-      await db.withLock('a', (outer) =>
-        Promise.all([1, 2].map(() => db.withLock(name, append, { tx: outer }))),
-      );
-    expect(await customers()).toEqual(['0', '1', '2', '3']);
-  });
-
-  it('prevents the commit if its work fails or is not awaited, but not if it is not free', async () => {
-    const { db } = await openProcess();
-    const half = (tx: pg.PoolClient) =>
-      insert(tx, 'half').then(() => Promise.reject(new Error('no')));
-    const caught = db.withLock('a', (outer) =>
-      db.withLock('b', half, { tx: outer }).catch(() => {}),
-    );
-    await expect(caught).rejects.toThrow('cannot commit');
-    const forgotten = db.withLock(
-      'a',
-      (outer) => void db.withLock('b', insertAnn, { tx: outer }).catch(() => {}),
-    );
-    await expect(forgotten).rejects.toThrow('await it');
-    await using _ = await hf.lock('b').acquire();
-    await db.withLock('a', async (outer) => {
-      await expect(db.withLock('b', half, { tx: outer, wait: '100ms' })).rejects.toMatchObject({
-        code: 'not-acquired',
-      });
-      await insert(outer);
-    });
-    expect(await customers()).toEqual(['ann']);
-  });
-
   it('waits for a lease, and keeps its own until the transaction has ended', async () => {
     const { db } = await openProcess();
     const grant = await hf.lock('b').acquire();
@@ -519,6 +392,32 @@ describe.skipIf(!hasPostgres)('a second lock within a transaction', () => {
       for (let at = 0; at < 1_000; at++) await db.withLock(`row/${at}`, () => {}, { tx: outer });
     });
     await expect(many).rejects.toMatchObject({ code: 'resource-exhausted' });
+  });
+});
+
+describe.skipIf(!hasPostgres)('the settings of a transaction', () => {
+  const show = async (tx: pg.PoolClient, name: string) =>
+    (await tx.query(`show ${name}`)).rows[0][name];
+
+  it('let a process be paused for the TTL of its guard or of its call', async () => {
+    const db = await openGuard(admin, { ttl: '20s' });
+    const read = (tx: pg.PoolClient) => show(tx, 'idle_in_transaction_session_timeout');
+    expect(await db.withLock('a', read)).toBe('20s');
+    expect(await db.withLock('a', read, { ttl: '30s' })).toBe('30s');
+  });
+
+  it('keep a role that the work has set, and that has no right to call the guard', async () => {
+    const { db } = await openProcess();
+    const setRole = (tx: pg.PoolClient) => tx.query('set local role pg_monitor');
+    const readRole = (tx: pg.PoolClient) => show(tx, 'role');
+    expect(await db.once('tenant', (tx) => setRole(tx).then(() => readRole(tx)))).toBe(
+      'pg_monitor',
+    );
+    for (const way of Object.values(WAYS)) {
+      const work = (tx: pg.PoolClient) =>
+        setRole(tx).then(() => db.withLock('b', readRole, { tx, ...way }));
+      expect(await db.withLock('a', work)).toBe('pg_monitor');
+    }
   });
 });
 

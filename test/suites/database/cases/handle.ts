@@ -1,0 +1,116 @@
+/** The one object: its options, its client, its console, and its end. */
+import assert from 'node:assert/strict';
+import { openMemoryEngine } from '../../../../packages/holdfast/src/engine/memory.ts';
+import { connect } from '../../../../packages/holdfast/src/index.ts';
+import {
+  type Case,
+  cases,
+  fails,
+  isFree,
+  nothing,
+  SOON,
+  stayInside,
+  waitForQueue,
+  YEARLY,
+} from '../scene.ts';
+
+export const HANDLE_CASES: Case[] = [
+  ...cases([], {
+    async 'a guard opens its client with the options, serves the console, and closes both'({
+      open,
+      locks,
+      hf,
+      a,
+      selling,
+    }) {
+      const held: string[] = [];
+      const observer = { onHoldEnd: ({ name }: { name: string }) => held.push(name) };
+      const db = await open({ locks, namespace: `${a}/`, ttl: '20s', observer, log: nothing });
+      await db.withLock('one', selling('ann'));
+      assert.deepEqual(held, ['one']);
+      const grant = await db.client.lock('two').acquire();
+      assert.deepEqual([grant.session.ttlMs, await isFree(hf, `${a}/two`)], [20_000, false]);
+      const handler = db.console({ path: '/locks', authorize: () => false });
+      assert.equal((await handler(new Request('http://shop/locks'))).status, 403);
+      await db.close();
+      assert.equal(grant.held, false);
+      await fails(db.withLock('one', selling('late')), 'closed');
+    },
+    async 'options that would have no effect are refused'({ open, hf, locks }) {
+      for (const options of [{ locks }, { ttl: '5s' }, { namespace: 'a/' }, { idleTimeout: 0 }])
+        await fails(open({ hf, ...options }), 'invalid-argument');
+    },
+    async 'a guard with another engine than before does not open'({ db, open, a, selling }) {
+      await db.withLock(a, selling('ann'));
+      await using engine = openMemoryEngine();
+      await using hf = await connect(engine);
+      await fails(open({ hf }), 'wrong-lock');
+    },
+    async 'work that never uses its transaction is named in the log, once'({
+      open,
+      locks,
+      a,
+      b,
+      c,
+      selling,
+    }) {
+      const warnings: unknown[] = [];
+      const db = await open({
+        locks,
+        log: (_, text, { name }) => /not used/.test(text) && warnings.push(name),
+      });
+      await db.withLock(a, selling('ann'));
+      for (const name of [b, c]) await db.withLock(name, nothing);
+      assert.deepEqual(warnings, [b]);
+    },
+    async 'close ends waits and schedules, and leaves a client that was passed in open'({
+      open,
+      hf,
+      other,
+      a,
+      b,
+      selling,
+      expectSales,
+    }) {
+      const db = await open({ hf });
+      await db.schedule(b, YEARLY, selling('first')).run();
+      await using _ = await other.hf.lock(a).acquire();
+      const waiting = assert.rejects(db.withLock(a, selling('late')), { code: 'closed' });
+      await waitForQueue(hf, a, 1);
+      await Promise.all([db.close(), waiting]);
+      await (await open({ hf })).schedule(b, YEARLY, selling('second')).run();
+      await expectSales('first', 'second');
+    },
+  }),
+  ...cases(['work that awaits'], {
+    async 'a drain waits for running work, and for its nested calls'({
+      open,
+      hf,
+      locks,
+      a,
+      b,
+      selling,
+      expectSales,
+    }) {
+      for (const options of [{ hf }, { locks, log: nothing }]) {
+        const db = await open(options);
+        const goOn = await stayInside((stay) =>
+          db.withLock(a, () => stay().then(() => db.withLock(b, selling('ann')))),
+        );
+        await Promise.all([db.close({ drain: '5m' }), goOn()]);
+      }
+      await expectSales('ann', 'ann');
+    },
+    async 'close rolls back running work at once'({ db, open, hf, a, sell, selling, expectSales }) {
+      const closing = await open({ hf });
+      await using grant = await hf.lock(a).acquire();
+      const goOn = await stayInside((stay) =>
+        closing.enter(grant, (tx) => Promise.resolve(sell(tx, 'half')).then(stay)),
+      );
+      await closing.close();
+      await db.enter(grant, selling('next'), SOON);
+      await fails(goOn(), 'closed');
+      await expectSales('next');
+    },
+  }),
+];

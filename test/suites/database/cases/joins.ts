@@ -1,0 +1,126 @@
+/** Calls that join the transaction of enclosing work, with the option `tx`. */
+import assert from 'node:assert/strict';
+import { setTimeout as pause } from 'node:timers/promises';
+import { type Case, cases, FAILURE, fails, isFree, nothing, SOON, waitForQueue } from '../scene.ts';
+
+export const JOIN_CASES: Case[] = [
+  ...cases(['work that awaits'], {
+    async 'a joined lock commits with its caller, and is held until then'({
+      db,
+      hf,
+      a,
+      b,
+      sell,
+      selling,
+      expectSales,
+    }) {
+      const older = await hf.lock(b).run(String);
+      await db.withLock(a, async (tx) => {
+        await sell(tx, 'debit');
+        await db.withLock([a, b], selling('credit'), { tx });
+        await expectSales();
+        assert.ok(!(await isFree(hf, b)));
+      });
+      assert.ok(await isFree(hf, b));
+      await fails(db.enter(older, selling('stale'), { lock: b }), 'stale');
+      await expectSales('debit', 'credit');
+    },
+    async 'nothing commits if joined work fails or is not awaited'({
+      db,
+      a,
+      b,
+      c,
+      selling,
+      expectSales,
+    }) {
+      const fail = (tx: unknown) => db.withLock(b, () => Promise.reject(FAILURE), { tx });
+      const ends: [(tx: unknown) => unknown, object][] = [
+        [fail, FAILURE],
+        [(tx) => fail(tx).catch(nothing), /had joined it has failed/],
+        [
+          (tx) => void db.withLock(c, () => new Promise(nothing), { tx }).catch(nothing),
+          /still runs/,
+        ],
+      ];
+      for (const [end, error] of ends) {
+        const work = (tx: unknown) => db.withLock(b, selling('half'), { tx }).then(() => end(tx));
+        await assert.rejects(db.withLock(a, work), error);
+      }
+      await db.withLock([a, b, c], selling('next'), SOON);
+      await expectSales('next');
+    },
+    async 'a transaction commits although a lock that it wanted to join was not free'({
+      db,
+      hf,
+      other,
+      a,
+      b,
+      c,
+      sell,
+      selling,
+      expectSales,
+    }) {
+      await using _ = await other.hf.lock(c).acquire();
+      await db.withLock(a, async (tx) => {
+        await fails(db.withLock([b, c], selling('joined'), { tx, wait: 0 }), 'not-acquired');
+        assert.ok(await isFree(hf, b));
+        await sell(tx, 'outer');
+      });
+      await expectSales('outer');
+    },
+    async 'joined work sees what the holder before it has written'({ db, client, other, a, b }) {
+      const grant = await other.hf.lock(b).acquire();
+      const join = (tx: unknown) =>
+        db.withLock(b, (same) => client.countSales(same, a), { tx, ...SOON });
+      // MongoDB reads from a snapshot, so the transaction has to begin again.
+      const seen = db.withLock(a, join, { repeat: true });
+      await waitForQueue(other.hf, b, 1);
+      await other.db.enter(grant, other.selling('before')).finally(grant.release);
+      assert.equal(await seen, 1);
+    },
+    async 'joined calls of one name take turns, also for the name of the transaction'({
+      db,
+      client,
+      a,
+      b,
+      sell,
+      expectSales,
+    }) {
+      const append = async (tx: unknown) =>
+        sell(tx, await pause(20, `${await client.countSales(tx, a)}`));
+      for (const name of [a, b])
+        await db.withLock(a, (tx) =>
+          Promise.all([1, 2].map(() => db.withLock(name, append, { tx }))),
+        );
+      await expectSales('0', '1', '2', '3');
+    },
+    async 'tx takes only a transaction, and within only a grant'({ db, hf, a, b }) {
+      await db.withLock(a, (tx) =>
+        assert.rejects(db.withLock(b, nothing, { within: tx as never }), /pass \{ tx \}/),
+      );
+      await hf.lock(a).run(async (grant) => {
+        await fails(db.withLock(b, nothing, { tx: grant }), 'invalid-argument');
+        await fails(db.withLock(a, nothing, { within: grant }), 'deadlock');
+      });
+    },
+  }),
+  ...cases(['work that awaits', 'savepoints'], {
+    async 'nothing commits after a savepoint has undone a joined lock'({
+      db,
+      client,
+      a,
+      b,
+      sell,
+      expectSales,
+    }) {
+      const careless = db.withLock(a, async (tx) => {
+        await client.raw(tx, 'savepoint s');
+        await db.withLock(b, nothing, { tx });
+        await client.raw(tx, 'rollback to savepoint s');
+        await sell(tx, 'without the lock');
+      });
+      await assert.rejects(careless, /has released/);
+      await expectSales();
+    },
+  }),
+];

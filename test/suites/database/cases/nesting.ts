@@ -1,0 +1,88 @@
+/** Calls within work that do not join its transaction, as in existing methods that lock too. */
+import assert from 'node:assert/strict';
+import { setTimeout as pause } from 'node:timers/promises';
+import { type Case, cases, FAILURE, fails, POOL_SIZE, stayInside } from '../scene.ts';
+
+export const NESTING_CASES: Case[] = cases(['work that awaits'], {
+  async 'a nested call commits by itself'({ db, a, b, sell, selling, expectSales }) {
+    const work = async (tx: unknown) => {
+      await db.withLock(b, selling('inner'));
+      await sell(tx, 'outer');
+      throw FAILURE;
+    };
+    await assert.rejects(db.withLock(a, work), FAILURE);
+    await expectSales('inner');
+  },
+  async 'a nested call for a name of its caller fails at once'({
+    db,
+    a,
+    b,
+    c,
+    selling,
+    expectSales,
+  }) {
+    await fails(
+      db.withLock(a, () => db.withLock(b, () => db.withLock(a, selling('inner')))),
+      'deadlock',
+    );
+    await fails(
+      db.withLock([a, c], () => db.withLock([b, c], selling('inner'))),
+      'deadlock',
+    );
+    await expectSales();
+  },
+  async 'a task that the work has only started waits for its lock'({
+    db,
+    a,
+    sell,
+    selling,
+    expectSales,
+  }) {
+    let started: Promise<unknown> | undefined;
+    await db.withLock(a, async (tx) => {
+      started = db.withLock(a, selling('task'));
+      await pause(200);
+      await sell(tx, 'work');
+    });
+    await started;
+    await expectSales('work', 'task');
+  },
+  async 'of two calls that wait for each other, one fails, and commits no half'({
+    db,
+    a,
+    b,
+    sell,
+    selling,
+    expectSales,
+  }) {
+    const begin = (from: string, to: string) =>
+      stayInside((stay) =>
+        db.withLock(from, async (tx) => {
+          await sell(tx, 'debit');
+          await stay();
+          await db.withLock(to, selling('credit'));
+          return 'done';
+        }),
+      );
+    const transfers = [await begin(a, b), await begin(b, a)];
+    const outcomes = await Promise.all(transfers.map((goOn) => goOn().catch(({ code }) => code)));
+    assert.deepEqual(outcomes.sort(), ['deadlock', 'done']);
+    await expectSales('debit', 'credit');
+  },
+  async 'more nesting callers than connections all finish'({ db, a, b, selling, expectSales }) {
+    const callers = Array.from({ length: 2 * POOL_SIZE }, (_, at) => at);
+    for (const inner of [(at: number) => `${b}/${at}`, () => b])
+      await Promise.all(
+        callers.map((at) =>
+          db.withLock(`${a}/${at}`, () => db.withLock(inner(at), selling('ann'))),
+        ),
+      );
+    await expectSales(...callers.flatMap(() => ['ann', 'ann']));
+  },
+  async 'a call that nests deeper than the pool is large fails with the remedy'({ db, a }) {
+    const nest = (depth: number): Promise<unknown> =>
+      db.withLock(`${a}/${depth}`, () => depth > 1 && nest(depth - 1));
+    await nest(POOL_SIZE);
+    await assert.rejects(nest(POOL_SIZE + 1), { code: 'deadlock', message: /\{ tx \}/ });
+  },
+});

@@ -1,0 +1,90 @@
+/** When the guard runs a callback again, and when it must not. */
+import assert from 'node:assert/strict';
+import { HoldfastError } from '../../../../packages/holdfast/src/index.ts';
+import { type Case, cases, fails, type Scene, stayInside } from '../scene.ts';
+
+type Call = (name: string, work: (tx: unknown) => Promise<void>) => Promise<unknown>;
+
+/** Lets two calls change two counters in opposite orders. Each must have sold once if it has succeeded, and else not at all. */
+async function collide(
+  { client, server, a, b, sell }: Scene,
+  call: Call,
+): Promise<{ codes: string[]; runs: number }> {
+  let runs = 0;
+  await server.addCounters([a, b]);
+  const begin = (first: string, second: string) =>
+    stayInside((stay) =>
+      call(first, async (tx) => {
+        runs++;
+        await sell(tx, first);
+        await client.raise(tx, first);
+        await stay();
+        await client.raise(tx, second);
+      }),
+    );
+  const calls = [await begin(a, b), await begin(b, a)];
+  const codes = await Promise.all(
+    calls.map((goOn) =>
+      goOn().then(
+        () => 'done',
+        (error) => error.code,
+      ),
+    ),
+  );
+  assert.deepEqual(
+    (await server.readCustomers(a)).sort(),
+    [a, b].filter((_, at) => codes[at] === 'done'),
+  );
+  return { codes: codes.sort(), runs };
+}
+
+export const REPEAT_CASES: Case[] = [
+  ...cases(['conflicts between transactions'], {
+    async 'withLock reports a conflict, and does not repeat its work unasked'(scene) {
+      const { codes, runs } = await collide(scene, scene.db.withLock);
+      assert.deepEqual([codes[0], runs], ['conflict', 2]);
+    },
+    async 'withLock repeats a conflict if its caller allows it'(scene) {
+      const { codes, runs } = await collide(scene, (name, work) =>
+        scene.db.withLock(name, work, { repeat: true }),
+      );
+      assert.deepEqual([codes, runs > 2], [['done', 'done'], true]);
+    },
+    async 'once repeats a conflict, unless the client tracks changes'(scene) {
+      const { codes, runs } = await collide(scene, scene.db.once);
+      if (scene.tracksChanges) assert.deepEqual([codes[0], runs], ['conflict', 2]);
+      else assert.deepEqual(codes, ['done', 'done']);
+    },
+  }),
+  ...cases(['work that awaits'], {
+    async 'once repeats a lost transaction, unless the client tracks changes'({
+      db,
+      client,
+      tracksChanges,
+      a,
+      sell,
+      expectSales,
+    }) {
+      let runs = 0;
+      const call = db.once(a, async (tx) => {
+        await sell(tx, `run ${++runs}`);
+        if (runs === 1) await client.cut(tx, a);
+      });
+      if (!tracksChanges) return await call.then(() => expectSales('run 2'));
+      await assert.rejects(call, { outcome: 'rejected', message: /repeat: true/ });
+      assert.equal(runs, 1);
+      await expectSales();
+    },
+  }),
+  ...cases([], {
+    async 'a conflict that the work throws itself is not repeated'({ db, a }) {
+      let runs = 0;
+      const work = (): never => {
+        runs++;
+        throw new HoldfastError('conflict', 'of another service');
+      };
+      await fails(db.withLock(a, work, { repeat: true }), 'conflict');
+      assert.equal(runs, 1);
+    },
+  }),
+];

@@ -1,0 +1,187 @@
+/** The work of `withLock`: its commit, and all that can stop it. */
+import assert from 'node:assert/strict';
+import { setTimeout as pause } from 'node:timers/promises';
+import { eventually } from '../../../support/waiting.ts';
+import { type Case, cases, FAILURE, fails, isFree, nothing, SOON, stayInside } from '../scene.ts';
+
+export const WORK_CASES: Case[] = [
+  ...cases([], {
+    async 'work gets a transaction and a signal, under a lock and under a grant'({
+      db,
+      hf,
+      a,
+      sell,
+      expectSales,
+    }) {
+      const work = (tx: unknown, context: { signal: AbortSignal }) => {
+        assert.deepEqual([Object.keys(context), context.signal.aborted], [['signal'], false]);
+        return sell(tx, 'ann');
+      };
+      await db.withLock(a, work);
+      await hf.lock(a).run((grant) => db.enter(grant, work));
+      await expectSales('ann', 'ann');
+    },
+    async 'an error of the work reaches the caller, and frees the lock'({ db, hf, a }) {
+      const fail = (): never => {
+        throw FAILURE;
+      };
+      await assert.rejects(db.withLock(a, fail), (error) => error === FAILURE);
+      assert.ok(await isFree(hf, a));
+    },
+    async 'wait and signal end the wait for a lock'({ db, other, a, selling, expectSales }) {
+      await using _ = await other.hf.lock(a).acquire();
+      await fails(db.withLock(a, selling('late'), { wait: 0 }), 'not-acquired');
+      const controller = new AbortController();
+      const options = { signal: controller.signal, onWait: () => controller.abort() };
+      await assert.rejects(db.withLock(a, selling('late'), options), { code: 'cancelled' });
+      await expectSales();
+    },
+  }),
+  ...cases(['work that awaits'], {
+    async 'simultaneous buyers get one seat once'({
+      db,
+      client,
+      a,
+      sell,
+      expectSales,
+      open,
+      other,
+    }) {
+      const buy = async (tx: unknown) =>
+        (await client.countSales(tx, a)) === 0 && (await sell(tx, 'ann'));
+      const second = await open({ hf: other.hf });
+      await Promise.all([db, second, db, second].map((one) => one.withLock(a, buy)));
+      await expectSales('ann');
+    },
+    async 'failed work is rolled back, and its leftover tasks write nothing'({
+      db,
+      a,
+      sell,
+      expectSales,
+    }) {
+      let late!: () => Promise<unknown>;
+      const work = async (tx: unknown) => {
+        await sell(tx, 'half');
+        late = await stayInside((stay) => stay().then(() => sell(tx, 'late')));
+        throw FAILURE;
+      };
+      await assert.rejects(db.withLock(a, work), FAILURE);
+      await db.withLock(a, () => assert.rejects(late()));
+      await expectSales();
+    },
+    async 'work that awaits a slow service outlasts idleTimeout and wait, and keeps its lock'({
+      open,
+      hf,
+      other,
+      a,
+      sell,
+      expectSales,
+    }) {
+      const db = await open({ hf, idleTimeout: '3s' });
+      const goOn = await stayInside((stay) =>
+        db.withLock(a, (tx) => stay().then(() => sell(tx, 'slow')), { wait: '3s' }),
+      );
+      const next = other.db.withLock(a, other.selling('next'));
+      await pause(3_500);
+      await Promise.all([goOn(), next]);
+      await expectSales('slow', 'next');
+    },
+    async 'aborted work writes nothing more, and keeps its locks until it settles'({
+      db,
+      hf,
+      a,
+      b,
+      sell,
+      selling,
+      expectSales,
+    }) {
+      const controller = new AbortController();
+      let seen: unknown[] = [];
+      const work = async (tx: unknown, { signal }: { signal: AbortSignal }) => {
+        await db.withLock(b, selling('half'), { tx });
+        controller.abort();
+        const [late] = await Promise.allSettled([pause(200).then(() => sell(tx, 'late'))]);
+        seen = [signal.aborted, late.status, await isFree(hf, a), await isFree(hf, b)];
+      };
+      await fails(db.withLock(a, work, { signal: controller.signal }), 'cancelled', 'unknown');
+      assert.deepEqual(seen, [true, 'rejected', false, false]);
+      await db.withLock([a, b], selling('next'), SOON);
+      await expectSales('next');
+    },
+    async 'timeLimit frees the locks and the connection of hung work'({
+      db,
+      a,
+      b,
+      selling,
+      expectSales,
+    }) {
+      const hang = (tx: unknown) =>
+        db.withLock(b, selling('hung'), { tx }).then(() => new Promise(nothing));
+      for (const _ of [1, 2, 3])
+        await fails(
+          db.withLock(a, hang, { timeLimit: '200ms', ...SOON }),
+          'deadline-exceeded',
+          'unknown',
+        );
+      await db.withLock([a, b], selling('next'), SOON);
+      await expectSales('next');
+    },
+    async 'timeLimit ends a running statement'({ db, client, a, sell, selling, expectSales }) {
+      const work = async (tx: unknown) => {
+        await sell(tx, 'hung');
+        await client.sleep(tx, a);
+      };
+      await fails(db.withLock(a, work, { timeLimit: '500ms' }), 'deadline-exceeded', 'unknown');
+      await db.withLock(a, selling('next'), SOON);
+      await expectSales('next');
+    },
+    async 'work whose lock was broken writes nothing, and does not hold up the next holder'({
+      db,
+      hf,
+      other,
+      a,
+      sell,
+      expectSales,
+    }) {
+      const goOn = await stayInside((stay) =>
+        db.withLock(a, async (tx) => {
+          await sell(tx, 'half');
+          await stay();
+          await sell(tx, 'late');
+        }),
+      );
+      await hf.lock(a).forceRelease({ reason: 'a test' });
+      await other.db.withLock(a, other.selling('next'), SOON);
+      await assert.rejects(goOn(), { outcome: 'unknown' });
+      await expectSales('next');
+    },
+    async 'a call whose transaction the server has ended settles after its work'({
+      db,
+      client,
+      a,
+      sell,
+      selling,
+      expectSales,
+    }) {
+      let hasEnded = false;
+      const work = async (tx: unknown) => {
+        await sell(tx, 'half');
+        await client.cut(tx, a);
+        await pause(200);
+        hasEnded = true;
+      };
+      await fails(db.withLock(a, work), 'unavailable', 'unknown');
+      assert.ok(hasEnded);
+      await db.withLock(a, selling('next'), SOON);
+      await expectSales('next');
+    },
+    async 'onWait is told of a wait behind this process, and wait ends it'({ db, a, selling }) {
+      const goOn = await stayInside((stay) => db.withLock(a, stay));
+      await fails(db.withLock(a, selling('late'), { wait: 0 }), 'not-acquired');
+      let ahead = 0;
+      const next = db.withLock(a, selling('next'), { onWait: (report) => ({ ahead } = report) });
+      await eventually(() => ahead === 1, 'the report');
+      await Promise.all([goOn(), next]);
+    },
+  }),
+];

@@ -1,0 +1,49 @@
+/** What the suite needs of a database and of each of its clients. All of them have sales and counters. */
+import type {
+  DatabaseGuard,
+  DatabaseGuardOptions,
+} from '../../../packages/holdfast/src/guard/index.ts';
+import type { Sale } from '../../support/orms/libraries.ts';
+
+/** What a case can need, and who lacks it. Each is a row of "Where databases differ" in docs/reference/databases.md. */
+export const LACKS = {
+  'work that awaits': ['SQLite'],
+  'ending an older holder': ['SQLite', 'an adapter'],
+  'conflicts between transactions': ['SQLite', 'an adapter'],
+  savepoints: ['MongoDB'],
+  readers: ['MongoDB'],
+} as const;
+
+export type Feature = keyof typeof LACKS;
+export type DatabaseName = 'PostgreSQL' | 'MySQL' | 'MongoDB' | 'SQLite' | 'an adapter';
+
+/** The operations return promises, except on SQLite. Those of a library for implicit transactions ignore `tx`. */
+export interface DatabaseClient {
+  guard(options: DatabaseGuardOptions): Promise<DatabaseGuard<unknown>>;
+  sell(tx: unknown, sale: Sale): unknown;
+  countSales(tx: unknown, seat: string): Promise<number>;
+  /** Raises a counter, and so locks its row. */
+  raise(tx: unknown, counter: string): Promise<unknown>;
+  /** Runs a statement that takes about a minute. */
+  sleep(tx: unknown, seat: string): Promise<unknown>;
+  /** Makes the server end the transaction. */
+  cut(tx: unknown, seat: string): Promise<unknown>;
+  raw(tx: unknown, text: string): Promise<unknown>;
+  /** A transaction that the application begins itself. */
+  transact(work: (tx: unknown) => Promise<void>): Promise<unknown>;
+  close(): Promise<unknown>;
+}
+
+export type OpenClient = (url: string, poolSize: number) => Promise<DatabaseClient>;
+
+export interface Server {
+  readonly url: string;
+  /** The URL of the engine. Default: a directory. */
+  readonly locks?: string | undefined;
+  /** Opens the plain driver. */
+  readonly openDriver: OpenClient;
+  /** The committed sales of a seat, in order. */
+  readCustomers(seat: string): Promise<string[]>;
+  addCounters(names: readonly string[]): Promise<unknown>;
+  stop(): Promise<unknown>;
+}

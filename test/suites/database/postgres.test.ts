@@ -1,0 +1,14 @@
+import { describe } from 'vitest';
+import { ORMS } from '../../support/orms/clients.ts';
+import { hasPostgres } from '../../support/postgres-engine.ts';
+import { runSuite } from './run.ts';
+import { startPostgresShop, toClients } from './sql.ts';
+
+describe.skipIf(!hasPostgres)('PostgreSQL', () => {
+  runSuite('PostgreSQL', startPostgresShop, toClients(ORMS));
+});
+
+describe.skipIf(!hasPostgres)('PostgreSQL with locks in another engine', () => {
+  const start = async () => ({ ...(await startPostgresShop()), locks: undefined });
+  runSuite('PostgreSQL', start, toClients({ pg: ORMS.pg! }));
+});

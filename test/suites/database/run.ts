@@ -1,0 +1,125 @@
+/** Runs the suite of behaviour with each client of a database. The clients run side by side, because most cases wait. */
+import assert from 'node:assert/strict';
+import { rmSync } from 'node:fs';
+import { afterAll, beforeAll, describe, test } from 'vitest';
+import { type Client, connect } from '../../../packages/holdfast/src/index.ts';
+import { freshDirectory } from '../../support/servers/daemon.ts';
+import { GRANT_CASES } from './cases/grants.ts';
+import { HANDLE_CASES } from './cases/handle.ts';
+import { JOIN_CASES } from './cases/joins.ts';
+import { NAME_CASES } from './cases/names.ts';
+import { NESTING_CASES } from './cases/nesting.ts';
+import { REPEAT_CASES } from './cases/repeats.ts';
+import { WORK_CASES } from './cases/work.ts';
+import {
+  type DatabaseClient,
+  type DatabaseName,
+  LACKS,
+  type OpenClient,
+  type Server,
+} from './pair.ts';
+import { type Case, type Guard, nothing, POOL_SIZE } from './scene.ts';
+
+const CASES = [
+  WORK_CASES,
+  NAME_CASES,
+  NESTING_CASES,
+  JOIN_CASES,
+  GRANT_CASES,
+  REPEAT_CASES,
+  HANDLE_CASES,
+].flat();
+
+interface Process {
+  readonly hf: Client;
+  readonly client: DatabaseClient;
+  readonly db: Guard;
+}
+
+interface World {
+  readonly server: Server;
+  readonly locks: string;
+  readonly hf: Client;
+  readonly other: Process;
+}
+
+let scenes = 0;
+
+export function runSuite(
+  database: DatabaseName,
+  start: () => Promise<Server>,
+  clients: Readonly<Record<string, OpenClient>>,
+): void {
+  const isPossible = ({ needs }: Case) =>
+    needs.every((need) => !LACKS[need].some((one) => one === database));
+  let world: World;
+  const cleanUps: (() => unknown)[] = [];
+
+  beforeAll(async () => {
+    const directory = freshDirectory('locks');
+    const server = await start();
+    cleanUps.push(() => rmSync(directory, { recursive: true }), server.stop);
+    const locks = server.locks ?? directory;
+    const [hf, second] = [
+      await connect(locks, { log: nothing }),
+      await connect(locks, { log: nothing }),
+    ];
+    const client = await server.openDriver(server.url, 10);
+    const other = { hf: second, client, db: await client.guard({ hf: second }) };
+    cleanUps.push(...[hf, second, client, other.db].map((part) => () => part.close()));
+    world = { server, locks, hf, other };
+  }, 600_000);
+  afterAll(async () => {
+    for (const cleanUp of cleanUps.reverse()) await cleanUp();
+  });
+
+  describe.concurrent.each(Object.entries(clients))('with %s', (name, open) => {
+    const tracksChanges = /typeorm|nestjs|sequelize|mikro|mongoose|adapter/i.test(name);
+    let own: Process;
+    beforeAll(async () => {
+      const { hf, server } = world;
+      const client = await open(server.url, POOL_SIZE);
+      own = { hf, client, db: await client.guard({ hf }) };
+      return () => own.db.close().then(client.close);
+    });
+    for (const one of CASES.filter(isPossible))
+      test(one.name, { concurrent: false }, () => runCase(one, world, { ...own, tracksChanges }));
+  });
+}
+
+async function runCase(
+  { run }: Case,
+  { server, locks, other }: World,
+  own: Process & { readonly tracksChanges: boolean },
+): Promise<void> {
+  const id = ++scenes;
+  const seat = `${id}/a`;
+  const guards: Guard[] = [];
+  const sellerOf =
+    ({ client }: Process) =>
+    (customer: string) =>
+    (tx: unknown) =>
+      client.sell(tx, { seat, customer });
+  try {
+    await run({
+      ...own,
+      server,
+      locks,
+      a: seat,
+      b: `${id}/b`,
+      c: `${id}/c`,
+      selling: sellerOf(own),
+      sell: (tx, customer) => own.client.sell(tx, { seat, customer }),
+      expectSales: async (...customers) =>
+        assert.deepEqual(await server.readCustomers(seat), customers),
+      other: { ...other, selling: sellerOf(other) },
+      async open(options) {
+        const guard = await own.client.guard(options);
+        guards.push(guard);
+        return guard;
+      },
+    });
+  } finally {
+    for (const guard of guards) await guard.close();
+  }
+}

@@ -1,0 +1,82 @@
+/** What one case works with. Its names and its seat are its own, so that several clients can share a server. */
+import assert from 'node:assert/strict';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import type {
+  DatabaseGuard,
+  DatabaseGuardOptions,
+} from '../../../packages/holdfast/src/guard/index.ts';
+import type { Client } from '../../../packages/holdfast/src/index.ts';
+import { eventually } from '../../support/waiting.ts';
+import type { DatabaseClient, Feature, Server } from './pair.ts';
+
+export type Guard = DatabaseGuard<unknown>;
+
+export interface Scene {
+  /** A guard with default options, on a pool of `POOL_SIZE`. */
+  readonly db: Guard;
+  readonly hf: Client;
+  readonly client: DatabaseClient;
+  readonly tracksChanges: boolean;
+  readonly server: Server;
+  /** The URL of the engine. */
+  readonly locks: string;
+  /** Names of locks, in sorted order. `a` is also the name of the seat. */
+  readonly a: string;
+  readonly b: string;
+  readonly c: string;
+  /** Makes work that sells the seat. */
+  selling(customer: string): (tx: unknown) => unknown;
+  sell(tx: unknown, customer: string): unknown;
+  expectSales(...customers: string[]): Promise<void>;
+  /** Another process: it shares neither pool nor client with `db`. */
+  readonly other: Pick<Scene, 'db' | 'hf' | 'selling'>;
+  /** Opens a further guard on the same client, until the case ends. */
+  open(options: DatabaseGuardOptions): Promise<Guard>;
+}
+
+export interface Case {
+  readonly name: string;
+  readonly needs: readonly Feature[];
+  run(scene: Scene): Promise<void>;
+}
+
+export const POOL_SIZE = 3;
+export const FAILURE = new Error('the work has failed');
+export const YEARLY = '0 0 1 1 *';
+/** Long enough for a slow machine, and shorter than `sleep` and than the limits of the servers. */
+export const SOON = { wait: '30s' } as const;
+
+export function nothing(): void {}
+
+export function cases(needs: readonly Feature[], byName: Record<string, Case['run']>): Case[] {
+  return Object.entries(byName).map(([name, run]) => ({ name, needs, run }));
+}
+
+export function fails(call: Promise<unknown>, code: string, outcome = 'rejected'): Promise<void> {
+  return assert.rejects(call, { code, outcome });
+}
+
+export async function isFree(hf: Client, name: string): Promise<boolean> {
+  return (await hf.lock(name).inspect()).holders.length === 0;
+}
+
+export async function waitForQueue(hf: Client, name: string, length: number): Promise<void> {
+  const isLongEnough = async () => (await hf.lock(name).inspect()).waiters.length >= length;
+  await eventually(isLongEnough, `${length} waiters`);
+}
+
+/** Starts a call, and returns when its work has reached `stay`. The result lets it go on, and returns its outcome. */
+export async function stayInside<T>(
+  call: (stay: () => Promise<void>) => Promise<T>,
+): Promise<() => Promise<T>> {
+  const [entered, wake] = [deferred<void>(), deferred<void>()];
+  const outcome = call(() => {
+    entered.resolve();
+    return wake.promise;
+  });
+  await Promise.race([outcome, entered.promise]);
+  return () => {
+    wake.resolve();
+    return outcome;
+  };
+}
