@@ -90,16 +90,29 @@ async function attempt(copy: RequestCopy, waitMs: number): Promise<Outcome> {
   }
 }
 
-/** Returns `undefined` if the lock is taken and `waitMs` is 0. Errors: `not-acquired`. */
+/**
+ * Returns `undefined` if the lock is taken and `waitMs` is 0. A short `waitMs` ends only a wait for other holders: the
+ * engine has as much time for the claim as for every other step. Errors: `not-acquired`.
+ */
 async function waitForLock(
   { context, request: { name, signal }, session }: RequestCopy,
   waitMs: number,
 ): Promise<Hold | undefined> {
-  const names = [context.namespace + name];
-  const terms = { name, names, mode: 'exclusive', wait: waitMs > 0 } as const;
-  const claim = await withLimits(context, { wait: waitMs, signal }, (limit) =>
-    acquireOn(context, session, terms, limit),
-  );
+  const { clock, requests, namespace } = context;
+  const untilMs = clock.now() + waitMs;
+  const waiting = new AbortController();
+  let cancelTimer = (): void => {};
+  const onQueued = (): void => {
+    cancelTimer = clock.wakeAt(untilMs, () => waiting.abort(requests.timeoutError(waitMs)));
+  };
+  const names = [namespace + name];
+  const terms = { name, names, mode: 'exclusive', wait: waitMs > 0, onQueued } as const;
+  const claim = await withLimits(
+    context,
+    { wait: Math.max(waitMs, ANSWER_MS_MAX), signal },
+    (limit) => acquireOn(context, session, terms, limit),
+    { until: waiting.signal },
+  ).finally(() => cancelTimer());
   return claim?.holds[0];
 }
 

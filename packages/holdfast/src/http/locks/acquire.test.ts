@@ -1,0 +1,44 @@
+/** The time limits of an acquire. `test/integration/http-locks/` tests the API over HTTP. */
+import { expect, test } from 'vitest';
+import { setUp } from '../../../../../test/support/clients.ts';
+import { sleep } from '../../base/clock.ts';
+import { acquire } from './acquire.ts';
+
+async function setUpSlowClaims(delayMs: number) {
+  const { hf, other, engine, clock, finish } = await setUp();
+  await other.lock('taken').acquire();
+  const apply = engine.apply.bind(engine);
+  engine.apply = async (batch) => {
+    const results = await apply(batch);
+    if (batch.operations.some(({ type }) => type === 'claim')) await sleep(clock, delayMs);
+    return results;
+  };
+  const request = { secret: 'secret', holder: 'ada', ttlMs: 60_000, signal: hf.context.closed };
+  const take = (name: string, waitMs: number) =>
+    finish(acquire(hf.context, { ...request, name, waitMs }));
+  return { take, clock };
+}
+
+test.each([0, 1, 1_000])('a slow engine grants a free lock with waitMs %i', async (waitMs) => {
+  const { take } = await setUpSlowClaims(4_000);
+  expect(await take('free', waitMs)).toMatchObject({ holder: 'ada' });
+});
+
+test.each([
+  { delayMs: 100, waitMs: 1_000, endMs: 1_000 },
+  { delayMs: 100, waitMs: 8_000, endMs: 8_000 },
+  { delayMs: 4_000, waitMs: 1_000, endMs: 4_000 },
+])(
+  'a wait of $waitMs ms for a holder ends after $endMs ms if the claim takes $delayMs ms',
+  async ({ delayMs, waitMs, endMs }) => {
+    const { take, clock } = await setUpSlowClaims(delayMs);
+    await expect(take('taken', waitMs)).rejects.toMatchObject({ code: 'not-acquired' });
+    expect(clock.now()).toBe(endMs);
+  },
+);
+
+test('an engine that does not answer a claim is unavailable after 5 s', async () => {
+  const { take, clock } = await setUpSlowClaims(60_000);
+  await expect(take('free', 0)).rejects.toMatchObject({ code: 'unavailable' });
+  expect(Math.floor(clock.now() / 1_000)).toBe(5);
+});
