@@ -19,6 +19,8 @@ type Send<T> = (signal: AbortSignal) => Promise<T>;
 interface RetryOptions {
   /** The TTL of the session. With a short one, requests are repeated sooner. */
   readonly ttlMs?: number;
+  /** The time for the first answer, for a request that may need more than `ANSWER_MS_MAX`. */
+  readonly answerMs?: number;
   /** Called for each attempt that has failed. Throws to give up. */
   readonly onFailure?: (error: unknown) => void;
 }
@@ -39,10 +41,10 @@ export class Requests {
   async retry<T>(
     send: Send<T>,
     signal: AbortSignal,
-    { ttlMs = Number.POSITIVE_INFINITY, onFailure }: RetryOptions = {},
+    { ttlMs = Number.POSITIVE_INFINITY, answerMs = ANSWER_MS_MAX, onFailure }: RetryOptions = {},
   ): Promise<T> {
     const { clock } = this.#time;
-    const firstLimitMs = Math.min(ANSWER_MS_MAX, ttlMs / 4);
+    const firstLimitMs = Math.min(answerMs, ttlMs / 4);
     const beganMs = clock.now();
     let logRetry: ReturnType<typeof retryLogger> | undefined;
     for (let attempt = 0; ; attempt++) {

@@ -240,3 +240,15 @@ test('the newest refusal comes first', async () => {
   }
   expect((await survey(hf.context)).refusals.map(({ token }) => token)).toEqual([1, 3, 2]);
 });
+
+test('a slow list of locks may take the whole time of a survey, but no more', async () => {
+  const { hf, other, engine, clock, finish } = await setUp();
+  await other.lock('a').acquire();
+  const queues = engine.queues.bind(engine);
+  const surveyWith = (delayMs: number) => {
+    engine.queues = (query) => sleep(clock, delayMs).then(() => queues(query));
+    return finish(survey(hf.context), 10_000);
+  };
+  expect((await surveyWith(9_000)).queues).toMatchObject([{ name: 'a' }]);
+  await expect(surveyWith(11_000)).rejects.toMatchObject({ code: 'unavailable' });
+});

@@ -63,7 +63,8 @@ export function survey(
     const atMs = clock.wall();
     const [queues, contention, schedules, refusals, work] = await Promise.all([
       readAll('locks', namespace, (query) =>
-        requests.retry((limit) => engine.queues(query, limit), signal),
+        // A long list takes seconds on a busy engine. If it began again halfway, neither attempt would end in time.
+        requests.retry((limit) => engine.queues(query, limit), signal, { answerMs: waitMs }),
       ).then((all) => all.filter(({ name }) => !isSchedulersGroup(name))),
       readRecords('summaries', namespace + reservedKey('summary', ''), addUpSummaries),
       readRecords('schedules', schedulesPrefix(namespace), (records) =>
