@@ -1,8 +1,18 @@
 /** Helpers that wait in tests. */
-import { sleep } from '../../packages/holdfast/src/base/clock.ts';
+import { type Clock, sleep } from '../../packages/holdfast/src/base/clock.ts';
 import { systemClock } from '../../packages/holdfast/src/base/node/system.ts';
 
 export { eventually, PATIENCE_MS, within } from '../../packages/holdfast/src/testing/waiting.ts';
+
+/**
+ * Real time, but alarms of more than a second never fire. A server with this clock finishes a heavy load on a machine
+ * of any speed, where it would otherwise answer that its time is up.
+ */
+export const clockWithoutTimeouts: Clock = {
+  ...systemClock,
+  wakeAt: (atMs, ...rest) =>
+    atMs - systemClock.now() > 1_000 ? () => {} : systemClock.wakeAt(atMs, ...rest),
+};
 
 /** Lets all pending callbacks run, due timers and I/O included. */
 export function turn(): Promise<void> {

@@ -21,6 +21,7 @@ import { lockNetwork, NETWORK_LOCK_MS } from '../../../test/support/network-lock
 import { installed } from '../../../test/support/servers/daemon.ts';
 import { holdfast, waitForOutput } from '../../../test/support/servers/holdfast.ts';
 import { startPostgres } from '../../../test/support/servers/postgres.ts';
+import { clockWithoutTimeouts } from '../../../test/support/waiting.ts';
 import { etcdEngine } from '../../etcd/src/engine/engine.ts';
 import { AuthService } from '../../etcd/src/wire/messages/methods.ts';
 import { PASSWORDS, ServerFixture } from '../../etcd/test/security/server-fixture.ts';
@@ -55,7 +56,8 @@ describe.skipIf(!installed('chromium'))('the console', () => {
   afterAll(() => browser?.close());
 
   beforeEach(async () => {
-    fixture = await ServerFixture.open();
+    // A slow machine may need more than the time limit of a survey to list 20,000 locks.
+    fixture = await ServerFixture.open({ clock: clockWithoutTimeouts });
     hf = await connect(etcdEngine(fixture.kv), { holder: 'api-7' });
     errors = [];
     expectedErrors = undefined;

@@ -23,7 +23,7 @@ import {
   toNodeHandler,
 } from '../../../packages/holdfast/src/http/index.ts';
 import { listening } from '../../support/listening.ts';
-import { eventually } from '../../support/waiting.ts';
+import { clockWithoutTimeouts, eventually } from '../../support/waiting.ts';
 import { Caller, OPENAPI, schemaErrors } from './caller.ts';
 import { killWhileWaiting } from './killed-replica.ts';
 
@@ -282,7 +282,10 @@ test.each(['own', 'shared'])(
   'many acquires delay neither a renewal of their user nor an acquire of another (%s connections)',
   async (connections) => {
     const [count, ttlMs] = [100, 60_000];
-    await using fixture = await ServerFixture.openWithAccessControl();
+    // The test is about the order of the answers. Each step of an acquire waits for a step of all others.
+    await using fixture = await ServerFixture.openWithAccessControl({
+      clock: clockWithoutTimeouts,
+    });
     const [bob, kim] = [await addUser(fixture, 'acme/bob'), await addUser(fixture, 'acme/kim')];
     // Like a proxy, `fetch` reuses these connections for any user.
     if (connections === 'shared')
@@ -305,7 +308,9 @@ test.each(['own', 'shared'])(
     await eventually(() => turns.requested === count + 2, 'the late requests');
     turns.open();
     const [renewal, { grant }] = await late;
-    const earlier = (await Promise.all(many)).filter((one) => one.grant.token < grant.token);
+    const answers = await Promise.all(many);
+    expect(answers.filter(({ status }) => status !== 200)).toEqual([]);
+    const earlier = answers.filter((one) => one.grant.token < grant.token);
     expect(renewal.status).toBe(200);
     expect(await renewedAtTurn.promise).toBeLessThan(count);
     expect(earlier.length).toBeLessThan(count / 2);

@@ -1,6 +1,6 @@
 /** Serves the console with the permissions of the user who sends the request. */
 
-import { Client, HoldfastError } from 'holdfast';
+import { Client, type Clock, HoldfastError } from 'holdfast';
 import { CONSOLE_HEADER, consoleSite, type DemoButtons, EMPTY, utf8 } from 'holdfast/internal';
 import { etcdEngine } from '../../engine/engine.ts';
 import type { Kv } from '../../kv/contract.ts';
@@ -8,6 +8,11 @@ import { type Exchange, type Page, page, respond } from './exchange.ts';
 
 const PATH = '/console/';
 const METHODS = ['GET', 'HEAD', 'POST'];
+
+interface ConsoleOptions {
+  readonly clock: Clock;
+  readonly demoButtons: DemoButtons | undefined;
+}
 
 export function isConsolePath(path: string): boolean {
   return /^\/console(\/[\w-]+)*(\/|\.\w+)?$/.test(path);
@@ -25,16 +30,16 @@ export function redirectToConsole(): Page {
 export async function serveConsole(
   exchange: Exchange,
   kv: Kv,
-  demoButtons?: DemoButtons,
+  { clock, demoButtons }: ConsoleOptions,
 ): Promise<void> {
   if (!METHODS.includes(exchange.method))
     return respond(exchange, page(405, 'text/plain', 'Method Not Allowed\n'));
-  await using engine = etcdEngine(kv);
+  await using engine = etcdEngine(kv, { clock });
   let hf: Client | undefined;
   const handle = consoleSite(PATH, {
     clientFor(namespace) {
       // The session of an action ends before its first renewal.
-      hf = new Client(engine, { namespace, holder: 'console', ttl: '1m', log: () => {} });
+      hf = new Client(engine, { namespace, clock, holder: 'console', ttl: '1m', log: () => {} });
       return hf;
     },
     about: { isServer: true, label: exchange.header('host') ?? 'server' },

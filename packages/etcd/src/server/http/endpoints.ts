@@ -128,11 +128,10 @@ export class Endpoints {
     if (rpc) return gateway.serve(rpc, exchange);
     if (isLockPath(path)) return serveLocks(exchange, gateway, backend);
     if (isConsolePath(path))
-      return serveConsole(
-        exchange,
-        callerKv(gateway.callerOf(exchange), backend.kv.capabilities),
-        this.#options.demoButtons,
-      );
+      return serveConsole(exchange, callerKv(gateway.callerOf(exchange), backend.kv.capabilities), {
+        clock: backend.options.clock,
+        demoButtons: this.#options.demoButtons,
+      });
     await this.#show(this.#pages, exchange, { path, query, number });
   }
 
