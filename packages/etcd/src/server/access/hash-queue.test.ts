@@ -1,11 +1,6 @@
-import { setFlagsFromString } from 'node:v8';
-import { runInNewContext } from 'node:vm';
-import { expect, test } from 'vitest';
-import { turn } from '../../../../../test/support/waiting.ts';
+import { test } from 'vitest';
+import { untilCollected } from '../../../../../test/support/garbage.ts';
 import { HashQueue } from './hash-queue.ts';
-
-setFlagsFromString('--expose-gc');
-const collect = runInNewContext('gc') as () => void;
 
 test('a login that is cancelled while it waits does not stay in memory', async () => {
   const queue = new HashQueue();
@@ -21,7 +16,5 @@ test('a login that is cancelled while it waits does not stay in memory', async (
     caller.abort();
     return new WeakRef(connection);
   });
-  await turn();
-  collect();
-  expect(cancelled.filter((connection) => connection.deref() !== undefined)).toEqual([]);
+  await untilCollected(cancelled, 'the cancelled logins');
 });

@@ -1,9 +1,8 @@
 /** Waiting calls are freed when they end, and they do not all begin in one turn of the event loop. */
 import { connect, type Socket } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { setFlagsFromString } from 'node:v8';
-import { runInNewContext } from 'node:vm';
 import { expect, onTestFinished, test, vi } from 'vitest';
+import { collect, untilCollected } from '../../../../../test/support/garbage.ts';
 import { eventually } from '../../../../../test/support/waiting.ts';
 import { type Bytes, concatBytes, EMPTY, utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
@@ -15,9 +14,6 @@ import { encodeFramed } from '../messages/codec.ts';
 import { KVService } from '../messages/methods.ts';
 import { GrpcServer } from './server/grpc-server.ts';
 import { listen, type ServerOptions } from './server/server.ts';
-
-setFlagsFromString('--expose-gc');
-const collect = runInNewContext('gc') as () => void;
 
 const STREAMS = Array.from({ length: 100 }, (_, i) => 2 * i + 1);
 const REQUEST = encodeFramed(KVService.Range.request, { key: utf8('a') });
@@ -103,8 +99,7 @@ test('an answer that waits for flow control keeps no larger buffer in memory', a
   });
   sendOnAll(await openCalls(grpc), DATA, END_STREAM, REQUEST);
   await eventually(() => sent.length === STREAMS.length, 'all answers');
-  collect();
-  expect(sent.filter((buffer) => buffer.deref())).toHaveLength(0);
+  await untilCollected(sent, 'the buffers');
 });
 
 test('a stream that has ended within a request drops it', async () => {

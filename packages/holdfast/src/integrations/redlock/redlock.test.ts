@@ -1,8 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
-import { setFlagsFromString } from 'node:v8';
-import { runInNewContext } from 'node:vm';
 import { Redis } from 'ioredis';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
+import { untilCollected } from '../../../../../test/support/garbage.ts';
 import { realRedlock } from '../../../../../test/support/real-redlock.ts';
 import { installed } from '../../../../../test/support/servers/daemon.ts';
 import { startProxy } from '../../../../../test/support/servers/proxy.ts';
@@ -355,7 +354,6 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
   }, 20_000);
 
   test.sequential('an unreleased lock stays neither in the heap nor in a session of its own', async () => {
-    setFlagsFromString('--expose-gc');
     const redlock = new Redlock([newClient()]);
     const sessions = new Set<unknown>();
     const take = async (_: unknown, i: number) => {
@@ -365,9 +363,7 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
       return new WeakRef(lock.lease);
     };
     const leases = await Promise.all(Array.from({ length: 100 }, take));
-    await pause(10);
-    runInNewContext('gc')();
-    expect(leases.filter((lease) => lease.deref())).toHaveLength(0);
+    await untilCollected(leases, 'the leases');
     expect(sessions.size).toBe(1);
   });
 
