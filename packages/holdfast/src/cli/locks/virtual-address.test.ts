@@ -60,7 +60,8 @@ describe.skipIf(spawnSync('perl', ['-e1']).status !== 0 || !existsSync('/proc/up
     });
 
     test('reports its problem', async () => {
-      expect(await runBefore(uptime() + 60, ['missing'])).toContain('missing: No such file');
+      // A search in PATH would report "Permission denied" if the user may not enter one of its folders.
+      expect(await runBefore(uptime() + 60, [path('missing')])).toContain('missing: No such file');
     });
 
     test('has no effect if it is stopped and continues later', async () => {
