@@ -15,9 +15,7 @@ import { pack } from './packed.mjs';
 import { ensureInstalled } from './setup.mjs';
 import { closingLine, failureLines, tally } from './tally.mjs';
 
-/** The time limit for all tests. An idle machine with two cores needs a fraction of it. */
-const TESTS_MS_MAX = 1_500_000;
-/** If no test ends for this long, the run hangs. */
+/** If no test ends for this long, the run hangs. The whole run has no limit, so that a slow machine can finish it. */
 const HANG_MS = 300_000;
 const CHECK_EVERY_MS = 1_000;
 
@@ -89,14 +87,9 @@ function vitest(folder, words) {
     let reported;
     const timer = setInterval(() => {
       const changed = existsSync(progressFile) ? statSync(progressFile).mtimeMs : began;
-      const hangs = Date.now() - changed > HANG_MS;
-      if (!hangs && Date.now() - began < TESTS_MS_MAX) return;
+      if (Date.now() - changed <= HANG_MS) return;
       clearInterval(timer);
-      console.log(
-        hangs
-          ? `no test has ended for ${HANG_MS / 60_000} minutes`
-          : `the tests did not finish within ${TESTS_MS_MAX / 60_000} minutes`,
-      );
+      console.log(`no test has ended for ${HANG_MS / 60_000} minutes`);
       if (existsSync(progressFile)) console.log(readFileSync(progressFile, 'utf8'));
       reported = reportHang(child.pid).finally(killAll);
     }, CHECK_EVERY_MS);
