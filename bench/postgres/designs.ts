@@ -9,8 +9,9 @@ export const PROGRAM: string = import.meta.url;
 
 export const TABLES = `create table lease_row (name text primary key, owner text not null, expires timestamptz not null);
   create table counter (name text primary key, n int not null)`;
-const TAKE_LEASE = `insert into lease_row as l values ($1, $2, now() + '10 s') on conflict (name)
+export const TAKE_LEASE = `insert into lease_row as l values ($1, $2, now() + '10 s') on conflict (name)
   do update set owner = $2, expires = excluded.expires where l.expires < now()`;
+export const RELEASE_LEASE = 'delete from lease_row where name = $1 and owner = $2';
 
 const DESIGNS = { holdfast, 'lease row': leaseRow, withLock, advisory };
 export type Design = keyof typeof DESIGNS;
@@ -23,8 +24,7 @@ async function leaseRow(connectionString: string): Promise<Locks> {
     run: runWith(async (name) => {
       while (!(await pool.query(TAKE_LEASE, [name, owner])).rowCount)
         await pause(5 + Math.random() * 10);
-      return () =>
-        pool.query('delete from lease_row where name = $1 and owner = $2', [name, owner]);
+      return () => pool.query(RELEASE_LEASE, [name, owner]);
     }),
     close: () => pool.end(),
   };

@@ -1,6 +1,7 @@
 /** The pages and charts that show the saved figures. */
 import { GENERATED } from '../markdown.ts';
 import { drawBars, type Groups } from './chart.ts';
+import { networkSection } from './network.ts';
 import { listSaved, readFigure, readSaved } from './saved.ts';
 import { targetsTable } from './targets.ts';
 
@@ -105,7 +106,7 @@ waits for a contended lock are much shorter than with locks that retry.
 
 ${METHOD}
 
-## PostgreSQL
+${networkSection()}## PostgreSQL
 
 ![Transactions a second with withLock and with an advisory lock, by the number of clients](charts/transactions.svg)
 
@@ -146,5 +147,5 @@ function allFigures(): string {
     );
     return `## ${name}\n\n\`npm run bench -- ${name}\`: ${about}. ${setting}.\n\n| figure | measured |\n|---|--:|\n${rows.join('\n')}`;
   });
-  return `${GENERATED}\n\n# All figures\n\n${METHOD}\n\n${targetsTable()}\n\n${sections.join('\n\n')}\n`;
+  return `${GENERATED}\n\n# All figures\n\n${METHOD}\n\n${targetsTable()}\n\n${networkSection()}${sections.join('\n\n')}\n`;
 }

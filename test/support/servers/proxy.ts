@@ -1,4 +1,4 @@
-/** A TCP proxy on loopback that can cut, refuse and redirect connections. */
+/** A TCP proxy on loopback that can cut, refuse and redirect connections, and counts round trips. */
 import { once } from 'node:events';
 import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
 import { Transform } from 'node:stream';
@@ -20,6 +20,8 @@ export interface TcpProxy extends AsyncDisposable {
   loseAnswers(request: RegExp, count: number): void;
   /** The number of answers that the server has sent and `loseAnswers` has dropped. */
   lostAnswers: number;
+  /** The round trips that have begun on all connections. Requests with no answer between them count as one. */
+  roundTrips: number;
   close(): Promise<void>;
 }
 
@@ -50,7 +52,10 @@ export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<
       });
       (delayMs > 0 ? one.pipe(delay(delayMs)) : one).pipe(other);
     }
+    let answeredBytes = -1;
     inbound.on('data', (chunk: Buffer) => {
+      if (outbound.bytesRead > answeredBytes) proxy.roundTrips++;
+      answeredBytes = outbound.bytesRead;
       if (!losing?.count || !losing.request.test(chunk.toString('latin1'))) return;
       losing.count--;
       outbound
@@ -77,6 +82,7 @@ export async function startProxy(target: number, { delayMs = 0 } = {}): Promise<
     },
     refused: 0,
     lostAnswers: 0,
+    roundTrips: 0,
     loseAnswers: (request, count) => {
       losing = { request, count };
     },

@@ -1,0 +1,121 @@
+/**
+ * Compares calls with what a user would write instead, with a round trip of 1 ms before each server. On loopback a
+ * benchmark measures processor time, but across a network users wait for round trips.
+ * `--only with-lock,mysql` selects entries of network/calls.ts.
+ */
+import type { Context, Experiment } from '../scripts/experiment.ts';
+import { quantile } from '../test/experiments/support/child.ts';
+import { CALLERS, CALLS, type Call, newName, type Side } from './network/calls.ts';
+import { startDelay } from './network/delay.ts';
+import { type ServerName, startServer } from './network/servers.ts';
+import { type Cycle, measureRate } from './support/cycles.ts';
+import { noteIn } from './support/lock-clients.ts';
+import { readVersion } from './support/versions.ts';
+
+const DELAY_MS = 1;
+const FULL = { warmUpMs: 4_000, roundMs: 1_500, rounds: 3 };
+const QUICK = { warmUpMs: 500, roundMs: 500, rounds: 1 };
+
+type Plan = typeof FULL;
+type Rates = Record<'ours' | 'peer' | 'ratio', number>;
+
+interface Bench {
+  readonly plan: Plan;
+  readonly note: ReturnType<typeof noteIn>;
+  urlOf(server: ServerName): string;
+}
+
+export const experiment: Experiment = {
+  about: '`withLock` and leases against locks by hand, with a round trip of 1 ms to each server',
+  needs: {
+    postgres: 'postgresql',
+    mariadbd: 'mariadb-server',
+    'redis-server': 'redis-server',
+    cc: 'g++',
+  },
+  async run(context) {
+    const calls = selectCalls(context);
+    const plan = context.options.quick ? QUICK : FULL;
+    const results: Record<string, number | string> = {
+      pg: readVersion('pg'),
+      mysql2: readVersion('mysql2'),
+      ioredis: readVersion('ioredis'),
+      redlock: readVersion('redlock5'),
+    };
+    const note = noteIn(results, context);
+    const urls = new Map<ServerName, string>();
+    for (const name of new Set(calls.flatMap(({ servers }) => servers))) {
+      const { url, version, ping } = await startServer(name, {
+        cleanup: context.cleanup,
+        startProxy: (port) => startDelay(context, port, DELAY_MS),
+      });
+      urls.set(name, url);
+      results[name] = version;
+      note(`round trip to ${name}, median ms`, (await measureRate(ping, 1, plan.roundMs)).medianMs);
+    }
+    const bench: Bench = { plan, note, urlOf: (name) => urls.get(name)! };
+    const met: boolean[] = [];
+    for (const call of calls) met.push(await compare(call, bench));
+    return { ok: true, meetsTargets: met.every(Boolean), results, control: {} };
+  },
+};
+
+function selectCalls({ options: { only, save } }: Context): Call[] {
+  if (only === undefined) return Object.values(CALLS);
+  if (save) throw new Error('--save replaces the figures of all calls: leave out --only');
+  return String(only)
+    .split(',')
+    .map((name) => {
+      if (Object.hasOwn(CALLS, name)) return CALLS[name]!;
+      throw new Error(`--only: expected some of ${Object.keys(CALLS).join()}, got "${name}"`);
+    });
+}
+
+/** Returns whether the call meets its targets. Closes its clients, so that they take nothing from the next call. */
+async function compare(
+  { title, ours, peer, rateMin }: Call,
+  { plan, note, urlOf }: Bench,
+): Promise<boolean> {
+  const closing: (() => unknown)[] = [];
+  const warmUp = async ({ open }: Side): Promise<Cycle> => {
+    const run = await open({ urlOf, cleanup: (close) => closing.unshift(close) });
+    const cycle = () => run(newName());
+    await measureRate(cycle, Math.max(...CALLERS), plan.warmUpMs);
+    return cycle;
+  };
+  try {
+    const sides = { peer: await warmUp(peer), ours: await warmUp(ours) };
+    let isMet = true;
+    for (const callers of CALLERS) {
+      const rates = await alternate(sides, callers, plan);
+      const [row, min] = [`${title}, 1×${callers}`, rateMin?.[callers]];
+      note(`${row}: calls/s`, rates.ours);
+      note(`${row}: ${peer.name}, calls/s`, rates.peer);
+      note(`${row}: ÷ ${peer.name}${min ? ` (≥ ${min})` : ''}`, rates.ratio);
+      isMet &&= rates.ratio >= (min ?? 0);
+    }
+    return isMet;
+  } finally {
+    for (const close of closing) await close();
+  }
+}
+
+/** Returns the medians of the rounds. Each ratio is taken within a round, because the speed of a machine drifts. */
+async function alternate(
+  sides: Record<'ours' | 'peer', Cycle>,
+  callers: number,
+  { rounds, roundMs }: Plan,
+): Promise<Rates> {
+  const all: Rates[] = [];
+  while (all.length < rounds) {
+    const peer = (await measureRate(sides.peer, callers, roundMs)).perSecond;
+    const ours = (await measureRate(sides.ours, callers, roundMs)).perSecond;
+    all.push({ ours, peer, ratio: ours / peer });
+  }
+  const median = (name: keyof Rates): number =>
+    quantile(
+      all.map((rates) => rates[name]),
+      0.5,
+    );
+  return { ours: median('ours'), peer: median('peer'), ratio: median('ratio') };
+}

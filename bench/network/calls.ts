@@ -1,0 +1,192 @@
+/**
+ * Calls of Holdfast, each beside what a user would write instead. A new entry of `CALLS` is timed by `bench network`,
+ * and test/integration/round-trips.test.ts counts its round trips.
+ */
+import { randomUUID } from 'node:crypto';
+import { Redis } from 'ioredis';
+import mysql from 'mysql2/promise';
+import pg from 'pg';
+import { type Client, connect } from '../../packages/holdfast/src/client/client.ts';
+import { guardMysql } from '../../packages/holdfast/src/database/mysql/index.ts';
+import { guardPostgres } from '../../packages/holdfast/src/database/postgres/index.ts';
+import type { Context } from '../../scripts/experiment.ts';
+import { realRedlock } from '../../test/support/real-redlock.ts';
+import { RELEASE_LEASE, TAKE_LEASE } from '../postgres/designs.ts';
+import type { ServerName } from './servers.ts';
+
+export const CALLERS = [1, 16] as const;
+const POOL_SIZE = Math.max(...CALLERS);
+
+interface Setting extends Pick<Context, 'cleanup'> {
+  urlOf(server: ServerName): string;
+}
+
+/** Makes one call, with a name that is free. */
+type Run = (name: string) => Promise<unknown>;
+
+export interface Side {
+  open(setting: Setting): Run | Promise<Run>;
+  /** The round trips of one call on warm connections, with the read and the write of a transaction. */
+  readonly roundTrips: number;
+}
+
+export interface Call {
+  readonly title: string;
+  readonly servers: readonly ServerName[];
+  readonly ours: Side;
+  readonly peer: Side & { readonly name: string };
+  /** The target for each number of callers, as a multiple of the peer's rate. */
+  readonly rateMin?: Readonly<Record<(typeof CALLERS)[number], number>>;
+}
+
+const twoNames = (name: string): string[] => [name, `${name}b`];
+
+export const CALLS: Readonly<Record<string, Call>> = {
+  'with-lock': {
+    title: 'withLock on PostgreSQL',
+    servers: ['PostgreSQL'],
+    ours: { open: withLock((name) => name), roundTrips: 4 },
+    peer: { name: 'advisory lock', open: advisoryLocks((name) => [name]), roundTrips: 5 },
+    rateMin: { 1: 1.1, 16: 0.7 },
+  },
+  'two-names': {
+    title: 'withLock of two names on PostgreSQL',
+    servers: ['PostgreSQL'],
+    ours: { open: withLock(twoNames), roundTrips: 4 },
+    peer: { name: 'two advisory locks', open: advisoryLocks(twoNames), roundTrips: 5 },
+    rateMin: { 1: 1, 16: 0.6 },
+  },
+  mysql: {
+    title: 'withLock on MariaDB with locks in Redis',
+    servers: ['MariaDB', 'Redis'],
+    ours: { open: withLockOnMysql, roundTrips: 10 },
+    peer: { name: 'get_lock', open: getLock, roundTrips: 6 },
+    rateMin: { 1: 0.55, 16: 0.4 },
+  },
+  'redis-lease': {
+    title: 'lease on Redis',
+    servers: ['Redis'],
+    ours: { open: lease('Redis'), roundTrips: 2 },
+    peer: { name: 'redlock', open: redlock, roundTrips: 2 },
+  },
+  'postgres-lease': {
+    title: 'lease on PostgreSQL',
+    servers: ['PostgreSQL'],
+    ours: { open: lease('PostgreSQL'), roundTrips: 2 },
+    peer: { name: 'lease row', open: leaseRow, roundTrips: 2 },
+  },
+};
+
+let names = 0;
+
+export function newName(): string {
+  return `n${names++}`;
+}
+
+function withLock(toNames: (name: string) => string | string[]): Side['open'] {
+  return async (setting) => {
+    const db = await guardPostgres(openPostgres(setting));
+    setting.cleanup(() => db.close());
+    return (name) => db.withLock(toNames(name), (tx) => count(tx, name));
+  };
+}
+
+function advisoryLocks(toNames: (name: string) => string[]): Side['open'] {
+  const locks = toNames('').map((_, at) => `pg_advisory_xact_lock(hashtext($${at + 1}))`);
+  const lockAll = `select ${locks.join(', ')}`;
+  return (setting) => {
+    const pool = openPostgres(setting);
+    return async (name) => {
+      const tx = await pool.connect();
+      try {
+        await tx.query('begin');
+        await tx.query(lockAll, toNames(name));
+        await count(tx, name);
+        await tx.query('commit');
+      } finally {
+        tx.release();
+      }
+    };
+  };
+}
+
+async function withLockOnMysql(setting: Setting): Promise<Run> {
+  const db = await guardMysql(openMysql(setting), { hf: await openClient(setting, 'Redis') });
+  setting.cleanup(() => db.close());
+  return (name) => db.withLock(name, (tx) => countOnMysql(tx, name));
+}
+
+function getLock(setting: Setting): Run {
+  const pool = openMysql(setting);
+  return async (name) => {
+    const tx = await pool.getConnection();
+    try {
+      await tx.query('select get_lock(?, 10)', [name]);
+      await tx.query('begin');
+      await countOnMysql(tx, name);
+      await tx.query('commit');
+      await tx.query('do release_lock(?)', [name]);
+    } finally {
+      tx.release();
+    }
+  };
+}
+
+function lease(server: ServerName): Side['open'] {
+  return async (setting) => {
+    const hf = await openClient(setting, server);
+    return (name) => hf.lock(name).run(async () => {});
+  };
+}
+
+function redlock({ urlOf, cleanup }: Setting): Run {
+  const locks = new realRedlock.default([new Redis(urlOf('Redis'))]);
+  cleanup(() => locks.quit());
+  return (name) => locks.using([name], 10_000, async () => {});
+}
+
+function leaseRow(setting: Setting): Run {
+  const [pool, owner] = [openPostgres(setting), randomUUID()];
+  return async (name) => {
+    await pool.query(TAKE_LEASE, [name, owner]);
+    await pool.query(RELEASE_LEASE, [name, owner]);
+  };
+}
+
+/** A read and a write that lose an update without a lock. */
+async function count(tx: pg.PoolClient, name: string): Promise<void> {
+  const { rows } = await tx.query('select n from counter where name = $1', [name]);
+  const save = 'insert into counter values ($1, $2) on conflict (name) do update set n = $2';
+  await tx.query(save, [name, (rows[0]?.n ?? 0) + 1]);
+}
+
+async function countOnMysql(tx: Pick<mysql.Connection, 'query'>, name: string): Promise<void> {
+  const read = 'select n from counter where name = ?';
+  const [rows] = await tx.query<mysql.RowDataPacket[]>(read, [name]);
+  const save = 'insert into counter values (?, 1) on duplicate key update n = ?';
+  await tx.query(save, [name, (rows[0]?.n ?? 0) + 1]);
+}
+
+function openPostgres({ urlOf, cleanup }: Setting): pg.Pool {
+  // The connections stay warm while the other side has its turn.
+  const pool = new pg.Pool({
+    connectionString: urlOf('PostgreSQL'),
+    max: POOL_SIZE,
+    idleTimeoutMillis: 0,
+  });
+  // `end` resolves before the connections have closed, so they may still see their server stop.
+  cleanup(() => pool.on('error', () => {}).end());
+  return pool;
+}
+
+function openMysql({ urlOf, cleanup }: Setting): mysql.Pool {
+  const pool = mysql.createPool({ uri: urlOf('MariaDB'), connectionLimit: POOL_SIZE });
+  cleanup(() => pool.end());
+  return pool;
+}
+
+async function openClient({ urlOf, cleanup }: Setting, server: ServerName): Promise<Client> {
+  const hf = await connect(urlOf(server), { log: () => {} });
+  cleanup(() => hf.close());
+  return hf;
+}

@@ -1,0 +1,26 @@
+/** Compiles and starts the proxy of delay.c. */
+import { execFileSync } from 'node:child_process';
+import { join } from 'node:path';
+import type { Context } from '../../scripts/experiment.ts';
+import {
+  COMMAND_MS_MAX,
+  freePort,
+  startDaemon,
+  subdirectory,
+} from '../../test/support/servers/daemon.ts';
+
+/** Returns a port that leads to the port `target`, with a round trip that is longer by `delayMs`. */
+export async function startDelay(
+  context: Context,
+  target: number,
+  delayMs: number,
+): Promise<number> {
+  const directory = subdirectory(context.scratch, `delay-${target}`);
+  const command = join(directory, 'delay');
+  execFileSync('cc', ['-O2', '-o', command, 'bench/network/delay.c'], { timeout: COMMAND_MS_MAX });
+  const port = await freePort();
+  const args = [port, target, delayMs * 1_000].map(String);
+  const proxy = await startDaemon({ command, args, port, directory });
+  context.cleanup(() => proxy.stop());
+  return port;
+}

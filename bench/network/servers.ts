@@ -1,0 +1,68 @@
+/** The servers of the calls in calls.ts, each with its tables and behind a proxy. */
+import { Redis } from 'ioredis';
+import mysql from 'mysql2/promise';
+import pg from 'pg';
+import type { Context } from '../../scripts/experiment.ts';
+import { startMysql } from '../../test/support/servers/mysql.ts';
+import { startPostgres } from '../../test/support/servers/postgres.ts';
+import { startRedis } from '../../test/support/servers/redis.ts';
+import { TABLES } from '../postgres/designs.ts';
+
+export type ServerName = keyof typeof SERVERS;
+
+export interface Network extends Pick<Context, 'cleanup'> {
+  /** Starts a proxy before a port, and returns the port of the proxy. */
+  startProxy(port: number): Promise<number>;
+}
+
+export interface Server {
+  /** Leads through the proxy. */
+  readonly url: string;
+  readonly version: string;
+  /** Makes one round trip, with the cheapest request of the server. */
+  ping(): Promise<unknown>;
+}
+
+export const SERVERS = {
+  // The servers of tests have less memory than this default of PostgreSQL.
+  PostgreSQL: {
+    command: 'initdb',
+    start: () => startPostgres({ settings: { shared_buffers: '128MB' } }),
+    prepare: preparePostgres,
+  },
+  MariaDB: { command: 'mariadbd', start: startMysql, prepare: prepareMysql },
+  Redis: { command: 'redis-server', start: startRedis, prepare: prepareRedis },
+};
+
+export async function startServer(name: ServerName, network: Network): Promise<Server> {
+  const { start, prepare } = SERVERS[name];
+  const daemon = await start();
+  network.cleanup(() => daemon.stop());
+  const url = new URL(daemon.url);
+  url.port = String(await network.startProxy(daemon.port));
+  return await prepare(url.href, network);
+}
+
+async function preparePostgres(url: string, { cleanup }: Network): Promise<Server> {
+  const client = new pg.Client(url);
+  await client.connect();
+  cleanup(() => client.end());
+  await client.query(TABLES);
+  const { rows } = await client.query('show server_version');
+  return { url, version: rows[0].server_version, ping: () => client.query(';') };
+}
+
+async function prepareMysql(url: string, { cleanup }: Network): Promise<Server> {
+  const client = await mysql.createConnection(url);
+  cleanup(() => client.end());
+  await client.query('create table counter (name varchar(64) primary key, n int not null)');
+  const [rows] = await client.query<mysql.RowDataPacket[]>('select version() as version');
+  return { url, version: rows[0]!.version, ping: () => client.ping() };
+}
+
+async function prepareRedis(url: string, { cleanup }: Network): Promise<Server> {
+  const client = new Redis(url);
+  cleanup(() => client.quit());
+  const version = /redis_version:(\S+)/.exec(await client.info('server'))![1]!;
+  return { url, version, ping: () => client.ping() };
+}

@@ -1,0 +1,32 @@
+/** The section that shows the saved figures of `bench network`. Its rows and targets come from the names of the figures. */
+import { listSaved, readSaved } from './saved.ts';
+
+const RATIO = /^(.+): ÷ (.+?)(?: \(≥ (.+)\))?$/;
+const ROUND_TRIP = /^round trip to (.+), median ms$/;
+
+/** Returns an empty text if no figures are saved. */
+export function networkSection(): string {
+  if (!listSaved().includes('network')) return '';
+  const { figures } = readSaved('network');
+  const find = (pattern: RegExp): RegExpExecArray[] =>
+    Object.keys(figures)
+      .map((key) => pattern.exec(key))
+      .filter((match) => match !== null);
+  const show = (key: string): string => Number(figures[key]).toLocaleString('en-US');
+  const roundTrips = find(ROUND_TRIP).map(([key, server]) => `${show(key)} ms to ${server}`);
+  const rows = find(RATIO).map(([key, call, peer, min]) => {
+    const verdict = Number(figures[key]) >= Number(min) ? 'met' : '**missed**';
+    const rates = [show(`${call}: calls/s`), peer, show(`${call}: ${peer}, calls/s`), show(key)];
+    return `| ${call} | ${rates.join(' | ')} | ${min ? `≥ ${min} | ${verdict}` : '|'} |`;
+  });
+  return `## Across a network
+
+\`npm run bench -- network\` delays each answer of a server by 1 ms. Every lock is free, and each transaction reads and
+writes one row. The cheapest request took ${roundTrips.join(', ')}.
+
+| call | calls/s | against | calls/s | ratio | target | |
+|---|--:|---|--:|--:|--:|---|
+${rows.join('\n')}
+
+`;
+}

@@ -1,0 +1,98 @@
+/**
+ * Counts what the calls of `bench network` cost on warm connections: round trips on the wire, and promises. The locks
+ * by hand are the controls, because their costs can be read from their code.
+ */
+import { createHook } from 'node:async_hooks';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { CALLS, newName, type Side } from '../../bench/network/calls.ts';
+import {
+  type Network,
+  SERVERS,
+  type ServerName,
+  startServer,
+} from '../../bench/network/servers.ts';
+import { quantile } from '../experiments/support/child.ts';
+import { installed } from '../support/servers/daemon.ts';
+import { startProxy, type TcpProxy } from '../support/servers/proxy.ts';
+
+const WARM_UP_CALLS = 5;
+const COUNTED_CALLS = 21;
+
+const urls = new Map<ServerName, string>();
+const proxies: TcpProxy[] = [];
+const closing: (() => unknown)[] = [];
+const network: Network = {
+  cleanup: (close) => closing.unshift(close),
+  async startProxy(port) {
+    const proxy = await startProxy(port);
+    proxies.push(proxy);
+    network.cleanup(() => proxy.close());
+    return proxy.port;
+  },
+};
+const isInstalled = (name: ServerName): boolean => installed(SERVERS[name].command);
+
+beforeAll(async () => {
+  for (const name of (Object.keys(SERVERS) as ServerName[]).filter(isInstalled))
+    urls.set(name, (await startServer(name, network)).url);
+});
+afterAll(async () => {
+  for (const close of closing) await close();
+});
+
+/** Returns by how much a counter rises in one call. It is the median, because a renewal may fall into any call. */
+async function countPerCall({ open }: Side, readCounter: () => number): Promise<number> {
+  const run = await open({
+    urlOf: (name) => urls.get(name)!,
+    cleanup: (close) => onTestFinished(async () => void (await close())),
+  });
+  const counts: number[] = [];
+  while (counts.length < WARM_UP_CALLS + COUNTED_CALLS) {
+    const before = readCounter();
+    await run(newName());
+    counts.push(readCounter() - before);
+  }
+  return quantile(counts.slice(WARM_UP_CALLS), 0.5);
+}
+
+function countRoundTrips(side: Side): Promise<number> {
+  return countPerCall(side, () => proxies.reduce((sum, { roundTrips }) => sum + roundTrips, 0));
+}
+
+function countPromises(side: Side): Promise<number> {
+  let promises = 0;
+  const hook = createHook({
+    init(_id, type) {
+      if (type === 'PROMISE') promises++;
+    },
+  }).enable();
+  return countPerCall(side, () => promises).finally(() => hook.disable());
+}
+
+for (const { title, servers, ours, peer } of Object.values(CALLS)) {
+  describe.skipIf(!servers.every(isInstalled))(title, () => {
+    test(`takes ${ours.roundTrips} round trips`, async () => {
+      expect(await countRoundTrips(ours)).toBe(ours.roundTrips);
+    });
+
+    test(`control: ${peer.roundTrips} round trips with ${peer.name}`, async () => {
+      expect(await countRoundTrips(peer)).toBe(peer.roundTrips);
+    });
+  });
+}
+
+describe.skipIf(!isInstalled('PostgreSQL'))('a free withLock on PostgreSQL', () => {
+  const { ours, peer } = CALLS['with-lock']!;
+
+  test('makes at most 50 promises, with those of pg and of the work', async () => {
+    expect(await countPromises(ours)).toBeLessThanOrEqual(50);
+  });
+
+  test('control: one more promise after an advisory lock is counted', async () => {
+    const open: Side['open'] = async (setting) => {
+      const run = await peer.open(setting);
+      return (name) => run(name).then(() => {});
+    };
+    expect(await countPromises({ ...peer, open })).toBe((await countPromises(peer)) + 1);
+  });
+});
