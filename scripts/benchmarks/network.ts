@@ -22,7 +22,8 @@ export function networkSection(): string {
   return `## Across a network
 
 \`npm run bench -- network\` delays each answer of a server by 1 ms. Every lock is free, and each transaction reads and
-writes one row. The cheapest request took ${roundTrips.join(', ')}.
+writes one row. Each figure is the median of three rounds, so a ratio need not be that of the two rates.
+The cheapest request took ${roundTrips.join(', ')}.
 
 | call | calls/s | against | calls/s | ratio | target | |
 |---|--:|---|--:|--:|--:|---|
