@@ -2,9 +2,8 @@
 import { serve } from '@hono/node-server';
 import { desc, eq } from 'drizzle-orm';
 import { drizzle } from 'drizzle-orm/node-postgres';
-import { connect, HoldfastError } from 'holdfast';
+import { HoldfastError } from 'holdfast';
 import { guardPostgres } from 'holdfast/guard/postgres';
-import { consoleHandler } from 'holdfast/http';
 import { Hono } from 'hono';
 import { basicAuth } from 'hono/basic-auth';
 import { csrf } from 'hono/csrf';
@@ -18,8 +17,7 @@ if (!ADMIN_PASSWORD) throw new Error('set ADMIN_PASSWORD, or use npm start');
 const pool = new pg.Pool({ connectionString: DATABASE_URL });
 pool.on('error', console.error);
 const orm = drizzle(pool);
-const hf = await connect(DATABASE_URL, { ttl: '5s', holder: REPLICA });
-const db = await guardPostgres(orm, { hf });
+const db = await guardPostgres(orm, { ttl: '5s', holder: REPLICA });
 
 const book = (seat: string, customer: string) =>
   db.withLock(`seats/${seat}`, async (tx) => {
@@ -56,7 +54,7 @@ app.post('/seats/:seat', async (c) => {
 });
 
 app.use('/admin/*', basicAuth({ username: 'admin', password: ADMIN_PASSWORD }));
-const showConsole = consoleHandler(hf, {
+const showConsole = db.console({
   path: '/admin/locks',
   authorize: () => true, // basicAuth covers this path
   label: 'booking',
@@ -74,7 +72,7 @@ const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(POR
 
 process.once('SIGTERM', async () => {
   server.close();
-  await hf.close({ drain: '10s' });
+  await db.close({ drain: '10s' });
   await pool.end();
   process.exit();
 });

@@ -1,5 +1,4 @@
 // Each replica of the service runs this. On the first of the month, one of them bills all customers.
-import { connect } from 'holdfast';
 import { guardPostgres } from 'holdfast/guard/postgres';
 import pg from 'pg';
 
@@ -7,10 +6,9 @@ const KEY_KEPT_MS = 23 * 3_600_000;
 const CUSTOMERS = ['ada', 'ben', 'eva'];
 const { PROVIDER_URL = 'http://127.0.0.1:8080' } = process.env;
 
-const hf = await connect(process.env.DATABASE_URL, { ttl: '3s' });
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
 pool.on('error', console.error);
-const db = await guardPostgres(pool, { hf });
+const db = await guardPostgres(pool, { ttl: '3s' });
 await db.withLock('schema', (tx) =>
   tx.query('create table if not exists bills (month text, customer text, payment text)'),
 );
@@ -47,7 +45,6 @@ db.scheduleJob<string>('billing', '0 2 1 * *', async (job, tick) => {
 console.log('waits for the first of the month');
 
 process.once('SIGTERM', async () => {
-  await hf.close({ drain: '20s' });
-  await db.close();
+  await db.close({ drain: '20s' });
   await pool.end();
 });

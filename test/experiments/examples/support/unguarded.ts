@@ -10,8 +10,16 @@ import { createServer as createSocketServer } from 'node:net';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import type { Duplex } from 'node:stream';
-import type { Client, Grant, ScheduleOptions, Tick } from 'holdfast';
+import {
+  type Client,
+  type ClientOptions,
+  connect,
+  type Grant,
+  type ScheduleOptions,
+  type Tick,
+} from 'holdfast';
 import type { CacheGuardOptions } from 'holdfast/guard/cache';
+import { type ConsoleOptions, consoleHandler } from 'holdfast/http';
 import type { Context } from 'hono';
 import type { Redis } from 'ioredis';
 import type { Pool } from 'pg';
@@ -54,7 +62,11 @@ export function guardSqlite(_open: unknown, options: Options): object {
   return { ...lockOnly(options, (work) => work({})), effect };
 }
 
-export function guardPostgres(client: Pool | { transaction: Enter }, options: Options): object {
+export async function guardPostgres(
+  client: Pool | { transaction: Enter },
+  options: Options | ClientOptions,
+): Promise<object> {
+  const hf = 'hf' in options ? options.hf : await connect(process.env.DATABASE_URL, options);
   const transact: Enter = async (work) => {
     if ('transaction' in client) return await client.transaction(work);
     const tx = await client.connect();
@@ -67,7 +79,12 @@ export function guardPostgres(client: Pool | { transaction: Enter }, options: Op
       tx.release(true);
     }
   };
-  return { ...lockOnly(options, transact), ...lockedJobs(client as Pool, options, transact) };
+  return {
+    ...lockOnly({ hf }, transact),
+    ...lockedJobs(client as Pool, { hf }, transact),
+    console: (mount: ConsoleOptions) => consoleHandler(hf, mount),
+    close: hf.close.bind(hf),
+  };
 }
 
 interface Effect {

@@ -90,7 +90,8 @@ beforeEach(async () => {
 const customers = () => customersOf(owner, '1');
 
 async function markOf(lock: string): Promise<number> {
-  return (await pool.query('select holdfast_guard.mark_of($1)::int as mark', [lock])).rows[0].mark;
+  return (await pool.query('select holdfast_guard.mark_of($1)::float8 as mark', [lock])).rows[0]
+    .mark;
 }
 
 async function enterOn<C extends PostgresClient, T>(
