@@ -1,15 +1,13 @@
 // Imports a catalogue page by page. Start it in several terminals, and kill the process that works.
 import { setTimeout as sleep } from 'node:timers/promises';
-import { connect } from 'holdfast';
 import { guardPostgres } from 'holdfast/guard/postgres';
 import pg from 'pg';
 
 const PAGES = 20;
 
-const hf = await connect(process.env.DATABASE_URL, { ttl: '3s' });
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
 pool.on('error', console.error);
-const db = await guardPostgres(pool, { hf });
+const db = await guardPostgres(pool, { ttl: '3s' });
 await db.withLock('schema', (tx) => tx.query('create table if not exists products (name text)'));
 
 /** Stands for a request to your source. */
@@ -27,5 +25,5 @@ const imported = await db.job(process.argv[2] ?? 'import/catalogue', async (job)
 });
 console.log(`the import has ${imported} pages`);
 
-await hf.close();
+await db.close();
 await pool.end();

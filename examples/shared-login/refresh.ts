@@ -1,14 +1,12 @@
 // Refreshes a login that several processes share.
-import { connect } from 'holdfast';
 import { guardPostgres } from 'holdfast/guard/postgres';
 import pg from 'pg';
 
 const { PROVIDER_URL = 'http://127.0.0.1:8080' } = process.env;
 
-const hf = await connect(process.env.DATABASE_URL, { ttl: '3s' });
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
 pool.on('error', console.error);
-const db = await guardPostgres(pool, { hf });
+const db = await guardPostgres(pool, { ttl: '3s' });
 await db.withLock('schema', (tx) =>
   tx.query("create table if not exists login as select 1 as version, 'first-login' as token"),
 );
@@ -41,5 +39,5 @@ await db.effect(`refresh/${version}`, {
 });
 console.log('has refreshed the login');
 
-await hf.close();
+await db.close();
 await pool.end();
