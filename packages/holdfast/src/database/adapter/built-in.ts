@@ -7,7 +7,7 @@ import type { DatabaseAdapter, TransactionScope } from './contract.ts';
 
 export interface BuiltInAdapter<Tx>
   extends Omit<DatabaseAdapter<Tx>, 'transaction'>,
-    Partial<Pick<Dialect, 'tracksChanges' | 'outside' | 'close' | 'ensureSupports' | 'checkWork'>> {
+    Partial<Pick<Dialect, 'tracksChanges' | 'outside' | 'close' | 'checkWork'>> {
   /** Whether a newer holder ends the transactions of older ones. Work under a received grant may then be slow, too. */
   readonly evicts?: boolean;
   transaction(

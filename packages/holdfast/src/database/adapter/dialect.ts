@@ -87,7 +87,6 @@ class AdapterDialect<Tx> implements Dialect {
   }
 
   ensureSupports(feature: 'joins' | 'rows'): void {
-    this.#adapter.ensureSupports?.(feature);
     const lack = feature === 'rows' && this.#findLack();
     if (lack)
       throw new HoldfastError(

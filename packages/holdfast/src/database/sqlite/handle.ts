@@ -9,7 +9,8 @@ const TRIGGER = /\bcreate\s+(temp\w*\s+)?trigger\b.*?;\s*end\b/gis;
 /** `rollback to SAVEPOINT` does not end the transaction. */
 const CONTROL = /(?:^|;)\s*(begin|commit|end|rollback(?!(\s+transaction)?\s+to(?![\w$])))\b/i;
 /** These settings of the guard would stay changed after the work. A quoted name has been removed, and could be any of them. */
-const SETTING = /(?:^|;)\s*pragma\s+(\w*\s*\.\s*)?(synchronous|fullfsync|journal_mode|locking_mode|busy_timeout|query_only)?\s*[=(]/i;
+const SETTING =
+  /(?:^|;)\s*pragma\s+(\w*\s*\.\s*)?(synchronous|fullfsync|journal_mode|locking_mode|busy_timeout|query_only)?\s*[=(]/i;
 /** Other methods change the connection for all later work, or run statements that the guard cannot check. */
 const METHODS: readonly PropertyKey[] = ['prepare', 'exec', 'pragma', 'transaction'];
 
@@ -64,6 +65,8 @@ function checkCall(method: PropertyKey, sql: unknown): void {
   if (control) throw controlError(control[1]!);
   const setting = SETTING.exec(code);
   if (setting) {
-    throw invalidArgument(`setting the pragma ${setting[2] ?? 'in quotes'} is not allowed here: the guard relies on the settings of its connection`);
+    throw invalidArgument(
+      `setting the pragma ${setting[2] ?? 'in quotes'} is not allowed here: the guard relies on the settings of its connection`,
+    );
   }
 }

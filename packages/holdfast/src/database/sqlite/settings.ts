@@ -17,7 +17,8 @@ export function applySettings(connection: Connection): void {
     throw new HoldfastError('unsupported', text);
   }
   if (read('locking_mode') === 'exclusive' && hasFile) {
-    const text = 'with `locking_mode = exclusive`, the guard would never unlock the file: remove that pragma';
+    const text =
+      'with `locking_mode = exclusive`, the guard would never unlock the file: remove that pragma';
     throw new HoldfastError('unsupported', text);
   }
 }
