@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { describe } from 'vitest';
 import { guardSqlite } from '../../../packages/holdfast/src/database/sqlite/index.ts';
+import type { DatabaseGuard } from '../../../packages/holdfast/src/guard/index.ts';
 import type { Sale } from '../../support/orms/libraries.ts';
 import { freshDirectory, installed } from '../../support/servers/daemon.ts';
 import { buildBetterSqlite } from '../../support/stores/better-sqlite3.ts';
@@ -17,7 +18,8 @@ function runWith(name: string, load: () => Promise<(path: string) => Database.Da
   const openDriver: OpenClient = async (path) => {
     const connect = await load();
     return {
-      guard: (options) => guardSqlite(() => connect(path), options),
+      guard: async (options) =>
+        (await guardSqlite(() => connect(path), options)) as DatabaseGuard<Database.Database>,
       sell: (tx, { seat, customer }) =>
         (tx as Database.Database).prepare('insert into sales values (?, ?)').run(seat, customer),
       async transact(work) {
