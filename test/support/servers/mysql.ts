@@ -11,10 +11,14 @@ import { installProgram } from '../../experiments/support/conda.ts';
 import { COMMAND_MS_MAX, type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
 
 const CACHE = fileURLToPath(new URL('../../../.cache/runtimes', import.meta.url));
+const SETUP = `create database if not exists test character set utf8mb4;
+  create user if not exists shop@'127.0.0.1'; grant all on test.* to shop@'127.0.0.1'`;
 
 export interface Mysql extends Daemon {
   /** `mysql://root@127.0.0.1:PORT/test` */
   readonly url: string;
+  /** The same for the user `shop`, who has rights only in that database: no `process` and no `super`. */
+  readonly userUrl: string;
   /** Starts on the same files and port after `kill()`. */
   restart(): Promise<Mysql>;
 }
@@ -45,15 +49,14 @@ export async function startMysql(product: 'MariaDB' | 'MySQL' = 'MariaDB'): Prom
     `--socket=${directory}/socket`,
   ];
   const ready = async (): Promise<boolean> => {
-    const connection = await createConnection(server);
-    await connection
-      .query('create database if not exists test character set utf8mb4')
-      .finally(() => connection.end());
+    const connection = await createConnection({ uri: server, multipleStatements: true });
+    await connection.query(SETUP).finally(() => connection.end());
     return true;
   };
   const restart = async (): Promise<Mysql> => ({
     ...(await startDaemon({ command, args, port, directory, ready, stopSignal: 'SIGKILL' })),
     url: `${server}/test`,
+    userUrl: `mysql://shop@127.0.0.1:${port}/test`,
     restart,
   });
   try {

@@ -15,7 +15,11 @@ export interface BuiltInAdapter<Tx>
     scope: BuiltInScope,
   ): Promise<unknown>;
   /** Locks the marks of an admission in this order, and returns their texts by key. It replaces `lockMark`. */
-  lockMarks?(tx: Tx, marks: readonly WantedMark[]): Promise<ReadonlyMap<string, Text>>;
+  lockMarks?(
+    tx: Tx,
+    marks: readonly WantedMark[],
+    graceMs: number,
+  ): Promise<ReadonlyMap<string, Text>>;
   /** Stores texts under keys that this transaction has locked. */
   saveMarks?(tx: Tx, texts: ReadonlyMap<string, string>): Promise<unknown>;
 }

@@ -84,8 +84,9 @@ export class AdapterConnection<Tx> implements Connection {
     this.#transaction.interrupt(this.#transaction.stopReason);
   }
 
-  async admit({ grants }: Admission): Promise<void> {
-    await this.#run((tx) => this.#marks.raiseLate(tx, grants));
+  async admit(admission: Admission): Promise<void> {
+    const { grants } = admission;
+    await this.#run((tx) => this.#marks.raiseLate(tx, admission));
     for (const { lockName } of grants) this.#joined.set(lockName, grants[0]!);
   }
 
@@ -98,7 +99,7 @@ export class AdapterConnection<Tx> implements Connection {
   async #admitFirst(tx: Tx): Promise<void> {
     const { grants, rule } = this.#transaction.plan;
     const grant = grants[0]!;
-    await this.#marks.raiseFirst(tx, grants, grant.isReader ? 'read' : rule);
+    await this.#marks.raiseFirst(tx, this.#transaction.plan, grant.isReader ? 'read' : rule);
     if (rule === 'fence' || !grant.isReader) return;
     if (this.#adapter.refuseWrites) return void (await this.#adapter.refuseWrites(tx));
     const text = `${this.#adapter.name} cannot keep a reader from writing: acquire the lock for writing`;

@@ -55,15 +55,15 @@ class AdapterDialect<Tx> implements Dialect {
     return this.#marks.needsPin(grant) ? this.#pin(grant, limits) : undefined;
   }
 
-  async admitForeign(tx: unknown, { grants }: Admission): Promise<void> {
+  async admitForeign(tx: unknown, admission: Admission): Promise<void> {
     const adapter = this.#adapter;
-    const { isReader } = grants[0]!;
+    const { isReader } = admission.grants[0]!;
     if (!adapter.adopt || isReader) {
       const text = `${adapter.name} cannot fence a transaction of yours${isReader ? ' for a reader' : ''}: call enter(grant, work)`;
       throw new HoldfastError('unsupported', text);
     }
     try {
-      await this.#marks.raiseLate(await adapter.adopt(tx), grants);
+      await this.#marks.raiseLate(await adapter.adopt(tx), admission);
     } catch (error) {
       throw adapterError(adapter.name, error);
     }

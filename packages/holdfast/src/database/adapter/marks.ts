@@ -13,11 +13,12 @@ import { markKey, parseMark, raiseMark } from '../../guard/marks/mark-text.ts';
 import { parseToken } from '../../model/token.ts';
 import { isTestAuthority } from '../../test-authority.ts';
 import type { DialectHost, Text, Texts } from '../dialect.ts';
+import type { Admission } from '../transaction.ts';
 import type { BuiltInAdapter, WantedMark } from './built-in.ts';
 import { createTexts } from './texts.ts';
 
-const AUTHORITY = 'authority';
-const FLOOR = 'floor';
+export const AUTHORITY = 'authority';
+export const FLOOR = 'floor';
 const MARK_KEY = /^[0-9a-f]{64}$/;
 /** The keys of all marks sort before this one, and those of `durable/table.ts` after it. */
 const MARKS_END = 'g';
@@ -45,19 +46,19 @@ export class Marks<Tx> {
    * Raises the marks at the beginning of a transaction of the guard. That is rolled back after a refusal, so the usual
    * mark can be stored before it is compared. Errors: `stale`, `too-old`, `wrong-lock`, `grant-lost`, `corrupt`.
    */
-  raiseFirst(tx: Tx, grants: readonly LockGrant[], access: Access): Promise<void> {
-    const isUsual = access === 'reusable' && !isTestAuthority(grants[0]!.authority);
-    return this.#raise(tx, grants, { access, isEager: isUsual && !!this.#adapter.swapMark });
+  raiseFirst(tx: Tx, admission: Admission, access: Access): Promise<void> {
+    const isUsual = access === 'reusable' && !isTestAuthority(admission.grants[0]!.authority);
+    return this.#raise(tx, admission, { access, isEager: isUsual && !!this.#adapter.swapMark });
   }
 
   /** Raises the marks in a transaction that has begun earlier. A second one for the pin could wait for this one. */
-  async raiseLate(tx: Tx, grants: readonly LockGrant[]): Promise<void> {
-    const grant = grants[0]!;
+  async raiseLate(tx: Tx, admission: Admission): Promise<void> {
+    const grant = admission.grants[0]!;
     if (this.needsPin(grant)) {
       const texts = createTexts(this.#adapter, (request) => request(tx));
       ensureComparable({ authority: await pinAuthority(texts, grant.authority!) }, grant);
     }
-    await this.#raise(tx, grants, { access: 'reusable', isEager: false });
+    await this.#raise(tx, admission, { access: 'reusable', isEager: false });
   }
 
   /** Whether this grant is the newest writer. */
@@ -68,7 +69,7 @@ export class Marks<Tx> {
 
   async #raise(
     tx: Tx,
-    grants: readonly LockGrant[],
+    { grants, graceMs }: Admission,
     { access, isEager }: { readonly access: Access; readonly isEager: boolean },
   ): Promise<void> {
     const verifier = this.#verifier;
@@ -81,7 +82,7 @@ export class Marks<Tx> {
       raised: isEager ? raiseMark(undefined, grant, use) : undefined,
     }));
     // All locks come before the first read, which fixes the snapshot in some databases.
-    const stored = await this.#lock(tx, wanted);
+    const stored = await this.#lock(tx, wanted, graceMs);
     if (isTestAuthority(grants[0]!.authority)) return await this.#raiseForTest(tx, grants, access);
     const floor = wanted.every(({ key }) => stored.get(key))
       ? undefined
@@ -107,10 +108,14 @@ export class Marks<Tx> {
   }
 
   /** Every transaction locks in the order of the keys, so that no two wait for each other. */
-  async #lock(tx: Tx, wanted: readonly WantedMark[]): Promise<ReadonlyMap<string, Text>> {
+  async #lock(
+    tx: Tx,
+    wanted: readonly WantedMark[],
+    graceMs: number,
+  ): Promise<ReadonlyMap<string, Text>> {
     const adapter = this.#adapter;
     const sorted = wanted.toSorted((a, b) => (a.key < b.key ? -1 : 1));
-    if (adapter.lockMarks) return await adapter.lockMarks(tx, sorted);
+    if (adapter.lockMarks) return await adapter.lockMarks(tx, sorted, graceMs);
     const texts = new Map<string, Text>();
     for (const { key, raised } of sorted)
       texts.set(
@@ -127,9 +132,12 @@ export class Marks<Tx> {
 
   /** A guard without `forgetAfter` reads the floor too, because another guard may forget marks. */
   async #readFloor(tx: Tx): Promise<Mark | undefined> {
-    const floor = await this.#adapter.readMark(tx, FLOOR);
-    return floor ? { token: parseToken(floor), isFloor: true } : undefined;
+    return parseFloor(await this.#adapter.readMark(tx, FLOOR));
   }
+}
+
+export function parseFloor(text: Text): Mark | undefined {
+  return text ? { token: parseToken(text), isFloor: true } : undefined;
 }
 
 export function readAuthority(texts: Texts): Promise<Text> {

@@ -1,8 +1,25 @@
 /** What the guard for MySQL needs from a client. */
+
+import type { Clock } from '../../base/clock.ts';
 import type { Transact } from '../orms/bridge.ts';
 
-type Rows = readonly Readonly<Record<string, unknown>>[];
-export type Query = (text: string) => Promise<Rows>;
+export type Query = (text: string) => Promise<Result>;
+
+export interface Result {
+  /** The rows of a select, in the form that the client's settings give them. */
+  readonly rows: readonly unknown[];
+  /** The number of rows that a write has changed. */
+  readonly changed: number;
+}
+
+/** What all transactions of a guard share. */
+export interface Server {
+  readonly driver: Driver;
+  readonly clock: Clock;
+  readonly isMariaDb: boolean;
+  /** The name of the setting for the isolation level. */
+  readonly isolationSetting: string;
+}
 
 export interface Driver {
   /** Identifies the pool. */
@@ -16,8 +33,6 @@ export interface Driver {
 export interface Connection {
   /** Sends a statement of the guard. */
   readonly query: Query;
-  /** The server's number of the connection, if the client reveals it. */
-  readonly id?: number;
   /** Closes the socket, if the client can. */
   destroy?(): void;
   /** Calls `transact` with the client's transaction object, whose statements all go through `gate`. */
@@ -31,14 +46,4 @@ export interface StatementGate {
   isLibraryControl(text: string): boolean;
   /** Reports that the database has ended the transaction. */
   lose(cause: unknown): void;
-}
-
-/** A literal that means the same in every `sql_mode`. */
-export function literal(text: string): string {
-  return `_utf8mb4 x'${Buffer.from(text).toString('hex')}'`;
-}
-
-/** Clients return some texts as bytes. */
-export function toText(value: unknown): string {
-  return String(value instanceof Uint8Array ? Buffer.from(value) : value);
 }

@@ -1,6 +1,7 @@
 /** Converts the errors of MySQL and MariaDB, however the client has wrapped them. */
 import { type ErrorCode, errorMessage, HoldfastError } from '../../model/errors.ts';
 import type { Foreign } from '../orms/foreign.ts';
+import type { Query } from './driver.ts';
 
 const CODES: Readonly<Record<number, ErrorCode>> = {
   1044: 'permission-denied',
@@ -22,6 +23,15 @@ export function findErrorNumber(error: Foreign): number {
     at = at.meta?.driverAdapterError ?? at.original ?? at.cause;
   }
   return 0;
+}
+
+/** Whether a statement that must not wait has met a locked row. MariaDB and MySQL have different numbers for that. */
+export function isRowBusy(error: unknown): boolean {
+  return [1205, 3572].includes(findErrorNumber(error));
+}
+
+export function withDatabaseErrors(query: Query): Query {
+  return (text) => query(text).catch((error) => Promise.reject(databaseError(error)));
 }
 
 /** Converts an error of a transaction that has not committed. */

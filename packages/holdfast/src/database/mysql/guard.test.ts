@@ -1,46 +1,30 @@
 /** Each client on a real server. `prove orms --long` runs this file with all clients, and on MySQL too. */
 import { execFileSync } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
-import { createPool, type Pool, type RowDataPacket } from 'mysql2/promise';
-import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { createPool } from 'mysql2/promise';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { MYSQL_ORMS, type MysqlOrm } from '../../../../../test/support/orms/mysql-clients.ts';
 import {
-  CREATE_SALES,
-  MYSQL_ORMS,
-  type MysqlOrm,
-} from '../../../../../test/support/orms/mysql-clients.ts';
-import { installed } from '../../../../../test/support/servers/daemon.ts';
-import { type Mysql, startMysql } from '../../../../../test/support/servers/mysql.ts';
-import { type Client, connect } from '../../client/client.ts';
-import { openMemoryEngine } from '../../engine/memory.ts';
+  admin,
+  clients,
+  crashServer,
+  customers,
+  hf,
+  lacking,
+  select,
+  server,
+  useShop,
+} from '../../../../../test/support/orms/mysql-shop.ts';
 import type { DatabaseGuard } from '../../guard/index.ts';
 import type { Foreign } from '../orms/foreign.ts';
 import { guardMysql, type MysqlGuardOptions } from './index.ts';
 
-const product = process.env.HOLDFAST_TEST_MYSQL as 'MariaDB' | 'MySQL' | undefined;
-/** By default, one client for each driver. */
-const clients = product ? Object.keys(MYSQL_ORMS) : ['mysql2', 'Kysely', 'Prisma'];
-const lacking = !installed('mariadbd');
-let server: Mysql;
-let admin: Pool;
-let hf: Client;
-
-const select = async (text: string) => (await admin.query<RowDataPacket[]>(text))[0];
-const customers = async () =>
-  (await select('select customer from sales order by id')).map((row) => row.customer);
-
+useShop();
 beforeAll(async () => {
   if (lacking) return;
-  server = await startMysql(product);
-  admin = createPool({ uri: server.url, multipleStatements: true });
-  await admin.query(`${CREATE_SALES}; create table stock (id int primary key, pieces int);
+  await admin.query(`create table stock (id int primary key, pieces int);
     insert into stock values ${Array.from({ length: 50 }, (_, id) => `(${id}, 0)`)}; create procedure hidden() commit`);
-  hf = await connect(openMemoryEngine());
-}, 120_000);
-afterAll(async () => {
-  await Promise.all([hf?.close(), admin?.end()]);
-  await server?.stop();
 });
-beforeEach(async () => void (await admin.query('delete from sales')));
 
 describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
   let orm: MysqlOrm;
@@ -51,7 +35,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     guardMysql(orm.client, { hf, poolSize: 3, ...options });
 
   beforeAll(async () => {
-    orm = await MYSQL_ORMS[name]!(server.url, 3);
+    orm = await MYSQL_ORMS[name]!(server.userUrl, 3);
     db = await reopen({});
   }, 60_000);
   afterAll(() => orm.close());
@@ -156,7 +140,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
   });
 
   it('gives the connection its settings back', async () => {
-    const single = await MYSQL_ORMS[name]!(server.url, 1);
+    const single = await MYSQL_ORMS[name]!(server.userUrl, 1);
     onTestFinished(async () => void (await single.close()));
     const settings = record(
       "concat_ws(' ', connection_id(), @@wait_timeout, @@net_read_timeout, @@net_write_timeout, @@innodb_lock_wait_timeout, @@autocommit)",
@@ -283,7 +267,7 @@ describe.skipIf(lacking)('the guard', () => {
     ['Knex', (tx) => tx('stock').stream()],
     ['TypeORM', (tx) => tx.queryRunner.stream('select * from stock')],
   ])('refuses a stream of %s, which would block the transaction', async (name, stream) => {
-    const orm = await MYSQL_ORMS[name]!(server.url, 1);
+    const orm = await MYSQL_ORMS[name]!(server.userUrl, 1);
     onTestFinished(async () => void (await orm.close()));
     const db = await guardMysql(orm.client, { hf });
     const streaming = db.withLock('a', async (tx) => {
@@ -294,7 +278,7 @@ describe.skipIf(lacking)('the guard', () => {
   });
 
   it('runs `afterCommit` without the connection and the lock, and passes its error on', async () => {
-    const orm = await MYSQL_ORMS.Sequelize!(server.url, 1);
+    const orm = await MYSQL_ORMS.Sequelize!(server.userUrl, 1);
     onTestFinished(async () => void (await orm.close()));
     const db = await guardMysql(orm.client, { hf });
     const hook = () => db.withLock('a', () => Promise.reject(new Error('no')), { wait: '1s' });
@@ -308,7 +292,7 @@ describe.skipIf(lacking)('the guard', () => {
     let runs = 0;
     const schedule = db.schedule('billing', '0 0 1 1 *', async (tx) => {
       await tx.query("insert into sales (customer) values ('ann')");
-      if (++runs === 1) server = await server.kill().then(server.restart);
+      if (++runs === 1) await crashServer();
     });
     await schedule.run();
     expect([runs, await customers()]).toEqual([2, ['ann']]);

@@ -1,17 +1,20 @@
-/** The guard for MySQL and MariaDB: an adapter for `guardDatabase`, with any of their clients. */
+/** The guard for MySQL and MariaDB: an adapter for any of their clients. */
 
+import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { BuiltInAdapter } from '../adapter/built-in.ts';
 import { adapterSource } from '../adapter/dialect.ts';
 import { type DatabaseGuard, openGuard } from '../guard.ts';
 import { checkDatabaseOptions, type DatabaseGuardOptions } from '../options.ts';
 import type { Foreign } from '../orms/foreign.ts';
-import { chooseSender } from '../orms/index.ts';
+import { adopt } from './adopted.ts';
 import { chooseDriver, type MysqlClient, type MysqlTransaction } from './clients/index.ts';
-import { type Driver, type Query, toText } from './driver.ts';
+import type { Driver, Query, Server } from './driver.ts';
 import { databaseError } from './errors.ts';
-import { Marks, prepareTables, SnapshotMarks } from './marks.ts';
-import { type Database, isInTransaction, Transaction } from './transaction.ts';
+import { type Marks, OwnMarks, saveMarks } from './marks.ts';
+import { selectValue } from './sql.ts';
+import { deleteSql, listMarks, prepareTables } from './table.ts';
+import { Transaction } from './transaction.ts';
 
 export interface MysqlGuardOptions extends DatabaseGuardOptions {
   /**
@@ -56,31 +59,35 @@ export async function openAdapter(
 ): Promise<BuiltInAdapter<Foreign>> {
   const preparing = driver.borrow(async ({ query }) => {
     await prepare?.(query);
-    return toText((await query('select @@session.sql_mode as mode'))[0]?.mode);
+    return await selectValue(query, 'version()');
   });
-  const mode = await preparing.catch((error) => Promise.reject(databaseError(error)));
-  const database = { driver, hasBackslashEscapes: !mode.includes('NO_BACKSLASH_ESCAPES') };
-  return createAdapter(database, poolSize);
+  const version = await preparing.catch((error) => Promise.reject(databaseError(error)));
+  const isMariaDb = version.includes('MariaDB');
+  const hasOldName = isMariaDb && Number.parseFloat(version) < 11.1;
+  const isolationSetting = hasOldName ? 'tx_isolation' : 'transaction_isolation';
+  return createAdapter({ driver, clock: systemClock, isMariaDb, isolationSetting }, poolSize);
 }
 
-function createAdapter(database: Database, poolSize: number): BuiltInAdapter<Foreign> {
+function createAdapter(server: Server, poolSize: number): BuiltInAdapter<Foreign> {
   const open = new WeakMap<object, { transaction: Transaction; marks: Marks }>();
-  const marksOf = (tx: object): Marks => open.get(tx)?.marks ?? (tx as SnapshotMarks);
+  const marksOf = (tx: object): Marks => open.get(tx)?.marks ?? (tx as Marks);
+  const lockOne = async (tx: object, key: string, raised?: string) =>
+    (await marksOf(tx).lock([{ key, raised }], 0)).get(key);
   return {
     name: 'mysql',
-    pool: database.driver.pool,
+    pool: server.driver.pool,
     poolSize,
-    tracksChanges: database.driver.tracksChanges ?? false,
+    tracksChanges: server.driver.tracksChanges ?? false,
+    evicts: true,
     transaction: (body, scope) =>
-      database.driver.borrow((connection) => {
-        const transaction = new Transaction(database, connection, scope);
+      server.driver.borrow((connection) => {
+        const transaction = new Transaction(server, connection, scope);
         return transaction.transact((tx, hooks) => {
-          open.set(tx, { transaction, marks: new Marks(transaction.query) });
+          open.set(tx, { transaction, marks: new OwnMarks(server, transaction) });
           return body(tx, hooks);
         });
       }),
     async aroundWork(tx, work) {
-      await marksOf(tx).raiseVersions();
       try {
         return await work();
       } catch (error) {
@@ -90,22 +97,19 @@ function createAdapter(database: Database, poolSize: number): BuiltInAdapter<For
         throw loss ? new HoldfastError(loss.code, loss.message, { cause: loss.cause }) : error;
       }
     },
-    adopt,
-    lockMark: (tx, key) => marksOf(tx).lock(key),
-    saveMark: (tx, key, mark) => marksOf(tx).save(key, mark),
+    adopt: (tx) => adopt(server, tx),
+    lockMark: lockOne,
+    swapMark: lockOne,
+    lockMarks: (tx, marks, graceMs) => marksOf(tx).lock(marks, graceMs),
+    saveMark: (tx, key, mark) => saveMarks(marksOf(tx).query, [{ key, mark }]),
+    saveMarks: (tx, texts) =>
+      saveMarks(
+        marksOf(tx).query,
+        Array.from(texts, ([key, mark]) => ({ key, mark })),
+      ),
     readMark: (tx, key) => marksOf(tx).read(key),
-    listMarks: (tx, after, limit) => marksOf(tx).list(after, limit),
-    deleteMark: (tx, key) => marksOf(tx).delete(key),
+    listMarks: (tx, after, limit) => listMarks(marksOf(tx).query, after, limit),
+    deleteMark: (tx, key) => marksOf(tx).query(deleteSql([{ key }])),
     keepAlive: (tx) => marksOf(tx).query('do 0'),
   };
-}
-
-async function adopt(tx: unknown): Promise<SnapshotMarks> {
-  const send = chooseSender(tx);
-  const query: Query = async (text) => {
-    const result: Foreign = await send(text);
-    return result?.rows ?? (Array.isArray(result?.[0]) ? result[0] : result);
-  };
-  if (await isInTransaction(query)) return new SnapshotMarks(query);
-  throw invalidArgument('tx: expected an open transaction; begin it before you call fence');
 }

@@ -1,122 +1,134 @@
-/** The table of marks, and the check that the other tables have transactions. */
+/** Locks and saves the rows of the guard in one of its own transactions. */
+import { sleep } from '../../base/clock.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { literal, type Query, toText } from './driver.ts';
-import { databaseError } from './errors.ts';
+import type { Query, Result, Server } from './driver.ts';
+import { databaseError, isRowBusy, withDatabaseErrors } from './errors.ts';
+import {
+  describeHolder,
+  EVICT_EVERY_MS,
+  endOlderHolders,
+  evictDuring,
+  type LockRequest,
+} from './eviction.ts';
+import { literal, READ_COMMITTED, ROLLBACK } from './sql.ts';
+import {
+  insertIfSql,
+  insertSql,
+  type Row,
+  readRows,
+  TAKE_OVER,
+  tryUpdateSql,
+  updateSql,
+} from './table.ts';
+import type { Transaction } from './transaction.ts';
 
-/** `version` rises with every transaction that works under the lock. It reveals a snapshot that misses one of them. */
-const CREATE = `create table if not exists holdfast_marks (name varchar(64) primary key, mark mediumtext, version bigint not null default 0) engine = InnoDB character set utf8mb4 collate utf8mb4_bin`;
-/** Prisma 6 cannot read a column with a binary collation. */
-const asText = (column: string) => `convert(${column} using utf8mb4)`;
-const TABLES = `select ${asText('table_name')} as name, engine as kind from information_schema.tables where table_schema = database() and engine is not null`;
+const POLL_MS = 20;
+/** A paused process can keep the right to insert a row after its rollback. So a caller gives way only this often. */
+const GIVE_WAY_MAX = 100;
 
-/** Errors: `unsupported`, `permission-denied`. */
-export async function prepareTables(query: Query, unprotected: readonly string[]): Promise<void> {
-  const tables = (await query(TABLES)).map((row) => ({
-    name: toText(row.name),
-    kind: toText(row.kind),
-  }));
-  const unsafe = tables.filter(
-    ({ name, kind }) => kind !== 'InnoDB' && !unprotected.includes(name),
-  );
-  if (unsafe.length > 0) {
-    const remedy = unsafe.map(({ name }) => `alter table \`${name}\` engine = InnoDB`).join('; ');
-    throw new HoldfastError(
-      'unsupported',
-      `the guard can roll back only tables of InnoDB. Run: ${remedy}. If the work never writes to a table, list it in unprotectedTables`,
-    );
-  }
-  if (tables.some(({ name }) => name === 'holdfast_marks')) return;
-  await query(CREATE).catch((error) =>
-    Promise.reject(databaseError(error, `the guard needs "${CREATE}"`)),
-  );
+/** The table as one transaction sees it. */
+export interface Marks {
+  readonly query: Query;
+  /** Locks the rows, which are in the order of their keys, and returns their earlier texts. */
+  lock(requests: readonly LockRequest[], graceMs: number): Promise<Map<string, string | undefined>>;
+  read(key: string): Promise<string | undefined>;
 }
 
-/** The marks as one transaction of the guard sees them. */
-export class Marks {
-  readonly query: Query;
-  /** The keys that are locked, and whose version has not risen. */
-  readonly #unchanged = new Set<string>();
+/** Errors: `corrupt`. */
+export async function saveMarks(query: Query, rows: readonly Row[]): Promise<void> {
+  if (rows.length === 0 || (await query(updateSql(rows, 'mark'))).changed === rows.length) return;
+  const text =
+    'a row that the guard has locked is missing from holdfast_marks: the work must not change that table';
+  throw new HoldfastError('corrupt', text);
+}
 
-  constructor(query: Query) {
-    this.query = (text) => query(text).catch((error) => Promise.reject(databaseError(error)));
+export class OwnMarks implements Marks {
+  readonly query: Query;
+  readonly #server: Server;
+  readonly #transaction: Transaction;
+
+  constructor(server: Server, transaction: Transaction) {
+    this.query = withDatabaseErrors(transaction.query);
+    this.#server = server;
+    this.#transaction = transaction;
   }
 
-  async lock(key: string): Promise<string | undefined> {
-    this.#unchanged.add(key);
-    return ((await this.select(key, 'for update')) ?? (await this.insertAndLock(key)))?.mark;
+  async lock(
+    requests: readonly LockRequest[],
+    graceMs: number,
+  ): Promise<Map<string, string | undefined>> {
+    const { tag, isEmpty } = this.#transaction;
+    const rows = requests.map(({ key, grant, raised }) => ({
+      key,
+      mark: raised,
+      holder: describeHolder(grant, { tag }),
+    }));
+    const update = () =>
+      isEmpty && requests[0]!.grant
+        ? this.#pollForRows(rows, requests, graceMs)
+        : this.query(updateSql(rows, 'holder'));
+    const locking = this.#updateOrInsert(rows, update);
+    const isAllNew = await evictDuring(locking, requests, { server: this.#server, graceMs });
+    const earlier = new Map<string, string | undefined>();
+    if (isAllNew) return earlier;
+    for (const [key, { mark, version }] of await readRows(this.query, rows))
+      if (version !== '0') earlier.set(key, mark);
+    await saveMarks(
+      this.query,
+      rows.filter(({ key, mark }) => mark !== undefined && earlier.has(key)),
+    );
+    return earlier;
   }
 
   async read(key: string): Promise<string | undefined> {
-    return (await this.select(key))?.mark;
+    return (await readRows(this.query, [{ key }])).get(key)?.mark;
   }
 
-  save(key: string, mark: string): Promise<unknown> {
-    this.#unchanged.delete(key);
-    return this.update(key, literal(mark));
-  }
-
-  async list(after: string, limit: number): Promise<{ key: string; mark: string }[]> {
-    const rows = await this.query(
-      `select ${asText('name')} as id, ${asText('mark')} as mark from holdfast_marks where name > ${literal(after)} and mark is not null order by name limit ${limit}`,
-    );
-    return rows.map(({ id, mark }) => ({ key: toText(id), mark: toText(mark) }));
-  }
-
-  delete(key: string): Promise<unknown> {
-    return this.query(`delete from holdfast_marks where name = ${literal(key)}`);
-  }
-
-  /** A holder's second transaction leaves its mark as it is. */
-  async raiseVersions(): Promise<void> {
-    for (const key of this.#unchanged) if (this.#unchanged.delete(key)) await this.update(key);
-  }
-
-  protected update(key: string, markSql = 'mark'): Promise<unknown> {
-    return this.query(
-      `update holdfast_marks set mark = ${markSql}, version = version + 1 where name = ${literal(key)}`,
-    );
-  }
-
-  protected async insertAndLock(key: string): Promise<Row | undefined> {
-    await this.query(
-      `insert into holdfast_marks (name) values (${literal(key)}) on duplicate key update name = name`,
-    );
-    return await this.select(key, 'for update');
-  }
-
-  protected async select(key: string, lock = ''): Promise<Row | undefined> {
-    const [row] = await this.query(
-      `select ${asText('mark')} as mark, version from holdfast_marks where name = ${literal(key)} ${lock}`,
-    );
-    return (
-      row && {
-        mark: row.mark === null ? undefined : toText(row.mark),
-        version: toText(row.version),
-      }
-    );
-  }
-}
-
-interface Row {
-  readonly mark: string | undefined;
-  readonly version: string;
-}
-
-/** In a transaction of the application, plain reads may come from a snapshot. Only locking reads see the newest rows. */
-export class SnapshotMarks extends Marks {
-  override async lock(key: string): Promise<string | undefined> {
-    const newest = await this.insertAndLock(key);
-    if (!newest || newest.version !== (await this.select(key))?.version) {
-      throw new HoldfastError(
-        'conflict',
-        'this transaction reads a snapshot from before the last commit under the lock: roll back, and call fence before the first read',
+  /**
+   * Returns whether all rows are new. If an insert waits for another one that rolls back, InnoDB locks the gap around the
+   * key, which blocks other keys. So callers wait in the update, and a named lock decides which one inserts a single row.
+   */
+  async #updateOrInsert(rows: readonly Row[], update: () => Promise<Result>): Promise<boolean> {
+    for (let round = 0; (await update()).changed < rows.length; round++) {
+      const canGiveWay = rows.length === 1 && round < GIVE_WAY_MAX;
+      const { changed } = await this.query(
+        canGiveWay ? this.#insertIfFirstSql(rows[0]!) : insertSql(rows, TAKE_OVER),
       );
+      if (changed > 0) return changed === rows.length;
     }
-    await this.update(key);
-    return newest.mark;
+    return false;
   }
 
-  override async read(key: string): Promise<string | undefined> {
-    return (await this.select(key, 'lock in share mode'))?.mark;
+  #insertIfFirstSql(row: Row): string {
+    // All databases of a server share the named locks.
+    const name = `sha2(concat(database(), ${literal(row.key)}), 256)`;
+    return insertIfSql(row, this.#transaction.getLockSql(name));
+  }
+
+  /** An empty transaction can begin again. So its own connection can end older holders, even if the pool has no other. */
+  #pollForRows(
+    rows: readonly Row[],
+    requests: readonly LockRequest[],
+    graceMs: number,
+  ): Promise<Result> {
+    const { clock, isMariaDb } = this.#server;
+    const update = tryUpdateSql(rows, isMariaDb);
+    let evictAtMs = clock.now() + graceMs;
+    return this.#transaction.runAlone(async (query) => {
+      for (;;) {
+        try {
+          return await query(update);
+        } catch (error) {
+          if (!isRowBusy(error)) throw databaseError(error);
+        }
+        await query(ROLLBACK);
+        if (clock.now() >= evictAtMs) {
+          await endOlderHolders(this.#server, query, requests);
+          evictAtMs = clock.now() + EVICT_EVERY_MS;
+        }
+        await sleep(clock, POLL_MS);
+        await query(READ_COMMITTED);
+      }
+    });
   }
 }

@@ -11,22 +11,33 @@ const ONE_USER_VARIABLE = /^\s*set\s+@\w[^,]*$/i;
 /** The server runs the contents of such a comment. */
 const EXECUTABLE_COMMENT = /^\/\*M?!/;
 const NAME_OR_COMMENT = /`[^`]*`|(?:#|--(?=\s|$))[^\n]*|\/\*.*?\*\//s.source;
-const WITH_ESCAPES = new RegExp(
-  String.raw`'[^'\\]*(?:\\.[^'\\]*)*'|"[^"\\]*(?:\\.[^"\\]*)*"|${NAME_OR_COMMENT}`,
-  'gs',
-);
-const WITHOUT_ESCAPES = new RegExp(`'[^']*'|"[^"]*"|${NAME_OR_COMMENT}`, 'gs');
+const escaped = (quote: string) => String.raw`${quote}[^${quote}\\]*(?:\\.[^${quote}\\]*)*${quote}`;
+/** Finds strings, names and comments. `sql_mode` decides in which quotes a backslash escapes; the first match counts. */
+const SKIPPED_BY_MODE = Object.entries({
+  NO_BACKSLASH_ESCAPES: `'[^']*'|"[^"]*"`,
+  ANSI_QUOTES: `${escaped("'")}|"[^"]*"`,
+  '': `${escaped("'")}|${escaped('"')}`,
+}).map(([mode, quoted]) => ({ mode, pattern: new RegExp(`${quoted}|${NAME_OR_COMMENT}`, 'gs') }));
+
+/** Whether the text is allowed in some modes and refused in others. Only then must the guard ask the connection for its mode. */
+export function dependsOnMode(text: string): boolean {
+  if (!text.includes('\\')) return false;
+  return new Set(SKIPPED_BY_MODE.map(({ mode }) => !findRefused(text, mode))).size > 1;
+}
 
 /** Errors: `invalid-argument`. */
-export function checkStatements(text: string, hasBackslashEscapes: boolean): void {
-  const code = text.replace(hasBackslashEscapes ? WITH_ESCAPES : WITHOUT_ESCAPES, (skipped) => {
-    if (EXECUTABLE_COMMENT.test(skipped)) throw controlError(skipped);
-    return ' ';
-  });
-  const refused = code
-    .split(';')
-    .find((one) => !HARMLESS.test(one) && !ONE_USER_VARIABLE.test(one));
+export function checkStatements(text: string, sqlMode = ''): void {
+  const refused = findRefused(text, sqlMode);
   if (refused) throw controlError(refused);
+}
+
+function findRefused(text: string, sqlMode: string): string | undefined {
+  const { pattern } = SKIPPED_BY_MODE.find(({ mode }) => sqlMode.includes(mode))!;
+  // An executable comment counts as a statement of its own, which is not a known one.
+  const code = text.replace(pattern, (skipped) =>
+    EXECUTABLE_COMMENT.test(skipped) ? `;${skipped}` : ' ',
+  );
+  return code.split(';').find((one) => !HARMLESS.test(one) && !ONE_USER_VARIABLE.test(one));
 }
 
 export function controlError(statement: string): HoldfastError {

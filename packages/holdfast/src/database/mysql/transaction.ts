@@ -2,19 +2,19 @@
  * One transaction on a borrowed connection. After a deadlock, InnoDB rolls back and goes on to run what the client has
  * queued. So statements are sent one at a time, and after each error the guard asks whether the transaction still exists.
  */
-
+import { randomUUID } from 'node:crypto';
 import { onAbort } from '../../base/abort.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { HoldfastError } from '../../model/errors.ts';
 import type { TransactionScope } from '../adapter/contract.ts';
 import type { Transact } from '../orms/bridge.ts';
 import { hasTriedToEnd } from '../orms/index.ts';
-import type { Connection, Driver, Query, StatementGate } from './driver.ts';
+import type { Connection, Query, Server, StatementGate } from './driver.ts';
 import { databaseError, findErrorNumber } from './errors.ts';
-import { checkStatements, controlError } from './statements.ts';
+import { killSql } from './eviction.ts';
+import { COMMIT, literal, READ_COMMITTED, ROLLBACK, selectValue } from './sql.ts';
+import { checkStatements, controlError, dependsOnMode } from './statements.ts';
 
-/** Applies to the next transaction only. Within a transaction, it fails with `IN_TRANSACTION`. */
-const READ_COMMITTED = 'set transaction isolation level read committed';
 const IN_TRANSACTION = 1568;
 /** A paused client may stop between statements, within one, or while it reads a result. */
 const IDLE_LIMITS = ['wait_timeout', 'net_read_timeout', 'net_write_timeout'];
@@ -23,24 +23,24 @@ const SAVE = SETTINGS.map((name) => `@holdfast_${name} = @@session.${name}`).joi
 const RESTORE = `set ${SETTINGS.map((name) => `${name} = @holdfast_${name}`)}`;
 const LIBRARY_CONTROL = /^(begin|start transaction|commit|rollback);?$/i;
 
-export interface Database {
-  readonly driver: Driver;
-  readonly hasBackslashEscapes: boolean;
-}
-
 export class Transaction implements StatementGate {
-  readonly #database: Database;
+  /** The name of a lock that the connection holds during this transaction. Unlike its id, it never leads to later work. */
+  readonly tag: string = newTag();
+  readonly #server: Server;
   readonly #connection: Connection;
   readonly #scope: TransactionScope;
   readonly #lost = deferred<never>();
   #loss: HoldfastError | undefined;
+  /** The names of the locks to release at the end, as SQL. */
+  readonly #namedLocks: string[] = [];
+  #isEmpty = true;
   #isWorking = false;
   #isStatementRunning = false;
   #lastStatement: Promise<unknown> = Promise.resolve();
   #killing: Promise<unknown> | undefined;
 
-  constructor(database: Database, connection: Connection, scope: TransactionScope) {
-    this.#database = database;
+  constructor(server: Server, connection: Connection, scope: TransactionScope) {
+    this.#server = server;
     this.#connection = connection;
     this.#scope = scope;
   }
@@ -60,10 +60,36 @@ export class Transaction implements StatementGate {
 
   async run<T>(text: string, send: () => Promise<T>): Promise<T> {
     this.#scope.ensureOpen();
-    checkStatements(text, this.#database.hasBackslashEscapes);
-    const result = this.#lastStatement.then(() => this.#send(send));
+    const needsMode = dependsOnMode(text);
+    if (!needsMode) checkStatements(text);
+    this.#isEmpty = false;
+    const checkAndSend = async () => {
+      checkStatements(text, await selectValue(this.#connection.query, '@@session.sql_mode'));
+      return await send();
+    };
+    const result = this.#lastStatement.then(() => this.#send(needsMode ? checkAndSend : send));
     this.#lastStatement = result.catch(() => {});
     return await result;
+  }
+
+  /** Sends several statements of the guard, with no other between them. They may roll back an empty transaction. */
+  runAlone<T>(statements: (query: Query) => Promise<T>): Promise<T> {
+    const query: Query = async (text) => {
+      this.#ensureAlive();
+      return await this.#connection.query(text);
+    };
+    return this.run('', () => statements(query));
+  }
+
+  /** Returns an expression that tries to take a named lock until the end of the transaction. */
+  getLockSql(nameSql: string): string {
+    this.#namedLocks.push(nameSql);
+    return `get_lock(${nameSql}, 0)`;
+  }
+
+  /** Whether the transaction has sent no statement yet. */
+  get isEmpty(): boolean {
+    return this.#isEmpty;
   }
 
   /** Why the transaction has ended early, if it has. */
@@ -103,32 +129,47 @@ export class Transaction implements StatementGate {
 
   async #transact(tx: object, body: (tx: object) => Promise<void>): Promise<void> {
     const { query } = this.#connection;
-    const id = this.#connection.id ?? Number((await query('select connection_id() as id'))[0]?.id);
     this.#ensureAlive();
-    const unlink = onAbort(this.#scope.signal, () => this.#interrupt(id));
+    const unlink = onAbort(this.#scope.signal, () => this.#interrupt());
     // Turning `autocommit` on commits, so this must follow a confirmed end of the transaction.
-    const restore = () => query(RESTORE);
+    const restore = () => query(this.#closingSql());
+    let isOpened = false;
     try {
-      await query(openingSql(this.#scope));
-      await query(READ_COMMITTED);
+      await query(this.#openingSql());
+      isOpened = true;
       this.#isWorking = true;
       await Promise.race([body(tx), this.#lost.promise]);
       await this.#lastStatement;
       this.#ensureAlive();
       if (hasTriedToEnd(tx)) throw controlError('commit or rollback');
-      await query('commit and no chain no release');
+      await query(COMMIT);
       await restore().catch(this.#discard);
     } catch (error) {
       this.lose(error);
-      if (this.#isStatementRunning) this.#interrupt(id);
+      if (this.#isStatementRunning) this.#interrupt();
       await this.#lastStatement;
       await this.#killing;
-      await query('rollback and no chain no release').then(restore).catch(this.#discard);
+      // After a failed opening, the settings to restore are unknown.
+      await (isOpened ? query(ROLLBACK).then(restore).catch(this.#discard) : this.#discard());
       throw error;
     } finally {
       this.#isWorking = false;
       unlink();
     }
+  }
+
+  /** Without `autocommit`, the first statement begins the transaction, and no later one can commit by itself. */
+  #openingSql(): string {
+    const { idleMs, waitMs } = this.#scope;
+    const idle = IDLE_LIMITS.map((name) => `${name} = ${toSeconds(idleMs)}`);
+    // With `@@` and no scope, the level applies to the next transaction only.
+    const isolation = `@@${this.#server.isolationSetting} = 'READ-COMMITTED'`;
+    const tag = `@holdfast_lock = ${this.getLockSql(literal(this.tag))}`;
+    return `set ${SAVE}, ${idle}, innodb_lock_wait_timeout = ${toSeconds(waitMs)}, autocommit = 0, ${isolation}, ${tag}`;
+  }
+
+  #closingSql(): string {
+    return `${RESTORE}, ${this.#namedLocks.map((name) => `@holdfast_lock = release_lock(${name})`)}`;
   }
 
   readonly #discard = async (): Promise<void> => {
@@ -137,16 +178,16 @@ export class Transaction implements StatementGate {
   };
 
   /** The server does not notice a closed socket while a statement runs, so a second connection must end the first. */
-  #interrupt(id: number): void {
+  #interrupt(): void {
     if (this.#isWorking && !this.#isStatementRunning) return;
     this.#connection.destroy?.();
     const kill = async ({ query }: Connection): Promise<void> => {
-      // A connection that was not destroyed may be back in the pool by now.
+      // A connection that was not destroyed rolls back by itself once its statement has ended.
       if (!this.#connection.destroy && !this.#isStatementRunning) return;
-      this.#killing ??= query(`kill ${id}`).catch(() => {});
+      this.#killing ??= query(killSql(literal(this.tag))).catch(() => {});
       await this.#killing;
     };
-    this.#database.driver.borrow(kill).catch(() => {});
+    this.#server.driver.borrow(kill).catch(() => {});
   }
 }
 
@@ -157,9 +198,10 @@ export function isInTransaction(query: Query): Promise<boolean> {
   );
 }
 
-/** Without `autocommit`, the first statement begins the transaction, and no later one can commit by itself. */
-function openingSql({ idleMs, waitMs }: TransactionScope): string {
-  const toSeconds = (ms: number) => Math.max(1, Math.ceil(ms / 1_000));
-  const idle = IDLE_LIMITS.map((name) => `${name} = ${toSeconds(idleMs)}`);
-  return `set ${SAVE}, ${idle}, innodb_lock_wait_timeout = ${toSeconds(waitMs)}, autocommit = 0`;
+export function newTag(): string {
+  return `holdfast-${randomUUID()}`;
+}
+
+function toSeconds(ms: number): number {
+  return Math.max(1, Math.ceil(ms / 1_000));
 }

@@ -14,7 +14,10 @@ export function kyselyDriver({
   wrap,
 }: KyselyBridge): Driver {
   const adapt = (connection: Foreign): Connection => ({
-    query: async (text) => (await connection.executeQuery(compile(text))).rows,
+    async query(text) {
+      const { rows, numAffectedRows } = await connection.executeQuery(compile(text));
+      return { rows, changed: Number(numAffectedRows) };
+    },
     wrap: (gate, transact) => wrap(checkedConnection(connection, gate), transact),
   });
   return {

@@ -63,14 +63,11 @@ export function mysql2Driver({
     connection.on('error', destroy);
     try {
       return await use({
-        id: connection.threadId,
         destroy,
-        query: async (sql) =>
-          (
-            await send((done) =>
-              connection.query({ sql, rowsAsArray: false, nestTables: false }, done),
-            )
-          )[0],
+        async query(text) {
+          const [result] = await send((done) => connection.query(text, done));
+          return { rows: result, changed: result.affectedRows };
+        },
         wrap(gate, transact) {
           broken.promise.catch((error) => gate.lose(error));
           return wrap(checkedConnection(connection, gate, send), transact);

@@ -2,6 +2,7 @@
 import type { Foreign } from '../../orms/foreign.ts';
 import { transactWithPrisma } from '../../orms/prisma.ts';
 import type { Connection, Driver, StatementGate } from '../driver.ts';
+import { ROLLBACK } from '../sql.ts';
 
 /** Tells the guard's statements from those of the work. */
 const OWN = '/* holdfast */ ';
@@ -14,9 +15,9 @@ export function prismaDriver(prisma: Foreign): Driver {
     return transactWithPrisma(prisma, intercept, async (tx) => {
       const query = async (text: string) =>
         text.startsWith('select')
-          ? tx.$queryRawUnsafe(OWN + text)
-          : tx.$executeRawUnsafe(OWN + text);
-      await query('rollback and no chain no release');
+          ? { rows: await tx.$queryRawUnsafe(OWN + text), changed: 0 }
+          : { rows: [], changed: await tx.$executeRawUnsafe(OWN + text) };
+      await query(ROLLBACK);
       return await use({
         query,
         wrap(given, transact) {

@@ -1,0 +1,257 @@
+/** Which transactions a successor ends, and which it leaves alone. `prove progress` kills and freezes real processes. */
+import { readFileSync } from 'node:fs';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { MYSQL_ORMS } from '../../../../../test/support/orms/mysql-clients.ts';
+import {
+  admin,
+  clients,
+  crashServer,
+  customers,
+  guardPool,
+  hf,
+  lacking,
+  product,
+  select,
+  server,
+  takeGrants,
+  useShop,
+} from '../../../../../test/support/orms/mysql-shop.ts';
+import { deferred } from '../../base/deferred.ts';
+import { connect } from '../../client/client.ts';
+import { openMemoryEngine } from '../../engine/memory.ts';
+import { guardMysql } from './index.ts';
+
+useShop();
+
+/** Shorter than the idle limit, so that the server does not end the holder by itself. */
+const wait = '8s';
+const BEYOND_GRACE = '1500ms';
+const KILL = /\bkill\b|^call /;
+
+/** A client of the ordinary user, by default with a pool of one. */
+async function open(name = 'mysql2', poolSize = 1, url = server.userUrl) {
+  const orm = await MYSQL_ORMS[name]!(url, poolSize);
+  onTestFinished(async () => void (await orm.close().catch(() => {})));
+  const db = await guardMysql(orm.client, { hf, poolSize });
+  const sell = (customer: string) => async (tx: unknown) =>
+    void (await orm.sell(tx, { seat: '1', customer }));
+
+  /** Leaves a transaction open after its sale. `finish` lets it go on, and tells whether it has committed. */
+  async function hold(
+    begin: (work: (tx: unknown) => Promise<void>) => Promise<unknown>,
+    statement = 'do 0',
+  ) {
+    const [sold, woken] = [deferred<void>(), deferred<void>()];
+    const call = begin(async (tx) => {
+      await sell('holder')(tx);
+      sold.resolve();
+      await orm.raw(tx, statement);
+      await woken.promise;
+    });
+    await Promise.race([sold.promise, call]);
+    const finish = () => {
+      woken.resolve();
+      return call.then(
+        () => true,
+        () => false,
+      );
+    };
+    onTestFinished(async () => void (await finish()));
+    return finish;
+  }
+
+  const enter = (grant: string, lock: string, work: (tx: unknown) => Promise<void>) =>
+    db.enter(grant, work, { lock, wait });
+  const fence = (grant: string, lock: string, work: (tx: unknown) => Promise<void>) =>
+    orm.transact((tx) => db.fence(grant, { tx, lock, wait }).then(() => work(tx)));
+  return { db, sell, hold, enter, fence };
+}
+
+/** Pauses a pool before each statement for which `isDue` holds. */
+function pauseWhen(isDue: (text: string) => boolean) {
+  const [reached, resumed] = [deferred<void>(), deferred<void>()];
+  async function intercept(text: string): Promise<void> {
+    if (!isDue(text)) return;
+    reached.resolve();
+    await resumed.promise;
+  }
+  return { intercept, reached: reached.promise, resume: resumed.resolve };
+}
+
+describe.skipIf(lacking).each(clients)('a successor with %s and a pool of one', (name) => {
+  it('ends an older holder within a statement', async () => {
+    const [holder, successor] = [await open(name), await open(name)];
+    const { lock, old, next } = await takeGrants();
+    const finish = await holder.hold((work) => holder.enter(old, lock, work), 'do sleep(12)');
+    await successor.enter(next, lock, successor.sell('next'));
+    expect([await finish(), await customers()]).toEqual([false, ['next']]);
+  }, 60_000);
+
+  it('ends a fenced transaction of the application', async () => {
+    await admin.query('drop procedure if exists holdfast_end_holder');
+    // Prisma prepares every statement, and MySQL cannot prepare this one. Its users take it from the reference.
+    if (name === 'Prisma' && product === 'MySQL') {
+      const page = readFileSync(
+        new URL('../../../../../docs/reference/guards.md', import.meta.url),
+        'utf8',
+      );
+      await admin.query(/create procedure holdfast_end_holder[^`]+/.exec(page)![0]);
+    }
+    // Prisma would end its own transaction after five seconds, so the holder always uses mysql2.
+    const [holder, successor] = [await open(), await open(name)];
+    const { lock, old, next } = await takeGrants();
+    const finish = await holder.hold((work) => holder.fence(old, lock, work));
+    await successor.enter(next, lock, successor.sell('next'));
+    expect([await finish(), await customers()]).toEqual([false, ['next']]);
+  });
+});
+
+describe.skipIf(lacking)('a successor', () => {
+  it.each(['enter', 'fence', 'join'] as const)(
+    'ends an idle holder when it wants to %s',
+    async (way) => {
+      const [holder, { db, sell, ...successor }] = [await open(), await open('mysql2', 2)];
+      const { lock, old, next } = await takeGrants();
+      await db.fence(old, { lock });
+      const finish = await holder.hold((work) => holder.enter(old, lock, work));
+      if (way !== 'join') await successor[way](next, lock, sell('next'));
+      else
+        await db.withLock('outer', (tx) => db.withLock(lock, sell('next'), { tx }), {
+          timeLimit: wait,
+        });
+      expect([await finish(), await customers()]).toEqual([false, ['next']]);
+    },
+  );
+
+  it('ends a holder that has joined the lock', async () => {
+    const pause = pauseWhen((text) => text.startsWith('commit') && hasWorked);
+    let hasWorked = false;
+    const [{ db }, successor] = [await guardPool({}, pause.intercept), await open()];
+    const joining = db
+      .withLock('outer', async (tx) => {
+        await db.withLock('joined', successor.sell('holder'), { tx });
+        hasWorked = true;
+      })
+      .catch((error) => error);
+    await pause.reached;
+    await hf.lock('joined').forceRelease({ reason: 'frozen' });
+    const next = await hf.lock('joined').run(String);
+    await successor.enter(next, 'joined', successor.sell('next')).finally(pause.resume);
+    expect(await joining).toBeInstanceOf(Error);
+    expect(await customers()).toEqual(['next']);
+  });
+
+  it('ends a holder that is paused in the middle of `fence`', async () => {
+    let isFencing = false;
+    const pause = pauseWhen((text) => isFencing && text.endsWith('for update'));
+    const [{ db, pool }, successor] = [await guardPool({}, pause.intercept), await open()];
+    const { lock, old, next } = await takeGrants();
+    await db.fence(old, { lock });
+    const tx = await pool.getConnection();
+    await tx.query('begin');
+    isFencing = true;
+    const fencing = db.fence(old, { tx, lock }).catch((error) => error);
+    await pause.reached;
+    await successor.enter(next, lock, successor.sell('next')).finally(pause.resume);
+    expect(await fencing).toMatchObject({ code: 'unavailable' });
+  });
+
+  it('spares a newer or equal holder, one of another authority, and one of another user', async () => {
+    const [holder, rival] = [await open(), await open('mysql2', 4)];
+    await admin.query("create user guest@'127.0.0.1'; grant all on test.* to guest@'127.0.0.1'");
+    const guest = await open('mysql2', 1, server.userUrl.replace('shop', 'guest'));
+    const { lock, old, next, last } = await takeGrants();
+    await using other = await connect(openMemoryEngine());
+    const token = await hf.lock(lock).run((grant) => grant.token);
+    while ((await other.lock(lock).run((grant) => grant.token)) < token);
+    const finish = await holder.hold((work) => holder.enter(next, lock, work));
+    // Without the pin, the other authority gets as far as the mark.
+    const unpin = () =>
+      admin.query("update holdfast_marks set mark = null where name = 'authority'");
+    await rival.db.withLock('a', unpin);
+    onTestFinished(async () => void (await unpin()));
+    const { pool } = await guardPool();
+    await unpin();
+    const foreign = await guardMysql(pool, { hf: other });
+    const options = { lock, wait: BEYOND_GRACE } as const;
+    const calls = [
+      rival.db.fence(old, options),
+      rival.db.fence(next, options),
+      foreign.fence(await other.lock(lock).run(String), options),
+    ];
+    const codes = await Promise.all(calls.map((call) => call.catch((error) => error.code)));
+    expect(codes).toEqual(calls.map(() => 'deadline-exceeded'));
+    await unpin();
+    await expect(guest.db.fence(last, options)).rejects.toMatchObject({
+      code: 'deadline-exceeded',
+    });
+    expect([await finish(), await customers()]).toEqual([true, ['holder']]);
+  });
+
+  it('ends no holder if its own grant is stale', async () => {
+    const { db, pool } = await guardPool();
+    const { lock, old, next, last } = await takeGrants();
+    await db.fence(last, { lock });
+    const tx = await pool.getConnection();
+    await tx.query('begin');
+    await expect(db.fence(old, { tx, lock })).rejects.toMatchObject({ code: 'stale' });
+    await expect(db.fence(next, { lock, wait: BEYOND_GRACE })).rejects.toThrow();
+    await tx.query('rollback');
+  });
+
+  it.each([
+    ['enter', 'commit'],
+    ['fence', 'commit'],
+    ['fence', 'rollback'],
+  ])(
+    'spares a connection that moves on just before the kill, after %s and %s',
+    async (way, end) => {
+      const pause = pauseWhen((text) => KILL.test(text));
+      const successor = await guardPool({ connectionLimit: 1 }, pause.intercept);
+      const { db, pool } = await guardPool({ connectionLimit: 1 });
+      const { lock, old, next } = await takeGrants();
+      let succeeding: Promise<unknown> | undefined;
+      const block = () => {
+        succeeding = successor.db.fence(next, { lock, wait });
+        return Promise.race([pause.reached, succeeding]);
+      };
+      if (way === 'enter') await db.enter(old, block, { lock });
+      const tx = await pool.getConnection();
+      if (way === 'fence') {
+        await tx.query('begin');
+        await db.fence(old, { tx, lock }).then(block);
+        await tx.query(end);
+      }
+      await tx.query('begin');
+      await tx.query("insert into sales (customer) values ('innocent')");
+      pause.resume();
+      await succeeding;
+      await tx.query('commit');
+      expect(await customers()).toEqual(['innocent']);
+    },
+  );
+
+  it('spares the connection that has the id of the holder after a restart', async () => {
+    const { db, pool } = await guardPool({ connectionLimit: 1 });
+    const { lock, old, next } = await takeGrants();
+    await db.fence(old, { lock });
+    const tx = await pool.getConnection();
+    // A prepared transaction keeps its uncommitted mark through the restart, as a long rollback does for a while.
+    await tx.query("xa start 'holder'");
+    await db.fence(old, { tx, lock });
+    await tx.query("xa end 'holder'");
+    await tx.query("xa prepare 'holder'");
+    await crashServer();
+    onTestFinished(async () => void (await select("xa rollback 'holder'")));
+    let innocent = await pool.getConnection();
+    while (innocent.threadId < tx.threadId) {
+      innocent.destroy();
+      innocent = await pool.getConnection();
+    }
+    expect(innocent.threadId).toBe(tx.threadId);
+    await expect((await open()).db.fence(next, { lock, wait: BEYOND_GRACE })).rejects.toMatchObject(
+      { code: 'deadline-exceeded' },
+    );
+    await innocent.query('do 0');
+  }, 60_000);
+});

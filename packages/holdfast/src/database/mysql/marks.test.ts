@@ -1,0 +1,171 @@
+/** The table of marks: under unusual settings of the connection, beside other transactions, and its cost in statements. */
+import { randomUUID } from 'node:crypto';
+import { CamelCasePlugin, Kysely, MysqlDialect } from 'kysely';
+import type { PoolConnection, PoolOptions } from 'mysql2/promise';
+import { describe, expect, it } from 'vitest';
+import {
+  admin,
+  customers,
+  guardPool,
+  hf,
+  lacking,
+  product,
+  select,
+  takeGrants,
+  useShop,
+} from '../../../../../test/support/orms/mysql-shop.ts';
+import { deferred } from '../../base/deferred.ts';
+import { guardMysql } from './index.ts';
+
+useShop();
+
+const sell = (tx: PoolConnection) => tx.query("insert into sales (customer) values ('ann')");
+const newNames = (length: number) => Array.from({ length }, () => randomUUID());
+
+describe.skipIf(lacking)('other locks and ids are not blocked', () => {
+  /** In an empty table, a gap covers many keys. */
+  async function openEmpty() {
+    await admin.query('drop table if exists holdfast_marks');
+    const { db, pool } = await guardPool();
+    await db.withLock('a', () => {});
+    async function useOthers(): Promise<void> {
+      for (const name of newNames(32)) {
+        await hf.lock(name).run((grant) => db.fence(grant, { wait: '5s' }));
+        await db.once(name, () => {}, { wait: '5s' });
+      }
+    }
+    return { db, pool, useOthers };
+  }
+
+  it('by a fenced transaction of the application', async () => {
+    const { db, pool, useOthers } = await openEmpty();
+    const { lock, old } = await takeGrants();
+    const tx = await pool.getConnection();
+    await tx.query('start transaction');
+    await db.fence(old, { tx, lock });
+    await useOthers();
+  });
+
+  it('by a caller that has raced for a new row, whose insert was rolled back', async () => {
+    const { db, useOthers } = await openEmpty();
+    const [missed, inserted] = [deferred<void>(), deferred<void>()];
+    let isRacing = false;
+    const racer = await guardPool({}, async (text) => {
+      if (!isRacing || !text.startsWith('insert')) return;
+      missed.resolve();
+      await inserted.promise;
+    });
+    isRacing = true;
+    const racing = racer.db.once('raced', useOthers);
+    await missed.promise;
+    const failing = db.once('raced', async () => {
+      inserted.resolve();
+      const waits = () => select("show global status like 'Innodb_row_lock_current_waits'");
+      await expect.poll(waits, { timeout: 10_000 }).toMatchObject([{ Value: '1' }]);
+      throw new Error('no');
+    });
+    await expect(failing).rejects.toThrow(/^no$/);
+    await racing;
+  });
+});
+
+describe.skipIf(lacking).each<[string, PoolOptions, string?]>([
+  ['latin1', { charset: 'latin1' }],
+  ['utf8 of three bytes', { charset: 'utf8' }],
+  ['bytes', { charset: 'binary' }],
+  ['no typeCast', { typeCast: false }],
+  ['a typeCast that parses JSON', { typeCast: (_, next) => parseIfJson(next()) }],
+  ['rowsAsArray', { rowsAsArray: true }],
+  ['nestTables', { nestTables: true }],
+  ['no FOUND_ROWS', { flags: ['-FOUND_ROWS'] }],
+  ['limits', {}, 'set sql_select_limit = 0, sql_safe_updates = 1'],
+  [
+    'another sql_mode',
+    {},
+    `set sql_mode = 'NO_BACKSLASH_ESCAPES,${product === 'MySQL' ? 'ANSI' : 'ORACLE,EMPTY_STRING_IS_NULL'}'`,
+  ],
+])('a connection with %s', (_, options, statement = 'do 0') => {
+  async function open() {
+    const opened = await guardPool({ ...options, connectionLimit: 1 });
+    await opened.pool.query(statement);
+    return opened;
+  }
+
+  it('keeps ids and results intact', async () => {
+    const { db, pool } = await open();
+    const dialect = new MysqlDialect({ pool: pool.pool as never });
+    const kysely = await guardMysql(new Kysely({ dialect, plugins: [new CamelCasePlugin()] }), {
+      hf,
+    });
+    const id = `🎫 ${randomUUID()}`;
+    await db.once(id, (tx) => sell(tx).then(() => 'é 🎫'));
+    expect(await db.once(id, () => 'again')).toBe('é 🎫');
+    expect(await kysely.once(id, () => 'again')).toBe('é 🎫');
+    for (let round = 0; round < 2; round++) await db.withLock([id, 'a'], () => {});
+    expect(await customers()).toEqual(['ann']);
+  });
+
+  it('refuses a stale grant, also in a transaction of the application', async () => {
+    const { db, pool } = await open();
+    const { lock, old, next, last } = await takeGrants();
+    await db.fence(next, { lock });
+    await expect(db.enter(old, sell, { lock })).rejects.toMatchObject({ code: 'stale' });
+    const tx = await pool.getConnection();
+    await tx.query('start transaction');
+    await db.fence(last, { tx, lock });
+    await expect(db.fence(next, { tx, lock })).rejects.toMatchObject({ code: 'stale' });
+  });
+});
+
+function parseIfJson(value: unknown): unknown {
+  return typeof value === 'string' && /^[{\d]/.test(value) ? JSON.parse(value) : value;
+}
+
+describe.skipIf(lacking)('the guard', () => {
+  it('refuses a client that hides the values of its rows', async () => {
+    await expect(guardPool({ typeCast: (field) => field.string()?.length })).rejects.toMatchObject({
+      code: 'unsupported',
+      message: expect.stringContaining('typeCast'),
+    });
+  });
+
+  it.each([
+    ['NO_BACKSLASH_ESCAPES', String.raw`select '\'; commit; -- '`],
+    ['ANSI_QUOTES', String.raw`select '\'' as "\"; commit; -- "`],
+  ])('finds a commit that only a connection with %s would run', async (mode, text) => {
+    const { db, pool } = await guardPool({ connectionLimit: 1, multipleStatements: true });
+    await db.withLock('a', (tx) => tx.query(text));
+    await pool.query(`set sql_mode = '${mode}'`);
+    await expect(db.withLock('a', (tx) => tx.query(text))).rejects.toThrow('not allowed');
+  });
+
+  it('rolls back if a save changes no row', async () => {
+    const { db } = await guardPool();
+    const call = db.once('deleted', async (tx) => {
+      await sell(tx);
+      await tx.query("delete from holdfast_marks where name like 'item%'");
+    });
+    await expect(call).rejects.toMatchObject({ code: 'corrupt' });
+    expect(await customers()).toEqual([]);
+  });
+
+  it('leaves no named lock on its connection, and keeps those of the application', async () => {
+    const { db, pool } = await guardPool({ connectionLimit: 1, rowsAsArray: true });
+    await pool.query("do get_lock('own', 0)");
+    await db.withLock(newNames(1), sell);
+    await expect(db.once('failing', () => Promise.reject(new Error('no')))).rejects.toThrow();
+    expect((await pool.query('select release_all_locks()'))[0]).toEqual([[1]]);
+  });
+
+  it.each([1, 1_000])('sends six statements for %i names, new or known', async (count) => {
+    const sent: string[] = [];
+    const { db } = await guardPool({}, (text) => text !== 'do 0' && sent.push(text.slice(0, 40)));
+    await db.withLock('a', () => {});
+    const names = newNames(count);
+    for (const kind of ['new', 'known']) {
+      sent.length = 0;
+      await db.withLock(names, () => {});
+      expect(sent, kind).toHaveLength(6);
+    }
+  });
+});

@@ -1,0 +1,73 @@
+/**
+ * Writes and reads the guard's own statements. All texts travel as hexadecimal digits, which mean the same in every
+ * character set and `sql_mode`.
+ */
+import { HoldfastError } from '../../model/errors.ts';
+import type { Query } from './driver.ts';
+
+/** Applies to the next transaction only, and fails within one. */
+export const READ_COMMITTED = 'set transaction isolation level read committed';
+export const READ_UNCOMMITTED = 'set transaction isolation level read uncommitted';
+/** Without the clauses, the setting `completion_type` could begin a transaction or close the connection. */
+export const COMMIT = 'commit and no chain no release';
+export const ROLLBACK = 'rollback and no chain no release';
+
+/** A statement with a limit of its own ignores `sql_select_limit`. */
+const ALL_ROWS = 2 ** 31 - 1;
+const NULL = '-';
+const ENCODED_ROW = /^row,[0-9A-F,-]*$/;
+
+interface Selection<Name extends string> {
+  /** The SQL expression of each value. */
+  readonly columns: Readonly<Record<Name, string>>;
+  /** The table, with conditions and order. */
+  readonly from?: string;
+  readonly limit?: number;
+  readonly lock?: string;
+}
+
+export function literal(text: string | undefined): string {
+  return text === undefined ? 'null' : `_utf8mb4 x'${Buffer.from(text).toString('hex')}'`;
+}
+
+/**
+ * Returns each value as text, and `null` as undefined. A row travels as a single value such as `row,6162,-`, so it does
+ * not matter how the client names, nests or converts columns. Errors: `unsupported`.
+ */
+export async function select<Name extends string>(
+  query: Query,
+  { columns, from = 'dual', limit = ALL_ROWS, lock = '' }: Selection<Name>,
+): Promise<Partial<Record<Name, string>>[]> {
+  const names = Object.keys(columns) as Name[];
+  const values = names.map((name) => `coalesce(hex(cast(${columns[name]} as binary)), '${NULL}')`);
+  const { rows } = await query(
+    `select concat_ws(',', 'row', ${values}) as encoded from ${from} limit ${limit} ${lock}`,
+  );
+  return rows.map((row) => {
+    const texts = decodeRow(row);
+    return Object.fromEntries(names.map((name, at) => [name, texts[at]])) as Partial<
+      Record<Name, string>
+    >;
+  });
+}
+
+export async function selectValue(query: Query, value: string): Promise<string> {
+  return (await select(query, { columns: { value } }))[0]?.value ?? '';
+}
+
+/** Whether this is an object or array of values, and not itself a value. */
+export function isRow(value: unknown): value is object {
+  return typeof value === 'object' && value !== null && !ArrayBuffer.isView(value);
+}
+
+function decodeRow(row: unknown): (string | undefined)[] {
+  if (isRow(row)) return decodeRow(Object.values(row)[0]);
+  const text = String(ArrayBuffer.isView(row) ? Buffer.from(row as Uint8Array) : row);
+  if (!ENCODED_ROW.test(text)) {
+    const problem =
+      'the client has changed a text that the guard has read: its typeCast and its plugins must leave plain ASCII as it is';
+    throw new HoldfastError('unsupported', problem);
+  }
+  const values = text.split(',').slice(1);
+  return values.map((hex) => (hex === NULL ? undefined : Buffer.from(hex, 'hex').toString()));
+}

@@ -1,0 +1,115 @@
+/** The table of marks with its statements, and the check that the other tables have transactions. */
+import { HoldfastError } from '../../model/errors.ts';
+import { AUTHORITY, FLOOR } from '../adapter/marks.ts';
+import type { Query } from './driver.ts';
+import { databaseError } from './errors.ts';
+import { COMMIT, literal, select } from './sql.ts';
+
+const CREATE = `create table if not exists holdfast_marks (name varchar(64) primary key, mark longtext, holder text, version bigint not null default 0) engine = InnoDB character set utf8mb4 collate utf8mb4_bin`;
+/** The server would scan a small table, and so wait for the rows of other locks. */
+const TABLE = 'holdfast_marks force index (primary)';
+const INSERT = 'insert into holdfast_marks (name, mark, holder)';
+/** Updates a row that exists already. The server counts such a row as two changes. */
+export const TAKE_OVER = 'holder = values(holder), version = version + 1';
+export const LEAVE_AS_IT_IS = 'name = name';
+
+export interface Row {
+  readonly key: string;
+  readonly mark?: string | undefined;
+  /** Describes the last transaction that has locked the row for a grant. See `eviction.ts`. */
+  readonly holder?: string | undefined;
+  /** Is 0 in a new row, and rises with every update. So updated rows are counted alike with and without `FOUND_ROWS`. */
+  readonly version?: string | undefined;
+}
+
+/** Errors: `unsupported`, `permission-denied`. */
+export async function prepareTables(query: Query, unprotected: readonly string[]): Promise<void> {
+  const tables = await select(query, {
+    columns: { name: 'table_name', kind: 'engine' },
+    from: 'information_schema.tables where table_schema = database() and engine is not null',
+  });
+  const unsafe = tables.filter(
+    ({ name, kind }) => kind !== 'InnoDB' && !unprotected.includes(name!),
+  );
+  if (unsafe.length > 0) {
+    const remedy = unsafe.map(({ name }) => `alter table \`${name}\` engine = InnoDB`).join('; ');
+    throw new HoldfastError(
+      'unsupported',
+      `the guard can roll back only tables of InnoDB. Run: ${remedy}. If the work never writes to a table, list it in unprotectedTables`,
+    );
+  }
+  if (!tables.some(({ name }) => name === 'holdfast_marks'))
+    await query(CREATE).catch((error) =>
+      Promise.reject(databaseError(error, `the guard needs "${CREATE}"`)),
+    );
+  await createSharedRows(query);
+}
+
+/** Transactions of the application read these rows with a lock. For a missing row, InnoDB would lock the whole gap. */
+async function createSharedRows(query: Query): Promise<void> {
+  const shared = [{ key: AUTHORITY }, { key: FLOOR }];
+  const present = await readRows(query, shared);
+  const missing = shared.filter(({ key }) => !present.has(key));
+  if (missing.length > 0) await query(insertSql(missing, LEAVE_AS_IT_IS));
+  await query(COMMIT);
+}
+
+export async function readRows(
+  query: Query,
+  rows: readonly Row[],
+  lock = '',
+): Promise<Map<string, Row>> {
+  const columns = { key: 'name', mark: 'mark', holder: 'holder', version: 'version' };
+  const found = await select(query, { columns, from: `${TABLE} ${whereSql(rows)}`, lock });
+  return new Map(found.map((row) => [row.key!, row as Row]));
+}
+
+export async function listMarks(
+  query: Query,
+  after: string,
+  limit: number,
+): Promise<{ key: string; mark: string }[]> {
+  const from = `holdfast_marks where name > ${literal(after)} and mark is not null order by name`;
+  const rows = await select(query, { columns: { key: 'name', mark: 'mark' }, from, limit });
+  return rows as { key: string; mark: string }[];
+}
+
+export function insertSql(rows: readonly Row[], onDuplicate: string): string {
+  return `${INSERT} values ${rows.map((row) => `(${valuesSql(row)})`)} on duplicate key update ${onDuplicate}`;
+}
+
+export function insertIfSql(row: Row, condition: string): string {
+  return `${INSERT} select ${valuesSql(row)} from dual where ${condition} on duplicate key update ${TAKE_OVER}`;
+}
+
+export function updateSql(rows: readonly Row[], column: 'mark' | 'holder'): string {
+  return `update ${TABLE} ${setSql(rows, column)} ${whereSql(rows)}`;
+}
+
+/** Updates the holders, or fails at once if a row is locked. */
+export function tryUpdateSql(rows: readonly Row[], isMariaDb: boolean): string {
+  if (isMariaDb)
+    return `set statement innodb_lock_wait_timeout = 0 for ${updateSql(rows, 'holder')}`;
+  // Only a select has `nowait`. Its limit keeps it from being merged into the update, and its second column from scanning the index.
+  const locked = `select name as id, version as seen from ${TABLE} ${whereSql(rows)} limit ${rows.length} for update nowait`;
+  return `update /*+ set_var(sql_safe_updates = 0) */ (${locked}) as found straight_join ${TABLE} on name = id and version = seen ${setSql(rows, 'holder')}`;
+}
+
+/** Only this form of `delete` takes an index. */
+export function deleteSql(rows: readonly Row[]): string {
+  return `delete holdfast_marks from ${TABLE} ${whereSql(rows)}`;
+}
+
+function valuesSql({ key, mark, holder }: Row): string {
+  return [key, mark, holder].map(literal).join();
+}
+
+function setSql(rows: readonly Row[], column: 'mark' | 'holder'): string {
+  const cases = rows.map((row) => `when ${literal(row.key)} then ${literal(row[column])}`);
+  return `set ${column} = case name ${cases.join(' ')} end, version = version + 1`;
+}
+
+/** MariaDB would turn a long `in (…)` into a join, which may scan the table. */
+function whereSql(rows: readonly Row[]): string {
+  return `where ${rows.map(({ key }) => `name = ${literal(key)}`).join(' or ')}`;
+}

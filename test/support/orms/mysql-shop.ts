@@ -1,0 +1,70 @@
+/** One server with the table `sales` for a test file. `HOLDFAST_TEST_MYSQL` chooses the product, and then all clients run. */
+import { randomUUID } from 'node:crypto';
+import { createPool, type Pool, type PoolOptions, type RowDataPacket } from 'mysql2/promise';
+import { afterAll, beforeAll, beforeEach, onTestFinished } from 'vitest';
+import { type Client, connect } from '../../../packages/holdfast/src/client/client.ts';
+import { guardMysql } from '../../../packages/holdfast/src/database/mysql/index.ts';
+import { openMemoryEngine } from '../../../packages/holdfast/src/engine/memory.ts';
+import { installed } from '../servers/daemon.ts';
+import { type Mysql, startMysql } from '../servers/mysql.ts';
+import { CREATE_SALES, MYSQL_ORMS } from './mysql-clients.ts';
+
+export const product = process.env.HOLDFAST_TEST_MYSQL as 'MariaDB' | 'MySQL' | undefined;
+/** By default, one client for each driver. */
+export const clients = product ? Object.keys(MYSQL_ORMS) : ['mysql2', 'Kysely', 'Prisma'];
+export const lacking = !installed('mariadbd');
+export let server: Mysql;
+export let admin: Pool;
+export let hf: Client;
+
+export function useShop(): void {
+  if (lacking) return;
+  beforeAll(async () => {
+    server = await startMysql(product);
+    admin = createPool({ uri: server.url, multipleStatements: true });
+    await admin.query(CREATE_SALES);
+    hf = await connect(openMemoryEngine());
+  }, 120_000);
+  afterAll(async () => {
+    await Promise.all([hf?.close(), admin?.end()]);
+    await server?.stop();
+  });
+  beforeEach(async () => void (await admin.query('delete from sales')));
+}
+
+export async function crashServer(): Promise<void> {
+  server = await server.kill().then(server.restart);
+}
+
+export async function select(text: string): Promise<RowDataPacket[]> {
+  return (await admin.query<RowDataPacket[]>(text))[0];
+}
+
+export async function customers(): Promise<string[]> {
+  return (await select('select customer from sales order by id')).map((row) => row.customer);
+}
+
+/** Three successive grants of a new lock. As texts, they never end, like the grant of a frozen process. */
+export async function takeGrants() {
+  const lock: string = randomUUID();
+  const take = () => hf.lock(lock).run(String);
+  return { lock, old: await take(), next: await take(), last: await take() };
+}
+
+/** Guards a pool of the ordinary user until the test ends. Each query is sent after `intercept` has settled. */
+export async function guardPool(options: PoolOptions = {}, intercept?: (text: string) => unknown) {
+  const pool = createPool({ uri: server.userUrl, ...options });
+  pool.pool.on('connection', (connection) => {
+    if (!intercept) return;
+    connection.query = new Proxy(connection.query, {
+      async apply(query, self, args) {
+        await intercept(args[0].sql ?? args[0]);
+        Reflect.apply(query, self, args);
+      },
+    });
+  });
+  onTestFinished(() => pool.end().catch(() => {}));
+  const db = await guardMysql(pool, { hf });
+  onTestFinished(() => db.close({ drain: 0 }));
+  return { pool, db };
+}
