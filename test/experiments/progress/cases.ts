@@ -11,7 +11,7 @@ import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { eventually, within } from '../../support/waiting.ts';
 import { poolWithoutListen } from '../../support/without-listen.ts';
 import { ask, nextMessage } from '../support/child.ts';
-import { BOUND_MS, measure, type Scene, TTL_MS } from './scene.ts';
+import { BOUND_MS, DEFAULT_TTL_MS, measure, type Scene, TTL_MS } from './scene.ts';
 
 export interface Case {
   readonly name: string;
@@ -26,7 +26,6 @@ const TWO_CONNECTIONS = ['postgres', ...REDIS];
 const FROZEN_MS = 14_000;
 const STEPS = ['after open', 'after claim', 'after renew', 'before release', 'after release'];
 const WAITERS = 100_000;
-const DEFAULT_TTL_MS = 10_000;
 
 /** The cases of a group run at the same time. */
 export const GROUPS: readonly (readonly Case[])[] = [

@@ -9,6 +9,7 @@ import { eventually, within } from '../../support/waiting.ts';
 import { startChild } from '../support/child.ts';
 import type { RunningEngine } from '../support/engines.ts';
 
+export const DEFAULT_TTL_MS = 10_000;
 export const TTL_MS = 4_000;
 export const BOUND_MS = TTL_MS + 2_000;
 /** On etcd, each waiter of a crowd needs a transaction of its own, because its token is the revision. */
