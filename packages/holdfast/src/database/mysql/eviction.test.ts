@@ -165,10 +165,10 @@ describe.skipIf(lacking)('a successor', () => {
     const token = await hf.lock(lock).run((grant) => grant.token);
     while ((await other.lock(lock).run((grant) => grant.token)) < token);
     const finish = await holder.hold((work) => holder.enter(next, lock, work));
-    // Without the pin, the other authority gets as far as the mark.
+    await rival.db.withLock('a', () => {});
+    // The rival remembers the pin. Without it in the table, the other authority gets as far as the mark too.
     const unpin = () =>
       admin.query("update holdfast_marks set mark = null where name = 'authority'");
-    await rival.db.withLock('a', unpin);
     onTestFinished(async () => void (await unpin()));
     const { pool } = await guardPool();
     await unpin();
