@@ -1,28 +1,38 @@
 /** Starts MongoDB on temporary files, by default as a replica set of one member. */
+import { randomBytes } from 'node:crypto';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { MongoClient } from 'mongodb';
 import { type Daemon, freePort, freshDirectory, startDaemon } from './daemon.ts';
 
 export interface Mongo extends Daemon {
-  /** Names the database `test`. */
+  /** Names the database `test`. With `hasLogin`, its user has only the role `readWrite` there. */
   readonly url: string;
+  /** Has all rights. */
+  readonly rootUrl: string;
   /** Starts on the same files and port after `kill()`. */
   restart(): Promise<Mongo>;
 }
 
 interface MongoOptions {
   readonly isStandalone?: boolean;
+  readonly hasLogin?: boolean;
   /** The server aborts older transactions. The default is MongoDB's own. */
   readonly lifetimeSeconds?: number | undefined;
 }
 
 export async function startMongo({
   isStandalone = false,
+  hasLogin = false,
   lifetimeSeconds = 60,
 }: MongoOptions = {}): Promise<Mongo> {
   const directory = freshDirectory('mongodb');
   const port = await freePort();
   const host = `127.0.0.1:${port}`;
-  const url = `mongodb://${host}/test?directConnection=true`;
+  const address = `${host}/test?directConnection=true`;
+  const openUrl = `mongodb://${address}`;
+  const url = hasLogin ? `mongodb://app:app@${address}` : openUrl;
+  const rootUrl = hasLogin ? `mongodb://root:root@${address}&authSource=admin` : openUrl;
   const args = [
     ...[
       `--dbpath=${directory}`,
@@ -35,9 +45,10 @@ export async function startMongo({
     '--setParameter=enableTestCommands=1',
     `--setParameter=transactionLifetimeLimitSeconds=${lifetimeSeconds}`,
     ...(isStandalone ? [] : ['--replSet=test', '--oplogSize=64']),
+    ...(hasLogin ? [`--keyFile=${writeKeyFile(directory)}`] : []),
   ];
   const ready = async (): Promise<boolean> => {
-    await using client = new MongoClient(url, { serverSelectionTimeoutMS: 500 });
+    await using client = new MongoClient(openUrl, { serverSelectionTimeoutMS: 500 });
     const admin = client.db('admin');
     const { isWritablePrimary, setName } = await admin.command({ hello: 1 });
     if (!isStandalone && !setName)
@@ -54,7 +65,30 @@ export async function startMongo({
       stopSignal: 'SIGKILL',
     })),
     url,
+    rootUrl,
     restart,
   });
-  return await restart();
+  const server = await restart();
+  try {
+    if (hasLogin) await createUsers(openUrl, rootUrl);
+  } catch (error) {
+    await server.stop();
+    throw error;
+  }
+  return server;
+}
+
+/** The key of a replica set also turns logins on. */
+function writeKeyFile(directory: string): string {
+  const path = join(directory, 'key');
+  writeFileSync(path, randomBytes(24).toString('base64'), { mode: 0o600 });
+  return path;
+}
+
+/** A client on loopback may create the first user without a login. */
+async function createUsers(openUrl: string, rootUrl: string): Promise<void> {
+  await using first = new MongoClient(openUrl);
+  await first.db('admin').command({ createUser: 'root', pwd: 'root', roles: ['root'] });
+  await using root = new MongoClient(rootUrl);
+  await root.db().command({ createUser: 'app', pwd: 'app', roles: ['readWrite'] });
 }
