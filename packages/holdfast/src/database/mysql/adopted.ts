@@ -16,7 +16,7 @@ export async function adopt(server: Server, tx: unknown): Promise<Marks> {
   if (!(await isInTransaction(send)))
     throw invalidArgument('tx: expected an open transaction; begin it before you call fence');
   const query = withDatabaseErrors(send);
-  const tagged = { tag: await tagConnection(query), isAdopted: true };
+  const tagged = { tag: await tagConnection(server, query), isAdopted: true };
 
   async function lock(
     requests: readonly LockRequest[],
@@ -52,8 +52,8 @@ export async function adopt(server: Server, tx: unknown): Promise<Marks> {
 }
 
 /** The guard cannot release this tag, so all transactions of a connection share one. */
-async function tagConnection(query: Query): Promise<string> {
-  await query(`set @holdfast_tag = coalesce(@holdfast_tag, ${literal(newTag())})`);
+async function tagConnection(server: Server, query: Query): Promise<string> {
+  await query(`set @holdfast_tag = coalesce(@holdfast_tag, ${literal(newTag(server))})`);
   return await selectValue(
     query,
     'if(is_used_lock(@holdfast_tag) is not null or get_lock(@holdfast_tag, 0), @holdfast_tag, null)',

@@ -1,6 +1,6 @@
 /** The guard for MySQL and MariaDB: an adapter for any of their clients. */
 
-import { systemClock } from '../../base/node/system.ts';
+import { systemClock, systemRandom } from '../../base/node/system.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { BuiltInAdapter } from '../adapter/built-in.ts';
 import { adapterSource } from '../adapter/dialect.ts';
@@ -65,7 +65,10 @@ export async function openAdapter(
   const isMariaDb = version.includes('MariaDB');
   const hasOldName = isMariaDb && Number.parseFloat(version) < 11.1;
   const isolationSetting = hasOldName ? 'tx_isolation' : 'transaction_isolation';
-  return createAdapter({ driver, clock: systemClock, isMariaDb, isolationSetting }, poolSize);
+  return createAdapter(
+    { driver, clock: systemClock, random: systemRandom, isMariaDb, isolationSetting },
+    poolSize,
+  );
 }
 
 function createAdapter(server: Server, poolSize: number): BuiltInAdapter<Foreign> {

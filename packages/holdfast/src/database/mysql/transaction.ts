@@ -2,8 +2,8 @@
  * One transaction on a borrowed connection. After a deadlock, InnoDB rolls back and goes on to run what the client has
  * queued. So statements are sent one at a time, and after each error the guard asks whether the transaction still exists.
  */
-import { randomUUID } from 'node:crypto';
 import { onAbort } from '../../base/abort.ts';
+import { toHex } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { HoldfastError } from '../../model/errors.ts';
 import type { TransactionScope } from '../adapter/contract.ts';
@@ -25,7 +25,7 @@ const LIBRARY_CONTROL = /^(begin|start transaction|commit|rollback);?$/i;
 
 export class Transaction implements StatementGate {
   /** The name of a lock that the connection holds during this transaction. Unlike its id, it never leads to later work. */
-  readonly tag: string = newTag();
+  readonly tag: string;
   readonly #server: Server;
   readonly #connection: Connection;
   readonly #scope: TransactionScope;
@@ -40,6 +40,7 @@ export class Transaction implements StatementGate {
   #killing: Promise<unknown> | undefined;
 
   constructor(server: Server, connection: Connection, scope: TransactionScope) {
+    this.tag = newTag(server);
     this.#server = server;
     this.#connection = connection;
     this.#scope = scope;
@@ -198,8 +199,8 @@ export function isInTransaction(query: Query): Promise<boolean> {
   );
 }
 
-export function newTag(): string {
-  return `holdfast-${randomUUID()}`;
+export function newTag({ random }: Server): string {
+  return `holdfast-${toHex(random.bytes(16))}`;
 }
 
 function toSeconds(ms: number): number {
