@@ -11,7 +11,7 @@ export const LACKS = {
   'ending an older holder': ['SQLite', 'an adapter'],
   'conflicts between transactions': ['SQLite', 'an adapter'],
   savepoints: ['MongoDB'],
-  readers: ['MongoDB'],
+  readers: ['MySQL', 'MongoDB'],
 } as const;
 
 export type Feature = keyof typeof LACKS;

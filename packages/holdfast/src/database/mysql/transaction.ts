@@ -93,9 +93,9 @@ export class Transaction implements StatementGate {
     return this.#isEmpty;
   }
 
-  /** Why the transaction has ended early, if it has. */
+  /** Why the transaction has ended early, unless the guard has given it up and so knows the reason. */
   get loss(): HoldfastError | undefined {
-    return this.#loss;
+    return this.#scope.signal.aborted ? undefined : this.#loss;
   }
 
   isLibraryControl(text: string): boolean {
