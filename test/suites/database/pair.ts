@@ -24,6 +24,8 @@ export interface DatabaseClient {
   countSales(tx: unknown, seat: string): Promise<number>;
   /** Raises a counter, and so locks its row. */
   raise(tx: unknown, counter: string): Promise<unknown>;
+  /** A nested transaction, for a client that cannot send `savepoint` as a raw statement. */
+  readonly nest?: ((tx: unknown, work: () => Promise<void>) => Promise<unknown>) | undefined;
   /** Runs a statement that takes about a minute. */
   sleep(tx: unknown, seat: string): Promise<unknown>;
   /** Makes the server end the transaction. */

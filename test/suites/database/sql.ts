@@ -51,6 +51,8 @@ export function toClient(open: OpenLibrary): OpenClient {
         ? cutMysql
         : (tx) => raw(tx, 'select pg_terminate_backend(pg_backend_pid())').catch(nothing),
       raw,
+      // Prisma prepares raw statements, and MySQL cannot prepare `savepoint`.
+      nest: isMysql && '$transaction' in Object(orm.client) ? orm.nest : undefined,
       transact: orm.transact,
       close: orm.close,
     };
@@ -81,12 +83,10 @@ export async function startMysqlShop(): Promise<Server> {
     process.env.HOLDFAST_TEST_MYSQL === 'MySQL' ? 'MySQL' : 'MariaDB',
   );
   const pool = createPool({ uri: server.url, multipleStatements: true });
-  await pool.query(
-    `create user shop@localhost; grant all on test.* to shop@localhost; ${CREATE_SALES}; ${CREATE_COUNTERS}`,
-  );
+  await pool.query(`${CREATE_SALES}; ${CREATE_COUNTERS}`);
   const select = 'select customer from sales where seat = ? order by id';
   return {
-    url: server.url.replace('root@', 'shop@'),
+    url: server.userUrl,
     openDriver: toClient(MYSQL_ORMS.mysql2!),
     readCustomers: async (seat) =>
       (await pool.query<RowDataPacket[]>(select, [seat]))[0].map(({ customer }) => customer),

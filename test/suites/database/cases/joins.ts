@@ -114,9 +114,17 @@ export const JOIN_CASES: Case[] = [
       expectSales,
     }) {
       const careless = db.withLock(a, async (tx) => {
-        await client.raw(tx, 'savepoint s');
-        await db.withLock(b, nothing, { tx });
-        await client.raw(tx, 'rollback to savepoint s');
+        const join = () => db.withLock(b, nothing, { tx });
+        if (client.nest) {
+          await assert.rejects(
+            client.nest(tx, () => join().then(() => Promise.reject(FAILURE))),
+            FAILURE,
+          );
+        } else {
+          await client.raw(tx, 'savepoint s');
+          await join();
+          await client.raw(tx, 'rollback to savepoint s');
+        }
         await sell(tx, 'without the lock');
       });
       await assert.rejects(careless, /has released/);
