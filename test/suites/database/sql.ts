@@ -37,12 +37,10 @@ export function toClient(open: OpenLibrary): OpenClient {
       await second.query(`kill is_used_lock('${seat}')`).finally(() => second.end());
     };
     return {
-      guard: (options) =>
-        (isMysql ? guardMysql : guardPostgres)(orm.client as never, {
-          ...orm.options,
-          ...options,
-          poolSize,
-        }),
+      guard(given) {
+        const [client, options] = [orm.client as never, { ...orm.options, ...given, poolSize }];
+        return isMysql ? guardMysql(client, options) : guardPostgres(client, options);
+      },
       sell: orm.sell,
       countSales: async (tx, seat) => (await orm.find(tx, seat)).length,
       raise: (tx, name) => raw(tx, `update counters set n = n + 1 where name = '${name}'`),
