@@ -100,7 +100,7 @@ export async function openTypeorm(url: string, poolSize: number) {
     poolSize,
     entities: [sales],
   }).initialize();
-  return library(source, {
+  const opened = library(source, {
     find: (tx, seat) => tx.getRepository(sales).findBy({ seat }),
     sell: (tx, sale) => tx.getRepository(sales).save({ ...sale }),
     raw: (tx, statement) => tx.query(statement),
@@ -108,6 +108,7 @@ export async function openTypeorm(url: string, poolSize: number) {
     transact: (work) => source.transaction(work),
     close: () => source.destroy(),
   });
+  return { ...opened, sales };
 }
 
 export async function openSequelize(url: string, max: number) {

@@ -1,0 +1,110 @@
+/**
+ * The libraries for implicit transactions, on PostgreSQL and MySQL. Their operations ignore `tx`, as the services of an
+ * application do. typeorm-transactional patches TypeORM for good, so a test file that opens it belongs in `ALONE` of
+ * vitest.config.ts.
+ */
+import { AsyncLocalStorage } from 'node:async_hooks';
+import type { Transaction } from 'sequelize';
+import {
+  type Library,
+  type Operations,
+  openMikroOrm,
+  openSequelize,
+  openTypeorm,
+} from './libraries.ts';
+
+/** Both libraries for TypeORM keep their data sources by name. */
+let sources = 0;
+let usersOfCls = 0;
+
+function ignoreTx(orm: Library, current: () => unknown): Omit<Operations<unknown>, 'transact'> {
+  return {
+    find: (_, seat) => orm.find(current(), seat),
+    sell: (_, sale) => orm.sell(current(), sale),
+    raw: (_, text) => orm.raw(current(), text),
+    nest: (_, work) => orm.nest!(current(), work),
+    close: orm.close,
+  };
+}
+
+export async function openTypeormTransactional(url: string, poolSize: number) {
+  const transactional = await import('typeorm-transactional');
+  transactional.initializeTransactionalContext();
+  const orm = await openTypeorm(url, poolSize);
+  const connectionName = `source-${++sources}`;
+  transactional.addTransactionalDataSource({ name: connectionName, dataSource: orm.client });
+  const injected = orm.client.getRepository(orm.sales);
+  const decorated = <T>(method: () => Promise<T>) =>
+    transactional.runInTransaction(method, { connectionName });
+  const operations: Operations<unknown> = {
+    ...ignoreTx(orm, () => orm.client.manager),
+    find: (_, seat) => injected.findBy({ seat }),
+    sell: (_, sale) => decorated(() => injected.save({ ...sale })),
+    transact: (work) => decorated(() => work(orm.client.manager)),
+  };
+  return { ...orm, ...operations, injected, connectionName, options: { context: transactional } };
+}
+
+export async function openNestjsCls(url: string, poolSize: number) {
+  const { Propagation, TransactionHost } = await import('@nestjs-cls/transactional');
+  const { TransactionalAdapterTypeOrm } = await import('@nestjs-cls/transactional-adapter-typeorm');
+  const orm = await openTypeorm(url, poolSize);
+  const adapter = new TransactionalAdapterTypeOrm({ dataSourceToken: 'source' });
+  const host = new TransactionHost<typeof adapter>({
+    ...adapter.optionsFactory(orm.client),
+    connectionName: `source-${++sources}`,
+    enableTransactionProxy: false,
+    defaultTxOptions: {},
+    extraProviderTokens: [],
+  });
+  const operations: Operations<unknown> = {
+    ...ignoreTx(orm, () => host.tx),
+    sell: (_, sale) => host.withTransaction(async () => await orm.sell(host.tx, sale)),
+    nest: (_, work) => host.withTransaction(Propagation.Nested, () => work(host.tx)),
+    transact: (work) => host.withTransaction(() => work(host.tx)),
+  };
+  return { ...orm, ...operations, options: { context: host } };
+}
+
+const storage = new AsyncLocalStorage<Record<string, Transaction | null>>();
+/** What Sequelize needs of a namespace of cls-hooked, whose own hooks would slow the process down for good. */
+const namespace = {
+  bind() {},
+  run: (work: () => void) => void storage.run(Object.create(storage.getStore() ?? null), work),
+  get: (key: string) => storage.getStore()?.[key],
+  set: (key: string, value: unknown) => Object.assign(storage.getStore()!, { [key]: value }),
+};
+
+export async function openSequelizeCls(url: string, poolSize: number) {
+  const { Sequelize } = await import('sequelize');
+  Sequelize.useCLS(namespace);
+  usersOfCls++;
+  const orm = await openSequelize(url, poolSize);
+  const operations: Operations<unknown> = {
+    ...ignoreTx(orm, () => undefined),
+    nest: (_, work) => orm.client.transaction(work),
+    transact: orm.transact,
+    close() {
+      if (--usersOfCls === 0) Object.assign(Sequelize, { _cls: undefined });
+      return orm.close();
+    },
+  };
+  return { ...orm, ...operations };
+}
+
+export async function openMikroOrmContext(url: string, poolSize: number) {
+  const orm = await openMikroOrm(url, poolSize);
+  const { em } = orm.client;
+  // MikroORM refuses its global manager where there is no context.
+  return { ...orm, ...ignoreTx(orm, () => (em.getContext(false).global ? em.fork() : em)) };
+}
+
+/** `options` are for the guard. */
+export const IMPLICIT_ORMS: Readonly<
+  Record<string, (url: string, poolSize: number) => Promise<Library & { options?: object }>>
+> = {
+  'typeorm-transactional': openTypeormTransactional,
+  '@nestjs-cls/transactional': openNestjsCls,
+  'Sequelize with CLS': openSequelizeCls,
+  'MikroORM with its context': openMikroOrmContext,
+};
