@@ -31,6 +31,8 @@ const ALONE = [
   // A process warns only of its first long wait.
   'packages/holdfast/src/client/log.test.ts',
   'test/integration/production.test.ts',
+  // typeorm-transactional patches TypeORM for good.
+  'test/integration/implicit-transactions.test.ts',
   'packages/holdfast/src/storage/file/progress-file.test.ts',
   'packages/etcd/test/storage/{handover,living-former-owner}.test.ts',
   'packages/holdfast/src/guard/file/permissions.test.ts',

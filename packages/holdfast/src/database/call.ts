@@ -69,7 +69,8 @@ export class Call {
         void this.worked?.joined?.release();
         if (this.#leases) await this.#leases.release(this.options.signal);
       }
-      const hooks = this.worked?.runAfterCommit();
+      // The hooks of a nested call are no part of the enclosing work.
+      const hooks = this.#database.contexts.outside(() => this.worked?.runAfterCommit());
       if (hooks) await hooks;
       return result;
     } catch (error) {
@@ -90,7 +91,7 @@ export class Call {
   /** Runs the user's work in one transaction of the call. */
   work<Tx, T>(open: OpenTransaction, work: Work<Tx, T>): Promise<T> {
     this.worked = open;
-    return open.work(work);
+    return this.#database.contexts.enter(open, () => open.work(work));
   }
 
   /** Takes leases, which stay until the call ends, and runs `use` with their grants. */

@@ -14,6 +14,7 @@ import type { LockClient } from '../guard/grants/guard-options.ts';
 import { Forgetting } from '../guard/marks/forgetting.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { Contexts } from './context/contexts.ts';
 import type { Connection, Dialect, DialectHost, DialectSource, Limits, Texts } from './dialect.ts';
 import { notBegunError, notRepeatedError } from './errors.ts';
 import type { DatabaseGuardOptions, RepeatOption } from './options.ts';
@@ -47,6 +48,7 @@ export class Database implements DialectHost {
   readonly verifier: GrantVerifier;
   readonly forgetting: Forgetting | undefined;
   readonly dialect: Dialect;
+  readonly contexts: Contexts;
   readonly idleMs: number;
   /** Counts the calls of this guard. Its client may have other work, too. */
   readonly drain: Drain = new Drain();
@@ -71,6 +73,7 @@ export class Database implements DialectHost {
     this.idleMs = this.chooseIdleMs(options.ttl);
     this.turns = new Turns(this.clock);
     this.dialect = source.createDialect(this);
+    this.contexts = new Contexts(this.dialect.pool, options.context, source.sql);
     if (!(this.dialect.poolSize >= 1)) throw invalidArgument('poolSize: expected 1 or more');
     this.#pool = PoolShare.of(this.dialect.pool, this.dialect.poolSize);
   }

@@ -6,6 +6,7 @@ import type { ClientContext } from '../client/context.ts';
 import type { GrantVerifier } from '../guard/grants/grant-verifier.ts';
 import type { LockGrant } from '../guard/grants/verified-grant.ts';
 import type { Forgetting, Sweep } from '../guard/marks/forgetting.ts';
+import type { SqlClient } from './orms/bridge.ts';
 import type { Admission, Transaction, TransactionDriver } from './transaction.ts';
 
 export interface Dialect {
@@ -90,5 +91,6 @@ export interface DialectSource {
   readonly name: string;
   /** Returns a pool of `pg`, or settings for one, if the locks can be kept in the guarded database. */
   readonly reveal?: (() => object | Promise<object>) | undefined;
+  readonly sql?: SqlClient | undefined;
   createDialect(host: DialectHost): Dialect;
 }

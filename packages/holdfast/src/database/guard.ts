@@ -24,6 +24,7 @@ import type {
   DatabaseGuardOptions,
   DatabaseLockOptions,
 } from './options.ts';
+import { probeTx } from './orms/probe.ts';
 import { WAIT_MS, type WorkContext } from './transaction.ts';
 import { waitForTurn } from './turns.ts';
 import { withLock } from './with-lock.ts';
@@ -74,6 +75,7 @@ export async function openGuard<Tx>(
   try {
     const database = new Database(source, options, own);
     await database.dialect.open();
+    await probeTx(database, source.sql);
     // A guard that has named no engine may be meant only for the grants of others.
     if (options.hf ?? options.locks) await checkEngine(database);
     return createGuard(database, own);
@@ -110,7 +112,10 @@ export function createGuard<Tx>(database: Database, own?: Client): DatabaseGuard
       });
     },
     fence: (presented, options = {}) => fence(database, presented, options),
-    outside: (work) => (dialect.outside ? dialect.outside(work) : work()),
+    outside(work) {
+      if (typeof work !== 'function') throw invalidArgument('expected outside(() => …)');
+      return database.contexts.outside(dialect.outside ? () => dialect.outside!(work) : work);
+    },
     console: (options) => consoleHandler(guard.client, { ...options, guards: [guard] }),
     ...assembleCalls(rows),
     close: (options = {}) => close(rows, own, options),

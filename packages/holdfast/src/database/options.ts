@@ -8,6 +8,7 @@ import type { EnterOptions } from '../guard/guard.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
 import type { OptionNames } from '../model/options.ts';
+import type { TransactionContext } from './context/contract.ts';
 
 export interface RepeatOption {
   /**
@@ -33,6 +34,8 @@ export interface DatabaseGuardOptions
   readonly idleTimeout?: Duration | undefined;
   /** How long finished ticks, jobs, effects and results of `once` are kept. After that, their ids can run again. @default '30d' */
   readonly rememberFor?: Duration | undefined;
+  /** Makes `tx` the current transaction of code that passes none. Sequelize, MikroORM and Mongoose need no option. */
+  readonly context?: TransactionContext | undefined;
 }
 
 export interface DatabaseLockOptions<Tx> extends RunOptions, RepeatOption {
@@ -70,6 +73,7 @@ const OPTIONS: OptionNames<Omit<DatabaseGuardOptions, keyof GuardOptions>> = {
   ...CLIENT_OPTIONS,
   idleTimeout: true,
   rememberFor: true,
+  context: true,
   repeat: 'boolean',
 };
 

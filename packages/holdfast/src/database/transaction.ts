@@ -103,6 +103,7 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
   #hooks: WorkHooks = {};
   #workState: 'not begun' | 'begun' | 'has used tx' = 'not begun';
   #workError: unknown;
+  #statements = 0;
   #wasPaused = false;
   /** When this process last sent a statement, or had the chance to. */
   #activeAtMs = 0;
@@ -111,6 +112,7 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
   readonly #decision = deferred<void>();
   readonly #grantChecks: (() => void)[] = [];
   readonly #endListeners: (() => void)[] = [];
+  readonly #settleListeners: ((error: unknown) => void)[] = [];
   /** Continues `run` while it waits for the driver. */
   #wake = (): void => {};
   #cancelTimer = (): void => {};
@@ -156,6 +158,15 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
     return this.#workState === 'has used tx';
   }
 
+  /** How many statements `checkStatement` has let pass. */
+  get statements(): number {
+    return this.#statements;
+  }
+
+  get hasCommitted(): boolean {
+    return this.#end !== undefined && !this.#failure;
+  }
+
   /** Why the transaction was stopped or interrupted, if it was. */
   get stopReason(): unknown {
     return this.#stopReason;
@@ -190,8 +201,10 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
     }
     if (!this.#end) await this.#waitForDriver();
     if (this.joined) await this.joined.release();
-    if (!this.#failure) return result as T;
-    throw this.#explain(this.#failure.error);
+    const error = this.#failure && this.#explain(this.#failure.error);
+    for (const listener of this.#settleListeners.splice(0)) listener(error);
+    if (this.#failure) throw error;
+    return result as T;
   }
 
   /** Calls a callback of the user, as the client's own transaction would. */
@@ -220,7 +233,7 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
 
   /** Runs the client's hooks, if the user's work has committed. */
   runAfterCommit(): Promise<unknown> | undefined {
-    return this.hasWorked && this.#end && !this.#failure ? this.#hooks.afterCommit?.() : undefined;
+    return this.hasWorked && this.hasCommitted ? this.#hooks.afterCommit?.() : undefined;
   }
 
   /** Hands the open transaction to the body. The driver commits if this resolves, and rolls back if it rejects. */
@@ -244,6 +257,7 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
     const refusal = this.#findRefusal();
     if (refusal) return refusal;
     this.#statementAtMs = this.#activeAtMs;
+    this.#statements++;
     if (this.hasWorked) this.#workState = 'has used tx';
     return undefined;
   }
@@ -269,6 +283,11 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
   onEnd(listener: () => void): void {
     if (this.#end) listener();
     else this.#endListeners.push(listener);
+  }
+
+  /** Calls `listener` when `run` settles, with its error if it fails. */
+  onSettled(listener: (error: unknown) => void): void {
+    this.#settleListeners.push(listener);
   }
 
   /** Refuses further statements and the commit. The transaction keeps its locks until the body settles. */

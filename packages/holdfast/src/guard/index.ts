@@ -5,6 +5,7 @@
 
 export type { DatabaseAdapter, TransactionScope } from '../database/adapter/contract.ts';
 export { guardDatabase } from '../database/adapter/guard.ts';
+export type { TransactionContext } from '../database/context/contract.ts';
 export type {
   AsJson,
   DurableCalls,

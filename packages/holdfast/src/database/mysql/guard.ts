@@ -6,7 +6,7 @@ import { adapterSource } from '../adapter/dialect.ts';
 import { type DatabaseGuard, openGuard } from '../guard.ts';
 import { checkDatabaseOptions, type DatabaseGuardOptions } from '../options.ts';
 import type { Foreign } from '../orms/foreign.ts';
-import { chooseSender } from '../orms/index.ts';
+import { chooseSender, describeClient } from '../orms/index.ts';
 import { chooseDriver, type MysqlClient, type MysqlTransaction } from './clients/index.ts';
 import { type Driver, type Query, toText } from './driver.ts';
 import { databaseError } from './errors.ts';
@@ -45,7 +45,7 @@ export async function guardMysql<C extends MysqlClient>(
   const adapter = await openAdapter(driver, poolSize, (query) =>
     prepareTables(query, unprotectedTables),
   );
-  return await openGuard(adapterSource(adapter), options);
+  return await openGuard({ ...adapterSource(adapter), sql: await describeClient(client) }, options);
 }
 
 /** Without `prepare`, it changes nothing in the database. */

@@ -8,10 +8,9 @@ import { deferred } from '../../base/deferred.ts';
 import type { HoldfastError } from '../../model/errors.ts';
 import type { TransactionScope } from '../adapter/contract.ts';
 import type { Transact } from '../orms/bridge.ts';
-import { hasTriedToEnd } from '../orms/index.ts';
 import type { Connection, Driver, Query, StatementGate } from './driver.ts';
 import { databaseError, findErrorNumber } from './errors.ts';
-import { checkStatements, controlError } from './statements.ts';
+import { checkStatements } from './statements.ts';
 
 /** Applies to the next transaction only. Within a transaction, it fails with `IN_TRANSACTION`. */
 const READ_COMMITTED = 'set transaction isolation level read committed';
@@ -115,7 +114,6 @@ export class Transaction implements StatementGate {
       await Promise.race([body(tx), this.#lost.promise]);
       await this.#lastStatement;
       this.#ensureAlive();
-      if (hasTriedToEnd(tx)) throw controlError('commit or rollback');
       await query('commit and no chain no release');
       await restore().catch(this.#discard);
     } catch (error) {

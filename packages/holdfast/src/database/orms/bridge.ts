@@ -2,6 +2,7 @@
  * A bridge connects an ORM or a query builder to the guards for PostgreSQL and MySQL. The guard borrows a connection from
  * the library's pool, and the library makes its own transaction object on a view of it that checks every statement.
  */
+import type { ContextSupport } from '../context/contract.ts';
 import type { WorkHooks } from '../work-hooks.ts';
 import type { Foreign } from './foreign.ts';
 
@@ -13,7 +14,7 @@ export type Wrap = (connection: Foreign, transact: Transact) => Promise<unknown>
 
 export type Transact = (tx: Foreign, hooks?: WorkHooks) => Promise<void>;
 
-interface Library {
+interface Library extends ContextSupport {
   /** Undefined for other databases and drivers. */
   readonly driver: 'pg' | 'mysql2' | undefined;
   /** Identifies the pool. */
@@ -24,6 +25,12 @@ interface Library {
   /** Whether the library remembers which objects it has saved, and would not save them again after a rollback. */
   readonly tracksChanges?: boolean | undefined;
   readonly wrap: Wrap;
+  /** Fails with `unsupported` if the library lacks an internal that the bridge uses. */
+  checkInternals(): void;
+  /** For the opening probe: what else `tx` hands out that can send a statement. */
+  readonly listHandles?: (tx: Foreign) => readonly Foreign[];
+  /** For the opening probe: sends a statement through the pool. */
+  sendToPool(text: string): PromiseLike<unknown>;
 }
 
 /** For a library that lends the connections of its driver. */
@@ -37,3 +44,9 @@ export interface KyselyBridge extends Library {
 }
 
 export type Bridge = DriverBridge | KyselyBridge;
+
+/** The user's client of PostgreSQL or MySQL. Drivers, Drizzle and Prisma have no bridge. */
+export interface SqlClient {
+  readonly client: Foreign;
+  readonly bridge: Bridge | undefined;
+}

@@ -1,12 +1,15 @@
 /** Recognizes ORMs and query builders by their members, so that none has to be imported. */
-import { invalidArgument } from '../../model/errors.ts';
-import type { Bridge } from './bridge.ts';
-import type { Foreign } from './foreign.ts';
+import { runInScope } from '../context/scope.ts';
+import type { Bridge, SqlClient, Wrap } from './bridge.ts';
+import { explainTypeError, type Foreign } from './foreign.ts';
 import { knexBridge } from './knex.ts';
-import { compile, kyselyBridge } from './kysely.ts';
+import { kyselyBridge } from './kysely.ts';
 import { mikroOrmBridge } from './mikro-orm.ts';
 import { sequelizeBridge } from './sequelize.ts';
 import { typeormBridge } from './typeorm.ts';
+
+export { wrapInDrizzle } from './drizzle.ts';
+export { chooseSender } from './senders.ts';
 
 /** Prisma; a `DataSource` of TypeORM; Sequelize; MikroORM or its entity manager; Kysely; Knex. */
 export type OrmClient =
@@ -38,7 +41,19 @@ export type OrmTransaction<C> = C extends { $transaction(work: (tx: infer Tx) =>
               ? Tx
               : never;
 
+export async function describeClient(client: Foreign): Promise<SqlClient> {
+  return { client, bridge: await findBridge(client) };
+}
+
+/** Errors: `unsupported`. */
 export async function findBridge(client: Foreign): Promise<Bridge | undefined> {
+  const bridge = await recognize(client).catch(explainTypeError);
+  if (!bridge?.driver) return undefined;
+  bridge.checkInternals();
+  return exemptGuard(bridge);
+}
+
+async function recognize(client: Foreign): Promise<Bridge | undefined> {
   if (client.isTransaction) return undefined;
   if (client.createQueryRunner) return typeormBridge(client);
   if (client.connectionManager && client.getDialect) return sequelizeBridge(client);
@@ -47,32 +62,11 @@ export async function findBridge(client: Foreign): Promise<Bridge | undefined> {
   return client.client?.driverName && knexBridge(client);
 }
 
-/** Drizzle makes its transaction from a copy of its session, which uses the guard's connection. */
-export function wrapInDrizzle(
-  session: Foreign,
-  client: Foreign,
-  transact: (tx: Foreign) => unknown,
-): Promise<unknown> {
-  return Object.create(session, { client: { value: client } }).transaction(transact);
-}
-
-/** Whether the work has called `commit` or `rollback` of Knex or Sequelize, which may hide that the guard has refused it. */
-export function hasTriedToEnd(tx: Foreign): boolean {
-  return Boolean(tx.isCompleted?.() || (tx.sequelize && tx.finished));
-}
-
-/** Returns a function that sends one statement in a transaction that the application has begun. Errors: `invalid-argument`. */
-export function chooseSender(tx: Foreign): (text: string) => unknown {
-  if (tx?.$queryRawUnsafe) return (text) => tx.$queryRawUnsafe(text);
-  if (tx?.unsafe) return (text) => tx.unsafe(text);
-  if (tx?.getExecutor) return (text) => tx.executeQuery(compile(text));
-  if (tx?.sequelize)
-    return async (text) => (await tx.sequelize.query(text, { transaction: tx }))[0];
-  if (tx?.raw) return (text) => tx.raw(text);
-  if (typeof tx?.query === 'function') return (text) => (tx.promise?.() ?? tx).query(text);
-  if (tx?.execute) return (text) => tx.execute(text);
-  if (typeof tx === 'function') return tx;
-  throw invalidArgument(
-    'tx: expected your open transaction, or a function that runs a statement in it and returns its rows',
-  );
+/** The guard borrows connections within work, too: for a nested call, or to cancel a statement. */
+function exemptGuard(bridge: Bridge): Bridge {
+  const exempt = <T>(step: () => T) => runInScope(bridge.pool, undefined, step);
+  const wrap: Wrap = (connection, transact) => exempt(() => bridge.wrap(connection, transact));
+  return 'acquire' in bridge
+    ? { ...bridge, wrap, acquire: () => exempt(bridge.acquire) }
+    : { ...bridge, wrap, provide: (use) => exempt(() => bridge.provide(use)) };
 }

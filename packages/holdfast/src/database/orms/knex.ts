@@ -1,6 +1,8 @@
 /** The bridge to Knex. */
+import { closeExit } from '../context/scope.ts';
 import type { DriverBridge } from './bridge.ts';
-import type { Foreign } from './foreign.ts';
+import { type Foreign, requireMembers } from './foreign.ts';
+import { refuseEnd } from './work.ts';
 
 export function knexBridge(knex: Foreign): DriverBridge {
   const { client } = knex;
@@ -25,6 +27,22 @@ export function knexBridge(knex: Foreign): DriverBridge {
       };
       return { connection, release };
     },
-    wrap: (connection, transact) => knex.transaction(transact, { connection }),
+    wrap: (connection, transact) =>
+      knex.transaction(
+        (tx: Foreign) =>
+          transact(
+            tx,
+            refuseEnd(() => tx.isCompleted()),
+          ),
+        { connection },
+      ),
+    checkInternals: () =>
+      requireMembers('Knex', client, [
+        'acquireConnection',
+        'releaseConnection',
+        'destroyRawConnection',
+      ]),
+    closeExits: () => closeExit(client, client, 'acquireConnection'),
+    sendToPool: (text) => knex.raw(text),
   };
 }

@@ -1,6 +1,7 @@
 /** The bridge to Kysely. */
+import { closeExit } from '../context/scope.ts';
 import type { KyselyBridge } from './bridge.ts';
-import type { Foreign } from './foreign.ts';
+import { type Foreign, requireMembers } from './foreign.ts';
 
 /** Adding a plugin makes Kysely create a separate executor, which the guard may change. */
 const NO_CHANGE = {
@@ -15,11 +16,15 @@ const DRIVERS: Readonly<Record<string, KyselyBridge['driver']>> = {
 
 export function kyselyBridge(db: Foreign): KyselyBridge {
   const sample = db.withoutPlugins().selectNoFrom((build: Foreign) => build.val(1).as('a'));
+  const executor = db.getExecutor();
   return {
     driver: DRIVERS[sample.compile().sql],
-    pool: db.getExecutor().adapter,
-    provide: (use) => db.getExecutor().provideConnection(use),
+    pool: executor.adapter,
+    provide: (use) => executor.provideConnection(use),
     wrap: (connection, transact) => bindKysely(db, connection).transaction().execute(transact),
+    checkInternals: () => requireMembers('Kysely', executor, ['adapter', 'provideConnection']),
+    closeExits: () => closeExit(executor.adapter, executor, 'provideConnection'),
+    sendToPool: (text) => db.executeQuery(compile(text)),
   };
 }
 

@@ -3,24 +3,46 @@
  * identity map, because entities that were loaded before the lock may be out of date.
  */
 import { controlError } from '../../guard/contract.ts';
+import type { Context } from '../context/contract.ts';
+import { captureContexts } from '../context/scope.ts';
+import type { WorkHooks } from '../work-hooks.ts';
 import type { Bridge, KyselyBridge, Transact } from './bridge.ts';
-import type { Foreign } from './foreign.ts';
+import { type Foreign, requireMembers, unsuitableLibrary } from './foreign.ts';
 import { knexBridge } from './knex.ts';
 import { bindKysely, kyselyBridge } from './kysely.ts';
 import { transactWithEvents } from './work.ts';
 
 const CONTROL: readonly PropertyKey[] = ['begin', 'commit', 'rollback'];
+/** The methods of a connection that return its query builder, in versions 6 and 7. */
+const BUILDERS: readonly PropertyKey[] = ['getKnex', 'getClient'];
 
 export async function mikroOrmBridge(em: Foreign): Promise<Bridge | undefined> {
   const source = em.getConnection('write');
   if (!em.execute || em.isInTransaction()) return undefined;
   await source.ensureConnection();
   const builder = source.getKnex ? knexBridge(source.getKnex()) : bridgeVersion7(em, source);
+  const context: Context = {
+    run: (transaction, work) => runInContext(em, transaction?.tx ?? em.fork(), work),
+    isCurrent: (tx) => findCurrent(em) === tx,
+  };
   return {
     ...builder,
     tracksChanges: true,
     wrap: (connection, transact) =>
-      builder.wrap(connection, (transaction) => transactOnFork(em, transaction, transact)),
+      builder.wrap(connection, (transaction, hooks) =>
+        transactOnFork(forkInto(em, transaction), transact, hooks),
+      ),
+    checkInternals() {
+      builder.checkInternals();
+      requireMembers('MikroORM', em, ['setTransactionContext', 'resetTransactionContext']);
+      requireMembers('MikroORM', em.getEventManager(), ['dispatchEvent']);
+      requireMembers('MikroORM', em.fork().getUnitOfWork(), ['getIdentityMap']);
+      if (!em.getSessionContext) return;
+      requireMembers('MikroORM', em, ['getTransactionSessionContext']);
+      requireMembers('MikroORM', source, ['applySessionContext']);
+    },
+    listHandles: (tx) => [tx.fork(), tx.getConnection(), tx.getKnex?.() ?? tx.getKysely()],
+    findContext: () => context,
   };
 }
 
@@ -37,21 +59,32 @@ function bridgeVersion7(em: Foreign, source: Foreign): KyselyBridge {
 }
 
 /** The fork keeps its ended transaction, so that a late flush fails. Without one, it would write through the pool. */
-function transactOnFork(root: Foreign, transaction: Foreign, transact: Transact): Promise<void> {
-  const parent = root.fork({ disableTransactions: false });
-  const em = parent.fork({ cloneEventManager: true });
+function forkInto(root: Foreign, transaction: Foreign): Foreign {
+  const em = root.fork({ disableTransactions: false, cloneEventManager: true });
   em.setTransactionContext(transaction);
-  confine(em);
+  return confine(em);
+}
+
+/** `hooks` are those of the query builder. */
+function transactOnFork(em: Foreign, transact: Transact, hooks: WorkHooks = {}): Promise<void> {
+  const transaction = em.getTransactionContext();
   const uow = em.getUnitOfWork();
   return transactWithEvents(em, transact, {
     notify: async (moment, step) =>
       em
         .getEventManager()
         .dispatchEvent(`${moment.toLowerCase()}Transaction${step}`, { em, uow, transaction }),
-    around: (work) => runInContext(parent, em, work),
+    async around(work) {
+      // Version 7 sets a role and variables for row-level security in each transaction.
+      const session = em.getTransactionSessionContext?.();
+      if (session) await em.getConnection().applySessionContext(transaction, session);
+      const result = await (hooks.around?.(work) ?? work());
+      await em.flush();
+      return result;
+    },
     async refresh() {
       // Within `transactional`, injected managers use a further fork with its own identity map.
-      const current = em.fork({ useContext: true }).getContext(false);
+      const current = findCurrent(em);
       const managers = new Set(current.isInTransaction() ? [current, em] : [em]);
       for (const manager of managers) await manager.flush();
       for (const manager of managers)
@@ -83,6 +116,7 @@ function confine(em: Foreign): Foreign {
           ...rest,
         );
     const value = connection[key];
+    if (value && BUILDERS.includes(key)) return () => em.getTransactionContext();
     return typeof value === 'function' ? value.bind(connection) : value;
   };
   em.getConnection = (type: unknown) => new Proxy(getConnection.call(em, type), { get });
@@ -92,24 +126,27 @@ function confine(em: Foreign): Foreign {
   return em;
 }
 
+/** The manager that injected managers and repositories use at this moment. */
+function findCurrent(em: Foreign): Foreign {
+  return em.fork({ useContext: true }).getContext(false);
+}
+
 /**
- * Only `transactional` makes injected entity managers and repositories use a fork. It also flushes. Here it is given the
- * fork and the transaction that exist already.
+ * Only `transactional` makes injected managers use a fork. Here it is given a fork that exists already, and a
+ * connection that only notes the async context in which the transaction would begin.
  */
-async function runInContext<T>(parent: Foreign, em: Foreign, work: () => Promise<T>): Promise<T> {
-  const transaction = em.getTransactionContext();
+function runInContext<T>(root: Foreign, em: Foreign, work: () => T): T {
+  const parent = root.fork({ disableTransactions: false });
   const { getConnection } = em;
-  const transactional = async (run: Foreign, { sessionContext }: Foreign) => {
-    em.getConnection = getConnection;
-    if (sessionContext) await em.getConnection().applySessionContext(transaction, sessionContext);
-    return await run(transaction);
-  };
-  em.getConnection = () => ({ transactional });
+  let resume: ReturnType<typeof captureContexts> | undefined;
   parent.fork = () => em;
-  return await parent.transactional(() => {
-    delete parent.fork;
-    // MikroORM hands the entities to the parent afterwards.
-    parent.setTransactionContext(transaction);
-    return work();
+  em.getConnection = () => ({
+    transactional() {
+      resume = captureContexts();
+    },
   });
+  parent.transactional(async () => {}).catch(() => {});
+  em.getConnection = getConnection;
+  if (!resume) throw unsuitableLibrary('MikroORM does not enter its context');
+  return resume(work);
 }

@@ -1,6 +1,9 @@
 /** The bridge to Sequelize. The work gets a `Transaction`, which is also that of its context under `Sequelize.useCLS`. */
+
 import type { DriverBridge } from './bridge.ts';
-import type { Foreign } from './foreign.ts';
+import { type Foreign, requireMembers } from './foreign.ts';
+import { closeExits, findContext } from './sequelize-cls.ts';
+import { refuseEnd } from './work.ts';
 
 const DRIVERS: Readonly<Record<string, DriverBridge['driver']>> = {
   postgres: 'pg',
@@ -36,28 +39,34 @@ export function sequelizeBridge(sequelize: Foreign): DriverBridge {
       const tx = await Object.create(sequelize, { connectionManager: { value } }).transaction({
         isolationLevel: null,
       });
-      const context = sequelize.Sequelize._cls;
       try {
-        await transact(tx, {
-          around: (work) => (context ? runInContext(context, tx, work) : work()),
-          // The guard skips this statement, so only the hooks run.
-          afterCommit: () => tx.commit(),
-        });
+        // The guard skips the statement of `commit`, so only the hooks run.
+        await transact(
+          tx,
+          refuseEnd(() => tx.finished, { afterCommit: () => tx.commit() }),
+        );
       } catch (error) {
         if (!tx.finished) await tx.rollback();
         throw error;
       }
     },
+    checkInternals() {
+      requireMembers('Sequelize', manager, [
+        'getConnection',
+        'releaseConnection',
+        'destroyConnection',
+      ]);
+      requireMembers('Sequelize', new sequelize.Sequelize.Transaction(sequelize), [
+        'name',
+        'savepoints',
+      ]);
+      // `_cls` exists only after `useCLS`. This method reads it.
+      requireMembers('Sequelize', sequelize.Sequelize, ['_clsRun']);
+    },
+    findContext: () => findContext(sequelize),
+    closeExits: () => closeExits(sequelize),
+    sendToPool: (text) => sequelize.query(text, { transaction: null }),
   };
-}
-
-function runInContext<T>(context: Foreign, tx: object, work: () => T): T {
-  let result: T | undefined;
-  context.run(() => {
-    context.set('transaction', tx);
-    result = work();
-  });
-  return result as T;
 }
 
 async function readSettings(sequelize: Foreign): Promise<Foreign> {

@@ -1,7 +1,8 @@
 /** The bridge to a `DataSource` of TypeORM. The work gets the `EntityManager` of a query runner. */
 import { invalidArgument } from '../../model/errors.ts';
+import { closeExit } from '../context/scope.ts';
 import type { DriverBridge } from './bridge.ts';
-import type { Foreign } from './foreign.ts';
+import { type Foreign, requireMembers } from './foreign.ts';
 import { transactWithEvents } from './work.ts';
 
 const DRIVERS: Readonly<Record<string, DriverBridge['driver']>> = {
@@ -9,6 +10,14 @@ const DRIVERS: Readonly<Record<string, DriverBridge['driver']>> = {
   mysql: 'mysql2',
   mariadb: 'mysql2',
 };
+
+/** `getCustomRepository` exists only before version 1. */
+const REPOSITORY_METHODS = [
+  'getRepository',
+  'getTreeRepository',
+  'withRepository',
+  'getCustomRepository',
+];
 
 export function typeormBridge(source: Foreign): DriverBridge {
   if (!source.isInitialized)
@@ -29,6 +38,7 @@ export function typeormBridge(source: Foreign): DriverBridge {
     async wrap(connection, transact) {
       const runner = source.createQueryRunner('master');
       runner.connect = async () => connection;
+      for (const method of REPOSITORY_METHODS) pinResults(runner.manager, method, runner);
       // `startTransaction` would call the subscribers before the guard has fenced.
       await runner.query('START TRANSACTION');
       Object.assign(runner, { isTransactionActive: true, transactionDepth: 1 });
@@ -44,5 +54,51 @@ export function typeormBridge(source: Foreign): DriverBridge {
         runner.isReleased = true;
       });
     },
+    checkInternals() {
+      requireMembers('TypeORM', driver, ['obtainMasterConnection']);
+      requireMembers('TypeORM', source.createQueryRunner('master'), [
+        'isTransactionActive',
+        'transactionDepth',
+        'isReleased',
+        'broadcaster.broadcast',
+      ]);
+    },
+    // A repository looks for its entity only when a query needs it.
+    listHandles: (tx) => [
+      tx.getRepository('holdfast'),
+      tx.getTreeRepository('holdfast').extend({}),
+      tx.withRepository(source.createEntityManager().getRepository('holdfast')),
+    ],
+    closeExits: () => closeExit(pool, driver, 'obtainMasterConnection'),
+    sendToPool(text) {
+      const runner = source.createQueryRunner('master');
+      return runner.query(text).finally(() => runner.release());
+    },
   };
+}
+
+/**
+ * Keeps the repositories that a method returns on this runner. Libraries replace `manager` in the prototype of all
+ * repositories with a getter, which would choose the pool or the caller's transaction.
+ */
+function pinResults(owner: Foreign, method: string, runner: Foreign): void {
+  const create = owner[method];
+  if (!create) return;
+  hide(owner, method, (...args: unknown[]) => {
+    const repository = create.apply(owner, args);
+    hide(repository, 'manager', runner.manager);
+    hide(repository, 'queryRunner', runner);
+    if (!Object.hasOwn(repository, 'extend')) pinResults(repository, 'extend', runner);
+    return repository;
+  });
+}
+
+/** `withRepository` would copy an enumerable property to the repository of another transaction. */
+function hide(owner: object, name: string, value: unknown): void {
+  Object.defineProperty(owner, name, {
+    value,
+    enumerable: false,
+    configurable: true,
+    writable: true,
+  });
 }

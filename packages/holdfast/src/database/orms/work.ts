@@ -1,4 +1,5 @@
-/** Tells the subscribers of an ORM about a transaction with work. */
+/** What several bridges do around the work. */
+import { controlError } from '../../guard/contract.ts';
 import type { WorkHooks } from '../work-hooks.ts';
 import type { Transact } from './bridge.ts';
 
@@ -6,7 +7,7 @@ interface Subscribed extends Pick<WorkHooks, 'around' | 'refresh'> {
   notify(moment: 'Before' | 'After', step: 'Start' | 'Commit' | 'Rollback'): Promise<unknown>;
 }
 
-/** What subscribers write before the commit is a part of the work. */
+/** Tells the subscribers of an ORM about a transaction with work. What they write before the commit is a part of the work. */
 export async function transactWithEvents(
   tx: object,
   transact: Transact,
@@ -34,4 +35,16 @@ export async function transactWithEvents(
         .catch(() => {});
     throw error;
   }
+}
+
+/** Fails work that has called `commit` or `rollback` of a library which may hide that the guard has refused it. */
+export function refuseEnd(hasTriedToEnd: () => unknown, hooks: WorkHooks = {}): WorkHooks {
+  return {
+    ...hooks,
+    async around(work) {
+      const result = await (hooks.around?.(work) ?? work());
+      if (hasTriedToEnd()) throw controlError('commit or rollback');
+      return result;
+    },
+  };
 }

@@ -2,6 +2,7 @@
 import { invalidArgument } from '../../model/errors.ts';
 import { type DatabaseGuard, openGuard } from '../guard.ts';
 import { checkDatabaseOptions, type DatabaseGuardOptions } from '../options.ts';
+import { describeClient } from '../orms/index.ts';
 import { chooseDriver, type PostgresClient, type TransactionOf } from './clients/index.ts';
 import { postgresSource } from './dialect.ts';
 
@@ -30,5 +31,6 @@ export async function guardPostgres<C extends PostgresClient>(
   const { isolation } = options;
   if (isolation !== undefined && !ISOLATIONS.includes(isolation))
     throw invalidArgument(`isolation: expected ${ISOLATIONS.join(', ')}, got ${isolation}`);
-  return await openGuard(postgresSource(await chooseDriver(client), options), options);
+  const source = postgresSource(await chooseDriver(client), options);
+  return await openGuard({ ...source, sql: await describeClient(client) }, options);
 }

@@ -4,11 +4,9 @@
  */
 
 import type { EventEmitter } from 'node:events';
-import { controlError } from '../../../guard/contract.ts';
 import { invalidArgument } from '../../../model/errors.ts';
 import type { DriverBridge, Wrap } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
-import { hasTriedToEnd } from '../../orms/index.ts';
 import type { WorkHooks } from '../../work-hooks.ts';
 import { unsuitableClient } from '../errors.ts';
 import type { Answer, Driver, OpenConnection, Query, StatementGate } from '../gate.ts';
@@ -112,12 +110,9 @@ async function transact(
   { tx, hooks }: Pick<OpenConnection, 'tx' | 'hooks'>,
 ): Promise<void> {
   const { opening, closing } = gate.script;
-  const finish = (): undefined => {
-    if (hasTriedToEnd(tx)) throw controlError('commit or rollback');
-  };
   try {
     const answer = await send(['begin', ...opening].join('; '));
-    await gate.lend({ tx, hooks, query: send, answer, isBusy, finish });
+    await gate.lend({ tx, hooks, query: send, answer, isBusy });
     await send([...closing, 'commit'].join('; '));
   } catch (error) {
     await send('rollback').catch(discard);

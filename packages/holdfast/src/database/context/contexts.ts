@@ -1,0 +1,83 @@
+/** Makes the transaction of the work the current one: in the ORM's own context, and in that of the option `context`. */
+import { invalidArgument } from '../../model/errors.ts';
+import type { SqlClient } from '../orms/bridge.ts';
+import { type Foreign, unsuitableLibrary } from '../orms/foreign.ts';
+import type { Transaction } from '../transaction.ts';
+import type { Context, ContextSupport } from './contract.ts';
+import { nestjsClsContext } from './nestjs-cls.ts';
+import { findTransaction, runInScope } from './scope.ts';
+import { typeormTransactionalContext } from './typeorm-transactional.ts';
+
+const closedPools = new WeakSet<object>();
+
+export class Contexts {
+  readonly #pool: object;
+  readonly #orm: ContextSupport | undefined;
+  readonly #given: Context | undefined;
+
+  /** Errors: `invalid-argument`, `unsupported`. */
+  constructor(pool: object, option: unknown, sql: SqlClient | undefined) {
+    this.#pool = pool;
+    this.#orm = sql?.bridge;
+    this.#given = option === undefined ? undefined : this.#recognize(option, sql?.client);
+  }
+
+  get isInUse(): boolean {
+    return Boolean(this.#given ?? this.#orm?.findContext?.());
+  }
+
+  /** A joined call that is within its transaction already keeps its context, which may be that of a savepoint. */
+  enter<T>(transaction: Transaction, work: () => T): T {
+    if (!this.isInUse || findTransaction(this.#pool) === transaction) return work();
+    if (!closedPools.has(this.#pool)) this.#orm?.closeExits();
+    closedPools.add(this.#pool);
+    return this.#run(transaction, work);
+  }
+
+  /** Many clients send a query only when it is awaited, which must happen outside, too. */
+  outside<T>(work: () => T): T {
+    const start = (): T => {
+      const result: Foreign = work();
+      return typeof result?.then === 'function' ? (Promise.resolve(result) as T) : result;
+    };
+    return findTransaction(this.#pool) ? this.#run(undefined, start) : start();
+  }
+
+  /** Proves that each context holds the transaction across an `await`, and can be left. Errors: `unsupported`. */
+  async probe(transaction: Transaction): Promise<void> {
+    const contexts = this.#list();
+    const holds = (context: Context) => context.isCurrent(transaction.tx);
+    const follows = await this.enter(transaction, async () => {
+      await undefined;
+      return this.outside(() => !contexts.some(holds)) && contexts.every(holds);
+    });
+    if (!follows)
+      throw unsuitableLibrary("its async context does not follow the guard's transaction");
+  }
+
+  #list(): Context[] {
+    return [this.#orm?.findContext?.(), this.#given].filter((context) => context !== undefined);
+  }
+
+  #run<T>(transaction: Transaction | undefined, work: () => T): T {
+    const nested = this.#list().reduce(
+      (inner, context) => () => context.run(transaction, inner),
+      work,
+    );
+    return runInScope(this.#pool, transaction, nested);
+  }
+
+  #recognize(option: Foreign, client: unknown): Context {
+    if (option?.initializeTransactionalContext)
+      return typeormTransactionalContext(option, client, (work) => this.outside(work));
+    if (option?.withTransaction) return nestjsClsContext(option);
+    if (option?.run && option.getStore)
+      return {
+        run: (transaction, work) => option.run(transaction?.tx, work),
+        isCurrent: (tx) => option.getStore() === tx,
+      };
+    throw invalidArgument(
+      'context: expected the module typeorm-transactional, the TransactionHost of @nestjs-cls/transactional, or a storage with run(tx, work) and getStore()',
+    );
+  }
+}

@@ -1,0 +1,29 @@
+/** An async context in which code that passes no `tx` finds its transaction. */
+import type { Transaction } from '../transaction.ts';
+
+/**
+ * Where your code finds its current transaction: the module `typeorm-transactional`, the `TransactionHost` of
+ * `@nestjs-cls/transactional`, or an async storage of your own that holds `tx`.
+ */
+export type TransactionContext =
+  | { initializeTransactionalContext: unknown; runOnTransactionCommit: unknown }
+  | { withTransaction: unknown; withoutTransaction: unknown }
+  | { run(tx: unknown, work: () => unknown): unknown; getStore(): unknown };
+
+export interface Context {
+  /**
+   * Calls `work` at once, with this transaction as the current one, or with none. It returns the result untouched,
+   * because a library's own chain of promises would hide the work from the detection of deadlocks.
+   */
+  run<T>(transaction: Transaction | undefined, work: () => T): T;
+  /** Whether the application's code would find this `tx`. */
+  isCurrent(tx: unknown): boolean;
+}
+
+/** What an ORM contributes to implicit transactions. */
+export interface ContextSupport {
+  /** Returns the ORM's own context, if the application uses it. */
+  readonly findContext?: () => Context | undefined;
+  /** Makes the ORM call `refuseExit` before it borrows a connection. It is called once for each pool. */
+  closeExits(): void;
+}

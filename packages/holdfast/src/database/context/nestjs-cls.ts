@@ -1,0 +1,22 @@
+/** The context of `@nestjs-cls/transactional`. Its `TransactionHost` has no public way to take a transaction that exists. */
+import { type Foreign, requireMembers } from '../orms/foreign.ts';
+import type { Context } from './contract.ts';
+import { closeExit, runInScope, setUntilCommit } from './scope.ts';
+
+/** Each propagation that leaves the current transaction calls one of these, with any adapter. */
+const EXITS = ['runWithTransaction', 'withoutTransaction'];
+const closedHosts = new WeakSet<object>();
+
+export function nestjsClsContext(host: Foreign): Context {
+  requireMembers('@nestjs-cls/transactional', host, ['cls.run', 'setTxInstance', ...EXITS]);
+  if (!closedHosts.has(host)) for (const method of EXITS) closeExit(host, host, method);
+  closedHosts.add(host);
+  return {
+    run: (transaction, work) =>
+      host.cls.run({ ifNested: 'inherit' }, () => {
+        setUntilCommit(transaction, (tx) => host.setTxInstance(tx));
+        return runInScope(host, transaction, work);
+      }),
+    isCurrent: (tx) => host.tx === tx,
+  };
+}

@@ -1,0 +1,65 @@
+/**
+ * Knows which work the running code belongs to, so that it cannot leave an implicit transaction by accident. The scope
+ * admits nothing. Only a commit ends it, so the leftover tasks of failed work stay refused.
+ */
+import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
+import { invalidArgument } from '../../model/errors.ts';
+import type { Transaction } from '../transaction.ts';
+
+/** By the owner of the exits: a pool, or a library. Work on one database leaves the others alone. */
+type Scope = ReadonlyMap<object, Transaction | undefined>;
+
+/** Two copies of Holdfast share the storage. Otherwise one would refuse the connections of the other. */
+const STORAGE = Symbol.for('holdfast.database.scope');
+const shared = globalThis as { [STORAGE]?: AsyncLocalStorage<Scope> };
+
+/** The transaction whose work has started the running code. It may have ended. */
+export function findTransaction(owner: object): Transaction | undefined {
+  return shared[STORAGE]?.getStore()?.get(owner);
+}
+
+export function runInScope<T>(
+  owner: object,
+  transaction: Transaction | undefined,
+  work: () => T,
+): T {
+  // A storage slows every promise of the process, so it is used only where a transaction is implicit.
+  if (findTransaction(owner) === transaction) return work();
+  shared[STORAGE] ??= new AsyncLocalStorage();
+  const storage = shared[STORAGE];
+  return storage.run(new Map(storage.getStore()).set(owner, transaction), work);
+}
+
+/** Errors: `invalid-argument`, if the running code belongs to work that has not committed. */
+export function refuseExit(owner: object): void {
+  const transaction = findTransaction(owner);
+  if (!transaction || transaction.hasCommitted) return;
+  throw invalidArgument(
+    'this would run outside the transaction of the work that has started it, where no lock protects it. Use tx or the current transaction, or leave it on purpose with db.outside(() => …)',
+  );
+}
+
+/** Puts `refuseExit` before an async method of one object. */
+export function closeExit(owner: object, target: object, method: string): void {
+  const original = Reflect.get(target, method);
+  Reflect.set(target, method, async function (this: unknown, ...args: unknown[]) {
+    refuseExit(owner);
+    return await original.apply(this, args);
+  });
+}
+
+/** Returns a function that runs its callback in all async contexts of this moment. */
+export function captureContexts(): <T>(work: () => T) => T {
+  const resource = new AsyncResource('holdfast');
+  return (work) => resource.runInAsyncScope(work);
+}
+
+/** Sets a library's current transaction, and clears it after a commit, as the library would. */
+export function setUntilCommit(
+  transaction: Transaction | undefined,
+  set: (tx: unknown) => void,
+): void {
+  set(transaction?.tx);
+  const resume = captureContexts();
+  transaction?.onEnd(() => transaction.hasCommitted && resume(() => set(undefined)));
+}

@@ -1,0 +1,47 @@
+/**
+ * Proves at the opening that `tx` is the transaction, whatever has patched the client. The probe is no work, so the
+ * ORM's subscribers hear of no transaction.
+ */
+import { HoldfastError } from '../../model/errors.ts';
+import type { Database } from '../database.ts';
+import { type Transaction, WAIT_MS } from '../transaction.ts';
+import type { Bridge, SqlClient } from './bridge.ts';
+import { explainTypeError, unsuitableLibrary } from './foreign.ts';
+import { chooseSender } from './senders.ts';
+
+const STATEMENT = 'select 1';
+
+/** Errors: `unsupported`, and those of the database. */
+export async function probeTx(database: Database, sql: SqlClient | undefined): Promise<void> {
+  const { contexts, clock } = database;
+  if (!sql && !contexts.isInUse) return;
+  const probe = async (open: Transaction): Promise<void> => {
+    if (sql) await probeHandles(open, sql.bridge);
+    if (!contexts.isInUse) return;
+    await contexts.probe(open);
+    if (sql?.bridge) await contexts.enter(open, () => probeExit(sql.bridge!));
+  };
+  await database.transact({ isInternal: true }, (open) => {
+    // In a pool of one, a statement that misses the transaction waits for its connection.
+    const giveUp = () => open.abandon(unsuitableLibrary('a statement of its tx got no answer'));
+    open.onEnd(clock.wakeAt(clock.now() + WAIT_MS, giveUp));
+    return open.unlessInterrupted(probe(open).catch(explainTypeError));
+  });
+}
+
+async function probeHandles(open: Transaction, bridge: Bridge | undefined): Promise<void> {
+  for (const handle of [open.tx, ...(bridge?.listHandles?.(open.tx) ?? [])]) {
+    const before = open.statements;
+    await chooseSender(handle)(STATEMENT);
+    if (open.statements === before)
+      throw unsuitableLibrary("a statement of its tx does not reach the guard's transaction");
+  }
+}
+
+async function probeExit(bridge: Bridge): Promise<void> {
+  const isRefused = await bridge.sendToPool(STATEMENT).then(
+    () => false,
+    (error) => HoldfastError.is(error, 'invalid-argument'),
+  );
+  if (!isRefused) throw unsuitableLibrary('its pool cannot be closed to the work');
+}

@@ -1,0 +1,20 @@
+/** Sends a text through the transaction object of any client, with the client's public method for that. */
+import { invalidArgument } from '../../model/errors.ts';
+import type { Foreign } from './foreign.ts';
+import { compile } from './kysely.ts';
+
+/** Returns a function that sends one statement in `tx`. Errors: `invalid-argument`. */
+export function chooseSender(tx: Foreign): (text: string) => unknown {
+  if (tx?.$queryRawUnsafe) return (text) => tx.$queryRawUnsafe(text);
+  if (tx?.unsafe) return (text) => tx.unsafe(text);
+  if (tx?.getExecutor) return (text) => tx.executeQuery(compile(text));
+  if (tx?.sequelize)
+    return async (text) => (await tx.sequelize.query(text, { transaction: tx }))[0];
+  if (tx?.raw) return (text) => tx.raw(text);
+  if (typeof tx?.query === 'function') return (text) => (tx.promise?.() ?? tx).query(text);
+  if (tx?.execute) return (text) => tx.execute(text);
+  if (typeof tx === 'function') return tx;
+  throw invalidArgument(
+    'tx: expected your open transaction, or a function that runs a statement in it and returns its rows',
+  );
+}

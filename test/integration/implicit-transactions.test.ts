@@ -1,0 +1,523 @@
+/** Code that passes no `tx` runs in the guard's transaction, and cannot leave it by accident. */
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { createRequire } from 'node:module';
+import { Propagation } from '@nestjs-cls/transactional';
+import { Transaction } from 'sequelize';
+import { type EntityManager, Repository } from 'typeorm';
+import * as transactional from 'typeorm-transactional';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { deferred } from '../../packages/holdfast/src/base/deferred.ts';
+import { guardMysql } from '../../packages/holdfast/src/database/mysql/index.ts';
+import type { Foreign } from '../../packages/holdfast/src/database/orms/foreign.ts';
+import { guardPostgres } from '../../packages/holdfast/src/database/postgres/index.ts';
+import { type Client, connect } from '../../packages/holdfast/src/index.ts';
+import { ORMS } from '../support/orms/clients.ts';
+import {
+  IMPLICIT_ORMS,
+  openMikroOrmContext,
+  openNestjsCls,
+  openSequelizeCls,
+  openTypeormTransactional,
+} from '../support/orms/implicit.ts';
+import { type Library, openKnex, openTypeorm, type Sale } from '../support/orms/libraries.ts';
+import { CREATE_SALES, MYSQL_ORMS } from '../support/orms/mysql-clients.ts';
+import { hasPostgres } from '../support/postgres-engine.ts';
+import { installed } from '../support/servers/daemon.ts';
+import { startMysql } from '../support/servers/mysql.ts';
+import { startPostgres } from '../support/servers/postgres.ts';
+
+const DATABASES = [
+  {
+    name: 'PostgreSQL',
+    start: () => startPostgres(),
+    guard: guardPostgres,
+    clients: ORMS,
+    table: CREATE_SALES.replace('int auto_increment', 'serial'),
+  },
+  {
+    name: 'MySQL',
+    start: () => startMysql(process.env.HOLDFAST_TEST_MYSQL === 'MySQL' ? 'MySQL' : 'MariaDB'),
+    guard: guardMysql as unknown as typeof guardPostgres,
+    clients: MYSQL_ORMS,
+    table: CREATE_SALES,
+  },
+];
+const INSERT = "insert into sales (seat, customer) values ('1', 'raw')";
+const REFUSED = 'db.outside';
+const NO = /^no$/;
+const fail = () => Promise.reject(new Error('no'));
+const saleTo = (customer: string): Sale => ({ seat: '1', customer });
+
+type Opened = Library<Foreign> & { options?: object };
+type Open<L> = (url: string, poolSize: number) => L | Promise<L>;
+
+describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $name', (database) => {
+  let server: Awaited<ReturnType<typeof database.start>>;
+  let admin: Library;
+  let hf: Client;
+  const log = vi.fn();
+
+  beforeAll(async () => {
+    server = await database.start();
+    admin = openKnex(server.url, 1);
+    await admin.raw(admin.client, database.table);
+    hf = await connect('memory:', { log });
+  });
+  afterAll(async () => {
+    await Promise.all([hf?.close(), admin?.close()]);
+    await server?.stop();
+  });
+
+  const customers = async () =>
+    ((await admin.find(admin.client, '1')) as Sale[]).map(({ customer }) => customer).sort();
+
+  async function openOrm<L extends Opened>(open: Open<L>, poolSize = 5): Promise<L> {
+    await admin.raw(admin.client, 'delete from sales');
+    const orm = await open(server.url, poolSize);
+    onTestFinished(async () => void (await orm.close()));
+    return orm;
+  }
+
+  async function openGuard<L extends Opened>(orm: L, options = orm.options) {
+    const db = await database.guard<L['client']>(orm.client, { hf, ...options });
+    onTestFinished(() => db.close());
+    return db;
+  }
+
+  async function setUp<L extends Opened>(open: Open<L>, poolSize?: number) {
+    const orm = await openOrm(open, poolSize);
+    const db = await openGuard(orm);
+    const sell = async (customer: string) => void (await orm.sell(undefined, saleTo(customer)));
+    return { orm, db, sell };
+  }
+
+  /** The pool has one connection, so an exit that is refused too late would hang. */
+  async function expectRefused<L extends Opened>(
+    open: Open<L>,
+    list: (orm: L) => (() => PromiseLike<unknown>)[],
+  ): Promise<void> {
+    const { orm, db } = await setUp(open, 1);
+    const exits = list(orm);
+    for (const exit of exits)
+      await expect(db.withLock('a', exit, { timeLimit: '10s' })).rejects.toThrow(REFUSED);
+    expect(await customers()).toEqual([]);
+    for (const exit of exits) await exit();
+    expect(await customers(), 'control').toHaveLength(exits.length);
+  }
+
+  function testContext(open: Open<Opened>): void {
+    it('commits and rolls back with each kind of work', async () => {
+      const { db, sell } = await setUp(open);
+      const id = () => `${Math.random()}`;
+      const kinds: ((work: () => Promise<void>) => Promise<unknown>)[] = [
+        (work) => db.withLock('a', work),
+        (work) => hf.lock('a').run((grant) => db.enter(grant, work)),
+        (work) => db.once(id(), work),
+        (work) => db.job(id(), (job) => job.commit(1, work)),
+        (store) => db.effect(id(), { call: () => 1, store }),
+        (work) => db.schedule(id(), '0 0 1 1 *', work).run(),
+      ];
+      let failures = 0;
+      for (const run of kinds) {
+        await run(() => sell('ann'));
+        await run(() => sell('bob').then(() => fail().finally(() => failures++))).catch(() => {});
+      }
+      expect(failures).toBe(kinds.length);
+      expect(await customers()).toEqual(kinds.map(() => 'ann'));
+    });
+
+    it('keeps an audit row and a nested call of work that fails', async () => {
+      const { db, sell } = await setUp(open);
+      const failing = db.withLock('a', async (tx) => {
+        await Promise.all([db.outside(() => sell('audit')), sell('beside')]);
+        await db.withLock('b', async () => {
+          await db.withLock('c', () => sell('joined'), { tx });
+          await sell('nested');
+        });
+        await db.once(`${Math.random()}`, () => sell('once'));
+        await sell('after').then(fail);
+      });
+      await expect(failing).rejects.toThrow(NO);
+      expect(await customers()).toEqual(['audit', 'nested', 'once']);
+    });
+
+    it("separates parallel calls within the application's transaction", async () => {
+      const { orm, db, sell } = await setUp(open);
+      const begun = [deferred<void>(), deferred<void>()];
+      const both = Promise.all(begun.map(({ promise }) => promise));
+      const work = (index: number, customer: string) => {
+        begun[index]!.resolve();
+        return both.then(() => sell(customer));
+      };
+      const outer = orm.transact(async () => {
+        await Promise.all([
+          db.withLock('a', () => work(0, 'ann')),
+          expect(db.withLock('b', () => work(1, 'bob').then(fail))).rejects.toThrow(NO),
+          both.then(() => sell('outer')),
+        ]);
+        await fail();
+      });
+      await expect(outer).rejects.toThrow(NO);
+      expect(await customers()).toEqual(['ann']);
+    });
+
+    it('leaves other requests alone while the pool is full', async () => {
+      const { db, sell } = await setUp(open, 2);
+      const requests = Array.from({ length: 20 }, (_, i) => [
+        expect(db.withLock(`a${i}`, () => sell('bob').then(fail))).rejects.toThrow(NO),
+        sell('ann').then(() => sell('ann')),
+      ]);
+      await Promise.all(requests.flat());
+      expect(await customers()).toEqual(Array(40).fill('ann'));
+    });
+
+    it('refuses the leftover tasks of failed work', async () => {
+      const { orm, db, sell } = await setUp(open);
+      const ended = deferred<void>();
+      let tasks: Promise<unknown>[] = [];
+      const failing = db.withLock('a', () => {
+        const writes = [() => sell('ann'), () => orm.transact(() => sell('bob'))];
+        tasks = writes.map((write) => ended.promise.then(write));
+        return fail();
+      });
+      await expect(failing).rejects.toThrow(NO);
+      ended.resolve();
+      await Promise.all(tasks.map((task) => expect(task).rejects.toThrow()));
+      expect(await customers()).toEqual([]);
+    });
+
+    it('lets a task begin its own transaction after the commit', async () => {
+      const { orm, db, sell } = await setUp(open);
+      const ended = deferred<void>();
+      const { task } = await db.withLock('a', () => ({
+        task: ended.promise.then(() => orm.transact(() => sell('ann'))),
+      }));
+      ended.resolve();
+      await task;
+      expect(await customers()).toEqual(['ann']);
+    });
+
+    it('finds a call that waits for its own caller', async () => {
+      const { db } = await setUp(open);
+      const inner = async () => await db.withLock('a', () => {}, { wait: '10s' });
+      await expect(db.withLock('a', inner)).rejects.toMatchObject({ code: 'deadlock' });
+    });
+
+    it('logs no warning about an untouched tx', async () => {
+      log.mockClear();
+      const { db, sell } = await setUp(open);
+      await db.withLock('a', () => sell('ann'));
+      expect(JSON.stringify(log.mock.calls)).not.toMatch(/\btx\b/);
+      await db.withLock('a', () => {});
+      expect(JSON.stringify(log.mock.calls), 'control').toMatch(/\btx\b/);
+    });
+  }
+
+  describe.each(Object.keys(IMPLICIT_ORMS).filter((name) => name !== 'typeorm-transactional'))(
+    '%s',
+    (name) => testContext(IMPLICIT_ORMS[name]!),
+  );
+
+  // The first driver is the library's default, and its manual recommends the second.
+  describe.each(['CLS_HOOKED', 'AUTO'] as const)('TypeORM, typeorm-transactional, %s', (driver) => {
+    beforeAll(() => {
+      delete createRequire(import.meta.url)('typeorm-transactional/dist/storage').storage.driver;
+      const storageDriver = transactional.StorageDriver[driver];
+      transactional.initializeTransactionalContext({ storageDriver });
+    });
+
+    testContext(openTypeormTransactional);
+
+    it('keeps the repositories of tx in its transaction, also without `context`', async () => {
+      const orm = await openOrm(openTypeormTransactional);
+      const db = await openGuard(orm, {} as never);
+      class Custom extends Repository<Sale> {}
+      const custom = new Custom(orm.sales, orm.client.manager);
+      const extended = orm.injected.extend({});
+      const work = async (tx: EntityManager) => {
+        const repositories: Record<string, Repository<Foreign>> = {
+          plain: tx.getRepository(orm.sales),
+          tree: tx.getTreeRepository(orm.sales),
+          extend: tx.getRepository(orm.sales).extend({}).extend({}),
+          injected: tx.withRepository(orm.injected),
+          extended: tx.withRepository(extended),
+          custom: tx.withRepository(custom),
+        };
+        for (const [name, repository] of Object.entries(repositories)) {
+          await repository.save(saleTo(name));
+          await repository.createQueryBuilder().insert().values(saleTo(name)).execute();
+        }
+        await orm.injected.save(saleTo('control')).then(fail);
+      };
+      const run = () => expect(db.withLock('a', work)).rejects.toThrow(NO);
+      await run();
+      await orm.transact(run);
+      expect(await customers()).toEqual(['control', 'control']);
+    });
+
+    it('refuses the exits', () =>
+      expectRefused(openTypeormTransactional, ({ client, injected, connectionName }) => [
+        () => client.transaction((tx) => tx.query(INSERT)),
+        () => client.createEntityManager().save('sales', saleTo('ann')),
+        ...(['REQUIRES_NEW', 'NOT_SUPPORTED', 'NESTED'] as const).map((name) =>
+          transactional.wrapInTransaction(() => injected.save(saleTo(name)), {
+            connectionName,
+            propagation: transactional.Propagation[name],
+          }),
+        ),
+      ]));
+
+    it('runs the hooks after the real outcome, and lets them write', async () => {
+      const { orm, db, sell } = await setUp(openTypeormTransactional, 1);
+      const seen: unknown[] = [];
+      const work = (customer: string) => {
+        transactional.runOnTransactionCommit(() => sell(`commit of ${customer}`));
+        transactional.runOnTransactionRollback(() => sell(`rollback of ${customer}`));
+        transactional.runOnTransactionComplete((error) => seen.push(error?.message));
+        return sell(customer);
+      };
+      await db.withLock('a', () => work('ann'));
+      await expect.poll(customers, { timeout: 20_000 }).toEqual(['ann', 'commit of ann']);
+      orm.client.subscribers.push({
+        beforeTransactionCommit: vi.fn().mockImplementationOnce(fail),
+      });
+      await expect(db.withLock('a', () => work('bob'))).rejects.toThrow(NO);
+      await expect
+        .poll(customers, { timeout: 20_000 })
+        .toEqual(['ann', 'commit of ann', 'rollback of bob']);
+      expect(seen).toEqual([undefined, 'no']);
+    });
+  });
+
+  it('@nestjs-cls/transactional refuses the exits', () =>
+    expectRefused(openNestjsCls, ({ client, options: { context: host } }) => [
+      () => host.withTransaction(Propagation.RequiresNew, () => host.tx.query(INSERT)),
+      () => host.withTransaction(Propagation.NotSupported, () => host.tx.query(INSERT)),
+      () => client.transaction((tx) => tx.query(INSERT)),
+      () => client.query(INSERT),
+    ]));
+
+  it('@nestjs-cls/transactional refuses its own exits with Prisma, whose pool stays open', () =>
+    expectRefused(
+      async (url, poolSize) => {
+        const { TransactionHost } = await import('@nestjs-cls/transactional');
+        const orm = await database.clients.Prisma!(url, poolSize);
+        const context = new TransactionHost<Foreign>({
+          getFallbackInstance: () => orm.client,
+          wrapWithTransaction: (_: unknown, work: Foreign, setTx: Foreign) =>
+            orm.transact((tx) => work(setTx(tx))),
+        } as Foreign);
+        return { ...orm, options: { context } };
+      },
+      ({ raw, options: { context: host } }) =>
+        [Propagation.RequiresNew, Propagation.NotSupported].map(
+          (propagation) => () =>
+            host.withTransaction(propagation, async () => raw(host.tx, INSERT)),
+        ),
+    ));
+
+  describe('Sequelize', () => {
+    it('refuses the exits', () =>
+      expectRefused(openSequelizeCls, ({ client }) => [
+        () => client.query(INSERT, { transaction: null }),
+        () => client.models.sales!.create({ ...saleTo('ann') }, { transaction: null }),
+        () =>
+          client.transaction({ isolationLevel: Transaction.ISOLATION_LEVELS.SERIALIZABLE }, () =>
+            client.query(INSERT),
+          ),
+      ]));
+
+    it('rolls inner transactions back with the work', async () => {
+      const { orm, db, sell } = await setUp(openSequelizeCls);
+      const hook = vi.fn();
+      const failing = db.withLock('a', async () => {
+        await orm.client.transaction(() => sell('managed'));
+        const transaction = await orm.client.transaction();
+        transaction.afterCommit(hook);
+        await orm.client.query(INSERT, { transaction });
+        await transaction.commit().then(fail);
+      });
+      await expect(failing).rejects.toThrow(NO);
+      expect(await customers()).toEqual([]);
+      expect(hook).not.toHaveBeenCalled();
+    });
+
+    it('undoes all of a failed inner transaction, and nothing else', async () => {
+      const { orm, db, sell } = await setUp(openSequelizeCls, 1);
+      const seen: string[][] = [];
+      const service = (customer: string, next?: () => Promise<unknown>) =>
+        orm.client.transaction(async (tx) => {
+          tx.afterCommit(async () => void seen.push(await customers()));
+          await sell(customer).then(next);
+        });
+      await db.withLock('a', async () => {
+        await expect(service('cy', () => service('dan').then(fail))).rejects.toThrow(NO);
+        await Promise.all([service('ann'), service('bob')]);
+      });
+      expect(seen).toEqual(Array(2).fill(['ann', 'bob']));
+    });
+
+    it('fails if an inner rollback has undone the write of a parallel task', async () => {
+      const { orm, db, sell } = await setUp(openSequelizeCls);
+      const failing = db.withLock('a', async () => {
+        await sell('ann');
+        const inner = await orm.client.transaction();
+        await sell('bob');
+        await inner.rollback();
+      });
+      await expect(failing).rejects.toThrow('one after the other');
+      expect(await customers()).toEqual([]);
+    });
+  });
+
+  describe('MikroORM', () => {
+    const insertRaw = (builder: Foreign) =>
+      builder.raw?.(INSERT) ?? builder.insertInto('sales').values(saleTo('raw')).execute();
+    const builderOf = (em: Foreign) => em.getKnex?.() ?? em.getKysely?.() ?? em.getClient();
+
+    it('refuses the exits', () =>
+      expectRefused(openMikroOrmContext, ({ client: { em }, sales }) => [
+        () => em.fork().insert(sales, saleTo('ann')),
+        () => em.fork().transactional((inner) => inner.execute(INSERT)),
+        () => em.getConnection().execute(INSERT),
+        () => insertRaw(builderOf(em.fork())),
+      ]));
+
+    it('keeps the query builder of tx in its transaction', async () => {
+      const { db } = await setUp(openMikroOrmContext);
+      const work = async (tx: Foreign) => {
+        for (const owner of [tx, tx.fork(), tx.getConnection()]) await insertRaw(builderOf(owner));
+      };
+      await expect(db.withLock('a', (tx) => work(tx).then(fail))).rejects.toThrow(NO);
+      expect(await customers()).toEqual([]);
+      await db.withLock('a', work);
+      expect(await customers()).toHaveLength(3);
+    });
+  });
+
+  it.each(Object.keys(database.clients))(
+    "an application's storage holds the tx of %s",
+    async (name) => {
+      const orm = await openOrm<Opened>(database.clients[name]!);
+      const context = new AsyncLocalStorage();
+      const db = await openGuard(orm, { context });
+      const sell = (customer: string) =>
+        orm.sell(context.getStore() ?? orm.client, saleTo(customer));
+      const failing = db.withLock('a', async () => {
+        await db.outside(() => sell('audit'));
+        await db.withLock('b', () => sell('nested'));
+        await sell('bob').then(fail);
+      });
+      await expect(failing).rejects.toThrow(NO);
+      expect(await customers()).toEqual(['audit', 'nested']);
+    },
+  );
+
+  describe('opening', () => {
+    /** Changes each result of a method. */
+    function alter(owner: Foreign, method: string, change: (result: Foreign) => unknown): void {
+      const original = owner[method];
+      owner[method] = function (...args: unknown[]) {
+        const result = original.apply(this, args);
+        change(result);
+        return result;
+      };
+    }
+    const alterRunner = (change: (runner: Foreign, source: Foreign) => unknown) => (orm: Foreign) =>
+      alter(orm.client, 'createQueryRunner', (runner) => change(runner, orm.client));
+    const toPool = (target: Foreign, source: Foreign) =>
+      Object.assign(target, { query: (text: string) => source.query(text) });
+
+    it.each<[string, Open<Opened>, (orm: Foreign) => unknown]>([
+      [
+        'a manager of TypeORM that uses the pool',
+        openTypeorm,
+        alterRunner(({ manager }, source) => toPool(manager, source)),
+      ],
+      [
+        'a repository of TypeORM that uses the pool',
+        openTypeorm,
+        alterRunner(({ manager }, source) =>
+          alter(manager, 'withRepository', (repository) => toPool(repository, source)),
+        ),
+      ],
+      [
+        'TypeORM without the depth of its transactions',
+        openTypeorm,
+        alterRunner((runner) => delete runner.transactionDepth),
+      ],
+      [
+        'TypeORM without its way to lend a connection',
+        openTypeorm,
+        ({ client }) => Object.assign(client.driver, { obtainMasterConnection: undefined }),
+      ],
+      [
+        'typeorm-transactional with other hooks',
+        openTypeormTransactional,
+        ({ options }) =>
+          Object.assign(options, { context: { ...transactional, runOnTransactionCommit() {} } }),
+      ],
+      [
+        'a TransactionHost that ignores the transaction',
+        openNestjsCls,
+        ({ options }) => Object.assign(options.context, { setTxInstance() {} }),
+      ],
+      [
+        'a TransactionHost without an internal',
+        openNestjsCls,
+        ({ options }) => Object.assign(options.context, { runWithTransaction: undefined }),
+      ],
+      [
+        'Sequelize without hooks',
+        openSequelizeCls,
+        ({ client }) => Object.assign(client, { runHooks() {} }),
+      ],
+      [
+        'MikroORM whose global manager ignores the context',
+        openMikroOrmContext,
+        ({ client }) =>
+          alter(client.em, 'fork', (em) =>
+            Object.assign(em, { transactional: (work: Foreign) => work(em) }),
+          ),
+      ],
+      [
+        'a storage that forgets the transaction',
+        openKnex,
+        (orm) => {
+          const run = (_: unknown, work: () => unknown) => work();
+          orm.options = { context: { run, getStore: () => orm.client } };
+        },
+      ],
+    ])('refuses %s', async (_, open, sabotage) => {
+      const orm = await openOrm(open);
+      sabotage(orm);
+      await expect(openGuard(orm)).rejects.toMatchObject({ code: 'unsupported' });
+    });
+
+    it('names the remedy for a wrong context', async () => {
+      const orm: Opened = await openOrm(openTypeorm);
+      await expect(openGuard(orm, { context: {} })).rejects.toThrow('TransactionHost');
+      await expect(openGuard(orm, { context: transactional })).rejects.toThrow(
+        'addTransactionalDataSource',
+      );
+    });
+
+    it('tells the subscribers of TypeORM and MikroORM nothing', async () => {
+      const heard = vi.fn();
+      const subscriber = {
+        beforeFlush: heard,
+        beforeTransactionStart: heard,
+        afterTransactionCommit: heard,
+        afterTransactionRollback: heard,
+      };
+      const typeorm = await openOrm(openTypeormTransactional);
+      const mikroOrm = await openOrm(openMikroOrmContext);
+      typeorm.client.subscribers.push(subscriber);
+      mikroOrm.client.em.getEventManager().registerSubscriber(subscriber);
+      const guards = [await openGuard<Opened>(typeorm), await openGuard<Opened>(mikroOrm)];
+      expect(heard).not.toHaveBeenCalled();
+      for (const db of guards) await db.withLock('a', () => {});
+      expect(heard, 'control').toHaveBeenCalledTimes(5);
+    });
+  });
+});
