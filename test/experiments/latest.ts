@@ -23,6 +23,11 @@ import { installProgram } from './support/conda.ts';
 const STEP_MS_MAX = 480_000;
 const SUITES = {
   'prove orms': ['scripts/run.mjs', 'prove', 'orms', '--installed'],
+  'the tests of implicit transactions': [
+    'node_modules/vitest/vitest.mjs',
+    'run',
+    'implicit-transactions',
+  ],
   'the tests of the Redis clients': [
     'node_modules/vitest/vitest.mjs',
     'run',
@@ -50,7 +55,7 @@ async function run(context: Context): Promise<Report> {
   for (const file of listFiles(join(copy.folder, 'node_modules/knex/lib')))
     writeFileSync(file, readFileSync(file, 'utf8').replace(/\bacquireConnection\b/g, 'borrow'));
   const { hasPassed, output } = await copy.run('node', [...SUITES['prove orms'], '--clients=Knex']);
-  const failure = output.match(/\S*acquireConnection is not a function/)?.[0];
+  const failure = output.match(/Knex has no acquireConnection/)?.[0];
   const broke = !hasPassed && failure !== undefined;
   return { ok: ok && broke, results, control: { broke, 'with a changed Knex': failure ?? output } };
 }

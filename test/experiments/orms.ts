@@ -117,7 +117,8 @@ export const experiment: Experiment = {
     );
     if (context.long) add('tests: ', runTests(context));
     if (!clients) add('', await proveStores(context));
-    if (!clients && !installed) add('Prisma 6, MikroORM 7: ', await proveOtherMajors(context));
+    if (!clients && !installed)
+      add('Prisma 6, MikroORM 7, TypeORM 0.3: ', await proveOtherMajors(context));
     return total;
   },
 };
@@ -161,11 +162,12 @@ function runTests({ options, log }: Context): Report {
     PostgreSQL: run(
       '',
       'database/orms',
+      'implicit-transactions',
       'database/postgres/transaction.test',
       'database/postgres/with-lock.test',
     ),
     MariaDB: run('MariaDB', 'database/mysql'),
-    MySQL: run('MySQL', 'database/mysql'),
+    MySQL: run('MySQL', 'database/mysql', 'implicit-transactions'),
   };
   return { ok: Object.values(results).every(Boolean), results, control: {} };
 }

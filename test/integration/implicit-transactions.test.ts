@@ -25,6 +25,7 @@ import { hasPostgres } from '../support/postgres-engine.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { startMysql } from '../support/servers/mysql.ts';
 import { startPostgres } from '../support/servers/postgres.ts';
+import { eventually } from '../support/waiting.ts';
 
 const DATABASES = [
   {
@@ -32,6 +33,8 @@ const DATABASES = [
     start: () => startPostgres(),
     guard: guardPostgres,
     clients: ORMS,
+    sleep: 'select pg_sleep(100)',
+    sleepers: "pg_stat_activity where wait_event = 'PgSleep'",
     table: CREATE_SALES.replace('int auto_increment', 'serial'),
   },
   {
@@ -39,6 +42,8 @@ const DATABASES = [
     start: () => startMysql(process.env.HOLDFAST_TEST_MYSQL === 'MySQL' ? 'MySQL' : 'MariaDB'),
     guard: guardMysql as unknown as typeof guardPostgres,
     clients: MYSQL_ORMS,
+    sleep: 'select sleep(100)',
+    sleepers: "information_schema.processlist where state = 'User sleep'",
     table: CREATE_SALES,
   },
 ];
@@ -113,7 +118,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
         (work) => db.withLock('a', work),
         (work) => hf.lock('a').run((grant) => db.enter(grant, work)),
         (work) => db.once(id(), work),
-        (work) => db.job(id(), (job) => job.commit(1, work)),
+        (work) => db.job(id(), (job) => job.commit(1, work), { retries: 0 }),
         (store) => db.effect(id(), { call: () => 1, store }),
         (work) => db.schedule(id(), '0 0 1 1 *', work).run(),
       ];
@@ -124,6 +129,40 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       }
       expect(failures).toBe(kinds.length);
       expect(await customers()).toEqual(kinds.map(() => 'ann'));
+    });
+
+    it('refuses the writes of a holder that has lost its lock', async () => {
+      const { orm, db, sell } = await setUp(open);
+      const grant = await hf.lock('a').acquire();
+      const [begun, replaced] = [deferred<void>(), deferred<void>()];
+      const stale = db.enter(grant, async () => {
+        begun.resolve();
+        await replaced.promise;
+        await Promise.allSettled([sell('old'), orm.transact(() => sell('old'))]);
+      });
+      await begun.promise;
+      await grant.release();
+      await db.withLock('a', () => sell('new')).finally(replaced.resolve);
+      await expect(stale).rejects.toThrow();
+      expect(await customers()).toEqual(['new']);
+    });
+
+    it('cancels a statement when the work itself aborts the call', async () => {
+      const { orm, db } = await setUp(open);
+      const controller = new AbortController();
+      const sleepers = async () =>
+        (await (admin.client as Foreign).fromRaw(database.sleepers)).length;
+      const work = () =>
+        Promise.all([
+          orm.raw(undefined, database.sleep),
+          eventually(async () => (await sleepers()) > 0, 'the statement', 20_000).then(() =>
+            controller.abort(),
+          ),
+        ]);
+      await expect(db.withLock('a', work, { signal: controller.signal })).rejects.toMatchObject({
+        code: 'cancelled',
+      });
+      await expect.poll(sleepers, { timeout: 20_000 }).toBe(0);
     });
 
     it('keeps an audit row and a nested call of work that fails', async () => {
@@ -238,7 +277,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
         const repositories: Record<string, Repository<Foreign>> = {
           plain: tx.getRepository(orm.sales),
           tree: tx.getTreeRepository(orm.sales),
-          extend: tx.getRepository(orm.sales).extend({}).extend({}),
+          extend: tx.getRepository(orm.sales).extend({}).extend<object>({}),
           injected: tx.withRepository(orm.injected),
           extended: tx.withRepository(extended),
           custom: tx.withRepository(custom),
@@ -266,6 +305,23 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
           }),
         ),
       ]));
+
+    it.runIf(database.name === 'PostgreSQL')('calls a lost commit no rollback', async () => {
+      const { orm, db } = await setUp(openTypeormTransactional);
+      const [hook, completed] = [vi.fn(), deferred<unknown>()];
+      const lost = db.withLock('a', () => {
+        transactional.runOnTransactionCommit(hook);
+        transactional.runOnTransactionRollback(hook);
+        transactional.runOnTransactionComplete(completed.resolve);
+        // PostgreSQL runs the query of such a cursor during the commit.
+        return orm.client.query(
+          'declare last cursor with hold for select pg_terminate_backend(pg_backend_pid()), pg_sleep(9)',
+        );
+      });
+      await expect(lost).rejects.toMatchObject({ outcome: 'unknown' });
+      expect(await completed.promise).toMatchObject({ outcome: 'unknown' });
+      expect(hook).not.toHaveBeenCalled();
+    });
 
     it('runs the hooks after the real outcome, and lets them write', async () => {
       const { orm, db, sell } = await setUp(openTypeormTransactional, 1);
@@ -377,7 +433,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
 
     it('refuses the exits', () =>
       expectRefused(openMikroOrmContext, ({ client: { em }, sales }) => [
-        () => em.fork().insert(sales, saleTo('ann')),
+        () => em.fork().insert(sales, { ...saleTo('ann') }),
         () => em.fork().transactional((inner) => inner.execute(INSERT)),
         () => em.getConnection().execute(INSERT),
         () => insertRaw(builderOf(em.fork())),

@@ -1,6 +1,6 @@
 /**
- * Runs the experiment with Prisma 6 and MikroORM 7, on Node.js 24. They cannot be installed beside the pinned majors, so
- * they get a copy of the sources below `.cache`, where Node.js still finds all other packages.
+ * Runs the experiment with Prisma 6, MikroORM 7 and TypeORM 0.3, on Node.js 24. They cannot be installed beside the
+ * pinned majors, so they get a copy of the sources below `.cache`, where Node.js still finds all other packages.
  */
 import { execFile } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -10,17 +10,20 @@ import type { Context, Report } from '../../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
 import { installProgram } from '../support/conda.ts';
 
-const [PRISMA, MIKRO_ORM] = ['6.19.3', '7.2.16'];
+const [PRISMA, MIKRO_ORM, TYPEORM] = ['6.19.3', '7.2.16', '0.3.31'];
 const PACKAGES = [
   ...['prisma', '@prisma/client', '@prisma/adapter-pg', '@prisma/adapter-mariadb'].map(
     (name) => `${name}@${PRISMA}`,
   ),
   ...['core', 'postgresql', 'mysql'].map((name) => `@mikro-orm/${name}@${MIKRO_ORM}`),
+  `typeorm@${TYPEORM}`,
+  // This library patches the TypeORM that is installed beside it.
+  'typeorm-transactional@0.5.0',
 ];
 const STEP_MS_MAX = 600_000;
 
 export async function proveOtherMajors({ log, long }: Context): Promise<Report> {
-  const cwd = resolve(`.cache/orms-${PRISMA}-${MIKRO_ORM}`);
+  const cwd = resolve(`.cache/orms-${PRISMA}-${MIKRO_ORM}-${TYPEORM}`);
   const node = installProgram(resolve('.cache/runtimes'), 'nodejs=24', 'node');
   const env = { ...process.env, PATH: [dirname(node), process.env.PATH].join(delimiter) };
   const run = (program: string, args: string[]) =>
@@ -58,10 +61,10 @@ export async function proveOtherMajors({ log, long }: Context): Promise<Report> 
     'prove',
     'orms',
     '--clients',
-    'Prisma,MikroORM',
+    'Prisma,MikroORM,TypeORM',
     '--json',
     // The tests of the drivers break connections in a pool of one, which Prisma 6 never replaces.
-    ...(long ? ['--long', '--tests', 'MikroORM'] : []),
+    ...(long ? ['--long', '--tests', 'MikroORM,TypeORM'] : []),
   ];
   const { stdout, stderr } = await run(node, [...SOURCE_FLAGS, ...args]).catch((error) => error);
   const line = String(stdout).match(/^\{"name".*/m)?.[0];

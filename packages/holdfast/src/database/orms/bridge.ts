@@ -14,7 +14,7 @@ export type Wrap = (connection: Foreign, transact: Transact) => Promise<unknown>
 
 export type Transact = (tx: Foreign, hooks?: WorkHooks) => Promise<void>;
 
-interface Library extends ContextSupport {
+interface Library {
   /** Undefined for other databases and drivers. */
   readonly driver: 'pg' | 'mysql2' | undefined;
   /** Identifies the pool. */
@@ -25,6 +25,10 @@ interface Library extends ContextSupport {
   /** Whether the library remembers which objects it has saved, and would not save them again after a rollback. */
   readonly tracksChanges?: boolean | undefined;
   readonly wrap: Wrap;
+}
+
+/** What the guard needs to keep statements in their transaction, and to prove that at the opening. */
+interface Checks extends ContextSupport {
   /** Fails with `unsupported` if the library lacks an internal that the bridge uses. */
   checkInternals(): void;
   /** For the opening probe: what else `tx` hands out that can send a statement. */
@@ -43,7 +47,7 @@ export interface KyselyBridge extends Library {
   provide<T>(use: (connection: Foreign) => Promise<T>): Promise<T>;
 }
 
-export type Bridge = DriverBridge | KyselyBridge;
+export type Bridge = (DriverBridge | KyselyBridge) & Checks;
 
 /** The user's client of PostgreSQL or MySQL. Drivers, Drizzle and Prisma have no bridge. */
 export interface SqlClient {

@@ -1,10 +1,10 @@
 /** The bridge to Knex. */
 import { closeExit } from '../context/scope.ts';
-import type { DriverBridge } from './bridge.ts';
+import type { Bridge } from './bridge.ts';
 import { type Foreign, requireMembers } from './foreign.ts';
 import { refuseEnd } from './work.ts';
 
-export function knexBridge(knex: Foreign): DriverBridge {
+export function knexBridge(knex: Foreign): Bridge {
   const { client } = knex;
   return {
     driver: (['pg', 'mysql2'] as const).find((name) => name === client.driverName),

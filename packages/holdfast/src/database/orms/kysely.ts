@@ -1,6 +1,6 @@
 /** The bridge to Kysely. */
 import { closeExit } from '../context/scope.ts';
-import type { KyselyBridge } from './bridge.ts';
+import type { Bridge } from './bridge.ts';
 import { type Foreign, requireMembers } from './foreign.ts';
 
 /** Adding a plugin makes Kysely create a separate executor, which the guard may change. */
@@ -9,12 +9,12 @@ const NO_CHANGE = {
   transformResult: async ({ result }: Foreign) => result,
 };
 /** Kysely hides its dialect, but shows how that writes a name and a parameter. */
-const DRIVERS: Readonly<Record<string, KyselyBridge['driver']>> = {
+const DRIVERS: Readonly<Record<string, Bridge['driver']>> = {
   'select $1 as "a"': 'pg',
   'select ? as `a`': 'mysql2',
 };
 
-export function kyselyBridge(db: Foreign): KyselyBridge {
+export function kyselyBridge(db: Foreign): Bridge {
   const sample = db.withoutPlugins().selectNoFrom((build: Foreign) => build.val(1).as('a'));
   const executor = db.getExecutor();
   return {

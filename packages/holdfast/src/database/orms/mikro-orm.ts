@@ -6,7 +6,7 @@ import { controlError } from '../../guard/contract.ts';
 import type { Context } from '../context/contract.ts';
 import { captureContexts } from '../context/scope.ts';
 import type { WorkHooks } from '../work-hooks.ts';
-import type { Bridge, KyselyBridge, Transact } from './bridge.ts';
+import type { Bridge, Transact } from './bridge.ts';
 import { type Foreign, requireMembers, unsuitableLibrary } from './foreign.ts';
 import { knexBridge } from './knex.ts';
 import { bindKysely, kyselyBridge } from './kysely.ts';
@@ -47,7 +47,7 @@ export async function mikroOrmBridge(em: Foreign): Promise<Bridge | undefined> {
 }
 
 /** MikroORM needs the savepoints of a transaction that is controlled by hand. */
-function bridgeVersion7(em: Foreign, source: Foreign): KyselyBridge {
+function bridgeVersion7(em: Foreign, source: Foreign): Bridge {
   const db = source.getClient();
   return {
     ...kyselyBridge(db),

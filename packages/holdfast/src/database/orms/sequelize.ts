@@ -1,16 +1,16 @@
 /** The bridge to Sequelize. The work gets a `Transaction`, which is also that of its context under `Sequelize.useCLS`. */
 
-import type { DriverBridge } from './bridge.ts';
+import type { Bridge } from './bridge.ts';
 import { type Foreign, requireMembers } from './foreign.ts';
 import { closeExits, findContext } from './sequelize-cls.ts';
 import { refuseEnd } from './work.ts';
 
-const DRIVERS: Readonly<Record<string, DriverBridge['driver']>> = {
+const DRIVERS: Readonly<Record<string, Bridge['driver']>> = {
   postgres: 'pg',
   mysql: 'mysql2',
 };
 
-export function sequelizeBridge(sequelize: Foreign): DriverBridge {
+export function sequelizeBridge(sequelize: Foreign): Bridge {
   const manager = sequelize.connectionManager;
   return {
     driver: DRIVERS[sequelize.getDialect()],

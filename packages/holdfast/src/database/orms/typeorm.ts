@@ -1,11 +1,11 @@
 /** The bridge to a `DataSource` of TypeORM. The work gets the `EntityManager` of a query runner. */
 import { invalidArgument } from '../../model/errors.ts';
 import { closeExit } from '../context/scope.ts';
-import type { DriverBridge } from './bridge.ts';
+import type { Bridge } from './bridge.ts';
 import { type Foreign, requireMembers } from './foreign.ts';
 import { transactWithEvents } from './work.ts';
 
-const DRIVERS: Readonly<Record<string, DriverBridge['driver']>> = {
+const DRIVERS: Readonly<Record<string, Bridge['driver']>> = {
   postgres: 'pg',
   mysql: 'mysql2',
   mariadb: 'mysql2',
@@ -19,7 +19,7 @@ const REPOSITORY_METHODS = [
   'getCustomRepository',
 ];
 
-export function typeormBridge(source: Foreign): DriverBridge {
+export function typeormBridge(source: Foreign): Bridge {
   if (!source.isInitialized)
     throw invalidArgument('await dataSource.initialize() before you open the guard');
   const { driver, options } = source;
