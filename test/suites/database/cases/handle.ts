@@ -1,5 +1,6 @@
 /** The one object: its options, its client, its console, and its end. */
 import assert from 'node:assert/strict';
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { openMemoryEngine } from '../../../../packages/holdfast/src/engine/memory.ts';
 import { connect } from '../../../../packages/holdfast/src/index.ts';
 import {
@@ -35,6 +36,15 @@ export const HANDLE_CASES: Case[] = [
       await db.close();
       assert.equal(grant.held, false);
       await fails(db.withLock('one', selling('late')), 'closed');
+    },
+    async "the application's storage holds tx, except in `outside`"({ open, hf, a }) {
+      const context = new AsyncLocalStorage();
+      const db = await open({ hf, context });
+      await db.withLock(a, (tx) => {
+        assert.ok(context.getStore() === tx);
+        assert.ok(db.outside(() => context.getStore() === undefined));
+      });
+      context.disable();
     },
     async 'options that would have no effect are refused'({ open, hf, locks }) {
       for (const options of [{ locks }, { ttl: '5s' }, { namespace: 'a/' }, { idleTimeout: 0 }])
