@@ -159,7 +159,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
   it('sees the newest rows under a joined lock, and commits both or neither', async () => {
     const failing = db.withLock('a', async (tx) => {
       await orm.find(tx, '1');
-      await sell(orm.client, 'meanwhile');
+      await db.outside(() => sell(orm.client, 'meanwhile'));
       expect(
         await db.withLock('b', (same) => sell(same).then(() => orm.find(same, '1')), {
           tx,
