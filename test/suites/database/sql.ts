@@ -38,7 +38,7 @@ export function toClient(open: OpenLibrary): OpenClient {
     };
     return {
       guard: (options) =>
-        (isMysql ? guardMysql : guardPostgres)(orm.client as never, {
+        (isMysql ? guardMysql<never> : guardPostgres<never>)(orm.client as never, {
           ...orm.options,
           ...options,
           poolSize,
