@@ -8,12 +8,11 @@ import { deferred } from '../../base/deferred.ts';
 import type { HoldfastError } from '../../model/errors.ts';
 import type { TransactionScope } from '../adapter/contract.ts';
 import type { Transact } from '../orms/bridge.ts';
-import { hasTriedToEnd } from '../orms/index.ts';
 import type { Connection, Query, Server, StatementGate } from './driver.ts';
 import { databaseError, findErrorNumber } from './errors.ts';
 import { killSql } from './eviction.ts';
 import { COMMIT, literal, READ_COMMITTED, ROLLBACK, selectValue } from './sql.ts';
-import { checkStatements, controlError, dependsOnMode } from './statements.ts';
+import { checkStatements, dependsOnMode } from './statements.ts';
 
 const IN_TRANSACTION = 1568;
 /** A paused client may stop between statements, within one, or while it reads a result. */
@@ -142,7 +141,6 @@ export class Transaction implements StatementGate {
       await Promise.race([body(tx), this.#lost.promise]);
       await this.#lastStatement;
       this.#ensureAlive();
-      if (hasTriedToEnd(tx)) throw controlError('commit or rollback');
       await query(COMMIT);
       await restore().catch(this.#discard);
     } catch (error) {

@@ -2,6 +2,7 @@
  * A bridge connects an ORM or a query builder to the guards for PostgreSQL and MySQL. The guard borrows a connection from
  * the library's pool, and the library makes its own transaction object on a view of it that checks every statement.
  */
+import type { ContextSupport } from '../context/contract.ts';
 import type { WorkHooks } from '../work-hooks.ts';
 import type { Foreign } from './foreign.ts';
 
@@ -26,6 +27,16 @@ interface Library {
   readonly wrap: Wrap;
 }
 
+/** What the guard needs to keep statements in their transaction, and to prove that at the opening. */
+interface Checks extends ContextSupport {
+  /** Fails with `unsupported` if the library lacks an internal that the bridge uses. */
+  checkInternals(): void;
+  /** For the opening probe: what else `tx` hands out that can send a statement. */
+  readonly listHandles?: (tx: Foreign) => readonly Foreign[];
+  /** For the opening probe: sends a statement through the pool. */
+  sendToPool(text: string): PromiseLike<unknown>;
+}
+
 /** For a library that lends the connections of its driver. */
 export interface DriverBridge extends Library {
   acquire(): Promise<{ readonly connection: Foreign; release(isBroken: boolean): unknown }>;
@@ -36,4 +47,10 @@ export interface KyselyBridge extends Library {
   provide<T>(use: (connection: Foreign) => Promise<T>): Promise<T>;
 }
 
-export type Bridge = DriverBridge | KyselyBridge;
+export type Bridge = (DriverBridge | KyselyBridge) & Checks;
+
+/** The user's client of PostgreSQL or MySQL. Drivers, Drizzle and Prisma have no bridge. */
+export interface SqlClient {
+  readonly client: Foreign;
+  readonly bridge: Bridge | undefined;
+}

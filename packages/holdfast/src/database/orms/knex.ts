@@ -1,8 +1,10 @@
 /** The bridge to Knex. */
-import type { DriverBridge } from './bridge.ts';
-import type { Foreign } from './foreign.ts';
+import { closeExit } from '../context/scope.ts';
+import type { Bridge } from './bridge.ts';
+import { type Foreign, requireMembers } from './foreign.ts';
+import { refuseEnd } from './work.ts';
 
-export function knexBridge(knex: Foreign): DriverBridge {
+export function knexBridge(knex: Foreign): Bridge {
   const { client } = knex;
   return {
     driver: (['pg', 'mysql2'] as const).find((name) => name === client.driverName),
@@ -25,6 +27,22 @@ export function knexBridge(knex: Foreign): DriverBridge {
       };
       return { connection, release };
     },
-    wrap: (connection, transact) => knex.transaction(transact, { connection }),
+    wrap: (connection, transact) =>
+      knex.transaction(
+        (tx: Foreign) =>
+          transact(
+            tx,
+            refuseEnd(() => tx.isCompleted()),
+          ),
+        { connection },
+      ),
+    checkInternals: () =>
+      requireMembers('Knex', client, [
+        'acquireConnection',
+        'releaseConnection',
+        'destroyRawConnection',
+      ]),
+    closeExits: () => closeExit(client, client, 'acquireConnection'),
+    sendToPool: (text) => knex.raw(text),
   };
 }

@@ -1,6 +1,7 @@
 /** The bridge to Kysely. */
-import type { KyselyBridge } from './bridge.ts';
-import type { Foreign } from './foreign.ts';
+import { closeExit } from '../context/scope.ts';
+import type { Bridge } from './bridge.ts';
+import { type Foreign, requireMembers } from './foreign.ts';
 
 /** Adding a plugin makes Kysely create a separate executor, which the guard may change. */
 const NO_CHANGE = {
@@ -8,18 +9,22 @@ const NO_CHANGE = {
   transformResult: async ({ result }: Foreign) => result,
 };
 /** Kysely hides its dialect, but shows how that writes a name and a parameter. */
-const DRIVERS: Readonly<Record<string, KyselyBridge['driver']>> = {
+const DRIVERS: Readonly<Record<string, Bridge['driver']>> = {
   'select $1 as "a"': 'pg',
   'select ? as `a`': 'mysql2',
 };
 
-export function kyselyBridge(db: Foreign): KyselyBridge {
+export function kyselyBridge(db: Foreign): Bridge {
   const sample = db.withoutPlugins().selectNoFrom((build: Foreign) => build.val(1).as('a'));
+  const executor = db.getExecutor();
   return {
     driver: DRIVERS[sample.compile().sql],
-    pool: db.getExecutor().adapter,
-    provide: (use) => db.getExecutor().provideConnection(use),
+    pool: executor.adapter,
+    provide: (use) => executor.provideConnection(use),
     wrap: (connection, transact) => bindKysely(db, connection).transaction().execute(transact),
+    checkInternals: () => requireMembers('Kysely', executor, ['adapter', 'provideConnection']),
+    closeExits: () => closeExit(executor.adapter, executor, 'provideConnection'),
+    sendToPool: (text) => db.executeQuery(compile(text)),
   };
 }
 
