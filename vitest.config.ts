@@ -33,6 +33,7 @@ const ALONE = [
   'test/integration/production.test.ts',
   // typeorm-transactional patches TypeORM for good.
   'test/integration/implicit-transactions.test.ts',
+  'test/suites/database/implicit.test.ts',
   'packages/holdfast/src/storage/file/progress-file.test.ts',
   'packages/etcd/test/storage/{handover,living-former-owner}.test.ts',
   'packages/holdfast/src/guard/file/permissions.test.ts',

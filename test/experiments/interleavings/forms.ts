@@ -1,10 +1,15 @@
-/** The forms of `withLock`, each with a text that can be read and written. */
+/**
+ * The forms of `withLock`, each with a text that can be read and written. On databases it is a lease around `enter`,
+ * because their own `withLock` reports every loss as `unknown`, and the claim `rejected` would go unchecked.
+ */
+
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Redis } from 'ioredis';
 import pg from 'pg';
 import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
+import { withLockOf } from '../../../packages/holdfast/src/guard/guard.ts';
 import { guardObjects } from '../../../packages/holdfast/src/guard/object/index.ts';
 import { guardRedis } from '../../../packages/holdfast/src/guard/redis/index.ts';
 import type { Client } from '../../../packages/holdfast/src/index.ts';
@@ -107,7 +112,7 @@ export const FORMS: Readonly<Record<string, Form>> = {
         (await from.query('select text from page')).rows[0].text;
       return {
         update: (change) =>
-          guard.withLock(LOCK, async (tx) =>
+          withLockOf({ hf }, guard.enter)(LOCK, async (tx) =>
             tx.query('update page set text = $1', [change(await read(tx))]),
           ),
         peek: () => read(pool),
@@ -172,7 +177,7 @@ function databaseForm(name: StoreName, wait: string): Form {
             andThen(notes.read(tx, 'text'), (text) =>
               notes.write(tx, 'text', change(String(text))),
             );
-          return guard.withLock(LOCK, work, { wait });
+          return withLockOf({ hf }, guard.enter)(LOCK, work, { wait });
         },
         peek: async () => String((await notes.readAll()).text),
       };

@@ -1,11 +1,6 @@
 /** A process that adds a word to the text under the lock, and stops at a given step. It never notices a lost lock. */
 
-import {
-  type Client,
-  connect,
-  type Grant,
-  HoldfastError,
-} from '../../../packages/holdfast/src/index.ts';
+import { type Client, connect, HoldfastError } from '../../../packages/holdfast/src/index.ts';
 import { FORMS, LOCK, type Text } from './forms.ts';
 import { runWorker } from './worker.ts';
 
@@ -19,34 +14,16 @@ let step = (_name: string): void => {};
 let outcome: string | undefined;
 let beforeFence = async (): Promise<void> => {};
 
-/** Returns a grant that always claims to be held, so that only the resource can refuse it. */
-async function hideLoss(grant: Grant): Promise<object> {
-  const held = { ...grant.toJSON(), ensureHeld() {}, signal: new AbortController().signal };
-  await beforeFence();
-  step('acquired');
-  return held;
-}
-
-/** The guards of databases call `acquire`, and the others `use`. */
+/** Its grants always claim to be held, so that only the resource can refuse them. */
 const unaware = {
   reportRefusal() {},
   lock: () => ({
-    async acquire() {
-      const grant = await hf.lock(LOCK).acquire();
-      return {
-        ...(await hideLoss(grant)),
-        claim: { keys: [] },
-        context: {},
-        onEnd: () => () => {},
-        releaseUntil(signal?: AbortSignal) {
-          step('finished');
-          return grant.releaseUntil(signal);
-        },
-      };
-    },
     use: (work: (grant: object, begin: () => void) => Promise<unknown>) =>
       hf.lock(LOCK).use(async (grant, begin) => {
-        await work(await hideLoss(grant), begin).catch((error: HoldfastError) => {
+        const held = { ...grant.toJSON(), ensureHeld() {}, signal: new AbortController().signal };
+        await beforeFence();
+        step('acquired');
+        await work(held, begin).catch((error: HoldfastError) => {
           outcome = error.outcome;
           throw error;
         });

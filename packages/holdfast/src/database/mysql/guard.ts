@@ -1,6 +1,6 @@
 /** The guard for MySQL and MariaDB: an adapter for any of their clients. */
 
-import { systemClock, systemRandom } from '../../base/node/system.ts';
+import { realClock, systemRandom } from '../../base/node/system.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { BuiltInAdapter } from '../adapter/built-in.ts';
 import { adapterSource } from '../adapter/dialect.ts';
@@ -67,7 +67,7 @@ export async function openAdapter(
   const hasOldName = isMariaDb && Number.parseFloat(version) < 11.1;
   const isolationSetting = hasOldName ? 'tx_isolation' : 'transaction_isolation';
   return createAdapter(
-    { driver, clock: systemClock, random: systemRandom, isMariaDb, isolationSetting },
+    { driver, clock: realClock, random: systemRandom, isMariaDb, isolationSetting },
     poolSize,
   );
 }
