@@ -2,8 +2,6 @@
  * Three processes import 1,000 pages as one job. Its holder is killed and paused at each step of entering the job, storing
  * a page, and finishing. The answer to each kind of commit is lost, and the database crashes. Every page must be stored
  * once, and all callers must get the same result. The control has a lock and an unfenced checkpoint.
- *
- * MongoDB keeps the transaction of a dead holder for `transactionLifetimeLimitSeconds`, which is one TTL here.
  */
 import type { Experiment, Report } from '../../scripts/experiment.ts';
 import { STORE_PACKAGES } from '../support/stores/index.ts';

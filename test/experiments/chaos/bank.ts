@@ -32,12 +32,10 @@ export interface Bank {
 
 type Rows = Readonly<Record<string, string>>;
 
-/** With this limit, the transaction of a paused process ends before its lease. */
-const PAUSE_SECONDS = 1;
-
-export async function openBank(context: Context, name: StoreName): Promise<Bank> {
+/** Starts a server of its own, unless `address` names an empty database. */
+export async function openBank(context: Context, name: StoreName, address?: string): Promise<Bank> {
   const store = await STORES[name]();
-  const { address: url } = await store.start(context, PAUSE_SECONDS);
+  const url = address ?? (await store.start(context)).address;
   const { readAll, close } = await store.open(url);
   context.cleanup(close);
   const excused = new Set<number>();

@@ -149,7 +149,7 @@ export const FORMS: Readonly<Record<string, Form>> = {
 function databaseForm(name: StoreName, wait: string): Form {
   return {
     canBlock: true,
-    start: async (context) => (await (await STORES[name]()).start(context, 1)).address,
+    start: async (context) => (await (await STORES[name]()).start(context)).address,
     async open(address, hf, step) {
       const sent = new Set<string>();
       const notes = await (await STORES[name]()).open(address, (text) => {

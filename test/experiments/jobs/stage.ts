@@ -131,7 +131,7 @@ export async function proveOnStores(
 async function openStage(outer: Context, store: StoreName): Promise<Stage> {
   const scratch = mkdtempSync(join(outer.scratch, store));
   const context: Context = { ...outer, scratch, log: (line) => outer.log(`${store}: ${line}`) };
-  const database = await (await STORES[store]()).start(context, TTL_MS / 1_000);
+  const database = await (await STORES[store]()).start(context);
   const authority = await openAuthority(context);
   const breakpoints = mkdtempSync(join(scratch, 'breakpoints-'));
   return new Stage(context, database, { store, address: database.address, authority, breakpoints });

@@ -17,14 +17,14 @@ export interface Mongo extends Daemon {
 interface MongoOptions {
   readonly isStandalone?: boolean;
   readonly hasLogin?: boolean;
-  /** The server aborts older transactions. The default is MongoDB's own. */
-  readonly lifetimeSeconds?: number | undefined;
+  /** The server waits until a replica set adds it. */
+  readonly isSecondary?: boolean;
 }
 
 export async function startMongo({
   isStandalone = false,
   hasLogin = false,
-  lifetimeSeconds = 60,
+  isSecondary = false,
 }: MongoOptions = {}): Promise<Mongo> {
   const directory = freshDirectory('mongodb');
   const port = await freePort();
@@ -43,7 +43,6 @@ export async function startMongo({
     ],
     '--wiredTigerCacheSizeGB=0.25',
     '--setParameter=enableTestCommands=1',
-    `--setParameter=transactionLifetimeLimitSeconds=${lifetimeSeconds}`,
     ...(isStandalone ? [] : ['--replSet=test', '--oplogSize=64']),
     ...(hasLogin ? [`--keyFile=${writeKeyFile(directory)}`] : []),
   ];
@@ -51,6 +50,7 @@ export async function startMongo({
     await using client = new MongoClient(openUrl, { serverSelectionTimeoutMS: 500 });
     const admin = client.db('admin');
     const { isWritablePrimary, setName } = await admin.command({ hello: 1 });
+    if (isSecondary) return true;
     if (!isStandalone && !setName)
       await admin.command({ replSetInitiate: { _id: 'test', members: [{ _id: 0, host }] } });
     return isWritablePrimary;

@@ -25,8 +25,8 @@ export async function mongoNotes(client: MongoClient): Promise<Notes<ClientSessi
 }
 
 export const store: Store = {
-  async start({ cleanup }, lifetimeSeconds) {
-    let server = await startMongo({ lifetimeSeconds });
+  async start({ cleanup }) {
+    let server = await startMongo();
     cleanup(() => server.stop());
     return {
       address: server.url,

@@ -32,11 +32,8 @@ export interface RunningStore {
 }
 
 export interface Store {
-  /** Makes an empty database. `pauseSeconds` is for a server that has its own limit for a paused holder. */
-  start(
-    context: Pick<Context, 'cleanup' | 'scratch'>,
-    pauseSeconds?: number,
-  ): Promise<RunningStore>;
+  /** Makes an empty database. */
+  start(context: Pick<Context, 'cleanup' | 'scratch'>): Promise<RunningStore>;
   /** Calls `onStatement` before each request to the database. */
   open(address: string, onStatement?: (text: string) => void): Promise<Notes>;
 }
