@@ -1,12 +1,13 @@
 /**
  * Real processes move money under locks and guards and share a schedule, through the public interface only. They are paused,
  * killed and deployed anew, and their engine restarts and fails over. No money may be lost or doubled, and work must go on
- * after each fault. The money is in a database of its own, which has no faults. No tick may be doubled. A tick may be
+ * after each fault. The money is in a database of its own. No tick may be doubled. A tick may be
  * missing only if it was due while a Redis recovered from the loss of all its data.
  *
  * `--engine` names an engine to start (`support/engines.ts`). With a URL instead, only the processes have faults. The short
  * form makes each fault once. The long one goes on for five minutes on each engine, or for `--seconds`. `--bank` names the
  * database. Without `--engine` and `--bank`, the money is in PostgreSQL, and then in MySQL and in MongoDB with the locks in Redis.
+ * Only the bank `mongodb-cluster` has faults itself: it has three members, whose primary steps down.
  *
  * Control: the same processes and locks, without the guard. A paused holder then overwrites newer balances.
  */
@@ -14,18 +15,23 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { seededRandom } from '../../packages/holdfast/src/base/random.ts';
 import { withoutCredentials } from '../../packages/holdfast/src/base/url.ts';
 import type { Context, Experiment } from '../../scripts/experiment.ts';
+import { startMongoCluster } from '../support/servers/mongodb-cluster.ts';
 import { STORE_PACKAGES, type StoreName } from '../support/stores/index.ts';
-import { type Audit, openBank } from './chaos/bank.ts';
+import { type Audit, type Bank, openBank } from './chaos/bank.ts';
 import { Fleet } from './chaos/fleet.ts';
 import {
   chooseEngines,
   ENGINE_PACKAGES,
+  type Faults,
   REDIS_PACKAGES,
   type RunningEngine,
   withEngine,
 } from './support/engines.ts';
 
-const BANKS = ['postgres', 'mysql', 'mongodb'] as const;
+const BANKS = ['postgres', 'mysql', 'mongodb', 'mongodb-cluster'] as const;
+type BankName = (typeof BANKS)[number];
+/** So many follow each other that some meet an open transaction. */
+const STEP_DOWNS = 4;
 const LONG_SECONDS = 300;
 /** A late write does no harm if the balances happen to be the same again. */
 const CONTROL_PAUSES_MAX = 3;
@@ -58,19 +64,37 @@ export const experiment: Experiment = {
   },
 };
 
-function chooseRuns(context: Context): (readonly [engine: string, store: StoreName])[] {
+function chooseRuns(context: Context): (readonly [engine: string, bank: BankName])[] {
   const { bank, engine } = context.options;
   const store = BANKS.find((name) => name === (bank ?? 'postgres'));
   if (!store) throw new Error(`--bank is one of ${BANKS.join(', ')}`);
   const runs = chooseEngines(context, ['redis', 'valkey']).map((name) => [name, store] as const);
-  return bank || engine ? runs : [...runs, ['redis', 'mysql'], ['redis', 'mongodb']];
+  return bank || engine
+    ? runs
+    : [...runs, ...BANKS.slice(1).map((name) => ['redis', name] as const)];
+}
+
+async function startBank(
+  context: Context,
+  name: BankName,
+): Promise<Bank & { store: StoreName; faults?: Faults }> {
+  if (name !== 'mongodb-cluster') return { ...(await openBank(context, name)), store: name };
+  const cluster = await startMongoCluster(context);
+  const stepDowns = async (): Promise<void> => {
+    for (let count = 0; count < STEP_DOWNS; count++) {
+      await cluster.stepDown();
+      await pause(1_000);
+    }
+  };
+  const faults = { [`${STEP_DOWNS} step-downs of the bank`]: stepDowns };
+  return { ...(await openBank(context, 'mongodb', cluster.url)), store: 'mongodb', faults };
 }
 
 /** Each of `events` must have occurred. Throws if the work does not go on after a fault. */
 async function runGuarded(
   context: Context,
   engine: RunningEngine,
-  store: StoreName,
+  name: BankName,
 ): Promise<{
   readonly events: Record<string, number>;
   readonly audit: Audit;
@@ -78,14 +102,14 @@ async function runGuarded(
 }> {
   const { long, options, seed, log } = context;
   const random = seededRandom(seed);
-  const bank = await openBank(context, store);
+  const bank = await startBank(context, name);
   const fleet = await Fleet.start(context, {
     engineUrl: engine.url,
-    store,
+    store: bank.store,
     bankUrl: bank.url,
     isGuarded: true,
   });
-  const faults = { ...fleet.faults, ...engine.faults };
+  const faults = { ...fleet.faults, ...engine.faults, ...bank.faults };
   const counts: Record<string, number> = {};
   const untilMs = performance.now() + 1_000 * Number(options.seconds ?? (long ? LONG_SECONDS : 0));
   const notMade = Object.keys(faults);
@@ -120,12 +144,12 @@ async function runGuarded(
 async function runUnguarded(
   context: Context,
   engine: RunningEngine,
-  store: StoreName,
+  name: BankName,
 ): Promise<Audit> {
-  const bank = await openBank(context, store);
+  const bank = await startBank(context, name);
   const fleet = await Fleet.start(context, {
     engineUrl: engine.url,
-    store,
+    store: bank.store,
     bankUrl: bank.url,
     isGuarded: false,
   });

@@ -1,0 +1,50 @@
+/** Starts a replica set of three MongoDB members. */
+import { MongoClient } from 'mongodb';
+import type { Context } from '../../../scripts/experiment.ts';
+import { eventually } from '../waiting.ts';
+import { startMongo } from './mongodb.ts';
+
+export interface MongoCluster {
+  /** Names the database `test`. */
+  readonly url: string;
+  /** Resolves when another member is the primary. */
+  stepDown(): Promise<void>;
+}
+
+const MEMBERS = 3;
+const ELECTION_MS_MAX = 60_000;
+
+export async function startMongoCluster({
+  cleanup,
+}: Pick<Context, 'cleanup'>): Promise<MongoCluster> {
+  const hosts: string[] = [];
+  while (hosts.length < MEMBERS) {
+    const member = await startMongo({ isSecondary: true });
+    cleanup(() => member.stop());
+    hosts.push(`127.0.0.1:${member.port}`);
+  }
+  await using first = new MongoClient(`mongodb://${hosts[0]}/?directConnection=true`);
+  const members = hosts.map((host, _id) => ({ _id, host }));
+  await first.db('admin').command({ replSetInitiate: { _id: 'test', members } });
+  const url = `mongodb://${hosts.join(',')}/test?replicaSet=test`;
+  const client = new MongoClient(url, { serverSelectionTimeoutMS: ELECTION_MS_MAX });
+  cleanup(() => client.close());
+  const admin = client.db('admin');
+  const findPrimary = async (): Promise<string | undefined> => {
+    const { isWritablePrimary, me } = await admin.command({ hello: 1 });
+    return isWritablePrimary ? me : undefined;
+  };
+  await findPrimary();
+  return {
+    url,
+    async stepDown() {
+      const before = await findPrimary();
+      await admin.command({ replSetStepDown: 10 });
+      const hasChanged = async () => ((await findPrimary()) ?? before) !== before;
+      await eventually(hasChanged, 'a new primary', ELECTION_MS_MAX);
+      // The former primary may then be elected after the next step-down.
+      await using former = new MongoClient(`mongodb://${before}/?directConnection=true`);
+      await former.db('admin').command({ replSetFreeze: 0 });
+    },
+  };
+}
