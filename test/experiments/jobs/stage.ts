@@ -9,7 +9,7 @@ import { STORES, type StoreName } from '../../support/stores/index.ts';
 import type { Notes, RunningStore } from '../../support/stores/notes.ts';
 import { eventually, within } from '../../support/waiting.ts';
 import { openAuthority } from '../interleavings/worker.ts';
-import { COMMIT, type Outcome, type Settings, type Task, TTL_MS } from './messages.ts';
+import { COMMIT, type Outcome, type Settings, type Task } from './messages.ts';
 import { Replica } from './replica.ts';
 
 /** After this time the work is taken to be stuck. */
