@@ -198,8 +198,8 @@ const SOURCE_BANS: readonly Ban[] = [
   {
     pattern: /\basync_hooks\b|\bAsyncLocalStorage\b/,
     instead: 'an argument: pools and queues pass the async context on to other tasks',
-    // The storage belongs to Mongoose, and exists only if the application has asked for it.
-    except: ['database/mongodb/clients.ts'],
+    // This context only refuses the writes of Mongoose that lack the guard's session.
+    except: ['database/mongodb/mongoose.ts'],
   },
   { pattern: /\bexport default\b/, instead: 'a named export' },
 ];

@@ -56,7 +56,11 @@ function failNext(client: MongoClient, command: string, data: object): Promise<u
   return client.db('admin').command({
     configureFailPoint: 'failCommand',
     mode: { times: 1 },
-    data: { failCommands: [command], ...data },
+    data: {
+      failCommands: [command],
+      ...(command === 'update' && { namespace: 'test.notes' }),
+      ...data,
+    },
   });
 }
 
@@ -139,21 +143,6 @@ export const MONGO_CASES: Cases<MongoFixture> = {
 };
 
 export const MONGOOSE_CASES: Cases<MongooseFixture> = {
-  async 'a document is not saved after its transaction, until it leaves its session'({
-    db,
-    Note,
-    readAll,
-  }) {
-    const note = await db.withLock('a', (session) =>
-      new Note({ _id: 'a', value: 'x' }).save({ session }),
-    );
-    assert.equal(JSON.parse(JSON.stringify(note)).value, 'x');
-    await assert.rejects(note.set({ value: 'late' }).save(), { code: 'closed' });
-    assert.deepEqual(await readAll(), { a: 'x' });
-    note.$session(null);
-    await note.save();
-    assert.deepEqual(await readAll(), { a: 'late' });
-  },
   async 'a document is saved again after a rollback'({ db, Note, readAll }) {
     const note = (await Note.create({ _id: 'a', value: 'old' })).set({ value: 'new' });
     const save = (session: mongo.ClientSession) => note.save({ session });
@@ -192,8 +181,11 @@ export const MONGOOSE_CASES: Cases<MongooseFixture> = {
       mongoose.set('transactionAsyncLocalStorage', isOn);
       const work = () =>
         Note.create({ _id: 'a', value: 'x' }).then(() => assert.fail('the work has failed'));
-      await assert.rejects(db.withLock('a', work), /the work has failed/);
-      assert.deepEqual(await readAll(), isOn ? {} : { a: 'x' });
+      await assert.rejects(
+        db.withLock('a', work),
+        isOn ? /the work has failed/ : /lacks the session/,
+      );
+      assert.deepEqual(await readAll(), {});
     }
   },
 };

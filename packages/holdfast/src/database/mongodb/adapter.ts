@@ -3,97 +3,140 @@
  * another transaction has it, or has changed the document since this one's snapshot. So a transaction that gets the lock
  * sees all that earlier holders have committed.
  */
-import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { BuiltInAdapter } from '../adapter/built-in.ts';
-import type { Driver, Session } from './clients.ts';
-import { runWithSession, trackDocuments } from './mongoose.ts';
+import {
+  type Collection,
+  type Driver,
+  MARKS,
+  type MarkRow,
+  openCollection,
+  type Session,
+  TRANSACTION_SETTINGS,
+} from './clients.ts';
+import { Evictor } from './eviction.ts';
+import { lendToMongoose, runOutside } from './mongoose.ts';
 import { lendSession } from './session.ts';
+import { MongoTransaction } from './transaction.ts';
 
-export const COLLECTION = 'holdfast_marks';
-const TRANSACTION = {
-  readConcern: { level: 'snapshot' },
-  writeConcern: { w: 'majority' },
-  readPreference: 'primary',
-};
+/** A key to lock, and the text to store at once. */
+interface Swap {
+  readonly key: string;
+  readonly raised?: string | undefined;
+}
+
 /** The driver's default, for a pool without a limit. */
 const POOL_SIZE = 100;
-/** `LockTimeout`, `WriteConflict` and `SnapshotUnavailable`. */
-const CONFLICTS: readonly number[] = [24, 112, 246];
 
 export function mongoAdapter({ db, mongoose }: Driver): BuiltInAdapter<Session> {
-  const marks = db.collection(COLLECTION, { readPreference: 'primary' });
-  const lastRequests = new WeakMap<Session, Promise<unknown>>();
-  const track = <T>(session: Session, request: Promise<T>): Promise<T> => {
-    lastRequests.set(session, request);
-    return request.catch(explainRollback);
-  };
-  const lock = async (session: Session, _id: string, change: object) => {
-    // An update that changes nothing takes no lock.
-    const update = { ...change, $inc: { uses: 1 } };
-    return (
-      await track(session, marks.findOneAndUpdate({ _id }, update, { session, upsert: true }))
-    )?.mark;
-  };
+  const marks = openCollection<MarkRow>(db, MARKS);
+  const evictor = new Evictor(db);
+  const transactions = new WeakMap<Session, MongoTransaction>();
+  const find = (session: Session) => transactions.get(session)!;
+  const lockMark = (session: Session, key: string, raised?: string) =>
+    find(session).lock([], () => lockOne(marks, session, { key, raised }));
+  const saveMarks = (session: Session, texts: ReadonlyMap<string, string>) =>
+    find(session).send(saveAll(marks, session, texts));
   return {
     name: 'mongodb',
     pool: db.client,
     poolSize: db.client.options.maxPoolSize || POOL_SIZE,
     tracksChanges: mongoose !== undefined,
-    async transaction(body, { ensureOpen, signal }) {
+    evicts: true,
+    async transaction(body, scope) {
       const session = db.client.startSession();
-      const lent = lendSession(session, ensureOpen);
-      const transact = async (): Promise<void> => {
-        session.startTransaction(TRANSACTION);
-        await body(lent);
-        await session.commitTransaction().catch(explainRollback);
+      session.startTransaction(TRANSACTION_SETTINGS);
+      const transaction = new MongoTransaction(session, evictor, scope);
+      const transact: typeof body = async (lent, hooks) => {
+        transactions.set(lent, transaction);
+        await body(lent, hooks);
+        await transaction.commit();
       };
+      const { ensureOpen } = scope;
       try {
-        await (mongoose ? trackDocuments(mongoose, session, transact) : transact());
+        if (mongoose) await lendToMongoose(mongoose, { session, ensureOpen }, transact);
+        else await transact(lendSession(session, ensureOpen));
       } finally {
-        if (signal.aborted) {
-          // An abort would wait for the running operation. Before the first answer, the driver would not even send it.
-          await Promise.allSettled([
-            db.admin().command({ killSessions: [session.id] }),
-            lastRequests.get(lent),
-          ]);
-        }
-        await session.endSession();
+        await transaction.end(db, scope.signal.aborted);
       }
     },
-    async aroundWork(session, work) {
-      try {
-        return await runWithSession(mongoose, session, work);
-      } catch (error) {
-        return explainRollback(error);
-      }
-    },
+    aroundWork: (session, work) => find(session).work(work),
+    keepAlive: (session) => find(session).keepAlive(),
+    outside: (work) => (mongoose ? runOutside(mongoose, work) : work()),
     async adopt(own) {
-      if ((own as Partial<Session>)?.inTransaction?.()) return own as Session;
-      throw invalidArgument('tx: expected a session whose transaction has begun');
+      const session = own as Session;
+      if (!session?.inTransaction?.())
+        throw invalidArgument('tx: expected a session whose transaction has begun');
+      // The application may use its session for further transactions, so each adoption gets an object of its own.
+      const adopted = lendSession(session, () => {});
+      transactions.set(
+        adopted,
+        transactions.get(session) ?? new MongoTransaction(session, evictor),
+      );
+      return adopted;
     },
-    lockMark: (session, _id) => lock(session, _id, {}),
-    swapMark: (session, _id, mark) => lock(session, _id, { $set: { mark } }),
+    lockMark,
+    swapMark: lockMark,
+    lockMarks: (session, claims) =>
+      find(session).lock(claims, () => lockAll(marks, session, claims)),
     readMark: async (session, _id) =>
-      (await track(session, marks.findOne({ _id }, { session })))?.mark,
-    saveMark: (session, _id, mark) =>
-      track(session, marks.updateOne({ _id }, { $set: { mark } }, { session })),
+      (await find(session).send(marks.findOne({ _id }, { session })))?.mark,
+    saveMark: (session, key, text) => saveMarks(session, new Map([[key, text]])),
+    saveMarks,
     async listMarks(session, after, limit) {
       const cursor = marks.find({ _id: { $gt: after } }, { session, limit, sort: { _id: 1 } });
-      return (await track(session, cursor.toArray())).map(({ _id, mark }) => ({ key: _id, mark }));
+      return (await find(session).send(cursor.toArray())).map(({ _id, mark }) => ({
+        key: _id,
+        mark,
+      }));
     },
-    deleteMark: (session, _id) => track(session, marks.deleteOne({ _id }, { session })),
+    deleteMark: (session, _id) => find(session).send(marks.deleteOne({ _id }, { session })),
   };
 }
 
-/** MongoDB labels the errors after which a transaction has certainly not committed. Others stay as they are. */
-function explainRollback(cause: unknown): never {
-  const error = Object(cause);
-  if (!error.hasErrorLabel?.('TransientTransactionError')) throw cause;
-  if (CONFLICTS.includes(error.code)) {
-    const text =
-      'MongoDB has rolled back, because another writer has changed the same document or taken a joined lock: try again, and take all locks at once with withLock([a, b], work)';
-    throw new HoldfastError('conflict', text, { cause });
-  }
-  const text = `MongoDB has rolled back, as it does after a failed operation, a lost connection, or transactionLifetimeLimitSeconds: ${errorMessage(cause)}`;
-  throw new HoldfastError('unavailable', text, { cause });
+async function lockOne(
+  marks: Collection<MarkRow>,
+  session: Session,
+  swap: Swap,
+): Promise<string | undefined> {
+  const options = { session, upsert: true };
+  return (await marks.findOneAndUpdate({ _id: swap.key }, toLockingUpdate(swap), options))?.mark;
+}
+
+/** The read may come before the locks, because the write fails if a document has changed since the snapshot. */
+async function lockAll(
+  marks: Collection<MarkRow>,
+  session: Session,
+  swaps: readonly Swap[],
+): Promise<Map<string, string | undefined>> {
+  const keys = swaps.map(({ key }) => key);
+  if (keys.length === 1) return new Map([[keys[0]!, await lockOne(marks, session, swaps[0]!)]]);
+  const rows = await marks
+    .find({ _id: { $in: keys } }, { session, batchSize: keys.length + 1 })
+    .toArray();
+  const updates = swaps.map((swap) => ({
+    updateOne: { filter: { _id: swap.key }, update: toLockingUpdate(swap), upsert: true },
+  }));
+  await marks.bulkWrite(updates, { session });
+  return new Map(rows.map(({ _id, mark }) => [_id, mark]));
+}
+
+/** An update that changes nothing takes no lock. */
+function toLockingUpdate({ raised }: Swap): object {
+  return { $inc: { uses: 1 }, ...(raised !== undefined && { $set: { mark: raised } }) };
+}
+
+async function saveAll(
+  marks: Collection<MarkRow>,
+  session: Session,
+  texts: ReadonlyMap<string, string>,
+): Promise<void> {
+  const updates = [...texts].map(([_id, mark]) => ({
+    updateOne: { filter: { _id }, update: { $set: { mark } } },
+  }));
+  if ((await marks.bulkWrite(updates, { session })).matchedCount === texts.size) return;
+  throw new HoldfastError(
+    'corrupt',
+    `a locked document of ${MARKS} is gone: the work must not change that collection`,
+  );
 }

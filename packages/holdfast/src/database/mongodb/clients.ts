@@ -20,32 +20,68 @@ export type SessionOf<D> = D extends { startSession(): Promise<infer S> }
     : never;
 
 export interface Session {
-  readonly id: unknown;
+  readonly id: { readonly id: unknown };
+  readonly serverSession: { txnNumber: number; isDirty: boolean };
+  txnNumberIncrement: number;
   inTransaction(): boolean;
   startTransaction(options: object): void;
   commitTransaction(): Promise<unknown>;
   endSession(): Promise<unknown>;
 }
 
-interface Row {
+export interface Collection<Row> {
+  find(filter: object, options?: object): { toArray(): Promise<Row[]> };
+  findOne(filter: object, options: object): Promise<Row | null>;
+  findOneAndUpdate(filter: object, update: object, options: object): Promise<Row | null>;
+  updateOne(filter: object, update: object, options?: object): Promise<unknown>;
+  bulkWrite(operations: object[], options: object): Promise<{ readonly matchedCount: number }>;
+  deleteOne(filter: object, options: object): Promise<unknown>;
+  createIndex(keys: object, options: object): Promise<unknown>;
+}
+
+export interface Db {
+  readonly client: {
+    readonly options: {
+      readonly maxPoolSize: number;
+      readonly credentials?: { readonly username: string };
+    };
+    startSession(): Session;
+  };
+  admin(): { command<Reply>(command: object, options: object): Promise<Reply> };
+  createCollection(name: string, options: object): Promise<unknown>;
+  collection<Row>(name: string, options: object): Collection<Row>;
+}
+
+export interface MarkRow {
   readonly _id: string;
   readonly mark: string;
 }
 
-export interface Db {
-  readonly client: { readonly options: { readonly maxPoolSize: number }; startSession(): Session };
-  admin(): { command(command: object): Promise<Record<string, unknown>> };
-  createCollection(name: string, options: object): Promise<unknown>;
-  collection(
-    name: string,
-    options: object,
-  ): {
-    find(filter: object, options: object): { toArray(): Promise<Row[]> };
-    findOne(filter: object, options: object): Promise<Row | null>;
-    findOneAndUpdate(filter: object, update: object, options: object): Promise<Row | null>;
-    updateOne(filter: object, update: object, options: object): Promise<unknown>;
-    deleteOne(filter: object, options: object): Promise<unknown>;
-  };
+export const MARKS = 'holdfast_marks';
+export const SESSIONS = 'holdfast_sessions';
+
+/** The guard's own operations use these settings in place of those of the application's client. */
+export const COMMAND_SETTINGS = {
+  readPreference: 'primary',
+  raw: false,
+  promoteValues: true,
+  promoteLongs: true,
+  promoteBuffers: false,
+  useBigInt64: false,
+} as const;
+export const TRANSACTION_SETTINGS = {
+  readConcern: { level: 'snapshot' },
+  writeConcern: { w: 'majority', journal: true },
+  readPreference: 'primary',
+} as const;
+
+/** The concerns apply only outside transactions, where the guard writes nothing that must survive a failover. */
+export function openCollection<Row>(db: Db, name: string): Collection<Row> {
+  return db.collection(name, {
+    ...COMMAND_SETTINGS,
+    readConcern: { level: 'local' },
+    writeConcern: { w: 1 },
+  });
 }
 
 export interface Driver {

@@ -1,6 +1,20 @@
-/** The session as the work sees it. After its transaction, a plain session would commit each operation by itself. */
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
-import type { Session } from './clients.ts';
+/** All that the guard does with the internals of the driver's sessions, and the probe for them. */
+import { invalidArgument } from '../../model/errors.ts';
+import {
+  COMMAND_SETTINGS,
+  type Db,
+  MARKS,
+  openCollection,
+  type Session,
+  TRANSACTION_SETTINGS,
+} from './clients.ts';
+import { CODES, hasCode, versionError } from './errors.ts';
+
+/** Names one transaction forever. The driver reuses the id of a session, but with a higher number. */
+export interface TransactionId {
+  readonly _id: unknown;
+  readonly number: number;
+}
 
 const CONTROL: readonly PropertyKey[] = [
   'startTransaction',
@@ -10,34 +24,93 @@ const CONTROL: readonly PropertyKey[] = [
   'endSession',
   Symbol.asyncDispose,
 ];
+/** `TransactionTooOld`, `NoSuchTransaction` and `TransactionCommitted`. */
+const NOT_OPEN = [225, 251, 256];
 
 /**
- * The driver reads `hasEnded` when an operation begins, and again right before it sends the command. The property throws
- * instead of being true, because Mongoose drops an ended session, and would save its documents without one.
+ * Returns the session as the work sees it. After its transaction, a plain session would commit each operation by itself.
+ * The driver reads `hasEnded` when an operation begins, and again right before it sends the command. Each read calls
+ * `check`, which refuses the operation by throwing, or by returning `'ended'`.
  */
-export function lendSession(session: Session, ensureOpen: () => void): Session {
+export function lendSession(session: Session, check: () => unknown): Session {
   return new Proxy(session, {
     get(target, key) {
-      if (key === 'hasEnded') ensureUsable(ensureOpen);
+      if (key === 'hasEnded' && check() === 'ended') return true;
       return CONTROL.includes(key) ? () => refuseControl(key) : Reflect.get(target, key);
     },
   });
-}
-
-function ensureUsable(ensureOpen: () => void): void {
-  try {
-    ensureOpen();
-  } catch (error) {
-    if (!HoldfastError.is(error, 'closed')) throw error;
-    throw new HoldfastError(
-      'closed',
-      `${error.message}. To use a document of Mongoose afterwards, call its $session(null)`,
-    );
-  }
 }
 
 function refuseControl(method: PropertyKey): never {
   throw invalidArgument(
     `session.${String(method)} is not allowed here: the guard commits when the work returns, and rolls back when it throws`,
   );
+}
+
+/** Uses up the transaction's number at once. The driver would give it to the next transaction if this one sent nothing. */
+export function identifyTransaction(session: Session): TransactionId {
+  session.serverSession.txnNumber += session.txnNumberIncrement;
+  session.txnNumberIncrement = 0;
+  return { _id: session.id.id, number: session.serverSession.txnNumber };
+}
+
+/**
+ * Aborts a transaction of any process with the same database user. The server first waits up to `maxTimeMS` for the
+ * running operation of that session.
+ */
+export async function abortTransaction(
+  db: Db,
+  { _id, number }: TransactionId,
+  maxTimeMS: number,
+): Promise<'aborted' | 'not open' | 'busy'> {
+  const own = db.client.startSession();
+  const session = Object.create(own, {
+    serverSession: { value: { id: { id: _id }, txnNumber: number } },
+  });
+  try {
+    await db
+      .admin()
+      .command(
+        { abortTransaction: 1, maxTimeMS, writeConcern: { w: 1 } },
+        { ...COMMAND_SETTINGS, session },
+      );
+    return 'aborted';
+  } catch (error) {
+    if (hasCode(error, CODES.maxTimeExpired)) return 'busy';
+    if (hasCode(error, ...NOT_OPEN)) return 'not open';
+    throw error;
+  } finally {
+    await own.endSession();
+  }
+}
+
+/** Whether a command of this session was lost in the network. It may have begun a transaction, or still be running. */
+export function hasLostCommand(session: Session): boolean {
+  return session.serverSession.isDirty;
+}
+
+/** Ends the operation and the transaction of an own session. The driver will not reuse it, so a late kill is harmless. */
+export function killSession(db: Db, session: Session): Promise<unknown> {
+  session.serverSession.isDirty = true;
+  return db.admin().command({ killSessions: [session.id] }, COMMAND_SETTINGS);
+}
+
+/** With shards, the abort may reach a router that does not know the transaction. Errors: `unsupported`. */
+export async function probeSessions(db: Db, isSharded: boolean): Promise<void> {
+  const read = (session: Session) => openCollection(db, MARKS).findOne({ _id: '' }, { session });
+  const session = db.client.startSession();
+  try {
+    if (session.serverSession?.isDirty !== false || session.txnNumberIncrement !== 0)
+      throw versionError('mongodb', 'has sessions of an unknown shape');
+    session.startTransaction(TRANSACTION_SETTINGS);
+    const id = identifyTransaction(session);
+    let checks = 0;
+    await read(lendSession(session, () => checks++));
+    if (checks < 2)
+      throw versionError('mongodb', 'does not check a session before it sends a command');
+    if (!isSharded && (await abortTransaction(db, id, 0)) !== 'aborted')
+      throw versionError('mongodb', 'cannot end the transaction of another holder');
+  } finally {
+    await session.endSession();
+  }
 }

@@ -1,0 +1,57 @@
+/** Maps the errors of MongoDB to those of the guard. */
+import { errorMessage, HoldfastError } from '../../model/errors.ts';
+import { MARKS, SESSIONS } from './clients.ts';
+
+export const CODES = {
+  unauthorized: 13,
+  lockTimeout: 24,
+  namespaceExists: 48,
+  maxTimeExpired: 50,
+  writeConflict: 112,
+  snapshotUnavailable: 246,
+  lifetimeExceeded: 290,
+  interrupted: 11_601,
+} as const;
+
+export function hasCode(error: unknown, ...codes: number[]): boolean {
+  const { code, hasErrorLabel } = Object(error);
+  return hasErrorLabel !== undefined && codes.includes(Number(code));
+}
+
+export function isConflict(error: unknown): boolean {
+  return hasCode(error, CODES.lockTimeout, CODES.writeConflict, CODES.snapshotUnavailable);
+}
+
+/** After an error with this label, even of the commit, the transaction has certainly not committed. */
+export function isTransient(error: unknown): boolean {
+  return Object(error).hasErrorLabel?.('TransientTransactionError') === true;
+}
+
+/** For errors before the commit. An operation that runs while its transaction is ended fails without a label. */
+export function isRollback(error: unknown): boolean {
+  return isTransient(error) || hasCode(error, CODES.lifetimeExceeded, CODES.interrupted);
+}
+
+/** Before any work of the user, every rollback counts as a conflict, so that the guard repeats its statements. */
+export function rollbackError(cause: unknown, hasWorked: boolean): HoldfastError {
+  if (isConflict(cause)) {
+    const text =
+      'MongoDB has rolled back, because another writer has changed the same document or taken a joined lock: try again, and take all locks at once with withLock([a, b], work)';
+    return new HoldfastError('conflict', text, { cause });
+  }
+  const text = `MongoDB has rolled back, as it does for a newer holder, and after a failed operation, a lost connection, idleTimeout, or transactionLifetimeLimitSeconds: ${errorMessage(cause)}`;
+  return new HoldfastError(hasWorked ? 'unavailable' : 'conflict', text, { cause });
+}
+
+export function versionError(library: string, problem: string): HoldfastError {
+  const text = `guardMongo: this version of ${library} ${problem}. Use mongodb 6 or 7, or Mongoose 8 or 9`;
+  return new HoldfastError('unsupported', text);
+}
+
+export function failOpening(cause: unknown): never {
+  if (HoldfastError.is(cause)) throw cause;
+  if (!hasCode(cause, CODES.unauthorized))
+    throw new HoldfastError('unavailable', `guardMongo: ${errorMessage(cause)}`, { cause });
+  const text = `guardMongo needs the role readWrite, for the collections ${MARKS} and ${SESSIONS}`;
+  throw new HoldfastError('permission-denied', text, { cause });
+}

@@ -1,0 +1,346 @@
+import { setTimeout as pause } from 'node:timers/promises';
+import { Admin, ClientSession, MongoClient, type MongoClientOptions } from 'mongodb';
+import {
+  afterAll,
+  afterEach,
+  beforeAll,
+  beforeEach,
+  describe,
+  expect,
+  onTestFinished,
+  test,
+  vi,
+} from 'vitest';
+import { installed } from '../../../../../test/support/servers/daemon.ts';
+import { type Mongo, startMongo } from '../../../../../test/support/servers/mongodb.ts';
+import { held } from '../../../../../test/support/stores/cases.ts';
+import { eventually } from '../../../../../test/support/waiting.ts';
+import { ManualClock } from '../../base/clock.ts';
+import { deferred } from '../../base/deferred.ts';
+import { openMemoryEngine, openTestEngine } from '../../engine/memory.ts';
+import { type Client, connect } from '../../index.ts';
+import { guardMongo } from './index.ts';
+
+/** Far below the minute after which MongoDB itself ends a transaction. */
+const SOON = { wait: '10s' } as const;
+const BEYOND_GRACE = { wait: '2s' } as const;
+const ENDLESS = { $where: 'sleep(50000) || true' };
+const nothing = (): void => {};
+
+let server: Mongo;
+let root: MongoClient;
+let hf: Client;
+
+/** Opens a guard with a client of its own, as a process does. */
+async function open(options: object = {}, settings: MongoClientOptions = {}) {
+  const client = new MongoClient(server.url, { monitorCommands: true, ...settings });
+  onTestFinished(() => client.close());
+  const db = await guardMongo(client.db(), { hf, ...options });
+  onTestFinished(() => db.close());
+  const commands: string[] = [];
+  client.on('commandStarted', ({ commandName }) => commands.push(commandName));
+  const counters = client.db().collection<{ count: number }>('counters');
+  const add = async (session: ClientSession, count = 1) =>
+    void (await counters.updateOne({}, { $inc: { count } }, { session }));
+  /** Starts a call whose work adds 100 and then waits. The result resumes it, and tells how it has ended. */
+  const stall = async (
+    call: (work: (session: ClientSession) => Promise<void>) => Promise<unknown>,
+  ) => {
+    const [reached, resumed] = [deferred<void>(), deferred<void>()];
+    onTestFinished(() => resumed.resolve());
+    const ended = call((session) =>
+      add(session, 100)
+        .then(reached.resolve)
+        .then(() => resumed.promise),
+    );
+    await Promise.race([reached.promise, ended]);
+    return () => {
+      resumed.resolve();
+      return ended.then(
+        () => 'committed',
+        () => 'failed',
+      );
+    };
+  };
+  const inOwnTransaction = (work: (session: ClientSession) => Promise<unknown>) =>
+    client.withSession(async (session) => {
+      session.startTransaction();
+      await work(session);
+      await session.commitTransaction();
+    });
+  return {
+    client,
+    db,
+    commands,
+    counters,
+    stall,
+    inOwnTransaction,
+    add: (session: ClientSession) => add(session),
+  };
+}
+
+async function readCount(): Promise<number> {
+  return (await root.db().collection('counters').findOne())?.count;
+}
+
+async function waitForSlowOperation(): Promise<void> {
+  const command = { currentOp: 1, 'command.filter': { $exists: true }, ns: 'test.counters' };
+  await eventually(
+    async () => (await root.db('admin').command(command)).inprog.length > 0,
+    'the operation',
+  );
+}
+
+function failNext(command: string, data: object): Promise<unknown> {
+  return root.db('admin').command({
+    configureFailPoint: 'failCommand',
+    mode: { times: 1 },
+    data: { failCommands: [command], ...data },
+  });
+}
+
+describe.skipIf(!installed('mongod'))(
+  'MongoDB with only the role readWrite',
+  { timeout: 45_000 },
+  () => {
+    beforeAll(async () => {
+      server = await startMongo({ hasLogin: true });
+      root = new MongoClient(server.rootUrl);
+    }, 90_000);
+    afterAll(async () => {
+      await root?.close();
+      await server?.stop();
+    });
+    beforeEach(async () => {
+      await root.db('admin').command({ killAllSessions: [{ user: 'app', db: 'test' }] });
+      for (const collection of await root.db().collections()) await collection.deleteMany();
+      await root.db().collection('counters').insertOne({ count: 0 });
+      hf = await connect(openMemoryEngine());
+      onTestFinished(() => hf.close());
+    });
+    afterEach(() => void vi.restoreAllMocks());
+
+    test.each<[string, MongoClientOptions]>([
+      ['default settings', {}],
+      ['a pool of one', { maxPoolSize: 1 }],
+      ['the strict API', { serverApi: { version: '1', strict: true } }],
+      [
+        'weak concerns',
+        { w: 0, readPreference: 'secondary', readConcernLevel: 'available', retryWrites: false },
+      ],
+      ['other types of results', { promoteValues: false, promoteBuffers: true }],
+    ])('a successor ends an older holder between operations, with %s', async (_, settings) => {
+      const [old, next] = [await open({}, settings), await open({}, settings)];
+      const resume = await old.stall((work) => old.db.enter(held(1), work));
+      await next.db.enter(held(2), next.add, SOON);
+      expect([await resume(), await readCount()]).toEqual(['failed', 1]);
+    });
+
+    test('a successor ends an older holder within an operation', async () => {
+      const [old, next] = [await open(), await open()];
+      const ended = old.db
+        .enter(held(1), (session) => old.counters.findOne(ENDLESS, { session }))
+        .catch((error) => error);
+      await waitForSlowOperation();
+      await next.db.enter(held(2), next.add, SOON);
+      expect(await ended).toMatchObject({ name: 'HoldfastError', outcome: 'rejected' });
+    });
+
+    test('a successor ends a holder whose lock has joined', async () => {
+      const [old, next] = [await open(), await open()];
+      const resume = await old.stall((work) =>
+        old.db.withLock('a', (tx) => old.db.withLock('b', work, { tx })),
+      );
+      await next.db.enter(held(Number.MAX_SAFE_INTEGER, 'b'), next.add, SOON);
+      expect([await resume(), await readCount()]).toEqual(['failed', 1]);
+    });
+
+    test('a joining lock ends an older holder without losing its own transaction', async () => {
+      const [old, next] = [await open(), await open()];
+      const resume = await old.stall((work) => old.db.enter(held(1, 'b'), work));
+      const work = vi.fn((tx: ClientSession) => next.db.withLock('b', next.add, { tx }));
+      await next.db.withLock('a', work, SOON);
+      expect([await resume(), await readCount(), work.mock.calls.length]).toEqual(['failed', 1, 1]);
+    });
+
+    test('fence ends an older holder, both in transactions of the application', async () => {
+      const { db, stall, add, inOwnTransaction } = await open();
+      const fenced = (token: number, work: typeof add) =>
+        inOwnTransaction((tx) => db.fence(held(token), { tx }).then(() => work(tx)));
+      const resume = await stall((work) => fenced(1, work));
+      await fenced(2, add);
+      expect([await resume(), await readCount()]).toEqual(['failed', 1]);
+    });
+
+    test('a holder survives an equal token, an older token, and a newer token of another lock', async () => {
+      const [holder, other] = [await open(), await open()];
+      const resume = await holder.stall((work) => holder.db.enter(held(5), work));
+      await Promise.all(
+        [held(5), held(4), held(6, 'b')].map((grant) =>
+          expect(other.db.enter(grant, other.add, BEYOND_GRACE)).rejects.toThrow(),
+        ),
+      );
+      expect([await resume(), await readCount()]).toEqual(['committed', 100]);
+    });
+
+    test('a holder survives a newer token of another authority', async () => {
+      const holder = await open();
+      const resume = await holder.stall((work) => holder.db.withLock('a', work));
+      // Only the engine of a test gets past the pinned authority.
+      await using foreign = await connect(openTestEngine());
+      const other = await open({ hf: foreign });
+      for (let count = 0; count < 5; count++) await foreign.lock('a').run(nothing);
+      await expect(other.db.withLock('a', nothing, BEYOND_GRACE)).rejects.toThrow();
+      expect(await resume()).toBe('committed');
+    });
+
+    test('a stale grant does not end even an older one', async () => {
+      const { db, stall, inOwnTransaction } = await open();
+      await db.enter(held(9), nothing);
+      const resume = await stall((work) =>
+        inOwnTransaction((tx) => db.fence(held(1), { tx }).catch(() => work(tx))),
+      );
+      await expect(db.enter(held(2), nothing, BEYOND_GRACE)).rejects.toThrow();
+      expect([await resume(), await readCount()]).toEqual(['committed', 100]);
+    });
+
+    test.each(['idle', 'busy'])(
+      'a paused successor spares the next transaction of a reused session that is %s',
+      async (state) => {
+        const [old, next] = [await open(), await open()];
+        let id: unknown;
+        const resume = await old.stall((work) =>
+          old.db.enter(held(1), (session) => {
+            id = session.id;
+            return work(session);
+          }),
+        );
+        const [paused, resumed] = [deferred<void>(), deferred<void>()];
+        const { command } = Admin.prototype;
+        vi.spyOn(Admin.prototype, 'command').mockImplementation(async function (
+          this: Admin,
+          ...args
+        ) {
+          paused.resolve();
+          await resumed.promise;
+          return await command.apply(this, args);
+        });
+        const entered = next.db.enter(held(2), nothing, SOON);
+        await Promise.race([paused.promise, entered]);
+        expect(await resume()).toBe('committed');
+        const session = Array.from({ length: 5 }, () => old.client.startSession()).find(
+          (reused) => reused.id === id,
+        )!;
+        session.startTransaction();
+        await old.add(session);
+        const reading =
+          state === 'busy' && old.counters.findOne({ $where: 'sleep(2000) || true' }, { session });
+        if (reading) await waitForSlowOperation();
+        resumed.resolve();
+        await Promise.all([entered, reading]);
+        await session.commitTransaction();
+        expect(next.commands).toContain('abortTransaction');
+        expect(await readCount()).toBe(101);
+      },
+    );
+
+    test('a frozen transaction without a token ends after its idle limit, also for a writer of its documents', async () => {
+      // The timers of this guard never fire, as in a frozen process.
+      const [frozen, next] = [
+        await open({ clock: new ManualClock(), idleTimeout: '1s' }),
+        await open(),
+      ];
+      await frozen.stall((work) => frozen.db.once('a', work));
+      await next.db.once('a', next.add, SOON);
+      await frozen.stall((work) => frozen.db.once('b', work));
+      await next.db.withLock('c', next.add, { ...SOON, repeat: true });
+      expect(await readCount()).toBe(2);
+    });
+
+    test('slow work of a healthy process outlasts its idle limit', async () => {
+      const [slow, next] = [await open({ idleTimeout: '2s' }), await open()];
+      const resume = await slow.stall((work) => slow.db.once('a', work));
+      await expect(next.db.once('a', next.add, { wait: '4s' })).rejects.toThrow();
+      expect([await resume(), await readCount()]).toEqual(['committed', 100]);
+    });
+
+    test('a call takes few commands, and leaves no record of its own', async () => {
+      const { db, commands } = await open({ idleTimeout: '1h' });
+      for (let index = 0; index < 30; index++) await db.withLock(`${index}`, nothing);
+      const sessions = root.db().collection('holdfast_sessions');
+      expect(await sessions.countDocuments()).toBeLessThan(5);
+      expect(await sessions.indexes()).toContainEqual(
+        expect.objectContaining({ expireAfterSeconds: 3_600 }),
+      );
+      commands.length = 0;
+      await db.withLock('0', nothing);
+      expect(commands.splice(0)).toEqual(['update', 'findAndModify', 'commitTransaction']);
+      await db.withLock(
+        Array.from({ length: 1_000 }, (_, index) => `${index}`),
+        nothing,
+      );
+      expect(commands.length).toBeLessThanOrEqual(6);
+    });
+
+    test('30 simultaneous effects that share a counter are all stored', async () => {
+      const { db, add } = await open();
+      const store = (session: ClientSession) => add(session).then(() => pause(20));
+      const results = await Promise.allSettled(
+        Array.from({ length: 30 }, (_, index) => db.effect(`${index}`, { call: nothing, store })),
+      );
+      expect(results.filter(({ status }) => status === 'rejected').length).toBe(0);
+      expect(await readCount()).toBe(30);
+    });
+
+    test('a transaction that expires within an operation is reported as rolled back', async () => {
+      const { db, counters } = await open();
+      // This test is about the server's limit, and would otherwise take more than a minute.
+      const setLimit = async (seconds: number) =>
+        void (await root
+          .db('admin')
+          .command({ setParameter: 1, transactionLifetimeLimitSeconds: seconds }));
+      await setLimit(2);
+      onTestFinished(() => setLimit(60));
+      await expect(
+        db.enter(held(1), (session) => counters.findOne(ENDLESS, { session })),
+      ).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
+    });
+
+    test.each([
+      ['findAndModify', { errorCode: 290 }],
+      ['findAndModify', { closeConnection: true }],
+      ['commitTransaction', { errorCode: 251 }],
+    ])('the guard repeats its own %s after %j', async (command, fault) => {
+      await failNext(command, fault);
+      const { db } = await open();
+      await failNext(command, fault);
+      await db.fence(held(2));
+      await expect(db.enter(held(1), nothing)).rejects.toMatchObject({ code: 'stale' });
+    });
+
+    test('a save that changes no document is an error', async () => {
+      const { db, client, add } = await open();
+      const work = (session: ClientSession) =>
+        client
+          .db()
+          .collection('holdfast_marks')
+          .deleteMany({}, { session })
+          .then(() => add(session))
+          .then(() => 'a result');
+      await expect(db.once('a', work)).rejects.toMatchObject({ code: 'corrupt' });
+      expect(await readCount()).toBe(0);
+    });
+
+    test('a driver that numbers its transactions differently is refused', async () => {
+      const { startTransaction } = ClientSession.prototype;
+      vi.spyOn(ClientSession.prototype, 'startTransaction').mockImplementation(function (
+        this: ClientSession,
+        options,
+      ) {
+        startTransaction.call(this, options);
+        queueMicrotask(() => this.incrementTransactionNumber());
+      });
+      await expect(open()).rejects.toMatchObject({ code: 'unsupported' });
+    });
+  },
+);
