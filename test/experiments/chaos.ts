@@ -108,6 +108,8 @@ async function runGuarded(
     store: bank.store,
     bankUrl: bank.url,
     isGuarded: true,
+    // A tick can take seconds during an election, and by default the schedule would skip the next ones.
+    ...(bank.faults && { overlap: 'allow' }),
   });
   const faults = { ...fleet.faults, ...engine.faults, ...bank.faults };
   const counts: Record<string, number> = {};
