@@ -75,8 +75,8 @@ async function connectMysql(uri: string): Promise<Connection> {
 
 async function connectMongo(url: string): Promise<Connection> {
   const { MongoClient } = await importPeer<typeof import('mongodb')>('mongodb', 'mongodb://');
-  const { chooseDriver } = await import('../../database/mongodb/clients.ts');
-  const { COLLECTION, mongoAdapter } = await import('../../database/mongodb/adapter.ts');
+  const { chooseDriver, MARKS } = await import('../../database/mongodb/clients.ts');
+  const { mongoAdapter } = await import('../../database/mongodb/adapter.ts');
   const client = new MongoClient(url, {
     serverSelectionTimeoutMS: ANSWER_MS_MAX,
     socketTimeoutMS: ANSWER_MS_MAX,
@@ -85,7 +85,7 @@ async function connectMongo(url: string): Promise<Connection> {
     async findDialect() {
       const db = (await client.connect()).db();
       const found = await db
-        .listCollections({ name: COLLECTION }, { nameOnly: true, authorizedCollections: true })
+        .listCollections({ name: MARKS }, { nameOnly: true, authorizedCollections: true })
         .toArray();
       return found.length > 0 ? adapterSource(mongoAdapter(await chooseDriver(db))) : undefined;
     },

@@ -40,7 +40,7 @@ async function open(options: object = {}, settings: MongoClientOptions = {}) {
   const commands: string[] = [];
   client.on('commandStarted', ({ commandName }) => commands.push(commandName));
   const counters = client.db().collection<{ count: number }>('counters');
-  const add = async (session: ClientSession, count = 1) =>
+  const add = async (session: ClientSession, count = 1): Promise<void> =>
     void (await counters.updateOne({}, { $inc: { count } }, { session }));
   /** Starts a call whose work adds 100 and then waits. The result resumes it, and tells how it has ended. */
   const stall = async (
