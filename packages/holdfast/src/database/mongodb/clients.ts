@@ -22,7 +22,6 @@ export type SessionOf<D> = D extends { startSession(): Promise<infer S> }
 export interface Session {
   readonly id: { readonly id: unknown };
   readonly serverSession: { txnNumber: number; isDirty: boolean };
-  txnNumberIncrement: number;
   inTransaction(): boolean;
   startTransaction(options: object): void;
   commitTransaction(): Promise<unknown>;

@@ -340,7 +340,10 @@ describe.skipIf(!installed('mongod'))(
         startTransaction.call(this, options);
         queueMicrotask(() => this.incrementTransactionNumber());
       });
-      await expect(open()).rejects.toMatchObject({ code: 'unsupported' });
+      await expect(open()).rejects.toMatchObject({
+        code: 'unsupported',
+        message: expect.stringContaining('cannot end'),
+      });
     });
   },
 );

@@ -49,9 +49,15 @@ function refuseControl(method: PropertyKey): never {
 
 /** Uses up the transaction's number at once. The driver would give it to the next transaction if this one sent nothing. */
 export function identifyTransaction(session: Session): TransactionId {
-  session.serverSession.txnNumber += session.txnNumberIncrement;
-  session.txnNumberIncrement = 0;
+  const key = findIncrementKey(session)!;
+  session.serverSession.txnNumber += Reflect.get(session, key);
+  Reflect.set(session, key, 0);
   return { _id: session.id.id, number: session.serverSession.txnNumber };
+}
+
+/** In early releases of version 6, the key is a symbol. */
+function findIncrementKey(session: Session): string | symbol | undefined {
+  return Reflect.ownKeys(session).find((key) => String(key).includes('txnNumberIncrement'));
 }
 
 /**
@@ -100,7 +106,7 @@ export async function probeSessions(db: Db, isSharded: boolean): Promise<void> {
   const read = (session: Session) => openCollection(db, MARKS).findOne({ _id: '' }, { session });
   const session = db.client.startSession();
   try {
-    if (session.serverSession?.isDirty !== false || session.txnNumberIncrement !== 0)
+    if (session.serverSession?.isDirty !== false || !findIncrementKey(session))
       throw versionError('mongodb', 'has sessions of an unknown shape');
     session.startTransaction(TRANSACTION_SETTINGS);
     const id = identifyTransaction(session);
