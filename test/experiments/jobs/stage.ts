@@ -9,7 +9,7 @@ import { STORES, type StoreName } from '../../support/stores/index.ts';
 import type { Notes, RunningStore } from '../../support/stores/notes.ts';
 import { eventually, within } from '../../support/waiting.ts';
 import { openAuthority } from '../interleavings/worker.ts';
-import { COMMIT, type Outcome, type Settings, type Task, TTL_MS } from './messages.ts';
+import { COMMIT, type Outcome, type Settings, type Task } from './messages.ts';
 import { Replica } from './replica.ts';
 
 /** After this time the work is taken to be stuck. */
@@ -131,7 +131,7 @@ export async function proveOnStores(
 async function openStage(outer: Context, store: StoreName): Promise<Stage> {
   const scratch = mkdtempSync(join(outer.scratch, store));
   const context: Context = { ...outer, scratch, log: (line) => outer.log(`${store}: ${line}`) };
-  const database = await (await STORES[store]()).start(context, TTL_MS / 1_000);
+  const database = await (await STORES[store]()).start(context);
   const authority = await openAuthority(context);
   const breakpoints = mkdtempSync(join(scratch, 'breakpoints-'));
   return new Stage(context, database, { store, address: database.address, authority, breakpoints });
