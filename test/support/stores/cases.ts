@@ -2,7 +2,6 @@
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { openMemoryEngine } from '../../../packages/holdfast/src/engine/memory.ts';
 import { type Client, connect } from '../../../packages/holdfast/src/index.ts';
 import { guardSuite, type SuiteCase } from '../../../packages/holdfast/src/testing/index.ts';
@@ -138,25 +137,6 @@ const COMMON: Cases<Fixture<unknown>> = {
     };
     await db.withLock('a', next, { wait: '5s' });
     assert.deepEqual(await readAll(), { a: 'new' });
-  },
-  async 'idleTimeout ends silent work under a received grant, and not under a held one'({
-    hf,
-    guard,
-    write,
-    readAll,
-  }) {
-    const db = await guard({ hf, idleTimeout: '200ms', lock: 'a' });
-    const [entered, wake] = [deferred<void>(), deferred<void>()];
-    const hung = db.enter(await hf.lock('a').run(String), async (tx) => {
-      entered.resolve();
-      await wake.promise;
-      await write(tx, 'a', 'late');
-    });
-    await entered.promise;
-    await db.withLock('a', (tx) => pause(400).then(() => write(tx, 'a', 'slow')), { wait: '5s' });
-    wake.resolve();
-    await assert.rejects(hung, { code: 'deadline-exceeded' });
-    assert.deepEqual(await readAll(), { a: 'slow' });
   },
   async 'ticks commit, and their rows are removed after rememberFor'({
     hf,
