@@ -5,6 +5,7 @@
  * A session has one record, which its next transaction overwrites. A record that is out of date does no harm, because an
  * abort names the number of the transaction. All times are those of the server.
  */
+import { isOlder } from '../../guard/fence.ts';
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { highestToken } from '../../guard/marks/mark.ts';
 import { parseMark } from '../../guard/marks/mark-text.ts';
@@ -28,7 +29,8 @@ export interface Claim {
 interface SessionRecord extends TransactionId {
   readonly locks: readonly {
     readonly key: string;
-    readonly token: number;
+    readonly token: LockGrant['token'];
+    readonly generation: number;
     readonly authority: string;
   }[];
   readonly recordedAt: Date;
@@ -73,6 +75,7 @@ export class Evictor {
     const added = claims.map(({ key, grant }) => ({
       key,
       token: grant.token,
+      generation: grant.generation ?? 0,
       authority: grant.authority ?? '',
     }));
     const earlier = { $cond: [{ $eq: ['$number', number] }, '$locks', []] };
@@ -92,7 +95,7 @@ export class Evictor {
     return this.#records.updateOne(id, [{ $set: { aliveAt: '$$NOW', endedFor: [] } }]);
   }
 
-  /** Ends the other transactions that have had one of these locks for `graceMs`, with a lower token. */
+  /** Ends the other transactions that have had one of these locks for `graceMs`, under an older grant. */
   async endOlder(own: TransactionId, claims: readonly Claim[], graceMs: number): Promise<void> {
     const grants = new Map(claims.map(({ key, grant }) => [key, grant]));
     const records = await this.#find({
@@ -100,7 +103,7 @@ export class Evictor {
       'locks.key': { $in: [...grants.keys()] },
       $expr: hasPassed('$recordedAt', graceMs),
     });
-    const older = records.filter((record) => isOlder(record, grants));
+    const older = records.filter((record) => isSuperseded(record, grants));
     if (older.length === 0 || (await this.#isStale(grants))) return;
     await Promise.all(
       older.map(async (record) => {
@@ -170,11 +173,13 @@ export class Evictor {
   }
 }
 
-/** Whether the record has a lower token of the same authority, for every lock that both want. */
-function isOlder({ locks }: SessionRecord, grants: ReadonlyMap<string, LockGrant>): boolean {
-  return locks.every(({ key, token, authority }) => {
+/** Whether the record has an older grant of the same authority, for every lock that both want. */
+function isSuperseded({ locks }: SessionRecord, grants: ReadonlyMap<string, LockGrant>): boolean {
+  return locks.every(({ key, token, generation, authority }) => {
     const grant = grants.get(key);
-    return !grant || (isComparable(authority, grant.authority) && token < grant.token);
+    return (
+      !grant || (isComparable(authority, grant.authority) && isOlder({ token, generation }, grant))
+    );
   });
 }
 
