@@ -92,7 +92,7 @@ describe.skipIf(lacking).each(clients)('a successor with %s and a pool of one', 
     // Prisma prepares every statement, and MySQL cannot prepare this one. Its users take it from the reference.
     if (name === 'Prisma' && product === 'MySQL') {
       const page = readFileSync(
-        new URL('../../../../../docs/reference/guards.md', import.meta.url),
+        new URL('../../../../../docs/reference/databases.md', import.meta.url),
         'utf8',
       );
       await admin.query(/create procedure holdfast_end_holder[^`]+/.exec(page)![0]);
