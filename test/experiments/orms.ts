@@ -22,15 +22,7 @@ import { STORE_PACKAGES } from '../support/stores/index.ts';
 import { eventually } from '../support/waiting.ts';
 import { proveOtherMajors } from './orms/other-majors.ts';
 import { checkPrismaTypes } from './orms/prisma-types.ts';
-import {
-  book,
-  clientsOf,
-  describeFailure,
-  IDLE_MS,
-  openGuard,
-  openShops,
-  type Shop,
-} from './orms/shop.ts';
+import { book, clientsOf, describeFailure, openGuard, openShops, type Shop } from './orms/shop.ts';
 import { proveStores } from './orms/stores.ts';
 import { runGuardSuite } from './orms/suite.ts';
 import { nextMessage, startChild } from './support/child.ts';
@@ -49,6 +41,9 @@ interface World extends Database {
   readonly clients: readonly string[];
   readonly shops: readonly Shop[];
 }
+
+/** The default would be the minute of the client's TTL, which slow work would have to outlast. */
+const IDLE_MS = 4_000;
 
 /** What one shop has seen, with the guard and in the control. */
 type Seen = readonly [guarded: string, control: string];
@@ -153,7 +148,7 @@ function runTests({ options, log }: Context): Report {
     const env = { ...process.env, HOLDFAST_TEST_MYSQL };
     const ran = spawnSync('node_modules/.bin/vitest', ['run', ...files, '-t', pattern], {
       env,
-      timeout: 300_000,
+      timeout: 900_000,
     });
     if (ran.status !== 0) log(`${ran.stdout}${ran.stderr}`);
     return ran.status === 0;
@@ -163,11 +158,12 @@ function runTests({ options, log }: Context): Report {
       '',
       'database/orms',
       'implicit-transactions',
+      'suites/database/postgres',
       'database/postgres/transaction.test',
       'database/postgres/with-lock.test',
     ),
     MariaDB: run('MariaDB', 'database/mysql'),
-    MySQL: run('MySQL', 'database/mysql', 'implicit-transactions'),
+    MySQL: run('MySQL', 'database/mysql', 'database/implicit', 'implicit-transactions'),
   };
   return { ok: Object.values(results).every(Boolean), results, control: {} };
 }
@@ -246,7 +242,8 @@ function compare(world: World, part: string, action: Action): Promise<Seen[]> {
 
 /** Three requests want one seat. The first keeps its lock while it awaits for longer than `idleTimeout`. The control has no lock. */
 function bookTogether(world: World): Promise<Seen[]> {
-  return compare(world, 'booking', async ({ orm, db }, seat, isGuarded) => {
+  return compare(world, 'booking', async ({ orm }, seat, isGuarded) => {
+    const db = await openGuard(world.adminUrl, orm, { hf: world.hf, idleTimeout: IDLE_MS });
     const booking = { seat, customer: 'ann', meanwhile: () => pause(1.25 * IDLE_MS) };
     const work = (tx: unknown) => book(orm, tx, booking);
     // Plain statements that postgres.js 4 sends at the same moment through PgBouncer can hang.
@@ -300,7 +297,7 @@ async function restartDuringTick(world: World): Promise<Seen[]> {
   const restarted = deferred<void>();
   const working = new Set<string>();
   const seen = compare(world, 'tick', async ({ orm }, seat, isGuarded) => {
-    const db = await openGuard(world.adminUrl, orm, { hf, idleTimeout: '1m' });
+    const db = await openGuard(world.adminUrl, orm, { hf });
     const job = async (tx: unknown): Promise<void> => {
       await orm.sell(tx, { seat, customer: 'ann' });
       working.add(seat);

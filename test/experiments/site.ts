@@ -111,7 +111,7 @@ async function search(visit: Visit): Promise<boolean> {
     await page.locator(`.vp-doc.${route.replaceAll('/', '_')}`).waitFor();
   }
   await inspectLayout(visit, 'api');
-  return await page.getByRole('row', { name: /^idleTimeout.*Default '10s'/ }).isVisible();
+  return await page.getByRole('row', { name: /^idleTimeout.*Default: the TTL/ }).isVisible();
 }
 
 async function runLaboratory({ page }: Visit): Promise<boolean> {

@@ -48,9 +48,7 @@ export const hf = await connect(engineUrl, {
   wait: '1m',
   log: (_level, message) => report({ type: 'log', message }),
 });
-export const db = isGuarded
-  ? await bank.guard({ hf, idleTimeout: TTL_MS, ...guardOptions })
-  : undefined;
+export const db = isGuarded ? await bank.guard({ hf, ...guardOptions }) : undefined;
 const everyTick = { missed: 'all', retries: 10, overlap: settings.overlap } as const;
 if (db) db.schedule('ticks', '* * * * * *', recordTick, everyTick);
 else

@@ -107,7 +107,7 @@ export const FORMS: Readonly<Record<string, Form>> = {
           },
         });
       });
-      const guard = await guardPostgres(pool, { hf, idleTimeout: '600ms' });
+      const guard = await guardPostgres(pool, { hf });
       const read = async (from: Pick<pg.Pool, 'query'>): Promise<string> =>
         (await from.query('select text from page')).rows[0].text;
       return {
@@ -169,7 +169,7 @@ function databaseForm(name: StoreName, wait: string): Form {
             .join(' '),
         );
       });
-      const guard = await notes.guard({ hf, idleTimeout: '1s' });
+      const guard = await notes.guard({ hf });
       return {
         update(change) {
           sent.clear();

@@ -28,7 +28,7 @@ let jobId: string | undefined;
 observeLock();
 const store = await STORES[settings.store]();
 const notes = await store.open(settings.address, (text) => steps.onStatement(text));
-const db = await notes.guard({ hf, idleTimeout: TTL_MS });
+const db = await notes.guard({ hf });
 // The first call of a process pins the authority and starts a sweep, whose requests must not pass for steps of a task.
 await db.once(randomUUID(), () => {}, { lock: randomUUID() });
 await steps.waitForSilence();

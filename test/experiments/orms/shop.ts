@@ -10,8 +10,6 @@ import { type Client, HoldfastError } from '../../../packages/holdfast/src/index
 import { ORMS, type Orm } from '../../support/orms/clients.ts';
 import { MYSQL_ORMS } from '../../support/orms/mysql-clients.ts';
 
-export const IDLE_MS = 4_000;
-
 export interface Shop {
   readonly name: string;
   readonly orm: Orm;
@@ -43,7 +41,7 @@ export async function openShops(
   for (const client of clients) {
     for (const url of urls) {
       const orm = await clientsOf(url)[client]!(url, 3);
-      const db = await openGuard(url, orm, { hf, idleTimeout: IDLE_MS });
+      const db = await openGuard(url, orm, { hf });
       shops.push({ name: url === urls[0] ? client : `${client}, PgBouncer`, orm, db });
     }
   }

@@ -95,7 +95,7 @@ export async function prepareControl(setup: Setup): Promise<() => Promise<boolea
     await begin(child);
     child.kill('SIGSTOP');
     await hf.lock(name).acquire({ wait: 2 * BOUND_MS });
-    const writing = notes.transaction((tx) => notes.write(tx, name, 'successor'));
+    const writing = notes.transaction(async (tx) => await notes.write(tx, name, 'successor'));
     const isStuck = await Promise.race([writing.then(() => false), pause(BOUND_MS / 2, true)]);
     await wake(child);
     await within(writing, 'the successor of the control');

@@ -4,7 +4,7 @@ import { stopProcess } from '../../support/servers/daemon.ts';
 import { killServer, startStandby } from '../../support/servers/postgres.ts';
 import type { Run, Worker } from './fleet.ts';
 import { type Load, NAMES } from './load.ts';
-import { IDLE_MS, type Job, TTL_MS } from './messages.ts';
+import { type Job, TTL_MS } from './messages.ts';
 import { query, type World } from './world.ts';
 
 interface Scene {
@@ -51,7 +51,7 @@ export async function catchHolders({ fleet }: World, victims: readonly Worker[])
 async function pauseVictims({ workers }: World, { load, victims, aim }: Scene): Promise<void> {
   await aim();
   await Promise.all(victims.map(({ child }) => stopProcess(child.pid!)));
-  await pause(Math.max(TTL_MS, IDLE_MS));
+  await pause(TTL_MS);
   const others = workers.filter((worker) => !victims.includes(worker));
   await load.waitForProgress('during a pause', others);
   for (const { child } of victims) child.kill('SIGCONT');

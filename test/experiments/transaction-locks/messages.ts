@@ -1,7 +1,6 @@
 /** What the experiment `transaction-locks` and its processes agree on. */
 
 export const TTL_MS = 2_000;
-export const IDLE_MS = 2_000;
 export const ISOLATIONS = ['read committed', 'repeatable read', 'serializable'] as const;
 
 export interface Job {

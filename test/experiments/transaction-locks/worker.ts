@@ -14,7 +14,6 @@ import {
   type Command,
   type Event,
   type Hold,
-  IDLE_MS,
   ISOLATIONS,
   type Job,
   type Result,
@@ -35,7 +34,7 @@ const hf = await connect(engineUrl, { ttl: TTL_MS, wait: '1m', log: () => {} });
 const guards = new Map<string, DatabaseGuard<Tx>>();
 const readerGuards = new Map<string, DatabaseGuard<Tx>>();
 for (const isolation of ISOLATIONS) {
-  const options = { hf, isolation, idleTimeout: IDLE_MS };
+  const options = { hf, isolation };
   guards.set(isolation, await guardPostgres(pool, options));
   readerGuards.set(isolation, await guardPostgres(pool, { ...options, kind: 'read-write-lock' }));
 }
