@@ -24,7 +24,7 @@ export interface BuiltInAdapter<Tx>
   saveMarks?(tx: Tx, texts: ReadonlyMap<string, string>): Promise<unknown>;
 }
 
-export interface BuiltInScope extends TransactionScope, Pick<Admission, 'grants' | 'graceMs'> {}
+interface BuiltInScope extends TransactionScope, Pick<Admission, 'grants' | 'graceMs'> {}
 
 export interface WantedMark {
   readonly key: string;

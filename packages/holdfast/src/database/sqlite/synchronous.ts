@@ -2,6 +2,7 @@
 import { isAsyncFunction, isPromise } from 'node:util/types';
 import { type HoldfastError, invalidArgument } from '../../model/errors.ts';
 
+/** The result of work on SQLite, which cannot be a promise. */
 export type Synchronous<T> = T extends PromiseLike<unknown> ? never : T;
 
 export function refuseAsyncFunction(work: unknown): void {
