@@ -3,7 +3,6 @@
  * a nested call. If all connections belonged to such work, it would wait for ever, and keep its locks.
  */
 
-import { abortable } from '../base/abort.ts';
 import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
 import { HoldfastError } from '../model/errors.ts';
 import {
@@ -14,7 +13,7 @@ import {
   type RunningWork,
 } from '../model/nesting.ts';
 import { type Transaction, WAIT_MS } from './transaction.ts';
-import { takePlace, waitForTurn } from './turns.ts';
+import { takePlace } from './turns.ts';
 
 type Place = ReturnType<typeof takePlace>;
 
@@ -57,27 +56,26 @@ export class PoolShare {
 
   async #waitOrStop(transaction: Transaction, place: Place): Promise<void> {
     const { clock, waitMs = WAIT_MS } = transaction.plan;
+    const cancelTimer = clock.wakeAt(clock.now() + waitMs, () => transaction.stop(timeoutError()));
     try {
-      const patience = { waitMs, signal: transaction.signal, timeoutError };
-      await waitForTurn(clock, patience, (limit) => this.#wait(transaction, place, limit));
+      await this.#wait(transaction, place);
     } catch (error) {
       transaction.stop(error);
+    } finally {
+      cancelTimer();
     }
   }
 
-  async #wait(
-    transaction: Transaction,
-    place: Place,
-    limit: AbortSignal | undefined,
-  ): Promise<void> {
+  /** A stopped transaction leaves its places, which ends this wait. */
+  async #wait(transaction: Transaction, place: Place): Promise<void> {
     const { clock } = transaction.plan;
     const needsLast = () => this.#needsLast(transaction);
-    await checkWhileWaiting(clock, abortable(place.turn!, limit), needsLast, { isUrgent: false });
+    await checkWhileWaiting(clock, place.turn!, needsLast, { isUrgent: false });
     if (!place.isWaiting()) return;
     const last = takePlace(this.#last);
     transaction.onEnd(last.leave);
     try {
-      const turn = last.turn && abortable(Promise.race([place.turn, last.turn]), limit);
+      const turn = last.turn && Promise.race([place.turn, last.turn]);
       if (turn) await checkWhileWaiting(clock, turn, () => this.#checkForDeadlock(transaction));
     } finally {
       this.#nested.delete(transaction);

@@ -77,6 +77,7 @@ export function unrefProcess(): void {
   if (--refs === 0) pending.unref();
 }
 
-export const systemRandom: Random = fromUint32(
-  () => crypto.getRandomValues(new Uint32Array(1))[0]!,
-);
+export const systemRandom: Random = {
+  ...fromUint32(() => crypto.getRandomValues(new Uint32Array(1))[0]!),
+  bytes: (length) => crypto.getRandomValues(new Uint8Array(length)),
+};
