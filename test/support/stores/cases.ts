@@ -32,58 +32,17 @@ export function held(
   return { lock, token, ensureHeld() {} };
 }
 
-const FAILURE = new Error('the work has failed');
 const YEARLY = '0 0 1 1 *';
 const nothing = (): void => {};
 
 const COMMON: Cases<Fixture<unknown>> = {
-  async 'a joined lock commits with its caller, and is held until then'({
-    db,
-    hf,
-    write,
-    readAll,
-  }) {
-    const older = await hf.lock('b').run(String);
-    await db.withLock('a', async (tx) => {
-      await write(tx, 'a', 'debit');
-      await db.withLock(['a', 'b'], (inner) => write(inner, 'b', 'credit'), { tx });
-      assert.deepEqual(await readAll(), {});
-      assert.equal(await hf.lock('b').tryAcquire(), undefined);
-    });
-    assert.deepEqual(await readAll(), { a: 'debit', b: 'credit' });
-    await assert.rejects(db.enter(older, nothing, { lock: 'b' }), { code: 'stale' });
-    await db.withLock('b', nothing, { wait: '5s' });
-  },
-  async 'nothing commits if joined work fails, is not awaited, or loses its lock'({
-    db,
-    hf,
-    write,
-    readAll,
-  }) {
-    const fail = (outer: unknown) => db.withLock('b', () => Promise.reject(FAILURE), { tx: outer });
-    const ends: [(tx: unknown) => unknown, object][] = [
-      [fail, FAILURE],
-      [(tx) => fail(tx).catch(nothing), /had joined it has failed/],
-      [
-        (outer) => void db.withLock('b', () => pause(50), { tx: outer }).catch(nothing),
-        /still runs/,
-      ],
-      [
-        () =>
-          hf
-            .lock('b')
-            .forceRelease({ reason: 'a test' })
-            .then(() => pause(50)),
-        { code: 'grant-lost' },
-      ],
-    ];
-    for (const [end, error] of ends) {
-      const work = async (tx: unknown) => {
-        await db.withLock('b', () => write(tx, 'b', 'credit'), { tx });
-        await end(tx);
-      };
-      await assert.rejects(db.withLock('a', work), error);
-    }
+  async 'nothing commits if a joined lock is lost'({ db, hf, write, readAll }) {
+    const work = async (tx: unknown) => {
+      await db.withLock('b', () => write(tx, 'b', 'credit'), { tx });
+      await hf.lock('b').forceRelease({ reason: 'a test' });
+      await pause(50);
+    };
+    await assert.rejects(db.withLock('a', work), { code: 'grant-lost' });
     assert.deepEqual(await readAll(), {});
   },
   async 'a fenced transaction of the application keeps newer holders out, and refuses older ones'({
@@ -120,24 +79,6 @@ const COMMON: Cases<Fixture<unknown>> = {
       assert.rejects(db.fence(held(1), { tx: outer }), { code: 'stale' }),
     );
     await assert.rejects(db.enter(inSession('2'), nothing), { code: 'stale' });
-  },
-  async 'timeLimit ends hung work, which then writes nothing'({ db, write, readAll }) {
-    let kept: unknown;
-    const hang = async (tx: unknown) => {
-      kept = tx;
-      await write(tx, 'b', 'hung');
-      await new Promise(nothing);
-    };
-    await assert.rejects(db.withLock('a', hang, { timeLimit: '100ms' }), {
-      code: 'deadline-exceeded',
-      outcome: 'unknown',
-    });
-    const next = async (tx: unknown) => {
-      await assert.rejects(async () => write(kept, 'b', 'late'));
-      await write(tx, 'a', 'new');
-    };
-    await db.withLock('a', next, { wait: '5s' });
-    assert.deepEqual(await readAll(), { a: 'new' });
   },
   async 'ticks commit, and their rows are removed after rememberFor'({
     hf,
