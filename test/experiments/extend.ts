@@ -106,7 +106,7 @@ const FAULTS = {
       'check_interval = 100',
       'check_interval = 0',
       'abort stops',
-      /not raised in time|lock timeout/,
+      /did not begin in time|lock timeout/,
     ],
   ],
 } as const;

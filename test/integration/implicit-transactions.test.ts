@@ -166,11 +166,12 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     });
 
     it('keeps an audit row and a nested call of work that fails', async () => {
-      const { db, sell } = await setUp(open);
+      const { orm, db, sell } = await setUp(open);
       const failing = db.withLock('a', async (tx) => {
         await Promise.all([db.outside(() => sell('audit')), sell('beside')]);
         await db.withLock('b', async () => {
-          await db.withLock('c', () => sell('joined'), { tx });
+          // With MikroORM, no lock can join.
+          if (!orm.client.em) await db.withLock('c', () => sell('joined'), { tx });
           await sell('nested');
         });
         await db.once(`${Math.random()}`, () => sell('once'));
@@ -180,7 +181,14 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       expect(await customers()).toEqual(['audit', 'nested', 'once']);
     });
 
-    it("separates parallel calls within the application's transaction", async () => {
+    it("refuses a call within the application's transaction, which would wait for the pool", async () => {
+      const { orm, db } = await setUp(open, 1);
+      await using grant = await hf.lock('b').acquire();
+      for (const call of [() => db.withLock('a', fail), () => db.enter(grant, fail)])
+        await expect(orm.transact(call)).rejects.toThrow('Take the lock first');
+    });
+
+    it("separates parallel calls that leave the application's transaction", async () => {
       const { orm, db, sell } = await setUp(open);
       const begun = [deferred<void>(), deferred<void>()];
       const both = Promise.all(begun.map(({ promise }) => promise));
@@ -190,8 +198,10 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       };
       const outer = orm.transact(async () => {
         await Promise.all([
-          db.withLock('a', () => work(0, 'ann')),
-          expect(db.withLock('b', () => work(1, 'bob').then(fail))).rejects.toThrow(NO),
+          db.outside(() => db.withLock('a', () => work(0, 'ann'))),
+          expect(
+            db.outside(() => db.withLock('b', () => work(1, 'bob').then(fail))),
+          ).rejects.toThrow(NO),
           both.then(() => sell('outer')),
         ]);
         await fail();
@@ -353,7 +363,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       () => client.query(INSERT),
     ]));
 
-  it('@nestjs-cls/transactional refuses its own exits with Prisma, whose pool stays open', () =>
+  it('@nestjs-cls/transactional refuses its own exits with Prisma', () =>
     expectRefused(
       async (url, poolSize) => {
         const { TransactionHost } = await import('@nestjs-cls/transactional');
@@ -371,6 +381,31 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
             host.withTransaction(propagation, async () => raw(host.tx, INSERT)),
         ),
     ));
+
+  it('an extension of Prisma cannot take a call on tx out of the transaction', async () => {
+    const orm = await openOrm<Opened>(database.clients.Prisma!);
+    const base = orm.client;
+    const strike = (client: Foreign) => client.sale.updateMany({ data: { customer: 'deleted' } });
+    const sale = {
+      deleteMany: () => strike(base),
+      updateMany: () => base.$transaction(strike),
+      count: ({ args, query }: Foreign) => base.$transaction([strike(base), query(args)]),
+      create: ({ args, query }: Foreign) => query(args),
+    };
+    const client = base.$extends({ query: { sale } });
+    const db = await openGuard({ ...orm, client });
+    const sell = (tx: unknown) => orm.sell(tx, saleTo('ann'));
+    await db.withLock('a', async (tx: Foreign) => {
+      // Only version 7 has nested transactions.
+      await (tx.$transaction?.(sell) ?? sell(tx));
+      await db.withLock('b', sell);
+    });
+    for (const method of ['deleteMany', 'updateMany', 'count'])
+      await expect(db.withLock('a', (tx: Foreign) => tx.sale[method]({}))).rejects.toThrow(REFUSED);
+    expect(await customers()).toEqual(['ann', 'ann']);
+    await db.withLock('a', () => db.outside(() => client.sale.deleteMany()));
+    expect(await customers(), 'control').toEqual(['deleted', 'deleted']);
+  });
 
   describe('Sequelize', () => {
     it('refuses the exits', () =>
@@ -418,7 +453,8 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       const failing = db.withLock('a', async () => {
         await sell('ann');
         const inner = await orm.client.transaction();
-        await sell('bob');
+        // The type of a query does not tell whether it writes.
+        await orm.client.query(INSERT, { type: 'SELECT' }).catch(() => {});
         await inner.rollback();
       });
       await expect(failing).rejects.toThrow('one after the other');

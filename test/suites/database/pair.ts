@@ -5,13 +5,15 @@ import type {
 } from '../../../packages/holdfast/src/guard/index.ts';
 import type { Sale } from '../../support/orms/libraries.ts';
 
-/** What a case can need, and who lacks it. Each is a row of "Where databases differ" in docs/reference/databases.md. */
+/** What a case can need, and the databases or clients that lack it. Each is a row of "Where databases differ" in docs/reference/databases.md. */
 export const LACKS = {
   'work that awaits': ['SQLite'],
   'ending an older holder': ['SQLite', 'an adapter'],
   'conflicts between transactions': ['SQLite', 'an adapter'],
   savepoints: ['MongoDB'],
   readers: ['MySQL', 'MongoDB'],
+  'joining a lock': ['MikroORM'],
+  'fencing your own transaction': ['postgres.js 3'],
 } as const;
 
 export type Feature = keyof typeof LACKS;

@@ -14,11 +14,12 @@ import { WORK_CASES } from './cases/work.ts';
 import {
   type DatabaseClient,
   type DatabaseName,
+  type Feature,
   LACKS,
   type OpenClient,
   type Server,
 } from './pair.ts';
-import { type Case, type Guard, nothing, POOL_SIZE } from './scene.ts';
+import { type Case, type Guard, nothing, POOL_SIZE, type Scene } from './scene.ts';
 
 const CASES = [
   WORK_CASES,
@@ -50,8 +51,6 @@ export function runSuite(
   start: () => Promise<Server>,
   clients: Readonly<Record<string, OpenClient>>,
 ): void {
-  const isPossible = ({ needs }: Case) =>
-    needs.every((need) => !LACKS[need].some((one) => one === database));
   let world: World;
   const cleanUps: (() => unknown)[] = [];
 
@@ -75,6 +74,9 @@ export function runSuite(
 
   describe.concurrent.each(Object.entries(clients))('with %s', (name, open) => {
     const tracksChanges = /typeorm|nestjs|sequelize|mikro|mongoose|adapter/i.test(name);
+    const lacks = (need: Feature) =>
+      LACKS[need].some((one) => one === database || name.includes(one));
+    const traits = { tracksChanges, canJoin: !lacks('joining a lock') };
     let own: Process;
     beforeAll(async () => {
       const { hf, server } = world;
@@ -82,15 +84,15 @@ export function runSuite(
       own = { hf, client, db: await client.guard({ hf }) };
       return () => own.db.close().then(client.close);
     });
-    for (const one of CASES.filter(isPossible))
-      test(one.name, { concurrent: false }, () => runCase(one, world, { ...own, tracksChanges }));
+    for (const one of CASES.filter(({ needs }) => !needs.some(lacks)))
+      test(one.name, { concurrent: false }, () => runCase(one, world, { ...own, ...traits }));
   });
 }
 
 async function runCase(
   { run }: Case,
   { server, locks, other }: World,
-  own: Process & { readonly tracksChanges: boolean },
+  own: Process & Pick<Scene, 'tracksChanges' | 'canJoin'>,
 ): Promise<void> {
   const id = ++scenes;
   const seat = `${id}/a`;

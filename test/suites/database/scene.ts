@@ -17,6 +17,7 @@ export interface Scene {
   readonly hf: Client;
   readonly client: DatabaseClient;
   readonly tracksChanges: boolean;
+  readonly canJoin: boolean;
   readonly server: Server;
   /** The URL of the engine. */
   readonly locks: string;

@@ -69,7 +69,7 @@ export const ORMS: Readonly<Record<string, (url: string, max: number) => Orm | P
       close: () => pool.end(),
     });
   },
-  'postgres.js'(url, max) {
+  'postgres.js 3'(url, max) {
     const client = openPostgresJs(url, max);
     return orm(client, {
       find: (tx, seat) => tx`select * from sales where seat = ${seat}`,
@@ -92,7 +92,7 @@ export const ORMS: Readonly<Record<string, (url: string, max: number) => Orm | P
     });
   },
   Drizzle: (url, max) => drizzleOrm(drizzle(openPool(url, { max }))),
-  'Drizzle on postgres.js'(url, max) {
+  'Drizzle on postgres.js 3'(url, max) {
     const client = openPostgresJs(url, max);
     return { ...drizzleOrm(drizzleOnPostgresJs(client)), close: () => client.end({ timeout: 0 }) };
   },

@@ -49,6 +49,7 @@ export class Database implements DialectHost {
   readonly forgetting: Forgetting | undefined;
   readonly dialect: Dialect;
   readonly contexts: Contexts;
+  readonly cachesRows: boolean;
   readonly idleMs: number;
   /** Counts the calls of this guard. Its client may have other work, too. */
   readonly drain: Drain = new Drain();
@@ -74,6 +75,7 @@ export class Database implements DialectHost {
     this.turns = new Turns(this.clock);
     this.dialect = source.createDialect(this);
     this.contexts = new Contexts(this.dialect.pool, options.context, source.sql);
+    this.cachesRows = source.sql?.bridge?.cachesRows ?? false;
     if (!(this.dialect.poolSize >= 1)) throw invalidArgument('poolSize: expected 1 or more');
     this.#pool = PoolShare.of(this.dialect.pool, this.dialect.poolSize);
   }
@@ -170,8 +172,11 @@ export class Database implements DialectHost {
       signal: request.signal,
       timeoutError: () => new HoldfastError('deadline-exceeded', text),
     };
+    const sinceMs = this.clock.now();
+    const findRest = () =>
+      request.waitMs && Math.max(0, sinceMs + request.waitMs - this.clock.now());
     return this.turns.run(turn, (endTurn) =>
-      this.transact(request, (open) => {
+      this.transact({ ...request, waitMs: findRest() }, (open) => {
         open.onInterruption(endTurn);
         return body(open);
       }),

@@ -104,6 +104,7 @@ export function createGuard<Tx>(database: Database, own?: Client): DatabaseGuard
       if (typeof work !== 'function') throw invalidArgument('expected enter(grant, work, options)');
       const { lock, signal, repeat } = options;
       const rule = checkRule(options.rule);
+      database.contexts.refuseEnclosingTransaction();
       const call = new Call(database, options);
       return await call.run(async () => {
         const grants = await verifier.verify(presented, { lock, mustKnowLock: true });

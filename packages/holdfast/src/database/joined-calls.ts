@@ -52,6 +52,10 @@ export class JoinedCalls implements Joined {
         'tx: expected the tx that this guard has passed to enclosing work (not a nested transaction of it). In a transaction of your own, take the lock first, and call fence(grant, { tx })',
       );
     database.dialect.ensureSupports('joins');
+    if (database.cachesRows)
+      throw invalidArgument(
+        'tx: this ORM would answer from entities that it has loaded without the second lock. Take all locks at once: withLock([a, b], work)',
+      );
     return outer.joined instanceof JoinedCalls ? outer.joined : new JoinedCalls(database, outer);
   }
 

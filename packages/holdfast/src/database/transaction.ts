@@ -209,13 +209,12 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
 
   /** Calls a callback of the user, as the client's own transaction would. */
   work<Tx, T>(work: Work<Tx, T>): Promise<T> {
-    const { call, around, refresh } = this.#hooks;
+    const { call, around } = this.#hooks;
     const isJoined = this.hasWorked;
     if (!isJoined) this.#workState = 'begun';
     const start = () => work(this.#tx as Tx, contextOf(this));
     const run = async (): Promise<T> => {
       try {
-        if (isJoined && refresh) await refresh();
         return await (call ? call(start) : awaitEach(start()));
       } catch (error) {
         if (error !== this.#stopReason) this.#workError = error;

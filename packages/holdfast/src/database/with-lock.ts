@@ -55,6 +55,7 @@ export async function withLock<Tx, T>(
   const { tx, within, wait = JOINED_WAIT_MS } = options;
   if (database.find(within))
     throw invalidArgument('within: expected a grant; to join a transaction, pass { tx }');
+  if (tx === undefined) database.contexts.refuseEnclosingTransaction();
   const call = new Call(database, tx === undefined ? options : { ...options, wait });
   const locked = new LockedWork(database, call, { names: sorted, work, options });
   try {

@@ -5,8 +5,6 @@ export interface WorkHooks {
   call?<T>(work: () => T | PromiseLike<T>): T | PromiseLike<T>;
   /** Surrounds the first work of a transaction, after the guard has fenced and before it commits. */
   around?<T>(work: () => Promise<T>): Promise<T>;
-  /** Runs before the work of a joined call, because entities that were loaded without its lock may be out of date. */
-  refresh?(): Promise<void>;
   /** Runs when the call has given up its connection and its locks, so it can call the guard again. */
   afterCommit?(): Promise<unknown>;
 }

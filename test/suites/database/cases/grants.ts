@@ -10,6 +10,8 @@ export const GRANT_CASES: Case[] = [
       await fails(db.enter(grant, selling('second'), { rule: 'single-use' }), 'stale');
       await expectSales('first');
     },
+  }),
+  ...cases(['fencing your own transaction'], {
     async 'a transaction of the application is fenced'({ db, hf, client, a, sell, expectSales }) {
       const sellWith = (grant: string, customer: string) =>
         client.transact(async (tx) => {

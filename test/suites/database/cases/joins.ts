@@ -4,7 +4,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { type Case, cases, FAILURE, fails, isFree, nothing, SOON, waitForQueue } from '../scene.ts';
 
 export const JOIN_CASES: Case[] = [
-  ...cases(['work that awaits'], {
+  ...cases(['work that awaits', 'joining a lock'], {
     async 'a joined lock commits with its caller, and is held until then'({
       db,
       hf,
@@ -104,7 +104,7 @@ export const JOIN_CASES: Case[] = [
       });
     },
   }),
-  ...cases(['work that awaits', 'savepoints'], {
+  ...cases(['work that awaits', 'joining a lock', 'savepoints'], {
     async 'nothing commits after a savepoint has undone a joined lock'({
       db,
       client,

@@ -75,6 +75,7 @@ export const NAME_CASES: Case[] = [
   }),
   ...cases(['work that awaits'], {
     async 'a list of names does not deadlock with calls that nest in sorted order'({
+      canJoin,
       db,
       other,
       a,
@@ -82,7 +83,7 @@ export const NAME_CASES: Case[] = [
       selling,
       expectSales,
     }) {
-      for (const joins of [true, false]) {
+      for (const joins of [canJoin, false]) {
         const goOn = await stayInside((stay) =>
           db.withLock(a, async (tx) => {
             await stay();

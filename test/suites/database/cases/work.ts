@@ -87,6 +87,7 @@ export const WORK_CASES: Case[] = [
       await expectSales('slow', 'next');
     },
     async 'aborted work writes nothing more, and keeps its locks until it settles'({
+      canJoin,
       db,
       hf,
       a,
@@ -98,25 +99,30 @@ export const WORK_CASES: Case[] = [
       const controller = new AbortController();
       let seen: unknown[] = [];
       const work = async (tx: unknown, { signal }: { signal: AbortSignal }) => {
-        await db.withLock(b, selling('half'), { tx });
+        await (canJoin ? db.withLock(b, selling('half'), { tx }) : sell(tx, 'half'));
         controller.abort();
         const [late] = await Promise.allSettled([pause(200).then(() => sell(tx, 'late'))]);
         seen = [signal.aborted, late.status, await isFree(hf, a), await isFree(hf, b)];
       };
-      await fails(db.withLock(a, work, { signal: controller.signal }), 'cancelled', 'unknown');
+      const names = canJoin ? a : [a, b];
+      await fails(db.withLock(names, work, { signal: controller.signal }), 'cancelled', 'unknown');
       assert.deepEqual(seen, [true, 'rejected', false, false]);
       await db.withLock([a, b], selling('next'), SOON);
       await expectSales('next');
     },
     async 'timeLimit frees the locks and the connection of hung work'({
+      canJoin,
+      sell,
       db,
       a,
       b,
       selling,
       expectSales,
     }) {
-      const hang = (tx: unknown) =>
-        db.withLock(b, selling('hung'), { tx }).then(() => new Promise(nothing));
+      const hang = async (tx: unknown) => {
+        await (canJoin ? db.withLock(b, selling('hung'), { tx }) : sell(tx, 'hung'));
+        await new Promise(nothing);
+      };
       for (const _ of [1, 2, 3])
         await fails(
           db.withLock(a, hang, { timeLimit: '200ms', ...SOON }),

@@ -2,6 +2,7 @@
 import { invalidArgument } from '../../model/errors.ts';
 import type { SqlClient } from '../orms/bridge.ts';
 import { type Foreign, unsuitableLibrary } from '../orms/foreign.ts';
+import { findPrismaContext } from '../orms/prisma.ts';
 import type { Transaction } from '../transaction.ts';
 import type { Context, ContextSupport } from './contract.ts';
 import { nestjsClsContext } from './nestjs-cls.ts';
@@ -14,16 +15,29 @@ export class Contexts {
   readonly #pool: object;
   readonly #orm: ContextSupport | undefined;
   readonly #given: Context | undefined;
+  readonly #prisma: Context | undefined;
 
   /** Errors: `invalid-argument`, `unsupported`. */
   constructor(pool: object, option: unknown, sql: SqlClient | undefined) {
     this.#pool = pool;
     this.#orm = sql?.bridge;
     this.#given = option === undefined ? undefined : this.#recognize(option, sql?.client);
+    this.#prisma = findPrismaContext(sql?.client, option !== undefined);
   }
 
   get isInUse(): boolean {
-    return Boolean(this.#given ?? this.#orm?.findContext?.());
+    return Boolean(this.#given ?? this.#prisma ?? this.#orm?.findContext?.());
+  }
+
+  /**
+   * A call needs a connection of its own. If each request held one already, a burst of them would wait for each other.
+   * The guard counts its own transactions to prevent that, but cannot count those of the application.
+   */
+  refuseEnclosingTransaction(): void {
+    if (findTransaction(this.#pool) || !this.#isInTransaction()) return;
+    throw invalidArgument(
+      'this call is within a transaction of yours, but would commit by itself, on a second connection. Take the lock first, and call your transactional code in its work. Or leave your transaction on purpose, with db.outside(() => …)',
+    );
   }
 
   /** A joined call that is within its transaction already keeps its context, which may be that of a savepoint. */
@@ -40,7 +54,8 @@ export class Contexts {
       const result: Foreign = work();
       return typeof result?.then === 'function' ? (Promise.resolve(result) as T) : result;
     };
-    return findTransaction(this.#pool) ? this.#run(undefined, start) : start();
+    const isInside = findTransaction(this.#pool) || this.#isInTransaction();
+    return isInside ? this.#run(undefined, start) : start();
   }
 
   /** Proves that each context holds the transaction across an `await`, and can be left. Errors: `unsupported`. */
@@ -55,8 +70,14 @@ export class Contexts {
       throw unsuitableLibrary("its async context does not follow the guard's transaction");
   }
 
+  #isInTransaction(): boolean {
+    return this.isInUse && this.#list().some((context) => context.isInTransaction());
+  }
+
   #list(): Context[] {
-    return [this.#orm?.findContext?.(), this.#given].filter((context) => context !== undefined);
+    return [this.#orm?.findContext?.(), this.#prisma, this.#given].filter(
+      (context) => context !== undefined,
+    );
   }
 
   #run<T>(transaction: Transaction | undefined, work: () => T): T {
@@ -75,6 +96,7 @@ export class Contexts {
       return {
         run: (transaction, work) => option.run(transaction?.tx, work),
         isCurrent: (tx) => option.getStore() === tx,
+        isInTransaction: () => (option.getStore() ?? client) !== client,
       };
     throw invalidArgument(
       'context: expected the module typeorm-transactional, the TransactionHost of @nestjs-cls/transactional, or a storage with run(tx, work) and getStore()',

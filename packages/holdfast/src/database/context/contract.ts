@@ -18,6 +18,8 @@ export interface Context {
   run<T>(transaction: Transaction | undefined, work: () => T): T;
   /** Whether the application's code would find this `tx`. */
   isCurrent(tx: unknown): boolean;
+  /** Whether the application's code would find any transaction. */
+  isInTransaction(): boolean;
 }
 
 /** What an ORM contributes to implicit transactions. */

@@ -18,5 +18,6 @@ export function nestjsClsContext(host: Foreign): Context {
         return runInScope(host, transaction, work);
       }),
     isCurrent: (tx) => host.tx === tx,
+    isInTransaction: () => host.isTransactionActive(),
   };
 }

@@ -4,6 +4,7 @@
  */
 import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { invalidArgument } from '../../model/errors.ts';
+import type { Foreign } from '../orms/foreign.ts';
 import type { Transaction } from '../transaction.ts';
 
 /** By the owner of the exits: a pool, or a library. Work on one database leaves the others alone. */
@@ -39,11 +40,16 @@ export function refuseExit(owner: object): void {
   );
 }
 
-/** Puts `refuseExit` before an async method of one object. */
-export function closeExit(owner: object, target: object, method: string): void {
+/** Puts `refuseExit` before an async method of one object, or only before the calls that `isExit` selects. */
+export function closeExit(
+  owner: object,
+  target: object,
+  method: string,
+  isExit: (args: Foreign[]) => boolean = () => true,
+): void {
   const original = Reflect.get(target, method);
   Reflect.set(target, method, async function (this: unknown, ...args: unknown[]) {
-    refuseExit(owner);
+    if (isExit(args)) refuseExit(owner);
     return await original.apply(this, args);
   });
 }

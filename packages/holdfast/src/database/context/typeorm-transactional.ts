@@ -30,6 +30,7 @@ export function typeormTransactionalContext(
         storage.set(HOOKS, transaction && createHooks(transaction, outside));
         return work();
       }),
+    isInTransaction: () => Boolean(storage.get(key)?.queryRunner?.isTransactionActive),
     isCurrent(tx) {
       if (source.createEntityManager().getRepository('holdfast').manager !== tx) return false;
       const hook = (): void => {};

@@ -163,8 +163,10 @@ export class Transaction implements StatementGate {
     const idle = IDLE_LIMITS.map((name) => `${name} = ${toSeconds(idleMs)}`);
     // With `@@` and no scope, the level applies to the next transaction only.
     const isolation = `@@${this.#server.isolationSetting} = 'READ-COMMITTED'`;
+    // This limit also applies to the rows of the work, so a short `wait` must not lower it.
+    const rowWait = `innodb_lock_wait_timeout = greatest(@@session.innodb_lock_wait_timeout, cast(${toSeconds(waitMs)} as unsigned))`;
     const tag = `@holdfast_lock = ${this.getLockSql(literal(this.tag))}`;
-    return `set ${SAVE}, ${idle}, innodb_lock_wait_timeout = ${toSeconds(waitMs)}, autocommit = 0, ${isolation}, ${tag}`;
+    return `set ${SAVE}, ${idle}, ${rowWait}, autocommit = 0, ${isolation}, ${tag}`;
   }
 
   #closingSql(): string {

@@ -24,6 +24,8 @@ interface Library {
   readonly reveal?: (() => object | Promise<object>) | undefined;
   /** Whether the library remembers which objects it has saved, and would not save them again after a rollback. */
   readonly tracksChanges?: boolean | undefined;
+  /** Whether the library answers reads from the objects that the transaction has already loaded. */
+  readonly cachesRows?: boolean;
   readonly wrap: Wrap;
 }
 

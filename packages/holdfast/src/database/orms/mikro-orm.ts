@@ -4,12 +4,13 @@
  */
 import { controlError } from '../../guard/contract.ts';
 import type { Context } from '../context/contract.ts';
-import { captureContexts } from '../context/scope.ts';
+import { captureContexts, closeExit } from '../context/scope.ts';
 import type { WorkHooks } from '../work-hooks.ts';
 import type { Bridge, Transact } from './bridge.ts';
 import { type Foreign, requireMembers, unsuitableLibrary } from './foreign.ts';
 import { knexBridge } from './knex.ts';
 import { bindKysely, kyselyBridge } from './kysely.ts';
+import { CallersEntities } from './mikro-orm-caller.ts';
 import { transactWithEvents } from './work.ts';
 
 const CONTROL: readonly PropertyKey[] = ['begin', 'commit', 'rollback'];
@@ -24,25 +25,43 @@ export async function mikroOrmBridge(em: Foreign): Promise<Bridge | undefined> {
   const context: Context = {
     run: (transaction, work) => runInContext(em, transaction?.tx ?? em.fork(), work),
     isCurrent: (tx) => findCurrent(em) === tx,
+    isInTransaction: () => findCurrent(em).isInTransaction(),
   };
   return {
     ...builder,
     tracksChanges: true,
+    cachesRows: true,
     wrap: (connection, transact) =>
       builder.wrap(connection, (transaction, hooks) =>
-        transactOnFork(forkInto(em, transaction), transact, hooks),
+        transactOnFork(
+          { caller: em.getContext(false), em: forkInto(em, transaction) },
+          transact,
+          hooks,
+        ),
       ),
     checkInternals() {
       builder.checkInternals();
       requireMembers('MikroORM', em, ['setTransactionContext', 'resetTransactionContext']);
+      requireMembers('MikroORM', em.getComparator(), ['prepareEntity', 'matching']);
+      requireMembers('MikroORM', em.getDriver(), ['replicas']);
       requireMembers('MikroORM', em.getEventManager(), ['dispatchEvent']);
-      requireMembers('MikroORM', em.fork().getUnitOfWork(), ['getIdentityMap']);
+      requireMembers('MikroORM', em.fork().getUnitOfWork(), [
+        'getIdentityMap',
+        'getById',
+        'unsetIdentity',
+      ]);
       if (!em.getSessionContext) return;
       requireMembers('MikroORM', em, ['getTransactionSessionContext']);
       requireMembers('MikroORM', source, ['applySessionContext']);
     },
     listHandles: (tx) => [tx.fork(), tx.getConnection(), tx.getKnex?.() ?? tx.getKysely()],
     findContext: () => context,
+    closeExits() {
+      builder.closeExits();
+      // The fourth argument of `execute` is the transaction.
+      for (const replica of em.getDriver().replicas)
+        closeExit(builder.pool, replica, 'execute', (args) => !args[3]);
+    },
   };
 }
 
@@ -66,30 +85,30 @@ function forkInto(root: Foreign, transaction: Foreign): Foreign {
 }
 
 /** `hooks` are those of the query builder. */
-function transactOnFork(em: Foreign, transact: Transact, hooks: WorkHooks = {}): Promise<void> {
+function transactOnFork(
+  { caller, em }: { readonly caller: Foreign; readonly em: Foreign },
+  transact: Transact,
+  hooks: WorkHooks = {},
+): Promise<void> {
   const transaction = em.getTransactionContext();
   const uow = em.getUnitOfWork();
+  let entities: CallersEntities | undefined;
   return transactWithEvents(em, transact, {
-    notify: async (moment, step) =>
-      em
+    async notify(moment, step) {
+      if (moment === 'After' && step === 'Commit') entities?.update();
+      await em
         .getEventManager()
-        .dispatchEvent(`${moment.toLowerCase()}Transaction${step}`, { em, uow, transaction }),
+        .dispatchEvent(`${moment.toLowerCase()}Transaction${step}`, { em, uow, transaction });
+    },
     async around(work) {
+      entities = new CallersEntities(caller, em);
       // Version 7 sets a role and variables for row-level security in each transaction.
       const session = em.getTransactionSessionContext?.();
       if (session) await em.getConnection().applySessionContext(transaction, session);
       const result = await (hooks.around?.(work) ?? work());
       await em.flush();
+      entities.ensureUnchanged();
       return result;
-    },
-    async refresh() {
-      // Within `transactional`, injected managers use a further fork with its own identity map.
-      const current = findCurrent(em);
-      const managers = new Set(current.isInTransaction() ? [current, em] : [em]);
-      for (const manager of managers) await manager.flush();
-      for (const manager of managers)
-        for (const entity of manager.getUnitOfWork().getIdentityMap().values())
-          await manager.refresh(entity);
     },
   });
 }

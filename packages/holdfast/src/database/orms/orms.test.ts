@@ -1,5 +1,6 @@
 /** What ORMs do around their own transactions must also happen around those of the guard. */
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { MikroORM, RequestContext } from '@mikro-orm/postgresql';
 import { Sequelize } from 'sequelize';
 import { DataSource, EntitySchema } from 'typeorm';
 import { describe, expect, it, onTestFinished } from 'vitest';
@@ -62,11 +63,8 @@ describe.skipIf(!hasPostgres)('the work', () => {
     expect(await read(request), 'control').toBe('ann');
     const ofRequest = await guardPostgres(request);
     expect(await ofRequest.withLock('a', read).finally(ofRequest.close)).toBe('bob');
-    await db.withLock('a', async (em) => {
-      await read(em);
-      await rename('cy');
-      expect(await db.withLock('b', read, { tx: em })).toBe('cy');
-    });
+    const joining = db.withLock('a', (em) => db.withLock('b', read, { tx: em }));
+    await expect(joining).rejects.toThrow('withLock([a, b], work)');
   });
 
   it('of MikroORM cannot leave its transaction', async () => {
@@ -100,17 +98,66 @@ describe.skipIf(!hasPostgres)('the work', () => {
     expect(await customers()).toEqual([]);
   });
 
-  it('of MikroORM sees no entity from before a lock that joins within `transactional`', async () => {
-    const { orm, db, pool } = await setUp(openMikroOrm);
-    const read = async () => (await orm.client.em.findOneOrFail(orm.sales, 1)).customer;
-    await orm.sell(orm.client, ANN);
-    await db.withLock('a', (em) =>
-      em.transactional(async () => {
-        await read();
-        await pool.query("update sales set customer = 'bob'");
-        expect(await db.withLock('b', read, { tx: em })).toBe('bob');
-      }),
-    );
+  it('of MikroORM fails if it changes an entity of its caller, which it would not save', async () => {
+    const { orm, db, customers } = await setUp(openMikroOrm);
+    const { em } = orm.client;
+    await orm.sell(em.fork(), ANN);
+    await RequestContext.create(em, async () => {
+      const sale = await em.findOneOrFail(orm.sales, 1);
+      const changing = db.withLock('a', async (tx) => {
+        await tx.refresh(sale);
+        sale.customer = 'bob';
+      });
+      await expect(changing).rejects.toThrow('load the entity again');
+      await db.withLock('a', (tx) => orm.sell(tx, ANN));
+    });
+    expect(await customers()).toEqual(['ann', 'ann']);
+  });
+
+  it('of MikroORM shows its commit in the entities of its caller, and keeps their unsaved changes', async () => {
+    const { orm, db, pool, customers } = await setUp(openMikroOrm);
+    const { em } = orm.client;
+    for (const _ of [1, 2, 3]) await orm.sell(em.fork(), ANN);
+    const load = () => em.find(orm.sales, {}, { orderBy: { id: 'asc' } as never });
+    await RequestContext.create(em, async () => {
+      (await load())[2]!.customer = 'unsaved';
+      await db.withLock('a', async () => {
+        const sales = await load();
+        for (const sale of sales) sale.customer = 'bob';
+        em.remove(sales[1]!);
+      });
+      const seen = await Promise.all([1, 2, 3].map((id) => em.findOne(orm.sales, id)));
+      expect(seen.map((sale) => sale?.customer)).toEqual(['bob', undefined, 'unsaved']);
+      await pool.query("update sales set customer = 'successor' where id = 1");
+      await em.flush();
+    });
+    expect(await customers()).toEqual(['successor', 'unsaved']);
+  });
+
+  it('cannot read from a replica of TypeORM or MikroORM past its implicit transaction', async () => {
+    const { url } = servers.direct;
+    const replication = { master: { url }, slaves: [{ url }] };
+    const source = await new DataSource({ type: 'postgres', replication }).initialize();
+    onTestFinished(() => source.destroy());
+    const discovery = { warnWhenNoEntities: false };
+    const orm = await MikroORM.init({
+      clientUrl: url,
+      entities: [],
+      discovery,
+      replicas: [{ clientUrl: url }],
+    });
+    onTestFinished(() => orm.close());
+    const readTypeorm = () =>
+      source.createQueryBuilder().select('1').from('pg_am', 'a').getRawOne();
+    const readMikroOrm = () => orm.em.getConnection('read').execute('select 1');
+    for (const [client, read] of [
+      [source, readTypeorm],
+      [orm, readMikroOrm],
+    ] as const) {
+      await using db = await guardPostgres(client, { context: new AsyncLocalStorage() });
+      await expect(db.withLock('a', read)).rejects.toThrow('db.outside');
+      await db.withLock('a', () => db.outside(read));
+    }
   });
 
   it('of TypeORM returns entities whose lazy relations load, and writes nothing later', async () => {

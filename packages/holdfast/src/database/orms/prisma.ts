@@ -1,8 +1,11 @@
 /** The interactive transactions of Prisma, which lends no connection. */
-import type { Foreign } from './foreign.ts';
+import type { Context } from '../context/contract.ts';
+import { closeExit, findTransaction, runInScope } from '../context/scope.ts';
+import { type Foreign, requireMembers } from './foreign.ts';
 
 /** The guard has limits of its own. Those of Prisma, 2 s and 5 s, would end the wait for a paused holder too early. */
 const NO_LIMITS = { maxWait: 2 ** 31 - 1, timeout: 2 ** 31 - 1 };
+const closedEngines = new WeakSet<object>();
 
 /** Each operation of `tx` goes through `intercept`. Only raw queries have a text. */
 export function transactWithPrisma<T>(
@@ -14,5 +17,35 @@ export function transactWithPrisma<T>(
     intercept(args?.strings?.join(' ') ?? args?.sql ?? args?.[0]?.sql ?? args?.[0], async () =>
       query(args),
     );
-  return prisma.$extends({ query: { $allOperations } }).$transaction(run, NO_LIMITS);
+  const begin = () => prisma.$extends({ query: { $allOperations } }).$transaction(run, NO_LIMITS);
+  // The guard begins transactions within work, too: for a nested call, or to cancel a statement.
+  return runInScope(prisma._engine, undefined, begin);
+}
+
+/**
+ * Refuses what the work sends past its transaction, if the client has extensions or if transactions are implicit. An
+ * extension can turn a call on `tx` into one on the base client, as the usual recipe for soft deletes does.
+ */
+export function findPrismaContext(prisma: Foreign, isImplicit: boolean): Context | undefined {
+  if (!prisma?.$extends) return undefined;
+  const internals = ['_extensions.isEmpty', '_engine.transaction', '_requestHandler.request'];
+  requireMembers('Prisma', prisma, internals);
+  if (!isImplicit && prisma._extensions.isEmpty()) return undefined;
+  // All extended copies of a client share these two objects.
+  const { _engine: engine, _requestHandler: handler } = prisma;
+  if (!closedEngines.has(engine)) {
+    closeExit(
+      engine,
+      engine,
+      'transaction',
+      ([action, , options]) => action === 'start' && !options?.newTxId,
+    );
+    closeExit(engine, handler, 'request', ([{ transaction }]) => transaction?.kind !== 'itx');
+  }
+  closedEngines.add(engine);
+  return {
+    run: (transaction, work) => runInScope(engine, transaction, work),
+    isCurrent: (tx) => findTransaction(engine)?.tx === tx,
+    isInTransaction: () => false,
+  };
 }

@@ -19,7 +19,7 @@ export async function probeTx(database: Database, sql: SqlClient | undefined): P
     if (sql) await probeHandles(open, sql.bridge);
     if (!contexts.isInUse) return;
     await contexts.probe(open);
-    if (sql?.bridge) await contexts.enter(open, () => probeExit(sql.bridge!));
+    for (const exit of listExits(sql)) await contexts.enter(open, () => probeExit(exit));
   };
   await database.transact({ isInternal: true }, (open) => {
     // In a pool of one, a statement that misses the transaction waits for its connection.
@@ -38,8 +38,15 @@ async function probeHandles(open: Transaction, bridge: Bridge | undefined): Prom
   }
 }
 
-async function probeExit(bridge: Bridge): Promise<void> {
-  const isRefused = await bridge.sendToPool(STATEMENT).then(
+function listExits(sql: SqlClient | undefined): (() => PromiseLike<unknown>)[] {
+  const { bridge, client } = sql ?? {};
+  if (bridge) return [() => bridge.sendToPool(STATEMENT)];
+  if (!client?.$extends) return [];
+  return [() => client.$queryRawUnsafe(STATEMENT), () => client.$transaction(async () => {})];
+}
+
+async function probeExit(exit: () => PromiseLike<unknown>): Promise<void> {
+  const isRefused = await exit().then(
     () => false,
     (error) => HoldfastError.is(error, 'invalid-argument'),
   );

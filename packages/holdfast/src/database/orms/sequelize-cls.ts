@@ -8,8 +8,8 @@ import { findTransaction, refuseExit, setUntilCommit } from '../context/scope.ts
 import type { Transaction } from '../transaction.ts';
 import type { Foreign } from './foreign.ts';
 
-/** For each transaction of Sequelize: how many statements that may write were sent in it, or in its savepoints. */
-const writes = new WeakMap<object, number>();
+/** For each transaction of Sequelize: how many statements were sent in it, or in its savepoints. Even a select may write. */
+const statements = new WeakMap<object, number>();
 /** Sequelize sends the statements that set a savepoint and roll back to it in the parent. */
 const SAVEPOINT_STATEMENTS = 2;
 
@@ -23,13 +23,17 @@ export function findContext(sequelize: Foreign): Context | undefined {
         return work();
       }),
     isCurrent: (tx) => namespace.get('transaction') === tx,
+    isInTransaction() {
+      const current = namespace.get('transaction');
+      return current?.sequelize === sequelize && !current.finished;
+    },
   };
 }
 
 export function closeExits(sequelize: Foreign): void {
   const { connectionManager: pool, transaction: begin } = sequelize;
   sequelize.addHook('beforePoolAcquire', () => refuseExit(pool));
-  sequelize.addHook('beforeQuery', countWrite);
+  sequelize.addHook('beforeQuery', countStatement);
   sequelize.transaction = async function (this: unknown, ...args: Foreign[]) {
     const open = findTransaction(pool);
     if (!open || open.hasCommitted) return await begin.apply(this, args);
@@ -39,10 +43,10 @@ export function closeExits(sequelize: Foreign): void {
     const transaction = joins ? sequelize.Sequelize._cls?.get('transaction') : options.transaction;
     if (!transaction) return await begin.apply(this, args);
     open.ensureUsable();
-    const writesBefore = writes.get(open.tx as object) ?? 0;
+    const sentBefore = statements.get(open.tx as object) ?? 0;
     const prepare = (inner: Foreign): Foreign => {
       keepName(inner);
-      if (joins) actAsTransaction(inner, open, writesBefore);
+      if (joins) actAsTransaction(inner, open, sentBefore);
       return inner;
     };
     const nested = { ...options, transaction };
@@ -51,9 +55,8 @@ export function closeExits(sequelize: Foreign): void {
   };
 }
 
-function countWrite({ transaction, type }: Foreign): void {
-  if (type === 'SELECT') return;
-  for (let tx = transaction; tx; tx = tx.parent) writes.set(tx, (writes.get(tx) ?? 0) + 1);
+function countStatement({ transaction }: Foreign): void {
+  for (let tx = transaction; tx; tx = tx.parent) statements.set(tx, (statements.get(tx) ?? 0) + 1);
 }
 
 /** Sequelize numbers savepoints anew at each depth, and renames their parents. A rollback would then undo too little. */
@@ -64,15 +67,15 @@ function keepName(inner: Foreign): void {
 }
 
 /** Code that has asked for a transaction expects its hooks after the real commit, and a rollback of only its own writes. */
-function actAsTransaction(inner: Foreign, open: Transaction, writesBefore: number): void {
+function actAsTransaction(inner: Foreign, open: Transaction, sentBefore: number): void {
   const { afterCommit, rollback, parent } = inner;
   inner.afterCommit = (hook: unknown) => afterCommit.call(inner, () => parent.afterCommit(hook));
   inner.rollback = async () => {
     await rollback.call(inner);
-    const undone = writes.get(open.tx as object)! - writesBefore - SAVEPOINT_STATEMENTS;
-    if (undone <= (writes.get(inner) ?? 0)) return;
+    const undone = statements.get(open.tx as object)! - sentBefore - SAVEPOINT_STATEMENTS;
+    if (undone <= (statements.get(inner) ?? 0)) return;
     const text =
-      'an inner sequelize.transaction() is a savepoint here, and its rollback has undone other writes of the work. Run them one after the other';
+      'an inner sequelize.transaction() is a savepoint here, and its rollback has undone other statements of the work. Run them one after the other';
     open.stop(invalidArgument(text), { isProvisional: true });
   };
 }

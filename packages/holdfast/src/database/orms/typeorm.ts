@@ -11,6 +11,8 @@ const DRIVERS: Readonly<Record<string, Bridge['driver']>> = {
   mariadb: 'mysql2',
 };
 
+const EXITS = ['obtainMasterConnection', 'obtainSlaveConnection'];
+
 /** `getCustomRepository` exists only before version 1. */
 const REPOSITORY_METHODS = [
   'getRepository',
@@ -55,7 +57,7 @@ export function typeormBridge(source: Foreign): Bridge {
       });
     },
     checkInternals() {
-      requireMembers('TypeORM', driver, ['obtainMasterConnection']);
+      requireMembers('TypeORM', driver, EXITS);
       requireMembers('TypeORM', source.createQueryRunner('master'), [
         'isTransactionActive',
         'transactionDepth',
@@ -69,7 +71,9 @@ export function typeormBridge(source: Foreign): Bridge {
       tx.getTreeRepository('holdfast').extend({}),
       tx.withRepository(source.createEntityManager().getRepository('holdfast')),
     ],
-    closeExits: () => closeExit(pool, driver, 'obtainMasterConnection'),
+    closeExits() {
+      for (const method of EXITS) closeExit(pool, driver, method);
+    },
     sendToPool(text) {
       const runner = source.createQueryRunner('master');
       return runner.query(text).finally(() => runner.release());

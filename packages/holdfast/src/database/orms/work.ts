@@ -3,7 +3,7 @@ import { controlError } from '../../guard/contract.ts';
 import type { WorkHooks } from '../work-hooks.ts';
 import type { Transact } from './bridge.ts';
 
-interface Subscribed extends Pick<WorkHooks, 'around' | 'refresh'> {
+interface Subscribed extends Pick<WorkHooks, 'around'> {
   notify(moment: 'Before' | 'After', step: 'Start' | 'Commit' | 'Rollback'): Promise<unknown>;
 }
 
@@ -11,12 +11,11 @@ interface Subscribed extends Pick<WorkHooks, 'around' | 'refresh'> {
 export async function transactWithEvents(
   tx: object,
   transact: Transact,
-  { notify, around = (work) => work(), ...hooks }: Subscribed,
+  { notify, around = (work) => work() }: Subscribed,
 ): Promise<void> {
   let hasStarted = false;
   try {
     await transact(tx, {
-      ...hooks,
       async around(work) {
         hasStarted = true;
         await notify('Before', 'Start');

@@ -8,6 +8,7 @@ import type { Connection, Dialect, DialectHost, DialectSource } from '../dialect
 import { chooseSender } from '../orms/index.ts';
 import type { Admission, Transaction } from '../transaction.ts';
 import { admissionSql, explainRefusal } from './admission.ts';
+import { refuseVersion3 } from './clients/postgres-js.ts';
 import { probeClient } from './clients/probe.ts';
 import { PostgresConnection, type Server } from './connection.ts';
 import { databaseError } from './errors.ts';
@@ -84,6 +85,7 @@ class PostgresDialect implements Dialect, Server {
       const result = await send(
         `select pg_catalog.concat('admitted', ${admissionSql(admission)}) as proof`,
       );
+      refuseVersion3(result);
       if (inspect(result, { depth: 4 }).includes(`admitted${token}`)) return;
     } catch (error) {
       throw explainRefusal(databaseError(error), admission.grants, this.verifier);

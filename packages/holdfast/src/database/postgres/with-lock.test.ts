@@ -433,6 +433,18 @@ describe.skipIf(!hasPostgres)('honest mistakes', () => {
     });
   });
 
+  it.each(Object.keys(ORMS).filter((name) => name.includes('postgres.js 3')))(
+    '`fence` refuses a transaction of %s, which would outlive its connection',
+    async (name) => {
+      const { db } = await openProcess();
+      const orm = await ORMS[name]!(server.url, 1);
+      const fencing = hf
+        .lock('a')
+        .run((grant) => orm.transact((tx) => db.fence(grant, { tx: tx as never })));
+      await expect(fencing.finally(orm.close)).rejects.toThrow('Call enter(grant, work)');
+    },
+  );
+
   it('silent work, which may be waiting for itself through the pool, is named in the log', async () => {
     const pool = openPool(server.url);
     onTestFinished(() => pool.end());
