@@ -12,6 +12,12 @@ export function endedError(): HoldfastError {
   return new HoldfastError('closed', text);
 }
 
+export function silentConnectionError(): HoldfastError {
+  const text =
+    'the connection to the database has fallen silent, and the transaction cannot commit';
+  return new HoldfastError('unavailable', text);
+}
+
 export function lostCommitError(cause: unknown): HoldfastError {
   const text = `the answer to the commit was lost: ${describeCause(cause)}`;
   return new HoldfastError('unavailable', text, { outcome: 'unknown', cause });

@@ -33,6 +33,7 @@ export class JoinedCalls implements Joined {
   readonly #turns: Turns;
   readonly #leases: Leases[] = [];
   #running = 0;
+  #waiting = 0;
 
   private constructor(database: Database, outer: OpenTransaction) {
     const { hold, grants } = outer.plan;
@@ -57,6 +58,10 @@ export class JoinedCalls implements Joined {
         'tx: this ORM would answer from entities that it has loaded without the second lock. Take all locks at once: withLock([a, b], work)',
       );
     return outer.joined instanceof JoinedCalls ? outer.joined : new JoinedCalls(database, outer);
+  }
+
+  get isWaiting(): boolean {
+    return this.#waiting > 0;
   }
 
   /** If a lock is not free in time, the transaction can still commit. If the work fails, it cannot. */
@@ -106,12 +111,15 @@ export class JoinedCalls implements Joined {
     if (added.length === 0) return;
     if (this.#ownNames.size + this.#joined.size + added.length > NAMES_MAX) throw tooManyNames();
     for (const one of added) this.#joined.add(one);
+    this.#waiting++;
     try {
       const isHeld = !needsLease && (await this.#orStop(this.#tryHold(call, added, name)));
       if (!isHeld) await this.#holdLeases(call, added);
     } catch (error) {
       for (const one of added) this.#joined.delete(one);
       throw error;
+    } finally {
+      this.#waiting--;
     }
   }
 

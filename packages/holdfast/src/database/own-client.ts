@@ -2,7 +2,7 @@
 import { Client, checkClientOptions, connect } from '../client/client.ts';
 import { OnDemandEngine } from '../engine/on-demand.ts';
 import { openEngine } from '../engine/open.ts';
-import { loadPg, type PgPool } from '../postgres/driver.ts';
+import { toPool } from '../postgres/driver.ts';
 import type { DialectSource } from './dialect.ts';
 import type { DatabaseGuardOptions } from './options.ts';
 
@@ -16,14 +16,7 @@ export async function openOwnClient(
   checkClientOptions(options);
   if (!reveal) return undefined;
   // The engine only copies how the pool connects.
-  const open = async () => {
-    const given = await reveal();
-    const pool =
-      'totalCount' in given
-        ? (given as PgPool)
-        : new (await loadPg()).Pool(given as Record<string, unknown>);
-    return await openEngine(pool, { clock, ...engine });
-  };
+  const open = async () => await openEngine(await toPool(await reveal()), { clock, ...engine });
   const onDemand = new OnDemandEngine({ name: 'postgres', allowsPermanentRecords: true }, open);
   return new Client(onDemand, options, { ownsEngine: true });
 }

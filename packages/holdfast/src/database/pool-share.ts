@@ -30,6 +30,7 @@ export class PoolShare {
   readonly #last: ConcurrencyLimit;
   /** The calls that wait for the last connection, with the open transactions that wait for them. */
   readonly #nested = new Map<Transaction, readonly RunningWork[]>();
+  readonly #entered = new Set<Transaction>();
 
   private constructor(size: number) {
     this.#size = size;
@@ -50,7 +51,11 @@ export class PoolShare {
    */
   enter(transaction: Transaction): Promise<void> | undefined {
     const place = takePlace(this.#places);
-    transaction.onEnd(place.leave);
+    this.#entered.add(transaction);
+    transaction.onEnd(() => {
+      this.#entered.delete(transaction);
+      place.leave();
+    });
     return place.turn && this.#waitOrStop(transaction, place);
   }
 
@@ -86,7 +91,11 @@ export class PoolShare {
   /** If all open transactions wait for locks, their holders may in turn be waiting for a lease of this process. */
   #needsLast({ plan }: Transaction): boolean {
     if (findStuck(this.key).length > 0) return true;
-    return plan.grants.length > 0 && new Set(findWaiting(this.key)).size >= this.#places.max;
+    if (plan.grants.length === 0) return false;
+    const waiting = new Set(findWaiting(this.key));
+    // A tracer can hide a call from the async stack, but a joined call has named its transaction.
+    for (const { joined, running } of this.#entered) if (joined?.isWaiting) waiting.add(running);
+    return waiting.size >= this.#places.max;
   }
 
   #checkForDeadlock(transaction: Transaction): false {

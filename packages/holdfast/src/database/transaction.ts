@@ -46,6 +46,11 @@ export interface TransactionDriver {
   transact(): Promise<unknown>;
   /** Restarts the idle limit of the database. `silentMs` is the time since the last statement of the work. */
   keepAlive(silentMs: number): void;
+  /**
+   * Called once in each idle limit. After a failover, or when a router forgets a connection, no error may ever arrive.
+   * The driver then interrupts the transaction. Only another connection can tell that silence from a slow statement.
+   */
+  checkConnection?(): Promise<void>;
   /** Surrounds each work of the user, outside its hooks. */
   aroundWork?<T>(work: () => Promise<T>): Promise<T>;
   /** The last check before the commit. It returns a promise only if it has to wait. */
@@ -58,6 +63,8 @@ export interface TransactionDriver {
 
 /** The calls that have joined a transaction. */
 export interface Joined {
+  /** Whether one of them waits for a lock. */
+  readonly isWaiting: boolean;
   /** Runs after a successful body, and prevents the commit if it fails. */
   ensureComplete(): Promise<void>;
   /** Releases their leases. Never rejects. */
@@ -432,11 +439,14 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
   }
 
   /** A paused process sends nothing. So the database can tell it from work that awaits something slow. */
-  #keepAliveLater(): void {
+  #keepAliveLater(round = 1): void {
     const { idleMs } = this.plan;
     this.#setTimer(idleMs / KEEP_ALIVES_PER_IDLE_LIMIT, () => {
       this.#noteActivity();
-      this.#keepAliveLater();
+      this.#keepAliveLater(round + 1);
+      // A check that fails proves nothing, and the next one follows.
+      if (round % KEEP_ALIVES_PER_IDLE_LIMIT === 0) this.driver.checkConnection?.().catch(() => {});
+      if (this.#end) return;
       const silentMs = this.#activeAtMs - this.#statementAtMs;
       this.driver.keepAlive(silentMs);
       if (silentMs < idleMs) return;

@@ -1,4 +1,5 @@
-/** What the engine and the guard of migrations use of the package `pg`. The types are structural, because it is an optional peer. */
+/** What the engine and the guards use of the package `pg`. The types are structural, because it is an optional peer. */
+import { invalidArgument } from '../model/errors.ts';
 import { importPeer } from '../peer.ts';
 
 /** A `Pool` of `pg`. */
@@ -54,6 +55,33 @@ export async function loadPg(): Promise<PgModule> {
   } catch {
     return await importPeer(name, 'postgres://');
   }
+}
+
+/** Accepts a pool, or the settings for one. A new pool has no connections, so it need not be ended. */
+export async function toPool(given: object): Promise<PgPool> {
+  if ('totalCount' in given) return given as PgPool;
+  return new (await loadPg()).Pool(given as Record<string, unknown>);
+}
+
+interface PoolParts {
+  readonly Client?: new (options: unknown) => PgClient;
+  readonly options: { readonly onConnect?: (client: PgClient) => unknown };
+  emit(event: 'connect', client: PgClient): unknown;
+}
+
+/** Connects as the pool would, but borrows nothing: work that fills the pool must not block the renewal of its locks. */
+export function connectLikePool(pool: PgPool): Connector {
+  const parts = pool as unknown as PoolParts;
+  const { Client, options } = parts;
+  if (!Client)
+    throw invalidArgument('connect: expected a Pool of the package "pg"; pass the URL instead');
+  return {
+    create: () => new Client(options),
+    async onConnect(client) {
+      await options.onConnect?.(client);
+      parts.emit('connect', client);
+    },
+  };
 }
 
 /** The SQLSTATE of an error that the server reported. */

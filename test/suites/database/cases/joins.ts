@@ -1,7 +1,17 @@
 /** Calls that join the transaction of enclosing work, with the option `tx`. */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
-import { type Case, cases, FAILURE, fails, isFree, nothing, SOON, waitForQueue } from '../scene.ts';
+import {
+  type Case,
+  cases,
+  FAILURE,
+  fails,
+  isFree,
+  nothing,
+  POOL_SIZE,
+  SOON,
+  waitForQueue,
+} from '../scene.ts';
 
 export const JOIN_CASES: Case[] = [
   ...cases(['work that awaits', 'joining a lock'], {
@@ -93,6 +103,27 @@ export const JOIN_CASES: Case[] = [
           Promise.all([1, 2].map(() => db.withLock(name, append, { tx }))),
         );
       await expectSales('0', '1', '2', '3');
+    },
+    async 'the holder of a lock gets a connection while all others wait to join that lock'({
+      db,
+      other,
+      a,
+      b,
+    }) {
+      const grant = await other.hf.lock(b).acquire();
+      const plain = db.withLock(b, nothing);
+      await waitForQueue(other.hf, b, 1);
+      const traced = (tx: unknown) => {
+        const joining = db.withLock(b, nothing, { tx, ...SOON });
+        // A second listener hides the call from the async stack.
+        joining.then(nothing, nothing);
+        return joining;
+      };
+      const joiners = Array.from({ length: POOL_SIZE - 1 }, (_, at) =>
+        db.withLock(`${a}/${at}`, traced, { repeat: true }),
+      );
+      await waitForQueue(other.hf, b, POOL_SIZE);
+      await Promise.all([grant.release(), plain, ...joiners]);
     },
     async 'tx takes only a transaction, and within only a grant'({ db, hf, a, b }) {
       await db.withLock(a, (tx) =>

@@ -20,6 +20,8 @@ export interface BuiltInAdapter<Tx>
     marks: readonly WantedMark[],
     graceMs: number,
   ): Promise<ReadonlyMap<string, Text>>;
+  /** Asks on another connection whether the transaction still exists. If not, its statements fail. */
+  checkConnection?(tx: Tx): Promise<void>;
   /** Stores texts under keys that this transaction has locked. */
   saveMarks?(tx: Tx, texts: ReadonlyMap<string, string>): Promise<unknown>;
 }

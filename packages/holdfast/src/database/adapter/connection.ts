@@ -79,6 +79,11 @@ export class AdapterConnection<Tx> implements Connection {
     }
   }
 
+  async checkConnection(): Promise<void> {
+    if (this.#keepAlive === 'sent')
+      await this.#adapter.checkConnection?.(this.#transaction.tx as Tx);
+  }
+
   /** Leases hold the locks until the work settles, so the whole transaction can end at once. */
   cancelStatement(): void {
     this.#transaction.interrupt(this.#transaction.stopReason);

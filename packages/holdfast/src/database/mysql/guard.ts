@@ -115,5 +115,6 @@ function createAdapter(server: Server, poolSize: number): BuiltInAdapter<Foreign
     listMarks: (tx, after, limit) => listMarks(marksOf(tx).query, after, limit),
     deleteMark: (tx, key) => marksOf(tx).query(deleteSql([{ key }])),
     keepAlive: (tx) => marksOf(tx).query('do 0'),
+    checkConnection: (tx) => open.get(tx)!.transaction.checkConnection(),
   };
 }

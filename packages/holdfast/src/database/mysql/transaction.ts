@@ -7,7 +7,9 @@ import { toHex } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { HoldfastError } from '../../model/errors.ts';
 import type { TransactionScope } from '../adapter/contract.ts';
+import { silentConnectionError } from '../errors.ts';
 import type { Transact } from '../orms/bridge.ts';
+import { RunningStatements } from '../running-statements.ts';
 import type { Connection, Query, Server, StatementGate } from './driver.ts';
 import { databaseError, findErrorNumber } from './errors.ts';
 import { killSql } from './eviction.ts';
@@ -34,7 +36,7 @@ export class Transaction implements StatementGate {
   readonly #namedLocks: string[] = [];
   #isEmpty = true;
   #isWorking = false;
-  #isStatementRunning = false;
+  readonly #running = new RunningStatements();
   #lastStatement: Promise<unknown> = Promise.resolve();
   #killing: Promise<unknown> | undefined;
 
@@ -108,17 +110,29 @@ export class Transaction implements StatementGate {
     this.#lost.reject(this.#loss);
   }
 
+  /** The server ends a silent connection at its idle limit, which frees the tag. */
+  async checkConnection(): Promise<void> {
+    const isFree = await this.#server.driver.borrow(({ query }) =>
+      selectValue(query, `is_free_lock(${literal(this.tag)})`),
+    );
+    if (isFree !== '1' || !this.#isWorking || this.#running.isEmpty) return;
+    this.lose(silentConnectionError());
+    this.#running.fail(this.#loss);
+    this.#connection.destroy?.();
+  }
+
   async #send<T>(send: () => Promise<T>): Promise<T> {
     this.#ensureAlive();
-    this.#isStatementRunning = true;
+    return await this.#running.add(this.#sendAndCheck(send));
+  }
+
+  async #sendAndCheck<T>(send: () => Promise<T>): Promise<T> {
     try {
       return await send();
     } catch (error) {
       if (await isInTransaction(this.#connection.query)) throw error;
       this.lose(error);
       throw this.#loss;
-    } finally {
-      this.#isStatementRunning = false;
     }
   }
 
@@ -145,7 +159,7 @@ export class Transaction implements StatementGate {
       await restore().catch(this.#discard);
     } catch (error) {
       this.lose(error);
-      if (this.#isStatementRunning) this.#interrupt();
+      if (!this.#running.isEmpty) this.#interrupt();
       await this.#lastStatement;
       await this.#killing;
       // After a failed opening, the settings to restore are unknown.
@@ -180,11 +194,11 @@ export class Transaction implements StatementGate {
 
   /** The server does not notice a closed socket while a statement runs, so a second connection must end the first. */
   #interrupt(): void {
-    if (this.#isWorking && !this.#isStatementRunning) return;
+    if (this.#isWorking && this.#running.isEmpty) return;
     this.#connection.destroy?.();
     const kill = async ({ query }: Connection): Promise<void> => {
       // A connection that was not destroyed rolls back by itself once its statement has ended.
-      if (!this.#connection.destroy && !this.#isStatementRunning) return;
+      if (!this.#connection.destroy && this.#running.isEmpty) return;
       this.#killing ??= query(killSql(literal(this.tag))).catch(() => {});
       await this.#killing;
     };

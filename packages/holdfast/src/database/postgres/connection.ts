@@ -4,6 +4,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import { type Connection, NEEDS_LEASE, type Texts } from '../dialect.ts';
 import type { Admission, Plan, Transaction } from '../transaction.ts';
 import { admissionSql, explainRefusal } from './admission.ts';
+import { sendBesidePool } from './clients/beside-pool.ts';
 import { commitError, databaseError, findServerError } from './errors.ts';
 import type { Answer, Driver, OpenConnection } from './gate.ts';
 import { evaluate, READ_COMMITTED, StatementGate } from './gate.ts';
@@ -31,6 +32,7 @@ const CLOSING = [`release ${SAVEPOINT}`];
 const KEEP_JOINED = 'savepoint holdfast_joined';
 /** Work that was stopped gets this long to end by itself, before its running statement is cancelled. */
 const CANCEL_AFTER_MS = 100;
+const POOL_WAIT_MS = 500;
 const COMMIT_DURABLY = `select pg_catalog.set_config('synchronous_commit', 'on', true)
   where pg_catalog.current_setting('synchronous_commit') = 'off'`;
 const UPTIME = `extract(epoch from pg_catalog.clock_timestamp() - pg_catalog.pg_postmaster_start_time())`;
@@ -106,6 +108,15 @@ export class PostgresConnection extends StatementGate implements Connection {
     return 1_000 * Number(await this.#select(UPTIME));
   }
 
+  /** The server ends the backend of a silent connection at its idle limit. */
+  async checkConnection(): Promise<void> {
+    const { isBusy, answer } = this.open;
+    if (this.running.isEmpty && !isBusy?.()) return;
+    const exists = `exists (select from pg_catalog.pg_stat_activity where pid = ${Number.parseInt(answer!, 10)})`;
+    if ((await evaluate(this.driver, this.transaction.plan.clock, exists)) === 'false')
+      this.giveUpSilent();
+  }
+
   /**
    * A rollback would wait behind the running statement. This uses a second connection, since not every client can cancel
    * a statement or close a connection.
@@ -114,8 +125,13 @@ export class PostgresConnection extends StatementGate implements Connection {
     const { transaction, driver, connection } = this;
     if (!connection?.answer) return;
     const { clock } = transaction.plan;
-    const cancel = () =>
-      evaluate(driver, clock, call('cancel_statement', connection.answer!)).catch(() => {});
+    const expression = call('cancel_statement', connection.answer);
+    const bypass = () => sendBesidePool(driver, clock, `select ${expression}`).catch(() => {});
+    const cancel = (): void => {
+      // The pool may be full of queries that wait for the rows of this very transaction.
+      const stayInPool = clock.wakeAt(clock.now() + POOL_WAIT_MS, bypass, true);
+      evaluate(driver, clock, expression).then(stayInPool, () => {});
+    };
     const keepStatement = clock.wakeAt(clock.now() + CANCEL_AFTER_MS, cancel, true);
     transaction.onEnd(() => transaction.isInterrupted || keepStatement());
   }

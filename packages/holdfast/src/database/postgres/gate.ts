@@ -2,11 +2,13 @@
  * Stands between a transaction and a client of PostgreSQL. It gives the driver in `clients/` the statements of the guard,
  * checks those of the work, and knows what an error means in each phase.
  */
-import type { Clock } from '../../base/clock.ts';
+import { abortable } from '../../base/abort.ts';
+import { abortAfter, type Clock } from '../../base/clock.ts';
 import { controlError } from '../../guard/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../postgres/facts.ts';
-import { endedError } from '../errors.ts';
+import { endedError, silentConnectionError } from '../errors.ts';
+import { RunningStatements } from '../running-statements.ts';
 import { Transaction, type TransactionDriver } from '../transaction.ts';
 import type { WorkHooks } from '../work-hooks.ts';
 import {
@@ -60,16 +62,22 @@ interface Script {
 
 /** An empty statement restarts the idle limit, and cannot fail, not even after a failed statement of the work. */
 const KEEP_ALIVE = '-- holdfast keeps this transaction alive';
+/** A busy server gets at least this long to answer a keep-alive. */
+const KEEP_ALIVE_MS_MIN = 5_000;
+const EVALUATION_MS_MAX = 30_000;
 const OWN_IDLE_MS = 10_000;
 export const READ_COMMITTED = 'set transaction isolation level read committed';
 
 export class StatementGate implements TransactionDriver {
   readonly transaction: Transaction;
   readonly script: Script;
+  /** For the clients that do not tell whether they await an answer, or cannot close a connection. */
+  readonly running: RunningStatements = new RunningStatements();
   protected readonly driver: Driver;
   protected connection: OpenConnection | undefined;
   #isLost = false;
-  #isKeepAliveSent = false;
+  /** When the keep-alive that has no answer yet is overdue. Behind a statement, it may take any time. */
+  #keepAliveDueMs: number | undefined;
   #hasLibraryBegun = false;
 
   constructor(driver: Driver, transaction: Transaction, script: Script) {
@@ -130,12 +138,23 @@ export class StatementGate implements TransactionDriver {
 
   keepAlive(): void {
     const { query, isBusy } = this.open;
-    if (this.#isKeepAliveSent || isBusy?.()) return;
+    const { clock, idleMs } = this.transaction.plan;
+    if (clock.now() > (this.#keepAliveDueMs ?? Infinity) && !this.transaction.wasPaused)
+      this.giveUpSilent();
+    if (this.#keepAliveDueMs !== undefined || isBusy?.()) return;
     const onAnswer = (): void => {
-      this.#isKeepAliveSent = false;
+      this.#keepAliveDueMs = undefined;
     };
-    this.#isKeepAliveSent = true;
+    const limitMs = this.running.isEmpty ? Math.max(idleMs, KEEP_ALIVE_MS_MIN) : Infinity;
+    this.#keepAliveDueMs = clock.now() + limitMs;
     query(KEEP_ALIVE).then(onAnswer, onAnswer);
+  }
+
+  protected giveUpSilent(): void {
+    if (this.transaction.phase !== 'working') return;
+    const error = silentConnectionError();
+    this.loseConnection(error);
+    this.running.fail(error);
   }
 
   finish(): Promise<unknown> | undefined {
@@ -197,5 +216,8 @@ export async function runStatements<T>(
 
 /** Returns the value of an SQL expression, from a transaction of its own. */
 export function evaluate(driver: Driver, clock: Clock, expression: string): Promise<Answer> {
-  return runStatements(driver, clock, (query) => query(`select (${expression})::text as answer`));
+  return runStatements(driver, clock, async (query) => {
+    const { signal, unlink } = abortAfter(clock, EVALUATION_MS_MAX, silentConnectionError());
+    return await abortable(query(`select (${expression})::text as answer`), signal).finally(unlink);
+  });
 }

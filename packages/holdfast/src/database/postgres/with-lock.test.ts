@@ -84,6 +84,20 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
     expect((await hf.engine.status()).lastToken).toBe(lastToken);
   });
 
+  if (name !== 'Kysely')
+    it('cancels a statement although the pool has no free connection', async () => {
+      const single = await open(server.url, 1);
+      onTestFinished(async () => void (await single.close()));
+      const guard = await openGuard(single.client, { hf });
+      const [controller, sleep] = [new AbortController(), 'select pg_sleep(600)::text'];
+      const call = guard.withLock('slow', (tx) => single.raw(tx, sleep), {
+        signal: controller.signal,
+      });
+      await expect.poll(() => countStatements(sleep), { timeout: 20_000 }).toBe(1);
+      controller.abort();
+      await expect(call).rejects.toMatchObject({ code: 'cancelled' });
+    });
+
   it(
     name === 'Kysely' ? 'asks for `hf`' : 'needs no `hf`, also for a name that a lease holds',
     async () => {

@@ -6,7 +6,7 @@ import type { Random } from '../../base/random.ts';
 import { type Duration, parseDuration } from '../../model/duration.ts';
 import { errorMessage, invalidArgument } from '../../model/errors.ts';
 import type { OptionNames } from '../../model/options.ts';
-import { type Connector, loadPg, type PgClient, type PgPool } from '../../postgres/driver.ts';
+import { type Connector, connectLikePool, loadPg, type PgPool } from '../../postgres/driver.ts';
 import type { Engine, OnRetry } from '../contract.ts';
 import { DatabaseEngine } from '../database/engine.ts';
 import { makeFirstContact } from '../database/first-contact.ts';
@@ -74,27 +74,6 @@ async function connectByUrl(connectionString: string): Promise<Connector> {
           `cannot use the PostgreSQL URL (${errorMessage(error)}): check the files that it names, and percent-encode / # ? and % in a password`,
         );
       }
-    },
-  };
-}
-
-interface PoolParts {
-  readonly Client?: new (options: unknown) => PgClient;
-  readonly options: { readonly onConnect?: (client: PgClient) => unknown };
-  emit(event: 'connect', client: PgClient): unknown;
-}
-
-/** Connects as the pool would, but borrows nothing: work that fills the pool must not block the renewal of its locks. */
-function connectLikePool(pool: PgPool): Connector {
-  const parts = pool as unknown as PoolParts;
-  const { Client, options } = parts;
-  if (!Client)
-    throw invalidArgument('connect: expected a Pool of the package "pg"; pass the URL instead');
-  return {
-    create: () => new Client(options),
-    async onConnect(client) {
-      await options.onConnect?.(client);
-      parts.emit('connect', client);
     },
   };
 }

@@ -4,6 +4,7 @@ import { Readable } from 'node:stream';
 import { deferred } from '../../../base/deferred.ts';
 import type { DriverBridge, Wrap } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
+import { RunningStatements } from '../../running-statements.ts';
 import type { Connection, Driver, StatementGate } from '../driver.ts';
 import { controlError, streamError } from '../statements.ts';
 
@@ -51,14 +52,13 @@ export function mysql2Driver({
       broken.reject(cause);
     };
     // A destroyed connection never answers its running statement.
-    const pending = new Set<(error: unknown) => void>();
-    broken.promise.catch((error) => pending.forEach((fail) => void fail(error)));
+    const running = new RunningStatements();
+    broken.promise.catch((error) => running.fail(error));
     const send: Send = (start) => {
       if (isBroken) return broken.promise;
       const { promise, resolve, reject } = deferred<Foreign[]>();
       start((error, ...results) => (error ? reject(error) : resolve(results)));
-      pending.add(reject);
-      return promise.finally(() => pending.delete(reject));
+      return running.add(promise);
     };
     connection.on('error', destroy);
     try {

@@ -4,6 +4,7 @@
  */
 
 import type { EventEmitter } from 'node:events';
+import { deferred } from '../../../base/deferred.ts';
 import type { KyselyBridge } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { compile } from '../../orms/kysely.ts';
@@ -26,7 +27,7 @@ export function kyselyDriver({
       const wire = wires.get(connection) ?? (await findWire(execute));
       wires.set(connection, wire);
       const send = (text: string) =>
-        gate.transaction.unlessInterrupted(readAnswer(wire, execute(text)));
+        gate.transaction.unlessInterrupted(readAnswer(wire, gate.running.add(execute(text))));
       const stopListening = listen(wire, gate);
       // The pool closes a client that has had an error.
       const discard = (cause: unknown): void => {
@@ -98,11 +99,17 @@ function checkedConnection(connection: Foreign, gate: StatementGate): object {
     async executeQuery(query: Foreign, ...rest: unknown[]) {
       if (gate.isLibraryControl(query.sql)) return { rows: [] };
       check(query);
-      return await connection.executeQuery(query, ...rest);
+      return await gate.running.add(connection.executeQuery(query, ...rest));
     },
     async *streamQuery(query: Foreign, ...rest: unknown[]) {
       check(query);
-      yield* connection.streamQuery(query, ...rest);
+      const ended = deferred<void>();
+      gate.running.add(ended.promise).catch(() => {});
+      try {
+        yield* connection.streamQuery(query, ...rest);
+      } finally {
+        ended.resolve();
+      }
     },
   };
 }

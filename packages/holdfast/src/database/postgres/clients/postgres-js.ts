@@ -199,6 +199,7 @@ class Connection {
       };
       if (refusal) reject(refusal);
       else send(sent);
+      this.#gate.running.add(sent).catch(reject);
       if (sent.streaming) void this.#watchCopy(sent);
     };
     query.handler = new Proxy(query.handler, { apply });

@@ -15,7 +15,7 @@ export function prismaDriver(prisma: Foreign): Driver {
       if (refusal) throw refusal;
       const operation = send();
       running.add(operation);
-      return await operation.finally(() => running.delete(operation));
+      return await gate.running.add(operation.finally(() => running.delete(operation)));
     };
     const run = async (tx: Foreign): Promise<void> => {
       const query = async (text: string) => {

@@ -76,6 +76,8 @@ begin
     return true;
   end if;
   perform holdfast_guard.show_holder(lock, own_rank, authority);
+  -- Otherwise the backend of a caller who has given up would go on waiting. Windows lacks this setting.
+  perform set_config('client_connection_check_interval', '1000', true) where current_setting('dynamic_shared_memory_type') <> 'windows';
   begin
     usual_wait := current_setting('lock_timeout');
     perform set_config('lock_timeout', grace_ms::text, true);

@@ -1,0 +1,22 @@
+/** The statements that await an answer. On a silent connection, some clients would let them wait for ever. */
+import { deferred } from '../base/deferred.ts';
+
+export class RunningStatements {
+  readonly #rejects = new Set<(error: unknown) => void>();
+
+  get isEmpty(): boolean {
+    return this.#rejects.size === 0;
+  }
+
+  /** Settles like the statement, unless `fail` comes first. */
+  add<T>(statement: PromiseLike<T>): Promise<T> {
+    const { promise, resolve, reject } = deferred<T>();
+    this.#rejects.add(reject);
+    statement.then(resolve, reject);
+    return promise.finally(() => this.#rejects.delete(reject));
+  }
+
+  fail(error: unknown): void {
+    for (const reject of this.#rejects) reject(error);
+  }
+}

@@ -1,0 +1,101 @@
+/** After a failover, or when a router forgets a connection, it carries no more data, and neither side is told. */
+import { once } from 'node:events';
+import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
+import { afterAll, beforeAll, describe, it } from 'vitest';
+import { guardMysql } from '../../packages/holdfast/src/database/mysql/index.ts';
+import { guardPostgres } from '../../packages/holdfast/src/database/postgres/index.ts';
+import { type Client, connect } from '../../packages/holdfast/src/index.ts';
+import { ORMS } from '../support/orms/clients.ts';
+import { MYSQL_ORMS } from '../support/orms/mysql-clients.ts';
+import { hasPostgres } from '../support/postgres-engine.ts';
+import { installed } from '../support/servers/daemon.ts';
+import { startMysql } from '../support/servers/mysql.ts';
+import { startPostgres } from '../support/servers/postgres.ts';
+
+const DATABASES = [
+  {
+    name: 'PostgreSQL',
+    start: () => startPostgres(),
+    guard: guardPostgres,
+    clients: ORMS,
+    sleep: 'select pg_sleep(7)::text',
+  },
+  {
+    name: 'MySQL',
+    start: () => startMysql(),
+    guard: guardMysql as unknown as typeof guardPostgres,
+    clients: MYSQL_ORMS as typeof ORMS,
+    sleep: 'select sleep(7)',
+  },
+];
+
+/** A connection through this router falls silent at the first request that contains `word`. */
+async function startRouter(target: string, word: string) {
+  const url = new URL(target);
+  const port = Number(url.port);
+  const sockets: Socket[] = [];
+  const server = createServer({ noDelay: true }, (client) => {
+    const database = createConnection({ host: '127.0.0.1', port, noDelay: true });
+    for (const socket of [client, database]) sockets.push(socket.on('error', () => {}));
+    database.pipe(client);
+    client.on('data', function forward(data) {
+      if (!data.includes(word)) return void database.write(data);
+      client.off('data', forward);
+      database.unpipe();
+    });
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  url.port = String((server.address() as AddressInfo).port);
+  const close = (): void => {
+    for (const socket of sockets) socket.destroy();
+    server.close();
+  };
+  return { url: String(url), close };
+}
+
+describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $name', (database) => {
+  const cleanUps: (() => unknown)[] = [];
+  let server: Awaited<ReturnType<typeof database.start>>;
+  let hf: Client;
+
+  beforeAll(async () => {
+    server = await database.start();
+    hf = await connect('memory:', { log() {} });
+  });
+  afterAll(async () => {
+    await Promise.all(cleanUps.map((cleanUp) => cleanUp()));
+    await hf.close();
+    await server.stop();
+  });
+
+  async function open(client: string, word: string) {
+    const router = await startRouter(server.url, word);
+    const orm = await database.clients[client]!(router.url, 3);
+    cleanUps.push(router.close, () => orm.close().catch(() => {}));
+    // The default limit would only make each case take longer.
+    return { orm, db: await database.guard(orm.client, { hf, idleTimeout: '3s' }) };
+  }
+
+  describe.concurrent.each(Object.keys(database.clients))('with %s', (client) => {
+    it('a statement on a silent connection fails and frees the lock, but a slow one does not', async ({
+      expect,
+    }) => {
+      const { orm, db } = await open(client, 'swallowed');
+      const send = (text: string) => db.withLock(client, async (tx) => await orm.raw(tx, text));
+      await expect(send("select 'swallowed'")).rejects.toMatchObject({ code: 'unavailable' });
+      await send(database.sleep);
+    });
+  });
+
+  if (database.name !== 'PostgreSQL') return;
+  it.concurrent('work is told of a silent connection, even if no other one answers', async ({
+    expect,
+  }) => {
+    const { orm, db } = await open('pg', 'keeps this transaction alive');
+    const told = db.withLock('told', (_, { signal }) => {
+      const aborted = once(signal, 'abort').then(() => {});
+      return Promise.all([1, 2].map(() => orm.transact(() => aborted)));
+    });
+    await expect(told).rejects.toMatchObject({ code: 'unavailable' });
+  });
+});
