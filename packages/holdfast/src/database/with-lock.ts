@@ -64,7 +64,9 @@ export async function withLock<Tx, T>(
     if (sorted.length > 0 && !call.worked?.hasUsedTx) warnOfUnusedTx(database, sorted);
     return result;
   } catch (error) {
-    if (!call.worked || !HoldfastError.is(error)) throw error;
+    if (!HoldfastError.is(error)) throw error;
+    // A slow engine may not have confirmed the end of a claim yet, but the outcome is that of the work.
+    if (!call.worked) throw withOutcome(error, 'rejected');
     // The transaction was rolled back, but its work may have had other effects, such as those of a nested call.
     const isInterrupted = INTERRUPTIONS.includes(error.code) && !call.worked.isWorkError(error);
     throw isInterrupted || LOSSES.includes(error.code) ? withOutcome(error, 'unknown') : error;

@@ -22,6 +22,16 @@ useShop();
 const sell = (tx: PoolConnection) => tx.query("insert into sales (customer) values ('ann')");
 const newNames = (length: number) => Array.from({ length }, () => randomUUID());
 
+it.skipIf(lacking)(
+  'a short `wait` does not limit how long the work waits for its rows',
+  async () => {
+    const { db, pool } = await guardPool();
+    const readLimit = async (from: Pick<PoolConnection, 'query'>) =>
+      (await from.query('select @@innodb_lock_wait_timeout'))[0];
+    expect(await db.withLock('a', readLimit, { wait: '10s' })).toEqual(await readLimit(pool));
+  },
+);
+
 describe.skipIf(lacking)('other locks and ids are not blocked', () => {
   /** In an empty table, a gap covers many keys. */
   async function openEmpty() {
