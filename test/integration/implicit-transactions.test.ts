@@ -184,7 +184,11 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     it("refuses a call within the application's transaction, which would wait for the pool", async () => {
       const { orm, db } = await setUp(open, 1);
       await using grant = await hf.lock('b').acquire();
-      for (const call of [() => db.withLock('a', fail), () => db.enter(grant, fail)])
+      for (const call of [
+        () => db.withLock('a', fail),
+        () => db.enter(grant, fail),
+        () => db.once('c', fail),
+      ])
         await expect(orm.transact(call)).rejects.toThrow('Take the lock first');
     });
 
@@ -399,6 +403,11 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
       // Only version 7 has nested transactions.
       await (tx.$transaction?.(sell) ?? sell(tx));
       await db.withLock('b', sell);
+      // Prisma sends the requests of one tick together.
+      await Promise.all([
+        tx.sale.findMany(),
+        db.outside(() => client.$transaction([client.sale.findMany()])),
+      ]);
     });
     for (const method of ['deleteMany', 'updateMany', 'count'])
       await expect(db.withLock('a', (tx: Foreign) => tx.sale[method]({}))).rejects.toThrow(REFUSED);

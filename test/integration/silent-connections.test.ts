@@ -18,6 +18,7 @@ const DATABASES = [
     start: () => startPostgres(),
     guard: guardPostgres,
     clients: ORMS,
+    needsPool: /Kysely/,
     sleep: 'select pg_sleep(7)::text',
   },
   {
@@ -25,6 +26,7 @@ const DATABASES = [
     start: () => startMysql(),
     guard: guardMysql as unknown as typeof guardPostgres,
     clients: MYSQL_ORMS as typeof ORMS,
+    needsPool: /Kysely|Prisma/,
     sleep: 'select sleep(7)',
   },
 ];
@@ -69,8 +71,10 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
   });
 
   async function open(client: string, word: string) {
+    // Only a client that reveals its settings lets the guard ask beside a full pool.
+    const poolSize = database.needsPool.test(client) ? 3 : 1;
     const router = await startRouter(server.url, word);
-    const orm = await database.clients[client]!(router.url, 3);
+    const orm = await database.clients[client]!(router.url, poolSize);
     cleanUps.push(router.close, () => orm.close().catch(() => {}));
     // The default limit would only make each case take longer.
     return { orm, db: await database.guard(orm.client, { hf, idleTimeout: '3s' }) };
@@ -82,20 +86,16 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
     }) => {
       const { orm, db } = await open(client, 'swallowed');
       const send = (text: string) => db.withLock(client, async (tx) => await orm.raw(tx, text));
-      await expect(send("select 'swallowed'")).rejects.toMatchObject({ code: 'unavailable' });
       await send(database.sleep);
+      await expect(send("select 'swallowed'")).rejects.toMatchObject({ code: 'unavailable' });
+      await hf.lock(client).run(() => {}, { wait: 0 });
     });
   });
 
   if (database.name !== 'PostgreSQL') return;
-  it.concurrent('work is told of a silent connection, even if no other one answers', async ({
-    expect,
-  }) => {
-    const { orm, db } = await open('pg', 'keeps this transaction alive');
-    const told = db.withLock('told', (_, { signal }) => {
-      const aborted = once(signal, 'abort').then(() => {});
-      return Promise.all([1, 2].map(() => orm.transact(() => aborted)));
-    });
+  it.concurrent('work that sends nothing is told of a silent connection', async ({ expect }) => {
+    const { db } = await open('pg', 'keeps this transaction alive');
+    const told = db.withLock('told', (_, { signal }) => once(signal, 'abort'));
     await expect(told).rejects.toMatchObject({ code: 'unavailable' });
   });
 });

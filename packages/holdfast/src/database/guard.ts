@@ -134,6 +134,7 @@ async function fence(
   checkOptions(options, { ...ENTER_OPTIONS, tx: true });
   const { verifier, dialect, clock } = database;
   const { lock, tx } = options;
+  if (tx === undefined) database.contexts.refuseEnclosingTransaction();
   const call = new Call(database, options);
   await call.run(async () => {
     const { waitMs, signal } = call;

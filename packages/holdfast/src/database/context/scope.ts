@@ -50,7 +50,8 @@ export function closeExit(
   const original = Reflect.get(target, method);
   Reflect.set(target, method, async function (this: unknown, ...args: unknown[]) {
     if (isExit(args)) refuseExit(owner);
-    return await original.apply(this, args);
+    // The library may batch this call with those of other requests, which must not inherit the scope.
+    return await runInScope(owner, undefined, () => original.apply(this, args));
   });
 }
 

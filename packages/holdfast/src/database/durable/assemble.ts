@@ -9,11 +9,19 @@ import { scheduleJobs, scheduleTransactions } from './schedule.ts';
 
 export function assembleCalls<Tx>(rows: Rows<Tx>): DurableCalls<Tx> {
   /** Makes `close({ drain })` wait for a call, also between its transactions. */
-  const countAsWork = <T>(call: Promise<T>): Promise<T> => call.finally(rows.database.beginWork());
+  async function start<T>(call: () => Promise<T>): Promise<T> {
+    rows.database.contexts.refuseEnclosingTransaction();
+    const endWork = rows.database.beginWork();
+    try {
+      return await call();
+    } finally {
+      endWork();
+    }
+  }
   return {
-    once: (id, work, options) => runOnce(rows, { id, work }, options),
-    job: (id, work, options) => countAsWork(runJob(rows, { id, work: work as never }, options)),
-    effect: (id, options) => countAsWork(runEffect(rows, { id }, options)),
+    once: (id, work, options) => start(() => runOnce(rows, { id, work }, options)),
+    job: (id, work, options) => start(() => runJob(rows, { id, work: work as never }, options)),
+    effect: (id, options) => start(() => runEffect(rows, { id }, options)),
     schedule: scheduleTransactions(rows),
     scheduleJob: scheduleJobs(rows),
     jobs: operateJobs(rows),

@@ -35,6 +35,8 @@ export interface Driver {
 export interface Connection {
   /** Sends a statement of the guard. */
   readonly query: Query;
+  /** Sends a statement on a new connection with the same settings, if the client reveals them. */
+  readonly queryBesidePool?: (text: string, signal: AbortSignal) => Promise<Result>;
   /** Closes the socket, if the client can. */
   destroy?(): void;
   /** Calls `transact` with the client's transaction object, whose statements all go through `gate`. */

@@ -7,6 +7,7 @@ import { toHex } from '../../base/bytes.ts';
 import { deferred } from '../../base/deferred.ts';
 import type { HoldfastError } from '../../model/errors.ts';
 import type { TransactionScope } from '../adapter/contract.ts';
+import { askUrgently } from '../beside-pool.ts';
 import { silentConnectionError } from '../errors.ts';
 import type { Transact } from '../orms/bridge.ts';
 import { RunningStatements } from '../running-statements.ts';
@@ -112,9 +113,13 @@ export class Transaction implements StatementGate {
 
   /** The server ends a silent connection at its idle limit, which frees the tag. */
   async checkConnection(): Promise<void> {
-    const isFree = await this.#server.driver.borrow(({ query }) =>
-      selectValue(query, `is_free_lock(${literal(this.tag)})`),
-    );
+    const { clock, driver } = this.#server;
+    const { queryBesidePool } = this.#connection;
+    const ask = (query: Query) => selectValue(query, `is_free_lock(${literal(this.tag)})`);
+    const isFree = await askUrgently(clock, {
+      inPool: () => driver.borrow(({ query }) => ask(query)),
+      besidePool: queryBesidePool && ((signal) => ask((text) => queryBesidePool(text, signal))),
+    });
     if (isFree !== '1' || !this.#isWorking || this.#running.isEmpty) return;
     this.lose(silentConnectionError());
     this.#running.fail(this.#loss);

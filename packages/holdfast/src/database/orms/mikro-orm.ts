@@ -10,7 +10,7 @@ import type { Bridge, Transact } from './bridge.ts';
 import { type Foreign, requireMembers, unsuitableLibrary } from './foreign.ts';
 import { knexBridge } from './knex.ts';
 import { bindKysely, kyselyBridge } from './kysely.ts';
-import { CallersEntities } from './mikro-orm-caller.ts';
+import { refuseUnsavedEntities } from './mikro-orm-caller.ts';
 import { transactWithEvents } from './work.ts';
 
 const CONTROL: readonly PropertyKey[] = ['begin', 'commit', 'rollback'];
@@ -25,7 +25,11 @@ export async function mikroOrmBridge(em: Foreign): Promise<Bridge | undefined> {
   const context: Context = {
     run: (transaction, work) => runInContext(em, transaction?.tx ?? em.fork(), work),
     isCurrent: (tx) => findCurrent(em) === tx,
-    isInTransaction: () => findCurrent(em).isInTransaction(),
+    isInTransaction() {
+      // A manager keeps its transaction of Knex or Kysely after the end.
+      const tx = findCurrent(em).getTransactionContext();
+      return Boolean(tx) && !(tx.isCompleted?.() ?? (tx.isCommitted || tx.isRolledBack));
+    },
   };
   return {
     ...builder,
@@ -47,8 +51,8 @@ export async function mikroOrmBridge(em: Foreign): Promise<Bridge | undefined> {
       requireMembers('MikroORM', em.getEventManager(), ['dispatchEvent']);
       requireMembers('MikroORM', em.fork().getUnitOfWork(), [
         'getIdentityMap',
-        'getById',
-        'unsetIdentity',
+        'getPersistStack',
+        'getRemoveStack',
       ]);
       if (!em.getSessionContext) return;
       requireMembers('MikroORM', em, ['getTransactionSessionContext']);
@@ -92,22 +96,18 @@ function transactOnFork(
 ): Promise<void> {
   const transaction = em.getTransactionContext();
   const uow = em.getUnitOfWork();
-  let entities: CallersEntities | undefined;
+  const events = em.getEventManager();
+  events.registerSubscriber({ beforeFlush: () => refuseUnsavedEntities(caller) });
   return transactWithEvents(em, transact, {
-    async notify(moment, step) {
-      if (moment === 'After' && step === 'Commit') entities?.update();
-      await em
-        .getEventManager()
-        .dispatchEvent(`${moment.toLowerCase()}Transaction${step}`, { em, uow, transaction });
-    },
+    notify: async (moment, step) =>
+      events.dispatchEvent(`${moment.toLowerCase()}Transaction${step}`, { em, uow, transaction }),
     async around(work) {
-      entities = new CallersEntities(caller, em);
+      refuseUnsavedEntities(caller);
       // Version 7 sets a role and variables for row-level security in each transaction.
       const session = em.getTransactionSessionContext?.();
       if (session) await em.getConnection().applySessionContext(transaction, session);
       const result = await (hooks.around?.(work) ?? work());
       await em.flush();
-      entities.ensureUnchanged();
       return result;
     },
   });

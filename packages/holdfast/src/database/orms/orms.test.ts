@@ -1,6 +1,6 @@
 /** What ORMs do around their own transactions must also happen around those of the guard. */
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { MikroORM, RequestContext } from '@mikro-orm/postgresql';
+import { MikroORM, EntitySchema as MikroSchema, RequestContext } from '@mikro-orm/postgresql';
 import { Sequelize } from 'sequelize';
 import { DataSource, EntitySchema } from 'typeorm';
 import { describe, expect, it, onTestFinished } from 'vitest';
@@ -14,6 +14,7 @@ import {
 import { hasPostgres, usePostgres } from '../../../../../test/support/postgres-engine.ts';
 import { guardMysql } from '../mysql/index.ts';
 import { guardPostgres } from '../postgres/index.ts';
+import type { Foreign } from './foreign.ts';
 
 const ANN = { seat: '1', customer: 'ann' };
 const fail = () => Promise.reject(new Error('no'));
@@ -109,29 +110,34 @@ describe.skipIf(!hasPostgres)('the work', () => {
         sale.customer = 'bob';
       });
       await expect(changing).rejects.toThrow('load the entity again');
+      await expect(db.withLock('a', fail)).rejects.toThrow('flush before the call');
+      await em.flush();
+      em.getReference(orm.sales, 99 as never);
       await db.withLock('a', (tx) => orm.sell(tx, ANN));
     });
-    expect(await customers()).toEqual(['ann', 'ann']);
+    expect(await customers()).toEqual(['bob', 'ann']);
   });
 
-  it('of MikroORM shows its commit in the entities of its caller, and keeps their unsaved changes', async () => {
-    const { orm, db, pool, customers } = await setUp(openMikroOrm);
-    const { em } = orm.client;
-    for (const _ of [1, 2, 3]) await orm.sell(em.fork(), ANN);
-    const load = () => em.find(orm.sales, {}, { orderBy: { id: 'asc' } as never });
-    await RequestContext.create(em, async () => {
-      (await load())[2]!.customer = 'unsaved';
-      await db.withLock('a', async () => {
-        const sales = await load();
-        for (const sale of sales) sale.customer = 'bob';
-        em.remove(sales[1]!);
-      });
-      const seen = await Promise.all([1, 2, 3].map((id) => em.findOne(orm.sales, id)));
-      expect(seen.map((sale) => sale?.customer)).toEqual(['bob', undefined, 'unsaved']);
-      await pool.query("update sales set customer = 'successor' where id = 1");
-      await em.flush();
+  it("of MikroORM fails if it changes a collection of its caller's entity", async () => {
+    const parts = new MikroSchema<Foreign>({
+      name: 'piece',
+      properties: {
+        id: { type: 'number', primary: true },
+        fits: { kind: 'm:n', entity: (): Foreign => parts },
+      },
     });
-    expect(await customers()).toEqual(['successor', 'unsaved']);
+    const orm = await MikroORM.init({ clientUrl: servers.direct.url, entities: [parts] });
+    onTestFinished(() => orm.close());
+    await orm.em.execute(await orm.schema.getCreateSchemaSQL({ wrap: false }));
+    await orm.em.execute('insert into piece values (1)');
+    await using db = await guardPostgres(orm);
+    await RequestContext.create(orm.em, async () => {
+      const part = await orm.em.findOneOrFail(parts, 1, { populate: ['fits'] });
+      await db.withLock('a', (tx) => tx.count(parts));
+      await expect(db.withLock('a', () => part.fits.add(part))).rejects.toThrow(
+        'load the entity again',
+      );
+    });
   });
 
   it('cannot read from a replica of TypeORM or MikroORM past its implicit transaction', async () => {

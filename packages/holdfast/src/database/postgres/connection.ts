@@ -4,10 +4,10 @@ import { HoldfastError } from '../../model/errors.ts';
 import { type Connection, NEEDS_LEASE, type Texts } from '../dialect.ts';
 import type { Admission, Plan, Transaction } from '../transaction.ts';
 import { admissionSql, explainRefusal } from './admission.ts';
-import { sendBesidePool } from './clients/beside-pool.ts';
+import { evaluateUrgently } from './clients/beside-pool.ts';
 import { commitError, databaseError, findServerError } from './errors.ts';
 import type { Answer, Driver, OpenConnection } from './gate.ts';
-import { evaluate, READ_COMMITTED, StatementGate } from './gate.ts';
+import { READ_COMMITTED, StatementGate } from './gate.ts';
 import { call, literal } from './literal.ts';
 import type { PostgresLocks } from './transaction-locks.ts';
 
@@ -32,7 +32,6 @@ const CLOSING = [`release ${SAVEPOINT}`];
 const KEEP_JOINED = 'savepoint holdfast_joined';
 /** Work that was stopped gets this long to end by itself, before its running statement is cancelled. */
 const CANCEL_AFTER_MS = 100;
-const POOL_WAIT_MS = 500;
 const COMMIT_DURABLY = `select pg_catalog.set_config('synchronous_commit', 'on', true)
   where pg_catalog.current_setting('synchronous_commit') = 'off'`;
 const UPTIME = `extract(epoch from pg_catalog.clock_timestamp() - pg_catalog.pg_postmaster_start_time())`;
@@ -113,7 +112,7 @@ export class PostgresConnection extends StatementGate implements Connection {
     const { isBusy, answer } = this.open;
     if (this.running.isEmpty && !isBusy?.()) return;
     const exists = `exists (select from pg_catalog.pg_stat_activity where pid = ${Number.parseInt(answer!, 10)})`;
-    if ((await evaluate(this.driver, this.transaction.plan.clock, exists)) === 'false')
+    if ((await evaluateUrgently(this.driver, this.transaction.plan.clock, exists)) === 'false')
       this.giveUpSilent();
   }
 
@@ -126,12 +125,7 @@ export class PostgresConnection extends StatementGate implements Connection {
     if (!connection?.answer) return;
     const { clock } = transaction.plan;
     const expression = call('cancel_statement', connection.answer);
-    const bypass = () => sendBesidePool(driver, clock, `select ${expression}`).catch(() => {});
-    const cancel = (): void => {
-      // The pool may be full of queries that wait for the rows of this very transaction.
-      const stayInPool = clock.wakeAt(clock.now() + POOL_WAIT_MS, bypass, true);
-      evaluate(driver, clock, expression).then(stayInPool, () => {});
-    };
+    const cancel = () => evaluateUrgently(driver, clock, expression).catch(() => {});
     const keepStatement = clock.wakeAt(clock.now() + CANCEL_AFTER_MS, cancel, true);
     transaction.onEnd(() => transaction.isInterrupted || keepStatement());
   }

@@ -1,11 +1,13 @@
 /** Lends connections of `mysql2`, from its own pool or from that of an ORM. */
 import { EventEmitter } from 'node:events';
 import { Readable } from 'node:stream';
+import { onAbort } from '../../../base/abort.ts';
 import { deferred } from '../../../base/deferred.ts';
+import { importPeer } from '../../../peer.ts';
 import type { DriverBridge, Wrap } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { RunningStatements } from '../../running-statements.ts';
-import type { Connection, Driver, StatementGate } from '../driver.ts';
+import type { Connection, Driver, Result, StatementGate } from '../driver.ts';
 import { controlError, streamError } from '../statements.ts';
 
 /** These end the transaction or give its connection away. A statement of `prepare` would outlive it; `execute` prepares, too. */
@@ -64,6 +66,7 @@ export function mysql2Driver({
     try {
       return await use({
         destroy,
+        queryBesidePool: (text, signal) => queryAlone(connection.config, text, signal),
         async query(text) {
           const [result] = await send((done) => connection.query(text, done));
           return { rows: result, changed: result.affectedRows };
@@ -79,6 +82,17 @@ export function mysql2Driver({
     }
   }
   return { pool, poolSize, tracksChanges, borrow };
+}
+
+async function queryAlone(config: object, text: string, signal: AbortSignal): Promise<Result> {
+  const mysql = await importPeer<Foreign>('mysql2', 'a connection beside the pool');
+  signal.throwIfAborted();
+  // The query rejects with the same error.
+  const connection = new mysql.Connection({ config }).on('error', () => {});
+  onAbort(signal, () => connection.stream.destroy());
+  const [rows] = await connection.promise().query(text);
+  await connection.promise().end();
+  return { rows, changed: 0 };
 }
 
 type Start = (done: (error?: unknown, ...results: unknown[]) => void) => void;
