@@ -156,20 +156,24 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     expect(after).toBe(before);
   });
 
-  it('sees the newest rows under a joined lock, and commits both or neither', async () => {
-    const failing = db.withLock('a', async (tx) => {
-      await orm.find(tx, '1');
-      await db.outside(() => sell(orm.client, 'meanwhile'));
-      expect(
-        await db.withLock('b', (same) => sell(same).then(() => orm.find(same, '1')), {
-          tx,
-        }),
-      ).toHaveLength(2);
-      await db.withLock('a', () => {});
-    });
-    await expect(failing).rejects.toMatchObject({ code: 'deadlock' });
-    expect(await customers()).toEqual(['meanwhile']);
-  });
+  // With MikroORM, no lock can join.
+  it.skipIf(name === 'MikroORM')(
+    'sees the newest rows under a joined lock, and commits both or neither',
+    async () => {
+      const failing = db.withLock('a', async (tx) => {
+        await orm.find(tx, '1');
+        await db.outside(() => sell(orm.client, 'meanwhile'));
+        expect(
+          await db.withLock('b', (same) => sell(same).then(() => orm.find(same, '1')), {
+            tx,
+          }),
+        ).toHaveLength(2);
+        await db.withLock('a', () => {});
+      });
+      await expect(failing).rejects.toMatchObject({ code: 'deadlock' });
+      expect(await customers()).toEqual(['meanwhile']);
+    },
+  );
 
   it('fences a transaction of the application, unless its snapshot misses a commit', async () => {
     const lock = `own/${name}`;
@@ -182,7 +186,7 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
       });
     await sellWith(old);
     const readEarly = (tx: unknown) =>
-      orm.find(tx, '1').then(() => db.enter(old, (tx) => sell(tx), { lock }));
+      orm.find(tx, '1').then(() => db.outside(() => db.enter(old, (tx) => sell(tx), { lock })));
     await expect(sellWith(next, readEarly)).rejects.toMatchObject({ code: 'conflict' });
     await sellWith(next);
     await expect(sellWith(old)).rejects.toMatchObject({ code: 'stale' });
