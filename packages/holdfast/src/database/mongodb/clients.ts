@@ -32,7 +32,7 @@ export interface Collection<Row> {
   find(filter: object, options?: object): { toArray(): Promise<Row[]> };
   findOne(filter: object, options: object): Promise<Row | null>;
   findOneAndUpdate(filter: object, update: object, options: object): Promise<Row | null>;
-  updateOne(filter: object, update: object, options?: object): Promise<unknown>;
+  updateMany(filter: object, update: object, options?: object): Promise<unknown>;
   bulkWrite(operations: object[], options: object): Promise<{ readonly matchedCount: number }>;
   deleteOne(filter: object, options: object): Promise<unknown>;
   createIndex(keys: object, options: object): Promise<unknown>;

@@ -4,6 +4,9 @@
  *
  * A session has one record, which its next transaction overwrites. A record that is out of date does no harm, because an
  * abort names the number of the transaction. All times are those of the server.
+ *
+ * Records are written with `updateMany`, which is never a retryable write. The server notes such a write for its session,
+ * which the driver reuses. If the snapshot of the next transaction misses that note, its commit fails with a conflict.
  */
 import { isOlder } from '../../guard/fence.ts';
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
@@ -88,11 +91,11 @@ export class Evictor {
       idleMs: idleMs ?? null,
       endedFor: [],
     };
-    return this.#records.updateOne({ _id }, [{ $set }], { upsert: true });
+    return this.#records.updateMany({ _id }, [{ $set }], { upsert: true });
   }
 
   keepAlive(id: TransactionId): Promise<unknown> {
-    return this.#records.updateOne(id, [{ $set: { aliveAt: '$$NOW', endedFor: [] } }]);
+    return this.#records.updateMany(id, [{ $set: { aliveAt: '$$NOW', endedFor: [] } }]);
   }
 
   /** Ends the other transactions that have had one of these locks for `graceMs`, under an older grant. */
@@ -147,7 +150,7 @@ export class Evictor {
   async #abort(record: SessionRecord, waitMs: number): Promise<boolean> {
     if ((await abortTransaction(this.#db, record, waitMs)) === 'busy') return false;
     const { _id, number, aliveAt } = record;
-    await this.#records.updateOne(
+    await this.#records.updateMany(
       { _id, number, aliveAt },
       { $addToSet: { endedFor: this.#user } },
     );

@@ -172,6 +172,16 @@ describe.skipIf(!installed('mongod'))(
       expect([await resume(), await readCount()]).toEqual(['failed', 1]);
     });
 
+    test('its record is no retryable write, with which the next commit of that session could conflict', async () => {
+      const { db, client } = await open();
+      const numbers: unknown[] = [];
+      client.on('commandStarted', ({ command }) => {
+        if (command.update === 'holdfast_sessions') numbers.push(command.txnNumber);
+      });
+      await db.enter(held(5), nothing);
+      expect(new Set(numbers)).toEqual(new Set([undefined]));
+    });
+
     test('a resumed grant ends the transaction of its earlier holder', async () => {
       const [holder, next] = [await open(), await open()];
       const resume = await holder.stall((work) => holder.db.enter(held(5), work));
