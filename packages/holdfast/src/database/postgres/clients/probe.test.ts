@@ -14,6 +14,12 @@ it('refuses a client that only has the members of a known one', async () => {
   // @ts-expect-error
   await expect(guardPostgres(entityManager)).rejects.toMatchObject(UNSUPPORTED);
   const idle = { $connect() {}, $transaction: async () => {}, $extends: () => idle };
+  await expect(guardPostgres(idle)).rejects.toThrow('Prisma has no');
+  Object.assign(idle, {
+    _extensions: { isEmpty: () => true },
+    _engine: { transaction() {} },
+    _requestHandler: { request() {} },
+  });
   await expect(guardPostgres(idle)).rejects.toThrow('has not run the transaction');
 });
 
