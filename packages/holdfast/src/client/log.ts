@@ -22,19 +22,23 @@ let hasWarned = false;
 
 /**
  * The default log. It emits a process warning for the first long wait, because a forgotten release or a stopped
- * authority would otherwise look like a program that hangs. It also warns about each error of a schedule or a leader,
+ * authority would otherwise look like a program that hangs. It also warns about each error of a schedule, a job or a leader,
  * since no call returns these errors, about work that is probably unprotected, and when another store has replaced the authority.
  */
 function warnOnce(): Log {
   let replacedMessage: string | undefined;
-  return (level, message, { waitedMs, isStandby, isAboutUsage, schedule, election, error }) => {
+  return (
+    level,
+    message,
+    { waitedMs, isStandby, isAboutUsage, schedule, election, worker, error },
+  ) => {
     if (HoldfastError.is(error, 'history-regressed')) {
       // Every waiting call logs this error, so repeats are suppressed.
       if (error.message !== replacedMessage) warn(message);
       replacedMessage = error.message;
       return;
     }
-    if (isAboutUsage || (level === 'error' && (schedule ?? election) !== undefined)) {
+    if (isAboutUsage || (level === 'error' && (schedule ?? election ?? worker) !== undefined)) {
       warn(message);
       return;
     }

@@ -1,4 +1,5 @@
 /** Runs the transactions of one guard: it finds a place in the pool for each, and repeats it where that is safe. */
+
 import { lastingController, linkAbort } from '../base/abort.ts';
 import { backOff } from '../base/backoff.ts';
 import type { Clock } from '../base/clock.ts';
@@ -14,6 +15,7 @@ import type { LockClient } from '../guard/grants/guard-options.ts';
 import { Forgetting } from '../guard/marks/forgetting.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { findStuck } from '../model/nesting.ts';
 import { Contexts } from './context/contexts.ts';
 import type { Connection, Dialect, DialectHost, DialectSource, Limits, Texts } from './dialect.ts';
 import { notBegunError, notRepeatedError } from './errors.ts';
@@ -28,6 +30,8 @@ export type OpenTransaction = Transaction<Connection>;
 export interface Request extends Limits, RepeatOption, Partial<Omit<Plan, 'clock' | 'waitMs'>> {
   /** Called with each transaction before it begins, to attach whatever else can end it. */
   readonly watch?: (transaction: OpenTransaction) => void;
+  /** A short transaction without work of the user may take the connection that the others leave free. */
+  readonly skipsQueue?: boolean;
 }
 
 /** An earlier holder gets this long to commit, or half of a shorter wait, before its transaction is ended. */
@@ -49,6 +53,7 @@ export class Database implements DialectHost {
   readonly forgetting: Forgetting | undefined;
   readonly dialect: Dialect;
   readonly contexts: Contexts;
+  readonly sqlClient: unknown;
   readonly cachesRows: boolean;
   readonly idleMs: number;
   /** Counts the calls of this guard. Its client may have other work, too. */
@@ -75,6 +80,7 @@ export class Database implements DialectHost {
     this.turns = new Turns(this.clock);
     this.dialect = source.createDialect(this);
     this.contexts = new Contexts(this.dialect.pool, options.context, source.sql);
+    this.sqlClient = source.sql?.client;
     this.cachesRows = source.sql?.bridge?.cachesRows ?? false;
     if (!(this.dialect.poolSize >= 1)) throw invalidArgument('poolSize: expected 1 or more');
     this.#pool = PoolShare.of(this.dialect.pool, this.dialect.poolSize);
@@ -126,6 +132,11 @@ export class Database implements DialectHost {
     return this.#byTx.get(tx as object);
   }
 
+  /** Whether an open transaction on this pool awaits the running code, as far as the async stack shows. */
+  isInTransaction(): boolean {
+    return findStuck(this.#pool.key).length > 0;
+  }
+
   /** Runs `body` in a transaction, and again after a conflict. Work of the user runs again only if that is allowed. */
   async transact<T>(request: Request, body: (open: OpenTransaction) => Promise<T>): Promise<T> {
     const { clock } = this;
@@ -141,7 +152,8 @@ export class Database implements DialectHost {
         return body(transaction);
       };
       try {
-        const place = this.#pool.enter(transaction);
+        const place =
+          !(request.skipsQueue && this.dialect.poolSize > 1) && this.#pool.enter(transaction);
         if (place) await place;
         const result = await transaction.run(start, [this.#pool.key]);
         if (grants.length > 0) this.#sweepIfDue();
@@ -190,7 +202,7 @@ export class Database implements DialectHost {
       const untilMs = this.clock.now() + clampWait(waitMs ?? WAIT_MS);
       open.onEnd(this.clock.wakeAt(untilMs, () => open.abandon(notBegunError())));
       open.abandonWith(signal);
-      return statements(open.driver.texts);
+      return statements(open.driver.texts!);
     });
   }
 
@@ -202,8 +214,15 @@ export class Database implements DialectHost {
   }
 
   #create(request: Request, waitMs: number | undefined): OpenTransaction {
-    const { hold, idleMs = this.idleMs, isInternal = false } = request;
-    const plan = { clock: this.clock, hold, idleMs, isInternal, ...toAdmission(request, waitMs) };
+    const { hold, opening, idleMs = this.idleMs, isInternal = false } = request;
+    const plan = {
+      clock: this.clock,
+      hold,
+      opening,
+      idleMs,
+      isInternal,
+      ...toAdmission(request, waitMs),
+    };
     const transaction = new Transaction(plan, (made) => this.dialect.createConnection(made));
     transaction.follow(this.closed, (closed) => transaction.close(closed));
     if (request.grants) transaction.endWithGrants(request.grants);

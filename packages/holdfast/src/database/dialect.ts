@@ -2,10 +2,13 @@
  * What a database supplies to the guard. A dialect knows statements and errors. The guard decides everything else: which
  * locks to take, when to stop, and what to repeat. This contract is private; the public one is `adapter/contract.ts`.
  */
+
 import type { ClientContext } from '../client/context.ts';
 import type { GrantVerifier } from '../guard/grants/grant-verifier.ts';
 import type { LockGrant } from '../guard/grants/verified-grant.ts';
 import type { Forgetting, Sweep } from '../guard/marks/forgetting.ts';
+import type { Store } from '../jobs/store/contract.ts';
+import type { Statement } from '../jobs/store/statements.ts';
 import type { SqlClient } from './orms/bridge.ts';
 import type { Admission, Transaction, TransactionDriver } from './transaction.ts';
 
@@ -16,6 +19,8 @@ export interface Dialect {
   /** Whether the client remembers which objects it has saved. After a rollback, it would not save them again. */
   readonly tracksChanges: boolean;
   readonly transactionLocks?: TransactionLocks | undefined;
+  /** The tables for jobs. An adapter of the user has none. */
+  readonly store: Store | undefined;
   /** Prepares the database, and proves that the client works as the guard expects. */
   open(): Promise<void>;
   /** Fails with `wrong-lock` if the database has the tokens of another engine. */
@@ -28,8 +33,8 @@ export interface Dialect {
   admitForeign(tx: unknown, admission: Admission): Promise<void>;
   /** Forgets unused marks. Returns false if more are left. */
   forget(sweep: Sweep): Promise<boolean>;
-  /** Throws if this database, as it is set up, cannot join a lock to a transaction, or keep the rows of `once`. */
-  ensureSupports(feature: 'joins' | 'rows'): void;
+  /** Throws if this database, as it is set up, cannot join a lock to a transaction. */
+  ensureCanJoin?(): void;
   /** Throws if a transaction would refuse this callback. A schedule and an effect ask before they begin. */
   checkWork?(work: unknown): void;
   /** Runs `work` outside the async context in which a library finds the guard's transaction. */
@@ -39,15 +44,19 @@ export interface Dialect {
 
 /** The statements of one transaction. Names of locks include their namespace. */
 export interface Connection extends TransactionDriver {
-  readonly texts: Texts;
+  /** The marks of an adapter. */
+  readonly texts?: Texts;
+  /** The results of the plan's `opening`. Those after a count of 0 may be missing. */
+  readonly openingResults: readonly unknown[];
+  runOnTables(statements: readonly Statement[]): Promise<unknown[]>;
+  /** Like `runOnTables`, but the statements may travel with the commit. */
+  runBeforeCommit(statements: readonly Statement[]): unknown;
   /** Admits further grants during the work. */
   admit(admission: Admission): Promise<void>;
   /** Takes further transaction locks, in this order. Returns false, and takes none, if one of them needs a lease. */
   tryHold?(names: readonly string[], waitMs: number): Promise<boolean>;
   /** Returns one of these joined names that a rollback to a savepoint has released. */
   findReleased(names: readonly string[]): Promise<Text>;
-  /** The time since the start of the database, where a restart can look like the idle limit. */
-  readUptimeMs?(): Promise<number>;
 }
 
 /** Where the engine is in the guarded database, a transaction can hold names by itself: one commit, and no lease. */

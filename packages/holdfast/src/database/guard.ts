@@ -7,6 +7,8 @@ import { checkRule } from '../guard/fence.ts';
 import type { PresentedGrant } from '../guard/grants/presented-grant.ts';
 import { type ConsoleOptions, consoleHandler } from '../http/console.ts';
 import type { Handler } from '../http/node-handler.ts';
+import type { JobCalls } from '../jobs/calls.ts';
+import type { JobService } from '../jobs/service.ts';
 import { parseDurationStrict } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
 import type { Fenceable } from '../model/grant.ts';
@@ -15,9 +17,6 @@ import { isTestAuthority } from '../test-authority.ts';
 import { Call } from './call.ts';
 import { Database, toAdmission } from './database.ts';
 import type { DialectSource } from './dialect.ts';
-import { assembleCalls } from './durable/assemble.ts';
-import type { DurableCalls } from './durable/calls.ts';
-import { Rows } from './durable/rows.ts';
 import type {
   DatabaseEnterOptions,
   DatabaseFenceOptions,
@@ -25,12 +24,13 @@ import type {
   DatabaseLockOptions,
 } from './options.ts';
 import { probeTx } from './orms/probe.ts';
+import { createJobService } from './tables/host.ts';
 import { WAIT_MS, type WorkContext } from './transaction.ts';
 import { waitForTurn } from './turns.ts';
 import { withLock } from './with-lock.ts';
 
 /** The work gets a transaction, which is committed when the work returns, and rolled back when it throws. */
-export interface DatabaseGuard<Tx> extends DurableCalls<Tx>, Fenceable, AsyncDisposable {
+export interface DatabaseGuard<Tx> extends JobCalls<Tx>, Fenceable, AsyncDisposable {
   /** The client that takes the locks. It also has elections, semaphores, and the controls of schedules. */
   readonly client: Client;
   /**
@@ -56,8 +56,8 @@ export interface DatabaseGuard<Tx> extends DurableCalls<Tx>, Fenceable, AsyncDis
   /** Returns a handler that serves the console for the locks, schedules, jobs and effects of this guard. */
   console(options: Omit<ConsoleOptions, 'guards'>): Handler;
   /**
-   * Stops the schedules, waits up to `drain` for running calls, and rolls back the rest. Closes `client`, unless you have
-   * passed it as `hf`. Your pool or ORM stays open.
+   * Begins no more jobs and effects, waits up to `drain` for running work, and rolls back the rest. A running `call` of an
+   * effect keeps its `timeLimit`. Closes `client`, unless you have passed it as `hf`. Your pool or ORM stays open.
    */
   close(options?: CloseOptions): Promise<void>;
 }
@@ -78,7 +78,9 @@ export async function openGuard<Tx>(
     await probeTx(database, source.sql);
     // A guard that has named no engine may be meant only for the grants of others.
     if (options.hf ?? options.locks) await checkEngine(database);
-    return createGuard(database, own);
+    const jobs = createJobService<Tx>(database);
+    if (database.dialect.store) await jobs.open();
+    return createGuard(database, own, jobs);
   } catch (error) {
     await own?.close();
     throw error;
@@ -91,9 +93,12 @@ async function checkEngine({ hf, dialect }: Database): Promise<void> {
 }
 
 /** Sends nothing to the database. `own` is the client that the guard has opened itself. */
-export function createGuard<Tx>(database: Database, own?: Client): DatabaseGuard<Tx> {
+export function createGuard<Tx>(
+  database: Database,
+  own?: Client,
+  jobs: JobService<Tx> = createJobService(database),
+): DatabaseGuard<Tx> {
   const { verifier, dialect } = database;
-  const rows = new Rows<Tx>(database);
   const guard: DatabaseGuard<Tx> = {
     get client() {
       return database.requireClient();
@@ -118,8 +123,8 @@ export function createGuard<Tx>(database: Database, own?: Client): DatabaseGuard
       return database.contexts.outside(dialect.outside ? () => dialect.outside!(work) : work);
     },
     console: (options) => consoleHandler(guard.client, { ...options, guards: [guard] }),
-    ...assembleCalls(rows),
-    close: (options = {}) => close(rows, own, options),
+    ...jobs.calls,
+    close: (options = {}) => close({ database, own, jobs }, options),
     [Symbol.asyncDispose]: () => guard.close(),
   };
   // The getter throws if the guard has no engine, and frameworks read all properties of the objects that they inject.
@@ -156,17 +161,15 @@ async function fence(
 }
 
 async function close<Tx>(
-  rows: Rows<Tx>,
-  own: Client | undefined,
+  { database, own, jobs }: { database: Database; own: Client | undefined; jobs: JobService<Tx> },
   options: CloseOptions,
 ): Promise<void> {
   checkOptions(options, { drain: true });
-  const { database } = rows;
   const drainMs = parseDurationStrict(options.drain ?? 0, 'drain');
-  const idle = database.drain.begin(rows.stopSchedules());
+  jobs.drain();
+  const idle = database.drain.begin(Promise.resolve());
   // The drain of a client also waits for the calls of the guard.
   if (drainMs > 0) await (own?.drain(drainMs) ?? waitAtMost(database.clock, drainMs, idle));
-  // Jobs record their end while they still have their locks.
-  await rows.close();
+  await jobs.close();
   await Promise.all([own?.close(), database.close()]);
 }

@@ -52,7 +52,7 @@ export class JoinedCalls implements Joined {
       throw invalidArgument(
         'tx: expected the tx that this guard has passed to enclosing work (not a nested transaction of it). In a transaction of your own, take the lock first, and call fence(grant, { tx })',
       );
-    database.dialect.ensureSupports('joins');
+    database.dialect.ensureCanJoin?.();
     if (database.cachesRows)
       throw invalidArgument(
         'tx: this ORM would answer from entities that it has loaded without the second lock. Take all locks at once: withLock([a, b], work)',

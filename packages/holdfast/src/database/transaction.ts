@@ -10,11 +10,13 @@
  * Many clients offer a transaction only inside a callback. The body runs in `run`, while that callback only waits. So a
  * transaction can end at once when its lock is lost, and the call still outlasts its work.
  */
+
 import { onAbort } from '../base/abort.ts';
 import type { Clock } from '../base/clock.ts';
 import { deferred } from '../base/deferred.ts';
 import type { TokenRule } from '../guard/fence.ts';
 import type { LockGrant } from '../guard/grants/verified-grant.ts';
+import type { Statement } from '../jobs/store/statements.ts';
 import { abortError, HoldfastError } from '../model/errors.ts';
 import { type Key, RunningWork } from '../model/nesting.ts';
 import { endedError, lostCommitError, notBegunError } from './errors.ts';
@@ -34,6 +36,8 @@ export interface Plan extends Admission {
   readonly clock: Clock;
   /** The names to hold as transaction locks, and how long to wait for them in the database. */
   readonly hold?: { readonly names: readonly string[]; readonly waitMs: number } | undefined;
+  /** Tags and writes for the tables of jobs, which follow the admission. */
+  readonly opening?: readonly Statement[] | undefined;
   /** How long the process may be paused, before the database should roll back. */
   readonly idleMs: number;
   /** Whether only statements of the guard will run. They need not have the isolation level of the user's work. */

@@ -6,18 +6,6 @@
 export type { DatabaseAdapter, TransactionScope } from '../database/adapter/contract.ts';
 export { guardDatabase } from '../database/adapter/guard.ts';
 export type { TransactionContext } from '../database/context/contract.ts';
-export type {
-  AsJson,
-  DurableCalls,
-  EffectAttempt,
-  EffectOptions,
-  EffectRecovery,
-  JobOptions,
-  JobRules,
-  JobRun,
-  OnceOptions,
-  ScheduleJobOptions,
-} from '../database/durable/calls.ts';
 export type { DatabaseGuard } from '../database/guard.ts';
 export type {
   DatabaseEnterOptions,
@@ -27,6 +15,21 @@ export type {
   RepeatOption,
 } from '../database/options.ts';
 export type { WorkContext } from '../database/transaction.ts';
+export type {
+  AsJson,
+  CronJobOptions,
+  DatabaseSchedule,
+  DatabaseTick,
+  EffectCall,
+  EffectOptions,
+  EffectRecovery,
+  InTransaction,
+  Job,
+  JobCalls,
+  JobHandle,
+  JobOptions,
+  OnceOptions,
+} from '../jobs/calls.ts';
 export type { GrantData, GrantLike, HeldGrant, LockKind } from '../model/grant.ts';
 export type {
   SealClaims,
@@ -35,13 +38,28 @@ export type {
 } from '../model/seal.ts';
 export { type PublicSealKey, readSealKeys } from '../model/seal-keys.ts';
 export type {
-  DurableWaitOptions,
+  DatabaseScheduleReport,
+  DatabaseSchedules,
+  DatabaseWaitOptions,
+  EffectDetails,
   EffectReport,
   EffectResolution,
   Effects,
+  JobCounts,
+  JobDetails,
+  JobFilter,
+  JobId,
+  JobOperations,
   JobReport,
+  JobState,
+  JobSummary,
   Jobs,
-  ResolveEffectOptions,
+  JobsOverview,
+  PageOptions,
+  ReportPage,
+  RetryOptions,
+  RunNowOptions,
+  TickJobReport,
 } from '../model/work.ts';
 export type { TokenRule } from './fence.ts';
 export {

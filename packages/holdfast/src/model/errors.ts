@@ -33,6 +33,7 @@ export const ERROR_CODES = {
   deadlock: 'Waiting here would close a cycle of holders and waiters.',
   'job-failed': 'A job has failed, or the tick of a schedule was cancelled.',
   'in-doubt': 'An effect may or may not have happened. Ask its provider, and resolve it.',
+  'input-differs': 'The id of a job, an effect or a `once` is known with another input.',
   conflict: 'The request conflicts with the change of another writer; the message says more.',
   taken: 'The name is already in use.',
   stale: 'The token is older than the mark; a newer holder has acted.',

@@ -1,69 +1,238 @@
-/** What operators see of jobs and effects, and what they can do. None of these calls needs the engine. */
+/**
+ * What operators see of the jobs, effects and schedules in a database, and what they can do. Only `get` shows inputs,
+ * answers, results and whole errors. No call needs an engine.
+ */
 import type { Duration } from './duration.ts';
 
-/** A list of this length may be incomplete. */
-export const REPORTS_MAX = 200;
-
-export interface DurableWaitOptions {
+export interface DatabaseWaitOptions {
   /** How long to wait for the database, and for another caller with the same id. */
   readonly wait?: Duration | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 
-export interface JobReport {
+export interface PageOptions extends DatabaseWaitOptions {
+  /** The `next` of the previous page. */
+  readonly after?: string | undefined;
+  /** At most 1,000. @default 100 */
+  readonly limit?: number | undefined;
+}
+
+export interface ReportPage<T> {
+  readonly items: readonly T[];
+  /** Absent on the last page. */
+  readonly next: string | undefined;
+}
+
+export interface JobId {
+  readonly name: string;
   readonly id: string;
-  /** A job is `stalled` if it has no live worker, or has had no checkpoint for `stalledAfter`. */
-  readonly state: 'running' | 'stalled' | 'failed' | 'cancelled' | 'done';
-  readonly checkpoint: unknown;
+}
+
+/** A `parked` job waits for an effect in doubt. Only ticks are `skipped`. */
+export type JobState =
+  | 'failed'
+  | 'parked'
+  | 'running'
+  | 'waiting'
+  | 'cancelled'
+  | 'done'
+  | 'skipped';
+export type JobCounts = Readonly<Partial<Record<JobState, number>>>;
+
+export interface JobReport extends JobId {
+  readonly state: JobState;
+  /** The job runs, and has committed nothing for `stalledAfter`. */
+  readonly isStalled: boolean;
+  readonly isAtMostOnce: boolean;
+  readonly attempts: number;
   readonly commits: number;
-  /** The worker that has entered last. */
+  /** The attempts that were lost with their worker, since the last progress. */
+  readonly crashes: number;
+  /** The worker of the last attempt. */
   readonly holder: string | undefined;
-  readonly attempt: number;
-  readonly lastError: string | undefined;
-  /** The time of the last checkpoint or change of state. */
+  /** The last error in short, or why a tick was skipped. */
+  readonly error: string | undefined;
+  /** The id of the effect whose doubt or abandonment has stopped the job. */
+  readonly effect: string | undefined;
+  /** The job in whose transaction this one was started. */
+  readonly parent: JobId | undefined;
+  /** When a waiting job may run. */
+  readonly dueAtMs: number | undefined;
+  readonly startedAtMs: number | undefined;
+  /** The time of the last commit or change of state. */
   readonly updatedAtMs: number;
 }
 
+export interface JobDetails<Result = unknown, Checkpoint = unknown> extends JobReport {
+  /** It is removed when the job is done. */
+  readonly input: unknown;
+  readonly checkpoint: Checkpoint | undefined;
+  readonly result: Result | undefined;
+  /** The whole message of the last error, with its causes. It may contain the values of a query. */
+  readonly errorDetail: string | undefined;
+}
+
+/** Selects the jobs of a name, or those that a job or tick has started. */
+export interface JobFilter {
+  readonly name?: string | undefined;
+  readonly parent?: JobId | undefined;
+}
+
+/** The unfinished jobs of one name. */
+export interface JobSummary {
+  readonly name: string;
+  readonly counts: JobCounts;
+  readonly stalled: number;
+  /** The live processes that poll for this name. */
+  readonly workers: number;
+  /** No worker defines this name, and a job has been waiting for one for a minute. */
+  readonly lacksWorker: boolean;
+}
+
+export interface JobsOverview {
+  /** The database that was read, without credentials. */
+  readonly store: string;
+  readonly namespace: string;
+  readonly nowMs: number;
+  readonly names: readonly JobSummary[];
+  /** The other namespaces of this database that have unfinished jobs or effects. */
+  readonly otherNamespaces: readonly string[];
+}
+
+export interface RetryOptions extends DatabaseWaitOptions {
+  /** Confirms that a job with `atMostOnce` may begin a second time. */
+  readonly again?: boolean | undefined;
+}
+
+/** A job always goes on from its checkpoint, and with the effects that it has had. Errors: `not-found`, `conflict`. */
 export interface Jobs {
-  /** Running, stalled and failed jobs, and then the newest others. At most 200. */
-  list(options?: DurableWaitOptions): Promise<JobReport[]>;
-  /** The job commits nothing more, and its callers get `cancelled`. Errors: `not-found`; `conflict` if it is done. */
-  cancel(id: string, options?: DurableWaitOptions): Promise<void>;
-  /** Ends the present attempt, and lets the next caller go on from the checkpoint. Errors: as for `cancel`. */
-  restart(id: string, options?: DurableWaitOptions): Promise<void>;
+  overview(options?: DatabaseWaitOptions): Promise<JobsOverview>;
+  /** Lists the states in the order of `JobState`. */
+  list(
+    options?: JobFilter & PageOptions & { readonly state?: JobState | undefined },
+  ): Promise<ReportPage<JobReport>>;
+  get(name: string, id: string, options?: DatabaseWaitOptions): Promise<JobDetails | undefined>;
+  /** Makes a failed, parked, cancelled or waiting job due now, with all its retries. It leaves a running one alone. */
+  retry(name: string, id: string, options?: RetryOptions): Promise<void>;
+  /** Like `retry`, but it also ends a running attempt, even one that hangs. */
+  restart(name: string, id: string, options?: RetryOptions): Promise<void>;
+  /** The job commits nothing more, and begins no effect. `retry` undoes this. */
+  cancel(name: string, id: string, options?: DatabaseWaitOptions): Promise<void>;
+  /** Retries the failed and parked jobs, except those with `atMostOnce`. Returns their number. */
+  retryFailed(options: JobFilter & DatabaseWaitOptions): Promise<number>;
+  /** Cancels the failed jobs, so that they need no person any more. Returns their number. */
+  cancelFailed(options: JobFilter & DatabaseWaitOptions): Promise<number>;
 }
 
 export interface EffectReport {
   readonly id: string;
   /** The idempotency key that `call` has got. */
   readonly key: string;
-  /**
-   * `answered` and `call-again` wait for the next caller. After a minute, `answered` becomes `unstored`. `late-answer` is
-   * closed, and has an answer that was not used.
-   */
-  readonly state: 'calling' | 'in-doubt' | 'call-again' | 'answered' | 'unstored' | 'late-answer';
-  readonly attempts: number;
-  readonly holder: string | undefined;
+  /** `resolve` needs it, so that it decides only what the operator has seen. */
+  readonly version: string;
+  /** `answered` and `call-again` wait for a caller. A `late-answer` has come after another answer, or after `abandon`. */
+  readonly state:
+    | 'calling'
+    | 'in-doubt'
+    | 'call-again'
+    | 'answered'
+    | 'late-answer'
+    | 'abandoned'
+    | 'done'
+    | 'unused';
+  /** No process is known to finish this effect by itself. */
+  readonly needsPerson: boolean;
+  /** The resolutions that apply in this state. */
+  readonly actions: readonly ('answer' | Extract<EffectResolution, string>)[];
+  /** The last call has not reported its end. If `holder` is only paused, it may still reach the provider. */
+  readonly mayStillCall: boolean;
+  readonly calls: number;
+  readonly holder: string;
   /** Only the name and code of the error, because its message may contain a secret. */
-  readonly lastError: string | undefined;
+  readonly error: string | undefined;
+  readonly job: (JobId & { readonly state: JobState }) | undefined;
   readonly firstCalledAtMs: number;
-  readonly deadlineAtMs: number;
   readonly updatedAtMs: number;
 }
 
-/** After `abandon`, callers get `cancelled`. For a `late-answer`, it only discards the unused answers. */
-export type EffectResolution = 'call-again' | 'abandon' | { readonly answer: unknown };
-
-export interface ResolveEffectOptions extends DurableWaitOptions {
-  /** The `attempts` of the report on which the decision rests. After a further attempt, the call fails with `conflict`. */
-  readonly attempts?: number | undefined;
+export interface EffectDetails extends EffectReport {
+  /** It is removed when the effect is done. */
+  readonly input: unknown;
+  /** The saved answers that were not stored. */
+  readonly answers: readonly unknown[];
+  readonly result: unknown;
 }
 
+/**
+ * `{ answer }` and `call-again` decide a doubt. After `abandon`, callers get `cancelled`, until `reopen` undoes it.
+ * `acknowledge` says that a person has dealt with the late answers. No resolution erases an answer.
+ */
+export type EffectResolution =
+  | { readonly answer: unknown }
+  | 'call-again'
+  | 'abandon'
+  | 'reopen'
+  | 'acknowledge';
+
 export interface Effects {
-  /** The open effects, without their answers. At most 200. */
-  list(options?: DurableWaitOptions): Promise<EffectReport[]>;
-  /** Decides an effect in doubt. `abandon` applies in every listed state but `calling`. Errors: `not-found`, `conflict`. */
-  resolve(id: string, resolution: EffectResolution, options?: ResolveEffectOptions): Promise<void>;
-  /** The answers that have arrived after another answer, or after `abandon`. */
-  lateAnswers(id: string, options?: DurableWaitOptions): Promise<unknown[]>;
+  /** The effects that are unfinished, abandoned, or have a late answer; the oldest first. */
+  list(options?: PageOptions): Promise<ReportPage<EffectReport>>;
+  get(id: string, options?: DatabaseWaitOptions): Promise<EffectDetails | undefined>;
+  /** Its job goes on afterwards. Errors: `not-found`; `conflict` if the effect has changed, or the resolution does not apply. */
+  resolve(
+    id: string,
+    resolution: EffectResolution,
+    options: DatabaseWaitOptions & { readonly version: string },
+  ): Promise<void>;
+}
+
+/** A tick is a job with the name of its schedule. Its id is its moment in ISO form. */
+export interface TickJobReport extends JobReport {
+  /** The jobs that it has started and that are not done. */
+  readonly items: JobCounts;
+}
+
+export interface DatabaseScheduleReport {
+  readonly name: string;
+  readonly cron: string;
+  readonly timeZone: string;
+  readonly nextMs: number | undefined;
+  readonly isPaused: boolean;
+  /** A tick has been due for a minute, so no process with this schedule runs. */
+  readonly isLate: boolean;
+  /** The newest tick that was not skipped. */
+  readonly last: TickJobReport | undefined;
+  readonly lastDoneMs: number | undefined;
+}
+
+export interface RunNowOptions extends DatabaseWaitOptions {
+  /** Confirms that the work may run one more time. A failed or unfinished tick is resumed all the same. */
+  readonly extra?: boolean | undefined;
+}
+
+/** Errors: `not-found`. */
+export interface DatabaseSchedules {
+  list(options?: DatabaseWaitOptions): Promise<DatabaseScheduleReport[]>;
+  /** The newest ticks first. */
+  history(name: string, options?: PageOptions): Promise<ReportPage<TickJobReport>>;
+  /**
+   * Resumes the last tick if it is not done, and retries its failed items. After a tick that has ended, `extra` adds another
+   * one instead. It works during a pause, too. Errors: `conflict` if there is nothing to resume.
+   */
+  runNow(
+    name: string,
+    options?: RunNowOptions,
+  ): Promise<{ readonly id: string; readonly isExtra: boolean }>;
+  /** Skips new ticks until `resume`, and holds back those that wait. */
+  pause(name: string, options?: DatabaseWaitOptions): Promise<void>;
+  resume(name: string, options?: DatabaseWaitOptions): Promise<void>;
+  /** Deletes a schedule with its ticks. Errors: `conflict` while a live worker defines it. */
+  remove(name: string, options?: DatabaseWaitOptions): Promise<void>;
+}
+
+/** The part of a database guard that the console, the command and the metrics use. */
+export interface JobOperations {
+  readonly jobs: Jobs;
+  readonly effects: Effects;
+  readonly schedules: DatabaseSchedules;
 }

@@ -5,8 +5,8 @@ import { systemClock } from '../../base/node/system.ts';
 import { withoutCredentials } from '../../base/url.ts';
 import type { WorkSource } from '../../client/survey/work.ts';
 import { Database as GuardedDatabase } from '../../database/database.ts';
-import { operateEffects, operateJobs } from '../../database/durable/operator.ts';
-import { Rows } from '../../database/durable/rows.ts';
+import { createJobService } from '../../database/tables/host.ts';
+import type { JobService } from '../../jobs/service.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { type Connection, findDriver } from './drivers.ts';
 
@@ -74,7 +74,7 @@ class Database implements WorkSource, AsyncDisposable {
   readonly #mayLackGuard: boolean;
   #opening: Promise<WorkSource> | undefined;
   #connection: Connection | undefined;
-  #rows: Rows<unknown> | undefined;
+  #rows: JobService<unknown> | undefined;
 
   readonly jobs: WorkSource['jobs'] = {
     list: (options) => this.#list(({ jobs }) => jobs.list(options)),
@@ -118,8 +118,9 @@ class Database implements WorkSource, AsyncDisposable {
     const source = await this.#connection.findDialect();
     if (!source)
       throw new HoldfastError('not-found', 'no guard has used this database; is --database right?');
-    this.#rows = new Rows(new GuardedDatabase(source, { namespace: this.#namespace }));
-    return { jobs: operateJobs(this.#rows), effects: operateEffects(this.#rows) };
+    this.#rows = createJobService(new GuardedDatabase(source, { namespace: this.#namespace }));
+    await this.#rows.open();
+    return this.#rows.calls;
   }
 
   #list<T>(list: (guard: WorkSource) => Promise<T[]>): Promise<T[]> {

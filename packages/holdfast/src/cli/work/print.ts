@@ -1,6 +1,6 @@
 /** Prints a list of jobs or effects, with advice on those that need attention. */
 import { ADVICE, WORK_FINDINGS } from '../../client/survey/findings.ts';
-import { type EffectReport, type JobReport, REPORTS_MAX } from '../../model/work.ts';
+import { type EffectReport, type JobReport } from '../../model/work.ts';
 import { table } from '../locks/list-locks.ts';
 import { print, printMessage } from '../output.ts';
 
@@ -31,3 +31,5 @@ export function printReports<T extends JobReport | EffectReport>(
     }
   }
 }
+
+const REPORTS_MAX = 200;

@@ -16,6 +16,7 @@ import { checkOptions, type OptionNames } from '../../model/options.ts';
 import type { ClientContext } from '../context.ts';
 import type { WaitOptions } from '../limits.ts';
 import { withLimits } from '../limits.ts';
+import type { Log } from '../log.ts';
 import { Group, type Membership } from '../recipes/group.ts';
 import type { SchedulerStatus } from '../report/instrumentation.ts';
 import { findDayWithoutRun } from './clock-changes.ts';
@@ -106,7 +107,7 @@ export class Scheduler {
 
   /** Errors: `invalid-argument`. */
   add(name: string, when: Recurrence, job: Job, options: ScheduleOptions): Schedule {
-    const { namespace, closing, drain } = this.#context;
+    const { namespace, closing, drain, clock, log } = this.#context;
     if (closing() || drain.signal.aborted)
       throw new HoldfastError('closed', 'the client has been closed');
     checkName(name, namespace);
@@ -118,15 +119,9 @@ export class Scheduler {
     if (former?.isStopped === false) {
       throw invalidSchedule(`this client already has a schedule "${name}": stop it first`);
     }
-    const settings = parseSettings(name, cronOf(when), options);
-    if (typeof when === 'object' && settings.timeZone !== 'UTC') {
-      throw invalidSchedule(
-        'an interval has no time zone: for a local time, use a cron expression',
-      );
-    }
+    const settings = checkSchedule({ name, when, options }, clock.wall(), log);
     // Each of these ticks has its own lock, whose name is longer.
     if (settings.overlap === 'allow') checkName(tickId(name, 0), namespace);
-    this.#checkMoments(name, settings);
     const schedule = new ScheduleRunner(name, settings, job, this.#context, this.#starts);
     void schedule.startWhenDue();
     if (former && !former.hasEnded) this.#replaced.add(former);
@@ -161,16 +156,6 @@ export class Scheduler {
   /** Starts no further ticks. Resolves when the running ones have ended. */
   stopAll(): Promise<unknown> {
     return Promise.all([...this.#schedules.values()].map((schedule) => schedule.stop()));
-  }
-
-  #checkMoments(name: string, settings: ScheduleSettings): void {
-    const { clock, log } = this.#context;
-    const nowMs = clock.wall();
-    firstTickAfter(settings, nowMs);
-    const day = findDayWithoutRun(settings, nowMs);
-    if (!day) return;
-    const text = `schedule "${name}" does not run on ${day}, because the clocks skip its hour: write the minutes as numbers, such as "0 2 * * *", to run at the change`;
-    log('warn', text, { schedule: name });
   }
 
   async #run(): Promise<void> {
@@ -323,6 +308,22 @@ export class Scheduler {
       if (atMs === undefined && isDeleted) schedule.noteMissing();
     }
   }
+}
+
+/** Checks the arguments of a schedule, and warns of a day on which it would not run. Errors: `invalid-argument`. */
+export function checkSchedule(
+  { name, when, options }: { name: string; when: Recurrence; options: ScheduleOptions },
+  nowMs: number,
+  log: Log,
+): ScheduleSettings {
+  const settings = parseSettings(name, cronOf(when), options);
+  if (typeof when === 'object' && settings.timeZone !== 'UTC')
+    throw invalidSchedule('an interval has no time zone: for a local time, use a cron expression');
+  firstTickAfter(settings, nowMs);
+  const day = findDayWithoutRun(settings, nowMs);
+  const text = `schedule "${name}" does not run on ${day}, because the clocks skip its hour: write the minutes as numbers, such as "0 2 * * *", to run at the change`;
+  if (day) log('warn', text, { schedule: name });
+  return settings;
 }
 
 /** Errors: `invalid-argument`. `firstTickAfter` checks the expression. */

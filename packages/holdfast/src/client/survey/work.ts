@@ -2,7 +2,7 @@
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
 import { errorMessage, invalidArgument } from '../../model/errors.ts';
-import { type Effects, type Jobs, REPORTS_MAX } from '../../model/work.ts';
+import { type Effects, type Jobs } from '../../model/work.ts';
 import { type EffectRow, type JobRow, summarizeJob } from './work-rows.ts';
 
 /** The part of a database guard that the console and the metrics use. */
@@ -66,3 +66,5 @@ export async function readWork(
 function mayLackOpenRows(rows: readonly { readonly state: string }[]): boolean {
   return rows.length >= REPORTS_MAX && !['done', 'cancelled'].includes(rows.at(-1)!.state);
 }
+
+const REPORTS_MAX = 200;

@@ -1,5 +1,8 @@
 /** What the adapters of MySQL, SQLite and MongoDB can do beyond the public contract. */
+
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
+import type { Store } from '../../jobs/store/contract.ts';
+import type { Statement } from '../../jobs/store/statements.ts';
 import type { Dialect, Text } from '../dialect.ts';
 import type { Admission } from '../transaction.ts';
 import type { WorkHooks } from '../work-hooks.ts';
@@ -20,6 +23,10 @@ export interface BuiltInAdapter<Tx>
     marks: readonly WantedMark[],
     graceMs: number,
   ): Promise<ReadonlyMap<string, Text>>;
+  /** The tables for jobs. */
+  readonly store?: Store;
+  /** Runs a statement on those tables, within a transaction of the guard. */
+  runOnTables?(tx: Tx, statement: Statement): Promise<unknown>;
   /** Asks on another connection whether the transaction still exists. If not, its statements fail. */
   checkConnection?(tx: Tx): Promise<void>;
   /** Stores texts under keys that this transaction has locked. */

@@ -1,5 +1,7 @@
 /** Runs one transaction of the guard through an adapter. It begins by locking and raising the marks. */
+
 import { type LockGrant, refuse } from '../../guard/grants/verified-grant.ts';
+import type { Statement } from '../../jobs/store/statements.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
 import type { Connection, Text, Texts } from '../dialect.ts';
 import { lostCommitError } from '../errors.ts';
@@ -10,6 +12,7 @@ import type { Marks } from './marks.ts';
 import { createTexts } from './texts.ts';
 
 export class AdapterConnection<Tx> implements Connection {
+  readonly openingResults: unknown[] = [];
   readonly #adapter: BuiltInAdapter<Tx>;
   readonly #marks: Marks<Tx>;
   readonly #transaction: Transaction;
@@ -39,6 +42,7 @@ export class AdapterConnection<Tx> implements Connection {
       }
       transaction.ensureUsable();
       if (grants.length > 0) await transaction.unlessInterrupted(this.#admitFirst(tx));
+      if (transaction.plan.opening) await transaction.unlessInterrupted(this.#open(tx));
       await transaction.lend(tx, hooks);
     };
     const ensureOpen = (): void => {
@@ -99,6 +103,26 @@ export class AdapterConnection<Tx> implements Connection {
     for (const grant of new Set(names.map((name) => this.#joined.get(name)!)))
       if (!(await this.#run((tx) => this.#marks.isRaised(tx, grant)))) return grant.lockName;
     return undefined;
+  }
+
+  runOnTables(statements: readonly Statement[]): Promise<unknown[]> {
+    return this.#run(async (tx) => {
+      const results = [];
+      for (const statement of statements)
+        results.push(await this.#adapter.runOnTables!(tx, statement));
+      return results;
+    });
+  }
+
+  runBeforeCommit(statements: readonly Statement[]): Promise<unknown> {
+    return this.runOnTables(statements);
+  }
+
+  async #open(tx: Tx): Promise<void> {
+    for (const statement of this.#transaction.plan.opening!) {
+      if (this.openingResults.includes(0)) return;
+      this.openingResults.push(await this.#adapter.runOnTables!(tx, statement));
+    }
   }
 
   async #admitFirst(tx: Tx): Promise<void> {

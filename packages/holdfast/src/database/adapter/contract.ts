@@ -1,6 +1,6 @@
 /**
  * The contract for a database with transactions. An adapter stores texts under keys of up to 64 ASCII characters, in a
- * table beside the data. The library decides what the texts mean. Those of `once`, `job` and `effect` can exceed 64 KiB.
+ * table beside the data. The library decides what the texts mean. Jobs, effects and `once` need a built-in database.
  */
 
 export interface DatabaseAdapter<Tx> {
@@ -48,13 +48,13 @@ export interface DatabaseAdapter<Tx> {
   adopt?(transaction: unknown): Promise<Tx>;
   /** Makes the rest of the transaction read-only. Without it, the guard refuses the readers of a read-write lock. */
   refuseWrites?(tx: Tx): Promise<unknown>;
-  /** For `forgetAfter`, `once`, jobs, effects and schedules: returns the first `limit` rows whose key is above `after`, in the order of their keys. */
+  /** For `forgetAfter`: returns the first `limit` rows whose key is above `after`, in the order of their keys. */
   listMarks?(
     tx: Tx,
     after: string,
     limit: number,
   ): Promise<readonly { readonly key: string; readonly mark: string }[]>;
-  /** For `forgetAfter`, `once`, jobs, effects and schedules: deletes a key that this transaction has locked. */
+  /** For `forgetAfter`: deletes a key that this transaction has locked. */
   deleteMark?(tx: Tx, key: string): Promise<unknown>;
 }
 

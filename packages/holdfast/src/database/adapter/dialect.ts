@@ -21,6 +21,7 @@ class AdapterDialect<Tx> implements Dialect {
   readonly pool: object;
   readonly poolSize: number;
   readonly tracksChanges: boolean;
+  readonly store: Dialect['store'];
   readonly #adapter: BuiltInAdapter<Tx>;
   readonly #host: DialectHost;
   readonly #marks: Marks<Tx>;
@@ -30,15 +31,18 @@ class AdapterDialect<Tx> implements Dialect {
     this.poolSize = adapter.poolSize;
     // The guard knows nothing about the client of a user's adapter.
     this.tracksChanges = adapter.tracksChanges ?? true;
+    this.store = adapter.runOnTables && adapter.store;
     this.#adapter = adapter;
     this.#host = host;
     this.#marks = new Marks(adapter, host);
   }
 
   async open(): Promise<void> {
-    const lack = this.#findLack();
-    if (lack && this.#host.forgetting)
-      throw invalidArgument(`forgetAfter is not supported: ${lack}`);
+    const { name, listMarks, deleteMark } = this.#adapter;
+    if (this.#host.forgetting && !(listMarks && deleteMark))
+      throw invalidArgument(
+        `forgetAfter is not supported: the adapter ${name} lacks listMarks or deleteMark`,
+      );
     await probeAdapter(this.#adapter, this.#host);
   }
 
@@ -86,15 +90,6 @@ class AdapterDialect<Tx> implements Dialect {
     }
   }
 
-  ensureSupports(feature: 'joins' | 'rows'): void {
-    const lack = feature === 'rows' && this.#findLack();
-    if (lack)
-      throw new HoldfastError(
-        'unsupported',
-        `once, job, effect and schedule cannot remove old rows: ${lack}`,
-      );
-  }
-
   checkWork(work: unknown): void {
     this.#adapter.checkWork?.(work);
   }
@@ -118,12 +113,5 @@ class AdapterDialect<Tx> implements Dialect {
       throw withOutcome(error, 'rejected');
     }
     ensureComparable({ authority: this.#marks.authority }, grant);
-  }
-
-  #findLack(): string | undefined {
-    const { name, listMarks, deleteMark } = this.#adapter;
-    return listMarks && deleteMark
-      ? undefined
-      : `the adapter ${name} lacks listMarks or deleteMark`;
   }
 }

@@ -20,8 +20,6 @@ import { createTexts } from './texts.ts';
 export const AUTHORITY = 'authority';
 export const FLOOR = 'floor';
 const MARK_KEY = /^[0-9a-f]{64}$/;
-/** The keys of all marks sort before this one, and those of `durable/table.ts` after it. */
-const MARKS_END = 'g';
 /** Limits how long a sweep keeps rows locked. */
 const PAGE_ROWS = 100;
 
@@ -162,7 +160,7 @@ export async function findUnused(
     ([key, mark]) => MARK_KEY.test(key) && isUnused(parseMark(mark), sweep),
   );
   const last = rows[PAGE_ROWS - 1]?.[0];
-  return { keys: unused.map(([key]) => key), last: last && last < MARKS_END ? last : undefined };
+  return { keys: unused.map(([key]) => key), last };
 }
 
 /** Folds marks into the floor, except those that a holder has used since `findUnused`. */

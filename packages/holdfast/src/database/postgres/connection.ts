@@ -1,13 +1,16 @@
 /** One transaction with work on PostgreSQL. It takes its locks, or shows its grants, in the message of `begin`. */
+
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
+import type { Statement } from '../../jobs/store/statements.ts';
 import { HoldfastError } from '../../model/errors.ts';
-import { type Connection, NEEDS_LEASE, type Texts } from '../dialect.ts';
+import { type Connection, NEEDS_LEASE } from '../dialect.ts';
 import type { Admission, Plan, Transaction } from '../transaction.ts';
 import { admissionSql, explainRefusal } from './admission.ts';
 import { evaluateUrgently } from './clients/beside-pool.ts';
-import { commitError, databaseError, findServerError } from './errors.ts';
+import { commitError, databaseError, findServerError, tablesError } from './errors.ts';
 import type { Answer, Driver, OpenConnection } from './gate.ts';
 import { READ_COMMITTED, StatementGate } from './gate.ts';
+import { readResults, runSql } from './job-statements.ts';
 import { call, literal } from './literal.ts';
 import type { PostgresLocks } from './transaction-locks.ts';
 
@@ -27,16 +30,15 @@ export interface Server {
  * savepoint then fails, which reveals the error. A plain `commit` would roll back, and clients would report success.
  */
 const SAVEPOINT = 'savepoint holdfast_work';
-const CLOSING = [`release ${SAVEPOINT}`];
 /** Without a later savepoint, an error of joined work would release its names. */
 const KEEP_JOINED = 'savepoint holdfast_joined';
 /** Work that was stopped gets this long to end by itself, before its running statement is cancelled. */
 const CANCEL_AFTER_MS = 100;
 const COMMIT_DURABLY = `select pg_catalog.set_config('synchronous_commit', 'on', true)
   where pg_catalog.current_setting('synchronous_commit') = 'off'`;
-const UPTIME = `extract(epoch from pg_catalog.clock_timestamp() - pg_catalog.pg_postmaster_start_time())`;
 
 export class PostgresConnection extends StatementGate implements Connection {
+  openingResults: readonly unknown[] = [];
   readonly #server: Server;
   /** The last error of a statement of the guard. It is converted late, when a pause can be told from an outage. */
   #ownError: unknown;
@@ -44,32 +46,30 @@ export class PostgresConnection extends StatementGate implements Connection {
   constructor(server: Server, transaction: Transaction) {
     super(server.driver, transaction, {
       opening: writeOpening(server, transaction.plan),
-      closing: CLOSING,
+      closing: [`release ${SAVEPOINT}`],
     });
     this.#server = server;
   }
 
-  /** The rows of `once`, `job` and `effect` (`sql/006-durable-work.sql`). */
-  get texts(): Texts {
-    const { idleMs } = this.transaction.plan;
-    const swap = (key: string, text?: string) =>
-      this.#select(
-        `case when ${call('lock_work', key, idleMs)} then ${call('swap_work', key, text)} end`,
-      );
-    return {
-      swap,
-      lock: swap,
-      save: swap,
-      read: (key) => this.#select(call('read_work', key)),
-      list: async (after, limit) =>
-        JSON.parse((await this.#select(call('list_work', after, limit))) ?? '[]'),
-      delete: (key) => this.#select(call('delete_work', key)),
-    };
+  override lend(connection: OpenConnection): Promise<void> {
+    const { hold, opening } = this.transaction.plan;
+    if (hold && !connection.answer) return Promise.reject(NEEDS_LEASE);
+    if (!opening) return super.lend(connection);
+    const [answer, results] = connection.answer!.split(' ');
+    this.openingResults = readResults(opening, results!);
+    return super.lend({ ...connection, answer });
   }
 
-  override lend(connection: OpenConnection): Promise<void> {
-    const isRefused = this.transaction.plan.hold && !connection.answer;
-    return isRefused ? Promise.reject(NEEDS_LEASE) : super.lend(connection);
+  async runOnTables(statements: readonly Statement[]): Promise<unknown[]> {
+    const sql = runSql(statements, {
+      role: this.#server.role,
+      idleMs: this.transaction.plan.idleMs,
+    });
+    return readResults(statements, (await this.#query(`select ${sql} as answer`))!);
+  }
+
+  runBeforeCommit(statements: readonly Statement[]): void {
+    this.script.closing.push(`select ${runSql(statements, this.#server)}`);
   }
 
   async admit(admission: Admission): Promise<void> {
@@ -103,10 +103,6 @@ export class PostgresConnection extends StatementGate implements Connection {
     );
   }
 
-  async readUptimeMs(): Promise<number> {
-    return 1_000 * Number(await this.#select(UPTIME));
-  }
-
   /** The server ends the backend of a silent connection at its idle limit. */
   async checkConnection(): Promise<void> {
     const { isBusy, answer } = this.open;
@@ -136,7 +132,11 @@ export class PostgresConnection extends StatementGate implements Connection {
     const state = findServerError(cause)?.state;
     if (phase === 'opening') {
       if (!plan.hold || state !== 'HF005')
-        return explainRefusal(databaseError(cause), plan.grants, this.#server.verifier);
+        return explainRefusal(
+          (plan.opening ? tablesError : databaseError)(cause),
+          plan.grants,
+          this.#server.verifier,
+        );
       // The database no longer assigns a name to the pinned engine. The admission of a lease reports a wrong engine.
       this.#server.transactionLocks?.forgetEngine();
       return NEEDS_LEASE;
@@ -166,16 +166,22 @@ export class PostgresConnection extends StatementGate implements Connection {
   }
 }
 
-/** The answer of these statements identifies the transaction for `cancel_statement`, or is null if a name is not free. */
-function writeOpening({ isolation, transactionLocks }: Server, plan: Plan): string[] {
-  const { hold, grants, idleMs, isInternal, rule } = plan;
+/**
+ * The answer of these statements identifies the transaction for `cancel_statement`, or is null if a name is not free. The
+ * results of the plan's `opening` follow after a space.
+ */
+function writeOpening({ isolation, transactionLocks, role }: Server, plan: Plan): string[] {
+  const { hold, grants, idleMs, isInternal, rule, opening } = plan;
   const statements = [];
   if (isInternal) statements.push(READ_COMMITTED);
   else if (isolation) statements.push(`set transaction isolation level ${isolation}`);
   if (rule === 'fence') statements.push(COMMIT_DURABLY);
-  if (hold) statements.push(`select ${transactionLocks!.holdSql(hold, idleMs)} as answer`);
-  else if (grants.length > 0) statements.push(`select ${admissionSql(plan, idleMs)} as answer`);
-  else statements.push(`select ${call('begin_work', idleMs)} as answer`);
+  const admission = grants.length > 0 ? admissionSql(plan, idleMs) : call('begin_work', idleMs);
+  const begun = hold ? transactionLocks!.holdSql(hold, idleMs) : admission;
+  const answer = opening
+    ? `pg_catalog.concat(${begun}, ' ', ${runSql(opening, { role, idleMs })})`
+    : begun;
+  statements.push(`select ${answer} as answer`);
   if (grants[0]?.isReader) statements.push('set transaction read only');
   statements.push(SAVEPOINT);
   return statements;

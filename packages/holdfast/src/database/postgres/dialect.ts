@@ -1,8 +1,10 @@
 /** The dialect of PostgreSQL. Its marks are rows that only the guard's SQL functions read and change. */
+
 import { inspect } from 'node:util';
 import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
 import type { Sweep } from '../../guard/marks/forgetting.ts';
 import { otherAuthorityError } from '../../guard/marks/mark.ts';
+import type { Store } from '../../jobs/store/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { Connection, Dialect, DialectHost, DialectSource } from '../dialect.ts';
 import { chooseSender } from '../orms/index.ts';
@@ -16,6 +18,7 @@ import type { Answer, Driver } from './gate.ts';
 import { evaluate } from './gate.ts';
 import { call } from './literal.ts';
 import { prepareDatabase } from './setup.ts';
+import { postgresStore } from './store.ts';
 import { PostgresLocks } from './transaction-locks.ts';
 
 interface Settings {
@@ -38,6 +41,7 @@ class PostgresDialect implements Dialect, Server {
   readonly driver: Driver;
   readonly verifier: GrantVerifier;
   readonly isolation: string | undefined;
+  readonly store: Store;
   role = 'none';
   readonly #namespace: string;
   readonly #locks: PostgresLocks | undefined;
@@ -50,6 +54,7 @@ class PostgresDialect implements Dialect, Server {
     this.driver = driver;
     this.verifier = verifier;
     this.isolation = settings.isolation;
+    this.store = postgresStore(this);
     this.#namespace = context?.namespace ?? '';
     this.#locks = context && new PostgresLocks(context, (expression) => this.#evaluate(expression));
   }
@@ -98,8 +103,8 @@ class PostgresDialect implements Dialect, Server {
     return (await this.#evaluate(call('forget', unusedMs, tokenMax))) !== 'false';
   }
 
-  ensureSupports(feature: 'joins' | 'rows'): void {
-    if (feature !== 'joins' || this.#isReadCommitted) return;
+  ensureCanJoin(): void {
+    if (this.#isReadCommitted) return;
     throw invalidArgument(
       'tx: above "read committed", the transaction would not see what the last holder of a second lock has written. Take all locks at once: withLock([a, b], work)',
     );

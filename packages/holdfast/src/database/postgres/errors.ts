@@ -84,6 +84,14 @@ export function databaseError(cause: unknown): HoldfastError {
   return new HoldfastError(code, message, { cause, ...details });
 }
 
+/** Like `databaseError`, for the statements of jobs. They wait for a database that is read-only during a failover. */
+export function tablesError(cause: unknown): HoldfastError {
+  const error = databaseError(cause);
+  return findServerError(cause)?.state === '25006'
+    ? new HoldfastError('unavailable', error.message, { cause })
+    : error;
+}
+
 /** Converts the error of a commit. The database may have committed before it shut down or the connection failed. */
 export function commitError(cause: unknown): unknown {
   const state = findServerError(cause)?.state;

@@ -29,6 +29,8 @@ export type Query = (text: string) => Promise<Answer>;
 export interface Driver {
   /** Begins, sends the gate's opening, awaits `lend`, sends the closing, and commits. Rolls back after an error. */
   transact(gate: StatementGate): Promise<unknown>;
+  /** Lends a connection in no transaction, whose `query` takes several statements. Some clients cannot do that. */
+  readonly borrow?: <T>(use: (query: Query) => Promise<T>) => Promise<T>;
   /** Identifies the pool. Clients that share their connections have the same object here, as far as they reveal it. */
   readonly pool: object;
   readonly poolSize?: number | undefined;
@@ -57,7 +59,8 @@ export interface OpenConnection {
 /** The guard's statements before and after the work. They share a round trip with `begin` and `commit`, if the client allows it. */
 interface Script {
   readonly opening: readonly string[];
-  readonly closing: readonly string[];
+  /** The work may add to these. */
+  readonly closing: string[];
 }
 
 /** An empty statement restarts the idle limit, and cannot fail, not even after a failed statement of the work. */

@@ -6,7 +6,7 @@ type Value = string | number | boolean | undefined;
 export function literal(value: Value | readonly string[]): string {
   if (Array.isArray(value)) return `array[${value.map(literal)}]::text[]`;
   if (typeof value !== 'string') return String(value ?? null);
-  return `E'${value.replace(/[^\w ./:@-]/gu, escapeCharacter)}'`;
+  return `E'${value.replace(/[^\w ./:@",{}[\]-]/gu, escapeCharacter)}'`;
 }
 
 function escapeCharacter(character: string): string {

@@ -1,12 +1,10 @@
 /** Opens the guard for SQLite. */
 import type { Recurrence } from '../../client/schedule/expression.ts';
-import type { Schedule } from '../../client/schedule/schedule.ts';
 import type { ScheduleOptions } from '../../client/schedule/scheduler.ts';
-import type { Tick } from '../../client/schedule/tick.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
+import type { AsJson, DatabaseSchedule, DatabaseTick, OnceOptions } from '../../jobs/calls.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { adapterSource } from '../adapter/dialect.ts';
-import type { AsJson, OnceOptions } from '../durable/calls.ts';
 import { type DatabaseGuard, openGuard } from '../guard.ts';
 import {
   checkDatabaseOptions,
@@ -36,9 +34,9 @@ export interface SqliteGuard<D>
   schedule<T>(
     name: string,
     when: Recurrence,
-    work: (tx: D, tick: Tick) => Synchronous<T>,
+    work: (tx: D, tick: DatabaseTick) => Synchronous<T>,
     options?: ScheduleOptions,
-  ): Schedule;
+  ): DatabaseSchedule;
 }
 
 /**
@@ -52,7 +50,7 @@ export async function guardSqlite<D extends SqliteDatabase>(
   checkDatabaseOptions(options, {});
   const adapter = new SqliteAdapter(openOwnConnection(open));
   try {
-    return refuseJoins(await openGuard<D>(adapterSource(adapter), options));
+    return refuseJoins(await openGuard<D>(adapterSource(adapter), options)) as SqliteGuard<D>;
   } catch (error) {
     adapter.close();
     throw error;

@@ -1,10 +1,13 @@
 /** Reaches the client's database even if its pool has no usable connection. */
+
 import { onAbort } from '../../../base/abort.ts';
 import type { Clock } from '../../../base/clock.ts';
 import { connectLikePool, toPool } from '../../../postgres/driver.ts';
 import { askUrgently } from '../../beside-pool.ts';
 import type { Foreign } from '../../orms/foreign.ts';
-import { type Answer, type Driver, evaluate } from '../gate.ts';
+import { type Answer, type Driver, evaluate, type Query } from '../gate.ts';
+import { AutocommitSession } from './autocommit.ts';
+import { findAnswer } from './pg.ts';
 
 export function evaluateUrgently(
   driver: Driver,
@@ -12,21 +15,26 @@ export function evaluateUrgently(
   expression: string,
 ): Promise<Answer> {
   const besidePool = async (signal: AbortSignal): Promise<Answer> => {
-    const { create, onConnect } = connectLikePool(await toPool(await driver.reveal!()));
-    signal.throwIfAborted();
-    const client = create();
-    onAbort(signal, () => client.connection?.stream.destroy());
-    // The running step rejects with the same error.
-    client.on('error', () => {});
-    try {
-      await client.connect();
-      await onConnect?.(client);
-      const { rows }: Foreign = await client.query(`select (${expression})::text as answer`);
-      return rows[0].answer;
-    } finally {
-      await client.end();
-    }
+    const query = await connectBesidePool(driver, signal);
+    return await query(`select (${expression})::text as answer`);
   };
   const inPool = () => evaluate(driver, clock, expression);
   return askUrgently(clock, { inPool, besidePool: driver.reveal && besidePool });
+}
+
+/** Opens a connection with the settings that the driver reveals, and closes it when the signal aborts. */
+export async function connectBesidePool(driver: Driver, signal: AbortSignal): Promise<Query> {
+  const { create, onConnect } = connectLikePool(await toPool(await driver.reveal!()));
+  signal.throwIfAborted();
+  const client: Foreign = create();
+  // The running step rejects with the same error.
+  client.on('error', () => {});
+  onAbort(signal, () => {
+    // A silent server would never confirm the goodbye.
+    if (client.readyForQuery) client.end().catch(() => {});
+    client.connection?.stream.destroy();
+  });
+  await client.connect();
+  await onConnect?.(client);
+  return new AutocommitSession(client, (text) => client.query(text).then(findAnswer)).query;
 }

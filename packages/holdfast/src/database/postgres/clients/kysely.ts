@@ -10,6 +10,7 @@ import type { Foreign } from '../../orms/foreign.ts';
 import { compile } from '../../orms/kysely.ts';
 import { unsuitableClient } from '../errors.ts';
 import type { Answer, Driver, StatementGate } from '../gate.ts';
+import { AutocommitSession } from './autocommit.ts';
 import { runOnConnection } from './pg.ts';
 
 export function kyselyDriver({
@@ -21,11 +22,27 @@ export function kyselyDriver({
   tracksChanges,
 }: KyselyBridge): Driver {
   const wires = new WeakMap<object, EventEmitter>();
+  const prepare = async (connection: Foreign) => {
+    const execute = (sql: unknown) => connection.executeQuery(compile(sql));
+    const wire = wires.get(connection) ?? (await findWire(execute));
+    wires.set(connection, wire);
+    return { execute, wire };
+  };
+  const borrow: Driver['borrow'] = (use) =>
+    provide(async (connection: Foreign) => {
+      const { execute, wire } = await prepare(connection);
+      const session = new AutocommitSession(wire, (text) => readAnswer(wire, execute(text)));
+      const stopListening = listen(wire, { loseConnection() {}, onNotice() {} });
+      try {
+        return await use(session.query);
+      } finally {
+        if (!session.isReusable) wire.emit('error', new Error('the connection was given up'));
+        stopListening();
+      }
+    });
   const transact = (gate: StatementGate) =>
     provide(async (connection: Foreign) => {
-      const execute = (sql: unknown) => connection.executeQuery(compile(sql));
-      const wire = wires.get(connection) ?? (await findWire(execute));
-      wires.set(connection, wire);
+      const { execute, wire } = await prepare(connection);
       const send = (text: string) =>
         gate.transaction.unlessInterrupted(readAnswer(wire, gate.running.add(execute(text))));
       const stopListening = listen(wire, gate);
@@ -37,7 +54,7 @@ export function kyselyDriver({
       const checked = checkedConnection(connection, gate);
       await runOnConnection(gate, { send, checked, discard }, wrap).finally(stopListening);
     });
-  return { transact, pool, poolSize, reveal, tracksChanges };
+  return { transact, borrow, pool, poolSize, reveal, tracksChanges };
 }
 
 /** Kysely drops the rows of a text with several statements. The answer is the last value that arrives. */
@@ -72,7 +89,10 @@ async function findWire(send: (sql: unknown) => Promise<unknown>): Promise<Event
 }
 
 /** A client without a listener throws its error into the event of the protocol connection that has caused it. */
-function listen(wire: EventEmitter, { loseConnection, onNotice }: StatementGate): () => void {
+function listen(
+  wire: EventEmitter,
+  { loseConnection, onNotice }: Pick<StatementGate, 'loseConnection' | 'onNotice'>,
+): () => void {
   const { emit } = wire;
   wire.emit = (event, ...args) => {
     try {

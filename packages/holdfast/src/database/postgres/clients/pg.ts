@@ -10,6 +10,7 @@ import type { Foreign } from '../../orms/foreign.ts';
 import type { WorkHooks } from '../../work-hooks.ts';
 import { unsuitableClient } from '../errors.ts';
 import type { Answer, Driver, OpenConnection, Query, StatementGate } from '../gate.ts';
+import { AutocommitSession } from './autocommit.ts';
 
 export interface BorrowedConnection {
   /** Sends a text of the guard, which may have several statements. Rejects as soon as the transaction is interrupted. */
@@ -27,7 +28,11 @@ export function poolDriver(pool: Foreign, wrap?: Wrap): Driver {
     const client = await pool.connect();
     await runOnClient(gate, client, { wrap, release: (broken) => client.release(broken) });
   };
-  return { transact, pool, poolSize: pool.options?.max, reveal: () => pool };
+  const borrow: Driver['borrow'] = async (use) => {
+    const client = await pool.connect();
+    return await lendClient(client, use, (isBroken) => client.release(isBroken));
+  };
+  return { transact, borrow, pool, poolSize: pool.options?.max, reveal: () => pool };
 }
 
 /**
@@ -52,7 +57,25 @@ export function bridgeDriver({
     const { connection, release } = await acquire();
     await runOnClient(gate, connection, { wrap, release });
   };
-  return { transact, pool, poolSize, reveal, tracksChanges };
+  const borrow: Driver['borrow'] = async (use) => {
+    const { connection, release } = await acquire();
+    return await lendClient(connection, use, release);
+  };
+  return { transact, borrow, pool, poolSize, reveal, tracksChanges };
+}
+
+async function lendClient<T>(
+  client: Foreign,
+  use: (query: Query) => Promise<T>,
+  release: (isBroken: boolean) => unknown,
+): Promise<T> {
+  const session = new AutocommitSession(client, (text) => client.query(text).then(findAnswer));
+  outliveErrors(client);
+  try {
+    return await use(session.query);
+  } finally {
+    release(!session.isReusable);
+  }
 }
 
 async function runOnClient(
@@ -83,7 +106,7 @@ async function runOnClient(
   }
 }
 
-function findAnswer(results: Foreign): Answer {
+export function findAnswer(results: Foreign): Answer {
   return [results].flat().findLast((result) => result?.rows?.length > 0)?.rows[0].answer;
 }
 

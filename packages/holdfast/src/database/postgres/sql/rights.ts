@@ -4,18 +4,20 @@
  * opens only if they are right. Otherwise the application's role could lower a mark. The check runs with the search path
  * of its caller, so the operands of each operator must have exactly the operator's types; see `postgres/facts.ts`.
  */
+import { COLUMNS } from '../../../jobs/store/schema.ts';
 import { ownerSql } from '../../../postgres/steps.ts';
 
 const APP_FUNCTIONS = [
   ...['admit', 'enter', 'forget', 'create_floor'],
-  ...['hold', 'pin_engine', 'refuse_copy', 'find_other_authority', 'begin_test'],
-  ...['begin_work', 'swap_work', 'read_work', 'list_work', 'delete_work'],
+  ...['hold', 'pin_engine', 'refuse_copy', 'find_other_authority', 'begin_test', 'begin_work'],
 ];
+/** These tables have no marks, so the application's role writes them itself. */
+const APP_TABLES = Object.keys(COLUMNS);
 const PUBLIC_FUNCTIONS = [
   ...['mark_of', 'probe', 'require_pass', 'protect_statement', 'protect_row'],
   ...['protect', 'unprotect', 'lock_table', 'tables_of'],
   ...['is_holder', 'make_way', 'rank_of', 'show_holder', 'cancel_statement'],
-  ...['evaluate_as', 'lock_work', 'find_stalled'],
+  ...['evaluate_as', 'run', 'hold_tag', 'find_stalled', 'evict'],
 ];
 
 const SCHEMA = `(select oid from pg_catalog.pg_namespace where nspname = 'holdfast_guard')`;
@@ -43,7 +45,8 @@ const ALLOWED = `(select grantee from ${GRANTED} g where kind = 'function' and n
 export const HAS_WRONG_RIGHTS: string = `(select count(*) filter (where grantee = 0::oid and kind = 'function')
       <> ${PUBLIC_FUNCTIONS.length} or count(*) filter (where grantee = 0::oid and kind = 'schema') = 0
     or bool_or(privilege not in ('USAGE', 'SELECT') and not (kind = 'function' and name = any ('{${PUBLIC_FUNCTIONS}}')) and not (
-      grantee in ${ALLOWED} and kind = 'function' and name = any ('{${APP_FUNCTIONS}}')))
+      grantee in ${ALLOWED} and (kind = 'function' and name = any ('{${APP_FUNCTIONS}}')
+        or kind = 'table' and name = any ('{${APP_TABLES}}') and privilege in ('INSERT', 'UPDATE', 'DELETE'))))
   from ${GRANTED} g)`;
 
 /** A block of PL/pgSQL that sets the rights. The SQL expression `apps` names further roles that may show grants. */
@@ -63,6 +66,7 @@ export function setRightsSql(apps: string): string {
     grant execute on function ${qualified(PUBLIC_FUNCTIONS)} to public;
     for role in select unnest(allowed)::regrole::text loop
       execute format('grant execute on function ${qualified(APP_FUNCTIONS)} to %s', role);
+      execute format('grant select, insert, update, delete on ${qualified(APP_TABLES)} to %s', role);
     end loop;
   end;`;
 }

@@ -1,0 +1,158 @@
+/**
+ * The rules for definitions, missed ticks, overlap and pause. They are pure, and the same for `hf.schedule`, whose state is
+ * in the engine, and for `db.schedule`, whose ticks are jobs.
+ *
+ * A due moment is *decided*: it is either opened or skipped. `decidedMs` only rises, so no moment becomes due twice.
+ */
+import { type Expression, newestMoments, nextMoment } from './expression.ts';
+
+/** The rules of a schedule. Each process uses its own. */
+export interface Rules {
+  readonly missed: 'skip' | 'once' | 'all';
+  /** With `all`: the number of missed ticks that run at most. */
+  readonly missedMax: number;
+  readonly overlap: 'skip' | 'one-more' | 'cancel' | 'allow';
+  readonly retries: number;
+  /** The number of reports that the history keeps. */
+  readonly historyMax: number;
+  readonly backOffMs: number;
+  /** A tick is due this long after its moment. */
+  readonly delayMs: number;
+}
+
+/** How far a schedule has come. */
+export interface Moments extends Expression {
+  /** The first moment that is not decided. Absent if the expression has no further one. */
+  readonly nextMs?: number | undefined;
+  /** The newest moment that was decided, or the time of the definition if that is later. */
+  readonly decidedMs: number;
+  readonly paused?: boolean | undefined;
+}
+
+export interface Situation {
+  /** The moments up to this time are due. */
+  readonly dueMs: number;
+  /** The number of ticks that run or wait. */
+  readonly openCount: number;
+  /** Whether the moments have become due while the previous tick ran. */
+  readonly isOverlapping: boolean;
+}
+
+interface Decision<M> {
+  readonly moments: M;
+  readonly opened: readonly number[];
+  /** The first and the last skipped moment. */
+  readonly skipped?: {
+    readonly atMs: number;
+    readonly untilMs: number | undefined;
+    readonly why: string;
+  };
+}
+
+/** A tick that starts later than this was missed. */
+export const LATE_MS_MAX = 60_000;
+/** With this many open ticks, due ticks are skipped. */
+export const OPEN_MAX = 100;
+/** Reasons for skipping a tick. */
+export const MISSED = 'missed' as const;
+export const REPLACED = 'a newer tick was due';
+const OVERLAPPED = 'the previous tick still ran';
+const BACK_OFF_MS_MAX = 3_600_000;
+
+/** A new expression applies from now on. Ticks that are due already stay due. Returns `present` if nothing changes. */
+export function redefine(
+  present: Moments | undefined,
+  { cron, timeZone }: Expression,
+  nowMs: number,
+): Moments {
+  if (present?.cron === cron && present.timeZone === timeZone && present.nextMs !== undefined)
+    return present;
+  const isDue = present?.nextMs !== undefined && present.nextMs <= nowMs;
+  // `decidedMs` includes the time of the definition, so that other processes notice if this clock was ahead.
+  const decidedMs = Math.max(present?.decidedMs ?? 0, isDue ? 0 : nowMs);
+  return {
+    cron,
+    timeZone,
+    decidedMs,
+    nextMs: isDue ? present.nextMs : nextMoment({ cron, timeZone }, decidedMs),
+  };
+}
+
+/** Opens the newest due moments that the rules let run, and skips the others. */
+export function decideTicks<M extends Moments>(
+  present: M,
+  rules: Rules,
+  situation: Situation,
+): Decision<M> {
+  const { nextMs, paused } = present;
+  const { dueMs, isOverlapping } = situation;
+  if (nextMs === undefined || nextMs > dueMs) return { moments: present, opened: [] };
+  const count = countToRun(present, rules, situation);
+  // Searching backwards takes a millisecond for each moment, and usually none was missed.
+  const hasMissed = (nextMoment(present, nextMs) ?? Infinity) <= dueMs;
+  const newest = hasMissed ? newestMoments(present, dueMs, count + 1) : [];
+  const due = [nextMs, ...newest.filter((atMs) => atMs > nextMs)];
+  const decidedMs = due.at(-1)!;
+  const moments = { ...present, nextMs: nextMoment(present, decidedMs), decidedMs };
+  const opened = count === 0 ? [] : due.slice(-count);
+  const lastSkippedMs = due.at(-count - 1);
+  if (lastSkippedMs === undefined) return { moments, opened };
+  const why = paused ? 'paused' : isOverlapping ? OVERLAPPED : MISSED;
+  return {
+    moments,
+    opened,
+    skipped: { atMs: nextMs, untilMs: lastSkippedMs === nextMs ? undefined : lastSkippedMs, why },
+  };
+}
+
+function countToRun(
+  present: Moments,
+  rules: Rules,
+  { dueMs, openCount, isOverlapping }: Situation,
+): number {
+  if (present.paused || openCount >= OPEN_MAX) return 0;
+  if (isOverlapping) return rules.overlap === 'skip' ? 0 : 1;
+  if (rules.missed === 'all') return Math.min(rules.missedMax, OPEN_MAX - openCount);
+  if (rules.missed === 'once' || present.nextMs! >= dueMs - LATE_MS_MAX) return 1;
+  return (newestMoments(present, dueMs, 1)[0] ?? 0) >= dueMs - LATE_MS_MAX ? 1 : 0;
+}
+
+/** With `missed: 'all'`, a tick does not overlap the next one if it would have ended before that, had it started on time. */
+export function isCatchingUp(
+  present: Moments,
+  rules: Rules,
+  {
+    tick,
+    ranMs,
+  }: { tick: { atMs: number; failures: number; isRequested?: boolean | undefined }; ranMs: number },
+): boolean {
+  if (rules.missed !== 'all' || present.paused || tick.failures > 0 || tick.isRequested)
+    return false;
+  return tick.atMs + ranMs < (nextMoment(present, tick.atMs) ?? Infinity);
+}
+
+/** Of the scheduled ticks that have not begun, only the newest runs, unless all have to. `open` has the oldest first. */
+export function findReplaced<T extends { readonly atMs: number; readonly attempts: number }>(
+  open: readonly T[],
+  { overlap, missed }: Rules,
+): T[] {
+  if (missed === 'all' || overlap === 'allow') return [];
+  return open.filter(({ atMs, attempts }) => attempts === 0 && isScheduled(atMs)).slice(0, -1);
+}
+
+/** The moment for a tick that a person adds now. */
+export function findExtraMoment(nowMs: number, taken: readonly number[]): number {
+  let atMs = Math.floor(nowMs);
+  while (isScheduled(atMs) || taken.includes(atMs)) atMs++;
+  return atMs;
+}
+
+/** `failures` counts the earlier ones. */
+export function findRetryPauseMs(backOffMs: number, failures: number): number {
+  return backOffMs && Math.min(backOffMs * 2 ** failures, Math.max(backOffMs, BACK_OFF_MS_MAX));
+}
+
+/** The moments of an expression are whole seconds, and those of extra ticks are not. */
+function isScheduled(atMs: number): boolean {
+  return atMs % 1_000 === 0;
+}

@@ -1,0 +1,105 @@
+/** Translates the statements for jobs into one call of `holdfast_guard.run` (`sql/006-jobs.sql`), and reads its answer. */
+import { COLUMNS, type Table } from '../../jobs/store/schema.ts';
+import type { AnyRow, Statement, Target } from '../../jobs/store/statements.ts';
+import { type SqlSyntax, TableSql } from '../tables/sql.ts';
+import { call, literal } from './literal.ts';
+
+export interface RunSettings {
+  /** The role with which the guard was opened. The work may have set another one, as is usual with row-level security. */
+  readonly role: string;
+  /** The idle limit of the transaction, for `hold`. */
+  readonly idleMs?: number;
+  /** Within the work, a statement waits for rows as long as the work's own do. */
+  readonly isInWork?: boolean;
+}
+
+const SYNTAX: SqlSyntax = {
+  quote: (column) => column,
+  literal: (value, type) =>
+    literal(type === 'time' ? new Date(value as number).toISOString() : value),
+};
+const TIME = `floor(extract(epoch from clock_timestamp()) * 1000)`;
+const NAME = `format('PostgreSQL database "%s" at %s:%s', current_database(), coalesce(host(inet_server_addr()), 'localhost'), current_setting('port'))`;
+
+/** A literal never contains a dollar sign, so the statements need no further escaping. */
+export function runSql(
+  statements: readonly Statement[],
+  { role, idleMs, isInWork }: RunSettings,
+): string {
+  const texts = statements.map((statement) => `$hf$${toSql(statement, idleMs)}$hf$`);
+  const wait = isInWork ? `, pg_catalog.current_setting('lock_timeout')` : '';
+  return `holdfast_guard.run(array[${texts}]::text[], ${literal(role)}${wait})`;
+}
+
+export function readResults(statements: readonly Statement[], answer: string): unknown[] {
+  const results: unknown[] = JSON.parse(answer);
+  return statements.map((statement, at) => {
+    if (statement.kind !== 'select' && statement.kind !== 'count') return results[at];
+    return ((results[at] ?? []) as Record<string, unknown>[]).map((row) =>
+      readTimes(statement.table, row),
+    );
+  });
+}
+
+function readTimes(table: Table, row: Record<string, unknown>): object {
+  const types: Readonly<Record<string, string>> = COLUMNS[table];
+  for (const column in row)
+    if (types[column] === 'time' && row[column]) row[column] = Date.parse(row[column] as string);
+  return row;
+}
+
+function toSql(statement: Statement, idleMs: number | undefined): string {
+  switch (statement.kind) {
+    case 'time':
+      return `select to_json(${TIME})`;
+    case 'name':
+      return `select to_json(${NAME})`;
+    case 'hold':
+      return `select to_json(${call('hold_tag', statement.tag, idleMs)})`;
+    case 'evict':
+      return `select to_json(${call('evict', statement.tag)})`;
+    default:
+      return toTableSql(statement);
+  }
+}
+
+function toTableSql(statement: Extract<Statement, { table: Table }>): string {
+  const table = `holdfast_guard.${statement.table}`;
+  const sql = new TableSql(SYNTAX, statement.table);
+  // With `in (select …)`, the planner may run the subquery for each row, and so exceed the limit.
+  const target = (given: Target) =>
+    given.limit
+      ? `where key = any (array(select key from ${table} ${sql.filter(given)} for update skip locked))`
+      : sql.filter(given);
+  switch (statement.kind) {
+    case 'select':
+      return `select json_agg(found) from (select ${sql.names(statement.columns)} from ${table} ${sql.filter(statement)}) found`;
+    case 'count': {
+      const columns = sql.names(statement.groupBy);
+      return `select json_agg(found) from (select ${columns}, count(*) from ${table} ${sql.filter(statement)} group by ${columns}) found`;
+    }
+    case 'insert':
+      return `insert into ${table} ${rowsSql(sql, statement)} on conflict do nothing`;
+    case 'put': {
+      const columns = Object.keys(statement.row);
+      const set = columns.map((column) => `${column} = excluded.${column}`);
+      return `insert into ${table} (${columns}) values (${sql.values(statement.row, columns)}) on conflict (key) do update set ${set}`;
+    }
+    case 'update':
+      return `update ${table} set ${sql.set(statement)} ${target(statement)}`;
+    case 'delete':
+      return `delete from ${table} ${target(statement)}`;
+  }
+}
+
+/** `on conflict` waits for a transaction that has updated the known row, as each commit of a job does. */
+function rowsSql(
+  sql: TableSql,
+  { table, rows }: { table: Table; rows: readonly AnyRow[] },
+): string {
+  const columns = sql.listUsed(rows);
+  if (table !== 'jobs' || rows.length > 1)
+    return `(${columns}) values ${rows.map((row) => `(${sql.values(row, columns)})`)}`;
+  const known = `select from holdfast_guard.jobs ${sql.filter({ where: { key: rows[0]!.key! } })}`;
+  return `(${columns}) select ${sql.values(rows[0]!, columns)} where not exists (${known})`;
+}

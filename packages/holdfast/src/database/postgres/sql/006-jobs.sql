@@ -1,0 +1,189 @@
+-- The tables for jobs, ticks, effects and once. `jobs/store/schema.ts` explains their columns.
+
+create table holdfast_guard.jobs (
+  key uuid primary key,
+  namespace text collate "C",
+  name text collate "C",
+  id text collate "C",
+  state text collate "C",
+  due_at timestamptz,
+  input text,
+  input_hash uuid,
+  checkpoint text,
+  result text,
+  error text,
+  error_detail text,
+  start_id uuid,
+  attempt_id uuid,
+  commits bigint,
+  attempts bigint,
+  failures bigint,
+  crashes bigint,
+  worker uuid,
+  holder text,
+  at_most_once boolean,
+  effect_id text collate "C",
+  effect_version uuid,
+  parent uuid,
+  parent_name text collate "C",
+  parent_id text collate "C",
+  scheduled_at timestamptz,
+  requested_at timestamptz,
+  started_at timestamptz,
+  updated_at timestamptz,
+  stalls_at timestamptz,
+  expires_at timestamptz
+);
+create index on holdfast_guard.jobs (state, namespace, name, due_at, id);
+create index on holdfast_guard.jobs (parent, state) where parent is not null;
+create index on holdfast_guard.jobs (expires_at) where expires_at is not null;
+
+create table holdfast_guard.workers (
+  key uuid primary key,
+  namespace text collate "C",
+  holder text,
+  names text,
+  expires_at timestamptz
+);
+
+create table holdfast_guard.schedules (
+  key uuid primary key,
+  namespace text collate "C",
+  name text collate "C",
+  cron text,
+  time_zone text,
+  next_at timestamptz,
+  decided_at timestamptz,
+  delay_ms bigint,
+  paused_at timestamptz,
+  defined_by uuid,
+  revision bigint,
+  updated_at timestamptz
+);
+
+create table holdfast_guard.effects (
+  key uuid primary key,
+  namespace text collate "C",
+  id text collate "C",
+  state text collate "C",
+  version uuid,
+  input text,
+  input_hash uuid,
+  call_id uuid,
+  calls bigint,
+  holder text,
+  error text,
+  has_happened boolean,
+  answer text,
+  answered_by uuid,
+  answer_hash uuid,
+  late_answers text,
+  has_unseen_answer boolean,
+  result text,
+  job_name text collate "C",
+  job_id text collate "C",
+  first_called_at timestamptz,
+  called_at timestamptz,
+  deadline_at timestamptz,
+  updated_at timestamptz,
+  expires_at timestamptz
+);
+create index on holdfast_guard.effects (expires_at);
+
+create table holdfast_guard.once (
+  key uuid primary key,
+  namespace text collate "C",
+  id text collate "C",
+  input_hash uuid,
+  result text,
+  expires_at timestamptz
+);
+create index on holdfast_guard.once (expires_at);
+
+-- Begins a transaction that shows no grant.
+create function holdfast_guard.begin_work(idle_ms integer) returns text
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
+begin
+  perform holdfast_guard.limit_idle(idle_ms);
+  return holdfast_guard.backend_id();
+end
+$body$;
+
+-- The holder of an advisory lock, if it waits for its client within a statement, where its idle limit does not count.
+-- `progress` changes whenever the client asks for more rows, or sends some.
+create function holdfast_guard.find_stalled(key bigint, out pid integer, out idle_ms bigint, out progress text)
+language sql set search_path = pg_catalog, pg_temp as $body$
+  select pg_stat_clear_snapshot();
+  with advisory as materialized (select * from pg_locks where locktype = 'advisory' and granted
+    and database = (select oid from pg_database where datname = current_database()))
+  select held.pid, idle.objid::bigint, concat_ws('/', held.pid, held.virtualtransaction, a.query_start,
+    (select c.bytes_processed from pg_stat_progress_copy c where c.pid = held.pid))
+  from advisory held join advisory idle on idle.pid = held.pid and idle.objsubid = 2 and idle.classid = 1215
+    join pg_stat_activity a on a.pid = held.pid and a.state = 'active' and a.wait_event = 'ClientRead'
+  where held.objsubid = 1 and (held.classid::bigint << 32 | held.objid::bigint) = key
+$body$;
+
+-- Waits for the transaction that has this tag. A row of once or of an effect has no newer holder who would end a paused one, so this function
+-- does, after the holder has stalled for its whole idle limit. It runs with the rights of its caller, like make_way.
+create function holdfast_guard.hold_tag(tag text, idle_ms integer) returns boolean
+language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $body$
+declare
+  key bigint := hashtextextended(tag, 1219);
+  stalled record;
+begin
+  -- As with a transaction lock, this lock only publishes the idle limit in pg_locks.
+  perform pg_try_advisory_xact_lock_shared(1215, idle_ms);
+  if pg_try_advisory_xact_lock(key) then return true; end if;
+  select * into stalled from holdfast_guard.find_stalled(key);
+  begin
+    perform set_config('lock_timeout', stalled.idle_ms::text, true) where stalled.pid is not null;
+    perform pg_advisory_xact_lock(key);
+  exception when lock_not_available then
+    perform pg_terminate_backend(still.pid) from holdfast_guard.find_stalled(key) still where still.progress = stalled.progress;
+    raise;
+  end;
+  return true;
+end
+$body$;
+
+-- Ends the transaction with this tag. A process id would not do, because a pooler gives the backend to others.
+create function holdfast_guard.evict(tag text) returns boolean
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
+begin
+  perform pg_terminate_backend(pid) from pg_locks
+  where locktype = 'advisory' and objsubid = 1 and (classid::bigint << 32 | objid::bigint) = hashtextextended(tag, 1219)
+    and database = (select oid from pg_database where datname = current_database());
+  return true;
+exception when insufficient_privilege then
+  return false;
+end
+$body$;
+
+-- Runs statements on these tables, and returns a JSON list: the value of each select, and the row count of each write.
+-- It has only the rights of its caller, who could set that role too. The wait for a row is short, and the caller repeats
+-- it, so that waiters do not fill the pool. The statistics of a queue are always out of date, so only indexes are allowed.
+create function holdfast_guard.run(statements text[], other_role text, row_wait text default null) returns text
+language plpgsql set lock_timeout = '1s' set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off set jit = off as $body$
+declare
+  present_role text := current_setting('role');
+  results text[] := '{}';
+  statement text;
+  result text;
+begin
+  if row_wait is not null then result := set_config('lock_timeout', row_wait, true); end if;
+  if other_role <> present_role then result := set_config('role', other_role, true); end if;
+  -- An intent that a crash can lose would allow a second call.
+  if current_setting('synchronous_commit') = 'off' then result := set_config('synchronous_commit', 'on', true); end if;
+  foreach statement in array statements loop
+    if starts_with(statement, 'select') then
+      execute statement into result;
+    else
+      execute statement;
+      get diagnostics result = row_count;
+    end if;
+    results := results || coalesce(result, 'null');
+  end loop;
+  if other_role <> present_role then result := set_config('role', present_role, true); end if;
+  return '[' || array_to_string(results, ',') || ']';
+end
+$body$;

@@ -1,0 +1,57 @@
+/** The tables for jobs on PostgreSQL. Where the client allows it, a list of statements takes one round trip with its commit. */
+import type { Run, Store } from '../../jobs/store/contract.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import type { Foreign } from '../orms/foreign.ts';
+import { chooseSender } from '../orms/index.ts';
+import { holdConnection } from '../tables/hold-connection.ts';
+import { connectBesidePool } from './clients/beside-pool.ts';
+import type { Server } from './connection.ts';
+import { tablesError } from './errors.ts';
+import { type Query, READ_COMMITTED, runStatements } from './gate.ts';
+import { readResults, runSql } from './job-statements.ts';
+
+export function postgresStore(server: Server & { readonly poolSize: number }): Store {
+  const { driver, verifier } = server;
+  const toRun =
+    (query: Query, prefix: string): Run =>
+    async (statements) =>
+      readResults(
+        statements,
+        (await query(`${prefix}select ${runSql(statements, server)} as answer`).catch(
+          failOnTables,
+        ))!,
+      );
+  // The statements of one message form a transaction.
+  const alone = (query: Query) => toRun(query, `${READ_COMMITTED}; `);
+  const borrow: Store['borrow'] = (use) =>
+    driver.borrow
+      ? driver.borrow((query) => use(alone(query))).catch(failOnTables)
+      : runStatements(driver, verifier.clock, (query) => use(toRun(query, '')));
+  return {
+    borrow,
+    async connect(signal) {
+      if (driver.reveal) return alone(await connectBesidePool(driver, signal));
+      return driver.borrow && (await holdConnection(borrow, server.poolSize, signal));
+    },
+    join(tx) {
+      const send = chooseSender(tx);
+      return async (statement) => {
+        const result = await send(
+          `select ${runSql([statement], { role: server.role, isInWork: true })} as answer`,
+        );
+        return readResults([statement], findOnlyValue(result))[0];
+      };
+    },
+  };
+}
+
+function failOnTables(cause: unknown): never {
+  throw tablesError(cause);
+}
+
+/** A client returns `{ rows }` or only the rows, and may rename their columns. */
+function findOnlyValue(result: Foreign): string {
+  const [value] = Object.values((result?.rows ?? result)?.[0] ?? {});
+  if (typeof value === 'string') return value;
+  throw invalidArgument('tx: the function must run the statement, and return its rows');
+}

@@ -1,0 +1,79 @@
+/** The guard, as jobs see it. */
+import { hostname } from 'node:os';
+import { endOf } from '../../base/abort.ts';
+import { parseTtl, TTL_MS_DEFAULT } from '../../client/session/sessions.ts';
+import type { Host, Send } from '../../jobs/host.ts';
+import { JobService } from '../../jobs/service.ts';
+import { parseDurationStrict } from '../../model/duration.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { testAuthorities } from '../../test-authority.ts';
+import { captureContexts, refuseExit } from '../context/scope.ts';
+import type { Database } from '../database.ts';
+import { endedError } from '../errors.ts';
+import { jobsOfTransactions, RowCommit } from './commit.ts';
+
+const OWN_IDLE_MS = 2_000;
+const OWN_WAIT_MS = 10_000;
+
+/** The jobs stop with the guard, and also with its client. Sends nothing to the database. */
+export function createJobService<Tx>(database: Database): JobService<Tx> {
+  const service = new JobService<Tx>(createHost(database));
+  const drain = database.context?.drain;
+  if (!drain) return service;
+  const handOver = () => service.stopWork();
+  const unlink = endOf(drain).onEnd(() => service.drain());
+  drain.handovers.add(handOver);
+  endOf({ signal: database.closed }).onEnd(() => {
+    drain.handovers.delete(handOver);
+    unlink();
+  });
+  return service;
+}
+
+function createHost(database: Database): Host {
+  const { dialect, context, contexts, options, namespace, clock, log } = database;
+  const test = context && testAuthorities.get(context.engine.properties);
+  const place = `${hostname()}:${process.pid}`;
+  const holder = context?.identity.holder ?? options.holder ?? place;
+  return {
+    requireStore() {
+      if (dialect.store) return dialect.store;
+      throw new HoldfastError(
+        'unsupported',
+        'once, effects, jobs and schedules need PostgreSQL, MySQL, SQLite or MongoDB',
+      );
+    },
+    poolSize: dialect.poolSize,
+    namespace,
+    // An operator must be able to find the very process that has begun a call.
+    holder: holder === place ? holder : `${holder} (${place})`,
+    ttlMs: Math.ceil(context?.sessions.ttlMs ?? parseTtl(options.ttl ?? TTL_MS_DEFAULT)),
+    rememberMs: Math.ceil(parseDurationStrict(options.rememberFor ?? '30d', 'rememberFor')),
+    log,
+    clock,
+    test: test ? { name: test, clock: context.clock } : undefined,
+    beginWork: () => database.beginWork(),
+    detach: contexts.outside(captureContexts),
+    checkWork: (work) => dialect.checkWork?.(work),
+    refuseImplicitTransaction(which) {
+      contexts.refuseEnclosingTransaction();
+      if (which === 'any') refuseExit(dialect.pool);
+    },
+    isInTransaction: () => database.isInTransaction(),
+    findTransaction(tx) {
+      if (tx === dialect.pool || tx === database.sqlClient)
+        throw invalidArgument('tx: expected an open transaction, and got the whole client');
+      const open = database.find(tx);
+      return (
+        open && { job: jobsOfTransactions.get(open), onEnd: (listener) => open.onEnd(listener) }
+      );
+    },
+    inTurn: (turn, work) => database.turns.run({ ...turn, timeoutError: endedError }, work),
+    commit: (commit) => new RowCommit(database, commit).run(),
+    transact: (statements) =>
+      database.transact(
+        { isInternal: true, skipsQueue: true, idleMs: OWN_IDLE_MS, waitMs: OWN_WAIT_MS },
+        (open) => statements(((list) => open.driver.runOnTables(list)) as Send),
+      ),
+  };
+}

@@ -1,0 +1,74 @@
+/** Writes the parts of the statements for jobs that are the same in each SQL database. */
+import { COLUMNS, type ColumnType, type Table } from '../../jobs/store/schema.ts';
+import type { AnyRow, Change, Condition, Selection, Value } from '../../jobs/store/statements.ts';
+
+export interface SqlSyntax {
+  quote(column: string): string;
+  literal(value: NonNullable<Value>, type: ColumnType): string;
+}
+
+export class TableSql {
+  readonly types: Readonly<Record<string, ColumnType>>;
+  readonly #syntax: SqlSyntax;
+
+  constructor(syntax: SqlSyntax, table: Table) {
+    this.types = COLUMNS[table];
+    this.#syntax = syntax;
+  }
+
+  names(columns: readonly string[] = Object.keys(this.types)): string {
+    return columns.map(this.#syntax.quote).join();
+  }
+
+  /** The columns that have a value in any of these rows. */
+  listUsed(rows: readonly AnyRow[]): string[] {
+    return Object.keys(this.types).filter((column) =>
+      rows.some((row) => (row[column] ?? null) !== null),
+    );
+  }
+
+  values(row: AnyRow, columns: readonly string[]): string {
+    return columns.map((column) => this.#literal(column, row[column])).join();
+  }
+
+  set({ set, increment }: Pick<Change, 'set' | 'increment'>): string {
+    const { quote } = this.#syntax;
+    const parts = Object.entries(set).map(
+      ([column, value]) => `${quote(column)} = ${this.#literal(column, value)}`,
+    );
+    if (increment) parts.push(`${quote(increment)} = ${quote(increment)} + 1`);
+    return parts.join();
+  }
+
+  /** `where … order by … limit …` */
+  filter({ where, orderBy, isDescending, after, limit }: Selection): string {
+    const conditions = Object.entries(where).map(([column, condition]) =>
+      this.#condition(column, condition!),
+    );
+    if (after) {
+      const values = orderBy!.map((column, at) => this.#literal(column, after[at]));
+      conditions.push(`(${this.names(orderBy)}) ${isDescending ? '<' : '>'} (${values})`);
+    }
+    const order = orderBy?.map(
+      (column) => this.#syntax.quote(column) + (isDescending ? ' desc' : ''),
+    );
+    return `where ${conditions.join(' and ')}${order ? ` order by ${order}` : ''}${limit ? ` limit ${limit}` : ''}`;
+  }
+
+  #condition(column: string, condition: Condition): string {
+    const name = this.#syntax.quote(column);
+    if (condition === null) return `${name} is null`;
+    if (typeof condition !== 'object') return `${name} = ${this.#literal(column, condition)}`;
+    if ('length' in condition)
+      return `${name} in (${condition.map((value) => this.#literal(column, value))})`;
+    const bounds = Object.entries(condition).map(
+      ([bound, value]) =>
+        `${name} ${bound === 'atLeast' ? '>=' : '<='} ${this.#literal(column, value)}`,
+    );
+    return bounds.join(' and ');
+  }
+
+  #literal(column: string, value: Value = null): string {
+    return value === null ? 'null' : this.#syntax.literal(value, this.types[column]!);
+  }
+}

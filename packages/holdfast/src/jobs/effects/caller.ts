@@ -1,0 +1,290 @@
+/** Calls the provider of an effect: it writes the intent before, and saves the outcome afterwards, however late that is. */
+import { randomUUID } from 'node:crypto';
+import { abortable } from '../../base/abort.ts';
+import { sleep, waitAtMost } from '../../base/clock.ts';
+import { deferred } from '../../base/deferred.ts';
+import { errorMessage, HoldfastError } from '../../model/errors.ts';
+import type { EffectCall } from '../calls.ts';
+import { nameError } from '../error-texts.ts';
+import { WAIT_MS, waitError } from '../limits.ts';
+import type { EffectRow } from '../store/schema.ts';
+import type { Tables } from '../store/tables.ts';
+import { decodeValue, encodeValue } from '../values.ts';
+import { unsavedAnswerError } from './errors.ts';
+import type { EffectRequest, EffectServices } from './request.ts';
+import { type Answer, addAnswer, type EffectChange, hasAnswer, toDone, withdraw } from './rules.ts';
+import { insertEffect, resumeJob, updateEffect, type Write, write } from './table.ts';
+
+/** The row that this caller has written before its call, and the row that it has replaced. */
+interface Intent {
+  readonly row: EffectRow;
+  readonly before: EffectRow | undefined;
+}
+
+type Outcome<T = unknown> = { readonly value: T } | { readonly error: unknown };
+
+/** A timer that is later than this reveals a pause. The process then gets as long to read an answer that has arrived. */
+const PAUSE_MS = 250;
+const SAVE_AGAIN_AFTER_MS = 1_000;
+const NO_ANSWER = {
+  has_happened: null,
+  answer: null,
+  answered_by: null,
+  answer_hash: null,
+  late_answers: null,
+  has_unseen_answer: null,
+  result: null,
+} as const;
+
+export class Caller {
+  /** How many intents this caller has written. */
+  calls = 0;
+  /** The last error of `call` or `recover`. */
+  cause: unknown;
+  readonly #services: EffectServices;
+  readonly #tables: Tables;
+  readonly #request: EffectRequest;
+  #answered: { readonly row: EffectRow; readonly answer: Answer } | undefined;
+
+  constructor(services: EffectServices, request: EffectRequest) {
+    this.#services = services;
+    this.#tables = services.tables;
+    this.#request = request;
+  }
+
+  /** Calls, unless the row is no longer `before`. Returns the newest row. */
+  call(before: EffectRow | undefined): Promise<EffectRow | undefined> {
+    const { shutdown, intents } = this.#services;
+    const { limits, draining, key } = this.#request;
+    const intendAndCall = async () => {
+      const { row, isOwn } = await intents.run(() => this.#intend(before), limits.signal);
+      if (!row || !isOwn) return row;
+      this.calls++;
+      const intent = { row, before };
+      // After the deadline, another caller may already have recovered the effect.
+      const leftMs = row.deadline_at - this.#tables.now();
+      if (leftMs <= 0 || limits.signal?.aborted || draining.aborted)
+        return await this.#awaitSave(this.#withdraw(intent));
+      const { outcome, isInTime } = this.#start(this.#request.options.call, row, leftMs);
+      const saving = outcome.then((known) => this.#saveOutcome(intent, known));
+      saving.catch(() => {});
+      if (await shutdown.calls.run(() => isInTime)) return await this.#awaitSave(saving);
+      return await this.#tables.read('effects', key, limits);
+    };
+    return abortable(shutdown.effects.run(intendAndCall), limits.signal);
+  }
+
+  /** Asks `recover`. If it has found an answer, that is saved, and the newest row is returned. */
+  async recover(row: EffectRow): Promise<EffectRow | 'call-again' | 'unknown' | 'failed'> {
+    const { options, limitMs, limits } = this.#request;
+    const { outcome, isInTime } = this.#start(options.recover!, row, limitMs);
+    if (!(await abortable(isInTime, limits.signal))) return 'failed';
+    const known = await outcome;
+    if ('error' in known) {
+      this.cause = known.error;
+      return 'failed';
+    }
+    if (known.value === 'call-again') return known.value;
+    if (!('answer' in Object(known.value))) return 'unknown';
+    return await this.#awaitSave(this.#encodeAndSave(row, known.value!.answer, null));
+  }
+
+  /** Whether the database has gone back in time, and lacks an answer that this caller has got. */
+  hasLostAnswer(row: EffectRow | undefined): boolean {
+    return this.#answered !== undefined && !(row && hasAnswer(row));
+  }
+
+  saveAgain(): Promise<EffectRow> {
+    return this.#awaitSave(this.#saveAnswer(this.#answered!.row, this.#answered!.answer));
+  }
+
+  async #intend(
+    before: EffectRow | undefined,
+  ): Promise<{ row: EffectRow | undefined; isOwn: boolean }> {
+    const { attempt, limits, options, draining, key } = this.#request;
+    draining.throwIfAborted();
+    const intent = this.#writeIntent(before);
+    // A `store` will need the pool. While that is full, it is better not to call.
+    const via = options.store && 'pool';
+    let mayBeWritten = false;
+    try {
+      // The attempt is checked after the intent is written. So a cancel either stops the call, or comes after its intent.
+      const checks = attempt ? [attempt.selectIfCurrent()] : [];
+      const [count, current] = await this.#tables.run([intent.statement, ...checks], {
+        ...limits,
+        via,
+      });
+      mayBeWritten = true;
+      const row = count === 1 ? intent.row : await this.#tables.read('effects', key, limits);
+      attempt?.confirm(current!.length > 0);
+      return { row, isOwn: row?.call_id === intent.row.call_id && row.state === 'called' };
+    } catch (error) {
+      // Only this process knows that no call follows the intent.
+      if (mayBeWritten || Object(error).outcome === 'unknown')
+        this.#withdraw({ row: intent.row, before }).catch(() => {});
+      throw error;
+    }
+  }
+
+  #writeIntent(before: EffectRow | undefined): Write {
+    const tables = this.#tables;
+    const { key, id, input, limitMs, attempt } = this.#request;
+    const nowMs = tables.now();
+    const intent = {
+      ...input,
+      state: 'called',
+      call_id: randomUUID(),
+      calls: (before?.calls ?? 0) + 1,
+      holder: tables.host.holder,
+      error: null,
+      first_called_at: before?.calls ? before.first_called_at : nowMs,
+      called_at: nowMs,
+      deadline_at: nowMs + limitMs,
+      expires_at: null,
+    } as const;
+    if (before) return updateEffect(tables, before, intent);
+    const job = { job_name: attempt?.job.name ?? null, job_id: attempt?.job.id ?? null };
+    return insertEffect(tables, {
+      key,
+      namespace: tables.namespace,
+      id,
+      ...intent,
+      ...job,
+      ...NO_ANSWER,
+    });
+  }
+
+  /** Starts `call` or `recover`. `isInTime` resolves to false if its outcome takes longer than `ms`. */
+  #start<T>(
+    task: (call: EffectCall<unknown>) => T | PromiseLike<T>,
+    row: EffectRow,
+    ms: number,
+  ): { outcome: Promise<Outcome<T>>; isInTime: Promise<boolean> } {
+    const { clock } = this.#tables.host;
+    const isInTime = deferred<boolean>();
+    const deadline = new AbortController();
+    const abort = (): void => {
+      isInTime.resolve(false);
+      deadline.abort(
+        new HoldfastError('deadline-exceeded', 'the timeLimit of the effect has ended'),
+      );
+    };
+    const atMs = clock.now() + ms;
+    let cancelTimer = clock.wakeAt(atMs, () => {
+      if (clock.now() - atMs < PAUSE_MS) abort();
+      else cancelTimer = clock.wakeAt(clock.now() + PAUSE_MS, abort);
+    });
+    const call = {
+      input: decodeValue(row.input),
+      key: row.key,
+      firstCalledAt: new Date(row.first_called_at),
+      get signal() {
+        return deadline.signal;
+      },
+    };
+    const run = async (): Promise<Outcome<T>> => {
+      try {
+        return { value: await task(call) };
+      } catch (error) {
+        return { error };
+      } finally {
+        cancelTimer();
+        isInTime.resolve(true);
+      }
+    };
+    return { outcome: run(), isInTime: isInTime.promise };
+  }
+
+  async #saveOutcome(intent: Intent, outcome: Outcome): Promise<EffectRow> {
+    const { call_id } = intent.row;
+    if ('value' in outcome) return await this.#encodeAndSave(intent.row, outcome.value, call_id);
+    this.cause = outcome.error;
+    if (this.#request.options.hadNoEffect?.(outcome.error) === true) {
+      await this.#withdraw(intent);
+      throw outcome.error;
+    }
+    const error = nameError(outcome.error);
+    return await this.#save(intent.row, (row) =>
+      row.call_id === call_id && row.error === null ? { error } : undefined,
+    );
+  }
+
+  async #encodeAndSave(seen: EffectRow, value: unknown, callId: string | null): Promise<EffectRow> {
+    let text: string | null;
+    try {
+      text = encodeValue(value, `the answer of "${seen.id}"`);
+    } catch (problem) {
+      const error = 'the call has succeeded, but its answer is not JSON or too large';
+      const doubt = { state: 'called', has_happened: true, error, expires_at: null } as const;
+      const saved = await this.#save(seen, (row) =>
+        hasAnswer(row) || row.has_happened ? undefined : doubt,
+      );
+      throw unsavedAnswerError(saved, errorMessage(problem), value);
+    }
+    return await this.#saveAnswer(seen, {
+      text,
+      callId,
+      isIdempotent: this.#request.idempotentMs > 0,
+    });
+  }
+
+  #saveAnswer(seen: EffectRow, answer: Answer): Promise<EffectRow> {
+    this.#answered = { row: seen, answer };
+    return this.#save(seen, (row) => {
+      const change = addAnswer(row, answer);
+      const isDone = change?.state === 'answered' && !this.#request.options.store;
+      return isDone ? { ...change, ...toDone(row, answer.text, this.#tables.expiry()) } : change;
+    });
+  }
+
+  #withdraw({ row: own, before }: Intent): Promise<EffectRow> {
+    return this.#save(own, (row) =>
+      withdraw(row, { callId: own.call_id, before }, this.#tables.expiry()),
+    );
+  }
+
+  /** Saves what only this process knows. It tries after any error until the guard closes, and restores a row that is gone. */
+  #save(seen: EffectRow, rule: (row: EffectRow) => EffectChange | undefined): Promise<EffectRow> {
+    const tables = this.#tables;
+    return this.#services.shutdown.effects.run(async () => {
+      for (let row: EffectRow | undefined = seen; ; ) {
+        const change = rule(row ?? seen);
+        if (!change) return row ?? seen;
+        const next: Write = row
+          ? updateEffect(tables, row, change)
+          : insertEffect(tables, { ...seen, ...change });
+        row = await this.#writePatiently(next);
+        if (row?.version !== next.row.version) continue;
+        // Another attempt may have found the doubt meanwhile, and parked the job.
+        if (!this.#request.attempt || this.#request.limits.signal?.aborted)
+          await resumeJob(tables, row);
+        return row;
+      }
+    });
+  }
+
+  async #writePatiently(next: Write): Promise<EffectRow | undefined> {
+    const { host, closed } = this.#tables;
+    for (let tries = 0; ; tries++) {
+      try {
+        return await write(this.#tables, next, {});
+      } catch (error) {
+        const text = `the outcome of the effect "${next.row.id}" is not saved: ${errorMessage(error)}`;
+        if (tries === 0) host.log('error', text, { error, worker: host.holder });
+        await sleep(host.clock, SAVE_AGAIN_AFTER_MS, closed);
+      }
+    }
+  }
+
+  /** `wait` and `signal` end the caller's wait, but not the saving. */
+  async #awaitSave(saving: Promise<EffectRow>): Promise<EffectRow> {
+    const { id, limits } = this.#request;
+    const row = await waitAtMost(
+      this.#tables.host.clock,
+      limits.waitMs ?? WAIT_MS,
+      abortable(saving, limits.signal),
+    );
+    if (!row) throw waitError(id);
+    return row;
+  }
+}

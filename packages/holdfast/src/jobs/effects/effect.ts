@@ -1,0 +1,198 @@
+/** One caller's part in an effect. Its four steps each outlive the process: intent, call, answer, store. */
+import { linkAbort } from '../../base/abort.ts';
+import { sleep } from '../../base/clock.ts';
+import { abortError, HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
+import { waitError } from '../limits.ts';
+import type { EffectRow } from '../store/schema.ts';
+import { hold, remove, update } from '../store/statements.ts';
+import type { Tables } from '../store/tables.ts';
+import { decodeValue, encodeValue, ensureSameInput } from '../values.ts';
+import { Caller } from './caller.ts';
+import { abandonedError, doubtError } from './errors.ts';
+import type { EffectRequest, EffectServices } from './request.ts';
+import { toDone } from './rules.ts';
+import { findJobs, isNeededBy, updateEffect, write } from './table.ts';
+
+/** Each step returns the newest row, or `undefined` if there is none. */
+type Step = Promise<EffectRow | undefined>;
+
+/** How often one caller calls, even if `idempotentFor` or `recover` would allow more. */
+const CALLS_MAX = 3;
+const REPEAT_AFTER_MS = 200;
+const POLL_MS_MIN = 25;
+const POLL_MS_MAX = 500;
+
+export class Effect {
+  readonly #tables: Tables;
+  readonly #request: EffectRequest;
+  readonly #caller: Caller;
+  readonly #waitUntilMs: number;
+  #pollMs = POLL_MS_MIN;
+  #hasBegun = false;
+
+  constructor(services: EffectServices, request: EffectRequest) {
+    this.#tables = services.tables;
+    this.#request = request;
+    this.#caller = new Caller(services, request);
+    this.#waitUntilMs = this.#tables.host.clock.now() + (request.limits.waitMs ?? Infinity);
+  }
+
+  async run<T>(): Promise<T> {
+    const { signal } = this.#request.limits;
+    try {
+      if (this.#request.options.store) await this.#ensureCanStore();
+      let row: EffectRow | undefined;
+      do row = await this.#accept(await this.#step(row));
+      while (row?.state !== 'done');
+      return decodeValue(row.result);
+    } catch (thrown) {
+      const error =
+        signal?.aborted && thrown === signal.reason ? abortError(signal, 'rejected') : thrown;
+      if (error === this.#caller.cause || HoldfastError.is(error, 'input-differs')) throw error;
+      throw this.#hasBegun || this.#caller.calls > 0 ? withOutcome(error, 'unknown') : error;
+    }
+  }
+
+  #step(row: EffectRow | undefined): Step {
+    if (this.#caller.hasLostAnswer(row)) return this.#caller.saveAgain();
+    switch (row?.state) {
+      case 'abandoned':
+        throw abandonedError(row);
+      case 'answered':
+        return this.#store(row);
+      case 'called':
+        return this.#settleDoubt(row);
+      default:
+        if (this.#caller.calls < 2 * CALLS_MAX) return this.#caller.call(row);
+        throw invalidArgument(
+          `the timeLimit of "${this.#request.id}" keeps ending before its call can begin: raise it`,
+        );
+    }
+  }
+
+  /** Checks a row that an earlier caller may have left: its expiry, its input, and the job for which it is kept. */
+  async #accept(row: EffectRow | undefined): Step {
+    const tables = this.#tables;
+    const { attempt, limits, input } = this.#request;
+    if (!row) return undefined;
+    const isOwnJob = row.job_name === attempt?.job.name && row.job_id === attempt.job.id;
+    const hasExpired = !this.#hasBegun && this.#caller.calls === 0 && tables.hasExpired(row);
+    const isUnneeded =
+      !isOwnJob &&
+      (attempt || hasExpired) &&
+      !isNeededBy((await findJobs(tables, [row], limits))[0]);
+    if (isUnneeded && hasExpired) {
+      await tables.run(
+        [remove('effects', { where: { key: row.key, version: row.version } })],
+        limits,
+      );
+      return undefined;
+    }
+    ensureSameInput(row, input);
+    this.#hasBegun ||= row.state !== 'unused';
+    if (!isUnneeded || !attempt) return row;
+    const link = {
+      job_name: attempt.job.name,
+      job_id: attempt.job.id,
+      expires_at: row.expires_at && tables.expiry(),
+    };
+    return await this.#accept(await write(tables, updateEffect(tables, row, link), limits));
+  }
+
+  /** Finds before the call what would keep its answer from being stored. */
+  async #ensureCanStore(): Promise<void> {
+    const { host } = this.#tables;
+    const { id, key, options, limits } = this.#request;
+    await undefined;
+    if (host.isInTransaction())
+      throw invalidArgument(
+        `the effect "${id}" was not called: its \`store\` needs a transaction of its own, and might never get one within another. Call it outside the transaction, and pass its lock as { lock }`,
+      );
+    if ((options.lock ?? options.grant) !== undefined)
+      await host.commit({
+        ...options,
+        ...limits,
+        name: id,
+        tag: key,
+        opening: [],
+        work: undefined,
+      });
+  }
+
+  /** A call has begun, and no answer is saved. */
+  async #settleDoubt(row: EffectRow): Step {
+    const { options, idempotentMs, limitMs } = this.#request;
+    const nowMs = this.#tables.now();
+    if (row.has_happened) throw this.#doubt(row, false);
+    if (nowMs + limitMs < row.first_called_at + idempotentMs)
+      return await this.#repeatPromptly(row);
+    // After an error, the provider may still be at work. So `recover` could not yet trust what it finds.
+    const isWorthWaiting = options.recover || row.error === null;
+    if (nowMs < row.deadline_at && isWorthWaiting) return await this.#wait(row.deadline_at - nowMs);
+    if (!options.recover) throw this.#doubt(row, false);
+    const recovery = await this.#caller.recover(row);
+    if (typeof recovery === 'object') return recovery;
+    if (recovery === 'call-again' && this.#caller.calls < CALLS_MAX)
+      return await this.#caller.call(row);
+    const newest = await this.#read();
+    if (newest?.version === row.version) throw this.#doubt(row, recovery !== 'unknown');
+    return newest;
+  }
+
+  /** The provider recognizes a second call. A caller that may be alive still gets a TTL, so that a burst makes one call. */
+  #repeatPromptly(row: EffectRow): Step {
+    const { calls } = this.#caller;
+    if (calls >= CALLS_MAX) throw this.#doubt(row, true);
+    const dueMs =
+      row.error === null
+        ? Math.min(row.deadline_at, row.called_at + this.#tables.host.ttlMs)
+        : row.updated_at + calls * REPEAT_AFTER_MS;
+    const leftMs = dueMs - this.#tables.now();
+    return leftMs > 0 ? this.#wait(leftMs) : this.#caller.call(row);
+  }
+
+  async #wait(ms: number): Step {
+    const { clock } = this.#tables.host;
+    const { id, limits, draining } = this.#request;
+    const patienceMs = this.#waitUntilMs - clock.now();
+    if (patienceMs <= 0) throw waitError(id);
+    const { signal, unlink } = linkAbort(limits.signal, draining);
+    await sleep(clock, Math.min(ms, this.#pollMs, patienceMs), signal).finally(unlink);
+    this.#pollMs = Math.min(2 * this.#pollMs, POLL_MS_MAX);
+    return await this.#read();
+  }
+
+  async #store(answered: EffectRow): Step {
+    const tables = this.#tables;
+    const { id, key, options, limits, attempt } = this.#request;
+    const { store } = options;
+    const done = updateEffect(
+      tables,
+      answered,
+      toDone(answered, store ? null : answered.answer, tables.expiry()),
+    );
+    if (!store) return await write(tables, done, limits);
+    let result: string | null = null;
+    const hasCommitted = await (attempt ?? tables.host).commit({
+      ...options,
+      ...limits,
+      name: id,
+      tag: key,
+      opening: [hold(key), done.statement],
+      work: (tx) => store(tx, decodeValue(answered.answer), decodeValue(answered.input)),
+      closing(value) {
+        result = encodeValue(value, `the result of "${id}"`);
+        return result === null ? [] : [update('effects', { where: { key }, set: { result } })];
+      },
+    });
+    return hasCommitted ? { ...done.row, result } : await this.#read();
+  }
+
+  #read(): Step {
+    return this.#tables.read('effects', this.#request.key, this.#request.limits);
+  }
+
+  #doubt(effect: EffectRow, mayRetry: boolean): HoldfastError {
+    return doubtError({ effect, mayRetry }, this.#caller.cause);
+  }
+}

@@ -1,0 +1,54 @@
+/** The errors of effects that wait for a decision. A job that ends with one of them remembers the effect. */
+import { HoldfastError } from '../../model/errors.ts';
+import { listCauses } from '../error-texts.ts';
+import type { EffectRow } from '../store/schema.ts';
+
+export interface Obstacle {
+  readonly effect: EffectRow;
+  /** Whether `idempotentFor` or `recover` may still settle the doubt. */
+  readonly mayRetry: boolean;
+}
+
+const obstacles = new WeakMap<object, Obstacle>();
+
+export function findObstacle(error: unknown): Obstacle | undefined {
+  return listCauses(error)
+    .map((one) => obstacles.get(Object(one)))
+    .find(Boolean);
+}
+
+export function doubtError(obstacle: Obstacle, cause: unknown): HoldfastError {
+  const { id, key, error } = obstacle.effect;
+  const remedy = obstacle.mayRetry
+    ? 'It is safe to try again'
+    : `Ask its provider about the key ${key}, and resolve it in the console or with \`holdfast effects\``;
+  const text = `the effect "${id}" is in doubt (${error ?? 'no answer came in time'}). ${remedy}`;
+  return remember(new HoldfastError('in-doubt', text, { outcome: 'unknown', cause }), obstacle);
+}
+
+export function abandonedError(effect: EffectRow): HoldfastError {
+  const text = `an operator has abandoned the effect "${effect.id}". To go on, reopen it`;
+  return remember(new HoldfastError('cancelled', text, { outcome: 'unknown' }), {
+    effect,
+    mayRetry: false,
+  });
+}
+
+export function unsavedAnswerError(
+  effect: EffectRow,
+  problem: string,
+  answer: unknown,
+): HoldfastError {
+  const text = `${problem}. The effect has happened: resolve it with the data in error.answer`;
+  const error = new HoldfastError('invalid-argument', text, { outcome: 'unknown' });
+  // The property is not enumerable, so that loggers do not print a secret.
+  return remember(Object.defineProperty(error, 'answer', { value: answer }), {
+    effect,
+    mayRetry: false,
+  });
+}
+
+function remember(error: HoldfastError, obstacle: Obstacle): HoldfastError {
+  obstacles.set(error, obstacle);
+  return error;
+}

@@ -1,0 +1,78 @@
+/** Reads and writes the rows of effects. Each write names the version that it replaces. */
+import { randomUUID } from 'node:crypto';
+import type { Limits } from '../host.ts';
+import { toResumed } from '../job-rows.ts';
+import { type EffectRow, type JobRow, toKey } from '../store/schema.ts';
+import { insert, type Statement, select, update } from '../store/statements.ts';
+import type { Tables } from '../store/tables.ts';
+import type { EffectChange } from './rules.ts';
+
+type JobLink = Pick<EffectRow, 'namespace' | 'job_name' | 'job_id'>;
+export type LinkedJob = Pick<JobRow, 'key' | 'name' | 'id' | 'state'>;
+
+export interface Write {
+  readonly statement: Statement<number>;
+  /** The row after the statement. */
+  readonly row: EffectRow;
+}
+
+export function updateEffect(tables: Tables, before: EffectRow, change: EffectChange): Write {
+  const { key, version } = before;
+  const set = { ...change, version: randomUUID(), updated_at: tables.now() };
+  return {
+    statement: update('effects', { where: { key, version }, set }),
+    row: { ...before, ...set },
+  };
+}
+
+export function insertEffect(
+  tables: Tables,
+  given: Omit<EffectRow, 'version' | 'updated_at'>,
+): Write {
+  const row = { ...given, version: randomUUID(), updated_at: tables.now() };
+  return { statement: insert('effects', [row]), row };
+}
+
+/** Returns the newest row, which is that of the write unless another came first. */
+export async function write(
+  tables: Tables,
+  { statement, row }: Write,
+  limits: Limits,
+): Promise<EffectRow | undefined> {
+  const [count] = await tables.run([statement], limits);
+  return count === 1 ? row : await tables.read('effects', row.key, limits);
+}
+
+/** Returns the job of each effect. */
+export async function findJobs(
+  tables: Tables,
+  effects: readonly JobLink[],
+  limits: Limits,
+): Promise<(LinkedJob | undefined)[]> {
+  const keys = effects.map(findJobKey);
+  const key = keys.filter((one) => one !== undefined);
+  if (key.length === 0) return [];
+  const [jobs] = await tables.run(
+    [select('jobs', { columns: ['key', 'name', 'id', 'state'], where: { key } })],
+    limits,
+  );
+  const byKey = new Map<string | undefined, LinkedJob>(jobs.map((job) => [job.key, job]));
+  return keys.map((one) => byKey.get(one));
+}
+
+/** A job that can still be retried must find its effects, however old they are. */
+export function isNeededBy(job: LinkedJob | undefined): boolean {
+  return job !== undefined && job.state !== 'done';
+}
+
+/** Resumes the job that this effect has stopped. If that fails, a worker finds the change within half a minute. */
+export async function resumeJob(tables: Tables, effect: EffectRow): Promise<void> {
+  const key = findJobKey(effect);
+  if (!key) return;
+  const where = { key, state: ['parked', 'cancelled'], effect_id: effect.id } as const;
+  await tables.send([update('jobs', { where, set: toResumed(tables) })]).catch(() => {});
+}
+
+function findJobKey({ namespace, job_name, job_id }: JobLink): string | undefined {
+  return job_name === null ? undefined : toKey(namespace, job_name, job_id!);
+}

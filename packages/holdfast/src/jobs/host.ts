@@ -1,0 +1,72 @@
+/** What jobs need of the database guard. This contract is private. */
+import type { Clock } from '../base/clock.ts';
+import type { Log } from '../client/log.ts';
+import type { JobId } from '../model/work.ts';
+import type { OnceOptions } from './calls.ts';
+import type { Store } from './store/contract.ts';
+import type { Results, Statement } from './store/statements.ts';
+
+export interface Limits {
+  /** It may be `Infinity`. Default: a minute. */
+  readonly waitMs?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** A transaction with work of the user. Its opening changes a row, so it cannot commit twice. */
+export interface Commit extends Limits, Pick<OnceOptions, 'lock' | 'grant' | 'repeat'> {
+  /** For messages. */
+  readonly name: string;
+  /** Transactions of this process with the same tag wait for each other in memory. */
+  readonly tag: string;
+  /** If one of these statements changes no row, the work does not run. */
+  readonly opening: readonly Statement[];
+  readonly work: ((tx: never) => unknown) | undefined;
+  readonly closing?: (result: unknown) => readonly Statement[];
+  /** The parent of the jobs that the work starts. */
+  readonly job?: JobId;
+  /** Called if the outcome stays unknown, or if the database has rolled back and the work may not run again. */
+  readonly onLoss?: (error: unknown) => void;
+}
+
+export type Send = <const S extends readonly Statement[]>(statements: S) => Promise<Results<S>>;
+
+export interface Host {
+  /** Errors: `unsupported`. */
+  requireStore(): Store;
+  readonly poolSize: number;
+  readonly namespace: string;
+  /** The name of this process, for people. */
+  readonly holder: string;
+  readonly ttlMs: number;
+  readonly rememberMs: number;
+  readonly log: Log;
+  readonly clock: Clock;
+  /** Set if the guard's engine is that of a test. Fake timers drive this clock. */
+  readonly test: { readonly name: string; readonly clock: Clock } | undefined;
+  /** Registers work for which a drain waits. Returns the function that ends it. */
+  beginWork(): () => void;
+  /** Runs `work` outside the async contexts of the running call. */
+  detach<T>(work: () => T): T;
+  /** Throws if a transaction would refuse this callback. */
+  checkWork(work: unknown): void;
+  /** Throws within an implicit transaction of the application. With `any`, also within one of the guard. */
+  refuseImplicitTransaction(which?: 'any'): void;
+  /** Whether an open transaction of the guard awaits the running code. That shows only after an `await`. */
+  isInTransaction(): boolean;
+  /** Describes `tx` if it is the guard's. Errors: `invalid-argument` if it is plainly no transaction. */
+  findTransaction(
+    tx: unknown,
+  ): { readonly job: JobId | undefined; onEnd(listener: () => void): void } | undefined;
+  /** Runs one `work` at a time for each key. Errors: `deadlock`. */
+  inTurn<T>(
+    turn: { key: string; name: string; signal: AbortSignal },
+    work: () => Promise<T>,
+  ): Promise<T>;
+  /**
+   * Tries until the transaction commits, also after an outage. Returns false if the opening has refused it, which it also
+   * does after a commit whose answer was lost.
+   */
+  commit(commit: Commit): Promise<boolean>;
+  /** Runs a short transaction without work of the user. A paused process keeps it open for two seconds at most. */
+  transact<T>(statements: (send: Send) => Promise<T>): Promise<T>;
+}

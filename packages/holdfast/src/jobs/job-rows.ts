@@ -1,0 +1,129 @@
+/**
+ * The row of a job, and the changes that workers and operators share.
+ *
+ *     waiting, suspect ── take ──▶ running ──▶ done
+ *            ▲───── error, crash, hand-over ─┤
+ *            ▲── retry ── failed, parked, cancelled
+ */
+import { HoldfastError } from '../model/errors.ts';
+import type { JobId } from '../model/work.ts';
+import type { Limits } from './host.ts';
+import { type JobRow, toKey } from './store/schema.ts';
+import { evict, type NewRow, type Statement, select, update } from './store/statements.ts';
+import type { Tables } from './store/tables.ts';
+
+export type JobChange = Partial<JobRow>;
+/** The row of a job as a process has seen it. */
+export type SeenJob = Pick<JobRow, 'key' | 'state' | 'attempt_id'> &
+  Partial<Pick<JobRow, 'commits'>>;
+
+export const WAITING = ['waiting', 'suspect'] as const;
+/** In these states, a job goes on without a person. */
+export const ACTIVE: readonly JobRow['state'][] = [...WAITING, 'running'];
+export const UNFINISHED: readonly JobRow['state'][] = [...ACTIVE, 'parked', 'failed'];
+
+/** A job that was present at so many crashes runs without other suspects, so that its neighbours survive. */
+export const SUSPECT_CRASHES = 2;
+const CRASHES_MAX = 5;
+
+export function newJob(tables: Tables, { name, id }: JobId): NewRow<JobRow> {
+  return {
+    key: tables.keyOfJob(name, id),
+    namespace: tables.namespace,
+    name,
+    id,
+    state: 'waiting',
+    due_at: tables.calendarNow(),
+    updated_at: tables.now(),
+    commits: 0,
+    attempts: 0,
+    failures: 0,
+    crashes: 0,
+  };
+}
+
+/** The tag of an attempt's transactions. The jobs that a worker takes at once share their `attempt_id`. */
+export function attemptTag({ key, attempt_id }: Omit<SeenJob, 'state'>): string {
+  return toKey(key, attempt_id ?? '');
+}
+
+export function toWaiting({ crashes }: Pick<JobRow, 'crashes'>): JobChange {
+  return { state: crashes >= SUSPECT_CRASHES ? 'suspect' : 'waiting' };
+}
+
+type Interrupted = Pick<JobRow, 'crashes' | 'at_most_once' | 'error' | 'holder'>;
+
+export function afterHandOver(row: Interrupted): JobChange {
+  if (!row.at_most_once) return toWaiting(row);
+  return {
+    state: 'failed',
+    error: `its attempt on ${row.holder} was interrupted, and atMostOnce forbids another`,
+  };
+}
+
+/** A crash keeps the last error, which may tell more about the cause. */
+export function afterCrash(row: Interrupted): JobChange {
+  const crashes = row.crashes + 1;
+  if (row.at_most_once || crashes < CRASHES_MAX)
+    return { ...afterHandOver({ ...row, crashes }), crashes };
+  const lost = `${crashes} workers have died or were paused while they ran it`;
+  return { state: 'failed', crashes, error: row.error ?? lost };
+}
+
+/** Makes a job due now, with all its retries. */
+export function toResumed(tables: Tables): JobChange {
+  return {
+    state: 'waiting',
+    due_at: tables.calendarNow(),
+    updated_at: tables.now(),
+    failures: 0,
+    crashes: 0,
+    effect_id: null,
+    expires_at: null,
+  };
+}
+
+export function toCancelled(tables: Tables): JobChange {
+  return {
+    state: 'cancelled',
+    effect_id: null,
+    updated_at: tables.now(),
+    expires_at: tables.expiry(),
+  };
+}
+
+/** Changes a job unless it has moved on since it was seen. */
+export function updateJob(
+  tables: Tables,
+  { key, state, attempt_id, commits }: SeenJob,
+  change: JobChange,
+): Statement<number> {
+  const where = { key, state, attempt_id, ...(change.state === 'done' && { commits: commits! }) };
+  return update('jobs', { where, set: { ...change, updated_at: tables.now() } });
+}
+
+/** Like `updateJob`. If a transaction of the attempt keeps the row locked, that is ended. */
+export function changeJob(
+  tables: Tables,
+  { row, change }: { readonly row: SeenJob; readonly change: JobChange },
+  limits: Limits,
+): Promise<boolean> {
+  return tables.repeat(limits, async (left, last) => {
+    const [mayEvict] = last ? await tables.send([evict(attemptTag(row))], left) : [true];
+    try {
+      return (await tables.send([updateJob(tables, row, change)], left))[0] === 1;
+    } catch (cause) {
+      throw mayEvict
+        ? cause
+        : new HoldfastError('deadline-exceeded', CANNOT_EVICT, { cause, outcome: 'unknown' });
+    }
+  });
+}
+
+export const CANNOT_EVICT =
+  "a transaction of the job is still open, and this database user may not end it: use the same user as the job's worker";
+
+export function selectLiveWorkers(tables: Tables): Statement<{ key: string; names: string }[]> {
+  const where = { namespace: tables.namespace, expires_at: { atLeast: tables.now() } };
+  return select('workers', { columns: ['key', 'names'], where });
+}

@@ -1,0 +1,36 @@
+/** The options `wait` and `signal` of the calls in this folder. */
+import { parseDuration } from '../model/duration.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import { checkOptions, type OptionCheck } from '../model/options.ts';
+import type { DatabaseWaitOptions } from '../model/work.ts';
+import type { Limits } from './host.ts';
+
+export const WAIT_MS = 60_000;
+/** With `wait: 0`, the database still needs time to answer. */
+const TRY_MS = 1_000;
+
+/** `others` names the further options of the call. Errors: `invalid-argument`. */
+export function parseLimits(
+  options: DatabaseWaitOptions,
+  others: Readonly<Record<string, OptionCheck>> = {},
+): Limits {
+  checkOptions(options, { ...others, wait: true, signal: true });
+  const { wait, signal } = options;
+  if (signal !== undefined && typeof signal?.aborted !== 'boolean')
+    throw invalidArgument('signal: expected an AbortSignal');
+  const waitMs =
+    wait === undefined || wait === Infinity ? wait : parseDuration(wait, 'wait') || TRY_MS;
+  return { waitMs, signal };
+}
+
+export function waitError(id: string): HoldfastError {
+  const text = `"${id}": the wait has ended, because the work still runs or waits, or the database does not answer`;
+  return new HoldfastError('deadline-exceeded', text);
+}
+
+/** Whether the same request may succeed later. */
+export function isTemporary(error: unknown): error is HoldfastError {
+  return (
+    HoldfastError.is(error) && ['unavailable', 'deadline-exceeded', 'conflict'].includes(error.code)
+  );
+}

@@ -1,0 +1,81 @@
+/** Repeats a step in the background, one round at a time. Its timer does not keep the process running. */
+import { type Deferred, deferred } from '../base/deferred.ts';
+import { errorMessage } from '../model/errors.ts';
+import type { Tables } from './store/tables.ts';
+
+/** Returns the time until the next round, or `undefined` to wait for a call of `wake`. */
+type Step = () => Promise<number | undefined>;
+
+const RETRY_MS = 250;
+const LOG_EVERY_MS = 60_000;
+
+export class Loop {
+  readonly #tables: Tables;
+  readonly #what: string;
+  readonly #step: Step;
+  #dueAtMs = Infinity;
+  #loggedAtMs = -Infinity;
+  #isRunning = false;
+  #nextRound: Deferred<void> | undefined;
+  #cancelTimer = (): void => {};
+
+  /** `what` completes "could not …" in the log. A round that fails is repeated. */
+  constructor(tables: Tables, what: string, step: Step) {
+    this.#tables = tables;
+    this.#what = what;
+    this.#step = step;
+  }
+
+  /** Makes a round begin within this time, or as soon as the running one has ended. */
+  wake(inMs = 0): void {
+    const atMs = this.#tables.host.clock.now() + inMs;
+    if (atMs >= this.#dueAtMs) return;
+    this.#dueAtMs = atMs;
+    if (!this.#isRunning) this.#plan();
+  }
+
+  /** Resolves when a round that begins after this call has ended, even if it has failed. */
+  runOnce(): Promise<void> {
+    this.#nextRound ??= deferred();
+    const { promise } = this.#nextRound;
+    this.#dueAtMs = -Infinity;
+    if (!this.#isRunning) this.#plan();
+    return promise;
+  }
+
+  #plan(): void {
+    const { host } = this.#tables;
+    this.#cancelTimer();
+    if (this.#dueAtMs === Infinity) return;
+    host.detach(() => {
+      if (this.#dueAtMs <= host.clock.now()) void this.#runRound();
+      else this.#cancelTimer = host.clock.wakeAt(this.#dueAtMs, () => void this.#runRound(), true);
+    });
+  }
+
+  async #runRound(): Promise<void> {
+    this.#isRunning = true;
+    // Calls of `wake` in the same task share this round.
+    await undefined;
+    const round = this.#nextRound;
+    this.#nextRound = undefined;
+    this.#dueAtMs = Infinity;
+    try {
+      if (!this.#tables.closed.aborted) this.wake((await this.#step()) ?? Infinity);
+    } catch (error) {
+      this.#report(error);
+      this.wake(RETRY_MS);
+    }
+    this.#isRunning = false;
+    round?.resolve();
+    this.#plan();
+  }
+
+  #report(error: unknown): void {
+    const { host, closed } = this.#tables;
+    if (closed.aborted || host.clock.now() < this.#loggedAtMs + LOG_EVERY_MS) return;
+    this.#loggedAtMs = host.clock.now();
+    const text = `could not ${this.#what}, and keeps trying: ${errorMessage(error)}`;
+    host.log('error', `${host.holder} ${text}`, { error, worker: host.holder });
+  }
+}

@@ -1,0 +1,116 @@
+/** The calls with which operators list and decide effects. */
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import type { EffectReport, Effects } from '../../model/work.ts';
+import { findState, hasAnswer, listActions, listLateAnswers, resolve } from '../effects/rules.ts';
+import { findJobs, type LinkedJob, resumeJob, updateEffect } from '../effects/table.ts';
+import { ACTIVE } from '../job-rows.ts';
+import { parseLimits } from '../limits.ts';
+import { COLUMNS, type EffectRow } from '../store/schema.ts';
+import { select } from '../store/statements.ts';
+import type { Tables } from '../store/tables.ts';
+import { decodeValue } from '../values.ts';
+import { cutPage, PAGE_OPTIONS, parsePage } from './pages.ts';
+import { reportState } from './reports.ts';
+
+/** By then, `store` has failed or its caller has died, and no other caller may come. */
+const UNATTENDED_AFTER_MS = 60_000;
+const VALUES = ['input', 'answer', 'late_answers', 'result'];
+const REPORT_COLUMNS = Object.keys(COLUMNS.effects).filter(
+  (name) => !VALUES.includes(name),
+) as (keyof EffectRow)[];
+const WORDS: readonly unknown[] = ['call-again', 'abandon', 'reopen', 'acknowledge'];
+
+export function operateEffects(tables: Tables): Effects {
+  return {
+    async list(options = {}) {
+      const limits = parseLimits(options, PAGE_OPTIONS);
+      const { limit, after } = parsePage(options, ['number', 'string']);
+      const where = { expires_at: null, namespace: tables.namespace };
+      const page = select('effects', {
+        columns: REPORT_COLUMNS,
+        where,
+        orderBy: ['first_called_at', 'id'],
+        after,
+        limit: limit + 1,
+      });
+      const [found] = await tables.run([page], limits);
+      const { rows, next } = cutPage(found, limit, (last) => [last.first_called_at, last.id]);
+      const jobs = await findJobs(tables, rows, limits);
+      return { items: rows.map((row, at) => reportEffect(row, jobs[at], tables.now())), next };
+    },
+
+    async get(id, options = {}) {
+      const limits = parseLimits(options);
+      const row = await tables.read('effects', tables.keyOf(id), limits);
+      if (!row) return undefined;
+      const [job] = await findJobs(tables, [row], limits);
+      const unstored = hasAnswer(row) && row.state !== 'done' ? [row.answer] : [];
+      return {
+        ...reportEffect(row, job, tables.now()),
+        input: decodeValue(row.input),
+        answers: [...unstored, ...Object.values(listLateAnswers(row))].map(decodeValue),
+        result: decodeValue(row.result),
+      };
+    },
+
+    async resolve(id, resolution, options) {
+      if (!options?.version)
+        throw invalidArgument('version: expected that of the report on which the decision rests');
+      const limits = parseLimits(options, { version: 'string' });
+      if (!WORDS.includes(resolution) && !('answer' in Object(resolution)))
+        throw invalidArgument(
+          `expected { answer }, or one of ${WORDS.join(', ')}, as the resolution`,
+        );
+      const row = await tables.read('effects', tables.keyOf(id), limits);
+      if (!row) throw new HoldfastError('not-found', `there is no effect "${id}"`);
+      const changed = `the effect "${id}" has changed since that version: look at it again`;
+      if (row.version !== options.version) throw new HoldfastError('conflict', changed);
+      const action = typeof resolution === 'string' ? resolution : 'answer';
+      if (!listActions(row, tables.now()).includes(action))
+        throw new HoldfastError(
+          'conflict',
+          `the effect "${id}" is ${findState(row, tables.now())}, where "${action}" does not apply`,
+        );
+      const next = updateEffect(tables, row, resolve(row, resolution, tables.expiry()));
+      // After a lost answer, the change may be this very decision.
+      const outcome = await tables.repeat(limits, async (left, last) => {
+        if ((await tables.send([next.statement], left))[0] === 1) return undefined;
+        const newest = await tables.read('effects', row.key, left);
+        return newest?.version === next.row.version ? undefined : (last?.outcome ?? 'rejected');
+      });
+      if (outcome) throw new HoldfastError('conflict', changed, { outcome });
+      await resumeJob(tables, next.row);
+    },
+  };
+}
+
+function reportEffect(row: EffectRow, job: LinkedJob | undefined, nowMs: number): EffectReport {
+  const { id, key, version, calls, holder } = row;
+  return {
+    id,
+    key,
+    version,
+    state: findState(row, nowMs),
+    needsPerson: needsPerson(row, job, nowMs),
+    actions: listActions(row, nowMs),
+    mayStillCall: row.error === null && row.state !== 'unused' && !hasAnswer(row),
+    calls,
+    holder,
+    error: row.error ?? undefined,
+    job: job && { name: job.name, id: job.id, state: reportState(job.state) },
+    firstCalledAtMs: row.first_called_at,
+    updatedAtMs: row.updated_at,
+  };
+}
+
+function needsPerson(row: EffectRow, job: LinkedJob | undefined, nowMs: number): boolean {
+  const state = findState(row, nowMs);
+  if (state === 'late-answer') return true;
+  if (job && ACTIVE.includes(job.state)) return false;
+  if (state !== 'answered' && state !== 'call-again') return state === 'in-doubt';
+  return (
+    job?.state === 'failed' ||
+    job?.state === 'cancelled' ||
+    nowMs - row.updated_at > UNATTENDED_AFTER_MS
+  );
+}

@@ -1,0 +1,191 @@
+/** The calls with which operators list and repair jobs. No repair touches a checkpoint or an effect, so none repeats one. */
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import type {
+  DatabaseWaitOptions,
+  JobDetails,
+  JobFilter,
+  JobId,
+  Jobs,
+  RetryOptions,
+} from '../../model/work.ts';
+import type { Limits } from '../host.ts';
+import { changeJob, type JobChange, toCancelled, toResumed } from '../job-rows.ts';
+import { parseLimits } from '../limits.ts';
+import type { JobRow } from '../store/schema.ts';
+import { select, update, type Where } from '../store/statements.ts';
+import { BATCH_ROWS, type Tables } from '../store/tables.ts';
+import { decodeValue } from '../values.ts';
+import { readOverview } from './overview.ts';
+import { cutPage, PAGE_OPTIONS, parsePage } from './pages.ts';
+import { ALL_STATES, REPORT_COLUMNS, type ReportedRow, reportJob, reportState } from './reports.ts';
+
+const FILTER_OPTIONS = { name: 'string', parent: true } as const;
+
+export function operateJobs(tables: Tables): Jobs {
+  return {
+    overview: async (options = {}) => await readOverview(tables, parseLimits(options)),
+    list: (options = {}) => listJobs(tables, options),
+    get: (name, id, options = {}) => getJob(tables, { name, id }, options),
+    retry: (name, id, options = {}) => resumeJob(tables, { name, id }, options),
+    restart: (name, id, options = {}) =>
+      resumeJob(tables, { name, id, endsAttempt: true }, options),
+    async cancel(name, id, options = {}) {
+      const isCancelled = (row: JobRow) => row.state === 'cancelled' && row.effect_id === null;
+      const decide = (row: JobRow) => (isCancelled(row) ? undefined : toCancelled(tables));
+      await decideJob(tables, { name, id, decide }, parseLimits(options));
+    },
+    retryFailed: (options) => retryFailed(tables, options),
+    cancelFailed: (options) =>
+      changeAll(tables, options, { where: { state: 'failed' }, set: toCancelled(tables) }),
+  };
+}
+
+export async function getJob(
+  tables: Tables,
+  { name, id }: JobId,
+  options: DatabaseWaitOptions,
+): Promise<JobDetails | undefined> {
+  const row = await tables.read('jobs', tables.keyOfJob(name, id), parseLimits(options));
+  if (!row || tables.hasExpired(row)) return undefined;
+  return {
+    ...reportJob(row, tables.now()),
+    input: decodeValue(row.input),
+    checkpoint: decodeValue(row.checkpoint),
+    result: decodeValue(row.result),
+    errorDetail: row.error_detail ?? undefined,
+  };
+}
+
+export async function resumeJob(
+  tables: Tables,
+  job: JobId & { readonly endsAttempt?: boolean },
+  options: RetryOptions,
+): Promise<void> {
+  const limits = parseLimits(options, { again: 'boolean' });
+  let attemptId: string | null | undefined;
+  const decide = (row: JobRow): JobChange | undefined => {
+    // A later attempt has begun, perhaps because of this very call, whose answer was lost.
+    if (attemptId !== undefined && attemptId !== row.attempt_id) return undefined;
+    attemptId = row.attempt_id;
+    if (row.state === 'running' && !job.endsAttempt) return undefined;
+    if (
+      row.at_most_once &&
+      row.attempts > 0 &&
+      reportState(row.state) !== 'waiting' &&
+      !options.again
+    )
+      throw refusal(
+        job,
+        'has atMostOnce, and its work has begun. If that work may happen twice, confirm it with `again`',
+      );
+    return { ...toResumed(tables), requested_at: tables.now() };
+  };
+  await decideJob(tables, { ...job, decide }, limits);
+}
+
+export function retryFailed(
+  tables: Tables,
+  options: JobFilter & DatabaseWaitOptions,
+): Promise<number> {
+  const set = { ...toResumed(tables), requested_at: tables.now() };
+  return changeAll(tables, options, {
+    where: { state: ['failed', 'parked'], at_most_once: false },
+    set,
+  });
+}
+
+async function listJobs(
+  tables: Tables,
+  options: NonNullable<Parameters<Jobs['list']>[0]>,
+): ReturnType<Jobs['list']> {
+  const limits = parseLimits(options, { ...FILTER_OPTIONS, ...PAGE_OPTIONS, state: 'string' });
+  const { limit, after: [lastState, name, dueMs, id] = [] } = parsePage(options, [
+    'string',
+    'string',
+    'number',
+    'string',
+  ]);
+  const states = ALL_STATES.filter(
+    (state) => reportState(state) === (options.state ?? reportState(state)),
+  );
+  if (states.length === 0)
+    throw invalidArgument(
+      `state: expected one of ${[...new Set(ALL_STATES.map(reportState))].join(', ')}`,
+    );
+  const found: ReportedRow[] = [];
+  for (const state of states.slice(Math.max(0, states.indexOf(lastState as never)))) {
+    // Workers keep moving the time at which a parked job is checked.
+    const position = state === 'parked' ? { name, id } : { name, due_at: dueMs, id };
+    const page = select('jobs', {
+      columns: REPORT_COLUMNS,
+      where: { state, ...toWhere(tables, options) },
+      orderBy: Object.keys(position) as (keyof JobRow)[],
+      isDescending: state === 'done' || state === 'skipped',
+      after: state === lastState ? (Object.values(position) as (string | number)[]) : undefined,
+      limit: limit + 1 - found.length,
+    });
+    if (found.push(...(await tables.run([page], limits))[0]) > limit) break;
+  }
+  const { rows, next } = cutPage(found, limit, (last) => [
+    last.state,
+    last.name,
+    last.due_at,
+    last.id,
+  ]);
+  return { items: rows.map((row) => reportJob(row, tables.now())), next };
+}
+
+/** Reads the row again if a worker changes it first. */
+async function decideJob(
+  tables: Tables,
+  job: JobId & { decide(row: JobRow): JobChange | undefined },
+  limits: Limits,
+): Promise<void> {
+  for (;;) {
+    const row = await tables.read('jobs', tables.keyOfJob(job.name, job.id), limits);
+    if (!row || tables.hasExpired(row))
+      throw new HoldfastError('not-found', `there is no job "${job.name}" "${job.id}"`);
+    if (row.state === 'done' || row.state === 'skipped')
+      throw refusal(job, `is ${row.state}, and cannot be changed`);
+    const change = job.decide(row);
+    if (!change || (await changeJob(tables, { row, change }, limits))) return;
+  }
+}
+
+async function changeAll(
+  tables: Tables,
+  options: JobFilter & DatabaseWaitOptions,
+  change: { readonly where: Where<JobRow>; readonly set: JobChange },
+): Promise<number> {
+  const limits = parseLimits(options, FILTER_OPTIONS);
+  if ((options.name ?? options.parent) === undefined)
+    throw invalidArgument('expected the name or the parent of the jobs');
+  // A job that fails again meanwhile is left alone, or this call might never end.
+  const where = {
+    ...change.where,
+    ...toWhere(tables, options),
+    updated_at: { atMost: tables.now() },
+  };
+  for (let total = 0; ; ) {
+    const [count] = await tables.run(
+      [update('jobs', { where, set: change.set, limit: BATCH_ROWS })],
+      limits,
+    );
+    if (count === 0) return total;
+    total += count;
+  }
+}
+
+function toWhere(tables: Tables, { name, parent }: JobFilter): Where<JobRow> {
+  if (name !== undefined) tables.checkJobName(name);
+  return {
+    ...(parent === undefined
+      ? { namespace: tables.namespace }
+      : { parent: tables.keyOfJob(parent?.name, parent?.id) }),
+    ...(name !== undefined && { name }),
+  };
+}
+
+function refusal({ name, id }: JobId, why: string): HoldfastError {
+  return new HoldfastError('conflict', `the job "${name}" "${id}" ${why}`);
+}

@@ -1,0 +1,59 @@
+/** Counts the unfinished jobs of each name. */
+import { LATE_MS_MAX } from '../../client/schedule/rules.ts';
+import type { JobSummary, JobsOverview } from '../../model/work.ts';
+import type { Limits } from '../host.ts';
+import { ACTIVE, selectLiveWorkers, UNFINISHED } from '../job-rows.ts';
+import { count, READ_NAME } from '../store/statements.ts';
+import { type Tables, TEST_PREFIX } from '../store/tables.ts';
+import { sumByState } from './reports.ts';
+
+export async function readOverview(tables: Tables, limits: Limits): Promise<JobsOverview> {
+  const { namespace } = tables;
+  const [groups, stalled, effects, workers, store] = await tables.run(
+    [
+      count('jobs', { state: UNFINISHED }, ['state', 'namespace', 'name']),
+      count('jobs', { state: 'running', namespace, stalls_at: { atMost: tables.now() } }, ['name']),
+      count('effects', { expires_at: null, state: ['call-again', 'called', 'answered', 'done'] }, [
+        'namespace',
+      ]),
+      selectLiveWorkers(tables),
+      READ_NAME,
+    ],
+    limits,
+  );
+  const own = groups.filter((group) => group.namespace === namespace);
+  const polled = workers.flatMap(({ names }): string[] => JSON.parse(names));
+  const names = [...new Set([...own.map(({ name }) => name), ...polled])].sort();
+  const unpolled = names.filter((name) => !polled.includes(name));
+  const where = {
+    state: ACTIVE,
+    namespace,
+    name: unpolled,
+    due_at: { atMost: tables.calendarNow() - LATE_MS_MAX },
+  };
+  const [overdue] =
+    unpolled.length > 0
+      ? await tables.run([count('jobs', where, ['name', 'state', 'worker'])], limits)
+      : [[]];
+  // A script that runs its own job is alive, although it polls for no name.
+  const orphans = overdue.filter(
+    ({ state, worker }) => state !== 'running' || !workers.some(({ key }) => key === worker),
+  );
+  const summarize = (name: string): JobSummary => ({
+    name,
+    counts: sumByState(own.filter((group) => group.name === name)),
+    stalled: stalled.find((group) => group.name === name)?.count ?? 0,
+    workers: polled.filter((one) => one === name).length,
+    lacksWorker: orphans.some((group) => group.name === name),
+  });
+  const namespaces = new Set([...groups, ...effects].map((group) => group.namespace));
+  return {
+    store,
+    namespace: tables.host.namespace,
+    nowMs: tables.now(),
+    names: names.map(summarize),
+    otherNamespaces: [...namespaces]
+      .filter((one) => one !== namespace && !one.startsWith(TEST_PREFIX))
+      .sort(),
+  };
+}

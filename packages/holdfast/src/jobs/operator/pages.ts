@@ -1,0 +1,37 @@
+/** Pages of a list. A cursor has the sort values of the last row, so a late page costs as much as the first. */
+import { invalidArgument } from '../../model/errors.ts';
+import type { PageOptions } from '../../model/work.ts';
+import type { Value } from '../store/statements.ts';
+
+export const PAGE_OPTIONS = { after: 'string', limit: 'number' } as const;
+const LIMIT_MAX = 1_000;
+const TIME_MS_MAX = Date.UTC(9999, 0);
+
+/** `types` are those of the values in a cursor. Errors: `invalid-argument`. */
+export function parsePage(
+  { after, limit = 100 }: PageOptions,
+  types: readonly ('string' | 'number')[],
+): { readonly limit: number; readonly after: Value[] | undefined } {
+  if (!Number.isInteger(limit) || limit < 1 || limit > LIMIT_MAX)
+    throw invalidArgument(`limit: expected a whole number from 1 to ${LIMIT_MAX}`);
+  if (after === undefined) return { limit, after };
+  const texts = Buffer.from(after, 'base64url').toString().split('\0');
+  const isValid = (text: string, at: number) =>
+    types[at] === 'string' || (/^\d+$/.test(text) && Number(text) < TIME_MS_MAX);
+  if (texts.length !== types.length || !texts.every(isValid))
+    throw invalidArgument('after: expected the `next` of the previous page');
+  return { limit, after: texts.map((text, at) => (types[at] === 'number' ? Number(text) : text)) };
+}
+
+/** `rows` has one more than `limit` if a further page follows. */
+export function cutPage<Row>(
+  rows: readonly Row[],
+  limit: number,
+  toCursor: (last: Row) => readonly Value[],
+): { readonly rows: Row[]; readonly next: string | undefined } {
+  const last = rows.length > limit ? rows[limit - 1] : undefined;
+  return {
+    rows: rows.slice(0, limit),
+    next: last && Buffer.from(toCursor(last).join('\0')).toString('base64url'),
+  };
+}

@@ -1,0 +1,71 @@
+/** What operators see of the row of a job. */
+import type { JobCounts, JobReport, JobState } from '../../model/work.ts';
+import type { JobRow } from '../store/schema.ts';
+
+export const REPORT_COLUMNS = [
+  'key',
+  'name',
+  'id',
+  'state',
+  'due_at',
+  'error',
+  'commits',
+  'attempts',
+  'crashes',
+  'holder',
+  'at_most_once',
+  'effect_id',
+  'parent_name',
+  'parent_id',
+  'started_at',
+  'updated_at',
+  'stalls_at',
+] as const;
+export type ReportedRow = Pick<JobRow, (typeof REPORT_COLUMNS)[number]>;
+
+/** Those that need a person come first. */
+export const ALL_STATES: readonly JobRow['state'][] = [
+  'failed',
+  'parked',
+  'running',
+  'suspect',
+  'waiting',
+  'cancelled',
+  'done',
+  'skipped',
+];
+
+export function reportState(state: JobRow['state']): JobState {
+  return state === 'suspect' ? 'waiting' : state;
+}
+
+export function reportJob(row: ReportedRow, nowMs: number): JobReport {
+  const { name, id, attempts, commits, crashes } = row;
+  const state = reportState(row.state);
+  return {
+    name,
+    id,
+    state,
+    isStalled: state === 'running' && row.stalls_at! <= nowMs,
+    isAtMostOnce: row.at_most_once === true,
+    attempts,
+    commits,
+    crashes,
+    holder: row.holder ?? undefined,
+    error: row.error ?? undefined,
+    effect: row.effect_id ?? undefined,
+    parent: row.parent_name === null ? undefined : { name: row.parent_name, id: row.parent_id! },
+    dueAtMs: state === 'waiting' ? row.due_at : undefined,
+    startedAtMs: row.started_at ?? undefined,
+    updatedAtMs: row.updated_at,
+  };
+}
+
+export function sumByState(
+  groups: readonly { readonly state: JobRow['state']; readonly count: number }[],
+): JobCounts {
+  const counts: Partial<Record<JobState, number>> = {};
+  for (const { state, count } of groups)
+    counts[reportState(state)] = (counts[reportState(state)] ?? 0) + count;
+  return counts;
+}

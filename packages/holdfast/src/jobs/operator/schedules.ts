@@ -1,0 +1,167 @@
+/** The calls with which operators see and control the schedules in a database. The state of a tick is that of its job. */
+import { findExtraMoment, LATE_MS_MAX } from '../../client/schedule/rules.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import type {
+  DatabaseScheduleReport,
+  DatabaseSchedules,
+  DatabaseWaitOptions,
+  RunNowOptions,
+  TickJobReport,
+} from '../../model/work.ts';
+import type { Limits } from '../host.ts';
+import { selectLiveWorkers, UNFINISHED } from '../job-rows.ts';
+import { parseLimits } from '../limits.ts';
+import type { JobRow, ScheduleRow } from '../store/schema.ts';
+import {
+  count,
+  insert,
+  remove,
+  type Selection,
+  type Statement,
+  select,
+  update,
+} from '../store/statements.ts';
+import { BATCH_ROWS, type Tables } from '../store/tables.ts';
+import { newTick, ticksOf } from '../ticks/tick-rows.ts';
+import { resumeJob, retryFailed } from './jobs.ts';
+import { cutPage, PAGE_OPTIONS, parsePage } from './pages.ts';
+import { ALL_STATES, REPORT_COLUMNS, type ReportedRow, reportJob, sumByState } from './reports.ts';
+
+const NOT_SKIPPED = ALL_STATES.filter((state) => state !== 'skipped');
+
+export function operateSchedules(tables: Tables): DatabaseSchedules {
+  async function setPause(
+    name: string,
+    paused_at: number | null,
+    options: DatabaseWaitOptions,
+  ): Promise<void> {
+    const limits = parseLimits(options);
+    const { key } = await readSchedule(tables, name, limits);
+    await tables.run([update('schedules', { where: { key }, set: { paused_at } })], limits);
+  }
+  return {
+    list: async (options = {}) => await listSchedules(tables, parseLimits(options)),
+    async history(name, options = {}) {
+      const limits = parseLimits(options, PAGE_OPTIONS);
+      const { limit, after } = parsePage(options, ['string']);
+      await readSchedule(tables, name, limits);
+      const [found] = await tables.run(
+        [selectNewest({ where: ticksOf(tables, name, ALL_STATES), after, limit: limit + 1 })],
+        limits,
+      );
+      const { rows, next } = cutPage(found, limit, (last) => [last.id]);
+      return { items: await reportTicks(tables, rows, limits), next };
+    },
+    runNow: (name, options = {}) => runNow(tables, name, options),
+    pause: (name, options = {}) => setPause(name, tables.now(), options),
+    resume: (name, options = {}) => setPause(name, null, options),
+    remove: async (name, options = {}) => await removeSchedule(tables, name, parseLimits(options)),
+  };
+}
+
+export async function runNow(
+  tables: Tables,
+  name: string,
+  options: RunNowOptions,
+): ReturnType<DatabaseSchedules['runNow']> {
+  const limits = parseLimits(options, { extra: 'boolean' });
+  const { extra, ...waits } = options;
+  await readSchedule(tables, name, limits);
+  const [rows] = await tables.run(
+    [selectNewest({ where: ticksOf(tables, name, NOT_SKIPPED), limit: 1 })],
+    limits,
+  );
+  const [tick] = await reportTicks(tables, rows, limits);
+  if (tick && (extra ? UNFINISHED.includes(tick.state) : isResumable(tick))) {
+    if (tick.state !== 'done') await resumeJob(tables, tick, waits);
+    await retryFailed(tables, { ...waits, parent: { name, id: tick.id } });
+    return { id: tick.id, isExtra: false };
+  }
+  if (!extra) {
+    const text = `"${name}" has no unfinished tick. An extra tick would do its work one more time: confirm that with \`extra\``;
+    throw new HoldfastError('conflict', text);
+  }
+  const atMs = findExtraMoment(
+    tables.calendarNow(),
+    rows.map(({ id }) => Date.parse(id)),
+  );
+  const row = { ...newTick(tables, name, atMs), requested_at: tables.now() };
+  await tables.run([insert('jobs', [row])], limits);
+  return { id: row.id, isExtra: true };
+}
+
+/** Items that a person has cancelled stay so. */
+function isResumable({ state, items }: TickJobReport): boolean {
+  return state !== 'done' || Object.keys(items).some((one) => one !== 'cancelled');
+}
+
+async function listSchedules(tables: Tables, limits: Limits): Promise<DatabaseScheduleReport[]> {
+  const [schedules] = await tables.run(
+    [select('schedules', { where: { namespace: tables.namespace }, orderBy: ['name'] })],
+    limits,
+  );
+  if (schedules.length === 0) return [];
+  const readNewest = async (states: readonly JobRow['state'][]) => {
+    const statements = schedules.map(({ name }) =>
+      selectNewest({ where: ticksOf(tables, name, states), limit: 1 }),
+    );
+    return (await tables.run(statements, limits)).flat();
+  };
+  const last = await reportTicks(tables, await readNewest(NOT_SKIPPED), limits);
+  const done = await readNewest(['done']);
+  return schedules.map(({ name, cron, time_zone, next_at, delay_ms, paused_at }) => ({
+    name,
+    cron,
+    timeZone: time_zone,
+    nextMs: next_at ?? undefined,
+    isPaused: paused_at !== null,
+    isLate:
+      paused_at === null &&
+      next_at !== null &&
+      next_at + delay_ms < tables.calendarNow() - LATE_MS_MAX,
+    last: last.find((tick) => tick.name === name),
+    lastDoneMs: done.find((tick) => tick.name === name)?.updated_at,
+  }));
+}
+
+async function removeSchedule(tables: Tables, name: string, limits: Limits): Promise<void> {
+  const { key } = await readSchedule(tables, name, limits);
+  const [workers] = await tables.run([selectLiveWorkers(tables)], limits);
+  if (workers.some(({ names }) => JSON.parse(names).includes(name)))
+    throw new HoldfastError(
+      'conflict',
+      `a live process defines "${name}", and would create it again: pause it, or remove it from the code first`,
+    );
+  const ticks = remove('jobs', { where: ticksOf(tables, name, ALL_STATES), limit: BATCH_ROWS });
+  while ((await tables.run([ticks], limits))[0] > 0);
+  await tables.run([remove('schedules', { where: { key } })], limits);
+}
+
+async function readSchedule(tables: Tables, name: string, limits: Limits): Promise<ScheduleRow> {
+  const row = await tables.read('schedules', tables.keyOf(name), limits);
+  if (!row) throw new HoldfastError('not-found', `the database has no schedule "${name}"`);
+  return row;
+}
+
+function selectNewest(
+  page: Pick<Selection<JobRow>, 'where' | 'after' | 'limit'>,
+): Statement<ReportedRow[]> {
+  return select('jobs', { ...page, columns: REPORT_COLUMNS, orderBy: ['id'], isDescending: true });
+}
+
+async function reportTicks(
+  tables: Tables,
+  rows: readonly ReportedRow[],
+  limits: Limits,
+): Promise<TickJobReport[]> {
+  if (rows.length === 0) return [];
+  const where = {
+    parent: rows.map(({ key }) => key),
+    state: [...UNFINISHED, 'cancelled' as const],
+  };
+  const [items] = await tables.run([count('jobs', where, ['parent', 'state'])], limits);
+  return rows.map((row) => ({
+    ...reportJob(row, tables.now()),
+    items: sumByState(items.filter(({ parent }) => parent === row.key)),
+  }));
+}

@@ -1,0 +1,123 @@
+/** Puts together `once`, effects, jobs and schedules for one guard, and stops them in order. */
+import { waitAtMost } from '../base/clock.ts';
+import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import type { CronJobOptions, JobCalls, JobOptions } from './calls.ts';
+import { Effect } from './effects/effect.ts';
+import { type EffectServices, parseEffect } from './effects/request.ts';
+import { createHandle } from './handle.ts';
+import type { Host } from './host.ts';
+import { runOnce } from './once.ts';
+import { operateEffects } from './operator/effects.ts';
+import { operateJobs } from './operator/jobs.ts';
+import { operateSchedules } from './operator/schedules.ts';
+import { Shutdown } from './shutdown.ts';
+import { Tables } from './store/tables.ts';
+import { Sweeper } from './sweep.ts';
+import { Scheduler } from './ticks/scheduler.ts';
+import { type Definition, parseDefinition } from './worker/definition.ts';
+import { Worker } from './worker/worker.ts';
+
+/** How long a closing guard waits for the database to take its last answers and hand-overs. */
+const CLOSE_MS_MAX = 5_000;
+
+export class JobService<Tx> {
+  readonly calls: JobCalls<Tx>;
+  readonly #services: EffectServices;
+  readonly #sweeper: Sweeper;
+  readonly #worker: Worker;
+  readonly #scheduler: Scheduler;
+
+  constructor(host: Host) {
+    const tables = new Tables(host);
+    this.#services = {
+      tables,
+      shutdown: new Shutdown(host),
+      intents: new ConcurrencyLimit(host.poolSize),
+    };
+    this.#sweeper = new Sweeper(tables);
+    this.#worker = new Worker(this.#services, this.#sweeper);
+    this.#scheduler = new Scheduler(this.#worker);
+    this.calls = {
+      once: (id, work, options = {}) => this.#call(() => runOnce(tables, { id, work }, options)),
+      effect: (id, options) => this.#call(() => this.#runEffect(id, options)),
+      job: this.#defineJob.bind(this) as never,
+      schedule: (name, when, work, options = {}) =>
+        this.#scheduler.addTransactions({ name, when, work }, options),
+      jobs: operateJobs(tables),
+      effects: operateEffects(tables),
+      schedules: operateSchedules(tables),
+    };
+  }
+
+  /** Reads the database's clock, which all later statements rely on. */
+  async open(): Promise<void> {
+    await this.#services.tables.run([], {});
+  }
+
+  drain(): void {
+    this.#services.shutdown.drain();
+    this.#worker.drain();
+    this.#scheduler.drain();
+  }
+
+  /** Ends the attempts. A running call of an effect keeps its whole time limit, because cutting it short leaves a doubt. */
+  async stopWork(): Promise<void> {
+    const { tables, shutdown } = this.#services;
+    this.drain();
+    shutdown.close();
+    await shutdown.calls.ended();
+    const leave = async (): Promise<void> => {
+      await Promise.all([shutdown.effects.ended(), shutdown.attempts.ended()]);
+      // Otherwise the row of this worker expires.
+      await this.#worker.services.lease.close().catch(() => {});
+    };
+    await waitAtMost(tables.host.clock, CLOSE_MS_MAX, leave());
+  }
+
+  async close(): Promise<void> {
+    await this.stopWork();
+    this.#services.tables.close();
+  }
+
+  /** Makes a drain wait for a call, also between its statements. */
+  async #call<T>(call: () => Promise<T>): Promise<T> {
+    const { host } = this.#services.tables;
+    host.refuseImplicitTransaction();
+    const endWork = host.beginWork();
+    try {
+      return await call();
+    } finally {
+      endWork();
+      void this.#sweeper.sweepIfDue();
+    }
+  }
+
+  async #runEffect<T>(id: string, options: object): Promise<T> {
+    try {
+      return await new Effect(this.#services, parseEffect(this.#services, id, options)).run();
+    } catch (error) {
+      // An uncaught error would end the process before the other calls have saved their answers.
+      if (HoldfastError.is(error, 'closed')) await this.#services.shutdown.effects.ended();
+      throw error;
+    }
+  }
+
+  #defineJob(
+    name: string,
+    work?: Definition['work'],
+    options?: JobOptions | CronJobOptions,
+  ): unknown {
+    this.#services.tables.checkJobName(name);
+    if (work === undefined && options !== undefined)
+      throw invalidArgument('the options of a job apply only where it has its work');
+    if (work === undefined) return createHandle(this.#worker, name, undefined);
+    if ('cron' in Object(options))
+      return this.#scheduler.add(name, work, options as CronJobOptions);
+    return createHandle(
+      this.#worker,
+      name,
+      this.#worker.add(parseDefinition(name, work, options ?? {})),
+    );
+  }
+}

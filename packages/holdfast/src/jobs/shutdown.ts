@@ -1,0 +1,77 @@
+/** The stages in which a guard stops its jobs and effects, and the work that each stage waits for. */
+import { lastingController } from '../base/abort.ts';
+import { type Deferred, deferred } from '../base/deferred.ts';
+import { HoldfastError } from '../model/errors.ts';
+import type { Host } from './host.ts';
+
+/** Counts tasks of one kind. A drain waits for them too. */
+class Tasks {
+  readonly #host: Host;
+  #count = 0;
+  #idle: Deferred<void> | undefined;
+
+  constructor(host: Host) {
+    this.#host = host;
+  }
+
+  async run<T>(task: () => Promise<T>): Promise<T> {
+    const endWork = this.#host.beginWork();
+    this.#count++;
+    try {
+      return await task();
+    } finally {
+      endWork();
+      if (--this.#count === 0) {
+        this.#idle?.resolve();
+        this.#idle = undefined;
+      }
+    }
+  }
+
+  async ended(): Promise<void> {
+    if (this.#count === 0) return;
+    this.#idle ??= deferred();
+    await this.#idle.promise;
+  }
+}
+
+export class Shutdown {
+  /** The calls of providers that are within their time limit. */
+  readonly calls: Tasks;
+  /** The effects between their intent and the saving of their answer. */
+  readonly effects: Tasks;
+  /** The attempts, from their taking until their end is recorded. */
+  readonly attempts: Tasks;
+  readonly #draining = lastingController();
+  readonly #closing = lastingController();
+
+  constructor(host: Host) {
+    this.calls = new Tasks(host);
+    this.effects = new Tasks(host);
+    this.attempts = new Tasks(host);
+  }
+
+  /** From then on, no attempt or effect begins, and attempts hand over after their next commit. */
+  get draining(): AbortSignal {
+    return this.#draining.signal;
+  }
+
+  /** Then the remaining attempts end. Running calls still save their answers. */
+  get closing(): AbortSignal {
+    return this.#closing.signal;
+  }
+
+  drain(): void {
+    this.#draining.abort(
+      new HoldfastError(
+        'closed',
+        'this process is shutting down, and leaves the work to another one',
+      ),
+    );
+  }
+
+  close(): void {
+    this.drain();
+    this.#closing.abort(this.draining.reason);
+  }
+}

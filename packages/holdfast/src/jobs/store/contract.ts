@@ -1,0 +1,32 @@
+/** What a database supplies for the tables of `schema.ts`. This contract is private. */
+import type { Statement } from './statements.ts';
+
+/**
+ * Runs statements in order, and returns their results. Errors: `conflict` or `deadline-exceeded` if a row stays locked;
+ * `unavailable` if the database may work again later, also if it is read-only; `permission-denied`.
+ */
+export type Run = (statements: readonly Statement[]) => Promise<unknown[]>;
+
+/**
+ * Outside a transaction, `Run` sees all that is committed, commits its writes durably, and waits at most about a second for
+ * a row. After an error, any of its statements may have taken effect. A process that is paused meanwhile keeps no row
+ * locked, or only for the idle limit.
+ */
+export interface Store {
+  /**
+   * Lends a connection of the user's pool for at most one `run`, whose writes have committed when this resolves. If `use`
+   * settles while a statement runs, the connection is not used again.
+   */
+  borrow<T>(use: (run: Run) => Promise<T>): Promise<T>;
+  /**
+   * Opens a connection beside the pool, which is closed when the signal aborts. Resolves to `undefined` if the client hides
+   * its settings. It is absent where transactions occupy no connection of a pool.
+   */
+  connect?(signal: AbortSignal): Promise<Run | undefined>;
+  /**
+   * Runs selects, inserts and deletes in an open transaction of the guard or the application, with the driver's errors. On SQLite, it is
+   * synchronous. Errors: `invalid-argument`.
+   */
+  join(tx: unknown): (statement: Statement) => unknown;
+  readonly isSynchronous?: boolean;
+}

@@ -1,0 +1,253 @@
+/** The five tables, for all databases. A time is a number of milliseconds since 1970, on the database's clock. */
+import { createHash } from 'node:crypto';
+
+/**
+ * A `key` has the form of a UUID. A `word` has up to 16 letters, a `name` up to `NAME_BYTES_MAX` bytes, an `id` up to
+ * 1,536, and a `text` any length. All of them are compared as bytes. An `integer` has 64 bits.
+ */
+export type ColumnType = 'key' | 'word' | 'name' | 'id' | 'text' | 'integer' | 'boolean' | 'time';
+
+export const NAME_BYTES_MAX = 255;
+
+export interface JobRow {
+  readonly key: string;
+  readonly namespace: string;
+  readonly name: string;
+  readonly id: string;
+  /** A `suspect` waits too, but may be what kills its workers. A `parked` job waits for an effect in doubt. */
+  readonly state:
+    | 'waiting'
+    | 'suspect'
+    | 'running'
+    | 'parked'
+    | 'failed'
+    | 'cancelled'
+    | 'done'
+    | 'skipped';
+  /** When a waiting job may run, and when the effect of a parked one is checked again. */
+  readonly due_at: number;
+  /** JSON, like the checkpoint and the result. A job that is done keeps only the hash. */
+  readonly input: string | null;
+  readonly input_hash: string | null;
+  readonly checkpoint: string | null;
+  readonly result: string | null;
+  /** The last error, without the statements and values that `error_detail` may contain. */
+  readonly error: string | null;
+  readonly error_detail: string | null;
+  /** Lets `start` recognize its own row after a lost answer. */
+  readonly start_id: string | null;
+  /** The random id of the last attempt. While the job runs, this and `commits` are its fence. */
+  readonly attempt_id: string | null;
+  readonly commits: number;
+  readonly attempts: number;
+  /** The attempts that have thrown since the last progress, and those that were lost with their worker. */
+  readonly failures: number;
+  readonly crashes: number;
+  /** The key of the last worker, and its name for people. */
+  readonly worker: string | null;
+  readonly holder: string | null;
+  readonly at_most_once: boolean | null;
+  /** The effect that has stopped the job, and the version in which the job saw it. */
+  readonly effect_id: string | null;
+  readonly effect_version: string | null;
+  /** The job in whose transaction this one was started. */
+  readonly parent: string | null;
+  readonly parent_name: string | null;
+  readonly parent_id: string | null;
+  /** The moment of a tick. */
+  readonly scheduled_at: number | null;
+  /** When an operator last asked for this job. A tick then runs despite an earlier pause. */
+  readonly requested_at: number | null;
+  readonly started_at: number | null;
+  readonly updated_at: number;
+  /** From then on, a running job is reported as stalled. */
+  readonly stalls_at: number | null;
+  readonly expires_at: number | null;
+}
+
+export interface WorkerRow {
+  readonly key: string;
+  readonly namespace: string;
+  readonly holder: string;
+  /** A JSON list of the jobs that it polls for. */
+  readonly names: string;
+  readonly expires_at: number;
+}
+
+export interface ScheduleRow {
+  readonly key: string;
+  readonly namespace: string;
+  readonly name: string;
+  readonly cron: string;
+  readonly time_zone: string;
+  /** The first moment that is not decided, and the newest one that is. */
+  readonly next_at: number | null;
+  readonly decided_at: number;
+  /** A tick is due this long after its moment, because of `jitter`. */
+  readonly delay_ms: number;
+  readonly paused_at: number | null;
+  /** The key of the worker whose pattern this is. */
+  readonly defined_by: string;
+  /** A transaction locks the row by raising this. */
+  readonly revision: number;
+  readonly updated_at: number;
+}
+
+export interface EffectRow {
+  /** It is also the idempotency key for the provider. */
+  readonly key: string;
+  readonly namespace: string;
+  readonly id: string;
+  readonly state: 'unused' | 'call-again' | 'called' | 'answered' | 'done' | 'abandoned';
+  /** Each change draws a new one, so a version does not return after a restore. */
+  readonly version: string;
+  readonly input: string | null;
+  readonly input_hash: string | null;
+  /** The random id of the last call. */
+  readonly call_id: string;
+  readonly calls: number;
+  readonly holder: string;
+  /** How the last call has failed. It will then bring no answer. */
+  readonly error: string | null;
+  /** A call has succeeded, but its answer could not be saved. Only an operator may allow another one. */
+  readonly has_happened: boolean | null;
+  /** The answer until it is stored, the call that has brought it, and its hash. */
+  readonly answer: string | null;
+  readonly answered_by: string | null;
+  readonly answer_hash: string | null;
+  /** The answers that came after the first one, as a JSON object by the id of their call. */
+  readonly late_answers: string | null;
+  /** An answer has come that nothing will store, and no person has acknowledged it. */
+  readonly has_unseen_answer: boolean | null;
+  readonly result: string | null;
+  /** The effect is remembered while this job is not done. */
+  readonly job_name: string | null;
+  readonly job_id: string | null;
+  readonly first_called_at: number;
+  readonly called_at: number;
+  readonly deadline_at: number;
+  readonly updated_at: number;
+  /** Null until the effect is finished. */
+  readonly expires_at: number | null;
+}
+
+export interface OnceRow {
+  readonly key: string;
+  readonly namespace: string;
+  readonly id: string;
+  readonly input_hash: string | null;
+  readonly result: string | null;
+  readonly expires_at: number;
+}
+
+export interface Rows {
+  readonly jobs: JobRow;
+  readonly workers: WorkerRow;
+  readonly schedules: ScheduleRow;
+  readonly effects: EffectRow;
+  readonly once: OnceRow;
+}
+
+export type Table = keyof Rows;
+
+/** The primary key of each table is `key`. */
+export const COLUMNS: { readonly [T in Table]: Readonly<Record<keyof Rows[T], ColumnType>> } = {
+  jobs: {
+    key: 'key',
+    namespace: 'name',
+    name: 'name',
+    id: 'id',
+    state: 'word',
+    due_at: 'time',
+    input: 'text',
+    input_hash: 'key',
+    checkpoint: 'text',
+    result: 'text',
+    error: 'text',
+    error_detail: 'text',
+    start_id: 'key',
+    attempt_id: 'key',
+    commits: 'integer',
+    attempts: 'integer',
+    failures: 'integer',
+    crashes: 'integer',
+    worker: 'key',
+    holder: 'text',
+    at_most_once: 'boolean',
+    effect_id: 'id',
+    effect_version: 'key',
+    parent: 'key',
+    parent_name: 'name',
+    parent_id: 'id',
+    scheduled_at: 'time',
+    requested_at: 'time',
+    started_at: 'time',
+    updated_at: 'time',
+    stalls_at: 'time',
+    expires_at: 'time',
+  },
+  workers: { key: 'key', namespace: 'name', holder: 'text', names: 'text', expires_at: 'time' },
+  schedules: {
+    key: 'key',
+    namespace: 'name',
+    name: 'name',
+    cron: 'text',
+    time_zone: 'text',
+    next_at: 'time',
+    decided_at: 'time',
+    delay_ms: 'integer',
+    paused_at: 'time',
+    defined_by: 'key',
+    revision: 'integer',
+    updated_at: 'time',
+  },
+  effects: {
+    key: 'key',
+    namespace: 'name',
+    id: 'id',
+    state: 'word',
+    version: 'key',
+    input: 'text',
+    input_hash: 'key',
+    call_id: 'key',
+    calls: 'integer',
+    holder: 'text',
+    error: 'text',
+    has_happened: 'boolean',
+    answer: 'text',
+    answered_by: 'key',
+    answer_hash: 'key',
+    late_answers: 'text',
+    has_unseen_answer: 'boolean',
+    result: 'text',
+    job_name: 'name',
+    job_id: 'id',
+    first_called_at: 'time',
+    called_at: 'time',
+    deadline_at: 'time',
+    updated_at: 'time',
+    expires_at: 'time',
+  },
+  once: {
+    key: 'key',
+    namespace: 'name',
+    id: 'id',
+    input_hash: 'key',
+    result: 'text',
+    expires_at: 'time',
+  },
+};
+
+export const INDEXES: { readonly [T in Table]: readonly (readonly (keyof Rows[T])[])[] } = {
+  jobs: [['state', 'namespace', 'name', 'due_at', 'id'], ['parent', 'state'], ['expires_at']],
+  workers: [],
+  schedules: [],
+  effects: [['expires_at']],
+  once: [['expires_at']],
+};
+
+/** A hash in the form of a UUID. No part contains a NUL character. */
+export function toKey(...parts: readonly string[]): string {
+  const hash = createHash('sha256').update(parts.join('\0')).digest('hex');
+  return hash.replace(/(.{8})(.{4}).(.{3}).(.{3})(.{12}).*/, '$1-$2-4$3-8$4-$5');
+}

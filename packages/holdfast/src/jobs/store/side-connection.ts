@@ -1,0 +1,53 @@
+/** One connection beside the user's pool. It is opened on demand, and closed after a failure and when it is idle. */
+import { abortable } from '../../base/abort.ts';
+import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
+import type { Host } from '../host.ts';
+import type { Run } from './contract.ts';
+
+export class SideConnection {
+  readonly #host: Host;
+  readonly #idleMs: number;
+  readonly #users = new ConcurrencyLimit(1);
+  #closing: AbortController | undefined;
+  #run: Run | undefined;
+  #cancelIdleTimer = (): void => {};
+
+  constructor(host: Host, idleMs: number) {
+    this.#host = host;
+    this.#idleMs = idleMs;
+  }
+
+  get isOpen(): boolean {
+    return this.#run !== undefined;
+  }
+
+  /** Does not call `use` if the client has no such connection. `signal` ends the wait for it. */
+  borrow<T>(use: (run: Run) => Promise<T>, signal: AbortSignal): Promise<T | undefined> {
+    const { clock } = this.#host;
+    return this.#users.run(async () => {
+      this.#cancelIdleTimer();
+      try {
+        this.#run ??= await abortable(this.#connect(), signal);
+        const result = this.#run && (await use(this.#run));
+        this.#cancelIdleTimer = clock.wakeAt(clock.now() + this.#idleMs, () => this.close(), true);
+        return result;
+      } catch (error) {
+        this.close();
+        throw error;
+      }
+    }, signal);
+  }
+
+  close(): void {
+    this.#cancelIdleTimer();
+    this.#closing?.abort();
+    this.#closing = undefined;
+    this.#run = undefined;
+  }
+
+  async #connect(): Promise<Run | undefined> {
+    this.#closing = new AbortController();
+    const { signal } = this.#closing;
+    return await this.#host.detach(() => this.#host.requireStore().connect?.(signal));
+  }
+}

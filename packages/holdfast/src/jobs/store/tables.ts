@@ -1,0 +1,224 @@
+/** Sends statements outside transactions. They run no code of the user, so they never wait for the guard's share of the pool. */
+import { abortable, lastingController } from '../../base/abort.ts';
+import { backOff } from '../../base/backoff.ts';
+import { abortAfter } from '../../base/clock.ts';
+import { deferred } from '../../base/deferred.ts';
+import { systemRandom } from '../../base/node/system.ts';
+import { abortError, HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
+import { checkName } from '../../model/names.ts';
+import type { Host, Limits } from '../host.ts';
+import { isTemporary, WAIT_MS } from '../limits.ts';
+import type { Run } from './contract.ts';
+import { DatabaseTime } from './database-time.ts';
+import { NAME_BYTES_MAX, type Rows, type Table, toKey } from './schema.ts';
+import { SideConnection } from './side-connection.ts';
+import { READ_TIME, type Results, type Statement, select, type Where } from './statements.ts';
+
+export interface SendOptions extends Limits {
+  /** A connection to use in place of the pool. With `pool`, there is no other. Default: the pool, or else the spare. */
+  readonly via?: SideConnection | 'pool' | undefined;
+}
+
+/** No namespace of an application begins like this. */
+export const TEST_PREFIX = '.holdfast/test/';
+/** The most keys or rows in one statement. */
+export const BATCH_ROWS = 500;
+/** After a failover, a connection may stay silent for ever. */
+const ANSWER_MS_MAX = 10_000;
+const SECOND_CHOICE_AFTER_MS = 250;
+const SPARE_IDLE_MS = 1_000;
+const PAUSE_MS_MAX = 250;
+const NO_ANSWER = new HoldfastError(
+  'unavailable',
+  'the database has not answered in time, or no connection was free',
+);
+
+export class Tables {
+  readonly host: Host;
+  /** Each test has a namespace of its own, so that it takes no jobs of the application or of other tests. */
+  readonly namespace: string;
+  readonly #time: DatabaseTime;
+  readonly #spare: SideConnection;
+  readonly #closing = lastingController();
+
+  constructor(host: Host) {
+    this.host = host;
+    this.namespace = (host.test ? `${TEST_PREFIX}${host.test.name}/` : '') + host.namespace;
+    this.#time = new DatabaseTime(host.clock);
+    this.#spare = new SideConnection(host, SPARE_IDLE_MS);
+  }
+
+  get closed(): AbortSignal {
+    return this.#closing.signal;
+  }
+
+  /** The time on the database's clock. */
+  now(): number {
+    return this.#time.now();
+  }
+
+  /** The time that decides which jobs and ticks are due. Unlike leases and deadlines, it follows the fake timers of a test. */
+  calendarNow(): number {
+    return this.host.test ? Math.floor(this.host.test.clock.wall()) : this.now();
+  }
+
+  /** When a row that is finished now may be removed. */
+  expiry(): number {
+    return this.now() + this.host.rememberMs;
+  }
+
+  /** The key of an effect, a `once` or a schedule. Errors: `invalid-argument`, `closed`. */
+  keyOf(id: string): string {
+    this.#ensureUsable();
+    return toKey(this.namespace, checkName(id, ''));
+  }
+
+  keyOfJob(name: string, id: string): string {
+    return toKey(this.namespace, this.checkJobName(name), checkName(id, ''));
+  }
+
+  checkJobName(name: string): string {
+    this.#ensureUsable();
+    return checkLength(checkName(name, ''));
+  }
+
+  hasExpired({ expires_at }: { readonly expires_at: number | null }): boolean {
+    return expires_at !== null && expires_at <= this.now();
+  }
+
+  async read<T extends Table>(table: T, key: string, limits: Limits): Promise<Rows[T] | undefined> {
+    const [[row]] = await this.run([select(table, { where: { key } as Where<Rows[T]> })], limits);
+    return row as Rows[T] | undefined;
+  }
+
+  /** Repeats statements that are safe to repeat, until the database answers. A count of 0 may follow a lost answer. */
+  run<const S extends readonly Statement[]>(
+    statements: S,
+    options: SendOptions,
+  ): Promise<Results<S>> {
+    return this.repeat(options, (left) => this.send(statements, left));
+  }
+
+  /** Repeats a request after temporary errors. It gets what is left of the limits, and the last error. */
+  async repeat<T>(
+    options: SendOptions,
+    request: (left: SendOptions, last?: HoldfastError) => Promise<T>,
+  ): Promise<T> {
+    const { clock } = this.host;
+    const { signal, waitMs = WAIT_MS } = options;
+    const untilMs = clock.now() + waitMs;
+    let last: HoldfastError | undefined;
+    for (let tries = 0; ; tries++) {
+      try {
+        return await request({ ...options, waitMs: untilMs - clock.now() }, last);
+      } catch (thrown) {
+        const error = last?.outcome === 'unknown' ? withOutcome(thrown, 'unknown') : thrown;
+        if (!isTemporary(error) || signal?.aborted) throw error;
+        last = error;
+      }
+      await backOff({ clock, random: systemRandom }, tries, PAUSE_MS_MAX);
+      if (clock.now() >= untilMs) throw last;
+    }
+  }
+
+  /** Sends the statements once. */
+  async send<const S extends readonly Statement[]>(
+    statements: S,
+    { waitMs = ANSWER_MS_MAX, signal: given, via }: SendOptions = {},
+  ): Promise<Results<S>> {
+    const limit = abortAfter(
+      this.host.clock,
+      Math.min(waitMs, ANSWER_MS_MAX),
+      NO_ANSWER,
+      given,
+      this.closed,
+    );
+    const { signal } = limit;
+    let isSent = false;
+    const use = (run: Run) => {
+      isSent = true;
+      return abortable(this.#runAndSample(run, statements), signal);
+    };
+    try {
+      signal.throwIfAborted();
+      return (await abortable(this.#borrow(use, via, signal), signal)) as Results<S>;
+    } catch (error) {
+      const outcome = isSent && statements.some(isWrite) ? 'unknown' : 'rejected';
+      throw signal.aborted ? abortError(signal, outcome) : withOutcome(error, outcome);
+    } finally {
+      limit.unlink();
+    }
+  }
+
+  close(): void {
+    this.#closing.abort(new HoldfastError('closed', 'the guard has been closed'));
+    this.#spare.close();
+  }
+
+  #ensureUsable(): void {
+    this.closed.throwIfAborted();
+    this.host.requireStore();
+    checkLength(this.namespace);
+  }
+
+  async #runAndSample(run: Run, statements: readonly Statement[]): Promise<unknown[]> {
+    if (!this.#time.needsSample) return await run(statements);
+    const sentAtMs = this.host.clock.now();
+    const [databaseMs, ...results] = await run([READ_TIME, ...statements]);
+    this.#time.addSample(databaseMs as number, sentAtMs);
+    return results;
+  }
+
+  /** Calls `use` with the first connection that becomes free. Only a failure of the pool ends the wait for one. */
+  #borrow<T>(
+    use: (run: Run) => Promise<T>,
+    via: SendOptions['via'],
+    signal: AbortSignal,
+  ): Promise<T> {
+    const { clock } = this.host;
+    const store = this.host.requireStore();
+    const { promise, resolve, reject } = deferred<T>();
+    let winner: SideConnection | 'pool' | undefined;
+    const ask = async (source: SideConnection | 'pool'): Promise<void> => {
+      const claim = async (run: Run) => {
+        if (winner || signal.aborted) return undefined;
+        winner = source;
+        cancelSecond?.();
+        return await use(run);
+      };
+      try {
+        if (winner || signal.aborted) return;
+        const result = await (source === 'pool'
+          ? store.borrow(claim)
+          : source.borrow(claim, signal));
+        if (winner === source) resolve(result as T);
+      } catch (error) {
+        if (source === 'pool') winner ??= source;
+        if (winner === source) reject(error);
+      }
+    };
+    const hasChoice = via !== 'pool' && store.connect !== undefined;
+    const waitMs = !via && this.#spare.isOpen ? 1 : SECOND_CHOICE_AFTER_MS;
+    const askSecond = () => void ask(via ? 'pool' : this.#spare);
+    const cancelSecond = hasChoice
+      ? clock.wakeAt(clock.now() + waitMs, askSecond, true)
+      : undefined;
+    void ask(hasChoice && via ? via : 'pool');
+    return promise;
+  }
+}
+
+export function* inBatches<T>(items: readonly T[]): Generator<T[]> {
+  for (let at = 0; at < items.length; at += BATCH_ROWS) yield items.slice(at, at + BATCH_ROWS);
+}
+
+function isWrite({ kind }: Statement): boolean {
+  return kind !== 'select' && kind !== 'count';
+}
+
+function checkLength(name: string): string {
+  if (Buffer.byteLength(name) <= NAME_BYTES_MAX) return name;
+  throw invalidArgument(
+    `"${name}": a namespace and the name of a job can each have at most ${NAME_BYTES_MAX} bytes`,
+  );
+}

@@ -1,0 +1,74 @@
+/** Removes expired rows of all namespaces. Calls check the expiry themselves, so a sweep only frees space. */
+import { findJobs, isNeededBy } from './effects/table.ts';
+import { UNFINISHED } from './job-rows.ts';
+import { remove, type Statement, select, update } from './store/statements.ts';
+import { BATCH_ROWS, type Tables, TEST_PREFIX } from './store/tables.ts';
+
+const SWEEP_EVERY_MS = 60_000;
+const SWEEP_EVERY_MS_MIN = 1_000;
+/** No process will finish the rows of a test that has ended. */
+const TEST_ROWS_MS = 24 * 3_600_000;
+
+export class Sweeper {
+  readonly #tables: Tables;
+  #dueAtMs = -Infinity;
+
+  constructor(tables: Tables) {
+    this.#tables = tables;
+  }
+
+  /** Calls and polls start the sweeps, so an idle guard sends nothing. */
+  async sweepIfDue(): Promise<void> {
+    const { host } = this.#tables;
+    if (host.clock.now() < this.#dueAtMs) return;
+    this.#dueAtMs = Infinity;
+    try {
+      while (await host.detach(() => this.#sweepBatch()));
+    } catch {
+      // The rows stay until the next sweep.
+    }
+    this.#dueAtMs =
+      host.clock.now() + Math.min(SWEEP_EVERY_MS, Math.max(host.rememberMs, SWEEP_EVERY_MS_MIN));
+  }
+
+  /** Returns whether more rows may be left. */
+  async #sweepBatch(): Promise<boolean> {
+    const tables = this.#tables;
+    const expired = { where: { expires_at: { atMost: tables.now() } }, limit: BATCH_ROWS };
+    const counts = await tables.send([
+      ...(['once', 'jobs', 'workers'] as const).map((table) => remove(table, expired)),
+      ...(tables.host.test ? removeTestRows(tables.now() - TEST_ROWS_MS) : []),
+    ]);
+    return [...counts, await this.#sweepEffects()].includes(BATCH_ROWS);
+  }
+
+  async #sweepEffects(): Promise<number> {
+    const tables = this.#tables;
+    const expires_at = { atMost: tables.now() };
+    const columns = ['key', 'namespace', 'job_name', 'job_id'] as const;
+    const [effects] = await tables.send([
+      select('effects', { columns, where: { expires_at }, limit: BATCH_ROWS }),
+    ]);
+    const jobs = await findJobs(tables, effects, {});
+    const listKeys = (isNeeded: boolean) =>
+      effects.filter((_, at) => isNeededBy(jobs[at]) === isNeeded).map(({ key }) => key);
+    const [needed, unused] = [listKeys(true), listKeys(false)];
+    const set = { expires_at: tables.expiry() + SWEEP_EVERY_MS_MIN };
+    if (needed.length > 0)
+      await tables.send([update('effects', { where: { key: needed, expires_at }, set })]);
+    if (unused.length > 0)
+      await tables.send([remove('effects', { where: { key: unused, expires_at } })]);
+    return effects.length;
+  }
+}
+
+function removeTestRows(beforeMs: number): Statement<number>[] {
+  const namespace = { atLeast: TEST_PREFIX, atMost: `${TEST_PREFIX}~` };
+  const where = { namespace, updated_at: { atMost: beforeMs } };
+  const limit = BATCH_ROWS;
+  return [
+    remove('jobs', { where: { ...where, state: [...UNFINISHED, 'done', 'skipped'] }, limit }),
+    remove('effects', { where: { ...where, expires_at: null }, limit }),
+    remove('schedules', { where, limit }),
+  ];
+}

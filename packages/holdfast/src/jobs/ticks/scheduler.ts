@@ -1,0 +1,125 @@
+/** The schedules of one guard. Each has a timer for its next moment, and one poll finds what other processes have changed. */
+import type { Recurrence } from '../../client/schedule/expression.ts';
+import { OPEN_MAX } from '../../client/schedule/rules.ts';
+import { checkSchedule, type ScheduleOptions } from '../../client/schedule/scheduler.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import type { CronJobOptions, DatabaseSchedule, DatabaseTick, Job } from '../calls.ts';
+import { selectLiveWorkers } from '../job-rows.ts';
+import { parseLimits } from '../limits.ts';
+import { Loop } from '../loop.ts';
+import { runNow } from '../operator/schedules.ts';
+import { select } from '../store/statements.ts';
+import type { Tables } from '../store/tables.ts';
+import { type Definition, parseDefinition } from '../worker/definition.ts';
+import type { Queue } from '../worker/queue.ts';
+import { startAndAwait } from '../worker/run.ts';
+import type { Worker } from '../worker/worker.ts';
+import { Timetable } from './timetable.ts';
+
+export class Scheduler {
+  readonly #worker: Worker;
+  readonly #tables: Tables;
+  readonly #timetables = new Set<Timetable>();
+  readonly #loop: Loop;
+
+  constructor(worker: Worker) {
+    this.#worker = worker;
+    this.#tables = worker.services.tables;
+    this.#loop = new Loop(this.#tables, 'read the schedules', () => this.#poll());
+  }
+
+  /** Defines a job with one commit, and with the defaults of `hf.schedule`. */
+  addTransactions(
+    {
+      name,
+      when,
+      work,
+    }: { name: string; when: Recurrence; work: (tx: never, tick: DatabaseTick) => unknown },
+    options: ScheduleOptions,
+  ): DatabaseSchedule {
+    this.#tables.checkJobName(name);
+    if (typeof work !== 'function')
+      throw invalidArgument('expected schedule(name, when, work, options)');
+    this.#tables.host.checkWork(work);
+    const { retries = 0, backOff = '10s' } = options;
+    const commit = (job: Job<never, unknown>, tick: DatabaseTick) =>
+      job.finish((tx) => work(tx, tick));
+    return this.add(name, commit, { ...options, cron: when, retries, backOff });
+  }
+
+  /** Errors: `invalid-argument`, `closed`. */
+  add(name: string, work: Definition['work'], options: CronJobOptions): DatabaseSchedule {
+    const { host } = this.#tables;
+    const { cron, concurrency = OPEN_MAX, stalledAfter, atMostOnce, ...rest } = options;
+    const { retries, backOff, timeLimit } = rest;
+    const settings = checkSchedule(
+      { name, when: cron, options: rest },
+      this.#tables.calendarNow(),
+      host.log,
+    );
+    const definition = parseDefinition(name, work, {
+      concurrency,
+      stalledAfter,
+      atMostOnce,
+      retries,
+      backOff,
+      timeLimit,
+    });
+    const timetable = new Timetable(this.#worker, name, settings);
+    const queue = this.#worker.add(
+      {
+        ...definition,
+        ...(timetable.isExclusive && { concurrency: 1 }),
+        work: (job) => work(job, toTick(job) as never),
+      },
+      timetable,
+    );
+    this.#timetables.add(timetable);
+    void timetable.catchUp();
+    this.#loop.wake(host.ttlMs);
+    return this.#createHandle(timetable, queue);
+  }
+
+  drain(): void {
+    for (const timetable of this.#timetables) timetable.stop();
+    this.#timetables.clear();
+  }
+
+  #createHandle(timetable: Timetable, queue: Queue): DatabaseSchedule {
+    const { name } = timetable;
+    return {
+      name,
+      run: async (options = {}) =>
+        await startAndAwait(this.#worker, parseLimits(options, { extra: 'boolean' }), async () => {
+          await timetable.catchUp();
+          const { id } = await runNow(this.#tables, name, options);
+          return { name, id, key: this.#tables.keyOfJob(name, id), isNew: false };
+        }),
+      stop: async () => {
+        await timetable.catchUp();
+        timetable.stop();
+        this.#timetables.delete(timetable);
+        await queue.takeDue();
+        await this.#worker.remove(queue);
+      },
+    };
+  }
+
+  async #poll(): Promise<number | undefined> {
+    const tables = this.#tables;
+    if (this.#timetables.size === 0) return undefined;
+    const all = select('schedules', { where: { namespace: tables.namespace } });
+    const [rows, workers] = await tables.send([all, selectLiveWorkers(tables)]);
+    const byName = new Map(rows.map((row) => [row.name, row]));
+    const live = workers.map(({ key, names }) => ({ key, names: new Set(JSON.parse(names)) }));
+    for (const timetable of this.#timetables) {
+      const definers = live.filter(({ names }) => names.has(timetable.name));
+      timetable.notice(byName.get(timetable.name), new Set(definers.map(({ key }) => key)));
+    }
+    return tables.host.ttlMs;
+  }
+}
+
+function toTick({ id, attempt, signal }: Job<never, unknown>): DatabaseTick {
+  return { id, attempt, signal, scheduledAt: new Date(id) };
+}

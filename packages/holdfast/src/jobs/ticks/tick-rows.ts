@@ -1,0 +1,32 @@
+/** A tick is a job with the name of its schedule. Its id is its moment in ISO form, so ids sort by time. */
+import { newJob } from '../job-rows.ts';
+import type { JobRow } from '../store/schema.ts';
+import { type NewRow, remove, select, type Where } from '../store/statements.ts';
+import { inBatches, type Tables } from '../store/tables.ts';
+
+export function newTick(tables: Tables, name: string, atMs: number): NewRow<JobRow> {
+  const job = newJob(tables, { name, id: new Date(atMs).toISOString() });
+  return { ...job, scheduled_at: atMs, due_at: Math.min(atMs, job.due_at) };
+}
+
+export function ticksOf(
+  { namespace }: Tables,
+  name: string,
+  state: readonly JobRow['state'][],
+): Where<JobRow> {
+  return { state, namespace, name, scheduled_at: { atLeast: 0 } };
+}
+
+/** Keeps the newest ticks, and the last success. Failed ticks are counted apart, so that later successes do not hide them. */
+export async function trimHistory(tables: Tables, name: string, historyMax: number): Promise<void> {
+  for (const state of [['done', 'cancelled', 'skipped'], ['failed']] as const) {
+    const where = ticksOf(tables, name, state);
+    const [ticks] = await tables.send([
+      select('jobs', { columns: ['key', 'state'], where, orderBy: ['id'], isDescending: true }),
+    ]);
+    const lastDone = ticks.find((tick) => tick.state === 'done');
+    const old = ticks.slice(historyMax).filter((tick) => tick !== lastDone);
+    for (const key of inBatches(old.map((tick) => tick.key)))
+      await tables.send([remove('jobs', { where: { key, state } })]);
+  }
+}

@@ -1,0 +1,237 @@
+/**
+ * Turns the due moments of one schedule into jobs, by the rules of `client/schedule/rules.ts`. Every replica tries. The ticks
+ * are inserted in the transaction that advances the schedule's row, so a late replica adds nothing.
+ */
+import type { Expression } from '../../client/schedule/expression.ts';
+import {
+  decideTicks,
+  findReplaced,
+  isCatchingUp,
+  type Moments,
+  REPLACED,
+  type Rules,
+  redefine,
+} from '../../client/schedule/rules.ts';
+import type { Send } from '../host.ts';
+import { ACTIVE, changeJob, selectLiveWorkers, toCancelled, updateJob } from '../job-rows.ts';
+import { Loop } from '../loop.ts';
+import type { JobRow, ScheduleRow } from '../store/schema.ts';
+import { toKey } from '../store/schema.ts';
+import { hold, insert, type Statement, select, update } from '../store/statements.ts';
+import type { Tables } from '../store/tables.ts';
+import type { Selector } from '../worker/queue.ts';
+import type { Worker } from '../worker/worker.ts';
+import { newTick, ticksOf, trimHistory } from './tick-rows.ts';
+
+const OPEN_COLUMNS = [
+  'key',
+  'state',
+  'attempt_id',
+  'attempts',
+  'worker',
+  'scheduled_at',
+  'requested_at',
+  'started_at',
+  'failures',
+] as const;
+type OpenTick = Pick<JobRow, (typeof OPEN_COLUMNS)[number]>;
+
+export class Timetable implements Selector {
+  readonly name: string;
+  readonly isExclusive: boolean;
+  readonly #worker: Worker;
+  readonly #tables: Tables;
+  readonly #settings: Rules & Expression;
+  readonly #key: string;
+  readonly #loop: Loop;
+  /** Since when the pattern of this process should apply, as long as it is not stored. */
+  #definesFromMs: number | undefined;
+  #isStopped = false;
+  #cancelTimer = (): void => {};
+
+  constructor(worker: Worker, name: string, settings: Rules & Expression) {
+    const { tables } = worker.services;
+    this.name = name;
+    this.isExclusive = settings.overlap !== 'allow';
+    this.#worker = worker;
+    this.#tables = tables;
+    this.#settings = settings;
+    this.#key = tables.keyOf(name);
+    this.#loop = new Loop(tables, `start the ticks of "${name}"`, () => this.#advance());
+    this.#definesFromMs = tables.calendarNow();
+  }
+
+  /** Stores the schedule if need be, and decides the ticks that are due. */
+  catchUp(): Promise<void> {
+    return this.#loop.runOnce();
+  }
+
+  /** The pattern of the newest process applies while that is alive. So a deployment changes it, and a rollback restores it. */
+  notice(row: ScheduleRow | undefined, liveWorkers: ReadonlySet<string>): void {
+    const { cron, timeZone } = this.#settings;
+    if (
+      row &&
+      ((row.cron === cron && row.time_zone === timeZone) || liveWorkers.has(row.defined_by))
+    ) {
+      this.#wakeWhenDue(row);
+      return;
+    }
+    this.#definesFromMs ??= this.#tables.calendarNow();
+    this.#loop.wake();
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#cancelTimer();
+  }
+
+  /** The ticks that may begin: the oldest, unless they may overlap. During a pause, only those that were requested after it. */
+  async listKeys(): Promise<string[]> {
+    const [[row], open] = await this.#tables.send([this.#selectRow(), this.#selectOpen()]);
+    if (this.isExclusive && open.some(({ state }) => state === 'running')) return [];
+    const ready = open.filter((tick) => (tick.requested_at ?? 0) >= (row?.paused_at ?? 0));
+    return ready.slice(0, this.isExclusive ? 1 : undefined).map(({ key }) => key);
+  }
+
+  async #advance(): Promise<undefined> {
+    const tables = this.#tables;
+    if (this.#isStopped) return;
+    // Other replicas would replace the pattern of a process that they take for dead.
+    if (this.#definesFromMs !== undefined) await this.#worker.announce();
+    const [[seen]] = await tables.send([this.#selectRow()]);
+    if (seen && this.#definesFromMs === undefined && !this.#isDue(seen))
+      return void this.#wakeWhenDue(seen);
+    const { row, overtaken } = await tables.host.transact((send) => this.#decideAndDefine(send));
+    this.#definesFromMs = undefined;
+    this.#wakeWhenDue(row);
+    const change = { ...toCancelled(tables), error: 'the next tick was due' };
+    for (const tick of overtaken) await changeJob(tables, { row: tick, change }, {});
+    for (const attempt of this.#worker.services.lease.attempts)
+      if (overtaken.some(({ key }) => key === attempt.row.key)) attempt.confirm(false);
+    this.#worker.find(this.name)?.wake();
+    await trimHistory(tables, this.name, this.#settings.historyMax);
+  }
+
+  /** The ticks that are due under an old pattern are decided first. A new pattern applies only from now on. */
+  async #decideAndDefine(send: Send): Promise<{ row: ScheduleRow; overtaken: OpenTick[] }> {
+    const tables = this.#tables;
+    const [key, nowMs] = [this.#key, tables.calendarNow()];
+    const identity = {
+      key,
+      namespace: tables.namespace,
+      name: this.name,
+      paused_at: null,
+      revision: 0,
+    };
+    const first = {
+      ...identity,
+      ...this.#define(undefined, this.#definesFromMs ?? nowMs),
+      updated_at: tables.now(),
+    };
+    const lock = update('schedules', {
+      where: { key },
+      set: { updated_at: tables.now() },
+      increment: 'revision',
+    });
+    const [, , , [stored], open, live] = await send([
+      hold(toKey('schedule', key)),
+      insert('schedules', [first]),
+      lock,
+      this.#selectRow(),
+      this.#selectOpen(),
+      selectLiveWorkers(tables),
+    ]);
+    const running = open.filter(
+      (tick) => tick.state === 'running' && live.some((one) => one.key === tick.worker),
+    );
+    const { moments, opened, skipped } = decideTicks(toMoments(stored!), this.#settings, {
+      dueMs: nowMs - stored!.delay_ms,
+      openCount: open.length,
+      isOverlapping: this.isExclusive && running.some((tick) => !this.#isCatchingUp(stored!, tick)),
+    });
+    const set =
+      this.#definesFromMs === undefined
+        ? { next_at: moments.nextMs ?? null, decided_at: moments.decidedMs }
+        : this.#define(moments, nowMs);
+    const ticks = opened.map((atMs) => newTick(tables, this.name, atMs));
+    if (skipped) {
+      const until = skipped.untilMs ? `, until ${new Date(skipped.untilMs).toISOString()}` : '';
+      ticks.push({
+        ...newTick(tables, this.name, skipped.atMs),
+        state: 'skipped',
+        error: skipped.why + until,
+      });
+    }
+    await send([
+      update('schedules', { where: { key }, set }),
+      ...(ticks.length > 0 ? [insert('jobs', ticks)] : []),
+      ...this.#skipReplaced(open, opened),
+    ]);
+    const overtaken = this.#settings.overlap === 'cancel' && opened.length > 0 ? running : [];
+    return { row: { ...stored!, ...set }, overtaken };
+  }
+
+  #define(present: Moments | undefined, nowMs: number) {
+    const { cron, timeZone, nextMs, decidedMs } = redefine(present, this.#settings, nowMs);
+    const about = { delay_ms: this.#settings.delayMs, defined_by: this.#worker.services.lease.key };
+    return { cron, time_zone: timeZone, next_at: nextMs ?? null, decided_at: decidedMs, ...about };
+  }
+
+  #skipReplaced(open: readonly OpenTick[], opened: readonly number[]): Statement[] {
+    const ticks = [
+      ...open.map((row) => ({ atMs: row.scheduled_at!, attempts: row.attempts, row })),
+      ...opened.map((atMs) => ({ atMs, attempts: 0, row: undefined })),
+    ];
+    const rows = findReplaced(ticks, this.#settings).flatMap(({ row }) =>
+      row?.requested_at === null ? row : [],
+    );
+    return rows.map((row) => updateJob(this.#tables, row, { state: 'skipped', error: REPLACED }));
+  }
+
+  #isCatchingUp(
+    row: ScheduleRow,
+    { scheduled_at, failures, requested_at, started_at }: OpenTick,
+  ): boolean {
+    const tick = { atMs: scheduled_at!, failures, isRequested: requested_at !== null };
+    return isCatchingUp(toMoments(row), this.#settings, {
+      tick,
+      ranMs: this.#tables.now() - started_at!,
+    });
+  }
+
+  #isDue({ next_at, delay_ms }: ScheduleRow): boolean {
+    return next_at !== null && next_at + delay_ms <= this.#tables.calendarNow();
+  }
+
+  #wakeWhenDue({ next_at, delay_ms }: ScheduleRow): void {
+    const { host } = this.#tables;
+    const clock = host.test?.clock ?? host.clock;
+    this.#cancelTimer();
+    if (next_at === null || this.#isStopped) return;
+    const leftMs = next_at + delay_ms - this.#tables.calendarNow();
+    if (leftMs <= 0) this.#loop.wake();
+    else this.#cancelTimer = clock.wakeAt(clock.now() + leftMs, () => this.#loop.wake(), true);
+  }
+
+  #selectRow(): Statement<ScheduleRow[]> {
+    return select('schedules', { where: { key: this.#key } });
+  }
+
+  #selectOpen(): Statement<OpenTick[]> {
+    return select('jobs', {
+      columns: OPEN_COLUMNS,
+      where: ticksOf(this.#tables, this.name, ACTIVE),
+      orderBy: ['id'],
+    });
+  }
+}
+
+function toMoments({ cron, time_zone, next_at, decided_at, paused_at }: ScheduleRow): Moments {
+  return {
+    cron,
+    timeZone: time_zone,
+    nextMs: next_at ?? undefined,
+    decidedMs: decided_at,
+    paused: paused_at !== null,
+  };
+}

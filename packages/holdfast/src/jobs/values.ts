@@ -1,0 +1,80 @@
+/** Turns inputs, results, checkpoints and answers into the JSON that rows store. `undefined` is stored as no text. */
+import { errorMessage, HoldfastError, invalidArgument } from '../model/errors.ts';
+import { toKey } from './store/schema.ts';
+
+type Replacer = (this: Record<string, unknown>, key: string, value: unknown) => unknown;
+
+export interface StoredInput {
+  readonly input: string | null;
+  readonly input_hash: string | null;
+}
+
+const VALUE_BYTES_MAX = 65_536;
+
+/** `what` names the value in the error. Errors: `invalid-argument`. */
+export function encodeValue(
+  value: unknown,
+  what: string,
+  check: Replacer = refuseLoss,
+): string | null {
+  if (value === undefined) return null;
+  try {
+    const text = JSON.stringify(value, check);
+    if (text === undefined) throw new Error(`it is a ${typeof value}`);
+    const size = Buffer.byteLength(text);
+    if (size > VALUE_BYTES_MAX) throw new Error(`it has ${size} bytes`);
+    return text;
+  } catch (error) {
+    throw invalidArgument(
+      `${what} must be JSON of at most ${VALUE_BYTES_MAX} bytes (${errorMessage(error)}): pass only the fields that you need, or an id`,
+    );
+  }
+}
+
+export function decodeValue<T>(text: string | null): T {
+  return text === null ? (undefined as T) : JSON.parse(text);
+}
+
+/** Callbacks get an input with the type that its caller has passed, so JSON must not change it. Errors: `invalid-argument`. */
+export function encodeInput(value: unknown, id: string): StoredInput {
+  const input = encodeValue(value, `the input of "${id}"`, refuseChange);
+  return { input, input_hash: input === null ? null : hashValue(input) };
+}
+
+/** The order of an object's keys does not count. */
+export function hashValue(text: string | null): string {
+  return toKey(JSON.stringify(decodeValue(text), sortKeys) ?? '');
+}
+
+/** Errors: `input-differs`. */
+export function ensureSameInput(
+  known: { readonly id: string; readonly input_hash: string | null },
+  given: Pick<StoredInput, 'input_hash'>,
+): void {
+  if (known.input_hash === given.input_hash) return;
+  const text = `the id "${known.id}" is known with another input: repeat that input, or use a new id for other work`;
+  throw new HoldfastError('input-differs', text);
+}
+
+/** JSON would silently turn `NaN` into `null`, and a `Map`, a `Response` or a promise into `{}`. */
+function refuseLoss(_key: string, value: unknown): unknown {
+  if (typeof value === 'number' && !Number.isFinite(value)) throw new Error(`it contains ${value}`);
+  if (typeof value !== 'object' || value === null) return value;
+  const type = Object.prototype.toString.call(value).slice(8, -1);
+  if (type === 'Object' || type === 'Array') return value;
+  throw new Error(`it contains an object of the type ${type}`);
+}
+
+function refuseChange(this: Record<string, unknown>, key: string, value: unknown): unknown {
+  const given = this[key];
+  if (Object.is(given, value) && typeof value !== 'function' && typeof value !== 'symbol')
+    return refuseLoss(key, value);
+  throw new Error(
+    `it contains a ${Object(given).constructor?.name}, which you must convert to a string or number`,
+  );
+}
+
+function sortKeys(_key: string, value: unknown): unknown {
+  if (typeof value !== 'object' || value === null || Array.isArray(value)) return value;
+  return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
+}

@@ -1,0 +1,324 @@
+/**
+ * One attempt of a job. Its row is its fence: each of its transactions begins by updating the row where the id of the
+ * attempt and the count of commits are its own. Once it has ended, its code may go on, but can change nothing.
+ */
+import { linkAbort, onAbort } from '../../base/abort.ts';
+import { deferred } from '../../base/deferred.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
+import { type Key, RunningWork } from '../../model/nesting.ts';
+import { TimeLimit } from '../../model/time-limit.ts';
+import type { JobId } from '../../model/work.ts';
+import type { Job } from '../calls.ts';
+import { Effect } from '../effects/effect.ts';
+import { type EffectServices, type FencedAttempt, parseEffect } from '../effects/request.ts';
+import type { Commit } from '../host.ts';
+import { attemptTag, changeJob, type JobChange } from '../job-rows.ts';
+import { hold, type Statement, select, update } from '../store/statements.ts';
+import type { Tables } from '../store/tables.ts';
+import { decodeValue, encodeValue } from '../values.ts';
+import type { Definition } from './definition.ts';
+import {
+  applyEnding,
+  type Ending,
+  type Interruption,
+  logEnding,
+  type TakenJob,
+} from './endings.ts';
+import type { Lease, LeasedAttempt } from './lease.ts';
+
+export interface AttemptServices extends EffectServices {
+  readonly lease: Lease;
+}
+
+/** What an attempt has written to its row at its end. */
+export interface RecordedEnd {
+  readonly change: JobChange;
+  readonly error?: unknown;
+}
+
+const PROGRESS = { failures: 0, crashes: 0 } as const;
+const FOR_EVER = { waitMs: Infinity } as const;
+const ENDED = new HoldfastError(
+  'closed',
+  'the attempt has ended: await each of its calls, and make none after `finish`',
+);
+
+export class Attempt implements FencedAttempt, LeasedAttempt {
+  readonly job: JobId;
+  readonly #services: AttemptServices;
+  readonly #tables: Tables;
+  readonly #definition: Definition;
+  readonly #tag: string;
+  readonly #stop = new AbortController();
+  readonly #ending = deferred<Ending>();
+  #row: TakenJob;
+  #openCommits = 0;
+  /** What `finish` writes, from the moment at which its commit may be on its way. */
+  #lastChange: JobChange | undefined;
+
+  constructor(services: AttemptServices, definition: Definition, row: TakenJob) {
+    this.job = { name: row.name, id: row.id };
+    this.#services = services;
+    this.#tables = services.tables;
+    this.#definition = definition;
+    this.#tag = attemptTag(row);
+    this.#row = row;
+  }
+
+  get row(): TakenJob {
+    return this.#row;
+  }
+
+  /** Returns `undefined` if the job has moved on without this attempt. For the deadlock detection, the work holds `keys`. */
+  async run(keys: readonly Key[]): Promise<RecordedEnd | undefined> {
+    const { host } = this.#tables;
+    const { closing } = this.#services.shutdown;
+    const limit = TimeLimit.of(host.test?.clock ?? host.clock, this.#definition.timeLimit);
+    const unlink = onAbort(closing, () =>
+      this.interrupt({ kind: 'hand-over', error: closing.reason }),
+    );
+    if (limit)
+      onAbort(limit.signal, () => this.interrupt({ kind: 'error', error: limit.signal.reason }));
+    limit?.start(this.job.id);
+    const running = new RunningWork();
+    void running.run(keys, () => this.#work());
+    const ending = await this.#ending.promise;
+    running.end();
+    limit?.cancel();
+    unlink();
+    return await this.#record(ending);
+  }
+
+  /** Ends the attempt at once, and rolls back its open transaction. Only the first ending counts. */
+  interrupt(interruption: Interruption): void {
+    this.#ending.resolve(interruption);
+    this.#stop.abort(withOutcome(interruption.error, 'unknown'));
+  }
+
+  selectIfCurrent(): Statement<unknown[]> {
+    const { key, attempt_id, commits } = this.#row;
+    return select('jobs', {
+      columns: ['key'],
+      where: { key, state: 'running', attempt_id, commits: { atLeast: commits } },
+    });
+  }
+
+  confirm(isCurrent: boolean): void {
+    this.#services.lease.checkDeadline();
+    // After `finish`, the row is rightly no longer that of a running job.
+    if (!isCurrent && !this.#lastChange) this.#giveWay();
+  }
+
+  /** Stores the answer of an effect. */
+  commit(commit: Commit): Promise<boolean> {
+    return this.#transact(commit, PROGRESS);
+  }
+
+  async #work(): Promise<void> {
+    const { lease, shutdown } = this.#services;
+    try {
+      const value = await this.#definition.work(
+        this.#createHandle(),
+        decodeValue<never>(this.#row.input),
+      );
+      if (this.#openCommits > 0)
+        throw invalidArgument(`a commit of "${this.job.id}" is still running: await it`);
+      const result = this.#row.state === 'done' ? null : this.#encodeResult(value);
+      this.#ending.resolve({ kind: 'done', result });
+    } catch (error) {
+      // After a pause, the work can fail before the timer of the lease has fired.
+      lease.checkDeadline();
+      const isShutdown = shutdown.draining.aborted && HoldfastError.is(error, 'closed');
+      this.#ending.resolve({ kind: isShutdown ? 'hand-over' : 'error', error });
+    }
+    this.#stop.abort(ENDED);
+  }
+
+  async #record(ending: Ending): Promise<RecordedEnd | undefined> {
+    const tables = this.#tables;
+    const row = this.#row;
+    if (row.state === 'done') {
+      if (ending.kind === 'error') logEnding(tables, row, ending);
+      return { change: this.#lastChange! };
+    }
+    const change = applyEnding({ tables, definition: this.#definition, row }, ending);
+    // After a failure, the lease or another worker finds the row without an attempt.
+    const isRecorded = await changeJob(tables, { row, change }, FOR_EVER).catch(() => false);
+    if (ending.kind === 'done') return isRecorded ? { change } : undefined;
+    if (isRecorded || ending.kind === 'error') logEnding(tables, { ...row, ...change }, ending);
+    return isRecorded ? { change, error: ending.error } : undefined;
+  }
+
+  #createHandle(): Job<never, unknown> {
+    const readCheckpoint = () => decodeValue(this.#row.checkpoint);
+    return {
+      id: this.job.id,
+      attempt: this.#row.attempts,
+      signal: this.#stop.signal,
+      get checkpoint() {
+        return readCheckpoint();
+      },
+      commit: (checkpoint, work) => this.#checkpoint(checkpoint, work),
+      finish: (work) => this.#finish(work),
+      effect: (id, options) => this.#effect(id, options),
+    };
+  }
+
+  async #checkpoint(value: unknown, work: Commit['work']): Promise<void> {
+    if (typeof value === 'function' || (work !== undefined && typeof work !== 'function'))
+      throw invalidArgument('expected commit(checkpoint, work)');
+    const checkpoint = encodeValue(value, `the checkpoint of "${this.job.id}"`);
+    await this.#commitAlone(
+      { work },
+      checkpoint === this.#row.checkpoint ? {} : { checkpoint, ...PROGRESS },
+    );
+    this.#handOverIfDraining();
+  }
+
+  async #finish<T>(work: Commit['work']): Promise<T> {
+    if (typeof work !== 'function') throw invalidArgument('expected finish(work)');
+    const closing = (value: unknown) => {
+      const subject = { tables: this.#tables, definition: this.#definition, row: this.#row };
+      this.#lastChange = applyEnding(subject, { kind: 'done', result: this.#encodeResult(value) });
+      const set = { ...this.#lastChange, updated_at: this.#tables.now() };
+      return [update('jobs', { where: { key: this.#row.key }, set })];
+    };
+    try {
+      await this.#commitAlone({ work, closing }, {});
+    } catch (error) {
+      if (this.#row.state !== 'done') this.#lastChange = undefined;
+      throw error;
+    }
+    this.#row = { ...this.#row, state: 'done' };
+    return decodeValue(this.#lastChange!.result!);
+  }
+
+  async #effect<T>(id: string, options: object): Promise<T> {
+    const request = parseEffect(this.#services, id, options);
+    this.#ensureRunning();
+    const { signal, unlink } = linkAbort(request.limits.signal, this.#stop.signal);
+    const limits = { waitMs: request.limits.waitMs ?? Infinity, signal };
+    try {
+      return await new Effect(this.#services, {
+        ...request,
+        limits,
+        draining: this.#draining,
+        attempt: this,
+      }).run();
+    } catch (error) {
+      // Work that catches this error would skip the effect, and take the job for done.
+      if (HoldfastError.is(error, 'closed')) this.#handOverIfDraining();
+      throw error;
+    } finally {
+      unlink();
+    }
+  }
+
+  /** Checkpoints have an order, so two of them cannot be on their way at once. */
+  async #commitAlone(steps: Pick<Commit, 'work' | 'closing'>, change: JobChange): Promise<void> {
+    this.#ensureRunning();
+    if (this.#openCommits > 0)
+      throw invalidArgument(`a commit of "${this.job.id}" is still running: await each one`);
+    this.#openCommits++;
+    try {
+      const commit = {
+        ...steps,
+        ...FOR_EVER,
+        name: this.job.id,
+        tag: this.#tag,
+        opening: [],
+        signal: this.#stop.signal,
+      };
+      while (!(await this.#transact(commit, change)));
+    } finally {
+      this.#openCommits--;
+    }
+  }
+
+  /** Returns false if the opening of `commit` has refused it. If the fence has, the attempt ends. */
+  #transact(commit: Commit, change: JobChange): Promise<boolean> {
+    const tables = this.#tables;
+    const { stalledMs, atMostOnce } = this.#definition;
+    return tables.host.inTurn(
+      { key: `attempt ${this.#tag}`, name: this.job.id, signal: commit.signal! },
+      async () => {
+        const { key, attempt_id, commits } = this.#row;
+        const set = {
+          ...change,
+          commits: commits + 1,
+          updated_at: tables.now(),
+          stalls_at: tables.now() + stalledMs,
+        };
+        const fence = update('jobs', {
+          where: { key, state: 'running', attempt_id, commits },
+          set,
+        });
+        const isConfirmed = await tables.host.commit({
+          ...commit,
+          job: this.job,
+          opening: [hold(this.#tag), fence, ...commit.opening],
+          repeat: atMostOnce ? false : commit.repeat,
+          onLoss: (error) =>
+            this.interrupt({
+              kind: HoldfastError.is(error, 'conflict') ? 'conflict' : 'crash',
+              error,
+            }),
+        });
+        if (!isConfirmed && !(await this.#hasCommitted())) return false;
+        this.#row = { ...this.#row, ...set };
+        return true;
+      },
+    );
+  }
+
+  /** After a refused opening, the row tells whether an earlier try has committed, although its answer was lost. */
+  async #hasCommitted(): Promise<boolean> {
+    const { key, attempt_id, commits } = this.#row;
+    const stored = await this.#tables
+      .read('jobs', key, { ...FOR_EVER, signal: this.#stop.signal })
+      .catch(() => undefined);
+    if (stored?.attempt_id === attempt_id && stored.commits === commits + 1) return true;
+    if (
+      stored?.attempt_id === attempt_id &&
+      stored.commits === commits &&
+      stored.state === 'running'
+    )
+      return false;
+    this.#giveWay();
+    throw this.#stop.signal.reason;
+  }
+
+  /** A job with `atMostOnce` has no successor, so it works until the drain ends. */
+  get #draining(): AbortSignal {
+    const { draining, closing } = this.#services.shutdown;
+    return this.#definition.atMostOnce ? closing : draining;
+  }
+
+  #handOverIfDraining(): void {
+    if (!this.#draining.aborted) return;
+    this.interrupt({ kind: 'hand-over', error: this.#draining.reason });
+    throw this.#stop.signal.reason;
+  }
+
+  #giveWay(): void {
+    const text = `the job "${this.job.id}" was cancelled, restarted or taken over, or the database has lost its last commits`;
+    this.interrupt({ kind: 'hand-over', error: new HoldfastError('cancelled', text) });
+  }
+
+  #ensureRunning(): void {
+    this.#services.lease.checkDeadline();
+    this.#stop.signal.throwIfAborted();
+    if (this.#row.state === 'done') throw ENDED;
+    this.#tables.host.refuseImplicitTransaction();
+  }
+
+  /** No caller needs the result of a tick, which is often just that of its last query. */
+  #encodeResult(value: unknown): string | null {
+    try {
+      return encodeValue(value, `the result of "${this.job.id}"`);
+    } catch (error) {
+      if (this.#row.scheduled_at === null) throw error;
+      return null;
+    }
+  }
+}

@@ -1,0 +1,115 @@
+/** How an attempt can end, and what becomes of its job. Errors, crashes and hand-overs are counted apart. */
+import { systemRandom } from '../../base/node/system.ts';
+import { findRetryPauseMs } from '../../client/schedule/rules.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { findObstacle } from '../effects/errors.ts';
+import { describeFailure } from '../error-texts.ts';
+import { afterCrash, afterHandOver, type JobChange, toCancelled, toWaiting } from '../job-rows.ts';
+import type { JobRow } from '../store/schema.ts';
+import type { Tables } from '../store/tables.ts';
+import type { Definition } from './definition.ts';
+
+export const TAKEN_COLUMNS = [
+  'key',
+  'name',
+  'id',
+  'state',
+  'input',
+  'checkpoint',
+  'error',
+  'attempt_id',
+  'commits',
+  'attempts',
+  'failures',
+  'crashes',
+  'holder',
+  'at_most_once',
+  'scheduled_at',
+] as const;
+export type TakenJob = Pick<JobRow, (typeof TAKEN_COLUMNS)[number]>;
+
+/**
+ * A `hand-over` is no fault of the job: a shutdown, an outage, a restore, or an operator's restart. After a `conflict`, the
+ * next attempt loads its objects anew. A `crash` is a pause or a lost transaction, which the job may have caused.
+ */
+export interface Interruption {
+  readonly kind: 'error' | 'hand-over' | 'conflict' | 'crash';
+  readonly error: unknown;
+}
+
+export type Ending = Interruption | { readonly kind: 'done'; readonly result: string | null };
+
+interface Subject {
+  readonly tables: Tables;
+  readonly definition: Definition;
+  readonly row: TakenJob;
+}
+
+const CONFLICT_PAUSE_MS = 100;
+const CONFLICT_PAUSE_MS_MAX = 2_000;
+
+export function applyEnding(subject: Subject, ending: Ending): JobChange {
+  const { tables, row } = subject;
+  switch (ending.kind) {
+    case 'done': {
+      // The option `historyMax` limits the ticks of a schedule.
+      const expires_at = row.scheduled_at === null ? tables.expiry() : null;
+      return {
+        state: 'done',
+        result: ending.result,
+        input: null,
+        error: null,
+        error_detail: null,
+        expires_at,
+      };
+    }
+    case 'hand-over':
+      return afterHandOver(row);
+    case 'crash':
+      return afterCrash(row);
+    case 'conflict': {
+      const pauseMs =
+        Math.min(row.attempts * CONFLICT_PAUSE_MS, CONFLICT_PAUSE_MS_MAX) * systemRandom.next();
+      return {
+        ...afterHandOver(row),
+        ...describeFailure(ending.error),
+        due_at: tables.calendarNow() + Math.floor(pauseMs),
+      };
+    }
+    case 'error':
+      return {
+        ...describeFailure(ending.error),
+        failures: row.failures + 1,
+        ...afterError(subject, ending.error),
+      };
+  }
+}
+
+function afterError({ tables, definition, row }: Subject, error: unknown): JobChange {
+  const obstacle = findObstacle(error);
+  const isMistake = (['invalid-argument', 'input-differs'] as const).some((code) =>
+    HoldfastError.is(error, code),
+  );
+  if (row.failures < definition.retries && (obstacle?.mayRetry ?? !isMistake)) {
+    const pauseMs = findRetryPauseMs(definition.backOffMs, row.failures);
+    return { ...toWaiting(row), due_at: tables.calendarNow() + Math.floor(pauseMs) };
+  }
+  if (!obstacle || row.at_most_once) return { state: 'failed' };
+  const { id, version, state } = obstacle.effect;
+  // A parked job is due at once, because the effect may have changed since the attempt has read it.
+  const stopped: JobChange =
+    state === 'abandoned' ? toCancelled(tables) : { state: 'parked', due_at: tables.calendarNow() };
+  return { ...stopped, effect_id: id, effect_version: version };
+}
+
+export function logEnding(
+  { host }: Tables,
+  row: Pick<JobRow, 'name' | 'id' | 'attempts' | 'state'>,
+  { kind, error }: Interruption,
+): void {
+  const { name, id, attempts, state } = row;
+  const next = state === 'waiting' || state === 'suspect' ? 'will run again' : `is now ${state}`;
+  const text = `attempt ${attempts} of the job "${name}" "${id}" has ended, and the job ${next}: ${describeFailure(error).error}`;
+  const level = kind === 'error' || kind === 'crash' || state === 'failed' ? 'error' : 'info';
+  host.log(level, text, { job: name, id, attempt: attempts, error, worker: host.holder });
+}

@@ -1,0 +1,245 @@
+/** The jobs of one name in this process: it takes due ones while it has free slots, and runs their attempts. */
+import { refProcess, unrefProcess } from '../../base/node/system.ts';
+import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
+import type { Key } from '../../model/nesting.ts';
+import type { Limits } from '../host.ts';
+import {
+  changeJob,
+  type JobChange,
+  SUSPECT_CRASHES,
+  toWaiting,
+  type WAITING,
+} from '../job-rows.ts';
+import { Loop } from '../loop.ts';
+import { type NewJob, storeJobs } from '../start.ts';
+import { select, update } from '../store/statements.ts';
+import { BATCH_ROWS, type Tables } from '../store/tables.ts';
+import { Attempt, type AttemptServices } from './attempt.ts';
+import type { Definition } from './definition.ts';
+import { TAKEN_COLUMNS, type TakenJob } from './endings.ts';
+import type { Results } from './results.ts';
+
+export type WaitingState = (typeof WAITING)[number];
+
+export interface QueueServices extends AttemptServices {
+  readonly results: Results;
+  /** The queues of a process take suspects one after the other. */
+  readonly suspects: ConcurrencyLimit;
+}
+
+/** Narrows which due jobs a queue may take. */
+export interface Selector {
+  listKeys(): readonly string[] | Promise<readonly string[]>;
+  /** Whether only one job of the name may run, among all processes. */
+  readonly isExclusive?: boolean;
+}
+
+/** For the deadlock detection, every attempt holds this key. */
+export const ATTEMPT_KEY: Key = 'attempt of a job';
+const FOR_EVER = { waitMs: Infinity } as const;
+
+export class Queue {
+  readonly definition: Definition;
+  /** For the deadlock detection, each attempt of this queue holds this key. */
+  readonly slotKey: Key;
+  readonly #services: QueueServices;
+  readonly #tables: Tables;
+  readonly #selector: Selector | undefined;
+  readonly #loop: Loop;
+  /** The states in which jobs may be due. */
+  readonly #backlog = new Set<WaitingState>();
+  readonly #running = new Set<Promise<void>>();
+  /** The slots for jobs that are being taken. */
+  #reserved = 0;
+  #isStopped = false;
+
+  constructor(services: QueueServices, definition: Definition, selector?: Selector) {
+    this.definition = definition;
+    this.slotKey = `slot ${services.lease.key} ${definition.name}`;
+    this.#services = services;
+    this.#tables = services.tables;
+    this.#selector = selector;
+    this.#loop = new Loop(services.tables, `take jobs of "${definition.name}"`, () => this.#fill());
+  }
+
+  get freeSlots(): number {
+    return this.#isOpen ? this.definition.concurrency - this.#running.size - this.#reserved : 0;
+  }
+
+  /** Tells the queue that jobs may be due. */
+  wake(state: WaitingState = 'waiting'): void {
+    this.#backlog.add(state);
+    this.#loop.wake();
+  }
+
+  /** Resolves when the jobs that are due now have been taken, as far as there are slots. */
+  takeDue(): Promise<void> {
+    this.wake();
+    return this.#loop.runOnce();
+  }
+
+  /** Stores a job as taken by this process, and begins it. Returns whether it was new, or `undefined` if it cannot run here now. */
+  async startHere(job: NewJob, limits: Limits): Promise<boolean | undefined> {
+    if (this.freeSlots <= 0) return undefined;
+    let isNew: boolean | undefined;
+    await this.#claim(1, async (taken) => {
+      const row = { ...job, ...taken, attempts: 1 };
+      isNew = (await storeJobs(this.#tables, [row], limits)) === 1;
+      return isNew
+        ? [{ checkpoint: null, error: null, scheduled_at: null, ...row } as TakenJob]
+        : [];
+    });
+    if (!isNew) this.#continue();
+    return isNew;
+  }
+
+  /** Takes no more jobs, and resolves when the running attempts have ended. */
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    await this.#loop.runOnce();
+    await Promise.all(this.#running);
+  }
+
+  get #isOpen(): boolean {
+    return !this.#isStopped && !this.#services.shutdown.draining.aborted;
+  }
+
+  async #fill(): Promise<number | undefined> {
+    const { suspects, lease } = this.#services;
+    const hasSuspect = () => [...lease.attempts].some(({ row }) => row.crashes >= SUSPECT_CRASHES);
+    if (this.#backlog.has('suspect'))
+      await suspects.run(() => this.#take('suspect', hasSuspect() ? 0 : 1));
+    await this.#take('waiting', BATCH_ROWS);
+    return this.#backlog.has('waiting') && this.freeSlots > 0 ? 0 : undefined;
+  }
+
+  async #take(state: WaitingState, countMax: number): Promise<void> {
+    const tables = this.#tables;
+    const limit = Math.min(countMax, this.freeSlots);
+    if (limit <= 0 || !this.#backlog.delete(state)) return;
+    const begun = await this.#claim(limit, async (set) => {
+      const key = await this.#selector?.listKeys();
+      if (key?.length === 0) return [];
+      const where = {
+        state,
+        ...this.#ofName,
+        due_at: { atMost: tables.calendarNow() },
+        ...(key && { key }),
+      };
+      const take = update('jobs', {
+        where,
+        orderBy: ['due_at', 'id'],
+        limit,
+        set,
+        increment: 'attempts',
+      });
+      try {
+        return (await tables.send([take]))[0] === 0 ? [] : await this.#readTaken(set.attempt_id!);
+      } catch (error) {
+        // If only the answer was lost, the jobs are this worker's.
+        const rows =
+          Object(error).outcome === 'unknown' ? await this.#readTaken(set.attempt_id!) : [];
+        if (rows.length === 0) throw error;
+        return rows;
+      }
+    });
+    if (begun > 0) this.#backlog.add(state);
+  }
+
+  /** The inputs are read after the taking has committed. A process that is paused while they arrive then locks no row. */
+  async #readTaken(attempt_id: string): Promise<TakenJob[]> {
+    const where = {
+      state: 'running',
+      ...this.#ofName,
+      ...(!this.#selector?.isExclusive && { attempt_id }),
+    } as const;
+    const [rows] = await this.#tables.run(
+      [select('jobs', { columns: TAKEN_COLUMNS, where })],
+      FOR_EVER,
+    );
+    const own = rows.filter((row) => row.attempt_id === attempt_id);
+    if (own.length === rows.length) return own;
+    // Of two workers that take different ticks at once, at least one sees the other.
+    await this.#giveBack(own);
+    return [];
+  }
+
+  /** Reserves slots, lets `take` set the columns of a running job, and begins the attempts. Returns their number. */
+  async #claim(slots: number, take: (set: JobChange) => Promise<TakenJob[]>): Promise<number> {
+    const { lease, shutdown } = this.#services;
+    const takeAndBegin = async (attemptId: string): Promise<number> => {
+      const rows = await take(this.#toRunning(attemptId));
+      if (!this.#isOpen || !lease.isValid) return await this.#giveBack(rows).then(() => 0);
+      for (const row of rows) this.#begin(row);
+      return rows.length;
+    };
+    this.#reserved += slots;
+    try {
+      return (await shutdown.attempts.run(() => lease.cover(takeAndBegin))) ?? 0;
+    } finally {
+      this.#reserved -= slots;
+    }
+  }
+
+  #toRunning(attempt_id: string): JobChange {
+    const nowMs = this.#tables.now();
+    return {
+      state: 'running',
+      attempt_id,
+      worker: this.#services.lease.key,
+      holder: this.#tables.host.holder,
+      at_most_once: this.definition.atMostOnce,
+      started_at: nowMs,
+      updated_at: nowMs,
+      stalls_at: nowMs + this.definition.stalledMs,
+    };
+  }
+
+  /** The work has not begun, so this is no attempt, even with `atMostOnce`. */
+  async #giveBack(rows: readonly TakenJob[]): Promise<void> {
+    for (const row of rows)
+      await changeJob(
+        this.#tables,
+        { row, change: { ...toWaiting(row), attempts: row.attempts - 1 } },
+        FOR_EVER,
+      );
+  }
+
+  #begin(row: TakenJob): void {
+    const { lease, results, shutdown } = this.#services;
+    const attempt = new Attempt(this.#services, this.definition, row);
+    const run = async (): Promise<void> => {
+      const end = await attempt.run([ATTEMPT_KEY, this.slotKey, jobKey(row.key)]);
+      lease.remove(attempt);
+      unrefProcess();
+      this.#running.delete(running);
+      if (end) results.report(row.key, { ...end.change, cause: end.error });
+      if (end?.change.state === 'waiting') this.#wakeAt(end.change.due_at ?? 0);
+      this.#continue();
+    };
+    lease.attempts.add(attempt);
+    refProcess();
+    const running = this.#tables.host.detach(() => shutdown.attempts.run(run));
+    this.#running.add(running);
+  }
+
+  #continue(): void {
+    if (this.#backlog.size > 0) this.#loop.wake();
+  }
+
+  /** The poll would be late for a short pause. Longer ones get no timer, because there may be very many of them. */
+  #wakeAt(dueMs: number): void {
+    const { clock } = this.#tables.host;
+    const leftMs = dueMs - this.#tables.calendarNow();
+    if (leftMs <= 1_000) clock.wakeAt(clock.now() + leftMs, () => this.wake(), true);
+  }
+
+  get #ofName(): { namespace: string; name: string } {
+    return { namespace: this.#tables.namespace, name: this.definition.name };
+  }
+}
+
+/** For the deadlock detection, the attempt of a job holds this key. */
+export function jobKey(key: string): Key {
+  return `job ${key}`;
+}

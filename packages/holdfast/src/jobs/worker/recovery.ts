@@ -1,0 +1,65 @@
+/** Makes jobs due again that cannot go on by themselves: those of dead workers, and parked ones whose effect has changed. */
+import { afterCrash, attemptTag, CANNOT_EVICT, toResumed, updateJob } from '../job-rows.ts';
+import { evict, select, update } from '../store/statements.ts';
+import { BATCH_ROWS, type Tables } from '../store/tables.ts';
+import { logEnding, TAKEN_COLUMNS } from './endings.ts';
+
+const LOST_COLUMNS = TAKEN_COLUMNS.filter((name) => name !== 'input' && name !== 'checkpoint');
+const CHECK_PARKED_EVERY_MS = 30_000;
+
+/** A frozen worker may keep a row locked, so its transaction is ended first. After a failure, the next poll tries again. */
+export async function takeOver(
+  tables: Tables,
+  of: { name: readonly string[]; worker: readonly string[] },
+): Promise<void> {
+  const { namespace, host } = tables;
+  const where = { state: 'running', namespace, ...of } as const;
+  const [rows] = await tables.send([
+    select('jobs', { columns: LOST_COLUMNS, where, limit: BATCH_ROWS }),
+  ]);
+  const release = async (row: (typeof rows)[number]): Promise<void> => {
+    const [mayEvict] = await tables.send([evict(attemptTag(row))]);
+    if (!mayEvict)
+      host.log('error', `"${row.name}" "${row.id}": ${CANNOT_EVICT}`, {
+        job: row.name,
+        worker: host.holder,
+      });
+    const change = afterCrash(row);
+    const [count] = await tables.send([updateJob(tables, row, change)]);
+    const error = `${row.holder} has died, was paused, or cannot reach the database`;
+    if (count === 1) logEnding(tables, { ...row, ...change }, { kind: 'crash', error });
+  };
+  await Promise.allSettled(rows.map(release));
+}
+
+/** The process that changes an effect resumes its job too, but it may die in between. */
+export async function checkParked(tables: Tables, name: string): Promise<void> {
+  const due = {
+    state: 'parked',
+    namespace: tables.namespace,
+    name,
+    due_at: { atMost: tables.calendarNow() },
+  } as const;
+  const columns = ['key', 'effect_id', 'effect_version'] as const;
+  const [jobs] = await tables.send([
+    select('jobs', { columns, where: due, orderBy: ['due_at'], limit: BATCH_ROWS }),
+  ]);
+  if (jobs.length === 0) return;
+  const key = jobs.map(({ effect_id }) => tables.keyOf(effect_id!));
+  const [effects] = await tables.send([
+    select('effects', { columns: ['version'], where: { key } }),
+  ]);
+  const versions = new Set(effects.map(({ version }) => version));
+  for (const isSame of [false, true]) {
+    const key = jobs
+      .filter((job) => versions.has(job.effect_version!) === isSame)
+      .map((job) => job.key);
+    const set = isSame
+      ? { due_at: tables.calendarNow() + CHECK_PARKED_EVERY_MS }
+      : toResumed(tables);
+    if (key.length > 0)
+      await tables.send([
+        update('jobs', { where: { key, state: 'parked', due_at: due.due_at }, set }),
+      ]);
+  }
+}
