@@ -1,0 +1,62 @@
+/** SQLite for the suites. */
+import assert from 'node:assert/strict';
+import { rmSync } from 'node:fs';
+import { join } from 'node:path';
+import Database from 'better-sqlite3';
+import { guardSqlite } from '../../../packages/holdfast/src/database/sqlite/index.ts';
+import type { DatabaseGuard } from '../../../packages/holdfast/src/guard/index.ts';
+import type { Sale } from '../../support/orms/libraries.ts';
+import { freshDirectory } from '../../support/servers/daemon.ts';
+import { buildBetterSqlite } from '../../support/stores/better-sqlite3.ts';
+import type { OpenClient, Server } from './pair.ts';
+
+const unused = () => assert.fail('only work that awaits needs this');
+
+/** Returns a function that connects. Both drivers have all that is used here. */
+type Load = () => Promise<(path: string) => Database.Database>;
+
+const loadBetterSqlite: Load = async () => {
+  const nativeBinding = await buildBetterSqlite();
+  return (path) => new Database(path, { nativeBinding });
+};
+
+export function sqliteClient(load: Load = loadBetterSqlite): OpenClient {
+  return async (path) => {
+    const connect = await load();
+    return {
+      guard: async (options) =>
+        (await guardSqlite(() => connect(path), options)) as DatabaseGuard<Database.Database>,
+      sell: (tx, { seat, customer }) =>
+        (tx as Database.Database).prepare('insert into sales values (?, ?)').run(seat, customer),
+      async transact(work) {
+        const own = connect(path);
+        own.exec('begin immediate');
+        await work(own)
+          .then(() => own.exec('commit'))
+          .finally(() => own.close());
+      },
+      close: async () => {},
+      ...{ countSales: unused, raise: unused, sleep: unused, cut: unused, raw: unused },
+    };
+  };
+}
+
+export async function startSqliteShop(load: Load = loadBetterSqlite): Promise<Server> {
+  const directory = freshDirectory('sqlite');
+  const url = join(directory, 'shop.db');
+  const own = (await load())(url);
+  own.exec('create table sales (seat text, customer text)');
+  const select = own.prepare<[string], Sale>(
+    'select customer from sales where seat = ? order by rowid',
+  );
+  return {
+    url,
+    openDriver: sqliteClient(load),
+    readCustomers: async (seat) => select.all(seat).map(({ customer }) => customer),
+    addCounters: unused,
+    async stop() {
+      own.close();
+      rmSync(directory, { recursive: true });
+    },
+  };
+}
