@@ -10,6 +10,7 @@ export const LACKS = {
   'work that awaits': ['SQLite'],
   'ending an older holder': ['SQLite', 'an adapter'],
   'conflicts between transactions': ['SQLite', 'an adapter'],
+  jobs: ['an adapter'],
   savepoints: ['MongoDB'],
   readers: ['MySQL', 'MongoDB'],
   'joining a lock': ['MikroORM'],

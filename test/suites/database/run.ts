@@ -1,4 +1,5 @@
 /** Runs the suite of behaviour with each client of a database. The clients run side by side, because most cases wait. */
+
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { afterAll, beforeAll, describe, test } from 'vitest';
@@ -6,6 +7,7 @@ import { type Client, connect } from '../../../packages/holdfast/src/index.ts';
 import { freshDirectory } from '../../support/servers/daemon.ts';
 import { GRANT_CASES } from './cases/grants.ts';
 import { HANDLE_CASES } from './cases/handle.ts';
+import { JOB_CASES } from './cases/jobs.ts';
 import { JOIN_CASES } from './cases/joins.ts';
 import { NAME_CASES } from './cases/names.ts';
 import { NESTING_CASES } from './cases/nesting.ts';
@@ -29,6 +31,7 @@ const CASES = [
   GRANT_CASES,
   REPEAT_CASES,
   HANDLE_CASES,
+  JOB_CASES,
 ].flat();
 
 interface Process {

@@ -12,7 +12,6 @@ import {
   SOON,
   stayInside,
   waitForQueue,
-  YEARLY,
 } from '../scene.ts';
 
 export const HANDLE_CASES: Case[] = [
@@ -73,7 +72,7 @@ export const HANDLE_CASES: Case[] = [
       for (const name of [b, c]) await db.withLock(name, nothing);
       assert.deepEqual(warnings, [b]);
     },
-    async 'close ends waits and schedules, and leaves a client that was passed in open'({
+    async 'close ends waits, and leaves a client that was passed in open'({
       open,
       hf,
       other,
@@ -83,12 +82,12 @@ export const HANDLE_CASES: Case[] = [
       expectSales,
     }) {
       const db = await open({ hf });
-      await db.schedule(b, YEARLY, selling('first')).run();
+      await db.withLock(b, selling('first'));
       await using _ = await other.hf.lock(a).acquire();
       const waiting = assert.rejects(db.withLock(a, selling('late')), { code: 'closed' });
       await waitForQueue(hf, a, 1);
       await Promise.all([db.close(), waiting]);
-      await (await open({ hf })).schedule(b, YEARLY, selling('second')).run();
+      await (await open({ hf })).withLock(b, selling('second'));
       await expectSales('first', 'second');
     },
   }),

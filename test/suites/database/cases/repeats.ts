@@ -50,13 +50,20 @@ export const REPEAT_CASES: Case[] = [
       );
       assert.deepEqual([codes, runs > 2], [['done', 'done'], true]);
     },
+    async 'a conflict uses up no retry of a job'(scene) {
+      const db = await scene.open({ hf: scene.hf });
+      const { codes } = await collide(scene, (name, work) =>
+        db.job(name, (job) => job.finish(work), { retries: 0 }).run('one'),
+      );
+      assert.deepEqual(codes, ['done', 'done']);
+    },
     async 'once repeats a conflict, unless the client tracks changes'(scene) {
       const { codes, runs } = await collide(scene, scene.db.once);
       if (scene.tracksChanges) assert.deepEqual([codes[0], runs], ['conflict', 2]);
       else assert.deepEqual(codes, ['done', 'done']);
     },
   }),
-  ...cases(['work that awaits'], {
+  ...cases(['jobs', 'work that awaits'], {
     async 'once repeats a lost transaction, unless the client tracks changes'({
       db,
       client,

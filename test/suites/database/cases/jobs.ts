@@ -1,0 +1,82 @@
+/** What jobs and effects need of each client. `../../jobs/` has the cases for their behaviour. */
+import assert from 'node:assert/strict';
+import { type Case, cases, FAILURE, SOON, YEARLY } from '../scene.ts';
+
+/** Work that returns nothing, because the results of some clients are no JSON. */
+const quietly = (work: (tx: unknown) => unknown) => (tx: unknown) => {
+  const result = work(tx);
+  return Object(result).then ? Promise.resolve(result).then(() => {}) : undefined;
+};
+
+export const JOB_CASES: Case[] = [
+  ...cases(['jobs'], {
+    async 'a tick starts a job, which commits, calls and stores'({
+      open,
+      hf,
+      a,
+      b,
+      selling,
+      expectSales,
+    }) {
+      const db = await open({ hf });
+      const input = { text: `😀 '"?$1:name\\` };
+      const jobs = db.job(a, async (job, given: typeof input) => {
+        await job.commit(1, selling('page'));
+        await job.effect(a, { call: () => 1, store: quietly(selling('paid')) });
+        return await job.finish(() => given);
+      });
+      assert.equal(
+        await db.schedule(b, YEARLY, (tx) => jobs.start('one', input, { tx })).run({ extra: true }),
+        true,
+      );
+      assert.deepEqual(await jobs.run('one', input, SOON), input);
+      assert.equal((await jobs.get('one'))!.parent!.name, b);
+      await expectSales('page', 'paid');
+    },
+    async "a job is started with the application's transaction, or not at all"({ db, client, a }) {
+      const jobs = db.job(a);
+      const start = (id: string) =>
+        client.transact(async (tx) => {
+          assert.equal(await jobs.start(id, undefined, { tx }), true);
+          if (id === 'undone') throw FAILURE;
+        });
+      await assert.rejects(start('undone'), FAILURE);
+      await start('kept');
+      assert.deepEqual(
+        [await jobs.get('undone'), (await jobs.get('kept'))?.state],
+        [undefined, 'waiting'],
+      );
+    },
+  }),
+  ...cases(['jobs', 'work that awaits'], {
+    async 'an effect within work is remembered after its rollback'({ db, a }) {
+      const call = db.withLock(a, () =>
+        db.effect(a, { call: () => 1 }).then(() => Promise.reject(FAILURE)),
+      );
+      await assert.rejects(call, FAILURE);
+      assert.equal(await db.effect(a, { call: () => 2 }), 1);
+    },
+    async 'a lost commit of a job is repeated, but in a new attempt if the client tracks changes'({
+      open,
+      hf,
+      client,
+      tracksChanges,
+      a,
+      sell,
+      expectSales,
+    }) {
+      let runs = 0;
+      const work = async (tx: unknown) => {
+        await sell(tx, `run ${++runs}`);
+        if (runs === 1) await client.cut(tx, a);
+      };
+      const jobs = (await open({ hf })).job(
+        a,
+        (job) => job.commit(1, work).then(() => job.attempt),
+        { retries: 0 },
+      );
+      assert.equal(await jobs.run('one'), tracksChanges ? 2 : 1);
+      await expectSales('run 2');
+    },
+  }),
+];

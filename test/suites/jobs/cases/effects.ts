@@ -1,0 +1,210 @@
+/** Effects: one call for all callers, and no answer lost. */
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { EffectCall } from '../../../../packages/holdfast/src/guard/index.ts';
+import { HoldfastError } from '../../../../packages/holdfast/src/index.ts';
+import { remove } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
+import { fails, nothing } from '../../database/scene.ts';
+import { ANSWER, type Case, fail, INTENT, range, Stop } from '../scene.ts';
+
+/** These cases wait for the deadline of a call. `prove effects` has their twins with the default. */
+const BRIEF = { timeLimit: '2s' } as const;
+
+export const EFFECT_CASES: Case[] = [
+  ...cases([], {
+    async 'an effect calls once for all callers, and keeps its answer if store fails'({
+      db,
+      open,
+      writing,
+      expectRows,
+    }) {
+      let calls = 0;
+      const options = { call: () => sleep(100, ++calls), idempotentFor: '23h' } as const;
+      const other = await open();
+      await Promise.all(
+        [db, other.db, db].map((one) =>
+          assert.rejects(one.effect('a', { ...options, store: fail }), /bad line/),
+        ),
+      );
+      const results = [
+        db.effect('a', { ...options, store: writing('paid') }),
+        other.db.effect('a', { ...options, store: writing('paid', other) }),
+      ];
+      assert.deepEqual([await Promise.all(results), calls], [['paid', 'paid'], 1]);
+      await expectRows('paid');
+    },
+    async 'a second request cannot store the answer of the first under another input'({ db }) {
+      const [stop, hangUp] = [new Stop(), new AbortController()];
+      const pay = (input: number, signal?: AbortSignal) =>
+        db.effect('a', {
+          input,
+          signal,
+          call: (call) => stop.wait().then(() => call.input),
+          store: (_, charged, asked) => [charged, asked],
+        });
+      const first = fails(pay(5, hangUp.signal), 'cancelled', 'unknown');
+      await stop.reached;
+      hangUp.abort();
+      await first;
+      stop.release();
+      await fails(pay(500), 'input-differs');
+      assert.deepEqual(await pay(5), [5, 5]);
+    },
+    async 'with idempotentFor, an error is repeated at once with the same key, three times at most'({
+      db,
+    }) {
+      const keys: string[] = [];
+      const options = {
+        idempotentFor: '23h',
+        timeLimit: '1h',
+        call: ({ key }: EffectCall) => keys.push(key) > 4 || fail(),
+      } as const;
+      await fails(db.effect('a', options), 'in-doubt', 'unknown');
+      assert.equal(keys.length, 3);
+      assert.deepEqual([await db.effect('a', options), new Set(keys).size], [true, 1]);
+    },
+    async 'a call is not repeated once the provider may have forgotten its key'({ db }) {
+      let calls = 0;
+      const call = () => sleep(50, ++calls).then(fail);
+      await fails(db.effect('a', { call, idempotentFor: 30_010 }), 'in-doubt', 'unknown');
+      assert.equal(calls, 1);
+    },
+    async 'an equal late answer is discarded with idempotentFor, and needs a person without'({
+      db,
+      open,
+    }) {
+      const [slow, stop] = [await open(), new Stop()];
+      const modes = {
+        keyed: { idempotentFor: '23h' },
+        plain: { recover: () => 'call-again' as const },
+      } as const;
+      await Promise.all(
+        Object.entries(modes).map(([id, mode]) => {
+          let calls = 0;
+          return slow.db.effect(id, {
+            ...BRIEF,
+            ...mode,
+            call: () => (calls++ > 0 ? 'paid' : stop.wait().then(() => 'paid')),
+          });
+        }),
+      );
+      stop.release();
+      await sleep(1);
+      await slow.db.close({ drain: '30s' });
+      const { items } = await db.effects.list();
+      assert.deepEqual(
+        items.map(({ id, state, needsPerson }) => [id, state, needsPerson]),
+        [['plain', 'late-answer', true]],
+      );
+      await db.effects.resolve('plain', 'acknowledge', { version: items[0]!.version });
+      assert.deepEqual(
+        [(await db.effects.list()).items, (await db.effects.get('plain'))!.answers],
+        [[], ['paid']],
+      );
+    },
+    async 'recover gets the input at the deadline, and may find the answer'({ db }) {
+      const recover = ({ input, firstCalledAt }: EffectCall<number>) => ({
+        answer: [input, Date.now() - Number(firstCalledAt) > 1_900],
+      });
+      assert.deepEqual(
+        await db.effect<unknown, unknown, number>('a', { ...BRIEF, input: 5, call: fail, recover }),
+        [5, true],
+      );
+    },
+    async 'a call without effect leaves no doubt, and erases no earlier one'({ db, untilEffect }) {
+      await assert.rejects(db.effect('a', { call: fail, hadNoEffect: () => true }), /bad line/);
+      await fails(db.effect('a', { call: fail }), 'in-doubt', 'unknown');
+      await assert.rejects(
+        db.effect('a', { call: fail, hadNoEffect: () => true, idempotentFor: '23h' }),
+        /bad line/,
+      );
+      assert.equal((await untilEffect('a', 'in-doubt')).calls, 1);
+    },
+    async 'an answer that is not JSON leads to no second call'({ db }) {
+      let calls = 0;
+      const options = { call: () => BigInt(++calls), idempotentFor: '23h' } as const;
+      await assert.rejects(db.effect('a', options), {
+        code: 'invalid-argument',
+        outcome: 'unknown',
+        answer: 1n,
+      });
+      await fails(db.effect('a', options), 'in-doubt', 'unknown');
+      assert.equal(calls, 1);
+    },
+    async 'a lost confirmation of the intent or the answer changes nothing'({ db, own }) {
+      for (const [id, pattern] of Object.entries({ INTENT, ANSWER })) {
+        let calls = 0;
+        const lost = own.loseAnswer(pattern);
+        assert.equal(await db.effect(id, { call: () => ++calls, wait: '20s' }), 1);
+        await lost;
+      }
+      assert.deepEqual((await db.effects.list()).items, []);
+    },
+    async 'a caller that is paused after its intent does not call after its successor'({
+      db,
+      open,
+    }) {
+      const [paused, stop] = [await open(), new Stop()];
+      let calls = 0;
+      const options = { ...BRIEF, call: () => ++calls, recover: () => 'call-again' as const };
+      void paused.once(INTENT, (send) => send().finally(stop.wait));
+      const late = paused.db.effect('a', options);
+      await stop.reached;
+      await db.effect('a', options);
+      stop.release();
+      assert.deepEqual([await late, calls], [1, 1]);
+    },
+    async 'an answer is saved after any error of the database'({ db, own }) {
+      void own.once(ANSWER, () =>
+        Promise.reject(new HoldfastError('permission-denied', 'for a moment')),
+      );
+      assert.equal(await db.effect('a', { call: () => 1 }), 1);
+    },
+    async 'an answer outlives a database that loses it'({ db, own }) {
+      let calls = 0;
+      const forget = remove('effects', { where: { key: own.tables.keyOf('a') } });
+      void own.once(ANSWER, (send) => send().finally(() => own.tables.run([forget], {})));
+      assert.equal(await db.effect('a', { call: () => ++calls, store: (_, answer) => answer }), 1);
+    },
+    async 'in a batch, answers do not queue behind intents'({ db }) {
+      let [unsaved, most] = [0, 0];
+      const call = (): void => {
+        most = Math.max(most, ++unsaved);
+      };
+      await Promise.all(range(150).map((id) => db.effect(id, { call }).then(() => unsaved--)));
+      assert.ok(most < 50, `${most} calls had no saved answer at once`);
+    },
+  }),
+  ...cases(['work that awaits'], {
+    async 'effects within transactions that fill the pool save their answers'({ open }) {
+      for (const poolSize of [1, 2, 4]) {
+        const { db } = await open({ poolSize });
+        const ids = range(6).map((id) => `${poolSize}/${id}`);
+        assert.deepEqual(
+          await Promise.all(ids.map((id) => db.once(id, () => db.effect(id, { call: () => id })))),
+          ids,
+        );
+      }
+    },
+    async 'an effect that could not store where it is called fails before its call'({
+      db,
+      open,
+      locks,
+    }) {
+      const options = { call: fail, store: nothing };
+      await fails(
+        db.once('a', async () => await db.effect('a', options)),
+        'invalid-argument',
+      );
+      const locking = (await open({ locks })).db;
+      await fails(
+        locking.client
+          .lock('seat')
+          .run(async () => await locking.effect('a', { ...options, lock: 'seat' })),
+        'deadlock',
+      );
+      assert.equal(await db.effects.get('a'), undefined);
+    },
+  }),
+];

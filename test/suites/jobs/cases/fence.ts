@@ -1,0 +1,176 @@
+/** The row of a job is its fence: only the present attempt commits, and each page once. */
+import assert from 'node:assert/strict';
+import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
+import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
+import { fails, nothing } from '../../database/scene.ts';
+import { type Case, hang, JOB, range, Stop, until } from '../scene.ts';
+
+const COMMIT = /; commit\0|commit and no chain|commitTransaction/;
+
+export const FENCE_CASES: Case[] = [
+  ...cases([], {
+    async 'a frozen attempt commits nothing, even if a restore gives its number to the next'({
+      db,
+      open,
+      writing,
+      expectRows,
+      changeRow,
+    }) {
+      const [frozen, stale, next] = [await open(), new Stop(), new Stop()];
+      const refusal = deferred<unknown>();
+      const work = (job: Job<unknown>) =>
+        stale
+          .wait()
+          .then(() =>
+            refusal.resolve(fails(job.commit(1, writing('stale', frozen)), 'cancelled', 'unknown')),
+          )
+          .then(hang);
+      await frozen.db.job(JOB, work).start('a');
+      await stale.reached;
+      frozen.freeze();
+      await changeRow('a', { state: 'waiting', attempts: 0, attempt_id: null });
+      const run = db
+        .job(JOB, (job) => next.wait().then(() => job.commit(1, writing('next'))))
+        .run('a');
+      await next.reached;
+      stale.release();
+      await refusal.promise;
+      next.release();
+      await run;
+      await expectRows('next');
+    },
+    async 'a job repeats a page whose commit the database has lost'({ db, changeRow }) {
+      const pages: string[] = [];
+      const jobs = db.job(
+        JOB,
+        async (job) => {
+          for (let page = job.checkpoint ?? 0; page < 3; page++) {
+            await job.commit(page + 1, () => pages.push(`${job.id}${page}`));
+            const isLost = job.attempt === 1 && page === (job.id === 'middle' ? 1 : 2);
+            if (isLost) await changeRow(job.id, { commits: page, checkpoint: String(page) });
+          }
+        },
+        { retries: 0 },
+      );
+      await jobs.run('middle');
+      await jobs.run('last');
+      assert.equal(pages.join(' '), 'middle0 middle1 middle1 middle2 last0 last1 last2 last2');
+    },
+    async 'finish ends the job in its commit'({ db, writing, expectRows, untilJob }) {
+      await db.job(JOB, (job) => job.finish(writing('billed')).then(hang)).start('a');
+      assert.equal((await untilJob('a', 'done')).result, 'billed');
+      await expectRows('billed');
+    },
+    async 'a commit that is not awaited fails its job'({ db }) {
+      const jobs = db.job(JOB, (job) => void job.commit(1).catch(nothing));
+      await assert.rejects(jobs.run('a'), /still running/);
+    },
+    async 'a cancelled job saves the answer of its call, and stores it only after a retry'({
+      db,
+      writing,
+      expectRows,
+      untilEffect,
+    }) {
+      let calls = 0;
+      const call = () => db.jobs.cancel(JOB, 'a').then(() => ++calls);
+      const jobs = db.job(JOB, (job) => job.effect('charge', { call, store: writing('shipped') }));
+      await fails(jobs.run('a'), 'cancelled', 'unknown');
+      assert.equal((await untilEffect('charge', 'answered')).needsPerson, true);
+      await expectRows();
+      await db.jobs.retry(JOB, 'a');
+      assert.deepEqual([await jobs.run('a'), calls], ['shipped', 1]);
+    },
+    async 'a cancelled job begins no call, and leaves no doubt'({ db }) {
+      let calls = 0;
+      const jobs = db.job(JOB, (job) =>
+        db.jobs.cancel(JOB, 'a').then(() => job.effect('charge', { call: () => ++calls })),
+      );
+      await fails(jobs.run('a'), 'cancelled', 'unknown');
+      assert.deepEqual([await db.effect('charge', { call: () => 'first' }), calls], ['first', 0]);
+    },
+    async 'the effects of one job run side by side'({ db, writing }) {
+      const jobs = db.job(JOB, (job) =>
+        Promise.all(range(6).map((id) => job.effect(id, { call: nothing, store: writing(id) }))),
+      );
+      assert.deepEqual([await jobs.run('a'), (await jobs.get('a'))!.attempts], [range(6), 1]);
+    },
+    async 'a restart and a time limit free the slot of an attempt that hangs'({ db, untilJob }) {
+      const signals: AbortSignal[] = [];
+      const work = (job: Job<unknown>) => job.attempt === 1 && signals.push(job.signal) && hang();
+      await db.job('limited', work, { concurrency: 1, timeLimit: '200ms' }).run('a');
+      await db.job(JOB, work, { concurrency: 1, stalledAfter: 0 }).start('a');
+      await until('the attempt', () => signals.length === 2);
+      await db.jobs.retry(JOB, 'a');
+      assert.equal((await untilJob('a', 'running')).isStalled, true);
+      await db.jobs.restart(JOB, 'a');
+      await untilJob('a', 'done');
+      assert.deepEqual(
+        signals.map(({ reason }) => reason.code),
+        ['deadline-exceeded', 'cancelled'],
+      );
+    },
+  }),
+  ...cases(['ending an older holder'], {
+    async 'a takeover ends the open commit of a frozen worker'({
+      db,
+      open,
+      writing,
+      expectRows,
+      loseWorker,
+    }) {
+      // Without this long idle limit, the database would end the transaction by itself.
+      const [frozen, stop] = [await open({ idleTimeout: '10m' }), new Stop()];
+      await frozen.db
+        .job(JOB, async (job) => {
+          await job.commit(1, writing('first', frozen));
+          await job.commit(2, (tx) =>
+            Promise.resolve(writing('stale', frozen)(tx)).then(stop.wait),
+          );
+        })
+        .start('a');
+      await stop.reached;
+      await loseWorker(frozen, 'a');
+      await db
+        .job(JOB, (job) => job.commit(2, writing(`after ${job.checkpoint}`)), { worker: false })
+        .run('a', undefined, { wait: '40s' });
+      await expectRows('first', 'after 1');
+    },
+    async 'cancel ends the hung commit of a live worker'({ db, open, writing, expectRows }) {
+      const [worker, stop] = [await open(), new Stop()];
+      const work = (tx: unknown) => Promise.resolve(writing('hung', worker)(tx)).then(stop.wait);
+      const run = fails(
+        worker.db.job(JOB, (job) => job.commit(1, work)).run('a'),
+        'cancelled',
+        'unknown',
+      );
+      await stop.reached;
+      await db.jobs.cancel(JOB, 'a', { wait: '30s' });
+      stop.release();
+      await run;
+      await expectRows();
+    },
+    async 'a commit whose answer is lost is neither repeated nor reported as failed'({
+      openBehindProxy,
+      writing,
+      expectRows,
+    }) {
+      const { replica, proxy } = await openBehindProxy();
+      const losing = (text: string) => async (tx: unknown) => {
+        await writing(text, replica)(tx);
+        proxy.loseAnswers(COMMIT, 1);
+        return text;
+      };
+      assert.equal(await replica.db.once('a', losing('once')), 'once');
+      const jobs = replica.db.job(JOB, async (job) => {
+        await job.commit(1, losing('page'));
+        await job.effect('a', { call: nothing, store: losing('store') });
+        return await job.finish(losing('end'));
+      });
+      assert.deepEqual(
+        [await jobs.run('a'), (await jobs.get('a'))!.attempts, proxy.lostAnswers],
+        ['end', 1, 4],
+      );
+      await expectRows('once', 'page', 'store', 'end');
+    },
+  }),
+];

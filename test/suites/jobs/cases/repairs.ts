@@ -1,0 +1,189 @@
+/** What operators see, and that each of their actions is safe. */
+import assert from 'node:assert/strict';
+import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
+import { fails, nothing } from '../../database/scene.ts';
+import { type Case, cases, fail, JOB, jobsFor, range, Stop, until } from '../scene.ts';
+
+export const REPAIR_CASES: Case[] = cases([], {
+  async 'a doubt parks its job alone, and each permission allows one more call'({
+    db,
+    decide,
+    untilJob,
+    untilEffect,
+  }) {
+    let calls = 0;
+    const jobs = db.job(
+      JOB,
+      (job) => job.effect(job.id, { call: () => job.id === 'good' || (++calls && fail()) }),
+      { concurrency: 1 },
+    );
+    await Promise.all([fails(jobs.run('bad'), 'in-doubt', 'unknown'), jobs.run('good')]);
+    await db.jobs.retry(JOB, 'bad');
+    assert.deepEqual([(await untilJob('bad', 'parked')).effect, calls], ['bad', 1]);
+    const { version, needsPerson, mayStillCall } = await untilEffect('bad', 'in-doubt');
+    assert.deepEqual([needsPerson, mayStillCall], [true, false]);
+    await db.effects.resolve('bad', 'call-again', { version });
+    await untilJob('bad', 'parked');
+    await fails(db.effects.resolve('bad', 'call-again', { version }), 'conflict');
+    await decide('bad', { answer: 'found' });
+    assert.deepEqual([await jobs.run('bad'), calls], ['found', 2]);
+  },
+  async 'a late answer makes its parked job go on'({
+    db,
+    writing,
+    expectRows,
+    untilJob,
+    untilEffect,
+  }) {
+    const stop = new Stop();
+    await db
+      .job(JOB, (job) =>
+        job.effect('a', { call: stop.wait, store: writing('paid'), timeLimit: '2s' }),
+      )
+      .start('a');
+    await untilJob('a', 'parked');
+    assert.equal((await untilEffect('a', 'in-doubt')).mayStillCall, true);
+    stop.release();
+    await untilJob('a', 'done');
+    await expectRows('paid');
+  },
+  async 'a parked job goes on although the process that has decided its effect died at once'({
+    own,
+    open,
+    decide,
+    changeRow,
+    untilJob,
+  }) {
+    await (await open()).db.job(JOB, (job) => job.effect('a', { call: fail })).start('a');
+    await untilJob('a', 'parked');
+    own.refuse(/"effect_id":"a"/);
+    await decide('a', { answer: 1 });
+    await changeRow('a', { due_at: 0 });
+    await untilJob('a', 'done');
+  },
+  async 'with idempotentFor, a job uses its retries before it is parked'({ db }) {
+    const jobs = db.job(JOB, (job) =>
+      job.effect('a', { call: () => job.attempt > 1 || fail(), idempotentFor: '23h' }),
+    );
+    assert.equal(await jobs.run('a'), true);
+  },
+  async 'abandon cancels the job, and can be undone'({ db, decide, untilJob }) {
+    await db
+      .job(JOB, (job) => job.effect('a', { call: () => job.attempt > 1 || fail() }))
+      .start('a');
+    await untilJob('a', 'parked');
+    await decide('a', 'abandon');
+    await untilJob('a', 'cancelled');
+    await fails(decide('a', 'call-again'), 'conflict');
+    await decide('a', 'reopen');
+    await untilJob('a', 'parked');
+    await decide('a', 'call-again');
+    await untilJob('a', 'done');
+  },
+  async 'abandon erases no answer, whether that comes before or after it'({
+    db,
+    decide,
+    untilEffect,
+  }) {
+    const stop = new Stop();
+    const pay = (id: string) =>
+      db.effect(id, {
+        call: () => stop.wait().then(() => 'paid'),
+        store: (_, answer) => answer,
+        timeLimit: '2s',
+      });
+    await Promise.all(['before', 'after'].map((id) => fails(pay(id), 'in-doubt', 'unknown')));
+    const { version } = await untilEffect('before', 'in-doubt');
+    await decide('after', 'abandon');
+    stop.release();
+    assert.equal((await untilEffect('after', 'late-answer')).needsPerson, true);
+    await untilEffect('before', 'answered');
+    await fails(db.effects.resolve('before', 'abandon', { version }), 'conflict');
+    await decide('before', 'abandon');
+    for (const id of ['before', 'after']) {
+      await fails(pay(id), 'cancelled', 'unknown');
+      assert.deepEqual((await db.effects.get(id))!.answers, ['paid']);
+      await decide(id, 'reopen');
+      assert.equal(await pay(id), 'paid');
+    }
+  },
+  async 'finished rows are swept, but not a failed job or the effects that it has used'({ open }) {
+    const { db, tables } = await open({ rememberFor: '1s' });
+    let calls = 0;
+    const work = (job: Job<unknown>) =>
+      job
+        .effect(job.id, { call: () => ++calls })
+        .then(() => job.id === 'done' || job.attempt > 1 || fail());
+    const jobs = db.job(JOB, work, { retries: 0 });
+    await fails(jobs.run('failed'), 'job-failed', 'unknown');
+    await Promise.all([jobs.run('done'), db.once('done', nothing)]);
+    const rows = [
+      ['jobs', tables.keyOfJob(JOB, 'done')],
+      ['effects', tables.keyOf('done')],
+      ['once', tables.keyOf('done')],
+    ] as const;
+    for (const [table, key] of rows)
+      await until(`the sweep of ${table}`, async () => !(await tables.read(table, key, {})));
+    await db.jobs.retry(JOB, 'failed');
+    await jobs.run('failed');
+    assert.equal(calls, 2);
+  },
+  async 'the failed jobs of a parent or a name are retried or cancelled at once'({ db, untilJob }) {
+    const jobs = db.job(JOB, (job) => job.attempt > 1 || fail(), { retries: 0 });
+    const parent = { name: 'billing', id: 'may' };
+    await db
+      .job(parent.name, (job) => job.finish((tx) => jobs.startMany(jobsFor(['a', 'b']), { tx })))
+      .run(parent.id);
+    await jobs.start('c');
+    for (const id of ['a', 'b', 'c']) await untilJob(id, 'failed');
+    assert.deepEqual(
+      (await db.jobs.list({ parent })).items.map((job) => job.parent),
+      [parent, parent],
+    );
+    assert.equal(await db.jobs.retryFailed({ parent }), 2);
+    assert.equal(await db.jobs.cancelFailed({ name: JOB }), 1);
+    await db.jobs.retry(JOB, 'c');
+    for (const id of ['a', 'b', 'c']) await untilJob(id, 'done');
+    for (const action of [db.jobs.retry, db.jobs.restart, db.jobs.cancel]) {
+      await fails(action(JOB, 'a'), 'conflict');
+      await fails(action(JOB, 'unknown'), 'not-found');
+    }
+  },
+  async 'pages list each job once, those that need a person first'({ db, changeRow }) {
+    await db.job(JOB).startMany(jobsFor(range(1_100)));
+    await changeRow('1099', { state: 'failed' });
+    await changeRow('0000', { state: 'done' });
+    const ids: string[] = [];
+    let after: string | undefined;
+    do {
+      const page = await db.jobs.list({ after, limit: 366 });
+      ids.push(...page.items.map(({ id }) => id));
+      after = page.next;
+    } while (after);
+    assert.deepEqual(ids, ['1099', ...range(1_099).slice(1), '0000']);
+    await fails(db.jobs.list({ after: 'nonsense' }), 'invalid-argument');
+  },
+  async 'lists and logs show no inputs, answers or parameters of queries'({ db, own }) {
+    const error = Object.assign(new Error("insert into users values ('secret')"), {
+      sql: '…',
+      code: '23505',
+    });
+    const store = (): never => {
+      throw error;
+    };
+    const jobs = db.job(
+      JOB,
+      (job, input: string) => job.effect('a', { input, call: () => 'secret', store }),
+      { retries: 0 },
+    );
+    await fails(jobs.run('a', 'secret'), 'job-failed', 'unknown');
+    const shown = JSON.stringify([
+      await db.jobs.list(),
+      await db.effects.list(),
+      await db.jobs.overview(),
+      own.logs,
+    ]);
+    assert.deepEqual([shown.includes('23505'), shown.includes('secret')], [true, false]);
+    assert.match((await jobs.get('a'))!.errorDetail!, /secret/);
+  },
+});

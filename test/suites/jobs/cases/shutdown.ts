@@ -1,0 +1,108 @@
+/** A deployment hands jobs over, and needs no person. */
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
+import { connect } from '../../../../packages/holdfast/src/index.ts';
+import { fails, type Guard, nothing } from '../../database/scene.ts';
+import type { Replica } from '../replica.ts';
+import { type Case, cases, fail, hang, JOB, jobsFor, Stop, until } from '../scene.ts';
+
+export const SHUTDOWN_CASES: Case[] = cases([], {
+  async 'at a drain, a job hands over after its next commit, and no other job begins'({
+    db,
+    open,
+    writing,
+    expectRows,
+  }) {
+    const [old, stop] = [await open(), new Stop()];
+    const importing = (name: string, replica?: Replica) => async (job: Job<unknown>) => {
+      await stop.wait();
+      for (let page = job.checkpoint ?? 0; page < 2; page++)
+        await job.commit(page + 1, writing(`${name} ${page}`, replica));
+    };
+    await old.db
+      .job(JOB, importing('old', old), { retries: 0, concurrency: 1 })
+      .startMany(jobsFor(['a', 'b']));
+    await stop.reached;
+    const closing = old.db.close({ drain: '1h' });
+    stop.release();
+    await closing;
+    assert.equal((await db.jobs.get(JOB, 'b'))!.attempts, 0);
+    await db.job(JOB, importing('new'), { worker: false }).run('a');
+    await expectRows('old 0', 'new 1');
+  },
+  async 'a pending run settles only after the running call has saved its answer, and no later call begins'({
+    db,
+    open,
+    locks,
+    namespace,
+  }) {
+    await using hf = await connect(locks, { namespace });
+    const ways = {
+      close: (old: Guard) => old.close(),
+      drain: (old: Guard) => old.close({ drain: '1h' }),
+      client: () => hf.close({ drain: '1h' }),
+    };
+    for (const [way, close] of Object.entries(ways)) {
+      const [old, stop] = [await open(way === 'client' ? { hf } : {}), new Stop()];
+      const calls: string[] = [];
+      // The work swallows errors, as a loop over customers may.
+      const work = async (job: Job<unknown>) => {
+        for (const id of ['first', 'second'])
+          await job
+            .effect(`${way}/${id}`, { call: () => stop.wait().then(() => calls.push(id)) })
+            .catch(nothing);
+      };
+      const run = fails(old.db.job(way, work, { retries: 0 }).run('a'), 'closed', 'unknown');
+      await stop.reached;
+      const closing = close(old.db);
+      void sleep(300).then(stop.release);
+      await run;
+      assert.deepEqual([calls, (await db.effects.get(`${way}/first`))!.state], [['first'], 'done']);
+      await closing;
+      await db.job(way, work).run('a');
+      assert.deepEqual(calls, ['first', 'second']);
+    }
+  },
+  async 'close hands over work that hangs or returns early, without counting it'({ db, open }) {
+    const old = await open();
+    let begun = 0;
+    const work = (job: Job<unknown>) =>
+      ++begun && (job.id === 'hangs' ? hang() : once(job.signal, 'abort').then(nothing));
+    await old.db.job(JOB, work, { retries: 0 }).startMany(jobsFor(['hangs', 'returns']));
+    await until('both attempts', () => begun === 2);
+    await old.db.close();
+    const { items } = await db.jobs.list();
+    assert.deepEqual(
+      items.map(({ state, crashes }) => `${state} ${crashes}`),
+      ['waiting 0', 'waiting 0'],
+    );
+    assert.equal((await db.jobs.overview()).names[0]!.workers, 0);
+    await fails(old.db.effect('a', { call: fail }), 'closed');
+    assert.throws(() => old.db.job('late', nothing), { code: 'closed' });
+  },
+  async 'a job with atMostOnce works until the drain ends, and has failed after that'({
+    open,
+    untilJob,
+  }) {
+    const [old, stop] = [await open(), new Stop()];
+    let begun = 0;
+    const jobs = old.db.job(
+      JOB,
+      async (job) => {
+        begun++;
+        await (job.id === 'hangs' ? hang() : stop.wait());
+        await job.commit(1);
+        await job.effect('a', { call: nothing });
+      },
+      { atMostOnce: true },
+    );
+    await jobs.startMany(jobsFor(['hangs', 'ends']));
+    await until('both attempts', () => begun === 2);
+    const draining = old.db.close({ drain: '1h' });
+    stop.release();
+    await untilJob('ends', 'done');
+    await Promise.all([old.db.close(), draining, untilJob('hangs', 'failed')]);
+  },
+});

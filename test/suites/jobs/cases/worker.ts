@@ -1,0 +1,171 @@
+/** The worker: its slots, its lease, and how it counts errors, crashes and outages. */
+import assert from 'node:assert/strict';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
+import { fails, nothing } from '../../database/scene.ts';
+import { type Case, fail, hang, JOB, jobsFor, range, Stop, TAKE, until } from '../scene.ts';
+
+/** These cases wait for several TTLs. `prove jobs` has their twins with the default. */
+const SHORT = { ttl: 4_000 } as const;
+
+export const WORKER_CASES: Case[] = [
+  ...cases([], {
+    async 'an outage ends the attempts, and counts against no job'({ open, untilJob }) {
+      const [first, second] = [await open(SHORT), await open(SHORT)];
+      const signals: AbortSignal[] = [];
+      const work = (job: Job<unknown>) => job.attempt === 1 && signals.push(job.signal) && hang();
+      await first.db.job(JOB, work, { retries: 0 }).start('a');
+      await until('the attempt', () => signals.length === 1);
+      second.db.job(JOB, work, { retries: 0 });
+      const [healFirst, healSecond] = [first.refuse(), second.refuse()];
+      await sleep(SHORT.ttl * 1.25);
+      assert.equal(signals[0]!.reason?.code, 'session-lost');
+      // The other worker is back first, and finds the lease expired.
+      healSecond();
+      for (const _ of range(2)) await second.once(/"groupBy":\["worker"\]/, (send) => send());
+      healFirst();
+      assert.equal((await untilJob('a', 'done')).crashes, 0);
+    },
+    async 'a job that kills its workers fails alone, and keeps its last error'({
+      db,
+      open,
+      loseWorker,
+      untilJob,
+    }) {
+      await db.job(JOB).startMany(jobsFor(['a', 'poison', 'z']));
+      for (let crashes = 0; crashes < 5; crashes++) {
+        const [replica, stop] = [await open({ poolSize: 2 }), new Stop()];
+        let isDead = false;
+        replica.db.job(
+          JOB,
+          async (job) => {
+            if (job.id !== 'poison')
+              return await (crashes < 2 ? hang() : sleep(300).then(() => isDead && hang()));
+            if (job.attempt === 1) fail();
+            isDead = true;
+            return await stop.wait();
+          },
+          { backOff: 0 },
+        );
+        await stop.reached;
+        await loseWorker(replica, 'poison');
+      }
+      db.job(JOB, nothing);
+      const { error, crashes } = await untilJob('poison', 'failed');
+      assert.deepEqual([error, crashes], ['Error: bad line', 5]);
+      for (const id of ['a', 'z']) await untilJob(id, 'done');
+    },
+    async 'a crash uses up no retry, but atMostOnce forbids a second attempt'({
+      db,
+      open,
+      loseWorker,
+      untilJob,
+    }) {
+      for (const [id, options] of Object.entries({
+        plain: { retries: 0 },
+        once: { atMostOnce: true },
+      })) {
+        const [replica, stop] = [await open(), new Stop()];
+        replica.db
+          .job(JOB, stop.wait, { ...options, concurrency: 1, worker: false })
+          .run(id)
+          .catch(nothing);
+        await stop.reached;
+        await loseWorker(replica, id);
+      }
+      db.job(JOB, nothing, { retries: 0 });
+      await untilJob('plain', 'done');
+      await untilJob('once', 'failed');
+      assert.equal(await db.jobs.retryFailed({ name: JOB }), 0);
+      await fails(db.jobs.retry(JOB, 'once'), 'conflict');
+      await db.jobs.retry(JOB, 'once', { again: true });
+      await untilJob('once', 'done');
+    },
+    async 'each failed attempt is logged, and progress renews the retries'({ db, own }) {
+      const jobs = db.job(JOB, (job) => job.commit(Math.min(job.attempt, 3)).then(fail), {
+        retries: 1,
+        backOff: 10,
+      });
+      await fails(jobs.run('a'), 'job-failed', 'unknown');
+      const logged = own.logs
+        .filter((text) => text.includes('bad line'))
+        .map((text) => text.split(' ')[1]);
+      assert.deepEqual(logged, ['1', '2', '3', '4']);
+    },
+    async 'a worker runs the jobs whose taking was not confirmed'({ db, own, untilJob }) {
+      await db.job(JOB).start('a');
+      const lost = own.loseAnswer(TAKE);
+      db.job(JOB, nothing, { atMostOnce: true });
+      await Promise.all([lost, untilJob('a', 'done')]);
+    },
+    async 'a live worker gives up a row for which it has no attempt'({ db, changeRow, untilJob }) {
+      await db.job(JOB, nothing).run('a');
+      await changeRow('a', { state: 'running' });
+      assert.equal((await untilJob('a', 'done')).attempts, 2);
+    },
+    async 'three workers run each job once, and keep to their concurrency'({ db, open }) {
+      const ran: string[] = [];
+      let most = 0;
+      await db.job(JOB).startMany(jobsFor(range(90)));
+      for (const { db } of [await open(), await open(), await open()]) {
+        let running = 0;
+        db.job(
+          JOB,
+          async (job) => {
+            most = Math.max(most, ++running);
+            await sleep(20);
+            ran.push(job.id);
+            running--;
+          },
+          { concurrency: 3 },
+        );
+      }
+      await until('all jobs', () => ran.length >= 90);
+      assert.deepEqual([ran.sort(), most], [range(90), 3]);
+    },
+    async 'a long backlog of one name hides no other'({ db, open, untilJob }) {
+      await db.job('a backlog').startMany(jobsFor(range(200)));
+      await db.job(JOB).start('a');
+      const worker = await open();
+      worker.db.job('a backlog', hang);
+      worker.db.job(JOB, nothing);
+      await untilJob('a', 'done');
+    },
+    async 'a process whose clock is wrong uses that of the database'({ db, open, untilJob }) {
+      const [ahead, behind] = [
+        await open({ skewMs: 3_600_000 }),
+        await open({ skewMs: -3_600_000 }),
+      ];
+      await ahead.db.job(JOB).start('a');
+      behind.db.job(JOB, (job) =>
+        job.effect('a', { call: async () => (await db.effects.get('a'))!.state }),
+      );
+      assert.equal((await untilJob('a', 'done')).result, 'calling');
+    },
+    async 'an idle guard without jobs sends nothing'({ db, own }) {
+      await db.job(JOB, nothing, { worker: false }).run('a');
+      const sent: string[] = [];
+      own.intercept = (text, send) => {
+        sent.push(text);
+        return send();
+      };
+      await sleep(4_000);
+      // The call itself may have started a sweep.
+      assert.deepEqual(
+        sent.filter((text) => !text.includes('"expires_at":{"atMost"')),
+        [],
+      );
+    },
+  }),
+  ...cases(['work that awaits'], {
+    async "a worker keeps its jobs while the application's transactions fill the pool"({ open }) {
+      const { db, client } = await open({ ...SHORT, poolSize: 2 });
+      const occupy = () => client.transact(() => sleep(SHORT.ttl * 1.5));
+      const jobs = db.job(
+        JOB,
+        (job) => job.attempt === 1 && Promise.all([occupy(), occupy()]).then(() => 'kept'),
+      );
+      assert.equal(await jobs.run('a'), 'kept');
+    },
+  }),
+];

@@ -1,0 +1,8 @@
+import { describe } from 'vitest';
+import { hasPostgres } from '../../support/postgres-engine.ts';
+import { startPostgresShop } from '../database/sql.ts';
+import { runSuite } from './run.ts';
+
+describe.skipIf(!hasPostgres)('jobs on PostgreSQL', () =>
+  runSuite('PostgreSQL', startPostgresShop),
+);

@@ -1,0 +1,120 @@
+/** A guard with its own pool, which stands for one process. A case can freeze it, and intercept its statements. */
+import { vi } from 'vitest';
+import type { Clock } from '../../../packages/holdfast/src/base/clock.ts';
+import { realClock } from '../../../packages/holdfast/src/base/node/system.ts';
+import type { DatabaseGuardOptions } from '../../../packages/holdfast/src/guard/index.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/index.ts';
+import type { Statement } from '../../../packages/holdfast/src/jobs/store/statements.ts';
+import { Tables } from '../../../packages/holdfast/src/jobs/store/tables.ts';
+import type { DatabaseClient } from '../database/pair.ts';
+import type { Guard } from '../database/scene.ts';
+
+/** Sees each list of statements outside a transaction, as JSON, and decides what becomes of it. */
+type Interceptor = (text: string, send: () => Promise<unknown>) => Promise<unknown>;
+
+const replicas = new WeakMap<Clock, Replica>();
+
+export function outage(): HoldfastError {
+  return new HoldfastError('unavailable', 'the connection was lost', { outcome: 'unknown' });
+}
+
+/** Returns the function that undoes this. */
+export function interceptStatements(): () => void {
+  const { send } = Tables.prototype;
+  const spy = vi.spyOn(Tables.prototype, 'send').mockImplementation(function (
+    this: Tables,
+    statements: readonly Statement[],
+    options,
+  ) {
+    const replica = replicas.get(this.host.clock)!;
+    replica.tables = this;
+    return replica.intercept(JSON.stringify(statements), () =>
+      send.call(this, statements, options),
+    ) as never;
+  });
+  return () => spy.mockRestore();
+}
+
+export class Replica implements Clock {
+  readonly client: DatabaseClient;
+  readonly logs: string[] = [];
+  db!: Guard;
+  tables!: Tables;
+  intercept: Interceptor = (_, send) => send();
+  /** How far the machine's clock is ahead. */
+  readonly #skewMs: number;
+  #frozenAtMs: number | undefined;
+  readonly #lateTimers = new Set<() => void>();
+
+  constructor(client: DatabaseClient, skewMs: number) {
+    this.client = client;
+    this.#skewMs = skewMs;
+    replicas.set(this, this);
+  }
+
+  async open(options: DatabaseGuardOptions): Promise<void> {
+    const log = options.hf ? undefined : (_: string, text: string) => this.logs.push(text);
+    this.db = await this.client.guard({ ...options, log, clock: this });
+  }
+
+  /** Stops the clock and the timers. The process renews nothing, and its code still believes that no time has passed. */
+  freeze(): void {
+    this.#frozenAtMs = realClock.now();
+  }
+
+  thaw(): void {
+    this.#frozenAtMs = undefined;
+    for (const wake of this.#lateTimers) if (this.#lateTimers.delete(wake)) wake();
+  }
+
+  /** Intercepts the next statements that match, and resolves when `act` has settled. */
+  once(pattern: RegExp, act: (send: () => Promise<unknown>) => Promise<unknown>): Promise<void> {
+    const before = this.intercept;
+    return new Promise((resolve) => {
+      this.intercept = (text, send) => {
+        if (!pattern.test(text)) return before(text, send);
+        this.intercept = before;
+        return act(send).finally(resolve);
+      };
+    });
+  }
+
+  loseAnswer(pattern: RegExp): Promise<void> {
+    return this.once(pattern, (send) => send().then(() => Promise.reject(outage())));
+  }
+
+  /** Fails the statements that match. Returns the function that ends this. */
+  refuse(pattern = /./): () => void {
+    const before = this.intercept;
+    this.intercept = (text, send) =>
+      pattern.test(text) ? Promise.reject(outage()) : before(text, send);
+    return () => {
+      this.intercept = before;
+    };
+  }
+
+  now(): number {
+    return this.#frozenAtMs ?? realClock.now();
+  }
+
+  wall(): number {
+    return realClock.wall() + this.#skewMs;
+  }
+
+  uptime(): number {
+    return realClock.uptime();
+  }
+
+  wakeAt(atMs: number, wake: () => void, background?: boolean): () => void {
+    const late = () => wake();
+    const cancel = realClock.wakeAt(
+      atMs,
+      () => (this.#frozenAtMs ? this.#lateTimers.add(late) : wake()),
+      background,
+    );
+    return () => {
+      cancel();
+      this.#lateTimers.delete(late);
+    };
+  }
+}

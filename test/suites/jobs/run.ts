@@ -1,0 +1,46 @@
+/** Runs the cases for `once`, effects and jobs on one database. `../database/cases/jobs.ts` has those for each client. */
+import { rmSync } from 'node:fs';
+import { beforeAll, test } from 'vitest';
+import { freshDirectory } from '../../support/servers/daemon.ts';
+import { type DatabaseName, LACKS, type Server } from '../database/pair.ts';
+import { EFFECT_CASES } from './cases/effects.ts';
+import { FENCE_CASES } from './cases/fence.ts';
+import { ONCE_CASES } from './cases/once.ts';
+import { REPAIR_CASES } from './cases/repairs.ts';
+import { SHUTDOWN_CASES } from './cases/shutdown.ts';
+import { START_CASES } from './cases/start.ts';
+import { WORKER_CASES } from './cases/worker.ts';
+import { interceptStatements } from './replica.ts';
+import { type Case, Scene } from './scene.ts';
+
+/** The cases that wait longest come first. */
+const CASES = [
+  WORKER_CASES,
+  REPAIR_CASES,
+  FENCE_CASES,
+  ONCE_CASES,
+  EFFECT_CASES,
+  START_CASES,
+  SHUTDOWN_CASES,
+].flat();
+
+export function runSuite(database: DatabaseName, start: () => Promise<Server>): void {
+  let server: Server;
+  let directory: string;
+  beforeAll(interceptStatements);
+  beforeAll(async () => {
+    directory = freshDirectory('locks');
+    server = await start();
+    return () => server.stop().then(() => rmSync(directory, { recursive: true }));
+  }, 600_000);
+
+  const applies = ({ needs }: Case) =>
+    !needs.some((need) => LACKS[need].some((one) => one === database));
+  for (const { name, run } of CASES.filter(applies)) {
+    test.concurrent(name, async () => {
+      const scene = new Scene(server, server.locks ?? directory);
+      scene.own = await scene.open();
+      await run(scene).finally(() => scene.close());
+    });
+  }
+}

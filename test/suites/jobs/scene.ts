@@ -1,0 +1,173 @@
+/** What one case works with. It has a namespace of its own, no engine, and default options unless it says why. */
+import assert from 'node:assert/strict';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import type {
+  DatabaseGuardOptions,
+  EffectReport,
+  EffectResolution,
+  JobDetails,
+  JobState,
+} from '../../../packages/holdfast/src/guard/index.ts';
+import type { JobChange } from '../../../packages/holdfast/src/jobs/job-rows.ts';
+import { remove, update } from '../../../packages/holdfast/src/jobs/store/statements.ts';
+import { startProxy, type TcpProxy } from '../../support/servers/proxy.ts';
+import type { Feature, Server } from '../database/pair.ts';
+import type { Guard } from '../database/scene.ts';
+import { Replica } from './replica.ts';
+
+export interface Case {
+  readonly name: string;
+  readonly needs: readonly Feature[];
+  run(scene: Scene): Promise<void>;
+}
+
+interface ReplicaOptions extends DatabaseGuardOptions {
+  readonly poolSize?: number;
+  readonly skewMs?: number;
+  readonly url?: string;
+  readonly isolation?: string;
+}
+
+/** The name of the job in most cases. */
+export const JOB = 'import';
+export const TAKE = /"increment":"attempts"/;
+export const INTENT = /"table":"effects".*"state":"called"/;
+export const ANSWER = /"set":\{"answer"/;
+const PATIENCE_MS = 40_000;
+
+let scenes = 0;
+
+export class Scene {
+  readonly server: Server;
+  readonly locks: string;
+  readonly namespace: string = `${++scenes}/`;
+  /** The process that is never frozen. Operators act through it. */
+  own!: Replica;
+  readonly #cleanUps: (() => unknown)[] = [];
+
+  constructor(server: Server, locks: string) {
+    this.server = server;
+    this.locks = locks;
+  }
+
+  get db(): Guard {
+    return this.own.db;
+  }
+
+  readonly open = async ({
+    poolSize = 4,
+    skewMs = 0,
+    url = this.server.url,
+    ...options
+  }: ReplicaOptions = {}): Promise<Replica> => {
+    const replica = new Replica(await this.server.openDriver(url, poolSize), skewMs);
+    await replica.open(options.hf ? options : { namespace: this.namespace, ...options });
+    this.#cleanUps.push(async () => {
+      replica.intercept = (_, send) => send();
+      replica.thaw();
+      await replica.db.close();
+      await replica.client.close();
+    });
+    return replica;
+  };
+
+  readonly openBehindProxy = async (): Promise<{ replica: Replica; proxy: TcpProxy }> => {
+    const url = new URL(this.server.url);
+    const proxy = await startProxy(Number(url.port));
+    this.#cleanUps.push(() => proxy.close());
+    url.port = String(proxy.port);
+    if (url.protocol === 'mongodb:') url.searchParams.set('directConnection', 'true');
+    return { proxy, replica: await this.open({ url: url.href }) };
+  };
+
+  /** Makes work that adds a row. */
+  readonly writing =
+    (text: string, { client }: Replica = this.own) =>
+    (tx: unknown): unknown => {
+      const written = client.sell(tx, { seat: this.namespace, customer: text });
+      return written instanceof Promise ? written.then(() => text) : text;
+    };
+
+  readonly expectRows = async (...texts: string[]): Promise<void> =>
+    assert.deepEqual(await this.server.readCustomers(this.namespace), texts);
+
+  readonly untilJob = (id: string, state: JobState): Promise<JobDetails> =>
+    until(`the job ${id} to be ${state}`, async () => {
+      const job = await this.db.jobs.get(JOB, id);
+      return job?.state === state && job;
+    });
+
+  readonly untilEffect = (id: string, state: EffectReport['state']): Promise<EffectReport> =>
+    until(`the effect ${id} to be ${state}`, async () => {
+      const effect = await this.db.effects.get(id);
+      return effect?.state === state && effect;
+    });
+
+  readonly decide = async (id: string, resolution: EffectResolution): Promise<void> =>
+    await this.db.effects.resolve(id, resolution, {
+      version: (await this.db.effects.get(id))!.version,
+    });
+
+  /** Changes the row of a job, as a restore or the passing of time would. */
+  readonly changeRow = (id: string, set: JobChange): Promise<unknown> =>
+    this.own.tables.run(
+      [update('jobs', { where: { key: this.own.tables.keyOfJob(JOB, id) }, set })],
+      {},
+    );
+
+  /** Freezes the worker of a running job, and spares the wait for the end of its lease. */
+  readonly loseWorker = async (replica: Replica, id: string): Promise<void> => {
+    const { tables } = this.own;
+    replica.freeze();
+    const row = await tables.read('jobs', tables.keyOfJob(JOB, id), {});
+    await tables.run([remove('workers', { where: { key: row!.worker! } })], {});
+  };
+
+  async close(): Promise<void> {
+    for (const cleanUp of this.#cleanUps.reverse()) await cleanUp();
+  }
+}
+
+export function cases(needs: readonly Feature[], byName: Record<string, Case['run']>): Case[] {
+  return Object.entries(byName).map(([name, run]) => ({ name, needs, run }));
+}
+
+export async function until<T>(
+  what: string,
+  find: () => T | false | Promise<T | false>,
+): Promise<T> {
+  for (const untilMs = Date.now() + PATIENCE_MS; Date.now() < untilMs; await sleep(50)) {
+    const found = await find();
+    if (found) return found;
+  }
+  assert.fail(`waited in vain for ${what}`);
+}
+
+/** A place at which code waits until the case lets it go on. */
+export class Stop {
+  readonly #reached = deferred<void>();
+  readonly #released = deferred<void>();
+  readonly reached: Promise<void> = this.#reached.promise;
+  readonly release: () => void = this.#released.resolve;
+  readonly wait = (): Promise<void> => {
+    this.#reached.resolve();
+    return this.#released.promise;
+  };
+}
+
+export function hang(): Promise<never> {
+  return new Promise(() => {});
+}
+
+export function fail(): never {
+  throw new Error('bad line');
+}
+
+export function range(length: number): string[] {
+  return Array.from({ length }, (_, at) => String(at).padStart(4, '0'));
+}
+
+export function jobsFor(ids: readonly string[]): [string, undefined][] {
+  return ids.map((id) => [id, undefined]);
+}
