@@ -1,12 +1,11 @@
 /** Effects: one call for all callers, and no answer lost. */
 import assert from 'node:assert/strict';
-import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { EffectCall } from '../../../../packages/holdfast/src/guard/index.ts';
 import { HoldfastError } from '../../../../packages/holdfast/src/index.ts';
 import { remove } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
 import { fails, nothing } from '../../database/scene.ts';
-import { ANSWER, type Case, fail, INTENT, range, Stop } from '../scene.ts';
+import { ANSWER, type Case, cases, fail, INTENT, range, Stop } from '../scene.ts';
 
 /** These cases wait for the deadline of a call. `prove effects` has their twins with the default. */
 const BRIEF = { timeLimit: '2s' } as const;

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
-import { type Case, hang, JOB, range, Stop, until } from '../scene.ts';
+import { type Case, cases, hang, JOB, range, Stop, until } from '../scene.ts';
 
 const COMMIT = /; commit\0|commit and no chain|commitTransaction/;
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fails, nothing } from '../../database/scene.ts';
-import { type Case, fail, JOB, range, Stop } from '../scene.ts';
+import { type Case, cases, fail, JOB, range, Stop } from '../scene.ts';
 
 export const ONCE_CASES: Case[] = [
   ...cases([], {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import type { JobOptions } from '../../../../packages/holdfast/src/guard/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
-import { type Case, fail, JOB, jobsFor, Stop } from '../scene.ts';
+import { type Case, cases, fail, JOB, jobsFor, Stop } from '../scene.ts';
 
 export const START_CASES: Case[] = [
   ...cases([], {

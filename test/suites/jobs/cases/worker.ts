@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
-import { type Case, fail, hang, JOB, jobsFor, range, Stop, TAKE, until } from '../scene.ts';
+import { type Case, cases, fail, hang, JOB, jobsFor, range, Stop, TAKE, until } from '../scene.ts';
 
 /** These cases wait for several TTLs. `prove jobs` has their twins with the default. */
 const SHORT = { ttl: 4_000 } as const;
