@@ -3,7 +3,8 @@ import type { Clock } from '../../base/clock.ts';
 import type { ClientContext } from '../context.ts';
 import type { WaitOptions } from '../limits.ts';
 import type { Expression } from './expression.ts';
-import { define, LATE_MS_MAX, type Rules, type ScheduleState } from './state.ts';
+import { LATE_MS_MAX, type Rules } from './rules.ts';
+import { define, type ScheduleState } from './state.ts';
 import { type Change, changeState } from './store.ts';
 import { tickId } from './tick.ts';
 
@@ -73,7 +74,7 @@ export async function storeExpression(
   };
   const { state } = await changeState(context, name, step, options);
   if (droppedMs !== undefined && droppedMs <= clock.wall()) {
-    const text = `${tickId(name, droppedMs)} does not run, because the clock was set before this first tick; holdfast cron backfill adds it`;
+    const text = `${tickId(name, droppedMs)} does not run, because the clock was set before this first tick; holdfast cron run adds a tick`;
     context.log('warn', text, { schedule: name });
   }
   return { definition, ...(state && { state }) };

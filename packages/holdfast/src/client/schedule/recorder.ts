@@ -7,14 +7,8 @@ import type { ClientContext } from '../context.ts';
 import type { Grant } from '../grant.ts';
 import type { Transaction } from '../recipes/transact.ts';
 import type { ScheduleReporter } from './reporter.ts';
-import {
-  type Attempt,
-  finish,
-  handOver,
-  type Outcome,
-  type Rules,
-  type ScheduleState,
-} from './state.ts';
+import type { Rules } from './rules.ts';
+import { type Attempt, finish, handOver, type Outcome, type ScheduleState } from './state.ts';
 import { type Change, changeState, deleteRunning, isReported, noteRefusal } from './store.ts';
 
 /** The pause after a failure, or while the lock is taken. */

@@ -11,7 +11,8 @@ import { decodeComponent } from '../../base/url.ts';
 import type { StoredRecord } from '../../engine/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { reservedKey } from '../../model/names.ts';
-import { LATE_MS_MAX, type OpenTick, type ScheduleState, type TickReport } from './state.ts';
+import { LATE_MS_MAX } from './rules.ts';
+import type { OpenTick, ScheduleState, TickReport } from './state.ts';
 
 /** The group of the processes that have schedules. The prefix keeps it apart from the groups of an application. */
 export const SCHEDULERS = 'holdfast.schedulers';
@@ -131,10 +132,7 @@ function stateOf(
 ): ScheduleStatus['state'] {
   if (isRunning) return 'running';
   if (paused) return 'paused';
-  // The moment of a back-filled tick does not show since when it has waited.
-  const readyMs = open
-    .filter(({ isBackfill }) => !isBackfill)
-    .map(({ atMs, notBeforeMs = 0 }) => Math.max(atMs, notBeforeMs, seenMs));
+  const readyMs = open.map(({ atMs, notBeforeMs = 0 }) => Math.max(atMs, notBeforeMs, seenMs));
   if (nextMs !== undefined) readyMs.push(nextMs + delayMs);
   return readyMs.some((ms) => ms < wallMs - LATE_MS_MAX) ? 'late' : 'waiting';
 }

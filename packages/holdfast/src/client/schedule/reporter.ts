@@ -6,8 +6,9 @@ import type { ClientContext } from '../context.ts';
 import type { Grant } from '../grant.ts';
 import type { LogLevel } from '../log.ts';
 import type { TickEnd } from '../report/instrumentation.ts';
+import { LATE_MS_MAX, MISSED } from './rules.ts';
 import { describeError } from './run-job.ts';
-import { LATE_MS_MAX, MISSED, type OpenTick, type ScheduleState } from './state.ts';
+import type { OpenTick, ScheduleState } from './state.ts';
 import type { Change } from './store.ts';
 import { tickId } from './tick.ts';
 
@@ -45,8 +46,8 @@ export class ScheduleReporter {
   }
 
   /** Logs why an overdue tick runs, because a job that runs at the start of a program surprises its operator. */
-  #explainEarlierTick({ atMs, attempts, isBackfill }: OpenTick): void {
-    if (attempts > 1 || isBackfill || atMs + this.#delayMs >= this.#createdMs) return;
+  #explainEarlierTick({ atMs, attempts }: OpenTick): void {
+    if (attempts > 1 || atMs + this.#delayMs >= this.#createdMs) return;
     const id = tickId(this.#schedule, atMs);
     this.log('info', `${id} runs now, because it was due before this process had the schedule`);
   }
@@ -75,10 +76,11 @@ export class ScheduleReporter {
   }
 
   /** An attempt has lost its lock, and its outcome does not count. */
-  onRefused(id: string, { lossReason }: Grant, error: unknown): void {
-    const text = `${id} is not recorded, and runs again`;
+  onRefused({ atMs, isAtMostOnce }: OpenTick, { lossReason }: Grant, error: unknown): void {
+    const text = `${tickId(this.#schedule, atMs)} is not recorded, and ${isAtMostOnce ? 'counts as failed' : 'runs again'}`;
     // A job that blocks the event loop does so in each attempt, so this must be visible without a log.
-    const advice = ' (a job that blocks the event loop needs a longer `ttl`, or `command()`)';
+    const advice =
+      ' (work that blocks the event loop needs a longer `ttl`, or a thread of its own)';
     if (lossReason === 'suspended') this.onError(error, text + advice, 'error');
     else this.onError(error, text);
     this.#onEnd('refused');

@@ -13,6 +13,7 @@ export interface Rules {
   readonly missedMax: number;
   readonly overlap: 'skip' | 'one-more' | 'cancel' | 'allow';
   readonly retries: number;
+  readonly atMostOnce: boolean;
   /** The number of reports that the history keeps. */
   readonly historyMax: number;
   readonly backOffMs: number;

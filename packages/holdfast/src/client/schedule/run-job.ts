@@ -4,7 +4,7 @@ import type { Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { Grant } from '../grant.ts';
-import { atomicJobs, type Job, type Tick } from './tick.ts';
+import type { Job, Tick } from './tick.ts';
 
 /**
  * After its signal aborts, a job has this long to end. Then its attempt is over, and guards refuse what it still does.
@@ -48,7 +48,7 @@ export async function runJob(
       throw invalidArgument(text);
     }
     // The job may have ended early because of its signal.
-    if (!atomicJobs.has(job)) stop.signal.throwIfAborted();
+    stop.signal.throwIfAborted();
     return asText(value);
   } finally {
     for (const cancel of cancels) cancel();

@@ -23,6 +23,7 @@ import { AttemptRecorder, RETRY_MS } from './recorder.ts';
 import type { StoredSchedule } from './records.ts';
 import { ScheduleReporter } from './reporter.ts';
 import { Requests } from './requests.ts';
+import type { Rules } from './rules.ts';
 import { describeError, runJob, wasReleased } from './run-job.ts';
 import { type RunHooks, runNow } from './run-now.ts';
 import { type Schedule, waitForStop } from './schedule.ts';
@@ -30,12 +31,11 @@ import {
   mayStart,
   type OpenTick,
   type Outcome,
-  type Rules,
   type ScheduleState,
   start,
   type TickReport,
 } from './state.ts';
-import { addBackfillTicks, type Change, changeState, isRunning, storeRunning } from './store.ts';
+import { type Change, changeState, isRunning, storeRunning } from './store.ts';
 import { type Job, JobTerminatedError, Tick, tickId } from './tick.ts';
 
 /** The settings of a schedule, checked and with defaults. */
@@ -47,7 +47,6 @@ interface RunningAttempt {
   readonly grant: Grant;
   /** The version of the schedule's state when this attempt started. */
   readonly version: number;
-  readonly isBackfill: boolean;
   readonly stop: AbortController;
   readonly ended: Promise<void>;
 }
@@ -66,7 +65,7 @@ export class ScheduleRunner implements Schedule {
   readonly name: string;
   readonly #context: ClientContext;
   readonly #settings: ScheduleSettings;
-  readonly #job: Job;
+  readonly #work: Job;
   readonly #reporter: ScheduleReporter;
   readonly #recorder: AttemptRecorder;
   readonly #starts: ConcurrencyLimit;
@@ -111,7 +110,7 @@ export class ScheduleRunner implements Schedule {
     this.#starts = starts;
     this.name = name;
     this.#settings = settings;
-    this.#job = job;
+    this.#work = job;
     this.#context = context;
     this.#reporter = new ScheduleReporter(name, settings.delayMs, context);
     this.#recorder = new AttemptRecorder({
@@ -185,22 +184,7 @@ export class ScheduleRunner implements Schedule {
 
   #mayStart(tick: OpenTick): boolean {
     if (this.#state && !mayStart(this.#state, tick)) return false;
-    if (tick.isBackfill && this.#isOtherBackfillRunning(tick)) return false;
     return !this.#isStopping || this.#requests.includes(tick);
-  }
-
-  /** Back-filled ticks run one by one, even if ticks may overlap. */
-  #isOtherBackfillRunning({ atMs }: OpenTick): boolean {
-    const { open = [] } = this.#state ?? {};
-    return open.some((other) => other.isBackfill && other.atMs !== atMs && this.#isRunning(other));
-  }
-
-  async backfill(from: Date, until: Date, options: WaitOptions = {}): Promise<Date[]> {
-    return await withLimits(this.#context, options, async (signal) => {
-      const limits = { signal };
-      await this.#store(limits);
-      return await addBackfillTicks(this.#context, this.name, { from, until }, limits);
-    });
   }
 
   /**
@@ -352,7 +336,7 @@ export class ScheduleRunner implements Schedule {
 
   get #cancellable(): RunningAttempt[] {
     const attempts = [...this.#attempts.values()];
-    return attempts.filter(({ stop, isBackfill }) => !isBackfill && !stop.signal.aborted);
+    return attempts.filter(({ stop }) => !stop.signal.aborted);
   }
 
   #cancel(attempts: readonly RunningAttempt[], why: string): void {
@@ -461,13 +445,7 @@ export class ScheduleRunner implements Schedule {
   #run(grant: Grant, tick: OpenTick, version: number): void {
     const stop = new AbortController();
     const { promise: ended, resolve } = deferred<void>();
-    this.#attempts.set(tick.atMs, {
-      grant,
-      version,
-      stop,
-      ended,
-      isBackfill: tick.isBackfill === true,
-    });
+    this.#attempts.set(tick.atMs, { grant, version, stop, ended });
     // The record of the running tick ends with the session, which has no claim left after a forced release.
     const letSessionEnd = grant.session.keep();
     let hasBegun = false;
@@ -491,7 +469,7 @@ export class ScheduleRunner implements Schedule {
     const { atMs } = tick;
     const { clock } = this.#context;
     const startedMs = clock.wall();
-    const outcome = await this.#work(grant, tick, stop);
+    const outcome = await this.#runWork(grant, tick, stop);
     // A job that saw its signal may have returned early.
     const isComplete = outcome.state === 'done' && !grant.signal.aborted;
     const endedMs = Math.max(clock.wall(), startedMs);
@@ -504,7 +482,7 @@ export class ScheduleRunner implements Schedule {
       const id = tickId(this.name, atMs);
       if (isRefused && isComplete && (await this.#recorder.recordLate(grant, about, outcome)))
         return;
-      if (isRefused) this.#reporter.onRefused(id, grant, error);
+      if (isRefused) this.#reporter.onRefused(tick, grant, error);
       else this.#reporter.log('info', `its job has left ${id} to the next process`);
       await this.#recorder.handOver(grant, atMs, isRefused);
       // Pauses, so that another process starts the tick.
@@ -512,13 +490,16 @@ export class ScheduleRunner implements Schedule {
     }
   }
 
-  async #work(grant: Grant, open: OpenTick, stop: AbortController): Promise<Outcome> {
+  async #runWork(grant: Grant, open: OpenTick, stop: AbortController): Promise<Outcome> {
     const { clock } = this.#context;
     const { timeLimitMs } = this.#settings;
     const unlink = grant.abortWith(stop.signal);
     const tick = new Tick(this.name, open, grant);
     try {
-      return { state: 'done', result: await runJob(this.#job, tick, { clock, stop, timeLimitMs }) };
+      return {
+        state: 'done',
+        result: await runJob(this.#work, tick, { clock, stop, timeLimitMs }),
+      };
     } catch (error) {
       if (this.#isStopping && error instanceof JobTerminatedError) await grant.release();
       const state = HoldfastError.is(stop.signal.reason, 'cancelled') ? 'cancelled' : 'failed';

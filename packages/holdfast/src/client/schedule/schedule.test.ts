@@ -320,32 +320,6 @@ test('an attempt that was lost is taken over with a higher token', async () => {
   });
 });
 
-test('ticks that were skipped are back-filled once, also after their history was removed', async () => {
-  const filled: number[] = [];
-  const schedule = a.schedule(
-    's',
-    CRON,
-    ({ scheduledAt }) => filled.push((scheduledAt.getTime() - firstMs) / 1_000),
-    { historyMax: 4 },
-  );
-  await until(-1);
-  await finish(b.schedules.pause('s'));
-  await until(25);
-  const [from, to] = [new Date(firstMs - 10_000), new Date(firstMs + 10_000)];
-  const added = await finish(b.schedules.backfill('s', from, to));
-  expect(added.map((one) => (one.getTime() - firstMs) / 1_000)).toEqual([-10, 0, 10]);
-  await until(28);
-  expect(filled).toEqual([-10, 0, 10]);
-  expect(await finish(schedule.backfill(from, to))).toEqual([]);
-  const reports = await finish(b.schedules.history('s'));
-  expect(reports.map(({ state, why }) => why ?? state)).toEqual(['paused', 'done', 'done', 'done']);
-  await until(85);
-  const left = await finish(b.schedules.history('s'));
-  expect(left.map(({ atMs }) => (atMs - firstMs) / 1_000)).toEqual([80, 70, 60, 50]);
-  await expect(finish(schedule.backfill(from, to))).rejects.toThrow(/history was removed/);
-  expect(filled).toEqual([-10, 0, 10]);
-});
-
 test('a clock that was ahead is reported, and the schedule goes on after it was removed', async () => {
   const dayMs = 86_400_000;
   const ran: number[] = [];
@@ -411,19 +385,17 @@ test.each([
   },
 );
 
-test('a first tick that a step of the clock skips is reported, and can be added', async () => {
+test('a first tick that a step of the clock skips is reported', async () => {
   const lines: string[] = [];
   const log = (_level: string, message: string): unknown => lines.push(message);
   const client = new Client(world.engine, { clock: world.clock, log });
   const dueMs = Date.UTC(2030, 1, 1);
   world.clock.setWall(dueMs - 120_000);
-  const schedule = client.schedule('monthly', '0 0 1 * *', () => {});
+  client.schedule('monthly', '0 0 1 * *', () => {});
   await world.run(world.clock.now() + 1_000);
   world.clock.setWall(dueMs + 180_000);
   await world.run(world.clock.now() + 120_000);
   expect(lines.join()).toContain('monthly/2030-02-01T00:00:00.000Z does not run');
-  const due = new Date(dueMs);
-  expect(await finish(schedule.backfill(due, new Date(dueMs + 1)))).toEqual([due]);
 });
 
 test('a schedule that the clocks of its zone skip for a day is reported', async () => {
@@ -501,17 +473,6 @@ test.each([false, true])(
     expect(log).toEqual(['0 begins 0', '0 ends 70']);
   },
 );
-
-test('back-filled ticks run one by one, also if ticks may overlap', async () => {
-  const schedule = a.schedule('s', CRON, jobOf(7), { overlap: 'allow' });
-  b.schedule('s', CRON, jobOf(7), { overlap: 'allow' });
-  await until(1);
-  await finish(schedule.backfill(new Date(firstMs - 40_000), new Date(firstMs - 20_000)));
-  await until(30);
-  const backfilled = log.filter((line) => line.startsWith('-')).map((line) => line.split(' ')[1]);
-  expect(backfilled).toEqual(['begins', 'ends', 'begins', 'ends', 'begins', 'ends']);
-  expect(log).toEqual(expect.arrayContaining(['10 begins 10', '20 begins 20']));
-});
 
 test('with jitter, each schedule is late by a time of its own, always the same', async () => {
   const delays = new Map<string, Set<number>>([
@@ -793,11 +754,12 @@ test('a process with an older expression follows the newer one', async () => {
   await until(1);
   b.schedule('s', '*/30 * * * * *', jobOf(0));
   await until(5);
-  await finish(older.backfill(new Date(firstMs), new Date(firstMs)));
+  await finish(older.run());
+  log = [];
   await until(65);
   const begins = log.filter((line) => line.includes('begins')).length;
   // 15:07:00 and 15:07:30 follow the first tick, 15:06:50.
-  expect({ begins, firstMs: firstMs % 60_000 }).toEqual({ begins: 3, firstMs: 50_000 });
+  expect({ begins, firstMs: firstMs % 60_000 }).toEqual({ begins: 2, firstMs: 50_000 });
 });
 
 test('processes with different rules for overlaps do not run a tick at the same time', async () => {

@@ -14,8 +14,6 @@ export interface Schedule {
    * job itself. Errors: `job-failed`. A time limit ends the wait, but not the tick.
    */
   run(options?: WaitOptions): Promise<TickReport>;
-  /** Adds the ticks of a period that never started. See `Schedules.backfill`. */
-  backfill(from: Date, until: Date, options?: WaitOptions): Promise<Date[]>;
   /**
    * Stops starting ticks in this process. Ticks that were requested with `run` still start. Resolves when they have started,
    * and all running attempts have ended. Another process repeats failed attempts. A time limit or a signal ends the wait, but

@@ -24,9 +24,9 @@ import { processName } from './definition.ts';
 import { cronOf, firstTickAfter, type Recurrence } from './expression.ts';
 import { RETRY_MS } from './recorder.ts';
 import { parseScheduleKey, parseState, SCHEDULERS, schedulesPrefix, statusOf } from './records.ts';
+import { OPEN_MAX, type Rules } from './rules.ts';
 import { ROUND_MS, ScheduleRunner, type ScheduleSettings } from './runner.ts';
 import type { Schedule } from './schedule.ts';
-import { OPEN_MAX, type Rules } from './state.ts';
 import { type Job, tickId } from './tick.ts';
 
 export interface ScheduleOptions {
@@ -46,6 +46,8 @@ export interface ScheduleOptions {
   readonly overlap?: 'skip' | 'one-more' | 'cancel' | 'allow' | undefined;
   /** How often a tick is repeated after its job has thrown an error. Default 0. */
   readonly retries?: number | undefined;
+  /** Never repeats work that has begun. After an error, a crash or a hand-over, the tick has failed. */
+  readonly atMostOnce?: boolean | undefined;
   /** The pause before the first retry. It doubles with each further one. Default 10 s. */
   readonly backOff?: Duration | undefined;
   /** The signal of an attempt aborts after this time. Default: none. */
@@ -65,6 +67,7 @@ const OPTIONS: OptionNames<ScheduleOptions> = {
   missedMax: 'number',
   overlap: true,
   retries: 'number',
+  atMostOnce: 'boolean',
   backOff: true,
   timeLimit: true,
   jitter: true,
@@ -335,6 +338,11 @@ export function parseSettings(
   checkOptions(options, OPTIONS);
   const { timeZone = 'UTC', missed = 'once', overlap = 'skip', missedMax = 100 } = options;
   const { retries = 0, backOff = '10s', timeLimit, jitter = 0, historyMax = 100 } = options;
+  const { atMostOnce = false } = options;
+  if (atMostOnce && retries > 0)
+    throw invalidSchedule(
+      'retries: a tick with atMostOnce is never repeated, so leave out one of the two',
+    );
   if (!MISSED.includes(missed))
     throw invalidSchedule(`missed: expected one of ${MISSED.join(', ')}`);
   if (!OVERLAP.includes(overlap))
@@ -353,6 +361,7 @@ export function parseSettings(
     missedMax,
     overlap,
     retries,
+    atMostOnce,
     historyMax,
     backOffMs: parseDurationStrict(backOff, 'backOff'),
     timeLimitMs: timeLimit === undefined ? undefined : parseTimeLimit(timeLimit),

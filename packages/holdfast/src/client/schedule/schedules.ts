@@ -8,7 +8,6 @@ import { runNow } from './run-now.ts';
 import type { Scheduler } from './scheduler.ts';
 import { pause, resume, type ScheduleState, type TickReport } from './state.ts';
 import {
-  addBackfillTicks,
   type Change,
   changeState,
   deleteSchedule,
@@ -51,7 +50,7 @@ export class Schedules {
   }
 
   /**
-   * Skips new ticks until `resume`. Holds back waiting ticks, including those of an earlier `run` or `backfill`. A
+   * Skips new ticks until `resume`. Holds back waiting ticks, including those of an earlier `run`. A
    * running tick continues.
    */
   async pause(name: string, options?: WaitOptions): Promise<void> {
@@ -69,16 +68,6 @@ export class Schedules {
   async run(name: string, options?: WaitOptions): Promise<TickReport> {
     const limits = await this.#scheduler.ensureStored(name, options);
     return await runNow(this.#context, name, limits);
-  }
-
-  /**
-   * Adds the ticks from `from` to `until` that have passed and never started: skipped ones, and those from before the
-   * schedule existed. They run one after the other, after ticks that are due. Returns their moments. At most 100 ticks
-   * of a schedule can wait. Errors: `invalid-argument`, for example if the history of this period was removed.
-   */
-  async backfill(name: string, from: Date, until: Date, options?: WaitOptions): Promise<Date[]> {
-    const limits = await this.#scheduler.ensureStored(name, options);
-    return await addBackfillTicks(this.#context, name, { from, until }, limits);
   }
 
   /**

@@ -1,16 +1,14 @@
 /** Tests the steps of a schedule's state, which are pure functions. */
 import { describe, expect, test } from 'vitest';
 import { describeAttempts, parseState, statusOf } from './records.ts';
+import type { Rules } from './rules.ts';
 import {
-  backfill,
   define,
   finish,
   handOver,
   type OpenTick,
   openTickNow,
   pause,
-  periodOf,
-  type Rules,
   resume,
   type ScheduleState,
   start,
@@ -24,6 +22,7 @@ const RULES: Rules = {
   missedMax: 3,
   overlap: 'skip',
   retries: 0,
+  atMostOnce: false,
   historyMax: 100,
   backOffMs: 10_000,
   delayMs: 0,
@@ -247,86 +246,10 @@ describe('a scheduled time is processed at most once', () => {
   });
 });
 
-describe('a period that is back-filled', () => {
-  const nothing = { nowMs: at(5), reports: [] };
-  const period = (from: number, until: number) => ({ fromMs: at(from), untilMs: at(until) });
-
-  test('opens the moments that have passed and never started, each once', () => {
-    const { state, tick } = started(hourly(), at(3.5));
-    const reports = [
-      { atMs: at(0), state: 'skipped' },
-      { atMs: at(1), state: 'failed' },
-    ] as const;
-    const about = { nowMs: at(3.5), reports };
-    const first = backfill(state, period(-1, 9), about);
-    expect(first.added).toEqual([at(-1), at(0), at(2)]);
-    expect(first.state.open).toHaveLength(4);
-    expect(tick.atMs).toBe(at(3));
-    expect(backfill(first.state, period(-1, 9), about)).toEqual({ state: first.state, added: [] });
-  });
-
-  test('does not add a tick that is already due', () => {
-    expect(backfill(hourly(), period(0, 5), nothing).added).toEqual([at(0)]);
-  });
-
-  test('runs after due ticks, and does not count as an overlap', () => {
-    const { state } = backfill(hourly(), period(-1, 0), nothing);
-    const due = started(state, at(1));
-    expect(due.tick.atMs).toBe(at(1));
-    const ended = finish(due.state, RULES, attempt(at(1), at(1)), { state: 'done' }).state;
-    const filled = started(ended, at(1));
-    expect(filled.tick.atMs).toBe(at(-1));
-    const next = finish(filled.state, RULES, attempt(at(-1), at(2)), { state: 'done' });
-    expect(next.reports).toMatchObject([{ atMs: at(-1), state: 'done' }]);
-    expect(started(next.state, at(2)).tick.atMs).toBe(at(2));
-  });
-
-  test("loses no tick that is due meanwhile, with missed: 'all'", () => {
-    const rules = { ...RULES, missed: 'all' } as const;
-    const filled = started(backfill(hourly(), period(-99, 0), nothing).state, at(0.5));
-    const end = finish(filled.state, rules, attempt(at(-99), at(3.5)), { state: 'done' });
-    const next = start(end.state, rules, at(3.5), acceptAnyTick);
-    expect([...end.reports, ...next.reports]).toMatchObject([{ atMs: at(-99), state: 'done' }]);
-    const due = next.state.open.filter(({ isBackfill }) => !isBackfill);
-    expect(due.map(({ atMs }) => atMs)).toEqual([at(1), at(2), at(3)]);
-  });
-
-  test('includes ticks that were cancelled before their first attempt', () => {
-    const reports = [0, 1].map(
-      (attempts) => ({ atMs: at(-attempts), state: 'cancelled', attempts }) as const,
-    );
-    expect(backfill(hourly(), period(-1, 0), { ...nothing, reports }).added).toEqual([at(0)]);
-  });
-
-  test('begins after the newest forgotten moment, and is bounded', () => {
-    const forgotten = { ...hourly(), forgottenMs: at(-3) };
-    expect(() => backfill(forgotten, period(-3, 0), nothing)).toThrow(/history was removed/);
-    expect(backfill(forgotten, period(-2, 0), nothing).added).toHaveLength(3);
-    expect(() => backfill(hourly(), period(-100, 0), nothing)).toThrow(
-      /more than 100 ticks: end it before 2027-01-01T00:00:00.000Z/,
-    );
-    const { state } = backfill(hourly(), period(-99, 0), nothing);
-    expect(() => backfill(state, period(-101, -100), nothing)).toThrow(/100 ticks are waiting/);
-    expect(() => openTickNow(state, at(1))).toThrow(/100 ticks are waiting/);
-    expect(start(state, { ...RULES, missed: 'all' }, at(3), acceptAnyTick).started?.atMs).toBe(
-      at(1),
-    );
-  });
-});
-
 test('changing the expression keeps a due tick', () => {
   const about = { nowMs: at(1.5), decidedMs: 0, by: 'b', definedBy: 'b' };
   const changed = define(hourly(), { ...HOURLY, cron: '0 0 * * *' }, about);
   expect(start(changed, RULES, at(1.5), acceptAnyTick).started?.atMs).toBe(at(1));
-});
-
-test('a period may be a single moment, but cannot run backwards or begin at zero', () => {
-  const period = (from: number, until: number) =>
-    periodOf({ from: new Date(from), until: new Date(until) });
-  expect(period(at(1), at(1))).toEqual({ fromMs: at(1), untilMs: at(1) });
-  expect(() => period(at(2), at(1))).toThrow('the earlier one first');
-  expect(() => period(0, at(1))).toThrow('since 1970');
-  expect(() => period(at(1), Number.NaN)).toThrow('expected two dates');
 });
 
 test.each(['text', '{"open":[]}', '{"cron":"* * * * *"}'])(
@@ -345,4 +268,21 @@ test.each([
   [{ refused: 2 }, 'refused as stale 2 times'],
 ])('the attempts %j are described as "%s"', (report, expected) => {
   expect(describeAttempts({ atMs: at(0), ...report })).toBe(expected);
+});
+
+test('a caller can add no more than 100 open ticks', () => {
+  let state = hourly();
+  for (let i = 0; i < 100; i++) ({ state } = openTickNow(state, at(0.5)));
+  expect(() => openTickNow(state, at(0.5))).toThrow(/100 ticks are waiting/);
+});
+
+test('a tick that began with atMostOnce fails after a crash or a hand-over, also in a process without the option', () => {
+  const { state } = start(hourly(), { ...RULES, atMostOnce: true }, at(1), acceptAnyTick);
+  for (const interrupted of [state, handOver(state, at(1))]) {
+    expect(start(interrupted, RULES, at(1.5), acceptAnyTick)).toMatchObject({
+      started: undefined,
+      state: { open: [] },
+      reports: [{ atMs: at(1), state: 'failed', attempts: 1 }],
+    });
+  }
 });

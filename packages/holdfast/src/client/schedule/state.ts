@@ -1,10 +1,7 @@
 /**
  * The state of a schedule, and the steps that change it. The steps are pure; each is stored in one transaction.
  *
- * A tick is one moment of a schedule. A due moment is *decided*: it is either opened or skipped. `nextMs` is the only
- * moment that is computed in advance, and `decidedMs` is the newest decided moment. `decidedMs` only rises, so no
- * moment up to it becomes due again. `backfill` adds moments that were decided, but never started. It finds them in
- * the history, so it refuses periods whose history was removed. A tick has these states:
+ * A tick is one moment of a schedule, and `rules.ts` decides which ticks run. A tick has these states:
  *
  *   due ──▶ skipped                  paused, missed, or the previous tick still ran; also an open tick that a newer one replaces
  *    └────▶ open ──▶ started ──▶ done | failed | cancelled
@@ -16,7 +13,20 @@
 
 import { invalidArgument } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
-import { type Expression, newestMoments, nextMoment } from './expression.ts';
+import type { Expression } from './expression.ts';
+import {
+  decideTicks,
+  findExtraMoment,
+  findReplaced,
+  findRetryPauseMs,
+  isCatchingUp,
+  type Moments,
+  OPEN_MAX,
+  REPLACED,
+  type Rules,
+  redefine,
+  type Situation,
+} from './rules.ts';
 
 export interface OpenTick {
   /** The scheduled moment, in ms since 1970. It identifies the tick. */
@@ -27,8 +37,8 @@ export interface OpenTick {
   readonly failures: number;
   /** The next attempt starts after this time. */
   readonly notBeforeMs?: number | undefined;
-  /** A back-filled tick waits for regular ticks, and does not count as the previous tick under the overlap rule. */
-  readonly isBackfill?: boolean | undefined;
+  /** The attempt began with `atMostOnce`, which also binds processes that lack the option. */
+  readonly isAtMostOnce?: boolean | undefined;
   /** A caller has asked for this tick since the last `pause`, so it starts even while the schedule is paused. */
   readonly isRequested?: boolean | undefined;
   readonly refused?: number | undefined;
@@ -36,17 +46,10 @@ export interface OpenTick {
   readonly left?: number | undefined;
 }
 
-export interface ScheduleState extends Expression {
+export interface ScheduleState extends Moments {
   /** That of its record, so it rises with each change. */
   readonly version: number;
-  /** The first moment that is not decided. Absent if the expression has no further one. */
-  readonly nextMs?: number | undefined;
-  /** The newest moment that was decided, or the time of the definition if that is later. */
-  readonly decidedMs: number;
-  /** The newest tick that has started, and whose report has left the history. */
-  readonly forgottenMs?: number | undefined;
   readonly open: readonly OpenTick[];
-  readonly paused?: boolean | undefined;
   /** The delay by `jitter`, so that other processes can tell whether a tick is late. */
   readonly delayMs?: number | undefined;
   /** The process that defined the schedule last; see `processName`. */
@@ -61,20 +64,6 @@ export interface ScheduleState extends Expression {
   readonly by: string;
   /** When a process with this schedule last changed the state. */
   readonly seenMs: number;
-}
-
-/** The rules of a schedule. Each process uses its own. */
-export interface Rules {
-  readonly missed: 'skip' | 'once' | 'all';
-  /** With `all`: the number of missed ticks that run at most. */
-  readonly missedMax: number;
-  readonly overlap: 'skip' | 'one-more' | 'cancel' | 'allow';
-  readonly retries: number;
-  /** The number of reports that the history keeps. */
-  readonly historyMax: number;
-  readonly backOffMs: number;
-  /** A tick is due this long after its moment. */
-  readonly delayMs: number;
 }
 
 /** Part of the history: what became of a tick, or of all ticks of a period. */
@@ -116,19 +105,9 @@ export interface Attempt {
 
 export type Outcome = Pick<TickReport, 'state' | 'why' | 'result'>;
 
-/** A tick that starts later than this was missed. */
-export const LATE_MS_MAX = 60_000;
-/** The reason in the report of a tick that no process could run in time. */
-export const MISSED = 'missed' as const;
 /** A tick fails after this many lost attempts, because its job may be what kills the processes. */
 const LOST_MAX = 5;
-/**
- * With this many open ticks, no more can be added, and due ticks are skipped. Back-filled ticks do not count toward the
- * limit for due ticks.
- */
-export const OPEN_MAX = 100;
 const RECENT_MAX = 8;
-const BACK_OFF_MS_MAX = 3_600_000;
 
 /** Skips new ticks until `resume`, and holds back those that wait. A tick that runs goes on. */
 export function pause(state: ScheduleState): ScheduleState {
@@ -147,10 +126,14 @@ export function openTickNow(
   state: ScheduleState,
   wallMs: number,
 ): { readonly state: ScheduleState; readonly atMs: number } {
-  ensureSpace(state.open.length, 1);
-  let atMs = Math.floor(wallMs);
-  // The moments of an expression are whole seconds.
-  while (atMs % 1_000 === 0 || state.open.some((tick) => tick.atMs === atMs)) atMs++;
+  if (state.open.length >= OPEN_MAX) {
+    const text = `${OPEN_MAX} ticks are waiting or running, and no more can: try again when they have ended`;
+    throw invalidArgument(text);
+  }
+  const atMs = findExtraMoment(
+    wallMs,
+    state.open.map((tick) => tick.atMs),
+  );
   const tick = { atMs, attempts: 0, failures: 0, isRequested: true };
   return { state: { ...state, open: [...state.open, tick] }, atMs };
 }
@@ -158,19 +141,14 @@ export function openTickNow(
 /** The state of a new schedule, or of one whose expression has changed. Ticks that are due already stay due. */
 export function define(
   present: ScheduleState | undefined,
-  { cron, timeZone }: Expression,
+  expression: Expression,
   about: { readonly nowMs: number } & Pick<ScheduleState, 'by' | 'definedBy'>,
 ): ScheduleState {
   const { nowMs, by, definedBy } = about;
-  if (present?.cron === cron && present.timeZone === timeZone && present.nextMs !== undefined) {
+  const moments = redefine(present, expression, nowMs);
+  if (moments === present)
     return present.definedBy === definedBy ? present : { ...present, definedBy };
-  }
-  const isDue = present?.nextMs !== undefined && present.nextMs <= nowMs;
-  // `decidedMs` includes the time of the definition, so that other processes notice if this clock was ahead.
-  const decidedMs = Math.max(present?.decidedMs ?? 0, isDue ? 0 : nowMs);
-  const nextMs = isDue ? present.nextMs : nextMoment({ cron, timeZone }, decidedMs);
-  const defined = { cron, timeZone, nextMs, decidedMs, by, definedBy, seenMs: nowMs };
-  return { version: 0, open: [], ...present, ...defined };
+  return { version: 0, open: [], ...present, ...moments, by, definedBy, seenMs: nowMs };
 }
 
 /** While a schedule is paused, a tick starts only if it was requested after the pause began. */
@@ -189,26 +167,29 @@ export function start(
   isMine: (tick: OpenTick) => boolean,
 ): Step & { readonly started: OpenTick | undefined } {
   const dueMs = nowMs - rules.delayMs;
-  const why = present.paused ? 'paused' : MISSED;
-  const decided = decide(present, dueMs, missedToRun(present, rules, dueMs), why);
+  const decided = decide(present, rules, { dueMs, isOverlapping: false });
   const { state, reports } = keepNewestWaiting(decided, rules);
   const isReady = (tick: OpenTick): boolean =>
     (tick.notBeforeMs ?? 0) <= nowMs && mayStart(state, tick) && isMine(tick);
-  const ready = inOrder(state.open).find(isReady);
+  const ready = state.open.find(isReady);
   if (!ready) return { state, reports, started: undefined };
   const others = state.open.filter((tick) => tick !== ready);
   const { atMs, attempts, refused } = ready;
-  if (lostAttempts(ready) >= LOST_MAX) {
-    const lost = `${LOST_MAX} processes were lost while they ran it, or blocked their event loop for longer than the TTL`;
-    const about = { attempts, takenOver: LOST_MAX, refused };
-    const report = { atMs, state: 'failed', why: lost, ...about } as const;
+  const reason = findReasonToGiveUp(ready);
+  if (reason) {
+    const report = { atMs, state: 'failed', attempts, refused, ...reason } as const;
     return {
       state: { ...withAttempt(state, report), open: others },
       reports: [...reports, report],
       started: undefined,
     };
   }
-  const started = { ...ready, attempts: attempts + 1, notBeforeMs: undefined };
+  const started = {
+    ...ready,
+    attempts: attempts + 1,
+    notBeforeMs: undefined,
+    isAtMostOnce: rules.atMostOnce || undefined,
+  };
   return { state: { ...state, open: [started, ...others] }, reports, started };
 }
 
@@ -219,9 +200,14 @@ function withAttempt(present: ScheduleState, { state, why }: Outcome): ScheduleS
   return { ...present, recent, lastError: recent.includes('-') ? present.lastError : undefined };
 }
 
-/** How many attempts were lost with their process. */
-function lostAttempts({ attempts, failures, left = 0 }: OpenTick): number {
-  return attempts - failures - left;
+/** Why a tick whose attempts have ended without an outcome gets no further one. */
+function findReasonToGiveUp(tick: OpenTick): Pick<TickReport, 'why' | 'takenOver'> | undefined {
+  const { attempts, failures, left = 0, isAtMostOnce } = tick;
+  if (isAtMostOnce)
+    return { why: 'its attempt was interrupted, and atMostOnce forbids another one' };
+  if (attempts - failures - left < LOST_MAX) return undefined;
+  const why = `${LOST_MAX} processes were lost while they ran it, or blocked their event loop for longer than the TTL`;
+  return { why, takenOver: LOST_MAX };
 }
 
 /** Leaves an attempt to another process. */
@@ -242,32 +228,27 @@ export function finish(
   const { endedMs } = attempt;
   const { overlap, retries, backOffMs, delayMs } = rules;
   const tick = present.open.find(({ atMs }) => atMs === attempt.tick.atMs);
-  const { paused } = present;
   // If each retry opened one more tick, a job that keeps failing would build a backlog without end.
   const hasOneMore =
     overlap === 'one-more' &&
     (tick?.failures ?? 0) > 0 &&
     present.open.some((one) => one.attempts === 0 && !one.isRequested);
-  const count = paused || hasOneMore || (overlap === 'skip' && !tick?.isBackfill) ? 0 : 1;
   // With `missed: 'all'`, ticks that were delayed by catching up stay undecided here, so that `start` opens them all.
-  const keepsAll =
-    rules.missed === 'all' && !paused && (tick?.isBackfill || isOnlyLate(present, attempt));
+  const ranMs = endedMs - attempt.startedMs;
   const decided =
-    overlap === 'allow' || keepsAll
+    overlap === 'allow' || isCatchingUp(present, rules, { tick: attempt.tick, ranMs })
       ? { state: present, reports: [] }
-      : decide(
-          present,
-          endedMs - delayMs,
-          count,
-          paused ? 'paused' : 'the previous tick still ran',
-        );
+      : decide(present, hasOneMore ? { ...rules, overlap: 'skip' } : rules, {
+          dueMs: endedMs - delayMs,
+          isOverlapping: true,
+        });
   const { state, reports } = keepNewestWaiting(decided, rules);
   // The schedule was removed and defined again while the attempt ran.
   if (!tick) return { state, reports: [...reports, reportOf(attempt, outcome)] };
   const others = state.open.filter((one) => one !== tick);
   const counted = withAttempt(state, outcome);
   if (outcome.state === 'failed' && tick.failures < retries) {
-    const pauseMs = Math.min(backOffMs * 2 ** tick.failures, BACK_OFF_MS_MAX);
+    const pauseMs = findRetryPauseMs(backOffMs, tick.failures);
     const again = { ...tick, failures: tick.failures + 1, notBeforeMs: endedMs + pauseMs };
     return { state: { ...counted, open: [...others, again] }, reports };
   }
@@ -280,29 +261,17 @@ export function finish(
  * Skips all waiting scheduled ticks but the newest, unless all have to run. Otherwise each takeover would add a waiting
  * tick.
  */
-function keepNewestWaiting(step: Step, { overlap, missed }: Rules): Step {
-  if (missed === 'all' || overlap === 'allow') return step;
+function keepNewestWaiting(step: Step, rules: Rules): Step {
   const { open } = step.state;
-  // The moments of an expression are whole seconds, and those of `run` are not.
-  const older = open
-    .filter(({ atMs, attempts, isBackfill }) => attempts === 0 && !isBackfill && atMs % 1_000 === 0)
-    .slice(0, -1);
+  const older = findReplaced(open, rules);
   if (older.length === 0) return step;
-  const why = 'a newer tick was due';
   return {
     state: { ...step.state, open: open.filter((tick) => !older.includes(tick)) },
     reports: [
       ...step.reports,
-      ...older.map(({ atMs }) => ({ atMs, state: 'skipped', why }) as const),
+      ...older.map(({ atMs }) => ({ atMs, state: 'skipped', why: REPLACED }) as const),
     ],
   };
-}
-
-/** Whether a scheduled tick would have ended before the next one, if it had started on time. */
-function isOnlyLate(expression: Expression, { tick, startedMs, endedMs }: Attempt): boolean {
-  if (tick.failures > 0 || tick.isRequested) return false;
-  const nextMs = nextMoment(expression, tick.atMs) ?? Number.POSITIVE_INFINITY;
-  return tick.atMs + endedMs - startedMs < nextMs;
 }
 
 function reportOf({ tick, ...about }: Attempt, outcome: Outcome): TickReport {
@@ -311,108 +280,20 @@ function reportOf({ tick, ...about }: Attempt, outcome: Outcome): TickReport {
   return { atMs, ...outcome, attempts, takenOver, refused, ...about };
 }
 
-/** Regular ticks come before back-filled ticks. */
-function inOrder(open: readonly OpenTick[]): readonly OpenTick[] {
-  return [...open.filter((tick) => !tick.isBackfill), ...open.filter((tick) => tick.isBackfill)];
-}
-
-/** From the first to the last moment, both included. */
-export interface Period {
-  readonly fromMs: number;
-  readonly untilMs: number;
-}
-
-/** Errors: `invalid-argument`. */
-export function periodOf(dates: { readonly from: Date; readonly until: Date }): Period {
-  const [fromMs, untilMs] = [Number(dates.from), Number(dates.until)];
-  if (fromMs > 0 && fromMs <= untilMs) return { fromMs, untilMs };
-  const text = 'backfill: expected two dates since 1970, the earlier one first';
-  throw invalidArgument(text);
-}
-
-/**
- * Opens the moments of a period that have passed and never started, and returns them, too. `reports` is the history of
- * the period, and must be read after the state. Errors: `invalid-argument`.
- */
-export function backfill(
+/** Adds the ticks that the rules open to the state, and reports those that they skip. */
+function decide(
   present: ScheduleState,
-  { fromMs, untilMs }: Period,
-  about: { readonly nowMs: number; readonly reports: readonly TickReport[] },
-): { readonly state: ScheduleState; readonly added: readonly number[] } {
-  const { open, forgottenMs = 0, nextMs = Number.POSITIVE_INFINITY } = present;
-  if (fromMs <= forgottenMs) {
-    const text = `ticks up to ${new Date(forgottenMs).toISOString()} may have run, but their history was removed (see the option historyMax): begin after it`;
-    throw invalidArgument(text);
-  }
-  const lastMs = Math.min(untilMs, about.nowMs, nextMs - 1);
-  const moments = momentsOf(present, { fromMs, untilMs: lastMs });
-  const started = about.reports.filter(
-    ({ state, attempts }) => state !== 'skipped' && attempts !== 0,
-  );
-  const known = new Set([...open, ...started].map(({ atMs }) => atMs));
-  const added = moments.filter((atMs) => !known.has(atMs));
-  if (added.length === 0) return { state: present, added };
-  ensureSpace(open.length, added.length);
-  const ticks = added.map((atMs) => ({
-    atMs,
-    attempts: 0,
-    failures: 0,
-    isBackfill: true,
-    isRequested: true,
-  }));
-  return { state: { ...present, open: [...open, ...ticks] }, added };
-}
-
-function ensureSpace(count: number, added: number): void {
-  if (count + added <= OPEN_MAX) return;
-  const text = `${count} ticks are waiting or running, and at most ${OPEN_MAX} can: try again when they have ended`;
-  throw invalidArgument(text);
-}
-
-function momentsOf(expression: Expression, { fromMs, untilMs }: Period): number[] {
-  const moments: number[] = [];
-  for (let atMs = nextMoment(expression, fromMs - 1); atMs !== undefined && atMs <= untilMs; ) {
-    if (moments.length === OPEN_MAX) {
-      const text = `this period has more than ${OPEN_MAX} ticks: end it before ${new Date(atMs).toISOString()}, and continue from there afterwards`;
-      throw invalidArgument(text);
-    }
-    moments.push(atMs);
-    atMs = nextMoment(expression, atMs);
-  }
-  return moments;
-}
-
-/** How many of the ticks up to `dueMs` run, if no other attempt ran when they became due. */
-function missedToRun(state: ScheduleState, rules: Rules, dueMs: number): number {
-  const { missed, missedMax } = rules;
-  if (state.paused || state.nextMs === undefined || state.nextMs > dueMs) return 0;
-  const open = state.open.filter((tick) => !tick.isBackfill);
-  if (open.length >= OPEN_MAX) return 0;
-  if (missed === 'all') return Math.min(missedMax, OPEN_MAX - open.length);
-  if (missed === 'once' || state.nextMs >= dueMs - LATE_MS_MAX) return 1;
-  const newest = newestMoments(state, dueMs, 1)[0] ?? 0;
-  return newest >= dueMs - LATE_MS_MAX ? 1 : 0;
-}
-
-/** Opens the newest `count` of the ticks up to `dueMs`, and skips the others. */
-function decide(present: ScheduleState, dueMs: number, count: number, why: string): Step {
-  const { nextMs, open } = present;
-  if (nextMs === undefined || nextMs > dueMs) return { state: present, reports: [] };
-  // Searching backwards takes a millisecond for each moment, and usually none was missed.
-  const hasMissed = (nextMoment(present, nextMs) ?? Number.POSITIVE_INFINITY) <= dueMs;
-  const newest = hasMissed ? newestMoments(present, dueMs, count + 1) : [];
-  const later = newest.filter((atMs) => atMs > nextMs);
-  const due = [nextMs, ...later];
-  const opened = count === 0 ? [] : due.slice(-count);
-  const lastSkippedMs = due.at(-count - 1);
-  const decidedMs = due.at(-1)!;
-  const state = {
-    ...present,
-    nextMs: nextMoment(present, decidedMs),
-    decidedMs,
-    open: [...open, ...opened.map((atMs) => ({ atMs, attempts: 0, failures: 0 }))],
+  rules: Rules,
+  situation: Omit<Situation, 'openCount'>,
+): Step {
+  const { open } = present;
+  const { moments, opened, skipped } = decideTicks(present, rules, {
+    ...situation,
+    openCount: open.length,
+  });
+  const ticks = opened.map((atMs) => ({ atMs, attempts: 0, failures: 0 }));
+  return {
+    state: ticks.length === 0 ? moments : { ...moments, open: [...open, ...ticks] },
+    reports: skipped ? [{ ...skipped, state: 'skipped' }] : [],
   };
-  if (lastSkippedMs === undefined) return { state, reports: [] };
-  const untilMs = lastSkippedMs === nextMs ? undefined : lastSkippedMs;
-  return { state, reports: [{ atMs: nextMs, untilMs, state: 'skipped', why }] };
 }

@@ -8,22 +8,6 @@ import { connect } from '../client.ts';
 const QUIET = { log: () => {} };
 const YEARLY = '0 0 1 1 *';
 
-test('a full history keeps the reports of back-filled ticks, although their moments are the oldest', async () => {
-  await using hf = await connect('memory:', QUIET);
-  const schedule = hf.schedule(
-    's',
-    YEARLY,
-    ({ scheduledAt }) => {
-      if (scheduledAt < new Date('2020-06-01')) throw new Error('no data');
-    },
-    { historyMax: 4 },
-  );
-  for (let i = 0; i < 4; i++) await schedule.run();
-  await schedule.backfill(new Date('2017-06-01'), new Date('2020-06-01'));
-  const states = async () => (await hf.schedules.history('s')).map(({ state }) => state);
-  await expect.poll(states, { timeout: 10_000 }).toEqual(['done', 'failed', 'failed', 'failed']);
-});
-
 test.each(['removed', 'removed and defined again'])(
   'a job is cancelled if its schedule was %s before the answer to its start arrived',
   async (what) => {

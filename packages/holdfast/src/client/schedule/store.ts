@@ -19,10 +19,8 @@ import {
 } from './records.ts';
 import {
   type Attempt,
-  backfill,
   type OpenTick,
   openTickNow,
-  periodOf,
   type ScheduleState,
   type TickReport,
 } from './state.ts';
@@ -33,7 +31,7 @@ const TRIMMED_MAX = 20;
 /** The keys of a transaction are relative to the namespace. */
 const runningKey = (name: string, atMs: number): string =>
   reservedKey('schedule', name, String(atMs));
-/** Periods and ticks have different keys, so a back-filled tick does not overwrite the report of its period. */
+
 export function reportKey(
   name: string,
   { atMs, untilMs }: Pick<TickReport, 'atMs' | 'untilMs'>,
@@ -81,12 +79,11 @@ export async function changeState(
     const { reports = [] } = change;
     for (const report of reports) at.put(reportKey(name, report), JSON.stringify(report));
     if (!change.state || (change.state === present && reports.length === 0)) return change;
-    let { forgottenMs } = change.state;
     if (historyMax && reports.length > 0) {
       const surplus = await findSurplus(context, name, { ...limits, reports, historyMax });
-      forgottenMs = Math.max(forgottenMs ?? 0, await deleteReports(at, surplus)) || undefined;
+      for (const key of surplus) at.delete(key);
     }
-    written = { ...change.state, forgottenMs };
+    written = change.state;
     // `true` is shorter than `false`, so a pause shrinks the record, which a full directory allows.
     const paused = written.paused === true;
     at.put(stateKey('', name), JSON.stringify({ ...written, paused, version: undefined }));
@@ -121,14 +118,6 @@ async function findSurplus(
   return older.slice(0, Math.min(count, TRIMMED_MAX));
 }
 
-/** Returns the newest of these ticks that has started, or 0. Skipped ticks can still be back-filled. */
-async function deleteReports(at: Transaction, keys: readonly string[]): Promise<number> {
-  const stored = await Promise.all(keys.map((key) => at.get(key)));
-  for (const key of keys) at.delete(key);
-  const reports = stored.flatMap((record) => (record ? [parseReport(record)] : []));
-  return Math.max(0, ...reports.filter(({ state }) => state !== 'skipped').map(({ atMs }) => atMs));
-}
-
 /** Errors: `invalid-argument`. */
 export function ensureExists(state: ScheduleState | undefined, name: string): ScheduleState {
   if (state) return state;
@@ -157,33 +146,6 @@ export async function addTick(
   };
   const { state } = await changeState(context, name, add, options);
   return { atMs, state };
-}
-
-/**
- * Adds the ticks of a period that never started, and returns their moments. The state is read before the reports, and
- * it changes whenever an attempt ends or a report is removed. So if it is unchanged at the commit, the reports were
- * complete.
- */
-export async function addBackfillTicks(
-  context: ClientContext,
-  name: string,
-  dates: { readonly from: Date; readonly until: Date },
-  options?: WaitOptions,
-): Promise<Date[]> {
-  const { clock } = context;
-  const period = periodOf(dates);
-  let added: readonly number[] = [];
-  const add = async (present: ScheduleState | undefined): Promise<Change> => {
-    const state = ensureExists(present, name);
-    const reports = (await list(context, reportsPrefix('', name), options))
-      .map(parseReport)
-      .filter(({ atMs, untilMs = atMs }) => untilMs >= period.fromMs && untilMs <= period.untilMs);
-    const change = backfill(state, period, { nowMs: clock.wall(), reports });
-    added = change.added;
-    return change;
-  };
-  await changeState(context, name, add, options);
-  return added.map((atMs) => new Date(atMs));
 }
 
 /** Adds to the history that an attempt came back after the loss of its lock, and was refused. */

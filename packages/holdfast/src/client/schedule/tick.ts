@@ -55,13 +55,8 @@ export class Tick {
   }
 }
 
+/** What a schedule does at each tick. */
 export type Job = (tick: Tick) => unknown;
-
-/**
- * Jobs that do all of their work or none. If such a job returns, its tick is done, even if its signal has aborted
- * meanwhile.
- */
-export const atomicJobs: WeakSet<Job> = new WeakSet();
 
 /** A job was ended from outside, as systemd does with all processes of a service. During a shutdown, its tick runs again. */
 export class JobTerminatedError extends Error {}

@@ -5,7 +5,7 @@ import type { Token } from '../../model/token.ts';
 import { claimantName } from '../report/describe-queue.ts';
 import type { RefusalRecord } from '../report/refusal-record.ts';
 import { type StoredSchedule, statusOf } from '../schedule/records.ts';
-import { LATE_MS_MAX } from '../schedule/state.ts';
+import { LATE_MS_MAX } from '../schedule/rules.ts';
 import { type CycleStep, findCycles, findStuck } from './deadlocks.ts';
 import type { EffectRow, JobRow } from './work-rows.ts';
 

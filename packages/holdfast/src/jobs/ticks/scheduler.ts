@@ -50,8 +50,8 @@ export class Scheduler {
   /** Errors: `invalid-argument`, `closed`. */
   add(name: string, work: Definition['work'], options: CronJobOptions): DatabaseSchedule {
     const { host } = this.#tables;
-    const { cron, concurrency = OPEN_MAX, stalledAfter, atMostOnce, ...rest } = options;
-    const { retries, backOff, timeLimit } = rest;
+    const { cron, concurrency = OPEN_MAX, stalledAfter, ...rest } = options;
+    const { retries, backOff, timeLimit, atMostOnce } = rest;
     const settings = checkSchedule(
       { name, when: cron, options: rest },
       this.#tables.calendarNow(),
