@@ -28,7 +28,6 @@ export async function checkConsumer() {
       ['require.cjs'],
       ['one-copy.cjs'],
       ['loaded.mjs'],
-      ['job.mjs'],
       ['console.mjs'],
       [COMMAND, 'run', 'nightly', '--url', './locks', '--', process.execPath, '-e', ''],
       [COMMAND, 'witness', 'deal', 'one.policy', '--save', 'shares'],
@@ -81,17 +80,6 @@ function writeProject(folder, entries) {
     `for (const hf of [guest, owner]) await hf.lock('a').run(() => {}).then(() => hf.close());`,
     `const [required] = Object.keys(createRequire(import.meta.url).cache);`,
     `if (required) throw new Error('a lock in a directory loads ' + required);`,
-  );
-  file(
-    'job.mjs',
-    `import { connect } from 'holdfast';`,
-    `import { command } from 'holdfast/jobs';`,
-    `const hf = await connect('./job-locks');`,
-    `await hf.schedule('s', '0 0 1 1 *', command(process.execPath, '-e', '')).run();`,
-    `let report;`,
-    `while (!report) [report] = await hf.schedules.history('s');`,
-    `await hf.close();`,
-    `if (report.state !== 'done') throw new Error(report.why);`,
   );
   file(
     'console.mjs',

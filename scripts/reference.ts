@@ -31,7 +31,6 @@ const ENTRY_POINTS: Readonly<Record<string, string>> = {
   './verrou': 'A store for verrou and AdonisJS',
   './tus': 'A locker for tus servers',
   './nestjs': 'A module and a `Cron` decorator for NestJS',
-  './jobs': 'Scheduled jobs that run a command or send a request',
   './kubernetes': 'Elections and locks on Kubernetes Leases',
   './metrics': 'Metrics for Prometheus',
   './opentelemetry': 'Traces for OpenTelemetry',

@@ -2,7 +2,7 @@
  * Programs that are bundled into one file must run, also as CommonJS, where modules have no URL.
  */
 import { spawnSync } from 'node:child_process';
-import { mkdirSync, symlinkSync } from 'node:fs';
+import { symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { buildSync } from 'esbuild';
 import { expect, test } from 'vitest';
@@ -15,10 +15,6 @@ const PROGRAM = `
     await hf.lock('a').run(async ({ token }) => console.log('held', String(token)));
     await hf.close();
   });`;
-
-const JOB = `
-  import { command } from ${JSON.stringify(new URL('../../packages/holdfast/src/integrations/jobs.ts', import.meta.url).pathname)};
-  command('true');`;
 
 const FORMATS = ['esm', 'cjs'] as const;
 
@@ -43,18 +39,6 @@ test.each(FORMATS)('a bundle of format %s takes a lock in a directory', (format)
   const run = bundled(freshDirectory('bundle'), format, PROGRAM)();
   expect(run.stderr).toBe('');
   expect(run.stdout).toMatch(/^held \d+\n$/);
-});
-
-test.each(FORMATS)('a command in a bundle of format %s needs the package beside it', (format) => {
-  const directory = freshDirectory('bundle');
-  const run = bundled(directory, format, JOB);
-  expect(run().stderr).toContain('install it beside your bundle');
-  mkdirSync(join(directory, 'node_modules'));
-  symlinkSync(
-    join(import.meta.dirname, '../../packages/holdfast'),
-    join(directory, 'node_modules/holdfast'),
-  );
-  expect(run()).toMatchObject({ status: 0, stderr: '' });
 });
 
 test('a minified bundle loads `pg` from beside it, or says that it is missing there', () => {

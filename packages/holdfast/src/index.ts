@@ -60,7 +60,7 @@ export type { Schedule } from './client/schedule/schedule.ts';
 export type { ScheduleOptions } from './client/schedule/scheduler.ts';
 export type { HistoryOptions, Schedules } from './client/schedule/schedules.ts';
 export type { TickReport } from './client/schedule/state.ts';
-export type { Job, Tick, TickRecord } from './client/schedule/tick.ts';
+export type { ScheduleWork, Tick, TickRecord } from './client/schedule/tick.ts';
 export type { SealOptions } from './client/seals.ts';
 export type { HealthCheck } from './client/session/health.ts';
 export type { Renewal } from './client/session/session.ts';

@@ -55,7 +55,7 @@ import type { Recurrence } from './schedule/expression.ts';
 import type { Schedule } from './schedule/schedule.ts';
 import { type ScheduleOptions, Scheduler } from './schedule/scheduler.ts';
 import { Schedules } from './schedule/schedules.ts';
-import type { Job } from './schedule/tick.ts';
+import type { ScheduleWork } from './schedule/tick.ts';
 import { Requests } from './session/requests.ts';
 import {
   closedError,
@@ -338,11 +338,16 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Runs `job` at the moments of a cron expression or an interval, once for all processes that have this schedule, until the client
+   * Runs `work` at the moments of a cron expression or an interval, once for all processes that have this schedule, until the client
    * closes.
    */
-  schedule(name: string, when: Recurrence, job: Job, options: ScheduleOptions = {}): Schedule {
-    return this.#scheduler.add(name, when, job, options);
+  schedule(
+    name: string,
+    when: Recurrence,
+    work: ScheduleWork,
+    options: ScheduleOptions = {},
+  ): Schedule {
+    return this.#scheduler.add(name, when, work, options);
   }
 
   /** A local copy of the keys below a prefix, kept up to date. It must be closed. */

@@ -19,7 +19,7 @@ import { Client } from '../client/client.ts';
 import type { Recurrence } from '../client/schedule/expression.ts';
 import type { Schedule } from '../client/schedule/schedule.ts';
 import type { ScheduleOptions } from '../client/schedule/scheduler.ts';
-import type { Job } from '../client/schedule/tick.ts';
+import type { ScheduleWork } from '../client/schedule/tick.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
 
@@ -110,7 +110,7 @@ export class HoldfastModule {
   #start(instance: unknown): Schedule[] {
     return cronMethodsOf(instance).map(({ method, cron, options }) => {
       const { name, disabled: _, ...rest } = options;
-      const target = instance as Readonly<Record<string | symbol, Job>>;
+      const target = instance as Readonly<Record<string | symbol, ScheduleWork>>;
       return this.#client.schedule(name, cron, (tick) => target[method]!(tick), rest);
     });
   }

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
 import { MAIN } from '../../../../../test/support/servers/holdfast.ts';
 import { type Client, connect } from '../../client/client.ts';
-import { JobTerminatedError, type Tick } from '../../client/schedule/tick.ts';
+import { type Tick, WorkTerminatedError } from '../../client/schedule/tick.ts';
 import { runTickCommand } from './tick-command.ts';
 
 // Processes start slowly on a busy machine.
@@ -84,7 +84,7 @@ test('a supervisor that gets SIGTERM while it starts counts as told to end', asy
     failure = await runTickCommand(tick, ['true'], program).catch((error) => error);
   };
   await hf.schedule('terminated', '0 0 1 1 *', job).run();
-  expect(failure).toBeInstanceOf(JobTerminatedError);
+  expect(failure).toBeInstanceOf(WorkTerminatedError);
 });
 
 test('a command that must end has its grace time, also if the TTL is shorter', async () => {

@@ -1,8 +1,8 @@
 /** Runs a command as the attempt of a tick. It is dead before another attempt can start. */
 import { onAbort } from '../../base/abort.ts';
 import { systemClock as clock } from '../../base/node/system.ts';
-import { STOP_MS } from '../../client/schedule/run-job.ts';
-import { JobTerminatedError, type Tick } from '../../client/schedule/tick.ts';
+import { STOP_MS } from '../../client/schedule/run-work.ts';
+import { type Tick, WorkTerminatedError } from '../../client/schedule/tick.ts';
 import { describeStartError } from './start-problem.ts';
 import { superviseCommand } from './supervised-command.ts';
 import type { Result } from './supervisor.ts';
@@ -38,11 +38,11 @@ export async function runTickCommand(
     const [program = ''] = command;
     const failure = `${program} ${describeFailure(program, result)}`;
     if (result.isLost || result.isTooLate) {
-      grant.context.log('warn', `${id} runs again: ${failure}`, {});
+      grant.context.log('warn', `${id} was interrupted: ${failure}`, {});
       // A late renewal may have kept the lock. Without this release, the command would count as failed.
       await grant.release();
     }
-    throw result.wasToldToEnd ? new JobTerminatedError(failure) : new Error(failure);
+    throw result.wasToldToEnd ? new WorkTerminatedError(failure) : new Error(failure);
   } finally {
     unlink();
     cancelKill();

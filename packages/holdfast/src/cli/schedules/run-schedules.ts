@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { systemClock } from '../../base/node/system.ts';
 import { firstTickAfter } from '../../client/schedule/expression.ts';
 import { parseSettings, type ScheduleOptions } from '../../client/schedule/scheduler.ts';
-import type { Job } from '../../client/schedule/tick.ts';
+import type { ScheduleWork } from '../../client/schedule/tick.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import {
   exportUrlToChildren,
@@ -88,7 +88,7 @@ export async function runSchedules(values: Values): Promise<number> {
   const stored = await hf.schedules.list({ wait: 0 }).catch(() => []);
   const paused = stored.filter(({ name, state }) => state === 'paused' && entries[name]);
   const schedules = Object.entries(entries).map(([name, { cron, command, ...options }]) =>
-    hf.schedule(name, cron, jobOf(command, stopping.signal), options),
+    hf.schedule(name, cron, createWork(command, stopping.signal), options),
   );
   const next = new Date(nextMs).toISOString();
   printMessage(
@@ -107,7 +107,7 @@ export async function runSchedules(values: Values): Promise<number> {
 }
 
 /** If this process shuts down before the command has finished, the tick is left to another process. */
-function jobOf(command: readonly string[], stopping: AbortSignal): Job {
+function createWork(command: readonly string[], stopping: AbortSignal): ScheduleWork {
   return async (tick) => {
     const unlink = tick.grant.abortWith(stopping);
     try {

@@ -52,7 +52,7 @@ export class AttemptRecorder {
   }
 
   /**
-   * Records a job that has finished although its lock was lost, as in an outage. Returns false if another attempt has
+   * Records work that has finished although its lock was lost, as in an outage. Returns false if another attempt has
    * started.
    */
   async recordLate(grant: Grant, attempt: Attempt, outcome: Outcome): Promise<boolean> {

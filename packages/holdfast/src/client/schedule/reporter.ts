@@ -7,7 +7,7 @@ import type { Grant } from '../grant.ts';
 import type { LogLevel } from '../log.ts';
 import type { TickEnd } from '../report/instrumentation.ts';
 import { LATE_MS_MAX, MISSED } from './rules.ts';
-import { describeError } from './run-job.ts';
+import { describeError } from './run-work.ts';
 import type { OpenTick, ScheduleState } from './state.ts';
 import type { Change } from './store.ts';
 import { tickId } from './tick.ts';
@@ -45,7 +45,7 @@ export class ScheduleReporter {
     for (const { state, why } of reports) this.#onEnd(why === MISSED ? MISSED : state);
   }
 
-  /** Logs why an overdue tick runs, because a job that runs at the start of a program surprises its operator. */
+  /** Logs why an overdue tick runs, because work that runs at the start of a program surprises its operator. */
   #explainEarlierTick({ atMs, attempts }: OpenTick): void {
     if (attempts > 1 || atMs + this.#delayMs >= this.#createdMs) return;
     const id = tickId(this.#schedule, atMs);
@@ -78,7 +78,7 @@ export class ScheduleReporter {
   /** An attempt has lost its lock, and its outcome does not count. */
   onRefused({ atMs, isAtMostOnce }: OpenTick, { lossReason }: Grant, error: unknown): void {
     const text = `${tickId(this.#schedule, atMs)} is not recorded, and ${isAtMostOnce ? 'counts as failed' : 'runs again'}`;
-    // A job that blocks the event loop does so in each attempt, so this must be visible without a log.
+    // Work that blocks the event loop does so in each attempt, so this must be visible without a log.
     const advice =
       ' (work that blocks the event loop needs a longer `ttl`, or a thread of its own)';
     if (lossReason === 'suspended') this.onError(error, text + advice, 'error');

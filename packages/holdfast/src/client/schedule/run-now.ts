@@ -43,7 +43,7 @@ export function runNow(
       .finally(cancelWarning);
     if (report?.state === 'done') return report;
     if (report) {
-      // A job that has failed may have done a part of its work.
+      // A tick that has failed may have done a part of its work.
       const outcome = report.attempts ? 'unknown' : 'rejected';
       throw new HoldfastError('job-failed', `${id} ${report.state}: ${report.why}`, { outcome });
     }

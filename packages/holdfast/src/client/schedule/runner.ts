@@ -1,6 +1,6 @@
 /**
  * One schedule in this process: waits until its next tick is due, takes the lock with the name of the schedule, and
- * runs the job under it.
+ * runs the work under it.
  *
  * Every process that has the schedule follows its state. The process that made the last step is the leader, and
  * triggers the next tick as soon as it is due. The others trigger it only after `STANDBY_MS`. The lock and the stored
@@ -24,8 +24,8 @@ import type { StoredSchedule } from './records.ts';
 import { ScheduleReporter } from './reporter.ts';
 import { Requests } from './requests.ts';
 import type { Rules } from './rules.ts';
-import { describeError, runJob, wasReleased } from './run-job.ts';
 import { type RunHooks, runNow } from './run-now.ts';
+import { describeError, runWork, wasReleased } from './run-work.ts';
 import { type Schedule, waitForStop } from './schedule.ts';
 import {
   mayStart,
@@ -36,7 +36,7 @@ import {
   type TickReport,
 } from './state.ts';
 import { type Change, changeState, isRunning, storeRunning } from './store.ts';
-import { type Job, JobTerminatedError, Tick, tickId } from './tick.ts';
+import { type ScheduleWork, Tick, tickId, WorkTerminatedError } from './tick.ts';
 
 /** The settings of a schedule, checked and with defaults. */
 export interface ScheduleSettings extends Rules, Expression {
@@ -65,7 +65,7 @@ export class ScheduleRunner implements Schedule {
   readonly name: string;
   readonly #context: ClientContext;
   readonly #settings: ScheduleSettings;
-  readonly #work: Job;
+  readonly #work: ScheduleWork;
   readonly #reporter: ScheduleReporter;
   readonly #recorder: AttemptRecorder;
   readonly #starts: ConcurrencyLimit;
@@ -103,14 +103,14 @@ export class ScheduleRunner implements Schedule {
   constructor(
     name: string,
     settings: ScheduleSettings,
-    job: Job,
+    work: ScheduleWork,
     context: ClientContext,
     starts: ConcurrencyLimit,
   ) {
     this.#starts = starts;
     this.name = name;
     this.#settings = settings;
-    this.#work = job;
+    this.#work = work;
     this.#context = context;
     this.#reporter = new ScheduleReporter(name, settings.delayMs, context);
     this.#recorder = new AttemptRecorder({
@@ -132,7 +132,7 @@ export class ScheduleRunner implements Schedule {
     return this.#stopped.signal.aborted || this.#context.closing() !== undefined;
   }
 
-  /** It was stopped, and none of its jobs runs any more. */
+  /** It was stopped, and none of its attempts runs any more. */
   get hasEnded(): boolean {
     return this.isStopped && !this.#isStarting && this.#attempts.size === 0;
   }
@@ -307,7 +307,7 @@ export class ScheduleRunner implements Schedule {
 
   /**
    * Starts ticks from this loop, and not from the timer. A timer has the async context of the call that has set it, so
-   * jobs would see the user or the trace of a request that called `run`.
+   * attempts would see the user or the trace of a request that called `run`.
    */
   async startWhenDue(): Promise<never> {
     for (;;) {
@@ -470,7 +470,7 @@ export class ScheduleRunner implements Schedule {
     const { clock } = this.#context;
     const startedMs = clock.wall();
     const outcome = await this.#runWork(grant, tick, stop);
-    // A job that saw its signal may have returned early.
+    // Work that saw its signal may have returned early.
     const isComplete = outcome.state === 'done' && !grant.signal.aborted;
     const endedMs = Math.max(clock.wall(), startedMs);
     const by = grant.holder;
@@ -483,7 +483,7 @@ export class ScheduleRunner implements Schedule {
       if (isRefused && isComplete && (await this.#recorder.recordLate(grant, about, outcome)))
         return;
       if (isRefused) this.#reporter.onRefused(tick, grant, error);
-      else this.#reporter.log('info', `its job has left ${id} to the next process`);
+      else this.#reporter.log('info', `its work has left ${id} to the next process`);
       await this.#recorder.handOver(grant, atMs, isRefused);
       // Pauses, so that another process starts the tick.
       if (!isRefused) this.#pause(2 * STANDBY_MS);
@@ -498,13 +498,13 @@ export class ScheduleRunner implements Schedule {
     try {
       return {
         state: 'done',
-        result: await runJob(this.#work, tick, { clock, stop, timeLimitMs }),
+        result: await runWork(this.#work, tick, { clock, stop, timeLimitMs }),
       };
     } catch (error) {
-      if (this.#isStopping && error instanceof JobTerminatedError) await grant.release();
+      if (this.#isStopping && error instanceof WorkTerminatedError) await grant.release();
       const state = HoldfastError.is(stop.signal.reason, 'cancelled') ? 'cancelled' : 'failed';
       const level = state === 'failed' ? 'error' : 'warn';
-      // The log level ignores the error code, because the job's error may concern another lock or server.
+      // The log level ignores the error code, because the work's error may concern another lock or server.
       if (grant.held) this.#reporter.onError(error, `${tick.id} ${state}`, level);
       return { state, why: describeError(error) };
     } finally {

@@ -852,7 +852,7 @@ test('a job that releases its grant leaves its tick to another process', async (
   expect(report).toMatchObject({ atMs: firstMs, state: 'done', takenOver: 1 });
   expect(report).not.toHaveProperty('refused');
   expect(lines).toEqual([
-    expect.stringMatching(/^schedule "s": its job has left s\/.*Z to the next/),
+    expect.stringMatching(/^schedule "s": its work has left s\/.*Z to the next/),
   ]);
   await finish(client.close());
 });
@@ -941,7 +941,7 @@ test.each([
   [['s', CRON, () => {}, { missedMax: 101 }], /missedMax: expected a whole number from 1 to 100/],
   [['s', CRON, () => {}, { zone: 'UTC' }], /there is no option "zone"/],
   [['s', CRON, () => {}, { timeLimit: '0s' }], /leave it out for no limit/],
-  [['s', CRON], /with a function as the job/],
+  [['s', CRON], /with a function as the work/],
   [['/s', CRON, () => {}], /"\/s" is not a name/],
 ])('%j is refused when it is made', (given, message) => {
   const make = a.schedule.bind(a) as (...args: readonly unknown[]) => unknown;

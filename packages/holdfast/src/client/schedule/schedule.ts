@@ -11,13 +11,13 @@ export interface Schedule {
   readonly name: string;
   /**
    * Runs a tick now, in any process with this schedule. Resolves with the report when it has ended. Do not await it in the
-   * job itself. Errors: `job-failed`. A time limit ends the wait, but not the tick.
+   * work itself. Errors: `job-failed`. A time limit ends the wait, but not the tick.
    */
   run(options?: WaitOptions): Promise<TickReport>;
   /**
    * Stops starting ticks in this process. Ticks that were requested with `run` still start. Resolves when they have started,
    * and all running attempts have ended. Another process repeats failed attempts. A time limit or a signal ends the wait, but
-   * not the attempts. A job that stops its own schedule must not await this call.
+   * not the attempts. Work that stops its own schedule must not await this call.
    */
   stop(options?: WaitOptions): Promise<void>;
 }

@@ -27,7 +27,7 @@ import { parseScheduleKey, parseState, SCHEDULERS, schedulesPrefix, statusOf } f
 import { OPEN_MAX, type Rules } from './rules.ts';
 import { ROUND_MS, ScheduleRunner, type ScheduleSettings } from './runner.ts';
 import type { Schedule } from './schedule.ts';
-import { type Job, tickId } from './tick.ts';
+import { type ScheduleWork, tickId } from './tick.ts';
 
 export interface ScheduleOptions {
   /** The time zone of the expression, such as `Europe/Berlin`. Default `UTC`. */
@@ -44,7 +44,7 @@ export interface ScheduleOptions {
    * it, `cancel` the previous one, or `allow` both to run.
    */
   readonly overlap?: 'skip' | 'one-more' | 'cancel' | 'allow' | undefined;
-  /** How often a tick is repeated after its job has thrown an error. Default 0. */
+  /** How often a tick is repeated after its work has thrown an error. Default 0. */
   readonly retries?: number | undefined;
   /** Never repeats work that has begun. After an error, a crash or a hand-over, the tick has failed. */
   readonly atMostOnce?: boolean | undefined;
@@ -90,7 +90,7 @@ const HISTORY_MAX = 1_000;
 export class Scheduler {
   readonly #context: ClientContext;
   readonly #schedules = new Map<string, ScheduleRunner>();
-  /** Stopped schedules that a new schedule of the same name has replaced. Their jobs may still have to be cancelled. */
+  /** Stopped schedules that a new schedule of the same name has replaced. Their attempts may still have to be cancelled. */
   readonly #replaced = new Set<ScheduleRunner>();
   /** The keys of all running ticks, without the prefix. Includes schedules that this process may add later. */
   readonly #runningKeys = new Set<string>();
@@ -109,14 +109,14 @@ export class Scheduler {
   }
 
   /** Errors: `invalid-argument`. */
-  add(name: string, when: Recurrence, job: Job, options: ScheduleOptions): Schedule {
+  add(name: string, when: Recurrence, work: ScheduleWork, options: ScheduleOptions): Schedule {
     const { namespace, closing, drain, clock, log } = this.#context;
     if (closing() || drain.signal.aborted)
       throw new HoldfastError('closed', 'the client has been closed');
     checkName(name, namespace);
-    if (typeof job !== 'function')
+    if (typeof work !== 'function')
       throw invalidSchedule(
-        'expected schedule(name, when, job, options), with a function as the job',
+        'expected schedule(name, when, work, options), with a function as the work',
       );
     const former = this.#schedules.get(name);
     if (former?.isStopped === false) {
@@ -125,7 +125,7 @@ export class Scheduler {
     const settings = checkSchedule({ name, when, options }, clock.wall(), log);
     // Each of these ticks has its own lock, whose name is longer.
     if (settings.overlap === 'allow') checkName(tickId(name, 0), namespace);
-    const schedule = new ScheduleRunner(name, settings, job, this.#context, this.#starts);
+    const schedule = new ScheduleRunner(name, settings, work, this.#context, this.#starts);
     void schedule.startWhenDue();
     if (former && !former.hasEnded) this.#replaced.add(former);
     this.#schedules.set(name, schedule);
@@ -372,7 +372,9 @@ export function parseSettings(
 function parseTimeLimit(timeLimit: Duration): number {
   const ms = parseDurationStrict(timeLimit, 'timeLimit');
   if (ms > 0) return ms;
-  throw invalidSchedule('`timeLimit` of 0 would end each job at once: leave it out for no limit');
+  throw invalidSchedule(
+    '`timeLimit` of 0 would end each attempt at once: leave it out for no limit',
+  );
 }
 
 function invalidSchedule(message: string): HoldfastError {

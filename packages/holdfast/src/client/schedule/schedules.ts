@@ -71,7 +71,7 @@ export class Schedules {
   }
 
   /**
-   * Deletes a schedule with its ticks and its history, even if the store is full. The signals of running jobs abort. A
+   * Deletes a schedule with its ticks and its history, even if the store is full. The signals of running attempts abort. A
    * process that still has the schedule recreates it within a minute. Errors: `invalid-argument`.
    */
   async remove(name: string, options?: WaitOptions): Promise<void> {

@@ -84,7 +84,7 @@ export interface TickReport {
   readonly endedMs?: number | undefined;
   readonly by?: string | undefined;
   readonly token?: Token | undefined;
-  /** What the job returned, as JSON. A result above 1,000 characters is truncated and stored as a JSON string. */
+  /** What the work returned, as JSON. A result above 1,000 characters is truncated and stored as a JSON string. */
   readonly result?: string | undefined;
 }
 
@@ -105,7 +105,7 @@ export interface Attempt {
 
 export type Outcome = Pick<TickReport, 'state' | 'why' | 'result'>;
 
-/** A tick fails after this many lost attempts, because its job may be what kills the processes. */
+/** A tick fails after this many lost attempts, because its work may be what kills the processes. */
 const LOST_MAX = 5;
 const RECENT_MAX = 8;
 
@@ -228,7 +228,7 @@ export function finish(
   const { endedMs } = attempt;
   const { overlap, retries, backOffMs, delayMs } = rules;
   const tick = present.open.find(({ atMs }) => atMs === attempt.tick.atMs);
-  // If each retry opened one more tick, a job that keeps failing would build a backlog without end.
+  // If each retry opened one more tick, work that keeps failing would build a backlog without end.
   const hasOneMore =
     overlap === 'one-more' &&
     (tick?.failures ?? 0) > 0 &&

@@ -1,4 +1,4 @@
-/** What a job gets: one attempt to run a tick. */
+/** What the work gets: one attempt to run a tick. */
 
 import type { GrantRecord } from '../../model/grant.ts';
 import type { Token } from '../../model/token.ts';
@@ -56,10 +56,10 @@ export class Tick {
 }
 
 /** What a schedule does at each tick. */
-export type Job = (tick: Tick) => unknown;
+export type ScheduleWork = (tick: Tick) => unknown;
 
-/** A job was ended from outside, as systemd does with all processes of a service. During a shutdown, its tick runs again. */
-export class JobTerminatedError extends Error {}
+/** The work was ended from outside, as systemd does with all processes of a service. During a shutdown, its tick runs again. */
+export class WorkTerminatedError extends Error {}
 
 export function tickId(name: string, atMs: number): string {
   return `${name}/${new Date(atMs).toISOString()}`;

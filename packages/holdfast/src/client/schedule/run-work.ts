@@ -1,24 +1,24 @@
-/** Runs the job of a schedule for one tick, and limits its time. */
+/** Runs the work of a schedule for one tick, and limits its time. */
 import { onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import type { Grant } from '../grant.ts';
-import type { Job, Tick } from './tick.ts';
+import type { ScheduleWork, Tick } from './tick.ts';
 
 /**
- * After its signal aborts, a job has this long to end. Then its attempt is over, and guards refuse what it still does.
+ * After its signal aborts, the work has this long to end. Then its attempt is over, and guards refuse what it still does.
  */
 export const STOP_MS = 10_000;
 /** The maximum length of a stored result or error. */
 const RESULT_LENGTH_MAX = 1_000;
 
 /**
- * Returns the result as JSON. Settles when the job ends, or `STOP_MS` after its signal aborts. `stop` aborts the signal
+ * Returns the result as JSON. Settles when the work ends, or `STOP_MS` after its signal aborts. `stop` aborts the signal
  * of the tick.
  */
-export async function runJob(
-  job: Job,
+export async function runWork(
+  work: ScheduleWork,
   tick: Tick,
   {
     clock,
@@ -42,12 +42,8 @@ export async function runJob(
   };
   cancels.push(onAbort(signal, onStop));
   try {
-    const value = await Promise.race([job(tick), abandoned.promise]);
-    if (typeof value === 'function') {
-      const text = 'the job returned a function instead of running it: call it with the tick';
-      throw invalidArgument(text);
-    }
-    // The job may have ended early because of its signal.
+    const value = await Promise.race([work(tick), abandoned.promise]);
+    // The work may have ended early because of its signal.
     stop.signal.throwIfAborted();
     return asText(value);
   } finally {
@@ -55,7 +51,7 @@ export async function runJob(
   }
 }
 
-/** A job may throw any value, even one that cannot be converted to a string. */
+/** The work may throw any value, even one that cannot be converted to a string. */
 export function describeError(error: unknown): string {
   try {
     // The message of `fetch` says only that it has failed.
@@ -84,7 +80,7 @@ function asText(value: unknown): string | undefined {
   }
 }
 
-/** A job may release its grant, to leave its tick to another process. */
+/** The work may release its grant, to leave its tick to another process. */
 export function wasReleased(grant: Grant): boolean {
   try {
     grant.ensureHeld();

@@ -10,7 +10,7 @@ test.each([
     'runs again if it has seen its signal, and the log says why',
     ({ grant }: Tick): boolean => grant.held,
     2,
-    [expect.stringContaining('a job that blocks the event loop')],
+    [expect.stringContaining('work that blocks the event loop')],
   ],
 ])('a job that has blocked the event loop past the TTL %s', async (_, work, attempts, errors) => {
   const clock = new ManualClock();
