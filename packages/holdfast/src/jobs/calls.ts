@@ -175,9 +175,9 @@ export interface JobCalls<Tx> extends JobOperations {
   /** Defines the jobs of a name, and makes this process their worker. Without `work`, it only starts and reads them. */
   job<Input = void, Result = unknown, Checkpoint = number>(
     name: string,
-    work?: (job: Job<Tx, Checkpoint>, input: Input) => Result | PromiseLike<Result>,
+    work?: (job: Job<Tx, Checkpoint>, input: Input) => Result,
     options?: JobOptions,
-  ): JobHandle<Tx, Input, Result, Checkpoint>;
+  ): JobHandle<Tx, Input, Awaited<Result>, Checkpoint>;
   /** Defines a job that a cron pattern starts. */
   job<Checkpoint = number>(
     name: string,

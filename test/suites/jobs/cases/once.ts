@@ -83,7 +83,7 @@ export const ONCE_CASES: Case[] = [
       );
     },
     async 'an expired id runs again, although no sweep has removed it'({ open }) {
-      const replica = await open({ rememberFor: 1 });
+      const replica = await open({ rememberFor: '1ms' });
       replica.refuse(/"kind":"delete".*"limit"/);
       const { db } = replica;
       let runs = 0;

@@ -84,7 +84,7 @@ export const WORKER_CASES: Case[] = [
     async 'each failed attempt is logged, and progress renews the retries'({ db, own }) {
       const jobs = db.job(JOB, (job) => job.commit(Math.min(job.attempt, 3)).then(fail), {
         retries: 1,
-        backOff: 10,
+        backOff: '10ms',
       });
       await fails(jobs.run('a'), 'job-failed', 'unknown');
       const logged = own.logs
