@@ -3,7 +3,7 @@
  * another transaction has it, or has changed the document since this one's snapshot. So a transaction that gets the lock
  * sees all that earlier holders have committed.
  */
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import type { BuiltInAdapter } from '../adapter/built-in.ts';
 import {
   type Collection,
@@ -16,7 +16,8 @@ import {
 } from './clients.ts';
 import { Evictor } from './eviction.ts';
 import { lendToMongoose, runOutside } from './mongoose.ts';
-import { lendSession } from './session.ts';
+import { lendSession, requireTransaction } from './session.ts';
+import { MongoStore } from './store.ts';
 import { MongoTransaction } from './transaction.ts';
 
 /** A key to lock, and the text to store at once. */
@@ -31,6 +32,7 @@ const POOL_SIZE = 100;
 export function mongoAdapter({ db, mongoose }: Driver): BuiltInAdapter<Session> {
   const marks = openCollection<MarkRow>(db, MARKS);
   const evictor = new Evictor(db);
+  const store = new MongoStore(db, evictor);
   const transactions = new WeakMap<Session, MongoTransaction>();
   const find = (session: Session) => transactions.get(session)!;
   const lockMark = (session: Session, key: string, raised?: string) =>
@@ -60,13 +62,16 @@ export function mongoAdapter({ db, mongoose }: Driver): BuiltInAdapter<Session> 
         await transaction.end(db, scope.signal.aborted);
       }
     },
+    store,
+    runOnTables: (session, statement) =>
+      statement.kind === 'hold'
+        ? find(session).hold(statement.tag)
+        : find(session).send(store.runWithin(session, statement)),
     aroundWork: (session, work) => find(session).work(work),
     keepAlive: (session) => find(session).keepAlive(),
     outside: (work) => (mongoose ? runOutside(mongoose, work) : work()),
     async adopt(own) {
-      const session = own as Session;
-      if (!session?.inTransaction?.())
-        throw invalidArgument('tx: expected a session whose transaction has begun');
+      const session = requireTransaction(own);
       // The application may use its session for further transactions, so each adoption gets an object of its own.
       const adopted = lendSession(session, () => {});
       transactions.set(

@@ -32,22 +32,33 @@ export interface Collection<Row> {
   find(filter: object, options?: object): { toArray(): Promise<Row[]> };
   findOne(filter: object, options: object): Promise<Row | null>;
   findOneAndUpdate(filter: object, update: object, options: object): Promise<Row | null>;
-  updateMany(filter: object, update: object, options?: object): Promise<unknown>;
-  bulkWrite(operations: object[], options: object): Promise<{ readonly matchedCount: number }>;
+  updateMany(
+    filter: object,
+    update: object,
+    options?: object,
+  ): Promise<{ readonly matchedCount: number }>;
+  bulkWrite(
+    operations: object[],
+    options: object,
+  ): Promise<{ readonly matchedCount: number; readonly upsertedCount: number }>;
   deleteOne(filter: object, options: object): Promise<unknown>;
-  createIndex(keys: object, options: object): Promise<unknown>;
+  deleteMany(filter: object, options: object): Promise<{ readonly deletedCount: number }>;
+  aggregate(pipeline: object[], options: object): { toArray(): Promise<Row[]> };
+  listIndexes(): { toArray(): Promise<{ readonly name: string }[]> };
 }
 
 export interface Db {
+  readonly databaseName: string;
   readonly client: {
     readonly options: {
       readonly maxPoolSize: number;
+      readonly timeoutMS?: number;
       readonly credentials?: { readonly username: string };
     };
     startSession(): Session;
   };
   admin(): { command<Reply>(command: object, options: object): Promise<Reply> };
-  createCollection(name: string, options: object): Promise<unknown>;
+  command(command: object, options: object): Promise<unknown>;
   collection<Row>(name: string, options: object): Collection<Row>;
 }
 
@@ -74,13 +85,20 @@ export const TRANSACTION_SETTINGS = {
   readPreference: 'primary',
 } as const;
 
-/** The concerns apply only outside transactions, where the guard writes nothing that must survive a failover. */
+/** The concerns apply only outside transactions, where nothing in this collection has to survive a failover. */
 export function openCollection<Row>(db: Db, name: string): Collection<Row> {
   return db.collection(name, {
     ...COMMAND_SETTINGS,
     readConcern: { level: 'local' },
     writeConcern: { w: 1 },
   });
+}
+
+/** What the primary, or a router of shards, says about itself. */
+export function readHello(
+  db: Db,
+): Promise<{ localTime: Date; setName?: string; me?: string; msg?: string }> {
+  return db.admin().command({ hello: 1 }, COMMAND_SETTINGS);
 }
 
 export interface Driver {

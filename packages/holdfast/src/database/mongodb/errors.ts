@@ -1,10 +1,10 @@
 /** Maps the errors of MongoDB to those of the guard. */
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
-import { MARKS, SESSIONS } from './clients.ts';
 
 export const CODES = {
   unauthorized: 13,
   lockTimeout: 24,
+  namespaceNotFound: 26,
   namespaceExists: 48,
   maxTimeExpired: 50,
   writeConflict: 112,
@@ -43,6 +43,16 @@ export function rollbackError(cause: unknown, hasWorked: boolean): HoldfastError
   return new HoldfastError(hasWorked ? 'unavailable' : 'conflict', text, { cause });
 }
 
+/** Converts the error of an operation outside a transaction. */
+export function storeError(cause: unknown): HoldfastError {
+  const text = `MongoDB: ${errorMessage(cause)}`;
+  if (hasCode(cause, CODES.unauthorized))
+    return new HoldfastError('permission-denied', text, { cause });
+  const isLate =
+    hasCode(cause, CODES.maxTimeExpired) || Object(cause).name === 'MongoOperationTimeoutError';
+  return new HoldfastError(isLate ? 'deadline-exceeded' : 'unavailable', text, { cause });
+}
+
 export function versionError(library: string, problem: string): HoldfastError {
   const text = `guardMongo: this version of ${library} ${problem}. Use mongodb 6 or 7, or Mongoose 8 or 9`;
   return new HoldfastError('unsupported', text);
@@ -52,6 +62,6 @@ export function failOpening(cause: unknown): never {
   if (HoldfastError.is(cause)) throw cause;
   if (!hasCode(cause, CODES.unauthorized))
     throw new HoldfastError('unavailable', `guardMongo: ${errorMessage(cause)}`, { cause });
-  const text = `guardMongo needs the role readWrite, for the collections ${MARKS} and ${SESSIONS}`;
+  const text = 'guardMongo needs the role readWrite, for its collections holdfast_*';
   throw new HoldfastError('permission-denied', text, { cause });
 }

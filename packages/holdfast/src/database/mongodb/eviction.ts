@@ -36,6 +36,9 @@ interface SessionRecord extends TransactionId {
     readonly generation: number;
     readonly authority: string;
   }[];
+  /** The tags of the jobs, effects and `once` calls whose rows it locks. */
+  readonly tags: readonly string[];
+  readonly user: string;
   readonly recordedAt: Date;
   readonly aliveAt: Date;
   /** Null in a transaction of the application, which sends no keep-alives. */
@@ -44,7 +47,6 @@ interface SessionRecord extends TransactionId {
   readonly endedFor: readonly string[];
 }
 
-const RECORD_SECONDS = 3_600;
 /** How long an abort waits for a running operation, and for one that has been told to stop. */
 const RUNNING_MS_MAX = 50;
 const STOPPING_MS_MAX = 1_000;
@@ -61,18 +63,10 @@ export class Evictor {
     this.#user = db.client.options.credentials?.username ?? '';
   }
 
-  /** Lets the server delete the records of sessions that are no longer used. */
-  install(): Promise<unknown> {
-    return this.#records.createIndex(
-      { aliveAt: 1 },
-      { expireAfterSeconds: RECORD_SECONDS, writeConcern: { w: 'majority' } },
-    );
-  }
-
-  /** Adds claims to the record of a transaction, which must do so before it locks their marks. */
+  /** Adds claims and tags to the record of a transaction, which must do so before it locks their documents. */
   record(
     { _id, number }: TransactionId,
-    claims: readonly Claim[],
+    { claims, tags }: { readonly claims: readonly Claim[]; readonly tags: readonly string[] },
     idleMs: number | undefined,
   ): Promise<unknown> {
     const added = claims.map(({ key, grant }) => ({
@@ -81,11 +75,14 @@ export class Evictor {
       generation: grant.generation ?? 0,
       authority: grant.authority ?? '',
     }));
-    const earlier = { $cond: [{ $eq: ['$number', number] }, '$locks', []] };
-    const locks = { $setUnion: [earlier, { $literal: added }] };
+    const extend = (field: string, $literal: readonly unknown[]) => ({
+      $setUnion: [{ $cond: [{ $eq: ['$number', number] }, field, []] }, { $literal }],
+    });
     const $set = {
       number,
-      locks,
+      locks: extend('$locks', added),
+      tags: extend('$tags', tags),
+      user: { $literal: this.#user },
       recordedAt: '$$NOW',
       aliveAt: '$$NOW',
       idleMs: idleMs ?? null,
@@ -114,6 +111,23 @@ export class Evictor {
         if (await this.#stopOperation(record)) await this.#abort(record, STOPPING_MS_MAX);
       }),
     );
+  }
+
+  /**
+   * Ends the transactions with this tag. Returns false if one belongs to another user, although it may have ended.
+   * Their records stay as they are, because a transaction may have written its record and not have begun yet.
+   */
+  async endTagged(tag: string): Promise<boolean> {
+    const records = await this.#records.find({ tags: tag }).toArray();
+    const own = records.filter(({ user }) => user === this.#user);
+    await Promise.all(
+      own.map(async (record) => {
+        if ((await abortTransaction(this.#db, record, RUNNING_MS_MAX)) !== 'busy') return;
+        if (await this.#stopOperation(record))
+          await abortTransaction(this.#db, record, STOPPING_MS_MAX);
+      }),
+    );
+    return own.length === records.length;
   }
 
   /** Stands in for the idle limit that MongoDB lacks. Like that of other databases, it spares a running operation. */

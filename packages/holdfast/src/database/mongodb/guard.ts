@@ -8,7 +8,7 @@ import { failOpening } from './errors.ts';
 import { setUp } from './setup.ts';
 
 /**
- * Guards a database of MongoDB, and creates the collections `holdfast_marks` and `holdfast_sessions` in it. The work gets
+ * Guards a database of MongoDB, and creates its collections, `holdfast_*`, in it. The work gets
  * a session, and only the operations that use it are protected. Errors: `unsupported`, `permission-denied`, `unavailable`.
  */
 export async function guardMongo<D extends MongoDatabase>(

@@ -41,6 +41,13 @@ export function lendSession(session: Session, check: () => unknown): Session {
   });
 }
 
+/** Errors: `invalid-argument`. */
+export function requireTransaction(tx: unknown): Session {
+  const session = tx as Session | undefined;
+  if (typeof session?.inTransaction === 'function' && session.inTransaction()) return session;
+  throw invalidArgument('tx: expected a session whose transaction has begun');
+}
+
 function refuseControl(method: PropertyKey): never {
   throw invalidArgument(
     `session.${String(method)} is not allowed here: the guard commits when the work returns, and rolls back when it throws`,

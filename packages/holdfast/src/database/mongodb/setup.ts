@@ -1,8 +1,7 @@
 /** Creates the guard's collections, and refuses the servers and clients with which it cannot work. */
 import { HoldfastError } from '../../model/errors.ts';
-import { COMMAND_SETTINGS, type Driver, MARKS } from './clients.ts';
-import { CODES, hasCode } from './errors.ts';
-import { Evictor } from './eviction.ts';
+import { type Driver, readHello } from './clients.ts';
+import { createCollections } from './collections.ts';
 import { confineWrites, probeMongoose } from './mongoose.ts';
 import { probeSessions } from './session.ts';
 
@@ -22,19 +21,14 @@ export async function setUp(driver: Driver): Promise<void> {
 }
 
 async function trySetUp({ db, mongoose }: Driver): Promise<void> {
-  const { setName, msg } = await db
-    .admin()
-    .command<Record<string, unknown>>({ hello: 1 }, COMMAND_SETTINGS);
+  const { setName, msg } = await readHello(db);
   const isSharded = msg === 'isdbgrid';
   if (!setName && !isSharded) {
     const text =
       'MongoDB has transactions only in a replica set. One member is enough: start mongod with --replSet rs0, and run rs.initiate() once';
     throw new HoldfastError('unsupported', text);
   }
-  await db
-    .createCollection(MARKS, { writeConcern: { w: 'majority' } })
-    .catch((error) => hasCode(error, CODES.namespaceExists) || Promise.reject(error));
-  await new Evictor(db).install();
+  await createCollections(db);
   await probeSessions(db, isSharded);
   if (!mongoose) return;
   confineWrites(mongoose);

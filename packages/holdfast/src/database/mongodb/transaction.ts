@@ -47,6 +47,11 @@ export class MongoTransaction {
     }
   }
 
+  /** Lets other processes find this transaction by a tag. */
+  hold(tag: string): Promise<void> {
+    return this.#record([], [tag]);
+  }
+
   async work<T>(work: () => Promise<T>): Promise<T> {
     if (!this.#isRecorded) await this.#record([]);
     this.#hasWorked = true;
@@ -78,9 +83,9 @@ export class MongoTransaction {
     await session.endSession();
   }
 
-  async #record(claims: readonly Claim[]): Promise<void> {
-    if (this.#isRecorded && claims.length === 0) return;
-    await this.send(this.#evictor.record(this.#id, claims, this.#limits?.idleMs));
+  async #record(claims: readonly Claim[], tags: readonly string[] = []): Promise<void> {
+    if (this.#isRecorded && claims.length + tags.length === 0) return;
+    await this.send(this.#evictor.record(this.#id, { claims, tags }, this.#limits?.idleMs));
     this.#isRecorded = true;
   }
 

@@ -11,11 +11,15 @@ import { deleteSql, insertSql, LEAVE_AS_IT_IS, readRows, updateSql } from './tab
 import { isInTransaction, newTag } from './transaction.ts';
 
 /** Errors: `invalid-argument`. */
+export async function joinTransaction(tx: unknown): Promise<Query> {
+  const query = adaptSender(chooseSender(tx));
+  if (await isInTransaction(query)) return query;
+  throw invalidArgument('tx: expected an open transaction; begin it before this call');
+}
+
+/** Errors: `invalid-argument`. */
 export async function adopt(server: Server, tx: unknown): Promise<Marks> {
-  const send = adaptSender(chooseSender(tx));
-  if (!(await isInTransaction(send)))
-    throw invalidArgument('tx: expected an open transaction; begin it before you call fence');
-  const query = withDatabaseErrors(send);
+  const query = withDatabaseErrors(await joinTransaction(tx));
   const tagged = { tag: await tagConnection(server, query), isAdopted: true };
 
   async function lock(
@@ -60,13 +64,15 @@ async function tagConnection(server: Server, query: Query): Promise<string> {
   );
 }
 
-/** Some clients do not report the number of changed rows, so the server is asked. */
+/** Some clients do not report the number of changed rows, so the server is asked after an update. */
 function adaptSender(send: (text: string) => unknown): Query {
   return async function query(text: string): ReturnType<Query> {
     const rows = findRows(await send(text));
     return {
       rows,
-      changed: text.startsWith('update') ? Number(await selectValue(query, 'row_count()')) : 0,
+      changed: text.startsWith('update')
+        ? Number(await selectValue(query, 'row_count()'))
+        : Number.NaN,
     };
   };
 }

@@ -30,13 +30,16 @@ export interface Driver {
   readonly tracksChanges?: boolean | undefined;
   /** Lends a connection that is in no transaction. */
   borrow<T>(use: (connection: Connection) => Promise<T>): Promise<T>;
+  /**
+   * Opens a connection beside the pool, like the one that was last borrowed, and closes it when the signal aborts. It is
+   * absent if the client hides its settings.
+   */
+  readonly connect?: (signal: AbortSignal) => Promise<Query>;
 }
 
 export interface Connection {
   /** Sends a statement of the guard. */
   readonly query: Query;
-  /** Sends a statement on a new connection with the same settings, if the client reveals them. */
-  readonly queryBesidePool?: (text: string, signal: AbortSignal) => Promise<Result>;
   /** Closes the socket, if the client can. */
   destroy?(): void;
   /** Calls `transact` with the client's transaction object, whose statements all go through `gate`. */

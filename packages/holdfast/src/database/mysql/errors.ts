@@ -14,6 +14,8 @@ const CODES: Readonly<Record<number, ErrorCode>> = {
   1205: 'deadline-exceeded',
   // A deadlock.
   1213: 'conflict',
+  // A deadlock of named locks.
+  3058: 'conflict',
 };
 
 export function findErrorNumber(error: Foreign): number {

@@ -12,8 +12,10 @@ import { adopt } from './adopted.ts';
 import { chooseDriver, type MysqlClient, type MysqlTransaction } from './clients/index.ts';
 import type { Driver, Query, Server } from './driver.ts';
 import { databaseError } from './errors.ts';
+import { runStatement } from './job-statements.ts';
 import { type Marks, OwnMarks, saveMarks } from './marks.ts';
 import { selectValue } from './sql.ts';
+import { mysqlStore } from './store.ts';
 import { deleteSql, listMarks, prepareTables } from './table.ts';
 import { Transaction } from './transaction.ts';
 
@@ -32,7 +34,7 @@ const POOL_SIZE = 10;
 
 /**
  * Guards the MySQL or MariaDB database of a client: TypeORM, Sequelize, MikroORM, Prisma, Drizzle, Kysely, Knex, or a pool
- * of `mysql2/promise`. Creates the table `holdfast_marks` if it is missing. Errors: `unsupported`, `permission-denied`, `unavailable`.
+ * of `mysql2/promise`. Creates its tables, `holdfast_*`, if they are missing. Errors: `unsupported`, `permission-denied`, `unavailable`.
  */
 export async function guardMysql<C extends MysqlClient>(
   client: C,
@@ -100,6 +102,11 @@ function createAdapter(server: Server, poolSize: number): BuiltInAdapter<Foreign
         // The copy tells the guard that the work has not failed of its own accord.
         throw loss ? new HoldfastError(loss.code, loss.message, { cause: loss.cause }) : error;
       }
+    },
+    store: mysqlStore(server, poolSize, (tx) => open.get(tx as object)?.transaction),
+    runOnTables(tx, statement) {
+      const { transaction, marks } = open.get(tx)!;
+      return runStatement({ query: marks.query, transaction }, statement);
     },
     adopt: (tx) => adopt(server, tx),
     lockMark: lockOne,

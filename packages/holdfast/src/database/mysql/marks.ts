@@ -10,7 +10,7 @@ import {
   evictDuring,
   type LockRequest,
 } from './eviction.ts';
-import { literal, READ_COMMITTED, ROLLBACK } from './sql.ts';
+import { lockNameSql, READ_COMMITTED, ROLLBACK } from './sql.ts';
 import {
   insertIfSql,
   insertSql,
@@ -100,9 +100,7 @@ export class OwnMarks implements Marks {
   }
 
   #insertIfFirstSql(row: Row): string {
-    // All databases of a server share the named locks.
-    const name = `sha2(concat(database(), ${literal(row.key)}), 256)`;
-    return insertIfSql(row, this.#transaction.getLockSql(name));
+    return insertIfSql(row, this.#transaction.getLockSql(lockNameSql(row.key)));
   }
 
   /** An empty transaction can begin again. So its own connection can end older holders, even if the pool has no other. */

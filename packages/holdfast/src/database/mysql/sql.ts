@@ -22,12 +22,30 @@ interface Selection<Name extends string> {
   readonly columns: Readonly<Record<Name, string>>;
   /** The table, with conditions and order. */
   readonly from?: string;
-  readonly limit?: number;
+  readonly limit?: number | undefined;
   readonly lock?: string;
 }
 
 export function literal(text: string | undefined): string {
-  return text === undefined ? 'null' : `_utf8mb4 x'${Buffer.from(text).toString('hex')}'`;
+  return text === undefined ? 'null' : literalIn('utf8mb4', text);
+}
+
+export function literalIn(charset: 'utf8mb4' | 'ascii' | 'binary', text: string): string {
+  return `_${charset} x'${Buffer.from(text).toString('hex')}'`;
+}
+
+/** All databases of a server share the named locks, so a name includes its database. */
+export function lockNameSql(key: string): string {
+  return `sha2(concat(database(), ${literal(key)}), 256)`;
+}
+
+/** The assignments that keep settings of the connection in variables, for `restoreSql`. */
+export function saveSql(settings: readonly string[]): string {
+  return settings.map((name) => `@holdfast_${name} = @@session.${name}`).join();
+}
+
+export function restoreSql(settings: readonly string[]): string {
+  return settings.map((name) => `${name} = @holdfast_${name}`).join();
 }
 
 /**

@@ -1,8 +1,11 @@
-/** The table of marks with its statements, and the check that the other tables have transactions. */
+/** Creates the guard's tables, checks that the others have transactions, and writes the statements for marks. */
+
 import { HoldfastError } from '../../model/errors.ts';
 import { AUTHORITY, FLOOR } from '../adapter/marks.ts';
+import { TABLES, tableName } from '../tables/layout.ts';
 import type { Query } from './driver.ts';
 import { databaseError } from './errors.ts';
+import { createTableSql } from './job-tables.ts';
 import { COMMIT, literal, select } from './sql.ts';
 
 const CREATE = `create table if not exists holdfast_marks (name varchar(64) primary key, mark longtext, holder text, version bigint not null default 0) engine = InnoDB character set utf8mb4 collate utf8mb4_bin`;
@@ -38,11 +41,22 @@ export async function prepareTables(query: Query, unprotected: readonly string[]
       `the guard can roll back only tables of InnoDB. Run: ${remedy}. If the work never writes to a table, list it in unprotectedTables`,
     );
   }
-  if (!tables.some(({ name }) => name === 'holdfast_marks'))
-    await query(CREATE).catch((error) =>
-      Promise.reject(databaseError(error, `the guard needs "${CREATE}"`)),
-    );
+  await createTables(
+    query,
+    tables.map(({ name }) => name!),
+  );
   await createSharedRows(query);
+}
+
+/** Even with `if not exists`, the statement for a present table would need the right to create it. */
+async function createTables(query: Query, present: readonly string[]): Promise<void> {
+  const missing = TABLES.filter((table) => !present.includes(tableName(table))).map(createTableSql);
+  if (!present.includes('holdfast_marks')) missing.unshift(CREATE);
+  try {
+    for (const text of missing) await query(text);
+  } catch (error) {
+    throw databaseError(error, `the guard needs "${missing.join('; ')}"`);
+  }
 }
 
 /** Transactions of the application read these rows with a lock. For a missing row, InnoDB would lock the whole gap. */

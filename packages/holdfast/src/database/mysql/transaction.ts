@@ -14,15 +14,23 @@ import { RunningStatements } from '../running-statements.ts';
 import type { Connection, Query, Server, StatementGate } from './driver.ts';
 import { databaseError, findErrorNumber } from './errors.ts';
 import { killSql } from './eviction.ts';
-import { COMMIT, literal, READ_COMMITTED, ROLLBACK, selectValue } from './sql.ts';
+import {
+  COMMIT,
+  literal,
+  READ_COMMITTED,
+  ROLLBACK,
+  restoreSql,
+  saveSql,
+  selectValue,
+} from './sql.ts';
 import { checkStatements, dependsOnMode } from './statements.ts';
 
 const IN_TRANSACTION = 1568;
 /** A paused client may stop between statements, within one, or while it reads a result. */
 const IDLE_LIMITS = ['wait_timeout', 'net_read_timeout', 'net_write_timeout'];
 const SETTINGS = [...IDLE_LIMITS, 'innodb_lock_wait_timeout', 'autocommit'];
-const SAVE = SETTINGS.map((name) => `@holdfast_${name} = @@session.${name}`).join();
-const RESTORE = `set ${SETTINGS.map((name) => `${name} = @holdfast_${name}`)}`;
+/** Fails within a transaction, and changes nothing there. So it may also arrive through an object of the work. */
+const PROBE = `${READ_COMMITTED} /* holdfast */`;
 const LIBRARY_CONTROL = /^(begin|start transaction|commit|rollback);?$/i;
 
 export class Transaction implements StatementGate {
@@ -64,7 +72,7 @@ export class Transaction implements StatementGate {
   async run<T>(text: string, send: () => Promise<T>): Promise<T> {
     this.#scope.ensureOpen();
     const needsMode = dependsOnMode(text);
-    if (!needsMode) checkStatements(text);
+    if (!needsMode && text !== PROBE) checkStatements(text);
     this.#isEmpty = false;
     const checkAndSend = async () => {
       checkStatements(text, await selectValue(this.#connection.query, '@@session.sql_mode'));
@@ -85,9 +93,9 @@ export class Transaction implements StatementGate {
   }
 
   /** Returns an expression that tries to take a named lock until the end of the transaction. */
-  getLockSql(nameSql: string): string {
+  getLockSql(nameSql: string, waitSeconds = 0): string {
     this.#namedLocks.push(nameSql);
-    return `get_lock(${nameSql}, 0)`;
+    return `get_lock(${nameSql}, ${waitSeconds})`;
   }
 
   /** Whether the transaction has sent no statement yet. */
@@ -114,11 +122,11 @@ export class Transaction implements StatementGate {
   /** The server ends a silent connection at its idle limit, which frees the tag. */
   async checkConnection(): Promise<void> {
     const { clock, driver } = this.#server;
-    const { queryBesidePool } = this.#connection;
+    const { connect } = driver;
     const ask = (query: Query) => selectValue(query, `is_free_lock(${literal(this.tag)})`);
     const isFree = await askUrgently(clock, {
       inPool: () => driver.borrow(({ query }) => ask(query)),
-      besidePool: queryBesidePool && ((signal) => ask((text) => queryBesidePool(text, signal))),
+      besidePool: connect && ((signal) => connect(signal).then(ask)),
     });
     if (isFree !== '1' || !this.#isWorking || this.#running.isEmpty) return;
     this.lose(silentConnectionError());
@@ -185,17 +193,14 @@ export class Transaction implements StatementGate {
     // This limit also applies to the rows of the work, so a short `wait` must not lower it.
     const rowWait = `innodb_lock_wait_timeout = greatest(@@session.innodb_lock_wait_timeout, cast(${toSeconds(waitMs)} as unsigned))`;
     const tag = `@holdfast_lock = ${this.getLockSql(literal(this.tag))}`;
-    return `set ${SAVE}, ${idle}, ${rowWait}, autocommit = 0, ${isolation}, ${tag}`;
+    return `set ${saveSql(SETTINGS)}, ${idle}, ${rowWait}, autocommit = 0, ${isolation}, ${tag}`;
   }
 
   #closingSql(): string {
-    return `${RESTORE}, ${this.#namedLocks.map((name) => `@holdfast_lock = release_lock(${name})`)}`;
+    return `set ${restoreSql(SETTINGS)}, ${this.#namedLocks.map((name) => `@holdfast_lock = release_lock(${name})`)}`;
   }
 
-  readonly #discard = async (): Promise<void> => {
-    if (this.#connection.destroy) this.#connection.destroy();
-    else await this.#connection.query('kill connection_id()').catch(() => {});
-  };
+  readonly #discard = (): Promise<void> => discard(this.#connection);
 
   /** The server does not notice a closed socket while a statement runs, so a second connection must end the first. */
   #interrupt(): void {
@@ -211,8 +216,17 @@ export class Transaction implements StatementGate {
   }
 }
 
+/** Closes a connection whose state is unknown, so that its pool does not lend it again. */
+export async function discard({
+  destroy,
+  query,
+}: Pick<Connection, 'query' | 'destroy'>): Promise<void> {
+  if (destroy) destroy();
+  else await query('kill connection_id()').catch(() => {});
+}
+
 export function isInTransaction(query: Query): Promise<boolean> {
-  return query(READ_COMMITTED).then(
+  return query(PROBE).then(
     () => false,
     (error) => findErrorNumber(error) === IN_TRANSACTION,
   );

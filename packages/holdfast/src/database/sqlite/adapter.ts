@@ -2,22 +2,25 @@
  * The adapter for SQLite. A transaction locks the whole file, and with it every mark. From its `begin` to its `commit`, it
  * awaits neither I/O nor timers, so the event loop runs no other task that could meet this lock.
  */
-import timers from 'node:timers/promises';
 import { onAbort } from '../../base/abort.ts';
+import type { Store } from '../../jobs/store/contract.ts';
+import type { Statement } from '../../jobs/store/statements.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { BuiltInAdapter } from '../adapter/built-in.ts';
 import type { TransactionScope } from '../adapter/contract.ts';
+import { TABLES } from '../tables/layout.ts';
 import type { WorkHooks } from '../work-hooks.ts';
 import { Connection, isBusy, isDatabase, type SqliteDatabase } from './connection.ts';
 import { Handle } from './handle.ts';
-import { applySettings } from './settings.ts';
+import { createTableSql, runStatement } from './job-statements.ts';
+import { OwnConnection } from './own-connection.ts';
+import { sqliteStore } from './store.ts';
 import { refuseAsyncFunction, refusePromises } from './synchronous.ts';
 
-/** This is read once, so that the fake timers of a test do not stop a transaction. */
-const { setImmediate: nextTurn } = timers;
 /** Without `main`, a temporary table could hide this one. */
 const TABLE = 'main.holdfast_marks';
 const CREATE = `create table if not exists ${TABLE} (key text primary key, mark text not null) without rowid`;
+export const SCHEMA: string = [CREATE, ...TABLES.map(createTableSql)].join(';');
 
 export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D> {
   readonly name = 'sqlite';
@@ -25,13 +28,15 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
   readonly poolSize = 1;
   readonly tracksChanges = false;
   readonly checkWork: (work: unknown) => void = refuseAsyncFunction;
-  readonly #connection: Connection;
+  readonly store: Store;
+  readonly #connection: OwnConnection;
   readonly #open = new WeakMap<D, { connection: Connection; ensureOpen(): void }>();
-  #isSetUp = false;
   #isReadOnly = false;
 
-  constructor(database: D) {
-    this.#connection = new Connection(database);
+  /** Without a `schema`, the adapter creates nothing. */
+  constructor(database: D, schema?: string) {
+    this.#connection = new OwnConnection(database, schema);
+    this.store = sqliteStore(this.#connection, (tx) => this.#join(tx));
     this.pool = database;
   }
 
@@ -39,8 +44,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
     body: (tx: D, hooks: WorkHooks) => Promise<void>,
     scope: TransactionScope,
   ): Promise<void> {
-    // In a new turn of the event loop, no promise of another task is ready to continue.
-    await nextTurn();
+    await this.#connection.pace.waitForTurn();
     scope.ensureOpen();
     const connection = this.#connection;
     const ensureOpen = (): void => {
@@ -49,7 +53,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
     };
     const handle = new Handle(connection.database as D, ensureOpen);
     this.#open.set(handle.tx, { connection, ensureOpen });
-    unlessBusy(() => this.#begin());
+    unlessBusy(() => connection.begin());
     // After an abort, the caller goes on without waiting for `body`.
     const unlink = onAbort(scope.signal, () => this.#reset(handle));
     try {
@@ -63,16 +67,13 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
   }
 
   async adopt(own: unknown): Promise<D> {
-    const connection = isDatabase(own) ? new Connection(own) : undefined;
-    if (!connection?.isInTransaction || connection.findFile() !== this.#connection.findFile()) {
-      throw invalidArgument(
-        'tx: expected a connection to the guarded file, after its `begin immediate`',
-      );
-    }
-    // A deferred transaction has no lock before its first write.
-    unlessBusy(() => connection.run(`delete from ${TABLE} where 0`));
+    const connection = unlessBusy(() => this.#lockWithin(own));
     this.#open.set(own as D, { connection, ensureOpen: () => ensureTransaction(connection) });
     return own as D;
+  }
+
+  async runOnTables(tx: D, statement: Statement): Promise<unknown> {
+    return runStatement(this.#use(tx), statement);
   }
 
   lockMark(tx: D, key: string): Promise<string | undefined> {
@@ -117,15 +118,22 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
     return connection;
   }
 
-  /** The setup can find the file busy too. As a part of the first transaction, it is then tried again. */
-  #begin(): void {
-    if (!this.#isSetUp) {
-      applySettings(this.#connection);
-      this.#connection.database.exec(CREATE);
-      this.#isSetUp = true;
+  #join(tx: unknown): Connection {
+    const isOwn = this.#open.get(tx as D)?.connection === this.#connection;
+    return isOwn ? this.#use(tx as D) : this.#lockWithin(tx);
+  }
+
+  /** Locks the file for a transaction of the application. Errors: `invalid-argument`, and those of the driver. */
+  #lockWithin(own: unknown): Connection {
+    const connection = isDatabase(own) ? new Connection(own) : undefined;
+    if (!connection?.isInTransaction || connection.findFile() !== this.#connection.findFile()) {
+      throw invalidArgument(
+        'tx: expected a connection to the guarded file, after its `begin immediate`',
+      );
     }
-    // Without a write-ahead log, the commit of an `immediate` transaction would have to wait for readers.
-    this.#connection.run('begin exclusive');
+    // A deferred transaction has no lock before its first write, and cannot wait for one after its first read.
+    connection.run(`delete from ${TABLE} where 0`);
+    return connection;
   }
 
   #call<T>(handle: Handle<D>, work: () => T): T {
@@ -143,7 +151,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
     const connection = this.#connection;
     try {
       handle.endIterators();
-      if (connection.isInTransaction) connection.database.exec('rollback');
+      connection.end();
       if (this.#isReadOnly) connection.database.exec('pragma query_only = off');
       this.#isReadOnly = false;
     } catch {
@@ -155,7 +163,7 @@ export class SqliteAdapter<D extends SqliteDatabase> implements BuiltInAdapter<D
 function commit(connection: Connection): void {
   ensureTransaction(connection);
   try {
-    connection.run('commit');
+    connection.database.exec('commit');
   } catch (cause) {
     if (!connection.isInTransaction) throw cause;
     const text = `SQLite has refused the commit: ${errorMessage(cause)}`;
@@ -164,9 +172,9 @@ function commit(connection: Connection): void {
 }
 
 /** Errors: `conflict`. */
-function unlessBusy(takeLock: () => void): void {
+function unlessBusy<T>(takeLock: () => T): T {
   try {
-    takeLock();
+    return takeLock();
   } catch (cause) {
     if (!isBusy(cause)) throw cause;
     throw new HoldfastError(

@@ -53,14 +53,14 @@ export class Connection {
 
   /** Returns each row as a list, because the names of its columns depend on the connection's settings. */
   query(sql: string, ...values: unknown[]): string[][] {
-    return this.#prepare(sql)
+    return this.#prepare(sql, values)
       .all(...values)
       .map(Object.values);
   }
 
   /** Returns the number of changed rows. */
   run(sql: string, ...values: unknown[]): number {
-    return Number(this.#prepare(sql).run(...values).changes);
+    return Number(this.#prepare(sql, values).run(...values).changes);
   }
 
   /** Unlike the `close` of node:sqlite, this may be called twice. */
@@ -68,10 +68,10 @@ export class Connection {
     if (Object(this.database).isOpen !== false) this.database.close();
   }
 
-  /** Prepares each statement of the guard only once. */
-  #prepare(sql: string): Statement {
+  /** Prepares a statement with parameters only once. The others contain their values, and rarely come again. */
+  #prepare(sql: string, values: readonly unknown[]): Statement {
     const statement = this.#statements.get(sql) ?? (this.database.prepare(sql) as Statement);
-    this.#statements.set(sql, statement);
+    if (values.length > 0) this.#statements.set(sql, statement);
     return statement;
   }
 }

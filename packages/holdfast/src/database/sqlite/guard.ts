@@ -13,7 +13,7 @@ import {
   type DatabaseLockOptions,
 } from '../options.ts';
 import type { WorkContext } from '../transaction.ts';
-import { SqliteAdapter } from './adapter.ts';
+import { SCHEMA, SqliteAdapter } from './adapter.ts';
 import { isDatabase, type SqliteDatabase } from './connection.ts';
 import type { Synchronous } from './synchronous.ts';
 
@@ -40,7 +40,7 @@ export interface SqliteGuard<D>
 }
 
 /**
- * Guards an SQLite database, and creates the table `holdfast_marks` in it. Each call of `open` must return a new
+ * Guards an SQLite database, and creates its tables, `holdfast_*`, in it. Each call of `open` must return a new
  * connection, which the guard owns and closes. Errors: `invalid-argument`, `unsupported`, `unavailable`, `wrong-lock`.
  */
 export async function guardSqlite<D extends SqliteDatabase>(
@@ -48,7 +48,7 @@ export async function guardSqlite<D extends SqliteDatabase>(
   options: DatabaseGuardOptions = {},
 ): Promise<SqliteGuard<D>> {
   checkDatabaseOptions(options, {});
-  const adapter = new SqliteAdapter(openOwnConnection(open));
+  const adapter = new SqliteAdapter(openOwnConnection(open), SCHEMA);
   try {
     return refuseJoins(await openGuard<D>(adapterSource(adapter), options)) as SqliteGuard<D>;
   } catch (error) {

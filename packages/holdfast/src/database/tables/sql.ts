@@ -5,6 +5,8 @@ import type { AnyRow, Change, Condition, Selection, Value } from '../../jobs/sto
 export interface SqlSyntax {
   quote(column: string): string;
   literal(value: NonNullable<Value>, type: ColumnType): string;
+  /** Whether the database cannot find `(a, b) > (1, 2)` in an index. */
+  readonly scansForRowValues?: boolean;
 }
 
 export class TableSql {
@@ -41,18 +43,32 @@ export class TableSql {
   }
 
   /** `where … order by … limit …` */
-  filter({ where, orderBy, isDescending, after, limit }: Selection): string {
+  filter(selection: Selection): string {
+    const { where, orderBy, isDescending, after, limit } = selection;
     const conditions = Object.entries(where).map(([column, condition]) =>
       this.#condition(column, condition!),
     );
-    if (after) {
-      const values = orderBy!.map((column, at) => this.#literal(column, after[at]));
-      conditions.push(`(${this.names(orderBy)}) ${isDescending ? '<' : '>'} (${values})`);
-    }
+    if (after) conditions.push(this.#after(selection));
     const order = orderBy?.map(
       (column) => this.#syntax.quote(column) + (isDescending ? ' desc' : ''),
     );
     return `where ${conditions.join(' and ')}${order ? ` order by ${order}` : ''}${limit ? ` limit ${limit}` : ''}`;
+  }
+
+  #after({ where, orderBy = [], isDescending, after = [] }: Selection): string {
+    const beyond = isDescending ? '<' : '>';
+    // With a column that `where` fixes, the search in the index would begin at the first page.
+    const columns = orderBy.filter((column, at) => where[column] !== after[at]);
+    const values = columns.map((column) => this.#literal(column, after[orderBy.indexOf(column)]));
+    const names = columns.map(this.#syntax.quote);
+    if (!this.#syntax.scansForRowValues) return `(${names}) ${beyond} (${values})`;
+    const ranges = names.map((_, last) =>
+      names
+        .slice(0, last + 1)
+        .map((name, at) => `${name} ${at === last ? beyond : '='} ${values[at]}`)
+        .join(' and '),
+    );
+    return `(${ranges.join(' or ')})`;
   }
 
   #condition(column: string, condition: Condition): string {

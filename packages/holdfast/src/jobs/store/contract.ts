@@ -25,7 +25,7 @@ export interface Store {
   connect?(signal: AbortSignal): Promise<Run | undefined>;
   /**
    * Runs selects, inserts and deletes in an open transaction of the guard or the application, with the driver's errors. On SQLite, it is
-   * synchronous. Errors: `invalid-argument`.
+   * synchronous. Where the client does not report the count of a write, it is `NaN`. Errors: `invalid-argument`.
    */
   join(tx: unknown): (statement: Statement) => unknown;
   readonly isSynchronous?: boolean;

@@ -27,7 +27,8 @@ export interface Selection<Row = AnyRow, C = Column<Row>> {
 
 /**
  * Without a `limit`, `where` names a key or a list of keys. With one, the statement skips the rows that another transaction
- * has locked, and may change fewer rows than match. Each row is compared and changed in one atomic step.
+ * has locked (MongoDB waits for those that match). It may change fewer rows than match, but none only if none is free.
+ * Each row is compared and changed in one atomic step.
  */
 export interface Target<Row = AnyRow> {
   readonly where: Where<Row>;

@@ -1,13 +1,13 @@
 /** Lends connections of `mysql2`, from its own pool or from that of an ORM. */
 import { EventEmitter } from 'node:events';
 import { Readable } from 'node:stream';
-import { onAbort } from '../../../base/abort.ts';
+import { abortable, onAbort } from '../../../base/abort.ts';
 import { deferred } from '../../../base/deferred.ts';
 import { importPeer } from '../../../peer.ts';
 import type { DriverBridge, Wrap } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { RunningStatements } from '../../running-statements.ts';
-import type { Connection, Driver, Result, StatementGate } from '../driver.ts';
+import type { Connection, Driver, Query, StatementGate } from '../driver.ts';
 import { controlError, streamError } from '../statements.ts';
 
 /** These end the transaction or give its connection away. A statement of `prepare` would outlive it; `execute` prepares, too. */
@@ -43,8 +43,10 @@ export function mysql2Driver({
   acquire,
   wrap,
 }: DriverBridge): Driver {
+  let config: object;
   async function borrow<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
     const { connection, release } = await acquire();
+    config = connection.config;
     const broken = deferred<never>();
     let isBroken = false;
     const destroy = (cause: unknown = new Error('the connection was closed')): void => {
@@ -66,7 +68,6 @@ export function mysql2Driver({
     try {
       return await use({
         destroy,
-        queryBesidePool: (text, signal) => queryAlone(connection.config, text, signal),
         async query(text) {
           const [result] = await send((done) => connection.query(text, done));
           return { rows: result, changed: result.affectedRows };
@@ -81,18 +82,25 @@ export function mysql2Driver({
       release(isBroken);
     }
   }
-  return { pool, poolSize, tracksChanges, borrow };
+  return { pool, poolSize, tracksChanges, borrow, connect: (signal) => connect(config, signal) };
 }
 
-async function queryAlone(config: object, text: string, signal: AbortSignal): Promise<Result> {
+async function connect(config: object, signal: AbortSignal): Promise<Query> {
   const mysql = await importPeer<Foreign>('mysql2', 'a connection beside the pool');
   signal.throwIfAborted();
   // The query rejects with the same error.
   const connection = new mysql.Connection({ config }).on('error', () => {});
-  onAbort(signal, () => connection.stream.destroy());
-  const [rows] = await connection.promise().query(text);
-  await connection.promise().end();
-  return { rows, changed: 0 };
+  onAbort(signal, () => {
+    // An idle connection says goodbye at once, which keeps a warning out of the server's log.
+    connection.end(() => {});
+    connection.stream.destroy();
+  });
+  const promised = connection.promise();
+  await abortable(promised.connect(), signal);
+  return async (text) => {
+    const [result] = await abortable<Foreign>(promised.query(text), signal);
+    return { rows: result, changed: result.affectedRows };
+  };
 }
 
 type Start = (done: (error?: unknown, ...results: unknown[]) => void) => void;

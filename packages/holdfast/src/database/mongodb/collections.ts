@@ -1,0 +1,57 @@
+/** Creates the guard's collections and indexes. Those that exist need no right to create them, and no lock. */
+import { HoldfastError } from '../../model/errors.ts';
+import { listIndexes, TABLES, tableName } from '../tables/layout.ts';
+import { type Db, MARKS, openCollection, SESSIONS } from './clients.ts';
+import { CODES, hasCode } from './errors.ts';
+import { toFields } from './job-statements.ts';
+
+interface Index {
+  readonly name: string;
+  readonly key: object;
+  readonly expireAfterSeconds?: number;
+}
+
+const COLLECTIONS: readonly (readonly [name: string, indexes: readonly Index[]])[] = [
+  [MARKS, []],
+  // The server deletes the records of sessions that are no longer used.
+  [SESSIONS, [{ name: 'aliveAt_1', key: { aliveAt: 1 }, expireAfterSeconds: 3_600 }]],
+  ...TABLES.map(
+    (table) =>
+      [
+        tableName(table),
+        listIndexes(table).map(({ name, columns }) => ({ name, key: toFields(columns, () => 1) })),
+      ] as const,
+  ),
+];
+
+/** Errors: `permission-denied`, and those of the driver. */
+export async function createCollections(db: Db): Promise<void> {
+  const commands = (
+    await Promise.all(COLLECTIONS.map(([name, indexes]) => listCommands(db, name, indexes)))
+  ).flat();
+  const create = (command: object) =>
+    db
+      .command({ ...command, writeConcern: { w: 'majority' } }, { readPreference: 'primary' })
+      .catch((cause) => {
+        if (hasCode(cause, CODES.namespaceExists)) return;
+        if (!hasCode(cause, CODES.unauthorized)) throw cause;
+        const remedy = commands.map((one) => `db.runCommand(${JSON.stringify(one)})`).join('; ');
+        throw new HoldfastError(
+          'permission-denied',
+          `guardMongo needs the role readWrite, or an administrator must run: ${remedy}`,
+          { cause },
+        );
+      });
+  await Promise.all(commands.map(create));
+}
+
+/** Returns the commands for what a collection lacks. An index creates its collection too. */
+async function listCommands(db: Db, name: string, wanted: readonly Index[]): Promise<object[]> {
+  const present = await openCollection(db, name)
+    .listIndexes()
+    .toArray()
+    .catch((error) => (hasCode(error, CODES.namespaceNotFound) ? [] : Promise.reject(error)));
+  const indexes = wanted.filter((index) => !present.some((one) => one.name === index.name));
+  if (indexes.length > 0) return [{ createIndexes: name, indexes }];
+  return present.length > 0 ? [] : [{ create: name }];
+}

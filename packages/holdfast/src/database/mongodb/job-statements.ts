@@ -1,0 +1,160 @@
+/** Translates the statements for jobs. A row is a document whose `_id` is its key. A missing field is `null`. */
+import { COLUMNS, type Table } from '../../jobs/store/schema.ts';
+import type {
+  AnyRow,
+  Condition,
+  Selection,
+  Statement,
+  Value,
+} from '../../jobs/store/statements.ts';
+import { changeCandidates } from '../tables/candidates.ts';
+import type { Collection, Session } from './clients.ts';
+
+export type Document = Record<string, unknown>;
+export type TableStatement = Extract<Statement, { table: Table }>;
+type Of<Kind> = Extract<Statement, { kind: Kind }>;
+
+/** Outside a transaction, a write waits for a locked document. Inside, it fails at once. */
+const ROW_WAIT_MS = 1_000;
+/** By default, a result of more than 101 documents takes a second request. */
+const BATCH_SIZE = 10_000;
+
+export class JobCollection {
+  readonly #collection: Collection<Document>;
+  readonly #types: Readonly<Record<string, string>>;
+  readonly #readOptions: object;
+  readonly #writeOptions: object;
+
+  constructor(collection: Collection<Document>, table: Table, session?: Session) {
+    this.#collection = collection;
+    this.#types = COLUMNS[table];
+    this.#readOptions = { session, batchSize: BATCH_SIZE };
+    this.#writeOptions = session ? { session } : { maxTimeMS: ROW_WAIT_MS };
+  }
+
+  run(statement: TableStatement): Promise<unknown> {
+    switch (statement.kind) {
+      case 'select':
+        return this.#select(statement);
+      case 'count':
+        return this.#count(statement);
+      case 'insert':
+        return this.#upsert(statement.rows, '$setOnInsert');
+      case 'put':
+        return this.#upsert([statement.row], '$set');
+      case 'update':
+      case 'delete':
+        return statement.limit ? this.#changeSome(statement) : this.#change(statement);
+    }
+  }
+
+  async #select(selection: Selection): Promise<AnyRow[]> {
+    const { columns = Object.keys(this.#types), orderBy, isDescending, limit } = selection;
+    const cursor = this.#collection.find(this.#toFilter(selection), {
+      ...this.#readOptions,
+      projection: { _id: 0, ...toFields(columns, () => 1) },
+      ...(orderBy && { sort: toFields(orderBy, () => (isDescending ? -1 : 1)) }),
+      ...(limit && { limit }),
+    });
+    return (await cursor.toArray()).map((document) => toRow(document, columns));
+  }
+
+  async #count({ where, groupBy }: Of<'count'>): Promise<AnyRow[]> {
+    const _id = toFields(groupBy, (column) => ({ $ifNull: [`$${toField(column)}`, null] }));
+    const pipeline = [
+      { $match: this.#toFilter({ where }) },
+      { $group: { _id, count: { $sum: 1 } } },
+    ];
+    const groups = await this.#collection.aggregate(pipeline, this.#readOptions).toArray();
+    return groups.map((group) => ({
+      ...toRow(group._id as Document, groupBy),
+      count: Number(group.count),
+    }));
+  }
+
+  /** An insert of a known key would roll its transaction back. `$setOnInsert` neither fails nor waits for that document. */
+  async #upsert(rows: readonly AnyRow[], operator: '$set' | '$setOnInsert'): Promise<number> {
+    const updates = rows.map(({ key, ...row }) => ({
+      updateOne: {
+        filter: { _id: key },
+        update: { [operator]: this.#toDocument(row) },
+        upsert: true,
+      },
+    }));
+    return (await this.#collection.bulkWrite(updates, { ...this.#writeOptions })).upsertedCount;
+  }
+
+  #changeSome(statement: Of<'update' | 'delete'>): Promise<number> {
+    return changeCandidates(statement.limit!, {
+      find: async (limit) =>
+        (await this.#select({ ...statement, columns: ['key'], limit })).map(
+          ({ key }) => key as string,
+        ),
+      change: (key) => this.#change({ ...statement, where: { ...statement.where, key } }),
+    });
+  }
+
+  async #change(statement: Of<'update' | 'delete'>): Promise<number> {
+    const filter = this.#toFilter(statement);
+    const options = { ...this.#writeOptions, hint: { _id: 1 } };
+    if (statement.kind === 'delete')
+      return (await this.#collection.deleteMany(filter, options)).deletedCount;
+    const { set, increment } = statement;
+    const update = { $set: this.#toDocument(set), ...(increment && { $inc: { [increment]: 1 } }) };
+    return (await this.#collection.updateMany(filter, update, options)).matchedCount;
+  }
+
+  /** Each branch of a page repeats all conditions, so that it is one range of an index. */
+  #toFilter({ where, orderBy = [], after, isDescending }: Selection): Document {
+    const filter = toFields(Object.keys(where), (column) =>
+      this.#toCondition(column, where[column]!),
+    );
+    if (!after) return filter;
+    const beyond = isDescending ? '$lt' : '$gt';
+    const ranges = orderBy.map((_, last) =>
+      toFields(orderBy.slice(0, last + 1), (column, at) => ({
+        [at === last ? beyond : '$eq']: this.#toValue(column, after[at]),
+      })),
+    );
+    return { $or: ranges.map((range) => ({ $and: [filter, range] })) };
+  }
+
+  #toCondition(column: string, condition: Condition): unknown {
+    if (condition === null || typeof condition !== 'object')
+      return this.#toValue(column, condition);
+    if ('length' in condition)
+      return { $in: condition.map((value) => this.#toValue(column, value)) };
+    return Object.fromEntries(
+      Object.entries(condition).map(([bound, value]) => [
+        bound === 'atLeast' ? '$gte' : '$lte',
+        this.#toValue(column, value),
+      ]),
+    );
+  }
+
+  #toDocument(row: Partial<AnyRow>): Document {
+    return toFields(Object.keys(row), (column) => this.#toValue(column, row[column]));
+  }
+
+  #toValue(column: string, value: Value = null): unknown {
+    return value !== null && this.#types[column] === 'time' ? new Date(value as number) : value;
+  }
+}
+
+export function toFields(
+  columns: readonly string[],
+  toValue: (column: string, at: number) => unknown,
+): Document {
+  return Object.fromEntries(columns.map((column, at) => [toField(column), toValue(column, at)]));
+}
+
+function toField(column: string): string {
+  return column === 'key' ? '_id' : column;
+}
+
+function toRow(document: Document, columns: readonly string[]): AnyRow {
+  // `valueOf` turns a date into its number, and leaves the other values as they are.
+  return Object.fromEntries(
+    columns.map((column) => [column, (document[toField(column)]?.valueOf() ?? null) as Value]),
+  );
+}

@@ -1,0 +1,85 @@
+/** The collections for jobs. They are those of the driver, so no setting, plugin or implicit session of Mongoose applies. */
+import type { Run, Store } from '../../jobs/store/contract.ts';
+import type { Statement } from '../../jobs/store/statements.ts';
+import { tableName } from '../tables/layout.ts';
+import {
+  COMMAND_SETTINGS,
+  type Db,
+  openCollection,
+  readHello,
+  type Session,
+  TRANSACTION_SETTINGS,
+} from './clients.ts';
+import { storeError } from './errors.ts';
+import type { Evictor } from './eviction.ts';
+import { JobCollection, type TableStatement } from './job-statements.ts';
+import { requireTransaction } from './session.ts';
+
+/** A failover cannot undo what is written or read with these settings. */
+const DURABLE = {
+  ...COMMAND_SETTINGS,
+  readConcern: { level: 'majority' },
+  writeConcern: TRANSACTION_SETTINGS.writeConcern,
+};
+
+export class MongoStore implements Store {
+  readonly #db: Db;
+  readonly #evictor: Evictor;
+
+  constructor(db: Db, evictor: Evictor) {
+    this.#db = db;
+    this.#evictor = evictor;
+  }
+
+  borrow<T>(use: (run: Run) => Promise<T>): Promise<T> {
+    return use(async (statements) => {
+      const results = [];
+      for (const statement of statements)
+        results.push(await this.#runAlone(statement).catch((error) => this.#fail(error)));
+      return results;
+    });
+  }
+
+  join(tx: unknown): (statement: Statement) => Promise<unknown> {
+    requireTransaction(tx);
+    // After the end of its transaction, a session of the application would commit each operation by itself.
+    return (statement) => this.runWithin(requireTransaction(tx), statement);
+  }
+
+  async runWithin(session: Session, statement: Statement): Promise<unknown> {
+    if (!('table' in statement)) return await this.#runAlone(statement);
+    const { table, kind } = statement;
+    const result = await new JobCollection(
+      openCollection(this.#db, tableName(table)),
+      table,
+      session,
+    ).run(statement);
+    // A transaction also sees commits that no majority has yet. The caller will read why its update was refused, and must
+    // find them too. A write that changes nothing waits for them.
+    if (kind === 'update' && result === 0)
+      await this.#runDurably({ kind: 'delete', table, where: { key: '' } });
+    return result;
+  }
+
+  async #runAlone(statement: Statement): Promise<unknown> {
+    if ('table' in statement) return await this.#runDurably(statement);
+    if (statement.kind === 'evict') return await this.#evictor.endTagged(statement.tag);
+    const { localTime, me } = await readHello(this.#db);
+    if (statement.kind === 'time') return localTime.getTime();
+    return `MongoDB database "${this.#db.databaseName}"${me ? ` at ${me}` : ''}`;
+  }
+
+  #runDurably(statement: TableStatement): Promise<unknown> {
+    const { table } = statement;
+    // The client's `timeoutMS` would replace the short wait for a document. The caller has a time limit of its own.
+    const settings = { ...DURABLE, ...(this.#db.client.options.timeoutMS && { timeoutMS: 0 }) };
+    return new JobCollection(this.#db.collection(tableName(table), settings), table).run(statement);
+  }
+
+  /** The write may have waited for the transaction of a paused process. */
+  async #fail(cause: unknown): Promise<never> {
+    const error = storeError(cause);
+    if (error.code === 'deadline-exceeded') await this.#evictor.endIdle().catch(() => {});
+    throw error;
+  }
+}

@@ -1,0 +1,167 @@
+/** Translates the statements for jobs. InnoDB locks all that a write scans, so each write names its rows by their keys. */
+import type { Table } from '../../jobs/store/schema.ts';
+import type { AnyRow, Statement, Where } from '../../jobs/store/statements.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { changeCandidates } from '../tables/candidates.ts';
+import { chooseIndex, tableName } from '../tables/layout.ts';
+import { type SqlSyntax, TableSql } from '../tables/sql.ts';
+import { parseRow, parseTime, timeLiteral } from '../tables/sql-values.ts';
+import type { Query } from './driver.ts';
+import { findErrorNumber } from './errors.ts';
+import { killSql } from './eviction.ts';
+import { literalIn, lockNameSql, select, selectValue } from './sql.ts';
+import type { Transaction } from './transaction.ts';
+
+type Of<Kind> = Extract<Statement, { kind: Kind }>;
+
+export interface Place {
+  readonly query: Query;
+  /** The guard's transaction, for `hold`. */
+  readonly transaction?: Transaction;
+  /** A transaction of the application may have any isolation level. All other statements run at `read committed`. */
+  readonly isAdopted?: boolean;
+}
+
+export const ROW_WAIT_SECONDS = 1;
+const NO_SUCH_CONNECTION = 1094;
+const KILL_DENIED = 1095;
+const SYNTAX: SqlSyntax = {
+  quote: (column) => `\`${column}\``,
+  literal(value, type) {
+    if (type === 'time') return timeLiteral(value as number);
+    if (typeof value !== 'string') return `${Number(value)}`;
+    if (type === 'text') return literalIn('utf8mb4', value);
+    return literalIn(type === 'key' || type === 'word' ? 'ascii' : 'binary', value);
+  },
+  scansForRowValues: true,
+};
+
+export async function runStatement(place: Place, statement: Statement): Promise<unknown> {
+  const { query } = place;
+  switch (statement.kind) {
+    case 'time':
+      return parseTime(await selectValue(query, 'utc_timestamp(3)'));
+    case 'name':
+      return await readName(query);
+    case 'hold':
+      return await hold(place.transaction!, statement.tag);
+    case 'evict':
+      return await evict(query, statement.tag);
+    case 'select':
+      return await selectRows(place, statement);
+    case 'count':
+      return await countRows(query, statement);
+    case 'insert':
+      return (await query(insertSql(place, statement))).changed;
+    case 'put':
+      return await query(putSql(statement));
+    case 'update':
+    case 'delete':
+      return await changeRows(query, statement);
+  }
+}
+
+async function readName(query: Query): Promise<string> {
+  const [row] = await select(query, {
+    columns: { name: 'database()', host: '@@hostname', port: '@@port' },
+  });
+  return `MySQL database "${row!.name}" at ${row!.host}:${row!.port}`;
+}
+
+/** The server itself ends a paused holder, at its idle limit. */
+async function hold(transaction: Transaction, tag: string): Promise<void> {
+  const lock = transaction.getLockSql(lockNameSql(tag), ROW_WAIT_SECONDS);
+  if ((await selectValue(transaction.query, lock)) !== '1')
+    throw new HoldfastError('conflict', 'another transaction works on the same row');
+}
+
+async function evict(query: Query, tag: string): Promise<boolean> {
+  try {
+    await query(killSql(lockNameSql(tag)));
+  } catch (error) {
+    if (findErrorNumber(error) === KILL_DENIED) return false;
+    if (findErrorNumber(error) !== NO_SUCH_CONNECTION) throw error;
+  }
+  return true;
+}
+
+async function selectRows(
+  { query, isAdopted }: Place,
+  { limit, ...statement }: Of<'select'>,
+): Promise<AnyRow[]> {
+  const sql = new TableSql(SYNTAX, statement.table);
+  const rows = await select(query, {
+    columns: toExpressions(statement.columns ?? Object.keys(sql.types)),
+    from: `${sourceSql(statement)} ${sql.filter(statement)}`,
+    limit,
+    lock: isAdopted && statement.isNewest ? 'lock in share mode' : '',
+  });
+  return rows.map((row) => parseRow(row, sql.types));
+}
+
+async function countRows(query: Query, statement: Of<'count'>): Promise<AnyRow[]> {
+  const sql = new TableSql(SYNTAX, statement.table);
+  const rows = await select(query, {
+    columns: { ...toExpressions(statement.groupBy), count: 'count(*)' },
+    from: `${sourceSql(statement)} ${sql.filter(statement)} group by ${sql.names(statement.groupBy)}`,
+  });
+  return rows.map((row) => parseRow(row, sql.types));
+}
+
+/**
+ * Only `ignore` counts rows alike with and without `FOUND_ROWS`. It waits for a known row that is locked, as that of a job
+ * is during each commit. The subquery does not, but above `read committed` it would lock a gap.
+ */
+function insertSql({ isAdopted }: Place, { table, rows }: Of<'insert'>): string {
+  const sql = new TableSql(SYNTAX, table);
+  const columns = sql.listUsed(rows);
+  const insert = `insert ignore into ${tableName(table)} (${sql.names(columns)})`;
+  if (table !== 'jobs' || rows.length > 1 || isAdopted)
+    return `${insert} values ${rows.map((row) => `(${sql.values(row, columns)})`)}`;
+  const known = `select 1 from ${tableName(table)} ${sql.filter({ where: { key: rows[0]!.key! } })}`;
+  return `${insert} select ${sql.values(rows[0]!, columns)} from dual where not exists (${known})`;
+}
+
+function putSql({ table, row }: Of<'put'>): string {
+  const sql = new TableSql(SYNTAX, table);
+  const columns = Object.keys(row);
+  const set = columns.map(SYNTAX.quote).map((name) => `${name} = values(${name})`);
+  return `insert into ${tableName(table)} (${sql.names(columns)}) values (${sql.values(row, columns)}) on duplicate key update ${set}`;
+}
+
+function changeRows(query: Query, statement: Of<'update' | 'delete'>): Promise<number> {
+  const { table, where, limit } = statement;
+  const sql = new TableSql(SYNTAX, table);
+  const byKey = `${tableName(table)} force index (primary)`;
+  const write = async (source: string, filter: string) => {
+    const start =
+      statement.kind === 'update'
+        ? `update ${source} set ${sql.set(statement)}`
+        : `delete ${tableName(table)} from ${source}`;
+    return (await query(`${start} ${filter}`)).changed;
+  };
+  if (!limit) return write(byKey, sql.filter({ where }));
+  return changeCandidates(limit, {
+    async find(limit) {
+      const rows = await selectRows(
+        { query },
+        { ...statement, kind: 'select', columns: ['key'], limit },
+      );
+      return rows.map(({ key }) => key as string);
+    },
+    change(key) {
+      // Only a select can skip locked rows. Its limit keeps it from being merged into the write.
+      const free = `select \`key\` as free_key from ${byKey} ${sql.filter({ where: { ...where, key }, limit })} for update skip locked`;
+      return write(`(${free}) as free straight_join ${byKey}`, 'where `key` = free_key');
+    },
+  });
+}
+
+function sourceSql({ table, where }: { readonly table: Table; readonly where: Where }): string {
+  const index = chooseIndex(table, where, 'primary');
+  return tableName(table) + (index ? ` force index (${index})` : '');
+}
+
+function toExpressions(columns: readonly string[]): Record<string, string> {
+  return Object.fromEntries(columns.map((column) => [column, SYNTAX.quote(column)]));
+}

@@ -1,0 +1,104 @@
+/** The tables for jobs on MySQL. Outside a transaction, each statement commits by itself, so a paused process locks no row. */
+import type { Run, Store } from '../../jobs/store/contract.ts';
+import { endedError } from '../errors.ts';
+import { holdConnection } from '../tables/hold-connection.ts';
+import { joinTransaction } from './adopted.ts';
+import type { Connection, Query, Server } from './driver.ts';
+import { databaseError } from './errors.ts';
+import { ROW_WAIT_SECONDS, runStatement } from './job-statements.ts';
+import { restoreSql, saveSql } from './sql.ts';
+import { discard, type Transaction } from './transaction.ts';
+
+export function mysqlStore(
+  server: Server,
+  poolSize: number,
+  findTransaction: (tx: unknown) => Transaction | undefined,
+): Store {
+  const { driver } = server;
+  const borrow: Store['borrow'] = (use) =>
+    driver
+      .borrow((connection) => {
+        const session = new Session(server, connection);
+        return use(session.run).finally(() => session.end());
+      })
+      .catch((error) => Promise.reject(databaseError(error)));
+  return {
+    borrow,
+    async connect(signal) {
+      if (!driver.connect) return await holdConnection(borrow, poolSize, signal);
+      return new Session(server, { query: await driver.connect(signal) }).run;
+    },
+    join(tx) {
+      const transaction = findTransaction(tx);
+      if (transaction) return (statement) => runStatement({ query: transaction.query }, statement);
+      let joining: Promise<Query> | undefined;
+      return async (statement) => {
+        joining ??= joinTransaction(tx);
+        return await runStatement({ query: await joining, isAdopted: true }, statement);
+      };
+    },
+  };
+}
+
+/** A connection that has the guard's settings, from its first statement until `end`. */
+class Session {
+  readonly #connection: Pick<Connection, 'query' | 'destroy'>;
+  readonly #isolationSetting: string;
+  readonly #settings: Readonly<Record<string, string | number>>;
+  #state: 'unused' | 'ready' | 'running' | 'broken' = 'unused';
+  #hasEnded = false;
+
+  constructor({ isolationSetting }: Server, connection: Pick<Connection, 'query' | 'destroy'>) {
+    this.#connection = connection;
+    this.#isolationSetting = isolationSetting;
+    this.#settings = {
+      [isolationSetting]: `'READ-COMMITTED'`,
+      autocommit: 1,
+      innodb_lock_wait_timeout: ROW_WAIT_SECONDS,
+      lock_wait_timeout: ROW_WAIT_SECONDS,
+      sql_safe_updates: 0,
+      // By default, a sort compares only the first 1,024 bytes of an id.
+      max_sort_length: 2_048,
+    };
+  }
+
+  readonly run: Run = async (statements) => {
+    const isFirst = this.#state === 'unused';
+    this.#state = 'running';
+    try {
+      if (isFirst) await this.#query(this.#openingSql());
+      const results = [];
+      for (const statement of statements)
+        results.push(await runStatement({ query: this.#query }, statement));
+      this.#state = 'ready';
+      return results;
+    } catch (cause) {
+      const error = databaseError(cause);
+      // After a failover, only a new connection leads away from a server that is now read-only.
+      this.#state = error.code === 'unavailable' ? 'broken' : 'ready';
+      throw error;
+    }
+  };
+
+  async end(): Promise<void> {
+    const connection = this.#connection;
+    this.#hasEnded = true;
+    if (this.#state === 'unused') return;
+    if (this.#state !== 'ready') return await discard(connection);
+    await connection
+      .query(`set ${restoreSql(Object.keys(this.#settings))}`)
+      .catch(() => discard(connection));
+  }
+
+  readonly #query: Query = (text) =>
+    this.#hasEnded ? Promise.reject(endedError()) : this.#connection.query(text);
+
+  #openingSql(): string {
+    // This fails the whole statement if the application has left a transaction open, which must be neither joined nor committed.
+    const check = `@@${this.#isolationSetting} = 'READ-COMMITTED'`;
+    const changes = Object.entries(this.#settings).map(
+      ([name, value]) => `@@session.${name} = ${value}`,
+    );
+    return `set ${saveSql(Object.keys(this.#settings))}, ${check}, ${changes}`;
+  }
+}

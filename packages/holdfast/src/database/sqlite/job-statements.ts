@@ -1,0 +1,98 @@
+/** Defines the tables for jobs, and translates their statements. */
+import { COLUMNS, type Table } from '../../jobs/store/schema.ts';
+import type { Statement, Target, Where } from '../../jobs/store/statements.ts';
+import { chooseIndex, listIndexes, tableName } from '../tables/layout.ts';
+import { type SqlSyntax, TableSql } from '../tables/sql.ts';
+import { parseRow, parseTime, timeLiteral } from '../tables/sql-values.ts';
+import type { Connection } from './connection.ts';
+
+const SYNTAX: SqlSyntax = {
+  quote: (column) => column,
+  literal(value, type) {
+    if (type === 'time') return timeLiteral(value as number);
+    return typeof value === 'string' ? `'${value.replaceAll("'", "''")}'` : `${Number(value)}`;
+  },
+};
+
+export function createTableSql(table: Table): string {
+  const definitions = Object.entries(COLUMNS[table]).map(
+    ([column, type]) =>
+      `${column} ${type === 'integer' || type === 'boolean' ? 'integer' : 'text'}`,
+  );
+  return [
+    `create table if not exists main.${tableName(table)} (${definitions.join(', ')}, primary key (key))`,
+    ...listIndexes(table).map(
+      ({ name, columns }) =>
+        `create index if not exists main.${name} on ${tableName(table)} (${columns})`,
+    ),
+  ].join(';');
+}
+
+export function runStatement(connection: Connection, statement: Statement): unknown {
+  switch (statement.kind) {
+    case 'time':
+      return parseTime(connection.query(`select strftime('%Y-%m-%d %H:%M:%f', 'now')`)[0]![0]!);
+    case 'name':
+      return `SQLite database "${connection.findFile() ?? ':memory:'}"`;
+    // A transaction locks the whole file, and only its own process can end it.
+    case 'hold':
+    case 'evict':
+      return true;
+    default:
+      return runOnTable(connection, statement);
+  }
+}
+
+function runOnTable(
+  connection: Connection,
+  statement: Extract<Statement, { table: Table }>,
+): unknown {
+  const table = `main.${tableName(statement.table)}`;
+  const sql = new TableSql(SYNTAX, statement.table);
+  const source = ({ where }: { readonly where: Where }) => {
+    const index = chooseIndex(
+      statement.table,
+      where,
+      `sqlite_autoindex_${tableName(statement.table)}_1`,
+    );
+    return index ? `${table} indexed by ${index}` : table;
+  };
+  const target = (given: Target) =>
+    `where rowid in (select rowid from ${source(given)} ${sql.filter(given)})`;
+  const read = (columns: readonly string[], text: string) =>
+    connection
+      .query(text)
+      .map((values) =>
+        parseRow(Object.fromEntries(columns.map((name, at) => [name, values[at]])), sql.types),
+      );
+  switch (statement.kind) {
+    case 'select': {
+      const { columns = Object.keys(sql.types) } = statement;
+      return read(columns, `select ${columns} from ${source(statement)} ${sql.filter(statement)}`);
+    }
+    case 'count': {
+      const { groupBy } = statement;
+      return read(
+        [...groupBy, 'count'],
+        `select ${groupBy}, count(*) from ${source(statement)} ${sql.filter(statement)} group by ${groupBy}`,
+      );
+    }
+    case 'insert': {
+      const columns = sql.listUsed(statement.rows);
+      const rows = statement.rows.map((row) => `(${sql.values(row, columns)})`);
+      return connection.run(
+        `insert into ${table} (${columns}) values ${rows} on conflict do nothing`,
+      );
+    }
+    case 'put': {
+      const columns = Object.keys(statement.row);
+      return connection.run(
+        `replace into ${table} (${columns}) values (${sql.values(statement.row, columns)})`,
+      );
+    }
+    case 'update':
+      return connection.run(`update ${table} set ${sql.set(statement)} ${target(statement)}`);
+    case 'delete':
+      return connection.run(`delete from ${table} ${target(statement)}`);
+  }
+}

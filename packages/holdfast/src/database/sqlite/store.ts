@@ -1,0 +1,70 @@
+/** The tables for jobs on SQLite. A list of statements runs in one synchronous step, between the guard's transactions. */
+import { sleep } from '../../base/clock.ts';
+import { realClock } from '../../base/node/system.ts';
+import type { Store } from '../../jobs/store/contract.ts';
+import type { Statement } from '../../jobs/store/statements.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { adapterError } from '../adapter/connection.ts';
+import { type Connection, isBusy } from './connection.ts';
+import { runStatement } from './job-statements.ts';
+import type { OwnConnection } from './own-connection.ts';
+import { GAP_MS, nextTurn } from './pace.ts';
+
+const WAIT_MS_MAX = 1_000;
+const RENEWAL_POLL_MS = 2;
+const WRITES: readonly Statement['kind'][] = ['insert', 'put', 'update', 'delete'];
+
+/** `join` returns the connection of an open transaction. */
+export function sqliteStore(own: OwnConnection, join: (tx: unknown) => Connection): Store {
+  return {
+    isSynchronous: true,
+    borrow(use) {
+      let isWanted = true;
+      return use((statements) => runWhenFree(own, statements, () => isWanted)).finally(() => {
+        isWanted = false;
+      });
+    },
+    join(tx) {
+      const connection = join(tx);
+      return (statement) => runStatement(connection, statement);
+    },
+  };
+}
+
+/** The renewal of a worker's lease goes first: it may use the gaps of its own process, and misses no gap of another. */
+async function runWhenFree(
+  own: OwnConnection,
+  statements: readonly Statement[],
+  isWanted: () => boolean,
+): Promise<unknown[]> {
+  const isWrite = statements.some(({ kind }) => WRITES.includes(kind));
+  const isRenewal = statements.some((one) => one.kind === 'put' && one.table === 'workers');
+  const untilMs = realClock.now() + WAIT_MS_MAX;
+  do {
+    await (isWrite && !isRenewal ? own.pace.waitForTurn() : nextTurn());
+    if (!isWanted()) break;
+    try {
+      if (!own.isInTransaction) return (isWrite ? commitAll : runAll)(own, statements);
+    } catch (error) {
+      if (!isBusy(error)) throw adapterError('sqlite', error);
+    }
+    await sleep(realClock, isRenewal ? RENEWAL_POLL_MS : GAP_MS);
+  } while (realClock.now() < untilMs);
+  throw new HoldfastError('deadline-exceeded', 'another connection keeps the SQLite file locked');
+}
+
+function runAll(own: OwnConnection, statements: readonly Statement[]): unknown[] {
+  own.setUp();
+  return statements.map((statement) => runStatement(own, statement));
+}
+
+function commitAll(own: OwnConnection, statements: readonly Statement[]): unknown[] {
+  own.begin();
+  try {
+    const results = runAll(own, statements);
+    own.database.exec('commit');
+    return results;
+  } finally {
+    own.end();
+  }
+}
