@@ -1,5 +1,5 @@
 /** A tick is a job with the name of its schedule. Its id is its moment in ISO form, so ids sort by time. */
-import { newJob } from '../job-rows.ts';
+import { ACTIVE, newJob } from '../job-rows.ts';
 import type { JobRow } from '../store/schema.ts';
 import { type NewRow, remove, select, type Where } from '../store/statements.ts';
 import { inBatches, type Tables } from '../store/tables.ts';
@@ -20,7 +20,8 @@ export function ticksOf(
 /** Keeps the newest ticks, and the last success. Failed ticks are counted apart, so that later successes do not hide them. */
 export async function trimHistory(tables: Tables, name: string, historyMax: number): Promise<void> {
   for (const state of [['done', 'cancelled', 'skipped'], ['failed']] as const) {
-    const where = ticksOf(tables, name, state);
+    // Open ticks count already, because nothing trims the history when they end.
+    const where = ticksOf(tables, name, state[0] === 'failed' ? state : [...state, ...ACTIVE]);
     const [ticks] = await tables.send([
       select('jobs', { columns: ['key', 'state'], where, orderBy: ['id'], isDescending: true }),
     ]);
