@@ -15,7 +15,8 @@ const WRITE = 'insert into notes values (?, ?) on duplicate key update value = ?
 
 export const store: Store = {
   async start({ cleanup }) {
-    let server = await startMysql('MySQL');
+    // MySQL itself needs a download, which only experiments make.
+    let server = await startMysql(process.env.VITEST ? 'MariaDB' : 'MySQL');
     cleanup(() => server.stop());
     const connection = await createConnection(server.url);
     await connection.query(CREATE).finally(() => connection.end());

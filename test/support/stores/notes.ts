@@ -2,13 +2,13 @@
 import type {
   DatabaseGuard,
   DatabaseGuardOptions,
-  DurableCalls,
+  JobCalls,
 } from '../../../packages/holdfast/src/guard/index.ts';
 import type { Context } from '../../../scripts/experiment.ts';
 
 export interface Notes<Tx = unknown> {
   guard(options: DatabaseGuardOptions): Promise<
-    Pick<DatabaseGuard<Tx>, 'enter' | 'fence' | keyof DurableCalls<Tx> | 'close'> & {
+    Pick<DatabaseGuard<Tx>, 'enter' | 'fence' | keyof JobCalls<Tx> | 'close'> & {
       withLock<T>(
         name: string | readonly string[],
         work: (tx: Tx) => T | PromiseLike<T>,

@@ -1,0 +1,214 @@
+/** The behaviour that `hf.schedule` and `db.schedule` share. The cases that wait for a TTL come first. */
+import { once } from 'node:events';
+import { expect, test } from 'vitest';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import {
+  EACH_MINUTE,
+  NAME,
+  type OpenScheduler,
+  Scene,
+  type Scheduler,
+  type Work,
+} from './scene.ts';
+
+const hang: Work = async ({ signal }) => {
+  await once(signal, 'abort');
+  signal.throwIfAborted();
+};
+
+function fail(): never {
+  throw new Error('no paper');
+}
+
+export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
+  const check = (name: string, run: (scene: Scene) => Promise<void>) =>
+    test.concurrent(name, async (context) => run(await Scene.open(open, context)));
+
+  check(
+    'a new pattern replaces the old one from now on, until it is rolled back',
+    async (scene) => {
+      await scene.start({ cron: '2,4,7 * * * *' });
+      await scene.reach(2, 3);
+      await scene.expectHistory('2 done');
+      const newer = await scene.start({ cron: '3,5,8 * * * *' });
+      await scene.reach(4, 5);
+      await scene.expectHistory('2 done', '5 done');
+      await newer.close();
+      await scene.reach(6);
+      await scene.expectStatus({ cron: '2,4,7 * * * *' });
+      await scene.reach(7, 8);
+      await scene.expectHistory('2 done', '5 done', '7 done');
+    },
+  );
+
+  for (const [event, interrupt] of [
+    ['crash', 'freeze'],
+    ['hand-over', 'close'],
+  ] as const) {
+    for (const atMostOnce of [false, true]) {
+      check(
+        `after a ${event}, a tick ${atMostOnce ? 'with atMostOnce has failed' : 'without retries runs again'}`,
+        async (scene) => {
+          const first = await scene.start({ work: hang, atMostOnce });
+          await scene.reach(1);
+          await scene.expectBegun(1);
+          await first[interrupt]();
+          await scene.start({ atMostOnce });
+          await scene.pass(15_000);
+          const end = atMostOnce ? '1 failed' : '1 done';
+          await scene.expectHistory(end);
+          await scene.reach(2);
+          await scene.expectHistory(end, '2 done');
+          expect(scene.begun).toEqual(atMostOnce ? [1, 2] : [1, 1, 2]);
+        },
+      );
+    }
+  }
+
+  check('three replicas run each tick once', async (scene) => {
+    await Promise.all([scene.start(), scene.start(), scene.start()]);
+    const history: string[] = [];
+    for (const minute of [1, 2, 3]) {
+      await scene.reach(minute);
+      history.push(`${minute} done`);
+      await scene.expectHistory(...history);
+    }
+    expect(scene.begun).toEqual([1, 2, 3]);
+  });
+
+  check('a tick that was due under the old pattern still runs', async (scene) => {
+    await (await scene.start({ cron: '1 * * * *' })).close();
+    await scene.passUntil(2);
+    await scene.start({ cron: '30 * * * *' });
+    await scene.expectHistory('1 done');
+  });
+
+  for (const [options, history] of [
+    [{ missed: 'skip' }, ['1 skipped']],
+    [{}, ['1 skipped', '3 done']],
+    [{ missed: 'all' }, ['1 done', '2 done', '3 done']],
+    [{ missed: 'all', missedMax: 2 }, ['1 skipped', '2 done', '3 done']],
+  ] as const) {
+    check(
+      `three missed ticks with ${JSON.stringify(options)} end as ${history.join(', ')}`,
+      async (scene) => {
+        const cron = '1-3 * * * *';
+        await (await scene.start({ cron })).close();
+        await scene.passUntil(5);
+        await scene.start({ cron, ...options });
+        await scene.expectHistory(...history);
+        expect(scene.begun).toEqual(scene.begun.toSorted());
+      },
+    );
+  }
+
+  for (const [overlap, meanwhile, all] of [
+    ['skip', [1], [1]],
+    ['one-more', [1], [1, 3]],
+    ['allow', [1, 2, 3], [1, 2, 3]],
+  ] as const) {
+    check(
+      `with overlap '${overlap}', two replicas run [${all}] of three overlapping ticks`,
+      async (scene) => {
+        const gate = deferred<void>();
+        for (const _ of [1, 2]) await scene.start({ overlap, work: () => gate.promise });
+        for (const minute of [1, 2, 3]) {
+          await scene.reach(minute);
+          await scene.expectBegun(...meanwhile.slice(0, minute));
+        }
+        gate.resolve();
+        await scene.expectBegun(...all);
+        await scene.expectStatus({ isRunning: false });
+        await scene.reach(4);
+        await scene.expectBegun(...all, 4);
+      },
+    );
+  }
+
+  check("with overlap 'cancel', the next tick aborts the previous one", async (scene) => {
+    const signals: AbortSignal[] = [];
+    await scene.start({
+      overlap: 'cancel',
+      work: (tick) => signals.push(tick.signal) === 1 && hang(tick),
+    });
+    await scene.reach(1);
+    await scene.expectBegun(1);
+    await scene.reach(2);
+    await scene.expectHistory('1 cancelled', '2 done');
+    expect(signals[0]!.aborted).toBe(true);
+  });
+
+  check('a pause skips ticks, and outlasts a deployment', async (scene) => {
+    const old = await scene.start({ cron: '*/1 * * * *' });
+    await scene.operator.controls.pause(NAME);
+    await old.close();
+    await scene.start();
+    await scene.reach(1);
+    await scene.operator.controls.resume(NAME);
+    await scene.reach(2);
+    await scene.expectHistory('1 skipped', '2 done');
+  });
+
+  for (const options of [{}, { atMostOnce: true }]) {
+    check(
+      `an error fails only its own tick, without a retry (${JSON.stringify(options)})`,
+      async (scene) => {
+        await scene.start({ ...options, work: () => scene.begun.length === 1 && fail() });
+        await scene.reach(1);
+        await scene.expectHistory('1 failed');
+        await scene.reach(2);
+        await scene.expectHistory('1 failed', '2 done');
+      },
+    );
+  }
+
+  check(
+    'the pause between retries doubles, and the tick fails after the last one',
+    async (scene) => {
+      await scene.start({ cron: '1 * * * *', retries: 2, backOff: '1m', work: fail });
+      for (const [minute, attempts] of [
+        [1, 1],
+        [1.8, 1],
+        [2.2, 2],
+        [3.8, 2],
+        [4.5, 3],
+      ] as const) {
+        await scene.passUntil(minute);
+        await scene.expectBegun(...Array(attempts).fill(1));
+        await scene.expectStatus({ isRunning: false });
+      }
+      await scene.expectHistory('1 failed');
+    },
+  );
+
+  check('a tick fails at its time limit', async (scene) => {
+    await scene.start({ timeLimit: '1s', work: hang });
+    await scene.reach(1);
+    await scene.expectHistory('1 failed');
+  });
+
+  check('the history keeps the newest historyMax ticks', async (scene) => {
+    await scene.start({ historyMax: 2 });
+    const history: string[] = [];
+    for (const minute of [1, 2, 3, 4]) {
+      await scene.reach(minute);
+      history.push(`${minute} done`);
+      await scene.expectHistory(...history.slice(-2));
+    }
+  });
+
+  check('a wrong definition is refused at once, and stores nothing', async ({ operator }) => {
+    for (const [cron, options, text] of [
+      [EACH_MINUTE, { atMostOnce: true, retries: 1 }, 'atMostOnce'],
+      [EACH_MINUTE, { historyMax: 0 }, 'historyMax'],
+      [EACH_MINUTE, { timeZone: 'Mars/Olympus' }, 'Mars'],
+      ['61 * * * *', {}, '61'],
+    ] as const) {
+      const error = { code: 'invalid-argument', message: expect.stringContaining(text) };
+      expect(() => operator.define(cron, fail, options)).toThrow(expect.objectContaining(error));
+    }
+    expect(await operator.readStatus(0)).toBeUndefined();
+    operator.define(EACH_MINUTE, fail, {});
+    expect(() => operator.define(EACH_MINUTE, fail, {})).toThrow('already has');
+  });
+}

@@ -1,0 +1,261 @@
+/** Runs the common behaviour against `db.schedule`, and tests what only ticks in a database can do. */
+import { rmSync } from 'node:fs';
+import { afterAll, beforeAll, expect, test, vi } from 'vitest';
+import type { Clock } from '../../../packages/holdfast/src/base/clock.ts';
+import { Database } from '../../../packages/holdfast/src/database/database.ts';
+import { connect } from '../../../packages/holdfast/src/index.ts';
+import type { PausableClock } from '../../../packages/holdfast/src/testing/index.ts';
+import { freshDirectory } from '../../support/servers/daemon.ts';
+import { STORES, type StoreName } from '../../support/stores/index.ts';
+import type { Notes } from '../../support/stores/notes.ts';
+import { eventually } from '../../support/waiting.ts';
+import { testCommonBehaviour } from './common.ts';
+import {
+  BEGIN_MS,
+  EACH_MINUTE,
+  NAME,
+  type OpenScheduler,
+  type Replica,
+  Scene,
+  type Scheduler,
+} from './scene.ts';
+
+interface DatabaseScheduler extends Scheduler {
+  readonly db: Awaited<ReturnType<Notes['guard']>>;
+  readonly notes: Notes;
+  readonly clock: PausableClock;
+  readonly statements: string[];
+}
+
+type Step = 'before the decision commits' | 'after the work has committed';
+
+const FIRST_TICK = new Date(BEGIN_MS + 60_000).toISOString();
+/** By the clock of a replica, what it awaits at each step of its transactions. */
+const hooks = new WeakMap<Clock, (step: Step) => unknown>();
+
+export function testDatabaseSchedules(name: StoreName): void {
+  const openNotes = useStore(name);
+  useHooks();
+  const open: OpenScheduler<DatabaseScheduler> = async (hf, clock) => {
+    const statements: string[] = [];
+    const notes = await openNotes((text) => statements.push(text));
+    const db = await notes.guard({ hf, clock });
+    return {
+      ...{ db, notes, clock, statements, controls: db.schedules },
+      define(cron, work, options) {
+        // A transaction of SQLite cannot await, so slow work is a job with a pattern there.
+        if (name === 'sqlite')
+          db.job(NAME, (_, tick) => work(tick), { cron, retries: 0, ...options });
+        else db.schedule(NAME, cron, (_, tick) => work(tick), options);
+      },
+      async readStatus(nowMs) {
+        const [one] = await db.schedules.list();
+        return (
+          one && {
+            cron: one.cron,
+            isRunning: one.last?.state === 'running',
+            isDecided: one.nextMs! > nowMs,
+          }
+        );
+      },
+      readHistory: async () =>
+        (await db.schedules.history(NAME)).items.map(({ id, state }) => ({
+          atMs: Date.parse(id),
+          state,
+        })),
+      close: () => db.close().then(notes.close),
+    };
+  };
+  const check = (title: string, run: (scene: Scene<DatabaseScheduler>) => Promise<void>) =>
+    test.concurrent(title, async (context) => run(await Scene.open(open, context)));
+
+  testCommonBehaviour(open);
+
+  // On SQLite, no process can end the transaction of another.
+  if (name !== 'sqlite')
+    check(
+      'a replica that freezes while it decides a tick does not block the schedule',
+      async (scene) => {
+        const frozen = freezeAt(await scene.start(), 'before the decision commits');
+        await scene.passUntil(1);
+        await frozen;
+        await scene.start();
+        await scene.expectHistory('1 done');
+        expect(scene.begun).toEqual([1]);
+      },
+    );
+
+  check('ten idle schedules send no more statements than one', async (scene) => {
+    const [one, ten] = [await scene.start(), await scene.connect()];
+    const schedules = Array.from({ length: 10 }, (_, i) =>
+      ten.db.schedule(`idle-${i}`, EACH_MINUTE, () => {}),
+    );
+    await Promise.all(schedules.map((schedule) => schedule.run({ extra: true })));
+    const count = async () => {
+      for (const { statements } of [one, ten]) statements.length = 0;
+      await eventually(() => one.statements.length >= 6, 'some polls', 40_000);
+      // The polls of the two replicas are not in step.
+      return {
+        isAlike: ten.statements.length <= 2 * one.statements.length && ten.statements.length > 0,
+      };
+    };
+    await scene.expect(count, { isAlike: true });
+  });
+
+  check('a tick is done as soon as its work has committed', async (scene) => {
+    const replica = await scene.connect();
+    replica.db.schedule(NAME, EACH_MINUTE, (tx) => replica.notes.write(tx, 'committed', 'yes'));
+    const frozen = freezeAt(replica, 'after the work has committed');
+    await scene.reach(0, 1);
+    await frozen;
+    await scene.expectHistory('1 done');
+    expect(await scene.operator.notes.readAll()).toMatchObject({ committed: 'yes' });
+  });
+
+  check('a closed guard uses up no tick, although its client is open', async (scene) => {
+    const { db, statements } = await scene.start();
+    await db.close();
+    statements.length = 0;
+    await scene.passUntil(1.5);
+    await scene.start();
+    await scene.expectHistory('1 done');
+    expect(statements).toEqual([]);
+  });
+
+  for (const repair of ['runNow', 'runNow with extra', 'retry'] as const) {
+    check(
+      `${repair} resumes a failed tick from its checkpoint, and the schedule shows the success`,
+      async (scene) => {
+        const { jobs, schedules } = scene.operator.db;
+        const { db } = await scene.connect();
+        const billed: number[] = [];
+        db.job(
+          NAME,
+          async (job) => {
+            for (let customer = job.checkpoint ?? 0; customer < 3; customer++) {
+              if (customer === 1 && job.attempt === 1) throw new Error('no address');
+              await job.commit(customer + 1);
+              billed.push(customer);
+            }
+          },
+          { cron: EACH_MINUTE, retries: 0 },
+        );
+        await scene.reach(0, 1);
+        await scene.expect(schedules.list, [{ last: { state: 'failed' }, lastDoneMs: undefined }]);
+        if (repair === 'retry') await jobs.retry(NAME, FIRST_TICK);
+        else await schedules.runNow(NAME, { extra: repair !== 'runNow' });
+        await scene.expectHistory('1 done');
+        expect(await schedules.list()).toMatchObject([
+          { last: { state: 'done', error: undefined }, lastDoneMs: expect.any(Number) },
+        ]);
+        expect(billed).toEqual([0, 1, 2]);
+      },
+    );
+  }
+
+  check('a tick shows its failed items, and runNow repeats only those', async (scene) => {
+    const { schedules } = scene.operator.db;
+    const { db } = await scene.connect();
+    const billed: string[] = [];
+    const invoices = db.job(
+      'invoice',
+      ({ id, attempt }) => {
+        if (id === 'ben' && attempt === 1) throw new Error('no address');
+        billed.push(id);
+      },
+      { retries: 0 },
+    );
+    db.schedule(NAME, EACH_MINUTE, (tx) =>
+      invoices.startMany(
+        ['ada', 'ben'].map((id) => [id, undefined]),
+        { tx },
+      ),
+    );
+    await scene.reach(0, 1);
+    await scene.expect(schedules.list, [{ last: { state: 'done', items: { failed: 1 } } }]);
+    expect(await schedules.runNow(NAME)).toEqual({ id: FIRST_TICK, isExtra: false });
+    await scene.expect(() => billed.toSorted(), ['ada', 'ben']);
+  });
+
+  check(
+    'after a success, runNow adds a tick only with a confirmation, even during a pause',
+    async (scene) => {
+      const { schedules } = scene.operator.db;
+      await scene.start();
+      await scene.reach(1);
+      await scene.expectHistory('1 done');
+      await schedules.pause(NAME);
+      await expect(schedules.runNow(NAME)).rejects.toMatchObject({ code: 'conflict' });
+      const { id } = await schedules.runNow(NAME, { extra: true });
+      await scene.expect(schedules.list, [{ last: { id, state: 'done' } }]);
+      expect(scene.begun).toHaveLength(2);
+    },
+  );
+
+  test("the runner's fake timers drive a tick, and stop waits for it", async ({
+    onTestFinished,
+  }) => {
+    const notes = await openNotes();
+    onTestFinished(async () => void (await notes.close()));
+    vi.useFakeTimers({ now: BEGIN_MS });
+    onTestFinished(() => void vi.useRealTimers());
+    await using hf = await connect('memory:');
+    const db = await notes.guard({ hf });
+    const schedule = db.schedule(NAME, EACH_MINUTE, (tx, tick) =>
+      notes.write(tx, 'faked', tick.id),
+    );
+    await vi.advanceTimersByTimeAsync(90_000);
+    await schedule.stop();
+    await db.close();
+    expect(await notes.readAll()).toMatchObject({ faked: FIRST_TICK });
+  });
+}
+
+function useStore(name: StoreName): (onStatement?: (text: string) => void) => Promise<Notes> {
+  const cleanups: (() => unknown)[] = [];
+  let address: string;
+  beforeAll(async () => {
+    const scratch = freshDirectory('schedules');
+    cleanups.push(() => rmSync(scratch, { recursive: true }));
+    ({ address } = await (await STORES[name]()).start({
+      scratch,
+      cleanup: (one) => void cleanups.unshift(one),
+    }));
+  });
+  afterAll(async () => {
+    for (const cleanup of cleanups) await cleanup();
+  });
+  return async (onStatement) => (await STORES[name]()).open(address, onStatement);
+}
+
+function useHooks(): void {
+  const { transact } = Database.prototype;
+  beforeAll(() => {
+    const spy = vi.spyOn(Database.prototype, 'transact');
+    spy.mockImplementation(async function (this: Database, request, work) {
+      const hook = hooks.get(this.clock);
+      const decide: typeof work = async (open) => {
+        const result = await work(open);
+        await hook?.('before the decision commits');
+        return result;
+      };
+      const result = await transact.call(this, request, hook && request.isInternal ? decide : work);
+      if (!request.isInternal) await hook?.('after the work has committed');
+      return result;
+    });
+    return () => spy.mockRestore();
+  });
+}
+
+/** Resolves when the replica has frozen. It goes on when it is closed. */
+function freezeAt({ clock, freeze }: Replica<DatabaseScheduler>, step: Step): Promise<void> {
+  return new Promise((resolve) => {
+    hooks.set(clock, (reached) => {
+      if (reached !== step) return undefined;
+      hooks.delete(clock);
+      freeze();
+      resolve();
+      return new Promise<void>((wake) => clock.wakeAt(clock.now(), wake));
+    });
+  });
+}

@@ -1,0 +1,7 @@
+import { describe } from 'vitest';
+import { installed } from '../../support/servers/daemon.ts';
+import { testDatabaseSchedules } from './database.ts';
+
+describe.skipIf(!installed('mongod'))('db.schedule on MongoDB', () =>
+  testDatabaseSchedules('mongodb'),
+);

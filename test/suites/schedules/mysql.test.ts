@@ -1,0 +1,7 @@
+import { describe } from 'vitest';
+import { installed } from '../../support/servers/daemon.ts';
+import { testDatabaseSchedules } from './database.ts';
+
+describe.skipIf(!installed('mariadbd'))('db.schedule on MySQL', () =>
+  testDatabaseSchedules('mysql'),
+);

@@ -1,0 +1,8 @@
+import { describe } from 'vitest';
+import { installed } from '../../support/servers/daemon.ts';
+import { postgresCommands } from '../../support/servers/postgres.ts';
+import { testDatabaseSchedules } from './database.ts';
+
+describe.skipIf(!installed(...postgresCommands))('db.schedule on PostgreSQL', () =>
+  testDatabaseSchedules('postgres'),
+);

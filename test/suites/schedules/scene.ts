@@ -1,0 +1,158 @@
+/**
+ * The replicas of one test. A manual clock decides which ticks are due, so the machine's speed does not. All tests use one
+ * schedule name in one database at the same time, as the parallel tests of a user do.
+ */
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { expect, type TestContext, vi } from 'vitest';
+import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
+import { realClock } from '../../../packages/holdfast/src/base/node/system.ts';
+import { openTestEngine } from '../../../packages/holdfast/src/engine/memory.ts';
+import {
+  type Client,
+  connect,
+  type ScheduleOptions,
+} from '../../../packages/holdfast/src/index.ts';
+import { PausableClock } from '../../../packages/holdfast/src/testing/index.ts';
+
+export const NAME = 'billing';
+export const EACH_MINUTE = '* * * * *';
+export const BEGIN_MS = Date.UTC(2030, 0, 1);
+const STEP_MS = 500;
+
+export type Work = (tick: { scheduledAt: Date; attempt: number; signal: AbortSignal }) => unknown;
+
+/** What `hf` and `db` have in common. */
+export interface Scheduler {
+  define(cron: string, work: Work, options: ScheduleOptions): void;
+  readonly controls: Record<'pause' | 'resume', (name: string) => Promise<void>>;
+  /** `isDecided`: the moments up to `nowMs` need no more real time to be opened or skipped. */
+  readStatus(
+    nowMs: number,
+  ): Promise<{ cron: string; isRunning: boolean; isDecided: boolean } | undefined>;
+  /** The newest ticks first. */
+  readHistory(): Promise<{ atMs: number; state: string }[]>;
+  close(): Promise<unknown>;
+}
+
+/** `clock` is the real time of the replica, which stands still while that is frozen. */
+export type OpenScheduler<S> = (hf: Client, clock: PausableClock) => Promise<S>;
+
+/** After `freeze`, no timer of the replica fires. The others cannot tell that from a crash. */
+export type Replica<S> = S & { freeze(): void };
+
+export class Scene<S extends Scheduler = Scheduler> {
+  /** The minute of the tick, for each attempt that has begun. */
+  readonly begun: number[] = [];
+  /** A replica that defines nothing. */
+  operator!: S;
+  readonly #clock = new ManualClock();
+  readonly #engine = openTestEngine({ clock: this.#clock });
+  readonly #open: OpenScheduler<S>;
+  readonly #replicas: Replica<S>[] = [];
+
+  private constructor(open: OpenScheduler<S>) {
+    this.#open = open;
+  }
+
+  static async open<S extends Scheduler>(
+    open: OpenScheduler<S>,
+    { onTestFinished }: TestContext,
+  ): Promise<Scene<S>> {
+    const scene = new Scene(open);
+    scene.#clock.setWall(BEGIN_MS);
+    onTestFinished(async () => {
+      await Promise.all(scene.#replicas.map((replica) => replica.close()));
+      await scene.#engine.close();
+    });
+    scene.operator = await scene.connect();
+    return scene;
+  }
+
+  async connect(): Promise<Replica<S>> {
+    const [manual, real] = [new PausableClock(this.#clock), new PausableClock(realClock)];
+    const holder = `replica-${this.#replicas.length}`;
+    const hf = await connect(this.#engine, { clock: manual, holder, log: () => {} });
+    const scheduler = await this.#open(hf, real);
+    let closing: Promise<unknown> | undefined;
+    const replica = {
+      ...scheduler,
+      freeze() {
+        for (const clock of [manual, real]) clock.pause();
+      },
+      close() {
+        for (const clock of [manual, real]) clock.resume();
+        closing ??= scheduler.close().then(() => hf.close());
+        return closing;
+      },
+    };
+    this.#replicas.push(replica);
+    return replica;
+  }
+
+  /** Starts a replica with the schedule, and waits until its pattern applies. */
+  async start({
+    cron = EACH_MINUTE,
+    work,
+    ...options
+  }: ScheduleOptions & { cron?: string; work?: Work } = {}): Promise<Replica<S>> {
+    const replica = await this.connect();
+    const noteAndWork: Work = (tick) => {
+      this.begun.push(toMinute(tick.scheduledAt.getTime()));
+      return work?.(tick);
+    };
+    replica.define(cron, noteAndWork, options);
+    await this.expectStatus({ cron });
+    return replica;
+  }
+
+  /** Moves the clock in steps, so that sessions are renewed. */
+  async pass(ms: number): Promise<void> {
+    for (let passed = 0; passed < ms; passed += STEP_MS) {
+      await nextTurn();
+      this.#clock.advance(STEP_MS);
+    }
+    await nextTurn();
+  }
+
+  passUntil(minute: number): Promise<void> {
+    return this.pass(BEGIN_MS + minute * 60_000 - this.#clock.wall());
+  }
+
+  /** Goes to each minute, and waits until the replicas have noticed it. */
+  async reach(...minutes: number[]): Promise<void> {
+    for (const minute of minutes) {
+      await this.passUntil(minute);
+      await this.expectStatus({ isDecided: true });
+    }
+  }
+
+  expectStatus(status: object): Promise<void> {
+    return this.expect(() => this.operator.readStatus(this.#clock.wall()), status);
+  }
+
+  expectBegun(...minutes: number[]): Promise<void> {
+    return this.expect(() => this.begun, minutes);
+  }
+
+  /** Takes lines such as `2 done`, the oldest first. A skipped period has the minute of its first tick. */
+  expectHistory(...lines: string[]): Promise<void> {
+    const read = async () =>
+      (await this.operator.readHistory())
+        .map(({ atMs, state }) => `${toMinute(atMs)} ${state}`)
+        .reverse();
+    return this.expect(read, lines);
+  }
+
+  /** Gives a standby two seconds of the manual clock, and the database the real time that it needs. */
+  async expect(read: () => unknown, expected: object): Promise<void> {
+    await this.pass(2_000);
+    await vi.waitFor(async () => expect(await read()).toMatchObject(expected), {
+      timeout: 40_000,
+      interval: 100,
+    });
+  }
+}
+
+function toMinute(atMs: number): number {
+  return (atMs - BEGIN_MS) / 60_000;
+}
