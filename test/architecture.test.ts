@@ -69,7 +69,7 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   jobs: [...CLIENT, 'guard'],
   database: [...CLIENT, 'jobs', 'engine', 'engine/open.ts', 'guard', 'http', 'postgres'],
   witness: [...CLIENT, 'engine/pages.ts', 'engine/open.ts', 'guard'],
-  integrations: [...CLIENT, 'engine/pages.ts', 'guard'],
+  integrations: [...CLIENT, 'engine/pages.ts', 'guard', 'guard/index.ts'],
   http: CLIENT,
   'integrations/redlock': [...CLIENT, 'engine/redis'],
   'integrations/kubernetes': [...CLIENT, 'engine'],

@@ -11,7 +11,7 @@ import { startPostgres } from '../support/servers/postgres.ts';
 import { installProgram } from './support/conda.ts';
 
 const SOURCES = 'test/experiments/test-runners';
-const TESTS = 15;
+const TESTS = 17;
 const STEP_MS_MAX = 240_000;
 
 interface Project {

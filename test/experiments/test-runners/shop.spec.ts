@@ -56,6 +56,11 @@ describe.each(['before', 'after'])('%s the application has used the database', (
       expect(await waiting).toBe('not-acquired');
     });
 
+    test('a job runs, although another test has used its id', async () => {
+      await shop.db.job<string>('sale').run('first', '7');
+      expect(await shop.book('7')).toBe('taken');
+    });
+
     test('the night reopens the seats', async () => {
       await shop.book('7');
       await jest.advanceTimersByTimeAsync(10 * 60_000);

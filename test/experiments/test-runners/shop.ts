@@ -1,9 +1,10 @@
 /** A user's NestJS service. `prove test-runners` copies it into projects that have installed the packed package. */
 import { Injectable, Module } from '@nestjs/common';
 import { TypeOrmModule } from '@nestjs/typeorm';
-import { Client, connect, type Schedule } from 'holdfast';
+import { Client, connect } from 'holdfast';
+import type { DatabaseSchedule, Job } from 'holdfast/guard';
 import { type DatabaseGuard, guardPostgres } from 'holdfast/guard/postgres';
-import { Cron, HoldfastModule } from 'holdfast/nestjs';
+import { Cron, HoldfastModule, InjectDatabase, JobWorker } from 'holdfast/nestjs';
 import { Column, DataSource, Entity, type EntityManager, PrimaryGeneratedColumn } from 'typeorm';
 
 @Entity()
@@ -14,8 +15,8 @@ export class Sale {
 
 @Injectable()
 export class Shop {
-  db!: DatabaseGuard<EntityManager>;
-  reopening!: Schedule;
+  @InjectDatabase() db!: DatabaseGuard<EntityManager>;
+  reopening!: DatabaseSchedule;
   reports = 0;
 
   constructor(
@@ -23,8 +24,7 @@ export class Shop {
     readonly dataSource: DataSource,
   ) {}
 
-  async onModuleInit() {
-    this.db = await guardPostgres(this.dataSource, { hf: this.hf });
+  onModuleInit() {
     this.reopening = this.db.schedule('reopen', '0 2 * * *', (tx) =>
       tx.delete(Sale, { seat: '7' }),
     );
@@ -36,6 +36,11 @@ export class Shop {
       await tx.insert(Sale, { seat });
       return 'sold';
     });
+  }
+
+  @JobWorker('sale')
+  async sell(job: Job<EntityManager>, seat: string) {
+    await job.commit(1, (tx) => tx.insert(Sale, { seat }));
   }
 
   @Cron('0 3 * * *', { name: 'report' })
@@ -52,7 +57,13 @@ export class Shop {
       entities: [Sale],
       synchronize: true,
     }),
-    HoldfastModule.forRootAsync({ useFactory: () => connect(process.env.DATABASE_URL) }),
+    HoldfastModule.forRootAsync({
+      useFactory: () => connect(process.env.DATABASE_URL),
+      database: {
+        inject: [DataSource, Client],
+        useFactory: (dataSource: DataSource, hf: Client) => guardPostgres(dataSource, { hf }),
+      },
+    }),
   ],
   providers: [Shop],
 })

@@ -60,6 +60,8 @@ export interface DatabaseGuard<Tx> extends JobCalls<Tx>, Fenceable, AsyncDisposa
    * effect keeps its `timeLimit`. Closes `client`, unless you have passed it as `hf`. Your pool or ORM stays open.
    */
   close(options?: CloseOptions): Promise<void>;
+  /** The first half of `close`. Afterwards locks, `once` and `start` still work, for the last requests of a server. @internal */
+  drain(drainMs: number): Promise<void>;
 }
 
 const ENTER_OPTIONS = { lock: 'string', wait: true, signal: true } as const;
@@ -124,6 +126,7 @@ export function createGuard<Tx>(
     },
     console: (options) => consoleHandler(guard.client, { ...options, guards: [guard] }),
     ...jobs.calls,
+    drain: (drainMs) => drain({ database, own, jobs }, drainMs).then(() => jobs.stopWork()),
     close: (options = {}) => close({ database, own, jobs }, options),
     [Symbol.asyncDispose]: () => guard.close(),
   };
@@ -160,16 +163,22 @@ async function fence(
   });
 }
 
-async function close<Tx>(
-  { database, own, jobs }: { database: Database; own: Client | undefined; jobs: JobService<Tx> },
-  options: CloseOptions,
-): Promise<void> {
-  checkOptions(options, { drain: true });
-  const drainMs = parseDurationStrict(options.drain ?? 0, 'drain');
+interface Parts<Tx> {
+  readonly database: Database;
+  readonly own: Client | undefined;
+  readonly jobs: JobService<Tx>;
+}
+
+async function drain<Tx>({ database, own, jobs }: Parts<Tx>, drainMs: number): Promise<void> {
   jobs.drain();
   const idle = database.drain.begin(Promise.resolve());
   // The drain of a client also waits for the calls of the guard.
   if (drainMs > 0) await (own?.drain(drainMs) ?? waitAtMost(database.clock, drainMs, idle));
-  await jobs.close();
-  await Promise.all([own?.close(), database.close()]);
+}
+
+async function close<Tx>(parts: Parts<Tx>, options: CloseOptions): Promise<void> {
+  checkOptions(options, { drain: true });
+  await drain(parts, parseDurationStrict(options.drain ?? 0, 'drain'));
+  await parts.jobs.close();
+  await Promise.all([parts.own?.close(), parts.database.close()]);
 }

@@ -142,3 +142,8 @@ test('a provider that exists only during a request is refused', async () => {
   const changed = EXAMPLE.replace('@Injectable()', '@Injectable({ scope: 2 })');
   await expect(start(changed)).rejects.toThrow(/Reports .* only during a request/);
 });
+
+test('a module without a factory is refused, and so is a scheduled transaction without a guard', async () => {
+  expect(() => nestjs.HoldfastModule.forRootAsync({})).toThrow(/expected \{ useFactory/);
+  await expect(start(EXAMPLE.replaceAll('Cron', 'DatabaseCron'))).rejects.toThrow(/needs a guard/);
+});

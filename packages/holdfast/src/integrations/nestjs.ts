@@ -1,11 +1,6 @@
 /**
- * Schedules for NestJS. Import `Cron` from here instead of `@nestjs/schedule`, and the method runs once per tick for
- * all instances of the application:
- *
- *   @Cron('0 3 * * *', { name: 'report' })
- *
- * `HoldfastModule` connects the client, starts the schedules when the application has started, and waits for running
- * work when it ends. Any provider can inject the `Client`.
+ * Schedules and jobs for NestJS, as decorated methods. `HoldfastModule` opens a client, a database guard or both. It starts the
+ * methods when the application has started, and drains their work before the application closes its databases.
  */
 
 import {
@@ -19,7 +14,7 @@ import { Client } from '../client/client.ts';
 import type { Recurrence } from '../client/schedule/expression.ts';
 import type { Schedule } from '../client/schedule/schedule.ts';
 import type { ScheduleOptions } from '../client/schedule/scheduler.ts';
-import type { ScheduleWork } from '../client/schedule/tick.ts';
+import type { CronJobOptions, DatabaseGuard, JobOptions } from '../guard/index.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
 
@@ -30,64 +25,119 @@ export interface CronOptions extends ScheduleOptions {
   readonly disabled?: boolean | undefined;
 }
 
-export interface ClientFactory
-  extends Pick<FactoryProvider<Client>, 'inject' | 'useFactory'>,
+type Factory<T> = Pick<FactoryProvider<T>, 'inject' | 'useFactory'>;
+
+/** `useFactory` returns the `Client`, which providers can inject. The module closes what its factories return. */
+export interface HoldfastModuleOptions
+  extends Partial<Factory<Client>>,
     Pick<ModuleMetadata, 'imports'> {
-  /** How long a shutdown by a signal waits for running ticks, locks and effects. @default '20s' */
+  /** Opens the guard for `@JobWorker`, `@DatabaseCron` and `@InjectDatabase`. They need no client. */
+  readonly database?: Factory<Pick<DatabaseGuard<unknown>, 'jobs' | 'close'>> | undefined;
+  /** How long a shutdown waits for running ticks, jobs and locks. @default '20s' */
   readonly drain?: Duration | undefined;
 }
 
-interface CronMethod {
-  readonly method: string | symbol;
-  readonly cron: Recurrence;
-  readonly options: CronOptions;
+type Work = (...args: unknown[]) => unknown;
+
+type Definition =
+  | {
+      readonly decorator: 'Cron' | 'DatabaseCron';
+      readonly cron: Recurrence;
+      readonly options: CronOptions;
+    }
+  | {
+      readonly decorator: 'JobWorker';
+      readonly options: JobOptions & Pick<CronOptions, 'name' | 'disabled'>;
+    };
+
+type DecoratedMethod = Definition & { readonly method: string | symbol };
+
+interface Resources {
+  readonly client: Client | undefined;
+  readonly db: DatabaseGuard<unknown> | undefined;
+  readonly drainMs: number;
 }
 
 /** The decorated methods, by the prototype of their class. */
-const CRON_METHODS = new WeakMap<object, CronMethod[]>();
+const METHODS = new WeakMap<object, DecoratedMethod[]>();
 
-const DRAIN_MS = Symbol('drain');
+const RESOURCES = Symbol('resources');
 
-/** The method gets the `Tick`. */
+/** The token of the guard, for `inject`, `app.get` and `overrideProvider`. */
+export const DATABASE_GUARD: symbol = Symbol('the option `database` of HoldfastModule');
+
+/** Injects the guard. Its `job(name)` returns the handle that starts and reads jobs. */
+export function InjectDatabase(): PropertyDecorator & ParameterDecorator {
+  return Inject(DATABASE_GUARD);
+}
+
+/** Like `hf.schedule`: the method gets the `Tick`. */
 export function Cron(cron: Recurrence, options: CronOptions): MethodDecorator {
+  return decorate({ decorator: 'Cron', cron, options });
+}
+
+/** Like `db.schedule`: the method gets the transaction and the `DatabaseTick`. */
+export function DatabaseCron(cron: Recurrence, options: CronOptions): MethodDecorator {
+  return decorate({ decorator: 'DatabaseCron', cron, options });
+}
+
+/** Like `db.job`: the method gets the `Job`, and its input or tick. */
+export function JobWorker(
+  name: string,
+  options: (JobOptions | CronJobOptions) & Pick<CronOptions, 'disabled'> = {},
+): MethodDecorator {
+  return decorate({ decorator: 'JobWorker', options: { ...options, name } });
+}
+
+function decorate(definition: Definition): MethodDecorator {
+  const { decorator, options } = definition;
   if (typeof options?.name !== 'string') {
-    const text = `@Cron(${JSON.stringify(cron)}): expected a name, the same in all instances: { name: 'report' }`;
-    throw invalidArgument(text);
+    const example = decorator === 'JobWorker' ? "'import'" : "'0 3 * * *', { name: 'report' }";
+    throw invalidArgument(`expected a name, the same in all instances: @${decorator}(${example})`);
   }
   return (prototype, method) => {
-    const others = CRON_METHODS.get(prototype) ?? [];
-    CRON_METHODS.set(prototype, [...others, { method, cron, options }]);
+    METHODS.set(prototype, [...(METHODS.get(prototype) ?? []), { ...definition, method }]);
   };
 }
 
 export class HoldfastModule {
-  readonly #client: Client;
+  readonly #resources: Resources;
   readonly #discovery: DiscoveryService;
-  readonly #drainMs: number;
-  #schedules: readonly Schedule[] = [];
+  readonly #schedules: Schedule[] = [];
 
-  constructor(client: Client, discovery: DiscoveryService, drainMs: number) {
-    this.#client = client;
+  /** @internal */
+  constructor(resources: Resources, discovery: DiscoveryService) {
+    this.#resources = resources;
     this.#discovery = discovery;
-    this.#drainMs = drainMs;
   }
 
-  /** `useFactory` returns the client, which the module closes. */
+  /** Errors: `invalid-argument`. */
   static forRootAsync({
     imports = [],
     inject = [],
     useFactory,
+    database,
     drain = '20s',
-  }: ClientFactory): DynamicModule {
+  }: HoldfastModuleOptions): DynamicModule {
+    const drainMs = parseDurationStrict(drain, 'drain');
+    const opened: FactoryProvider[] = [];
+    if (useFactory) opened.push({ provide: Client, inject, useFactory });
+    if (database) opened.push({ provide: DATABASE_GUARD, ...database });
+    if (opened.length === 0 || opened.some((one) => typeof one.useFactory !== 'function'))
+      throw invalidArgument(
+        'HoldfastModule: expected { useFactory } for a client, { database: { useFactory } } for a guard, or both',
+      );
+    const resources: FactoryProvider<Resources> = {
+      provide: RESOURCES,
+      inject: [Client, DATABASE_GUARD].map((token) => ({ token, optional: true })),
+      useFactory: (client, db) => ({ client, db, drainMs }),
+    };
     return {
       module: HoldfastModule,
       global: true,
       imports: [DiscoveryModule, ...imports],
-      providers: [
-        { provide: Client, inject, useFactory },
-        { provide: DRAIN_MS, useValue: parseDurationStrict(drain, 'drain') },
-      ],
-      exports: [Client],
+      providers: [...opened, resources],
+      exports: opened.map(({ provide }) => provide),
     };
   }
 
@@ -95,50 +145,63 @@ export class HoldfastModule {
   onApplicationBootstrap(): void {
     const wrappers = [...this.#discovery.getProviders(), ...this.#discovery.getControllers()];
     // Several providers may name the same object.
-    const instances = new Set<unknown>();
+    const instances = new Set<Record<string | symbol, Work>>();
     for (const wrapper of wrappers) {
-      if (cronMethodsOf(wrapper.instance).length === 0) continue;
+      const [first] = findMethods(wrapper.instance);
+      if (!first) continue;
       if (!wrapper.isDependencyTreeStatic()) {
-        const text = `${wrapper.name} has a method with @Cron, but exists only during a request: use the default scope for it and for what it injects`;
+        const text = `${wrapper.name} has a method with @${first.decorator}, but exists only during a request: use the default scope for it and for what it injects`;
         throw invalidArgument(text);
       }
       instances.add(wrapper.instance);
     }
-    this.#schedules = [...instances].flatMap((instance) => this.#start(instance));
+    for (const instance of instances)
+      for (const one of findMethods(instance))
+        this.#start(one, (...args) => instance[one.method]!(...args));
   }
 
-  #start(instance: unknown): Schedule[] {
-    return cronMethodsOf(instance).map(({ method, cron, options }) => {
-      const { name, disabled: _, ...rest } = options;
-      const target = instance as Readonly<Record<string | symbol, ScheduleWork>>;
-      return this.#client.schedule(name, cron, (tick) => target[method]!(tick), rest);
-    });
+  #start(definition: Definition, work: Work): void {
+    const { client, db } = this.#resources;
+    const { name, disabled: _, ...options } = definition.options;
+    if (definition.decorator === 'Cron') {
+      this.#schedules.push((client ?? db!.client).schedule(name, definition.cron, work, options));
+      return;
+    }
+    if (!db)
+      throw invalidArgument(
+        `@${definition.decorator} "${name}" needs a guard: give HoldfastModule.forRootAsync the option \`database\``,
+      );
+    if (definition.decorator === 'JobWorker') db.job(name, work, options);
+    else db.schedule(name, definition.cron, work, options);
   }
 
   /**
-   * NestJS answers its last requests after this hook, and then closes its databases. So the work must end here, but the client must
-   * stay open. Without a signal, the caller is usually a test, which may have left locks taken.
+   * NestJS answers its last requests after this hook, and then closes its databases. So the work must end here, but client and
+   * guard must stay open. Without a signal, the caller is usually a test, which may have left locks taken.
    */
   async beforeApplicationShutdown(signal?: string): Promise<void> {
-    if (signal) await this.#client.drain(this.#drainMs);
-    else await Promise.all(this.#schedules.map((schedule) => schedule.stop()));
+    const { client, db, drainMs } = this.#resources;
+    const stopping = signal
+      ? client?.drain(drainMs)
+      : Promise.all(this.#schedules.map((schedule) => schedule.stop()));
+    await Promise.all([stopping, db?.drain(drainMs)]);
   }
 
   async onApplicationShutdown(): Promise<void> {
-    await this.#client.close();
+    await this.#resources.db?.close();
+    await this.#resources.client?.close();
   }
 }
 
-Inject(Client)(HoldfastModule, undefined, 0);
+Inject(RESOURCES)(HoldfastModule, undefined, 0);
 Inject(DiscoveryService)(HoldfastModule, undefined, 1);
-Inject(DRAIN_MS)(HoldfastModule, undefined, 2);
 
 /** Includes the methods that the class has inherited, unless it has decorated them again. */
-function cronMethodsOf(instance: unknown): CronMethod[] {
-  const found: CronMethod[] = [];
+function findMethods(instance: unknown): DecoratedMethod[] {
+  const found: DecoratedMethod[] = [];
   if (typeof instance !== 'object') return found;
   for (let at: object | null = instance; at; at = Object.getPrototypeOf(at)) {
-    const own = CRON_METHODS.get(at) ?? [];
+    const own = METHODS.get(at) ?? [];
     found.push(...own.filter(({ method }) => !found.some((other) => other.method === method)));
   }
   return found.filter(({ options }) => !options.disabled);
