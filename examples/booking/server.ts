@@ -62,7 +62,7 @@ const showConsole = db.console({
 });
 app.all('/admin/locks', (c) => showConsole(c.req.raw));
 app.post('/admin/report', async (c) => {
-  await nightly.run();
+  await nightly.run({ extra: true });
   return c.redirect('/', 303);
 });
 

@@ -8,6 +8,7 @@ const payments = new Map<unknown, string>();
 
 createServer(async (request, response) => {
   const [customer, key] = [await text(request), request.headers['idempotency-key']];
+  if (customer === process.env.BROKEN_CUSTOMER) return void response.writeHead(500).end();
   if (!payments.has(key)) {
     payments.set(key, randomUUID());
     console.log(`charges ${customer} (payment ${payments.size})`);

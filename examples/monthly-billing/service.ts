@@ -1,8 +1,7 @@
-// Each replica of the service runs this. On the first of the month, one of them bills all customers.
+// Each replica of the service runs this. On the first of the month, a tick starts one job for each customer.
 import { guardPostgres } from 'holdfast/guard/postgres';
 import pg from 'pg';
 
-const KEY_KEPT_MS = 23 * 3_600_000;
 const CUSTOMERS = ['ada', 'ben', 'eva'];
 const { PROVIDER_URL = 'http://127.0.0.1:8080' } = process.env;
 
@@ -20,27 +19,27 @@ async function pay(customer: string, key: string, signal: AbortSignal): Promise<
   return await answer.text();
 }
 
-db.scheduleJob<string>('billing', '0 2 1 * *', async (job, tick) => {
+const invoices = db.job('invoice', (job, due: { month: string; customer: string }) =>
+  job.effect(`charge/${job.id}`, {
+    input: due,
+    call: ({ input, key, signal }) => pay(input.customer, key, signal),
+    async store(tx, payment, { month, customer }) {
+      await tx.query('insert into bills values ($1, $2, $3)', [month, customer, payment]);
+    },
+    idempotentFor: '23h', // the provider remembers a key for a day
+  }),
+);
+
+db.schedule('billing', '0 2 1 * *', async (tx, tick) => {
   const month = tick.scheduledAt.toISOString().slice(0, 7);
-  // The checkpoint is the last customer, not a position, because customers may join or leave during the run.
-  for (const customer of CUSTOMERS.filter((name) => name > (job.checkpoint ?? ''))) {
-    // Finished effects expire after 30 days. The bill stays.
-    const billed = 'select from bills where month = $1 and customer = $2';
-    if ((await pool.query(billed, [month, customer])).rowCount) continue;
-    console.log(`bills ${customer} for ${month}`);
-    // The id names the month, because a run by hand is a tick of its own, and must not bill again.
-    await db.effect(`bill/${month}/${customer}`, {
-      call: ({ key, signal }) => pay(customer, key, signal),
-      async store(tx, payment) {
-        await tx.query('insert into bills values ($1, $2, $3)', [month, customer, payment]);
-      },
-      // While the provider remembers the key, it charges only once.
-      recover: ({ firstCalledAt }) =>
-        Date.now() - firstCalledAt.getTime() < KEY_KEPT_MS ? 'call-again' : undefined,
-      timeLimit: '3s',
-    });
-    await job.commit(customer);
-  }
+  // Finished ids are forgotten after 30 days, and a month can be longer. The bills stay.
+  const { rows } = await tx.query('select customer from bills where month = $1', [month]);
+  const unbilled = CUSTOMERS.filter((name) => !rows.some((row) => row.customer === name));
+  // The id names the month and not the tick, so a second tick in this month starts no second job.
+  await invoices.startMany(
+    unbilled.map((customer) => [`${month}/${customer}`, { month, customer }]),
+    { tx },
+  );
 });
 console.log('waits for the first of the month');
 

@@ -1,39 +1,58 @@
-/** A replica is paused between its second payment and the bill. The control has the same schedule and checkpoints. */
-import { connect } from '../../../packages/holdfast/src/index.ts';
+/** A replica is paused between a payment and its bill, and the provider fails for one customer until it is repaired. */
 import { eventually } from '../../support/waiting.ts';
+import { PATIENCE_MS } from './support/program.ts';
 import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
-import { defineStory, withoutGuard } from './support/story.ts';
+import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'monthly-billing',
-  about: 'the replica that runs the monthly billing is paused: one bill each, or two',
+  about: 'the replica that runs the monthly billing is paused: one payment each, or two',
   needs: POSTGRES_NEEDS,
-  expected: { 'customers billed': 3, bills: 3, 'payments of ben': 1 },
+  expected: {
+    'billed before the repair': 'ben,eva',
+    billed: 'ada,ben,eva',
+    'a customer paid twice': false,
+  },
   controls: [
-    withoutGuard('service.ts', 'postgres', { 'customers billed': 3, 'payments of ben': 2 }),
+    {
+      change: "service.ts sends a new key with each call, in place of the effect's",
+      edits: [['service.ts', "'idempotency-key': key", "'idempotency-key': crypto.randomUUID()"]],
+      harm: { 'a customer paid twice': true },
+    },
   ],
   async drive(app, context) {
     const database = await startDatabase(app, context);
+    const ask = async (sql: string) => (await database.psql(sql)).stdout;
+    const until = (sql: string) =>
+      eventually(async () => (await ask(sql)) === 't', sql, PATIENCE_MS);
+    const listBills = () => ask("select string_agg(customer, ',' order by customer) from bills");
+    app.env.HOLDFAST_DATABASE = database.url;
     app.env.PROVIDER_URL = await app.assignPort('PORT');
-    const provider = await app.serve('provider', 'provider.ts');
-    const red = app.start('red', 'service.ts', {
-      pauseAt: { line: 'if (!answer.ok)', skip: 1 },
-    });
+    const broken = await app.serve('provider', 'provider.ts', { env: { BROKEN_CUSTOMER: 'ada' } });
+    const red = app.start('red', 'service.ts', { pauseAt: { line: 'return await answer.text' } });
     await red.printed(/waits/);
-    await using hf = await connect(database.url);
-    await eventually(async () => (await hf.schedules.list()).length > 0, 'the schedule');
-    const tick = app.start('operator', `holdfast cron run billing --url ${database.url}`);
+    await until('select count(*) = 1 from holdfast_guard.schedules');
+    app.start('operator', 'holdfast cron run billing --extra');
     await red.paused();
     app.start('blue', 'service.ts');
-    await tick.succeeded();
+    await until(
+      "select array_agg(state) = '{parked}' from holdfast_guard.jobs where state <> 'done'",
+    );
+    const before = await listBills();
     await red.resume();
     await red.stop();
-    const count = async (what: string) =>
-      Number((await database.psql(`select count(${what}) from bills`)).stdout);
+
+    await broken.stop();
+    const repaired = await app.serve('provider', 'provider.ts');
+    for (const flag of ['', ' --extra']) {
+      await app.run('operator', `holdfast cron run billing${flag}`);
+      await until("select bool_and(state = 'done') from holdfast_guard.jobs");
+    }
+    const charges = (broken.output + repaired.output).match(/charges \w+/g)!;
     return {
-      'customers billed': await count('distinct customer'),
-      bills: await count('*'),
-      'payments of ben': provider.output.match(/charges ben/g)!.length,
+      'billed before the repair': before,
+      billed: await listBills(),
+      'a customer paid twice': new Set(charges).size < charges.length,
     };
   },
 });

@@ -10,14 +10,7 @@ import { createServer as createSocketServer } from 'node:net';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import type { Duplex } from 'node:stream';
-import {
-  type Client,
-  type ClientOptions,
-  connect,
-  type Grant,
-  type ScheduleOptions,
-  type Tick,
-} from 'holdfast';
+import { type Client, type ClientOptions, connect, type Grant, type Tick } from 'holdfast';
 import type { CacheGuardOptions } from 'holdfast/guard/cache';
 import { type ConsoleOptions, consoleHandler } from 'holdfast/http';
 import type { Context } from 'hono';
@@ -38,8 +31,6 @@ function lockOnly({ hf }: Options, enter: Enter): object {
       await using grant = await hf.lock(name).acquire();
       return await enter((handle) => work(handle, grant));
     },
-    schedule: (name: string, when: string, job: Work, options: ScheduleOptions) =>
-      hf.schedule(name, when, (tick) => enter((handle) => job(handle, tick)), options),
     fence: nothing,
     close: nothing,
     [Symbol.asyncDispose]: nothing,
@@ -81,7 +72,15 @@ export async function guardPostgres(
   };
   return {
     ...lockOnly({ hf }, transact),
-    ...lockedJobs(client as Pool, { hf }, transact),
+    schedule(name: string, when: string, work: Work) {
+      const schedule = hf.schedule(name, when, (tick) => transact((tx) => work(tx, tick)));
+      return { run: () => schedule.run() };
+    },
+    async effect(id: string, { call, store }: Effect) {
+      await using _ = await hf.lock(id).acquire();
+      const answer = await call({ key: randomUUID() });
+      await transact((tx) => store(tx, answer));
+    },
     console: (mount: ConsoleOptions) => consoleHandler(hf, mount),
     close: hf.close.bind(hf),
   };
@@ -90,39 +89,6 @@ export async function guardPostgres(
 interface Effect {
   call(attempt: { key: string }): Promise<unknown>;
   store(tx: unknown, answer: unknown): Promise<unknown>;
-}
-
-/** A job stores its checkpoint in the transaction of its work, and an effect has a lock around its call. */
-function lockedJobs(pool: Pool, { hf }: Options, transact: Enter): object {
-  async function job(id: string, work: Work): Promise<unknown> {
-    await using grant = await hf.lock(id).acquire();
-    await pool.query(
-      'create table if not exists checkpoints (at serial, id text, checkpoint jsonb)',
-    );
-    const { rows } = await pool.query(
-      'select checkpoint from checkpoints where id = $1 order by at desc',
-      [id],
-    );
-    const commit = (checkpoint: unknown, step?: Work) =>
-      transact(async (tx) => {
-        await step?.(tx);
-        await (tx as Pool).query('insert into checkpoints values (default, $1, $2)', [
-          id,
-          JSON.stringify(checkpoint),
-        ]);
-      });
-    return await work({ checkpoint: rows[0]?.checkpoint, signal: grant.signal, commit });
-  }
-  return {
-    job,
-    scheduleJob: (name: string, when: string, work: Work) =>
-      hf.schedule(name, when, (tick) => job(tick.id, (run) => work(run, tick))),
-    async effect(id: string, { call, store }: Effect) {
-      await using _ = await hf.lock(id).acquire();
-      const answer = await call({ key: randomUUID() });
-      await transact((tx) => store(tx, answer));
-    },
-  };
 }
 
 export function guardRedis(client: Redis, options: Options): object {

@@ -1,0 +1,16 @@
+// Stands for a payment provider that charges once for each idempotency key.
+import { randomUUID } from 'node:crypto';
+import { createServer } from 'node:http';
+import { text } from 'node:stream/consumers';
+
+const port = Number(process.env.PORT ?? 8080);
+const payments = new Map<unknown, string>();
+
+createServer(async (request, response) => {
+  const [amount, key] = [await text(request), request.headers['idempotency-key']];
+  if (!payments.has(key)) {
+    payments.set(key, randomUUID());
+    console.log(`charges ${amount} (payment ${payments.size})`);
+  }
+  response.end(payments.get(key));
+}).listen(port, '127.0.0.1', () => console.log(`listens on ${port}`));

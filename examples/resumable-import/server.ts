@@ -1,0 +1,60 @@
+// A POST starts an import, and a page shows its progress. Any replica finishes it.
+import { randomUUID } from 'node:crypto';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { serve } from '@hono/node-server';
+import { guardPostgres } from 'holdfast/guard/postgres';
+import { Hono } from 'hono';
+import pg from 'pg';
+
+const PAGES = 20;
+const { PORT = '3000' } = process.env;
+
+const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
+pool.on('error', console.error);
+const db = await guardPostgres(pool, { ttl: '3s' });
+await db.withLock('schema', (tx) => tx.query('create table if not exists products (name text)'));
+
+/** Stands for a request to your source. */
+async function download(file: string, page: number, signal: AbortSignal): Promise<string> {
+  if (page === Number(process.env.BROKEN_PAGE)) throw new Error(`page ${page} has a bad line`);
+  return await sleep(300, `product ${page} of ${file}`, { signal });
+}
+
+function insert(tx: pg.PoolClient, name: string): Promise<unknown> {
+  return tx.query('insert into products values ($1)', [name]);
+}
+
+const imports = db.job('import', async (job, { file }: { file: string }) => {
+  for (let page = job.checkpoint ?? 0; page < PAGES; page++) {
+    const name = await download(file, page, job.signal);
+    console.log(`stores page ${page}`);
+    await job.commit(page + 1, (tx) => insert(tx, name));
+  }
+});
+
+const app = new Hono();
+
+app.get('/', (c) => c.html('<form method="post" action="/imports"><button>Import</button></form>'));
+
+app.post('/imports', async (c) => {
+  const id = randomUUID();
+  await imports.start(id, { file: 'catalogue.csv' });
+  return c.redirect(`/imports/${id}`, 303);
+});
+
+app.get('/imports/:id', async (c) => {
+  const found = await imports.get(c.req.param('id'));
+  if (!found) return c.notFound();
+  if (found.state !== 'done') c.header('refresh', '1'); // the browser asks again after a second
+  return c.text(`${found.state}: ${found.checkpoint ?? 0} of ${PAGES} pages`);
+});
+
+const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(PORT) }, () =>
+  console.log(`listens on http://127.0.0.1:${PORT}/`),
+);
+
+process.once('SIGTERM', async () => {
+  server.close();
+  await db.close({ drain: '20s' });
+  await pool.end();
+});
