@@ -2,14 +2,16 @@
  * Runs schedules in several processes under faults: simulated, with one fault at each step of a tick, and in real
  * processes that are killed and stopped. Every tick must be done or reported, and none may have two effects. Hosts
  * with different time zones must agree about the ticks. `--part processes` runs one part only, and `--engine postgres` its
- * processes on a real server.
+ * processes on a real server. The part `databases` does the same to `db.schedule`.
  *
- * Control: the same effects without the file guard. A process that was stopped then writes its bill late, although
- * another one has taken over the tick.
+ * Control: the same effects without the file guard, or outside the transaction. A process that was stopped then
+ * writes its bill although another one has taken over the tick.
  */
 
 import type { Context, Experiment, Report } from '../../scripts/experiment.ts';
 import { FaultCounts } from '../suites/simulation/network.ts';
+import { STORE_PACKAGES } from '../support/stores/index.ts';
+import { runOnDatabases } from './cron/databases.ts';
 import { compareHosts } from './cron/hosts.ts';
 import type { Part } from './cron/part.ts';
 import { runProcesses } from './cron/processes.ts';
@@ -21,12 +23,13 @@ const PARTS: Readonly<Record<string, (context: Context) => Promise<Part>>> = {
   simulation: simulateFaults,
   hosts: compareHosts,
   processes: runProcesses,
+  databases: runOnDatabases,
   speed: measureSpeed,
 };
 
 export const experiment: Experiment = {
   about: 'schedules of several processes: every tick is reported, none has two effects',
-  needs: ENGINE_PACKAGES,
+  needs: { ...ENGINE_PACKAGES, ...STORE_PACKAGES },
   async run(context: Context): Promise<Report> {
     const { part } = context.options;
     // Measuring the idle load takes more than a minute.

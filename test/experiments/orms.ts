@@ -291,7 +291,7 @@ async function pauseHolder(world: World): Promise<Seen[]> {
   });
 }
 
-/** The database is killed while each job is in its transaction. The control has a fenced transaction without `once`. */
+/** The database is killed while each job is in its transaction. The control has a fenced transaction in `hf.schedule`. */
 async function restartDuringTick(world: World): Promise<Seen[]> {
   const { hf, shops } = world;
   const restarted = deferred<void>();
@@ -304,10 +304,17 @@ async function restartDuringTick(world: World): Promise<Seen[]> {
       await restarted.promise;
     };
     const [name, when] = [seat.replace(/\W+/g, '-'), '0 0 1 1 *'];
-    const schedule = isGuarded
-      ? db.schedule(name, when, job)
-      : hf.schedule(name, when, (tick) => db.enter(tick, job));
-    await schedule.run().catch(() => {});
+    if (isGuarded) {
+      await db
+        .schedule(name, when, job)
+        .run({ extra: true })
+        .catch(() => {});
+      return (await db.schedules.history(name)).items.map(({ state }) => state);
+    }
+    await hf
+      .schedule(name, when, (tick) => db.enter(tick, job))
+      .run()
+      .catch(() => {});
     return (await hf.schedules.history(name)).map(({ state }) => state);
   });
   await eventually(() => working.size === 2 * shops.length, 'all jobs', 30_000);

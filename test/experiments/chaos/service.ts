@@ -50,14 +50,16 @@ export const hf = await connect(engineUrl, {
 });
 export const db = isGuarded ? await bank.guard({ hf, ...guardOptions }) : undefined;
 const everyTick = { missed: 'all', retries: 10, overlap: settings.overlap } as const;
-if (db) db.schedule('ticks', '* * * * * *', recordTick, everyTick);
-else
-  hf.schedule(
-    'ticks',
-    '* * * * * *',
-    (tick) => bank.transaction((tx) => recordTick(tx, tick)),
-    everyTick,
-  );
+// The faults are those of the engine, which `db.schedule` does not use.
+hf.schedule(
+  'ticks',
+  '* * * * * *',
+  (tick) => {
+    const record = (tx: unknown) => recordTick(tx, tick);
+    return db ? db.once(tick.id, record, { grant: tick }) : bank.transaction(record);
+  },
+  everyTick,
+);
 
 /** Repeats transfers, and each of `otherTasks` beside them, until SIGTERM. */
 export async function serve(...otherTasks: (() => Promise<unknown>)[]): Promise<void> {

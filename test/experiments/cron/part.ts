@@ -8,3 +8,12 @@ export interface Part {
   readonly results: Results;
   readonly twice?: number;
 }
+
+/** Joins the runs of one part on several stores. The control counts only if it has broken on each. */
+export function joinParts(parts: readonly Part[]): Part {
+  return {
+    ok: parts.every(({ ok }) => ok),
+    results: Object.assign({}, ...parts.map(({ results }) => results)),
+    twice: Math.min(...parts.map(({ twice = 0 }) => twice)),
+  };
+}

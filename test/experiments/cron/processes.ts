@@ -10,7 +10,7 @@ import { type Client, connect } from '../../../packages/holdfast/src/client/clie
 import type { Context } from '../../../scripts/experiment.ts';
 import { startChild } from '../support/child.ts';
 import { chooseEngines, withEngine } from '../support/engines.ts';
-import type { Part } from './part.ts';
+import { joinParts, type Part } from './part.ts';
 
 const PROCESSES = 5;
 const SCHEDULES = 5;
@@ -31,11 +31,7 @@ export async function runProcesses(context: Context): Promise<Part> {
       ),
     );
   }
-  return {
-    ok: parts.every(({ ok }) => ok),
-    results: Object.assign({}, ...parts.map(({ results }) => results)),
-    twice: Math.min(...parts.map(({ twice = 0 }) => twice)),
-  };
+  return joinParts(parts);
 }
 
 interface Place {

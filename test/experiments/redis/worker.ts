@@ -36,9 +36,16 @@ for (;;) {
 async function startHoldfast(): Promise<() => Promise<void>> {
   const hf = await connect(client, { ttl: TTL_MS, log: () => {} });
   const db = await guardPostgres(pool, { hf });
-  db.schedule('ticks', '* * * * * *', async (tx, { scheduledAt }) => {
-    await tx.query(TICK, [side, scheduledAt.getTime() / 1_000]);
-  });
+  // The faults are those of Redis, which `db.schedule` does not use.
+  hf.schedule('ticks', '* * * * * *', (tick) =>
+    db.once(
+      tick.id,
+      async (tx) => {
+        await tx.query(TICK, [side, tick.scheduledAt.getTime() / 1_000]);
+      },
+      { grant: tick },
+    ),
+  );
   const work = async (grant: Grant): Promise<void> => {
     report({ type: 'granted', token: grant.token, authority: grant.authorityName });
     // The text does not know that its grant is lost, so the database alone must refuse it.

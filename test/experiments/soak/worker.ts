@@ -15,8 +15,6 @@ const ORDER_EVERY_MS = 100;
 /** A leader resigns after so many entries, because `forgetAfter` must be longer than any hold. */
 const ENTRIES_PER_TERM = 30;
 const PAGES = 10;
-/** Each fault that hits a job's worker before its first commit counts as a failure of the job. */
-const RETRIES = 100;
 const HEAP_EVERY_MS = 1_000;
 
 const guard = db!;
@@ -27,9 +25,8 @@ const guardOfEngine = pool && (await guardPostgres(pool, { hf, ...settings.guard
 
 if (globalThis.gc) setInterval(reportHeap, HEAP_EVERY_MS).unref();
 
-guard.scheduleJob<number>(
+guard.job(
   'reports',
-  '*/5 * * * * *',
   async (job, { scheduledAt }) => {
     for (let page = job.checkpoint ?? 0; page < PAGES; page++) {
       const entry = `${scheduledAt.toISOString()}, page ${page}`;
@@ -37,8 +34,15 @@ guard.scheduleJob<number>(
       confirm('reports', entry);
     }
   },
-  { retries: RETRIES },
+  { cron: '*/5 * * * * *' },
 );
+
+const imports = guard.job('import', async (job, number: number) => {
+  for (let page = job.checkpoint ?? 0; page < PAGES; page++) {
+    await pause(100);
+    await job.commit(page + 1, (tx) => append(tx, 'imports', number * PAGES + page));
+  }
+});
 
 await serve(
   settings.forgetsToRelease ? takeAndForget : fulfilOrder,
@@ -90,16 +94,7 @@ async function leadRelay(): Promise<void> {
 
 async function runImport(): Promise<void> {
   const number = (await readNumber('last imported')) + 1;
-  await guard.job(
-    `import/${number}`,
-    async (job) => {
-      for (let page = job.checkpoint ?? 0; page < PAGES; page++) {
-        await pause(100);
-        await job.commit(page + 1, (tx) => append(tx, 'imports', number * PAGES + page));
-      }
-    },
-    { retries: RETRIES, signal: stopSignal },
-  );
+  await imports.run(`${number}`, number, { signal: stopSignal });
   // A job that is done has all its pages, whichever processes have worked on it.
   for (let page = 0; page < PAGES; page++) confirm('imports', number * PAGES + page);
   await bank.transaction(async (tx) => bank.write(tx, 'last imported', `${number}`));
