@@ -68,7 +68,7 @@ async function runProgram(code: string): Promise<string> {
 
 test('a schedule on the command line', async () => {
   const line = example("holdfast cron '0 3").replace(' --url etcd://10.0.0.2:2379', '');
-  await whileRunning(line, () => shell('holdfast cron run backup'));
+  await whileRunning(line, () => shell('holdfast cron run backup --extra'));
   expect(whatRan()).toContain('backup.sh\n');
 });
 
@@ -86,24 +86,17 @@ test('the coordinator for node-cron', async () => {
   expect(await runProgram(code)).toBe('report with token true\n');
 });
 
-test.skipIf(!installed(...postgresCommands))('a command, a request and a transaction', async () => {
+test.skipIf(!installed(...postgresCommands))('a transaction that bills once a month', async () => {
   const server = await startPostgres();
   onTestFinished(() => server.stop());
   const before = `
-    import { createServer } from 'node:http';
     import pg from 'pg';
-    import { connect } from 'holdfast';
-    const reports = createServer((request, response) => response.end(console.log(request.url)));
-    await new Promise((resolve) => reports.listen(0, '127.0.0.1', resolve));
     const pool = new pg.Pool({ connectionString: '${server.url}' });
-    await pool.query("create table customers as select 'ann' as customer; create table bills (customer text, month text)");
-    const hf = await connect('./locks');`;
+    await pool.query("create table customers as select 'ann' as customer; create table bills (customer text, month text)");`;
   const after = `
-    for (const name of ['backup', 'report', 'billing', 'billing']) await hf.schedules.run(name);
+    for (const _ of [1, 2]) await bills.run({ extra: true });
     console.log((await pool.query('select customer from bills')).rows.map((row) => row.customer).join());
     process.exit();`;
-  const origin = "'http://127.0.0.1:' + reports.address().port + '";
-  const code = example('holdfast/jobs').replace("'https://reports.example.com", origin);
-  expect(await runProgram(before + code + after)).toBe('/weekly\nann\n');
-  expect(whatRan()).toBe('backup.sh --all\n');
+  const code = example('db.schedule(').replace('db.schedule', 'const bills = $&');
+  expect(await runProgram(before + code + after)).toBe('ann\n');
 });
