@@ -4,12 +4,13 @@ import type { ComponentChildren, JSX } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
 import { parseSessionId } from '../../etcd/src/engine/data/keys.ts';
 import type { LeaseId } from '../../etcd/src/kv/model/transaction.ts';
+import { quoteForShell } from '../../holdfast/src/base/shell.ts';
 import type { Claim } from '../../holdfast/src/engine/contract.ts';
 import { about, isServer, read } from './api.ts';
 import { formatDuration, formatTime, now } from './clock.ts';
 import { type LeaseTime, useLease } from './leases.ts';
 import { usePolling } from './polling.ts';
-import { formatKey, quoteForShell } from './value.ts';
+import { formatKey } from './value.ts';
 
 export function TtlBar({ lease }: { readonly lease: LeaseId }): JSX.Element {
   return <TimeLeft left={useLease(lease)} />;

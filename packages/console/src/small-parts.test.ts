@@ -1,9 +1,10 @@
 import { expect, test } from 'vitest';
 import { utf8 } from '../../holdfast/src/base/bytes.ts';
+import { quoteForShell } from '../../holdfast/src/base/shell.ts';
 import { parseError, readLines } from './gateway.ts';
 import { parseSamples } from './metrics.ts';
 import { formatRoute, parseRoute } from './route.ts';
-import { formatValue, quoteForShell } from './value.ts';
+import { formatValue } from './value.ts';
 
 test('a route survives formatting and parsing, whatever its names contain', () => {
   for (const subject of ['', 'orders/42/', 'a?b&c#d', '100 %', 'ключ/é']) {

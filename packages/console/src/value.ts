@@ -29,17 +29,6 @@ function indentJson(found: string): string {
   }
 }
 
-/**
- * Quotes a word for a shell if it needs quotes. Control characters are written as `\x03`, because a
- * terminal would execute them when the command is pasted.
- */
-export function quoteForShell(word: string): string {
-  if (/^[\w@%+=:,./-]+$/.test(word)) return word;
-  if (!/\p{Cc}/u.test(word)) return `'${word.replaceAll("'", `'\\''`)}'`;
-  const toEscapes = (found: string): string => toHex(utf8(found)).replace(/../g, '\\x$&');
-  return `$'${word.replace(/[\\']/g, '\\$&').replace(/\p{Cc}/gu, toEscapes)}'`;
-}
-
 const HEX = /^0x((?:[0-9a-f]{2})+)$/;
 
 /** A key as text for lists and addresses; `parseKey` is the inverse. */

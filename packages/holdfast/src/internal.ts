@@ -53,7 +53,8 @@ export { duration, flagOf, JSON_OPTION, oneOf, wholeNumber } from './cli/options
 export { print, printMessage, printPrompt } from './cli/output.ts';
 export { waitForStopSignal } from './cli/signals.ts';
 export { databaseOf, isDirectory, serverUrl } from './cli/stores.ts';
-export type { DemoButtons } from './http/console-api.ts';
+export { findStores } from './client/survey/stores.ts';
+export type { DemoButtons } from './http/console-call.ts';
 export { CONSOLE_HEADER } from './http/console-protocol.ts';
 export { consoleSite } from './http/console-site.ts';
 export { toProblem } from './http/locks/problems.ts';

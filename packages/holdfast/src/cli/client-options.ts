@@ -6,7 +6,7 @@ import { type Client, type ClientOptions, connect } from '../client/client.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { pathOf } from '../storage/directory-url.ts';
 import { printInBackground, printMessage } from './output.ts';
-import { isDirectory } from './stores.ts';
+import { isDirectory, isPostgres } from './stores.ts';
 
 /** Longer than the library's default, because commands can keep the machine so busy that renewals are late. */
 const TTL = '30s';
@@ -75,6 +75,15 @@ export function openToRead(values: ClientValues, options: ClientOptions = {}): P
   const isNamed = url !== undefined && isDirectory(url);
   const engine = isNamed ? { ...options.engine, create: false } : options.engine;
   return openClient(values, { ...options, engine });
+}
+
+/** For diagnostics, which create no directory and no schema. Errors: `not-found`. */
+export function openExisting(
+  values: ClientValues & { readonly url: string },
+  options: ClientOptions = {},
+): Promise<Client> {
+  const engine = isPostgres(values.url) ? { ...options.engine, create: false } : options.engine;
+  return openToRead(values, { ...options, engine });
 }
 
 /** Where the locks are. */

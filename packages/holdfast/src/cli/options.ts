@@ -8,6 +8,7 @@ export const URL_OPTION = [
   '--url <url>',
   'where the locks are: a directory, etcd://HOST, etcds://HOST?ca=FILE&cert=FILE&key=FILE, postgres://…, redis://… (default: HOLDFAST_URL, or a directory for this user on this machine)',
 ] as const;
+export const NAMESPACE_OPTION = ['--namespace <text>', 'the namespace of the programs'] as const;
 export const JSON_OPTION = ['--json', 'print JSON, for programs'] as const;
 export const ABOVE_OPTION = [
   '--above <token>',

@@ -25,6 +25,8 @@ export interface Dialect {
   open(): Promise<void>;
   /** Fails with `wrong-lock` if the database has the tokens of another engine. */
   checkEngine(authority: string): Promise<void>;
+  /** Whether an engine is installed in this schema of the database. */
+  hasEngine?(schema?: string): Promise<boolean>;
   /** Sends nothing before the connection's `transact`. */
   createConnection(transaction: Transaction): Connection;
   /** Runs before the transaction of a grant. Returns a promise only if the grant's authority is not pinned yet. */

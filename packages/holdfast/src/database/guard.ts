@@ -2,10 +2,11 @@
 import { abortable } from '../base/abort.ts';
 import { waitAtMost } from '../base/clock.ts';
 import type { Client, CloseOptions } from '../client/client.ts';
+import { knownStores, type Stores } from '../client/survey/stores.ts';
 import { notFencedInTime } from '../guard/contract.ts';
 import { checkRule } from '../guard/fence.ts';
 import type { PresentedGrant } from '../guard/grants/presented-grant.ts';
-import { type ConsoleOptions, consoleHandler } from '../http/console.ts';
+import { type ConsoleOptions, serveConsole } from '../http/console.ts';
 import type { Handler } from '../http/node-handler.ts';
 import type { JobCalls } from '../jobs/calls.ts';
 import type { JobService } from '../jobs/service.ts';
@@ -13,6 +14,7 @@ import { parseDurationStrict } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
 import type { Fenceable } from '../model/grant.ts';
 import { checkOptions } from '../model/options.ts';
+import type { JobOperations } from '../model/work.ts';
 import { isTestAuthority } from '../test-authority.ts';
 import { Call } from './call.ts';
 import { Database, toAdmission } from './database.ts';
@@ -54,7 +56,7 @@ export interface DatabaseGuard<Tx> extends JobCalls<Tx>, Fenceable, AsyncDisposa
   /** Within work whose transaction is implicit, runs `work` outside of it: nothing fences it, and no rollback undoes it. */
   outside<T>(work: () => T): T;
   /** Returns a handler that serves the console for the locks, schedules, jobs and effects of this guard. */
-  console(options: Omit<ConsoleOptions, 'guards'>): Handler;
+  console(options: ConsoleOptions): Handler;
   /**
    * Begins no more jobs and effects, waits up to `drain` for running work, and rolls back the rest. A running `call` of an
    * effect keeps its `timeLimit`. Closes `client`, unless you have passed it as `hf`. Your pool or ORM stays open.
@@ -101,6 +103,7 @@ export function createGuard<Tx>(
   jobs: JobService<Tx> = createJobService(database),
 ): DatabaseGuard<Tx> {
   const { verifier, dialect } = database;
+  const stores = toStores(database, jobs.calls);
   const guard: DatabaseGuard<Tx> = {
     get client() {
       return database.requireClient();
@@ -124,14 +127,31 @@ export function createGuard<Tx>(
       if (typeof work !== 'function') throw invalidArgument('expected outside(() => …)');
       return database.contexts.outside(dialect.outside ? () => dialect.outside!(work) : work);
     },
-    console: (options) => consoleHandler(guard.client, { ...options, guards: [guard] }),
+    console: (options) => serveConsole(stores, options),
     ...jobs.calls,
     drain: (drainMs) => drain({ database, own, jobs }, drainMs).then(() => jobs.stopWork()),
     close: (options = {}) => close({ database, own, jobs }, options),
     [Symbol.asyncDispose]: () => guard.close(),
   };
+  knownStores.set(guard, stores);
   // The getter throws if the guard has no engine, and frameworks read all properties of the objects that they inject.
   return Object.defineProperty(guard, 'client', { enumerable: false });
+}
+
+function toStores(database: Database, operations: JobOperations): Stores {
+  const { clock, namespace, context, dialect, options } = database;
+  // An engine that the user has not named is installed at its first use, which a diagnosis must not be.
+  let hasEngine = Boolean(options.hf ?? options.locks);
+  return {
+    clock,
+    namespace,
+    engineName: context?.engine.properties.name,
+    async findClient() {
+      hasEngine ||= (await dialect.hasEngine?.(Object(options.engine).schema)) ?? false;
+      return context && hasEngine ? database.requireClient() : undefined;
+    },
+    findDatabase: async () => dialect.store && operations,
+  };
 }
 
 async function fence(

@@ -1,23 +1,30 @@
 /** What the console's page and its handler agree on. Responses are JSON. Arguments are in the query, except for the answer of an effect. */
-import type { StoredSchedule } from '../client/schedule/records.ts';
 import type { Contention, Finding, Lasting, Observations } from '../client/survey/findings.ts';
-import type { Work } from '../client/survey/work.ts';
+import type { TickRow } from '../client/survey/schedule-rows.ts';
+import type { ScheduleList } from '../client/survey/schedules.ts';
 import type { Queue } from '../engine/contract.ts';
+import type {
+  EffectDetails,
+  EffectReport,
+  JobDetails,
+  JobReport,
+  JobsOverview,
+  ReportPage,
+} from '../model/work.ts';
 
 /** Each request with `?api` must have it. A page of another site cannot send it without a preflight, which fails. */
 export const CONSOLE_HEADER = 'holdfast-console';
-export const SCHEDULES_MAX = 500;
 
 export interface About {
   /** Whether the console is that of `holdfast serve`, whose JSON gateway adds keys, leases and the past. */
   readonly isServer: boolean;
   /** The engine, for the commands that pages suggest. It has no credentials. */
   readonly url?: string | undefined;
-  /** Tells people which engine they see. */
-  readonly label: string;
+  /** Whether `holdfast console` serves it, so that advice names the flags of that command. */
+  readonly isCommand?: boolean;
+  /** Shown on every page in place of the names of the stores. */
+  readonly label?: string | undefined;
   readonly namespace: string;
-  /** How many guards the console reads jobs and effects from. */
-  readonly databases: number;
   readonly hasLaboratory?: boolean;
   readonly demoButtons: readonly string[];
 }
@@ -34,6 +41,9 @@ export interface Overview {
   readonly ageMs: number;
   /** When the page should ask again. */
   readonly nextInMs: number;
+  /** The name of the engine, and the overview of the database. Each is absent if that store was not read. */
+  readonly engine: string | undefined;
+  readonly database: JobsOverview | undefined;
   readonly troubles: readonly Trouble[];
   readonly gaps: readonly string[];
   readonly held: number;
@@ -49,32 +59,41 @@ export interface Overview {
   readonly deadlocked: readonly string[];
 }
 
+/** A job is named by `name` and `id`, an effect by `id`. Lists take `after` and `limit`. */
+export interface WorkReads {
+  /** Filters: `name`, `state`, and `parentName` with `parentId` for the items of a tick. */
+  readonly jobs: ReportPage<JobReport>;
+  readonly job: JobReport;
+  readonly effects: ReportPage<EffectReport>;
+  readonly effect: EffectReport;
+  /** Only users that may act get inputs, answers, results, checkpoints and whole errors. */
+  readonly 'job-data': JobDetails;
+  readonly 'effect-data': EffectDetails;
+}
+
 /** The answers to `GET ?api=NAME`. */
-export interface Reads {
+export interface Reads extends WorkReads {
   readonly about: About;
   readonly overview: Overview;
   /** Unlike the list, it tells how long the sessions of the holders last. */
   readonly queue: Queue;
-  readonly schedules: {
-    readonly schedules: readonly StoredSchedule[];
-    readonly hasMore: boolean;
-    /** The holders of the processes that have schedules and are alive. */
-    readonly processes: readonly string[];
-  };
-  /** The newest first. Any client may have written them, so the page checks them. */
-  readonly ticks: readonly unknown[];
-  readonly work: Work;
+  readonly schedules: ScheduleList;
+  /** The newest first. A schedule is named by `name`, and by `store` if both stores have that name. */
+  readonly ticks: readonly TickRow[];
   readonly 'may-change': boolean;
 }
 
-/** `POST ?api=NAME` */
-export type Action =
-  | 'run'
-  | 'pause'
-  | 'resume'
-  | 'backfill'
-  | 'break'
-  | 'cancel-job'
+/**
+ * Each answers with an `Outcome`. A retry or restart takes `again=true`. The actions on all failed jobs take `name`, or
+ * `parentName` with `parentId`. `resolve-effect` takes `id`, `decision` and `version`.
+ */
+export type WorkAction =
+  | 'retry-job'
   | 'restart-job'
-  | 'resolve-effect'
-  | 'demo';
+  | 'cancel-job'
+  | 'retry-failed'
+  | 'cancel-failed'
+  | 'resolve-effect';
+
+/** `POST ?api=NAME`. With `extra=true`, `run` may add a tick. */
+export type Action = WorkAction | 'run' | 'pause' | 'resume' | 'break' | 'demo';

@@ -1,7 +1,7 @@
 /** The console with the laboratory beside it, as the commands serve them. */
 import { HoldfastError } from '../model/errors.ts';
 import { routeConsole, secure, serveFile } from './console.ts';
-import type { ConsoleSource } from './console-api.ts';
+import type { ConsoleSource } from './console-call.ts';
 import type { Handler } from './node-handler.ts';
 
 const LAB_FILES = ['', 'lab.js', 'worker.js', 'lab.css', 'icon.svg'];

@@ -1,8 +1,9 @@
-/** Shares the surveys of a client between all viewers of its console, and cuts them down to what a page shows. */
-import type { ClientContext } from '../client/context.ts';
-import { ADVICE, listLongest } from '../client/survey/findings.ts';
-import { type Survey, survey } from '../client/survey/survey.ts';
-import type { WorkSource } from '../client/survey/work.ts';
+/** Shares the surveys of the stores between all viewers of a console, and cuts them down to what a page shows. */
+
+import { type Diagnosis, diagnose } from '../client/survey/diagnosis.ts';
+import { ADVICE, listLongest, type Observations } from '../client/survey/findings.ts';
+import type { Stores } from '../client/survey/stores.ts';
+import type { Work } from '../client/survey/work-findings.ts';
 import type { Overview } from './console-protocol.ts';
 
 /** The pause between surveys grows with their cost, so that an open console takes little of the engine's time. */
@@ -10,35 +11,32 @@ const PAUSE_MS = { min: 1_000, perLock: 1, perSurveyMs: 4 };
 const TOP = 5;
 const ROWS_MAX = 1_000;
 
-interface Scope {
-  readonly context: ClientContext;
-  readonly guards: readonly WorkSource[] | undefined;
-}
+const NO_LOCKS = { atMs: 0, queues: [], contention: [], schedules: [], refusals: [] };
 
-const latest = new WeakMap<object, { readonly result: Promise<Survey>; untilMs: number }>();
+const latest = new WeakMap<Stores, { readonly result: Promise<Diagnosis>; untilMs: number }>();
 
-/** Two consoles of one client may show different databases. Each has its own list of guards. */
-function keyOf({ context, guards }: Scope): object {
-  return guards?.length ? guards : context;
-}
-
-export async function readOverview(scope: Scope, hasQueues: boolean): Promise<Overview> {
-  const { clock } = scope.context;
-  const known = latest.get(keyOf(scope));
-  const shared = known && clock.now() < known.untilMs ? known : startSurvey(scope);
-  const seen = await shared.result;
-  const { queues, findings } = seen;
+/** Errors: those of a store, if none could be read. */
+export async function readOverview(stores: Stores, hasQueues: boolean): Promise<Overview> {
+  const { clock } = stores;
+  const known = latest.get(stores);
+  const shared = known && clock.now() < known.untilMs ? known : startSurvey(stores);
+  const { atMs, locks, work, findings, gaps } = await shared.result;
+  if (!locks && !work && gaps[0]) throw gaps[0].error;
+  const seen: Observations = locks ?? NO_LOCKS;
+  const { queues } = seen;
   return {
-    ageMs: clock.wall() - seen.atMs,
+    ageMs: clock.wall() - atMs,
     nextInMs: Math.ceil(shared.untilMs - clock.now()),
+    engine: locks && stores.engineName,
+    database: work && toOverview(work),
     troubles: Object.keys(ADVICE)
       .map((kind) => findings.filter((one) => one.kind === kind))
       .filter(({ length }) => length > 0)
       .map((all) => ({ count: all.length, first: all.slice(0, TOP) })),
-    gaps: seen.gaps,
+    gaps: gaps.map(({ text }) => text),
     held: queues.reduce((sum, { holders }) => sum + holders.length, 0),
     waiting: queues.reduce((sum, { waiters }) => sum + waiters.length, 0),
-    schedules: seen.schedules.length,
+    schedules: seen.schedules.length + (work?.schedules.length ?? 0),
     waits: listLongest(seen, 'waiters').slice(0, TOP),
     holds: listLongest(seen, 'holders').slice(0, TOP),
     contention: seen.contention.slice(0, TOP),
@@ -49,23 +47,24 @@ export async function readOverview(scope: Scope, hasQueues: boolean): Promise<Ov
 }
 
 /** After an action, whose effect the page should show at once. */
-export function forgetSurvey(scope: Scope): void {
-  latest.delete(keyOf(scope));
+export function forgetSurvey(stores: Stores): void {
+  latest.delete(stores);
 }
 
-function startSurvey(scope: Scope) {
-  const { context, guards } = scope;
-  const { clock } = context;
+function toOverview({ schedules, effects, examples, ...overview }: Work): Overview['database'] {
+  return overview;
+}
+
+function startSurvey(stores: Stores) {
+  const { clock } = stores;
   const beganMs = clock.now();
-  const shared = { result: survey(context, { guards }), untilMs: Number.POSITIVE_INFINITY };
-  const keep = (ms: number): void => {
-    shared.untilMs = clock.now() + Math.max(PAUSE_MS.min, ms);
-  };
-  shared.result.then(
-    ({ queues }) =>
-      keep(queues.length * PAUSE_MS.perLock + (clock.now() - beganMs) * PAUSE_MS.perSurveyMs),
-    () => keep(0),
-  );
-  latest.set(keyOf(scope), shared);
+  const shared = { result: diagnose(stores), untilMs: Number.POSITIVE_INFINITY };
+  void shared.result.then(({ locks, gaps }) => {
+    // The wait for a silent store has cost that store nothing.
+    const tookMs = gaps.some(({ error }) => error) ? 0 : clock.now() - beganMs;
+    const pauseMs = (locks?.queues.length ?? 0) * PAUSE_MS.perLock + tookMs * PAUSE_MS.perSurveyMs;
+    shared.untilMs = clock.now() + Math.max(PAUSE_MS.min, pauseMs);
+  });
+  latest.set(stores, shared);
   return shared;
 }

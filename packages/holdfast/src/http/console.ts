@@ -1,20 +1,19 @@
 /** The console for any engine, as a function from a request to its response. It refuses the requests of other sites. */
 
 import type { Client } from '../client/client.ts';
-import { checkGuards, type WorkSource } from '../client/survey/work.ts';
+import { findStores, type Stores } from '../client/survey/stores.ts';
 import { type ErrorCode, HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkOptions } from '../model/options.ts';
-import { type ConsoleSource, serveApi } from './console-api.ts';
+import { serveApi } from './console-api.ts';
+import type { ConsoleSource } from './console-call.ts';
 import { CONSOLE_HEADER } from './console-protocol.ts';
 import { checkAccess, checkMount, MOUNT_OPTIONS, type MountOptions } from './mount.ts';
 import type { Handler } from './node-handler.ts';
 
 export interface ConsoleOptions extends MountOptions {
-  /** Whether a request may break locks, control schedules and jobs, and resolve effects. Default: false. */
+  /** Whether a request may break locks, control schedules and jobs, resolve effects, and see their inputs and answers. Default: false. */
   readonly allowActions?: boolean | ((request: Request) => boolean | Promise<boolean>) | undefined;
-  /** The database guards whose jobs and effects are shown. */
-  readonly guards?: readonly WorkSource[] | undefined;
-  /** Shown on every page, such as the name of the database. Default: the kind of engine. */
+  /** Shown on every page, such as `shop, production`. Default: the names of the stores. */
   readonly label?: string | undefined;
 }
 
@@ -49,16 +48,17 @@ const STATUSES: Partial<Record<ErrorCode, number>> = {
 
 /** Serves the console for the namespace of `hf`. All its requests go to `options.path`, so it needs one route. The handler never rejects. */
 export function consoleHandler(hf: Client, options: ConsoleOptions): Handler {
-  if (!hf?.context)
-    throw invalidArgument('consoleHandler: expected the client of `await connect(…)`');
+  return serveConsole(findStores(hf), options);
+}
+
+export function serveConsole(stores: Stores, options: ConsoleOptions): Handler {
   checkMount('consoleHandler', options);
-  checkOptions(options, { ...MOUNT_OPTIONS, allowActions: true, guards: true, label: 'string' });
-  const { allowActions = false, label = hf.engine.properties.name } = options;
+  checkOptions(options, { ...MOUNT_OPTIONS, allowActions: true, label: 'string' });
+  const { allowActions = false, label } = options;
   if (!['boolean', 'function'].includes(typeof allowActions))
     throw invalidArgument('allowActions: expected a boolean or a function');
   const source: ConsoleSource = {
-    clientFor: () => hf,
-    guards: checkGuards(options.guards),
+    storesFor: () => stores,
     about: { isServer: false, label },
     mayChange: (_, request) =>
       typeof allowActions === 'function' ? allowActions(request) : allowActions,

@@ -1,6 +1,5 @@
 /** Handlers from `Request` to `Response`, which an application mounts in its own server. */
 
-export type { WorkSource } from '../client/survey/work.ts';
 export { type ConsoleOptions, consoleHandler } from './console.ts';
 export { type LockApiOptions, lockApiHandler } from './locks/handler.ts';
 export type { MountOptions } from './mount.ts';

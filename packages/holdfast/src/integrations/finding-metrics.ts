@@ -1,44 +1,118 @@
-/** The findings of the console as metrics. */
+/** The findings of the console as metrics, with the jobs and schedules behind them. */
 import { Gauge, type Registry, type RegistryContentType } from 'prom-client';
 import type { Client } from '../client/client.ts';
+import { type Diagnosis, diagnose } from '../client/survey/diagnosis.ts';
 import { ADVICE } from '../client/survey/findings.ts';
-import { survey } from '../client/survey/survey.ts';
-import { checkGuards, type WorkSource } from '../client/survey/work.ts';
+import {
+  fromDatabaseSchedule,
+  fromEngineSchedule,
+  type ScheduleRow,
+} from '../client/survey/schedule-rows.ts';
+import { findStores, type Stores } from '../client/survey/stores.ts';
 import { invalidArgument } from '../model/errors.ts';
-import { checkOptions } from '../model/options.ts';
+import type { JobOperations } from '../model/work.ts';
 
 /** Well below the usual timeout of a scrape. */
 const WAIT_MS = 4_000;
+const UNFINISHED = ['waiting', 'running', 'parked', 'failed'] as const;
+const SCHEDULE_STATES = ['waiting', 'running', 'paused', 'late'] as const;
 
-export interface FindingMetricsOptions {
-  /** The database guards whose jobs and effects are counted. */
-  readonly guards?: readonly WorkSource[] | undefined;
+interface Metric {
+  readonly name: string;
+  readonly help: string;
+  readonly labelNames: readonly string[];
+  record(gauge: Gauge, seen: Diagnosis): void;
 }
 
-/** Each scrape reads all locks in the namespace of `hf`, so one process of an application is enough. */
-export function findingMetrics(
-  registry: Registry<RegistryContentType>,
-  hf: Client,
-  options: FindingMetricsOptions = {},
-): void {
-  if (typeof registry?.registerMetric !== 'function' || !hf?.context) {
-    throw invalidArgument('expected findingMetrics(registry, hf), with a registry of prom-client');
-  }
-  checkOptions(options, { guards: true });
-  const guards = checkGuards(options.guards);
-  new Gauge({
+const METRICS: readonly Metric[] = [
+  {
     name: 'holdfast_findings',
     help: 'What needs attention, by kind. "unread" counts the parts that could not be looked at.',
     labelNames: ['kind'],
-    registers: [registry as Registry],
-    async collect() {
-      // An outage of the engine must not fail the scrape.
-      const seen = await survey(hf.context, { waitMs: WAIT_MS, guards }).catch(() => undefined);
-      this.reset();
-      this.set({ kind: 'unread' }, seen?.gaps.length ?? 1);
-      if (!seen) return;
-      for (const kind of Object.keys(ADVICE)) this.set({ kind }, 0);
-      for (const { kind } of seen.findings) this.inc({ kind });
+    record(gauge, { locks, work, findings, gaps }) {
+      gauge.inc({ kind: 'unread' }, gaps.length);
+      if (locks ?? work) for (const kind of Object.keys(ADVICE)) gauge.inc({ kind }, 0);
+      for (const { kind } of findings) gauge.inc({ kind });
     },
-  });
+  },
+  {
+    name: 'holdfast_jobs',
+    help: 'The unfinished jobs and ticks in the database.',
+    labelNames: ['name', 'state'],
+    record(gauge, { work }) {
+      for (const { name, counts } of work?.names ?? [])
+        for (const state of UNFINISHED) gauge.inc({ name, state }, counts[state] ?? 0);
+    },
+  },
+  {
+    name: 'holdfast_stored_schedule_state',
+    help: 'Whether a schedule in the engine or the database is in this state, even if no process has it.',
+    labelNames: ['schedule', 'store', 'state'],
+    record(gauge, seen) {
+      for (const { name: schedule, store, state: present } of listSchedules(seen))
+        for (const state of SCHEDULE_STATES)
+          gauge.set({ schedule, store, state }, Number(state === present));
+    },
+  },
+  {
+    name: 'holdfast_stored_schedule_last_success_timestamp_seconds',
+    help: 'When a tick of a schedule in the engine or the database last succeeded.',
+    labelNames: ['schedule', 'store'],
+    record(gauge, seen) {
+      for (const { name: schedule, store, lastDoneMs } of listSchedules(seen))
+        if (lastDoneMs) gauge.set({ schedule, store }, lastDoneMs / 1_000);
+    },
+  },
+];
+
+/**
+ * A source is a client or a database guard, which includes its client. Each scrape reads all locks and unfinished work of
+ * their namespace, so one process of an application is enough.
+ */
+export function findingMetrics(
+  registry: Registry<RegistryContentType>,
+  ...sources: readonly (Client | JobOperations)[]
+): void {
+  if (typeof registry?.registerMetric !== 'function' || sources.length === 0)
+    throw invalidArgument(
+      'expected findingMetrics(registry, hf) or findingMetrics(registry, db), with a registry of prom-client',
+    );
+  const stores = sources.map(findStores);
+  // A registry collects its gauges at the same time, so they share one reading.
+  let reading: Promise<Diagnosis[]> | undefined;
+  for (const { record, ...metric } of METRICS) {
+    new Gauge({
+      ...metric,
+      registers: [registry as Registry],
+      async collect() {
+        reading ??= diagnoseAll(stores);
+        const all = await reading;
+        reading = undefined;
+        this.reset();
+        for (const seen of all) record(this, seen);
+      },
+    });
+  }
+}
+
+/** Reads a client only once, even if several guards share it. */
+function diagnoseAll(all: readonly Stores[]): Promise<Diagnosis[]> {
+  const clients = new Set<Client | undefined>();
+  const ifNew = (hf: Client | undefined): Client | undefined => {
+    if (clients.has(hf)) return undefined;
+    clients.add(hf);
+    return hf;
+  };
+  return Promise.all(
+    all.map((stores) =>
+      diagnose({ ...stores, findClient: () => stores.findClient().then(ifNew) }, WAIT_MS),
+    ),
+  );
+}
+
+function listSchedules({ locks, work, atMs }: Diagnosis): ScheduleRow[] {
+  return [
+    ...(locks?.schedules ?? []).map((one) => fromEngineSchedule(one, atMs)),
+    ...(work?.schedules ?? []).map(fromDatabaseSchedule),
+  ];
 }

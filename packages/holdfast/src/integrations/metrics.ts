@@ -26,7 +26,7 @@ export type {
 } from '../client/report/instrumentation.ts';
 export type { Renewal } from '../client/session/session.ts';
 export type { GuardHooks } from '../guard/metrics.ts';
-export { type FindingMetricsOptions, findingMetrics } from './finding-metrics.ts';
+export { findingMetrics } from './finding-metrics.ts';
 
 export interface HoldfastMetrics {
   /** The `observer` option of `connect`. */

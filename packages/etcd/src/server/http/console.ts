@@ -1,7 +1,14 @@
 /** Serves the console with the permissions of the user who sends the request. */
 
 import { Client, type Clock, HoldfastError } from 'holdfast';
-import { CONSOLE_HEADER, consoleSite, type DemoButtons, EMPTY, utf8 } from 'holdfast/internal';
+import {
+  CONSOLE_HEADER,
+  consoleSite,
+  type DemoButtons,
+  EMPTY,
+  findStores,
+  utf8,
+} from 'holdfast/internal';
 import { etcdEngine } from '../../engine/engine.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { type Exchange, type Page, page, respond } from './exchange.ts';
@@ -37,10 +44,10 @@ export async function serveConsole(
   await using engine = etcdEngine(kv, { clock });
   let hf: Client | undefined;
   const handle = consoleSite(PATH, {
-    clientFor(namespace) {
+    storesFor(namespace) {
       // The session of an action ends before its first renewal.
       hf = new Client(engine, { namespace, clock, holder: 'console', ttl: '1m', log: () => {} });
-      return hf;
+      return findStores(hf);
     },
     about: { isServer: true, label: exchange.header('host') ?? 'server' },
     demoButtons,

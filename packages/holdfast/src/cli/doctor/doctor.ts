@@ -1,24 +1,24 @@
-/** `holdfast doctor`: looks for what keeps locks and guards from working, and says what to do. */
+/** `holdfast doctor`: looks for what keeps locks, guards and jobs from working, and says what to do. */
 import { existsSync } from 'node:fs';
 import type { Client } from '../../client/client.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { VERSION } from '../../model/version.ts';
 import { pathOf } from '../../storage/directory-url.ts';
-import { openToRead, urlOf } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { table } from '../locks/list-locks.ts';
-import { repeated, URL_OPTION } from '../options.ts';
+import { NAMESPACE_OPTION, repeated, URL_OPTION } from '../options.ts';
 import { printResult } from '../output.ts';
 import { isDirectory, isRedis } from '../stores.ts';
-import { DATABASE_OPTION, findDatabase } from '../work/database.ts';
+import { indent } from '../work/print.ts';
+import { CommandStores, DATABASE_OPTION } from '../work/stores.ts';
 import { checkClock } from './clock.ts';
 import { checkDirectory } from './directory.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
 import { checkGuard, type FreshGrant } from './guards.ts';
 import { checkPostgres } from './postgres.ts';
 import { checkRedis } from './redis.ts';
-import { checkTrouble, checkWork } from './trouble.ts';
+import { checkTrouble } from './trouble.ts';
 
 const WAIT = '10s';
 const CYCLES = 10;
@@ -26,52 +26,76 @@ const CYCLES = 10;
 const CYCLE_MS_MAX = 2_000;
 
 const DIRECTORY_ADVICE = 'no lock can be acquired there until this is solved';
+const ABSENCE_ADVICE = 'a store is made by the first program that uses it, never by this command';
 const SERVER_ADVICE =
   'is the server running, and the address in --url or HOLDFAST_URL right? May this user acquire locks?';
 
 export const command = new Command('doctor')
-  .description(`find out why locks or guards do not work, and what to do
+  .description(`find out why locks, guards or jobs do not work, and what to do
 
   holdfast doctor
   holdfast doctor --url etcd://10.0.0.1:2379
+  holdfast doctor --database mysql://app@db/shop
   holdfast doctor --guard ./orders                      also whether this guard accepts new locks
 
 Checks versions, clock, disk, file system, connection poolers, latency and guards, and what a Redis can forget. It also
 finds deadlocks, hot locks, long waits, refused writes, failing and overdue schedules, stalled and failed jobs, and effects in doubt. A state is
-"ok", "warning" or "fault". With a fault, the exit code is ${EXIT.unavailable}.`)
+"ok", "warning" or "fault". Whatever needs a person is a fault, and then the exit code is ${EXIT.unavailable}.`)
   .option(
     '--guard <dir>',
     'a directory that a guard protects, or with its marks; can be repeated',
     repeated,
   )
-  .option(
-    '--namespace <prefix>',
-    'that of the clients, to see their schedules, hot locks and refused writes',
-  )
+  .option(...NAMESPACE_OPTION)
   .option('--json', 'print an array: [{"check":"disk","state":"ok","text":"…"}]')
   .option(...DATABASE_OPTION)
   .option(...URL_OPTION)
   .handle(async (values) => {
-    await using database = findDatabase(values);
-    const findings = await examine(urlOf(values), values.namespace, values.guard ?? []);
-    if (database) findings.push(...(await checkWork(database)));
+    await using stores = new CommandStores({ ...values, wait: WAIT });
+    const findings = await examine(stores, values.guard ?? []);
     const rows = findings.map(({ state, check, text }) => [state, check, text]);
-    const steps = findings.flatMap(({ check, advice }) => (advice ? `${check}: ${advice}` : []));
-    const lines = [...table(rows), ...[...new Set(steps)].flatMap((step) => ['', step])];
-    printResult(values.json, lines, findings);
+    printResult(values.json, [...table(rows), ...listSteps(findings)], findings);
     return findings.some(({ state }) => state === 'fault') ? EXIT.unavailable : 0;
   });
 
-async function examine(
-  url: string,
-  namespace: string | undefined,
+/** Each advice once, with the commands of all its findings. */
+function listSteps(findings: readonly Finding[]): string[] {
+  const steps = new Map<string, string[]>();
+  for (const { check, advice, commands = [] } of findings) {
+    const step = `${check}: ${advice}`;
+    if (advice) steps.set(step, [...(steps.get(step) ?? []), ...commands]);
+  }
+  return [...steps].flatMap(([step, commands]) => ['', step, ...indent([...new Set(commands)])]);
+}
+
+async function examine(stores: CommandStores, guards: readonly string[]): Promise<Finding[]> {
+  const version = ok('version', `holdfast ${VERSION}, Node.js ${process.versions.node}`);
+  const { hf, findings } = await checkEngine(stores, guards);
+  const troubles = await checkTrouble(stores, hf);
+  if (findings.length > 0) return [version, ...findings, ...troubles];
+  if (troubles.length === 0)
+    return [version, fault('locks', stores.explainAbsence().message, ABSENCE_ADVICE)];
+  const why = stores.engineName ? `${stores.engineName} keeps none` : 'no engine is named';
+  const unchecked = guards.map((path) =>
+    warning('guard', `${path} was not checked`, 'name the engine of its locks with --url'),
+  );
+  return [version, ok('locks', `not checked, because ${why} (--url)`), ...unchecked, ...troubles];
+}
+
+/** Has no findings if there is no engine. Returns the client if the engine works. */
+async function checkEngine(
+  stores: CommandStores,
   guards: readonly string[],
-): Promise<Finding[]> {
-  const findings = [ok('version', `holdfast ${VERSION}, Node.js ${process.versions.node}`)];
+): Promise<{ hf?: Client; findings: Finding[] }> {
+  const { engineUrl: url } = stores;
+  const findings: Finding[] = [];
+  if (url === undefined) return { findings };
   // Checks the disk and the file system first, because they may explain why the store cannot be opened.
   if (isDirectory(url) && existsSync(pathOf(url))) findings.push(...checkDirectory(pathOf(url)));
   try {
-    await using hf = await openToRead({ url, wait: WAIT }, { namespace });
+    const hf = await stores.findClient();
+    if (!hf) return { findings };
+    findings.push(ok('locks', `read from ${stores.engineName}`));
     if (/^etcd\S*:/i.test(url))
       findings.push(...(await (await import('./server.ts')).checkServer(url)));
     // Before the first lock, because a full Redis grants none.
@@ -81,13 +105,13 @@ async function examine(
     if (isDirectory(url)) findings.push(checkClock(undefined));
     else if (/^postgres/i.test(url)) findings.push(...(await checkPostgres(url, grant)));
     for (const directory of guards) findings.push(await checkGuard(directory, grant));
-    findings.push(...(await checkTrouble(hf)));
+    return { hf, findings };
   } catch (error) {
     const serverAdvice = HoldfastError.is(error, 'unsupported') ? error.message : SERVER_ADVICE;
     const advice = isDirectory(url) ? DIRECTORY_ADVICE : serverAdvice;
     findings.push(fault('locks', HoldfastError.from(error).message, advice));
   }
-  return findings;
+  return { findings };
 }
 
 /** Acquires and releases a lock of its own. */

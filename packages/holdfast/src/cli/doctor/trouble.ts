@@ -1,57 +1,77 @@
 /** What the first screen of the console shows. */
 
-import { systemClock } from '../../base/node/system.ts';
 import type { Client } from '../../client/client.ts';
-import {
-  ADVICE,
-  listWorkFindings,
-  type Finding as SurveyFinding,
-} from '../../client/survey/findings.ts';
-import { survey } from '../../client/survey/survey.ts';
-import { readWork, type WorkSource } from '../../client/survey/work.ts';
-import { errorMessage } from '../../model/errors.ts';
-import { type Finding, ok, warning } from './finding.ts';
+import { type Diagnosis, diagnose, type Gap } from '../../client/survey/diagnosis.ts';
+import { ADVICE, type FindingKind, PASSING_KINDS } from '../../client/survey/findings.ts';
+import { describeStore } from '../stores.ts';
+import { describeFinding, describeNamespaces, listCommands } from '../work/print.ts';
+import type { CommandStores } from '../work/stores.ts';
+import { type Finding, fault, ok, warning } from './finding.ts';
 
 const SHOWN_PER_KIND = 10;
 const WAIT_MS = 15_000;
+const NAME_NAMESPACE = 'name the namespace of your application with --namespace';
 
-export async function checkTrouble({ context }: Client): Promise<Finding[]> {
-  // A user may have the right to take some locks, but not to list all.
-  const { findings, gaps } = await survey(context).catch((error) => ({
-    findings: [],
-    gaps: [`locks cannot be listed: ${errorMessage(error)}`],
-  }));
-  const warnings = toWarnings(findings);
-  warnings.push(
-    ...gaps.map((gap) =>
-      warning('activity', gap, 'name the namespace of your application with --namespace'),
-    ),
-  );
-  if (warnings.length > 0) return warnings;
-  const scope = context.namespace
-    ? ` in ${context.namespace}`
-    : '; if your clients have a namespace, add --namespace';
-  return [ok('activity', `no lock or schedule needs attention${scope}`)];
-}
-
-/** Needs no engine, so it also works while the locks cannot be reached. */
-export async function checkWork(database: WorkSource): Promise<Finding[]> {
-  const { jobs, effects, gaps } = await readWork([database], systemClock, WAIT_MS);
-  const warnings = [
-    ...toWarnings(listWorkFindings([...effects, ...jobs])),
-    ...gaps.map((gap) =>
-      warning('work', gap, 'give --database the address and the user of your application'),
-    ),
+/** Without `hf`, it checks only the database. */
+export async function checkTrouble(
+  stores: CommandStores,
+  hf: Client | undefined,
+): Promise<Finding[]> {
+  const seen = await diagnose(stores.withClient(hf), WAIT_MS);
+  const troubles = [...describeTroubles(seen, stores), ...seen.gaps.map(describeGap)];
+  const others = seen.work?.otherNamespaces ?? [];
+  return [
+    ...describeDatabase(seen, stores),
+    ...(troubles.length > 0 ? troubles : describeCalm(seen, stores)),
+    ...(others.length > 0
+      ? [warning('namespace', describeNamespaces(others), 'check each of them with --namespace')]
+      : []),
   ];
-  return warnings.length > 0 ? warnings : [ok('work', 'no job or effect needs attention')];
 }
 
-function toWarnings(findings: readonly SurveyFinding[]): Finding[] {
+function describeDatabase(
+  { locks, work, gaps }: Diagnosis,
+  { databaseUrl }: CommandStores,
+): Finding[] {
+  if (work) return [ok('jobs', `read from ${work.store}`)];
+  if (!locks || gaps.some(({ store }) => store === 'database')) return [];
+  const why = databaseUrl
+    ? `no guard has used ${describeStore(databaseUrl)}`
+    : 'no database is named';
+  return [ok('jobs', `not checked, because ${why} (--database)`)];
+}
+
+function describeCalm({ locks, work }: Diagnosis, { namespace }: CommandStores): Finding[] {
+  const read = [locks && 'lock', work && 'job, effect'].filter(Boolean).join(', ');
+  const scope = namespace
+    ? ` in ${namespace}`
+    : '; if your clients have a namespace, add --namespace';
+  return read ? [ok('activity', `no ${read} or schedule needs attention${scope}`)] : [];
+}
+
+function describeGap({ store, text, error }: Gap): Finding {
+  // A user may have the right to take some locks, but not to list all.
+  if (store === 'engine') return warning('activity', text, NAME_NAMESPACE);
+  return fault(
+    'jobs',
+    text,
+    error
+      ? 'is the database running? Give --database the address and the user of your application'
+      : 'holdfast effects lists them all',
+  );
+}
+
+function describeTroubles({ findings }: Diagnosis, stores: CommandStores): Finding[] {
   return Object.entries(ADVICE).flatMap(([kind, advice]) => {
-    const texts = findings.filter((one) => one.kind === kind).map(({ text }) => text);
-    const { length } = texts.splice(SHOWN_PER_KIND);
-    return [...texts, ...(length > 0 ? [`and ${length} more`] : [])].map((text) =>
-      warning(kind, text, advice),
-    );
+    const report = PASSING_KINDS.includes(kind as FindingKind) ? warning : fault;
+    const shown = findings.filter((one) => one.kind === kind);
+    const { length } = shown.splice(SHOWN_PER_KIND);
+    return [
+      ...shown.map((one) => ({
+        ...report(kind, describeFinding(one), advice),
+        commands: listCommands(one, stores),
+      })),
+      ...(length > 0 ? [report(kind, `and ${length} more`, advice)] : []),
+    ];
   });
 }

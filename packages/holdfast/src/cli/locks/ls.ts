@@ -4,11 +4,11 @@ import {
   displayToken,
   kindOf,
 } from '../../client/report/describe-queue.ts';
-import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';
-import { print } from '../output.ts';
+import { print, printMessage } from '../output.ts';
 import { readLocks, table, toJson } from './list-locks.ts';
+import { searchLocks } from './search.ts';
 
 export const command = new Command('ls')
   .description(`list the locks that are held
@@ -19,8 +19,7 @@ export const command = new Command('ls')
   .option('--json', 'print an array: [{"name":"a","kind":"lock","holders":[…],"waiters":[]}]')
   .option(...URL_OPTION)
   .handle(async ({ prefix = '', ...values }) => {
-    await using hf = await openToRead(values);
-    const queues = await readLocks(hf, prefix);
+    const { queues, place } = await searchLocks(values, (hf) => readLocks(hf, prefix));
     if (values.json) print(JSON.stringify(queues.map(toJson)));
     else if (queues.length > 0) {
       const rows = queues.map((queue) => [
@@ -31,6 +30,6 @@ export const command = new Command('ls')
         String(queue.waiters.length),
       ]);
       print(table([['NAME', 'KIND', 'TOKEN', 'HOLDER', 'WAITING'], ...rows]));
-    }
+    } else printMessage(`holdfast: no such lock is held in ${place}`);
     return 0;
   });

@@ -2,12 +2,12 @@
 
 import { claimantName, displayToken } from '../../client/report/describe-queue.ts';
 import type { Claim } from '../../engine/contract.ts';
-import { openToRead } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { URL_OPTION } from '../options.ts';
 import { print, printMessage } from '../output.ts';
 import { readLocksNamed, table, toJson } from './list-locks.ts';
+import { searchLocks } from './search.ts';
 
 export const command = new Command('who')
   .description(`show the holder of a lock, and those that wait for it
@@ -19,10 +19,9 @@ The exit code is ${EXIT.free} if the lock is free.`)
   .option('--json', 'print an array of the locks of this name, with "holders" and "waiters"')
   .option(...URL_OPTION)
   .handle(async ({ lock: name, ...values }) => {
-    await using hf = await openToRead(values);
-    const queues = await readLocksNamed(hf, name);
+    const { queues, place } = await searchLocks(values, (hf) => readLocksNamed(hf, name));
     if (values.json) print(JSON.stringify(queues.map(toJson)));
-    else if (queues.length === 0) printMessage(`holdfast: "${name}" is free`);
+    else if (queues.length === 0) printMessage(`holdfast: "${name}" is free in ${place}`);
     else {
       const rows = queues.flatMap(({ holders, waiters }) => [
         ...holders.map((claim) => row('holds', claim)),

@@ -14,13 +14,11 @@ import {
 } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { listenAt, openMetrics } from '../metrics-server.ts';
-import { flagOf, URL_OPTION, wholeNumber } from '../options.ts';
+import { flagOf, NAMESPACE_OPTION, URL_OPTION, wholeNumber } from '../options.ts';
 import { printMessage } from '../output.ts';
 import { checkCommand } from '../run/start-problem.ts';
 import { runTickCommand } from '../run/tick-command.ts';
 import { waitForStopSignal } from '../signals.ts';
-
-export const NAMESPACE_OPTION = ['--namespace <text>', 'the namespace of the programs'] as const;
 
 /** `holdfast cron` without its subcommands. */
 export const cronCommand = new Command('cron')

@@ -7,7 +7,7 @@ import { systemClock } from '../../base/node/system.ts';
 import { adapterSource } from '../../database/adapter/dialect.ts';
 import type { DialectSource } from '../../database/dialect.ts';
 import type { SqliteDatabase } from '../../database/sqlite/connection.ts';
-import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { importPeer } from '../../peer.ts';
 
 /** Its sockets time out or are unreferenced, so that a silent server cannot keep the process running. */
@@ -20,13 +20,11 @@ export interface Connection {
 const ANSWER_MS_MAX = 10_000;
 const POOL_SIZE = 3;
 
-/** Errors: `invalid-argument`. */
-export function findDriver(url: string): (url: string) => Promise<Connection> {
-  if (/^postgres(ql)?:/i.test(url)) return connectPostgres;
-  if (/^mysql:/i.test(url)) return connectMysql;
-  if (/^mongodb(\+srv)?:/i.test(url)) return connectMongo;
-  if (/^sqlite:./i.test(url)) return connectSqlite;
-  throw invalidArgument('--database: expected postgres://…, mysql://…, mongodb://… or sqlite:PATH');
+/** `findDatabaseUrl` has checked the scheme. */
+export function connectTo(url: string): Promise<Connection> {
+  if (/^postgres/i.test(url)) return connectPostgres(url);
+  if (/^mysql/i.test(url)) return connectMysql(url);
+  return /^mongodb/i.test(url) ? connectMongo(url) : connectSqlite(url);
 }
 
 async function connectPostgres(connectionString: string): Promise<Connection> {

@@ -1,63 +1,119 @@
 /** `holdfast effects`: lists and resolves the open effects in a guarded database. */
 import { text } from 'node:stream/consumers';
-import { parseResolution } from '../../client/survey/resolution.ts';
+import { adviseOnEffect, DECISIONS } from '../../client/survey/advice.ts';
+import { parseResolution, requireEffect, resolveEffect } from '../../client/survey/repairs.ts';
+import type { EffectDetails, EffectReport } from '../../model/work.ts';
 import { Command } from '../command.ts';
-import { JSON_OPTION, wholeNumber } from '../options.ts';
-import { print, printMessage } from '../output.ts';
-import { DATABASE_OPTION, DEFAULT_URL_OPTION, withDatabase } from './database.ts';
-import { printReports } from './print.ts';
+import { print, printMessage, printResult } from '../output.ts';
+import {
+  AFTER_OPTION,
+  type Columns,
+  formatCommand,
+  formatDetails,
+  indent,
+  LIMIT_OPTION,
+  printFindings,
+  printPage,
+} from './print.ts';
+import { addStoreOptions, type CommandStores, LIMITS, withDatabase } from './stores.ts';
 
-export const command = new Command('effects')
-  .description(`list the open effects of db.effect, and resolve those in doubt
+/** The commands for more effects would push the list off the screen. */
+const EXPLAINED_MAX = 3;
+
+const COLUMNS: Columns<EffectReport> = {
+  ID: (effect) => effect.id,
+  STATE: (effect) => effect.state,
+  KEY: (effect) => effect.key,
+  CALLS: (effect) => effect.calls,
+  'FIRST CALL': (effect) => new Date(effect.firstCalledAtMs).toJSON(),
+  HOLDER: ({ holder, mayStillCall }) => (mayStillCall ? `${holder}, may still call` : holder),
+  ERROR: (effect) => effect.error,
+};
+const DETAILS: Columns<EffectDetails> = {
+  ...COLUMNS,
+  VERSION: (effect) => effect.version,
+  JOB: ({ job }) => job && `${job.name} ${job.id} (${job.state})`,
+  INPUT: (effect) => JSON.stringify(effect.input),
+  'UNSTORED ANSWERS': ({ answers }) => (answers.length > 0 ? JSON.stringify(answers) : undefined),
+  RESULT: (effect) => JSON.stringify(effect.result),
+};
+
+export const command = addStoreOptions(
+  new Command('effects')
+    .description(`list the open effects in a database, and resolve those in doubt
 
   holdfast effects --database postgres://app@db/shop
-  holdfast effects resolve pay/42 answer          it has happened; reads the answer as JSON from standard input
-  holdfast effects resolve pay/42 call-again      it has not happened
-  holdfast effects resolve pay/42 abandon         do not call again
+  holdfast effects show pay/42
 
-Answers can be secrets, so they are never printed, and are no arguments.`)
-  .option(...JSON_OPTION)
-  .option(...DATABASE_OPTION)
-  .option(...DEFAULT_URL_OPTION)
-  .handle(async (values) => {
-    const reports = await withDatabase(values, ({ effects }, limit) => effects.list(limit));
-    printReports(reports, {
-      noun: 'open effects',
-      isJson: values.json,
-      columns: {
-        ID: (effect) => effect.id,
-        STATE: (effect) => effect.state,
-        KEY: (effect) => effect.key,
-        ATTEMPTS: (effect) => effect.attempts,
-        'FIRST CALL': (effect) => new Date(effect.firstCalledAtMs).toJSON(),
-        HOLDER: (effect) => effect.holder,
-        'LAST ERROR': (effect) => effect.lastError,
-      },
-    });
-    if (!values.json && reports.some(({ state }) => state === 'in-doubt'))
-      print(['', '  holdfast effects resolve ID answer|call-again|abandon']);
-    return 0;
-  });
+Both print the commands that resolve an effect. Inputs and answers can be secrets, so only "show" prints them.`)
+    .option(...LIMIT_OPTION)
+    .option(...AFTER_OPTION),
+).handle(({ limit, after, ...values }) =>
+  withDatabase(values, async ({ effects }, stores) => {
+    const page = await effects.list({ ...LIMITS, limit, after });
+    if (values.json) return print(JSON.stringify(page));
+    printPage(page, COLUMNS, 'open effects');
+    const explained = page.items.filter(({ needsPerson }) => needsPerson).slice(0, EXPLAINED_MAX);
+    for (const effect of explained) print(explain(effect, stores));
+    if (page.items.length > explained.length)
+      print([
+        '',
+        `for the commands of any effect: ${formatCommand(stores, 'effects show', { words: ['ID'] })}`,
+      ]);
+    await printFindings(stores);
+  }),
+);
 
-command
-  .verb('resolve', 'decide an effect in doubt, after you have asked its provider')
-  .argument('<id>')
-  .argument('<decision>', 'answer, call-again or abandon')
-  .option(
-    '--attempts <n>',
-    'only if the effect still has so many attempts, as in the list',
-    wholeNumber(),
-  )
-  .option(...DATABASE_OPTION)
-  .option(...DEFAULT_URL_OPTION)
-  .handle(async ({ id, decision, attempts, ...values }) => {
-    const resolution = await parseResolution(decision, readAnswer);
-    await withDatabase(values, ({ effects }, limit) =>
-      effects.resolve(id, resolution, { ...limit, attempts }),
+addStoreOptions(
+  command
+    .verb('show', 'show an effect with its input and answers, and the commands that resolve it')
+    .argument('<id>'),
+).handle(({ id, ...values }) =>
+  withDatabase(values, async (database, stores) => {
+    const effect = await requireEffect(database, id, LIMITS);
+    printResult(
+      values.json,
+      [...formatDetails(effect, DETAILS), ...explain(effect, stores), '', stores.describe()!],
+      effect,
     );
-    print('the effect is resolved');
-    return 0;
+  }),
+);
+
+addStoreOptions(
+  command
+    .verb('resolve', 'decide an effect, after you have asked its provider')
+    .argument('<id>')
+    .argument(
+      '<decision>',
+      `${Object.keys(DECISIONS).join(', ')}; an answer is read as JSON from standard input`,
+    )
+    .requiredOption(
+      '--version <version>',
+      'the version that you saw before you asked the provider; "show" prints it',
+    ),
+).handle(async ({ id, decision, version, ...values }) => {
+  const resolution = await parseResolution(decision, readAnswer);
+  return await withDatabase(values, async (database, stores) => {
+    const outcome = await resolveEffect(database, resolution, { ...LIMITS, id, version });
+    printResult(values.json, outcome.text, outcome);
+    if (!values.json && (decision === 'abandon' || decision === 'reopen'))
+      print(explain(await requireEffect(database, id, LIMITS), stores));
   });
+});
+
+/** The advice on an effect, and a command for each decision that applies. */
+function explain(effect: EffectReport, stores: CommandStores): string[] {
+  const { id, state, version, actions } = effect;
+  if (actions.length === 0) return [];
+  const choices = actions.flatMap((action) => {
+    const line = formatCommand(stores, 'effects resolve', {
+      words: [id, action],
+      flags: ['--version', version],
+    });
+    return [DECISIONS[action], `  ${line}`];
+  });
+  return ['', `${id}: ${state}`, ...indent([adviseOnEffect(effect), ...choices])];
+}
 
 function readAnswer(): Promise<string> {
   if (process.stdin.isTTY) printMessage('holdfast: type the answer as JSON, and then Ctrl-D');

@@ -1,54 +1,188 @@
-/** `holdfast jobs`: lists, cancels and restarts the jobs in a guarded database. */
-import { summarizeJob } from '../../client/survey/work-rows.ts';
+/** `holdfast jobs`: lists and repairs the jobs in a guarded database. */
+import { InvalidArgumentError } from 'commander';
+import {
+  adviseOnJob,
+  describeCause,
+  describeState,
+  JOB_STATES,
+} from '../../client/survey/advice.ts';
+import {
+  type JobRepair,
+  repairFailed,
+  repairJob,
+  requireJob,
+} from '../../client/survey/repairs.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import type { JobDetails, JobId, JobReport } from '../../model/work.ts';
 import { Command } from '../command.ts';
-import { JSON_OPTION } from '../options.ts';
-import { print } from '../output.ts';
-import { DATABASE_OPTION, DEFAULT_URL_OPTION, withDatabase } from './database.ts';
-import { printReports } from './print.ts';
+import { oneOf } from '../options.ts';
+import { print, printResult } from '../output.ts';
+import {
+  AFTER_OPTION,
+  type Columns,
+  formatCommand,
+  formatDetails,
+  indent,
+  LIMIT_OPTION,
+  printFindings,
+  printPage,
+} from './print.ts';
+import { addStoreOptions, LIMITS, type StoreValues, withDatabase } from './stores.ts';
 
-export const command = new Command('jobs')
-  .description(`list, cancel and restart the jobs of db.job and db.scheduleJob
+const TICK_OPTION = [
+  '--tick <schedule/moment>',
+  'only the jobs that this tick has started',
+  parseTick,
+] as const;
+const AGAIN_OPTION = [
+  '--again',
+  'confirm that a job with atMostOnce may do its work a second time',
+] as const;
+
+const COLUMNS: Columns<JobReport> = {
+  NAME: (job) => job.name,
+  ID: (job) => job.id,
+  STATE: describeState,
+  ATTEMPTS: (job) => job.attempts,
+  COMMITS: (job) => job.commits,
+  UPDATED: (job) => new Date(job.updatedAtMs).toJSON(),
+  HOLDER: (job) => job.holder,
+  CAUSE: describeCause,
+};
+const DETAILS: Columns<JobDetails> = {
+  ...COLUMNS,
+  CRASHES: (job) => job.crashes || undefined,
+  DUE: ({ dueAtMs }) => dueAtMs && new Date(dueAtMs).toJSON(),
+  'STARTED BY': ({ parent }) => parent && `${parent.name}/${parent.id}`,
+  INPUT: (job) => JSON.stringify(job.input),
+  CHECKPOINT: (job) => JSON.stringify(job.checkpoint),
+  RESULT: (job) => JSON.stringify(job.result),
+};
+
+export const command = addStoreOptions(
+  new Command('jobs')
+    .description(`list, retry and cancel the jobs in a database
 
   holdfast jobs --database postgres://app@db/shop
-  holdfast jobs cancel import/2026-12
-  holdfast jobs restart import/2026-12`)
-  .option(...JSON_OPTION)
-  .option(...DATABASE_OPTION)
-  .option(...DEFAULT_URL_OPTION)
-  .handle(async (values) => {
-    printReports(await withDatabase(values, ({ jobs }, limit) => jobs.list(limit)), {
-      noun: 'jobs',
-      isJson: values.json,
-      columns: {
-        ID: (job) => job.id,
-        STATE: (job) => job.state,
-        PROGRESS: (job) => summarizeJob(job).progress,
-        UPDATED: (job) => new Date(job.updatedAtMs).toJSON(),
-        HOLDER: (job) => job.holder,
-        'LAST ERROR': (job) => job.lastError,
-      },
-    });
-    return 0;
-  });
+  holdfast jobs --name invoice --state failed
+  holdfast jobs show invoice 2027-01/ada
+  holdfast jobs retry invoice 2027-01/ada
+  holdfast jobs retry invoice --failed
+  holdfast jobs retry --failed --tick billing/2027-01-01T02:00:00.000Z
 
-verb('cancel', 'refuse all further commits of a job; its earlier ones stay').handle(
-  async ({ id, ...values }) => {
-    await withDatabase(values, ({ jobs }, limit) => jobs.cancel(id, limit));
-    print('the job is cancelled');
-    return 0;
-  },
+A job always goes on from its checkpoint, and keeps the effects that it has had.`)
+    .option('--name <name>', 'only the jobs of this name')
+    .option('--state <state>', JOB_STATES.join(', '), oneOf(JOB_STATES))
+    .option(...TICK_OPTION)
+    .option(...LIMIT_OPTION)
+    .option(...AFTER_OPTION),
+).handle(({ name, state, tick, limit, after, ...values }) =>
+  withDatabase(values, async ({ jobs }, stores) => {
+    const page = await jobs.list({ ...LIMITS, name, state, parent: tick, limit, after });
+    if (values.json) return print(JSON.stringify(page));
+    printPage(page, COLUMNS, 'jobs');
+    await printFindings(stores);
+  }),
 );
 
-verb('restart', 'let a job run again, from its checkpoint').handle(async ({ id, ...values }) => {
-  await withDatabase(values, ({ jobs }, limit) => jobs.restart(id, limit));
-  print('the job runs again when a process calls it');
-  return 0;
-});
+addStoreOptions(
+  verbForOne('show', 'show a job with its input, checkpoint, result and whole error'),
+).handle((values) =>
+  withDatabase(values, async (database, stores) => {
+    const job = await requireJob(database, values, LIMITS);
+    const notes = [
+      indent(job.errorDetail?.split('\n') ?? []),
+      [adviseOnJob(job) ?? []].flat(),
+      [stores.describe()!],
+    ];
+    printResult(
+      values.json,
+      [
+        ...formatDetails(job, DETAILS),
+        ...notes.flatMap((lines) => (lines.length > 0 ? ['', ...lines] : [])),
+      ],
+      job,
+    );
+  }),
+);
 
-function verb(name: string, about: string) {
+addStoreOptions(
+  verbForMany(
+    'retry',
+    'make a failed, parked, cancelled or waiting job due now',
+    'all failed and parked jobs',
+  ).option(...AGAIN_OPTION),
+).handle((values) => repairSelected('retry', values));
+
+addStoreOptions(
+  verbForOne('restart', 'end the attempt of a job that hangs, and begin another').option(
+    ...AGAIN_OPTION,
+  ),
+).handle((values) => repairOne('restart', values));
+
+addStoreOptions(
+  verbForMany(
+    'cancel',
+    'refuse further commits and effects of a job; retry undoes this',
+    'all failed jobs',
+  ),
+).handle((values) => repairSelected('cancel', values));
+
+function verbForOne(name: string, about: string) {
+  return command.verb(name, about).argument('<name>').argument('<id>');
+}
+
+function verbForMany(name: string, about: string, many: string) {
   return command
     .verb(name, about)
-    .argument('<id>')
-    .option(...DATABASE_OPTION)
-    .option(...DEFAULT_URL_OPTION);
+    .argument('[name]')
+    .argument('[id]')
+    .option('--failed', `${many} of the name or the tick`)
+    .option(...TICK_OPTION);
+}
+
+interface RepairValues extends StoreValues {
+  readonly json: boolean | undefined;
+  readonly again?: boolean | undefined;
+}
+
+interface Selection {
+  readonly name: string | undefined;
+  readonly id: string | undefined;
+  readonly failed: boolean | undefined;
+  readonly tick: JobId | undefined;
+}
+
+async function repairSelected(
+  repair: 'retry' | 'cancel',
+  { name, id, failed, tick, ...values }: RepairValues & Selection,
+): Promise<number> {
+  if (name && id && !failed && !tick) return await repairOne(repair, { ...values, name, id });
+  if (!failed || id !== undefined || !(name ?? tick))
+    throw invalidArgument('give the name and the id of a job, or --failed with a name or --tick');
+  if (values.again) throw invalidArgument('--again confirms one job: give its name and its id');
+  return await withDatabase(values, async (database) => {
+    const outcome = await repairFailed(database, repair, { ...LIMITS, name, parent: tick });
+    printResult(values.json, outcome.text, outcome);
+  });
+}
+
+function repairOne(
+  repair: JobRepair,
+  { name, id, again, ...values }: RepairValues & JobId,
+): Promise<number> {
+  return withDatabase(values, async (database, stores) => {
+    const outcome = await repairJob(database, repair, { ...LIMITS, name, id, again });
+    const undo =
+      repair === 'cancel' ? [formatCommand(stores, 'jobs retry', { words: [name, id] })] : [];
+    printResult(values.json, [outcome.text, ...indent(undo)], outcome);
+  });
+}
+
+function parseTick(text: string): JobId {
+  const [, name, id] = /^(.+)\/(\d{4}-[\d-]{5}T[\d:.]{12}Z)$/s.exec(text) ?? [];
+  if (name && id) return { name, id };
+  throw new InvalidArgumentError(
+    'It takes a schedule and a moment of its history, such as billing/2027-01-01T02:00:00.000Z.',
+  );
 }

@@ -1,35 +1,109 @@
-/** Prints a list of jobs or effects, with advice on those that need attention. */
-import { ADVICE, WORK_FINDINGS } from '../../client/survey/findings.ts';
-import { type EffectReport, type JobReport } from '../../model/work.ts';
+/** Prints jobs and effects, with their findings and the commands that repair them. */
+import { quoteForShell } from '../../base/shell.ts';
+import { diagnose } from '../../client/survey/diagnosis.ts';
+import { ADVICE, type Finding, type Remedy } from '../../client/survey/findings.ts';
+import type { ReportPage } from '../../model/work.ts';
 import { table } from '../locks/list-locks.ts';
-import { print, printMessage } from '../output.ts';
+import { wholeNumber } from '../options.ts';
+import { print } from '../output.ts';
+import type { CommandStores } from './stores.ts';
 
-interface Listing<T> {
-  readonly noun: string;
-  readonly columns: Readonly<Record<string, (report: T) => string | number | undefined>>;
-  readonly isJson: boolean | undefined;
+export const LIMIT_OPTION = [
+  '--limit <n>',
+  'the length of a page',
+  wholeNumber(1, 1_000),
+  50 as number,
+] as const;
+export const AFTER_OPTION = [
+  '--after <next>',
+  'continue after the page that has printed this value',
+] as const;
+
+export type Columns<T> = Readonly<Record<string, (report: T) => string | number | undefined>>;
+
+interface CommandParts {
+  readonly words?: readonly string[];
+  readonly flags?: readonly string[];
 }
 
-export function printReports<T extends JobReport | EffectReport>(
-  reports: readonly T[],
-  { noun, columns, isJson }: Listing<T>,
+export function printPage<T>(
+  { items, next }: ReportPage<T>,
+  columns: Columns<T>,
+  noun: string,
 ): void {
-  if (reports.length >= REPORTS_MAX)
-    printMessage(`holdfast: only the first ${REPORTS_MAX} ${noun} are listed`);
-  if (isJson) print(JSON.stringify(reports));
-  else if (reports.length === 0) print(`no ${noun}`);
-  else {
-    const rows = reports.map((report) =>
-      Object.values(columns).map((cell) => String(cell(report) ?? '-')),
-    );
-    print(table([Object.keys(columns), ...rows]));
-    for (const state of new Set(
-      reports.map((report): (JobReport | EffectReport)['state'] => report.state),
-    )) {
-      const kind = WORK_FINDINGS[state];
-      if (kind) print(['', `${state}: ${ADVICE[kind]}`]);
-    }
+  const rows = items.map((report) =>
+    Object.values(columns).map((cell) => String(cell(report) ?? '-')),
+  );
+  print(items.length > 0 ? table([Object.keys(columns), ...rows]) : `no ${noun}`);
+  if (next) print(['', `for the next page, add --after=${next}`]);
+}
+
+/** Has a line for each column with a value. */
+export function formatDetails<T>(report: T, columns: Columns<T>): string[] {
+  const rows = Object.entries(columns).flatMap(([title, cell]) =>
+    cell(report) === undefined ? [] : [[title.toLowerCase(), String(cell(report))]],
+  );
+  return table(rows);
+}
+
+/** Ends a list with what needs a person in the whole database, because a page shows only a part. */
+export async function printFindings(stores: CommandStores): Promise<void> {
+  const { work, findings, gaps } = await diagnose(stores.withClient(undefined));
+  for (const finding of findings)
+    print([
+      '',
+      `${finding.kind}: ${describeFinding(finding)}`,
+      ...indent([ADVICE[finding.kind], ...listCommands(finding, stores)]),
+    ]);
+  print(['', ...gaps.map(({ text }) => text), stores.describe()!]);
+  if (work?.otherNamespaces.length)
+    print(`${describeNamespaces(work.otherNamespaces)}: see --namespace`);
+}
+
+export function describeFinding({ text, error }: Finding): string {
+  return error ? `${text} (${error})` : text;
+}
+
+export function describeNamespaces(namespaces: readonly string[]): string {
+  return `other namespaces have unfinished work (${namespaces.map((one) => `"${one}"`).join(', ')})`;
+}
+
+export function indent(lines: readonly (string | undefined)[]): string[] {
+  return lines.flatMap((line) => (line ? `  ${line}` : []));
+}
+
+export function listCommands({ remedies = [] }: Finding, stores: CommandStores): string[] {
+  return remedies.map((remedy) => formatCommand(stores, ...toCommand(remedy)));
+}
+
+/** A line for the shell that reaches the same database. */
+export function formatCommand(
+  { values, databaseUrl, namespace }: CommandStores,
+  verb: string,
+  { words = [], flags = [] }: CommandParts,
+): string {
+  const options = [...flags];
+  // A URL from the environment may have a password, and applies to the next command anyway.
+  if ([values.database, values.url].includes(databaseUrl)) options.push('--database', databaseUrl!);
+  if (namespace) options.push('--namespace', namespace);
+  // Any program can choose an id that looks like an option.
+  const all = words.some((word) => word.startsWith('-'))
+    ? [...options, '--', ...words]
+    : [...words, ...options];
+  return ['holdfast', verb, ...all.map(quoteForShell)].join(' ');
+}
+
+function toCommand(remedy: Remedy): [verb: string, parts: CommandParts] {
+  switch (remedy.action) {
+    case 'list-jobs':
+      return ['jobs', { flags: ['--name', remedy.name, '--state', remedy.state] }];
+    case 'retry-failed':
+      return ['jobs retry', { words: [remedy.name], flags: ['--failed'] }];
+    case 'restart-job':
+      return ['jobs restart', { words: [remedy.name, remedy.id] }];
+    case 'list-effects':
+      return ['effects', {}];
+    case 'show-effect':
+      return ['effects show', { words: [remedy.id] }];
   }
 }
-
-const REPORTS_MAX = 200;

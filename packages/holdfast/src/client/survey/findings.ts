@@ -2,52 +2,66 @@
 
 import type { Queue } from '../../engine/contract.ts';
 import type { Token } from '../../model/token.ts';
+import type { JobState } from '../../model/work.ts';
 import { claimantName } from '../report/describe-queue.ts';
 import type { RefusalRecord } from '../report/refusal-record.ts';
 import { type StoredSchedule, statusOf } from '../schedule/records.ts';
 import { LATE_MS_MAX } from '../schedule/rules.ts';
 import { type CycleStep, findCycles, findStuck } from './deadlocks.ts';
-import type { EffectRow, JobRow } from './work-rows.ts';
 
 /** What to do about each kind, the most urgent first. */
 export const ADVICE = {
   deadlock: 'Break one of the locks. Then take them in one order, or together with hf.locks().',
   'effect-in-doubt':
-    'Ask the provider whether the call has happened. Then resolve the effect: give its answer, allow another call, or abandon it.',
+    'Ask the provider about the key of each effect, and resolve it. Its job then goes on by itself. A retry is safe, but helps only with idempotentFor or recover.',
   'late-answer':
-    'The call may have happened twice, or after it was abandoned. Check that at the provider, and then abandon the late answer.',
-  'unstored-answer':
-    'The call has happened, but store has not committed. Look for its error in your logs, and call the effect again with this id.',
+    'The call may have happened twice, or after it was abandoned. Check that at the provider. Then acknowledge the answer, or reopen an abandoned effect to store it.',
+  'unfinished-effect':
+    'The effect has an answer to store, or may be called again. Retry its job, or repeat the request that has made it.',
   'failed-job':
-    'Remove the cause of its last error, and restart the job. It goes on from its checkpoint.',
-  'stalled-job':
-    'Check that a process calls this job, and that its holder does not hang. Cancel a job that is no longer needed.',
+    'Remove the cause of the error, and retry. A job goes on from its checkpoint, and repeats no finished effect. Cancel a job that is no longer needed.',
+  'parked-job':
+    'The effect that has stopped the job needs no decision now. Check that a worker runs, and retry the job.',
+  'stalled-job': 'If the job hangs, restart it. It goes on from its checkpoint.',
+  'no-worker':
+    'Start a process that defines this name in this namespace. The jobs are kept until then. If the name is a mistake, cancel them.',
   'refused-write':
     'The data is safe. Look for long pauses of that process, and for a TTL that is too short.',
   'failing-schedule':
     'Remove the cause of its error. Its history shows the ticks that have failed.',
   'overdue-schedule':
-    'Check that a process with this schedule runs and reaches the engine. A timeLimit ends a job that hangs.',
+    'Check that a process with this schedule runs and reaches its store. A timeLimit ends a tick that hangs. Remove a schedule that no program has any more, with holdfast cron rm.',
   'long-wait': 'Find out why the holder takes so long.',
   'hot-lock': 'Hold it for less time, or split it into a lock for each item.',
 } as const;
 
 export type FindingKind = keyof typeof ADVICE;
 
-/** The states of jobs and effects that need attention. */
-export const WORK_FINDINGS: { readonly [State in (JobRow | EffectRow)['state']]?: FindingKind } = {
-  'in-doubt': 'effect-in-doubt',
-  'late-answer': 'late-answer',
-  unstored: 'unstored-answer',
-  failed: 'failed-job',
-  stalled: 'stalled-job',
-};
+/** These kinds may pass by themselves. All others need a person. */
+export const PASSING_KINDS: readonly FindingKind[] = [
+  'deadlock',
+  'refused-write',
+  'failing-schedule',
+  'long-wait',
+  'hot-lock',
+];
+
+/** A step that is always safe. The console makes a link or a button of it, and the command a line for the shell. */
+export type Remedy =
+  | { readonly action: 'list-jobs'; readonly name: string; readonly state: JobState }
+  | { readonly action: 'retry-failed'; readonly name: string }
+  | { readonly action: 'restart-job'; readonly name: string; readonly id: string }
+  | { readonly action: 'list-effects' }
+  | { readonly action: 'show-effect'; readonly id: string };
 
 export interface Finding {
   readonly kind: FindingKind;
-  /** The lock with its namespace, the schedule, the resource, or the id of the job or effect. */
+  /** The lock with its namespace, the schedule, the resource, the name of the jobs, or the id of an effect without a job. */
   readonly name: string;
   readonly text: string;
+  /** The error of the job or effect that `text` names, in short. */
+  readonly error?: string | undefined;
+  readonly remedies?: readonly Remedy[];
   readonly cycle?: readonly CycleStep[];
 }
 
@@ -90,26 +104,6 @@ export function listFindings(seen: Observations): Finding[] {
     ...findLongWaits(seen).filter(({ name }) => !inCycles.has(name)),
     ...contention.flatMap(checkContention),
   ];
-}
-
-export function listWorkFindings(rows: readonly (JobRow | EffectRow)[]): Finding[] {
-  return rows.flatMap((row) => {
-    const { id, state, holder, lastError } = row;
-    const kind = WORK_FINDINGS[state];
-    if (!kind) return [];
-    const what =
-      'progress' in row
-        ? `has ${state}, ${row.progress}`
-        : state === 'in-doubt'
-          ? 'may or may not have happened'
-          : `has got ${state === 'unstored' ? 'an answer that is not stored' : 'a late answer'}`;
-    const parts = [
-      `"${id}" ${what}`,
-      holder && `last held by ${holder}`,
-      lastError && `last error: ${lastError}`,
-    ];
-    return { kind, name: id, text: parts.filter(Boolean).join('; ') };
-  });
 }
 
 /** The oldest holder or waiter of each lock, the longest first. Elections and groups last by design, and are left out. */

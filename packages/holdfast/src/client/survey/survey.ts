@@ -9,8 +9,7 @@ import { withLimits } from '../limits.ts';
 import { isSchedulersGroup, parseSchedules, schedulesPrefix } from '../schedule/records.ts';
 import { addUpSummaries } from './contention.ts';
 import { findStuck, STUCK_QUEUES_MAX } from './deadlocks.ts';
-import { type Finding, listFindings, listWorkFindings, type Observations } from './findings.ts';
-import { readWork, type WorkSource } from './work.ts';
+import { type Finding, listFindings, type Observations } from './findings.ts';
 
 const ITEMS_MAX = 20_000;
 
@@ -20,16 +19,8 @@ export interface Survey extends Observations {
   readonly gaps: readonly string[];
 }
 
-interface SurveyOptions {
-  readonly waitMs?: number;
-  readonly guards?: readonly WorkSource[] | undefined;
-}
-
 /** Errors: those of reading the locks. */
-export function survey(
-  context: ClientContext,
-  { waitMs = 10_000, guards = [] }: SurveyOptions = {},
-): Promise<Survey> {
+export function survey(context: ClientContext, waitMs = 10_000): Promise<Survey> {
   const { engine, requests, reader, namespace, clock } = context;
   const gaps: string[] = [];
   // For each page of queues, etcd reads all keys that follow it.
@@ -61,7 +52,7 @@ export function survey(
         });
     // Before the reads, so that a slow survey makes no lock seem stuck.
     const atMs = clock.wall();
-    const [queues, contention, schedules, refusals, work] = await Promise.all([
+    const [queues, contention, schedules, refusals] = await Promise.all([
       readAll('locks', namespace, (query) =>
         // A long list takes seconds on a busy engine. If it began again halfway, neither attempt would end in time.
         requests.retry((limit) => engine.queues(query, limit), signal, { answerMs: waitMs }),
@@ -71,14 +62,11 @@ export function survey(
         parseSchedules(records, namespace),
       ),
       readRecords('refused writes', namespace + reservedKey('refused', ''), parseRefusals),
-      // A silent database must not hold back the findings on locks for long.
-      readWork(guards, clock, waitMs / 2),
     ]);
     if (findStuck(queues, atMs).length > STUCK_QUEUES_MAX)
       gaps.push(`only ${STUCK_QUEUES_MAX} locks were searched for deadlocks`);
     const seen = { atMs, queues, contention, schedules, refusals };
-    const findings = [...listFindings(seen), ...listWorkFindings([...work.effects, ...work.jobs])];
-    return { ...seen, findings, gaps: [...gaps, ...work.gaps] };
+    return { ...seen, findings: listFindings(seen), gaps };
   });
 }
 

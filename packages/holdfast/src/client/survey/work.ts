@@ -1,70 +1,63 @@
-/** Reads the jobs and effects of guarded databases. The engine does not know them. */
-import { abortable } from '../../base/abort.ts';
-import { abortAfter, type Clock } from '../../base/clock.ts';
-import { errorMessage, invalidArgument } from '../../model/errors.ts';
-import { type Effects, type Jobs } from '../../model/work.ts';
-import { type EffectRow, type JobRow, summarizeJob } from './work-rows.ts';
+/** Reads as much of the jobs, effects and schedules in a database as their findings need. */
+import type {
+  DatabaseWaitOptions,
+  EffectReport,
+  JobOperations,
+  JobReport,
+  JobSummary,
+  PageOptions,
+  ReportPage,
+} from '../../model/work.ts';
+import { listDoubtedJobs, type Work } from './work-findings.ts';
 
-/** The part of a database guard that the console and the metrics use. */
-export interface WorkSource {
-  readonly jobs: Jobs;
-  readonly effects: Pick<Effects, 'list' | 'resolve'>;
-}
+const PAGE_LENGTH = 1_000;
+/** More effects would only raise the counts of the findings. */
+export const EFFECTS_MAX = 5_000;
 
-export interface Work {
-  readonly jobs: readonly JobRow[];
-  readonly effects: readonly EffectRow[];
-  readonly gaps: readonly string[];
-}
-
-/** Returns a copy of the option `guards`. Errors: `invalid-argument`. */
-export function checkGuards(guards: readonly WorkSource[] = []): readonly WorkSource[] {
-  if (Array.isArray(guards) && guards.every((one) => one?.jobs?.list && one.effects?.list))
-    return [...guards];
-  throw invalidArgument(
-    'guards: expected a list of database guards, such as [await guardPostgres(pool)]',
-  );
-}
-
-/** Never rejects: a database that fails or is silent for `waitMs` leaves a gap. */
 export async function readWork(
-  guards: readonly WorkSource[],
-  clock: Clock,
-  waitMs: number,
+  database: JobOperations,
+  limits: DatabaseWaitOptions,
 ): Promise<Work> {
-  const parts = await Promise.all(
-    guards.map(async (guard, database): Promise<Work> => {
-      const place = guards.length > 1 ? ` in database ${database + 1}` : '';
-      const { signal, unlink } = abortAfter(clock, waitMs, undefined);
-      try {
-        // The guard gives up first, because its error has the reason.
-        const limit = { wait: Math.ceil(0.9 * waitMs), signal };
-        const lists = Promise.all([guard.jobs.list(limit), guard.effects.list(limit)]);
-        const [jobs, effects] = await abortable(lists, signal);
-        const isCut = [jobs, effects].some(mayLackOpenRows);
-        return {
-          jobs: jobs.map((job) => ({ ...summarizeJob(job), database })),
-          effects: effects.map((effect) => ({ ...effect, database })),
-          gaps: isCut ? [`only the first ${REPORTS_MAX} jobs and effects${place} were read`] : [],
-        };
-      } catch (error) {
-        const why = signal.aborted ? `no answer within ${waitMs} ms` : errorMessage(error);
-        return { jobs: [], effects: [], gaps: [`jobs and effects${place} cannot be read: ${why}`] };
-      } finally {
-        unlink();
-      }
-    }),
-  );
-  return {
-    jobs: parts.flatMap(({ jobs }) => jobs),
-    effects: parts.flatMap(({ effects }) => effects),
-    gaps: parts.flatMap(({ gaps }) => gaps),
+  // An effect is in doubt before its job is parked, so this order finds the effect of each parked job.
+  const overview = await database.jobs.overview(limits);
+  const schedules = await database.schedules.list(limits);
+  const effects: EffectReport[] = [];
+  for await (const effect of readAll((page) => database.effects.list({ ...page, ...limits })))
+    if (effect.needsPerson && effects.push(effect) === EFFECTS_MAX) break;
+  const examples: JobReport[] = [];
+  for (const summary of overview.names)
+    examples.push(...(await findExamples(database, summary, { effects, limits })));
+  return { ...overview, schedules, effects, examples };
+}
+
+/** Finds a failed, a parked and a stalled job of a name whose trouble none of the `effects` explains. */
+async function findExamples(
+  { jobs }: JobOperations,
+  { name, counts, stalled }: JobSummary,
+  { effects, limits }: { effects: readonly EffectReport[]; limits: DatabaseWaitOptions },
+): Promise<JobReport[]> {
+  const find = async (state: JobReport['state'], isExample: (job: JobReport) => boolean) => {
+    for await (const job of readAll((page) => jobs.list({ name, state, ...page, ...limits })))
+      if (isExample(job)) return [job];
+    return [];
   };
+  const effectIds = new Set<string | undefined>(effects.map(({ id }) => id));
+  const doubted = listDoubtedJobs(effects, name, 'failed');
+  const hasAllEffects = effects.length < EFFECTS_MAX;
+  return [
+    ...(counts.failed ? await find('failed', ({ id }) => !doubted.has(id)) : []),
+    ...((counts.parked ?? 0) > listDoubtedJobs(effects, name, 'parked').size && hasAllEffects
+      ? await find('parked', ({ effect }) => !effectIds.has(effect))
+      : []),
+    ...(stalled ? await find('running', ({ isStalled }) => isStalled) : []),
+  ];
 }
 
-/** Open rows come first, so a full list that ends with a finished row has them all. */
-function mayLackOpenRows(rows: readonly { readonly state: string }[]): boolean {
-  return rows.length >= REPORTS_MAX && !['done', 'cancelled'].includes(rows.at(-1)!.state);
+async function* readAll<T>(read: (page: PageOptions) => Promise<ReportPage<T>>): AsyncGenerator<T> {
+  let after: string | undefined;
+  do {
+    const page = await read({ after, limit: PAGE_LENGTH });
+    yield* page.items;
+    after = page.next;
+  } while (after !== undefined);
 }
-
-const REPORTS_MAX = 200;

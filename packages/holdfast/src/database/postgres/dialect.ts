@@ -6,6 +6,7 @@ import type { Sweep } from '../../guard/marks/forgetting.ts';
 import { otherAuthorityError } from '../../guard/marks/mark.ts';
 import type { Store } from '../../jobs/store/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
+import { versionSql } from '../../postgres/steps.ts';
 import type { Connection, Dialect, DialectHost, DialectSource } from '../dialect.ts';
 import { chooseSender } from '../orms/index.ts';
 import type { Admission, Transaction } from '../transaction.ts';
@@ -76,6 +77,11 @@ class PostgresDialect implements Dialect, Server {
     await this.#locks?.locate();
     const other = await this.#evaluate(call('find_other_authority', this.#namespace, authority));
     if (other) throw otherAuthorityError(authority, other);
+  }
+
+  async hasEngine(schema = 'holdfast'): Promise<boolean> {
+    // No engine accepts another name, and the statement does not quote it.
+    return /^\w+$/.test(schema) && Boolean(await this.#evaluate(versionSql(schema)));
   }
 
   createConnection(transaction: Transaction): Connection {

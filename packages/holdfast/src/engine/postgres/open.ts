@@ -17,6 +17,8 @@ import { checkSchema, prepare } from './schema.ts';
 export interface PostgresOptions {
   /** The schema of the tables. It is created if it is missing. @default 'holdfast' */
   readonly schema?: string | undefined;
+  /** With false, a missing schema is the error `not-found`, and an older one is not upgraded. @default true */
+  readonly create?: boolean | undefined;
   /** Behind a pooler: the longest pause between two polls of a client that waits. @default 250 */
   readonly pollInterval?: Duration | undefined;
   /** Accept a server with `fsync` off, which can lose acknowledged changes. For tests. */
@@ -29,6 +31,7 @@ export interface PostgresOptions {
 
 export const URL_OPTIONS: OptionNames<PostgresOptions> = {
   schema: 'string',
+  create: 'boolean',
   pollInterval: true,
   allowUnsafe: 'boolean',
   signal: true,
@@ -49,7 +52,7 @@ export async function open(
   const main = new PostgresConnection(connector, clock);
   try {
     const { isDirect, role } = await makeFirstContact(
-      () => prepare(main, { schema, allowUnsafe, signal }),
+      () => prepare(main, { schema, allowUnsafe, signal, create: options.create }),
       { clock, random, signal, onRetry },
     );
     const channel = isDirect ? `holdfast_${toHex(random.bytes(16))}` : undefined;

@@ -27,6 +27,7 @@ interface Facts {
 }
 
 interface Preparation {
+  readonly create?: boolean | undefined;
   readonly schema: string;
   readonly allowUnsafe: boolean;
   readonly signal: AbortSignal | undefined;
@@ -97,7 +98,7 @@ export function prepare(
 
 async function tryPrepare(
   connection: PostgresConnection,
-  { schema, allowUnsafe, signal }: Preparation,
+  { schema, allowUnsafe, signal, create = true }: Preparation,
 ): Promise<Prepared> {
   const settings = `set transaction isolation level read committed; set local search_path = ${SEARCH_PATH}`;
   const run = (sql: string, limitMs?: number) =>
@@ -105,10 +106,19 @@ async function tryPrepare(
   const facts: Facts = JSON.parse((await run(factsSql(schema)))!);
   // A pooler makes up the process id that it reports at the login.
   const isDirect = facts.pid === connection.reportedPid;
+  if (!create && facts.schemaVersion === null)
+    throw new HoldfastError(
+      'not-found',
+      `the database ${facts.database} keeps no locks: it has no schema ${schema}`,
+    );
   checkServer(facts, allowUnsafe);
   const age = compareVersion(engineSchema(schema), facts.schemaVersion);
   checkRights(facts, schema);
   if (age === 'older') {
+    if (!create)
+      throw unsupported(
+        `the schema ${schema} is older than this version: use that of your application`,
+      );
     await run(tryInstallSql(schema), CREATION_MS_MAX).catch((error: HoldfastError) => {
       throw explainFailedSteps(error, facts, schema);
     });

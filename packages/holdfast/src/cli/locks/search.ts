@@ -1,0 +1,48 @@
+/** Finds the engines in which `who` and `ls` look for locks. An empty answer from the wrong store would reassure falsely. */
+import { existsSync } from 'node:fs';
+import type { Client } from '../../client/client.ts';
+import type { Queue } from '../../engine/contract.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { type ClientValues, openExisting, urlOf } from '../client-options.ts';
+import { describeStore, findDatabaseUrl, isPostgres } from '../stores.ts';
+
+type Read = (hf: Client) => Promise<readonly Queue[]>;
+
+interface Found {
+  readonly queues: readonly Queue[];
+  /** The stores that were read, for people. */
+  readonly place: string;
+}
+
+/**
+ * Without a URL, commands keep their locks in the default directory, and an application in its PostgreSQL, so both are read.
+ * Errors: `not-found`.
+ */
+export async function searchLocks(
+  { url = process.env.HOLDFAST_URL }: ClientValues,
+  read: Read,
+): Promise<Found> {
+  if (url !== undefined) return await readFrom(url, read);
+  const [directory, database] = [urlOf({}), findDatabaseUrl({})];
+  const local = existsSync(directory) ? await readFrom(directory, read) : undefined;
+  if (local && !database) return local;
+  try {
+    if (!database || !isPostgres(database))
+      throw new HoldfastError(
+        'not-found',
+        `${describeStore(database ?? directory)} keeps no locks: name their store with --url or HOLDFAST_URL`,
+      );
+    const shared = await readFrom(database, read);
+    return local
+      ? { queues: [...shared.queues, ...local.queues], place: `${shared.place} and ${local.place}` }
+      : shared;
+  } catch (error) {
+    if (local?.queues.length) return local;
+    throw error;
+  }
+}
+
+async function readFrom(url: string, read: Read): Promise<Found> {
+  await using hf = await openExisting({ url });
+  return { queues: await read(hf), place: describeStore(url) };
+}

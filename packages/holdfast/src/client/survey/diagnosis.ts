@@ -1,0 +1,49 @@
+/** Finds what needs attention in all stores. The console, the commands and the metrics get their findings here. */
+import { errorMessage } from '../../model/errors.ts';
+import type { Finding } from './findings.ts';
+import { readWithin, type Stores } from './stores.ts';
+import { type Survey, survey } from './survey.ts';
+import { EFFECTS_MAX, readWork } from './work.ts';
+import { listWorkFindings, type Work } from './work-findings.ts';
+
+/** Something that could not be looked at. Only without gaps does a lack of findings mean that all is well. */
+export interface Gap {
+  readonly store: 'engine' | 'database';
+  readonly text: string;
+  /** Present if nothing of the store was read. */
+  readonly error?: unknown;
+}
+
+export interface Diagnosis {
+  readonly atMs: number;
+  /** A part is absent if its store does not exist, or cannot be read. */
+  readonly locks: Survey | undefined;
+  readonly work: Work | undefined;
+  readonly findings: readonly Finding[];
+  readonly gaps: readonly Gap[];
+}
+
+/** Never rejects: a store that fails or is silent for `waitMs` leaves a gap. */
+export async function diagnose(stores: Stores, waitMs = 10_000): Promise<Diagnosis> {
+  const atMs = stores.clock.wall();
+  const gaps: Gap[] = [];
+  const leaveGap = (store: Gap['store'], what: string) => (error: unknown) =>
+    void gaps.push({ store, error, text: `${what} cannot be read: ${errorMessage(error)}` });
+  const [locks, work] = await Promise.all([
+    readWithin(stores, waitMs, () => stores.findClient())
+      .then((hf) => hf && survey(hf.context, waitMs))
+      .catch(leaveGap('engine', 'locks')),
+    readWithin(stores, waitMs, async (limits) => {
+      const database = await stores.findDatabase();
+      return database && (await readWork(database, limits));
+    }).catch(leaveGap('database', 'jobs and effects')),
+  ]);
+  for (const text of locks?.gaps ?? []) gaps.push({ store: 'engine', text });
+  if (work?.effects.length === EFFECTS_MAX)
+    gaps.push({
+      store: 'database',
+      text: `only ${EFFECTS_MAX} of the effects that need a person were counted`,
+    });
+  const findings = [...(work ? listWorkFindings(work) : []), ...(locks?.findings ?? [])];
+  return { atMs, locks, work, findings, gaps };
+}

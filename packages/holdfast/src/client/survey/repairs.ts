@@ -1,0 +1,119 @@
+/** The repairs that the console and the command offer. Each says what happens next, and how to undo it. */
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import type {
+  DatabaseWaitOptions,
+  EffectDetails,
+  EffectResolution,
+  JobDetails,
+  JobFilter,
+  JobId,
+  JobOperations,
+  RetryOptions,
+} from '../../model/work.ts';
+import { adviseOnJob, countNoun, DECISIONS, type Decision } from './advice.ts';
+
+export interface Outcome {
+  readonly text: string;
+  /** How many jobs a repair of all failed ones has changed. */
+  readonly count?: number;
+}
+
+export type JobRepair = 'retry' | 'restart' | 'cancel';
+
+const GOES_ON =
+  'A parked job goes on by itself. Any other effect waits for a retry of its job, or for its next caller.';
+const DECIDED: Readonly<Record<Decision, string>> = {
+  answer: `The answer is saved. ${GOES_ON}`,
+  'call-again': `Another call is allowed. ${GOES_ON}`,
+  abandon:
+    'The effect is abandoned, and a job that waits for it is cancelled. To undo that, reopen the effect.',
+  reopen: 'The effect is open again. If it has no answer, it needs another decision.',
+  acknowledge: 'The late answer is acknowledged. It is kept with the effect.',
+};
+
+/** Errors: `not-found`. */
+export async function requireJob(
+  { jobs }: JobOperations,
+  { name, id }: JobId,
+  limits: DatabaseWaitOptions,
+): Promise<JobDetails> {
+  const job = await jobs.get(name, id, limits);
+  if (job) return job;
+  throw new HoldfastError('not-found', `this namespace has no job "${name}" "${id}"`);
+}
+
+/** Errors: `not-found`. */
+export async function requireEffect(
+  { effects }: JobOperations,
+  id: string,
+  limits: DatabaseWaitOptions,
+): Promise<EffectDetails> {
+  const effect = await effects.get(id, limits);
+  if (effect) return effect;
+  throw new HoldfastError('not-found', `this namespace has no effect "${id}"`);
+}
+
+export async function repairJob(
+  database: JobOperations,
+  repair: JobRepair,
+  { name, id, again, ...limits }: JobId & RetryOptions,
+): Promise<Outcome> {
+  if (repair === 'cancel') {
+    await database.jobs.cancel(name, id, limits);
+    return {
+      text: 'The job is cancelled. Its commits and effects stay. To undo that, retry the job.',
+    };
+  }
+  const before = await requireJob(database, { name, id }, limits);
+  await database.jobs[repair](name, id, { ...limits, again });
+  if (repair === 'retry' && before.state === 'running')
+    return { text: 'The job is running already. If it hangs, restart it.' };
+  if (before.effect !== undefined)
+    return { text: `The job is due, but its effect may stop it again. ${adviseOnJob(before)}` };
+  return { text: 'The job is due. A worker continues it from its checkpoint.' };
+}
+
+export async function repairFailed(
+  { jobs }: JobOperations,
+  repair: 'retry' | 'cancel',
+  options: JobFilter & DatabaseWaitOptions,
+): Promise<Outcome> {
+  if (repair === 'cancel') {
+    const count = await jobs.cancelFailed(options);
+    return {
+      count,
+      text: `Cancelled ${countNoun(count, 'failed job')}. To undo that, list the cancelled jobs and retry each.`,
+    };
+  }
+  const count = await jobs.retryFailed(options);
+  const [left] = (await jobs.list({ ...options, state: 'failed', limit: 1 })).items;
+  const rest = left?.isAtMostOnce
+    ? ' A job with atMostOnce needs a retry of its own, with a confirmation.'
+    : '';
+  return { count, text: `Made ${countNoun(count, 'failed or parked job')} due again.${rest}` };
+}
+
+export async function resolveEffect(
+  { effects }: JobOperations,
+  resolution: EffectResolution,
+  { id, ...options }: DatabaseWaitOptions & { readonly id: string; readonly version: string },
+): Promise<Outcome> {
+  await effects.resolve(id, resolution, options);
+  return { text: DECIDED[typeof resolution === 'string' ? resolution : 'answer'] };
+}
+
+/** Errors: `invalid-argument`. No error quotes the input, because an answer can be a secret. */
+export async function parseResolution(
+  decision: string,
+  readAnswer: () => Promise<string>,
+): Promise<EffectResolution> {
+  if (!Object.hasOwn(DECISIONS, decision))
+    throw invalidArgument(`the decision is one of ${Object.keys(DECISIONS).join(', ')}`);
+  if (decision !== 'answer') return decision as EffectResolution;
+  const json = await readAnswer();
+  try {
+    return { answer: JSON.parse(json) };
+  } catch {
+    throw invalidArgument('expected the answer as JSON, such as {"id":"a1"} or null');
+  }
+}

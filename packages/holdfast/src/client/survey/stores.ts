@@ -1,0 +1,53 @@
+/** The stores that the console, the command and the metrics read: an engine, a guarded database, or both. */
+import { abortable } from '../../base/abort.ts';
+import { abortAfter, type Clock } from '../../base/clock.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import type { DatabaseWaitOptions, JobOperations } from '../../model/work.ts';
+import type { Client } from '../client.ts';
+
+/** The functions return `undefined` for a store that does not exist. They never create one. */
+export interface Stores {
+  readonly clock: Clock;
+  readonly namespace: string;
+  /** Names the engine for people, without credentials. */
+  readonly engineName: string | undefined;
+  findClient(): Promise<Client | undefined>;
+  findDatabase(): Promise<JobOperations | undefined>;
+}
+
+/** A database guard enters its stores here, because only it knows whether its engine exists. */
+export const knownStores: WeakMap<object, Stores> = new WeakMap();
+
+/** Always returns the same object for a source. Errors: `invalid-argument`. */
+export function findStores(source: Client | JobOperations): Stores {
+  const known = knownStores.get(source);
+  if (known) return known;
+  const hf = source as Client;
+  if (!hf?.context)
+    throw invalidArgument('expected the client of `await connect(…)`, or a database guard');
+  const stores: Stores = {
+    clock: hf.context.clock,
+    namespace: hf.context.namespace,
+    engineName: hf.engine.properties.name,
+    findClient: async () => hf,
+    findDatabase: async () => undefined,
+  };
+  knownStores.set(hf, stores);
+  return stores;
+}
+
+/** Limits a read of several steps, including the connection to its store. Errors: `unavailable`. */
+export async function readWithin<T>(
+  { clock }: Stores,
+  waitMs: number,
+  read: (limits: DatabaseWaitOptions) => Promise<T>,
+): Promise<T> {
+  const silent = new HoldfastError('unavailable', `no answer within ${waitMs} ms`);
+  const { signal, unlink } = abortAfter(clock, waitMs, silent);
+  try {
+    // The store gives up first, because its error has the reason.
+    return await abortable(read({ wait: Math.ceil(0.9 * waitMs), signal }), signal);
+  } finally {
+    unlink();
+  }
+}

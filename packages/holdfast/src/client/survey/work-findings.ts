@@ -1,0 +1,131 @@
+/** The findings in a database. Each cause appears once, however many jobs, effects and ticks it has stopped. Pure. */
+import type {
+  DatabaseScheduleReport,
+  EffectReport,
+  JobReport,
+  JobState,
+  JobSummary,
+  JobsOverview,
+} from '../../model/work.ts';
+import { countNoun, findEffectKind } from './advice.ts';
+import type { Finding, Remedy } from './findings.ts';
+
+export interface Work extends JobsOverview {
+  readonly schedules: readonly DatabaseScheduleReport[];
+  /** The effects that need a person. */
+  readonly effects: readonly EffectReport[];
+  /** For each name, at most one failed, one parked and one stalled job. No effect explains their trouble. */
+  readonly examples: readonly JobReport[];
+}
+
+const EFFECT_TEXTS = {
+  'effect-in-doubt': 'may or may not have happened',
+  'late-answer': 'got a late answer',
+  'unfinished-effect': 'will not finish without a caller',
+};
+
+export function listWorkFindings(work: Work): Finding[] {
+  const late = work.schedules.filter(({ isLate }) => isLate).map(({ name }) => name);
+  return [
+    ...groupEffects(work.effects).map(describeEffects),
+    ...work.examples.flatMap((job) => describeJobs(job, work)),
+    ...work.names
+      .filter(({ name, lacksWorker }) => lacksWorker && !late.includes(name))
+      .map(describeOrphans),
+    ...late.map(
+      (name): Finding => ({
+        kind: 'overdue-schedule',
+        name,
+        text: `"${name}" is due, and no process has started it`,
+      }),
+    ),
+  ];
+}
+
+/** The ids of the jobs with this name and state that have an effect in doubt. */
+export function listDoubtedJobs(
+  effects: readonly EffectReport[],
+  name: string,
+  state: JobState,
+): Set<string> {
+  const jobs = effects.flatMap((effect) => (effect.state === 'in-doubt' && effect.job) || []);
+  return new Set(
+    jobs.filter((job) => job.name === name && job.state === state).map(({ id }) => id),
+  );
+}
+
+/** Groups by the kind of finding and the name of the job. */
+function groupEffects(effects: readonly EffectReport[]): EffectReport[][] {
+  const groups = new Map<string, EffectReport[]>();
+  for (const effect of effects) {
+    const kind = findEffectKind(effect);
+    // The failure of the job is the cause, and its retry finishes the effect.
+    if (kind === 'unfinished-effect' && effect.job?.state === 'failed') continue;
+    const key = `${kind} ${effect.job?.name ?? ''}`;
+    if (!groups.get(key)?.push(effect)) groups.set(key, [effect]);
+  }
+  return [...groups.values()];
+}
+
+function describeEffects(group: readonly EffectReport[]): Finding {
+  const { id, job, error } = group[0]!;
+  const kind = findEffectKind(group[0]!);
+  const isDoubt = kind === 'effect-in-doubt';
+  const subject = group.length > 1 ? `${group.length} effects` : `the effect "${id}"`;
+  const example = group.length > 1 ? `, such as "${id}"` : '';
+  const remedies: Remedy[] = [
+    group.length > 1 ? { action: 'list-effects' } : { action: 'show-effect', id },
+  ];
+  // After an outage of the provider, `idempotentFor` or `recover` settles all these doubts at once.
+  if (isDoubt && group.some((one) => one.job?.state === 'parked'))
+    remedies.push({ action: 'retry-failed', name: job!.name });
+  return {
+    kind,
+    name: job?.name ?? id,
+    text: `${subject}${job ? ` of "${job.name}"` : ''} ${EFFECT_TEXTS[kind]}${example}`,
+    error: isDoubt ? error : undefined,
+    remedies,
+  };
+}
+
+function describeJobs(example: JobReport, work: Work): Finding[] {
+  const { name, id, state, parent, error } = example;
+  const { counts, stalled, lacksWorker } = work.names.find((one) => one.name === name)!;
+  const noun = work.schedules.some((one) => one.name === name) ? 'tick' : 'job';
+  const describe = (count: number, what: string): string =>
+    (count > 1
+      ? `${count} ${noun}s of "${name}" have ${what}, such as "${id}"`
+      : `the ${noun} "${name}" "${id}" has ${what}`) +
+    (parent ? `, started by "${parent.name}" "${parent.id}"` : '');
+  const remediesWith = (repair: Remedy): Remedy[] => [
+    { action: 'list-jobs', name, state },
+    ...(example.isAtMostOnce ? [] : [repair]),
+  ];
+  if (state === 'running') {
+    const text = `${describe(stalled, 'stalled')}, on ${example.holder}`;
+    return lacksWorker
+      ? []
+      : [
+          {
+            kind: 'stalled-job',
+            name,
+            text,
+            remedies: remediesWith({ action: 'restart-job', name, id }),
+          },
+        ];
+  }
+  const count = counts[state]! - listDoubtedJobs(work.effects, name, state).size;
+  const remedies = remediesWith({ action: 'retry-failed', name });
+  return state === 'failed'
+    ? [{ kind: 'failed-job', name, text: describe(count, 'failed'), error, remedies }]
+    : [{ kind: 'parked-job', name, text: describe(count, 'been parked'), remedies }];
+}
+
+function describeOrphans({ name, counts: { waiting = 0, running = 0 } }: JobSummary): Finding {
+  return {
+    kind: 'no-worker',
+    name,
+    text: `no worker defines "${name}", which has ${countNoun(waiting + running, 'job')} to do`,
+    remedies: [{ action: 'list-jobs', name, state: waiting > 0 ? 'waiting' : 'running' }],
+  };
+}

@@ -1,0 +1,45 @@
+/** One request to the API of the console, and the check of its permission. */
+import { stateKey } from '../client/schedule/records.ts';
+import type { Stores } from '../client/survey/stores.ts';
+import { HoldfastError } from '../model/errors.ts';
+import type { About } from './console-protocol.ts';
+
+export const WAIT_MS = 10_000;
+
+/** By their labels. Each starts something, and returns a sentence on what to expect. */
+export type DemoButtons = ReadonlyMap<string, () => Promise<string>>;
+
+export interface ConsoleSource {
+  /** A server makes a client for each request, with the namespace that the user has entered. */
+  storesFor(namespace: string): Stores;
+  readonly about: Omit<About, 'namespace' | 'demoButtons'>;
+  readonly demoButtons?: DemoButtons | undefined;
+  /** Whether the user may change what a server keeps under this key. */
+  mayChange(key: string, request: Request): boolean | Promise<boolean>;
+}
+
+export interface Call {
+  readonly source: ConsoleSource;
+  readonly request: Request;
+  readonly stores: Stores;
+  /** The name of a schedule, of a job, or of a lock with its namespace. */
+  readonly name: string;
+  readonly query: URLSearchParams;
+  readonly signal: AbortSignal;
+}
+
+export type Route<T = unknown> = (call: Call) => T | Promise<T>;
+export type ReadRoutes<Answers> = { readonly [Name in keyof Answers]: Route<Answers[Name]> };
+
+export async function mayChange(
+  { source, request, stores, name }: Call,
+  isLock: boolean,
+): Promise<boolean> {
+  const key = isLock ? `${name}/` : stateKey(stores.namespace, name);
+  return (await source.mayChange(key, request)) === true;
+}
+
+export async function requirePermission(call: Call, isLock = false): Promise<void> {
+  if (!(await mayChange(call, isLock)))
+    throw new HoldfastError('permission-denied', 'you may not change this');
+}

@@ -1,0 +1,131 @@
+/** The requests of the console for jobs and effects. */
+import { readBody } from '../base/read-body.ts';
+import {
+  type JobRepair,
+  parseResolution,
+  repairFailed,
+  repairJob,
+  requireEffect,
+  requireJob,
+  resolveEffect,
+} from '../client/survey/repairs.ts';
+import { readWithin } from '../client/survey/stores.ts';
+import { HoldfastError, invalidArgument } from '../model/errors.ts';
+import type {
+  DatabaseWaitOptions,
+  JobFilter,
+  JobOperations,
+  JobState,
+  PageOptions,
+} from '../model/work.ts';
+import {
+  type Call,
+  type ReadRoutes,
+  type Route,
+  requirePermission,
+  WAIT_MS,
+} from './console-call.ts';
+import type { WorkAction, WorkReads } from './console-protocol.ts';
+
+/** Limits the memory of a request. The guard has its own limit for an answer. */
+const BODY_BYTES_MAX = 1 << 20;
+
+interface WorkCall extends Call {
+  readonly database: JobOperations;
+  readonly id: string;
+  readonly limits: DatabaseWaitOptions;
+}
+
+const readJob = withDatabase((call) => requireJob(call.database, call, call.limits));
+const readEffect = withDatabase(({ database, id, limits }) => requireEffect(database, id, limits));
+
+export const WORK_READS: ReadRoutes<WorkReads> = {
+  jobs: withDatabase((call) => {
+    const state = (call.query.get('state') || undefined) as JobState | undefined;
+    return call.database.jobs.list({ ...parseFilter(call), ...parsePage(call), state });
+  }),
+  async job(call) {
+    const { input, checkpoint, result, errorDetail, ...report } = await readJob(call);
+    return report;
+  },
+  effects: withDatabase((call) => call.database.effects.list(parsePage(call))),
+  async effect(call) {
+    const { input, answers, result, ...report } = await readEffect(call);
+    return report;
+  },
+  // The data may be personal or secret, so a read-only console never shows it.
+  'job-data': (call) => requirePermission(call).then(() => readJob(call)),
+  'effect-data': (call) => requirePermission(call).then(() => readEffect(call)),
+};
+
+export const WORK_ACTIONS: Readonly<Record<WorkAction, Route>> = {
+  'retry-job': repairOne('retry'),
+  'restart-job': repairOne('restart'),
+  'cancel-job': repairOne('cancel'),
+  'retry-failed': repairAll('retry'),
+  'cancel-failed': repairAll('cancel'),
+  async 'resolve-effect'(call) {
+    const version = call.query.get('version') ?? '';
+    const decision = call.query.get('decision') ?? '';
+    const resolution = await parseResolution(decision, () => readAnswer(call));
+    return await withDatabase(({ database, id, limits }) =>
+      resolveEffect(database, resolution, { ...limits, id, version }),
+    )(call);
+  },
+};
+
+function withDatabase<T>(route: (call: WorkCall) => Promise<T>): (call: Call) => Promise<T> {
+  return async (call) => {
+    const { stores, query, signal } = call;
+    const database = await readWithin(stores, WAIT_MS, () => stores.findDatabase());
+    if (!database)
+      throw new HoldfastError(
+        'not-found',
+        'this console has no database with jobs and effects: use db.console(…), or --database',
+      );
+    return await route({
+      ...call,
+      database,
+      id: query.get('id') ?? '',
+      limits: { wait: WAIT_MS, signal },
+    });
+  };
+}
+
+function repairOne(repair: JobRepair): Route {
+  return withDatabase(({ database, name, id, query, limits }) =>
+    repairJob(database, repair, { ...limits, name, id, again: query.get('again') === 'true' }),
+  );
+}
+
+function repairAll(repair: 'retry' | 'cancel'): Route {
+  return withDatabase((call) =>
+    repairFailed(call.database, repair, { ...parseFilter(call), ...call.limits }),
+  );
+}
+
+function parseFilter({ name, query }: Call): JobFilter {
+  const parent = { name: query.get('parentName') ?? '', id: query.get('parentId') ?? '' };
+  return { name: name || undefined, parent: parent.name || parent.id ? parent : undefined };
+}
+
+function parsePage({ query, limits }: WorkCall): PageOptions {
+  const limit = query.has('limit') ? Number(query.get('limit')) : undefined;
+  return { ...limits, limit, after: query.get('after') || undefined };
+}
+
+/** The answer of an effect is the body of the request, because servers and proxies log URLs. */
+async function readAnswer({ stores, request }: Call): Promise<string> {
+  const body = await readWithin(stores, WAIT_MS, ({ signal }) =>
+    readBody(request, signal!, BODY_BYTES_MAX),
+  );
+  if (!body)
+    throw new HoldfastError(
+      'request-too-large',
+      `the request has more than ${BODY_BYTES_MAX} bytes`,
+    );
+  if (body.length > 0) return new TextDecoder().decode(body);
+  throw invalidArgument(
+    'the answer has not arrived: the route of the console must pass on the body of a request',
+  );
+}
