@@ -32,7 +32,6 @@ export function held(
   return { lock, token, ensureHeld() {} };
 }
 
-const YEARLY = '0 0 1 1 *';
 const nothing = (): void => {};
 
 const COMMON: Cases<Fixture<unknown>> = {
@@ -79,27 +78,6 @@ const COMMON: Cases<Fixture<unknown>> = {
       assert.rejects(db.fence(held(1), { tx: outer }), { code: 'stale' }),
     );
     await assert.rejects(db.enter(inSession('2'), nothing), { code: 'stale' });
-  },
-  async 'ticks commit, and their rows are removed after rememberFor'({
-    hf,
-    guard,
-    write,
-    readAll,
-    listKeys,
-  }) {
-    const countTicks = async () =>
-      (await listKeys()).filter((key) => key.startsWith('item')).length;
-    const tick = async (name: string, rememberFor: '1h' | '1s') => {
-      const db = await guard({ hf, rememberFor });
-      await db.schedule(name, YEARLY, (tx) => write(tx, name, 'done')).run();
-    };
-    await tick('a', '1h');
-    await tick('b', '1s');
-    assert.equal(await countTicks(), 2);
-    await pause(1_100);
-    await tick('c', '1h');
-    await eventually(async () => (await countTicks()) === 2, 'the removal of the old tick');
-    assert.deepEqual(await readAll(), { a: 'done', b: 'done', c: 'done' });
   },
   async 'unused marks are forgotten, and their tokens stay refused'({ db, guard, listKeys }) {
     const clock = new ManualClock();

@@ -20,7 +20,7 @@ interface MongooseFixture extends Fixture<mongo.ClientSession> {
 export async function createMongoFixture(url: string): Promise<MongoFixture> {
   const client = new MongoClient(url);
   const collection = (name: string) => client.db().collection<{ _id: string }>(name);
-  for (const name of ['notes', 'holdfast_marks']) await collection(name).deleteMany();
+  for (const used of await client.db().collections()) await used.deleteMany();
   return {
     ...(await mongoNotes(client)),
     client,
@@ -128,7 +128,7 @@ export const MONGO_CASES: Cases<MongoFixture> = {
         });
       await write(session, 'a', `${(await read(session, 'a')) ?? ''}x`);
     };
-    await db.schedule('a', '0 0 1 1 *', job).run();
+    await db.schedule('a', '0 0 1 1 *', job).run({ extra: true });
     assert.deepEqual([runs, await readAll()], [2, { a: 'x' }]);
     await assert.rejects(db.enter(held(1, 'b'), job), { code: 'unavailable', outcome: 'unknown' });
   },

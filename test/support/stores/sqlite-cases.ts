@@ -104,10 +104,13 @@ const CASES: Cases<SqliteFixture> = {
     await assert.rejects(db.enter(held(1, 'b'), work), { ...NOT_SYNCHRONOUS, outcome: 'rejected' });
     await assert.rejects(db.withLock('a', work), { ...NOT_SYNCHRONOUS, outcome: 'rejected' });
     await assert.rejects(db.once('o', work), NOT_SYNCHRONOUS);
-    await assert.rejects(db.schedule('s', YEARLY, work).run(), /must be synchronous/);
     await assert.rejects(
-      db.job('j', (job) => job.commit(1, work)),
-      NOT_SYNCHRONOUS,
+      db.schedule('s', YEARLY, work).run({ extra: true }),
+      /must be synchronous/,
+    );
+    await assert.rejects(
+      db.job('j', (job) => job.commit(1, work), { retries: 0 }).run('a'),
+      /must be synchronous/,
     );
     await assert.rejects(db.effect('e', { call: () => 'paid', store: work }), NOT_SYNCHRONOUS);
     assert.equal((await Promise.all(rests)).length, 6);
@@ -136,8 +139,8 @@ const CASES: Cases<SqliteFixture> = {
     const effect = { call: () => ++calls, async store() {} };
     await assert.rejects(db.effect('e', effect), NOT_SYNCHRONOUS);
     await assert.rejects(
-      db.job('j', (job) => job.effect('e', effect)),
-      NOT_SYNCHRONOUS,
+      db.job('j', (job) => job.effect('e', effect), { retries: 0 }).run('a'),
+      /must be synchronous/,
     );
     assert.equal(calls, 0);
     assert.throws(() => db.schedule('s', YEARLY, async () => {}), NOT_SYNCHRONOUS);
@@ -231,8 +234,8 @@ const CASES: Cases<SqliteFixture> = {
       await db.fence(held(2, 'b'));
       await assert.rejects(db.enter(held(1, 'b'), work), { code: 'stale' });
       await db.once('o', work, { lock: 'a' });
-      await db.schedule('s', YEARLY, work).run();
-      await db.job('j', (job) => job.commit(1, work));
+      await db.schedule('s', YEARLY, work).run({ extra: true });
+      await db.job('j', (job) => job.commit(1, work)).run('a');
       await db.effect('e', { call: () => pause(5), store: work });
       await db.jobs.list();
     });
@@ -291,6 +294,46 @@ const CASES: Cases<SqliteFixture> = {
       tx.close();
     }
   },
+  async 'a job starts synchronously in a transaction of the application'({
+    connect,
+    connectOther,
+  }) {
+    await using db = await guardSqlite(connect);
+    const jobs = db.job('j');
+    const [own, foreign] = [connect('begin'), connectOther('begin')];
+    const start = (tx: Db) => assert.equal(jobs.start('a', undefined, { tx }), true);
+    start(own);
+    own.exec('rollback');
+    own.transaction?.(start)(own);
+    for (const tx of [own, foreign]) {
+      assert.throws(() => start(tx), { code: 'invalid-argument' });
+      tx.close();
+    }
+  },
+  async 'a start without tx survives the rollback of the work that has called it'({ db }) {
+    const jobs = db.job('j');
+    let starting: Promise<boolean> | undefined;
+    const work = () => {
+      starting = jobs.start('a', undefined);
+      assert.fail('the work has failed');
+    };
+    await assert.rejects(db.withLock('a', work), /the work has failed/);
+    assert.deepEqual([await starting, (await jobs.get('a'))?.state], [true, 'waiting']);
+  },
+  async 'the statements for jobs leave the event loop free while the file is busy'({
+    connectOther,
+  }) {
+    await using db = await guardSqlite(connectOther);
+    const jobs = db.job('j');
+    const other = connectOther('begin exclusive');
+    await assert.rejects(jobs.start('late', undefined, { wait: '50ms' }));
+    await Promise.all([
+      jobs.start('a', undefined),
+      jobs.get('a'),
+      pause(50).then(() => other.close()),
+    ]);
+    assert.equal(await jobs.get('late'), undefined);
+  },
   async 'neither the opening function nor the work weakens the settings of the guard'({ connect }) {
     await using db = await guardSqlite(() => connect('pragma synchronous = off'));
     await db.enter(held(1), (tx) => {
@@ -323,7 +366,7 @@ const CASES: Cases<SqliteFixture> = {
     await db.fence(held(2));
     await assert.rejects(odd.fence(held(1)), { code: 'stale' });
     await assert.rejects(odd.effect('e', { call: () => assert.fail() }), { code: 'in-doubt' });
-    assert.equal((await odd.effects.list()).length, 1);
+    assert.equal((await odd.effects.list()).items.length, 1);
   },
   async 'a save that changes no row fails the call'({ db, connect, readAll }) {
     connect(
@@ -331,7 +374,6 @@ const CASES: Cases<SqliteFixture> = {
     ).close();
     const work = (tx: Db) => void tx.exec(INSERT);
     await assert.rejects(db.enter(held(1), work), { code: 'corrupt' });
-    await assert.rejects(db.once('o', work), { code: 'corrupt' });
     assert.deepEqual(await readAll(), {});
   },
   async 'a shared connection is refused, and stays as it was'({ connectOther }) {

@@ -78,7 +78,6 @@ export interface Texts {
   lock(key: string): Promise<Text>;
   read(key: string): Promise<Text>;
   save(key: string, text: string): Promise<unknown>;
-  swap(key: string, text: string): Promise<Text>;
   list(after: string, limit: number): Promise<readonly (readonly [key: string, text: string])[]>;
   /** Locks the key itself. */
   delete(key: string): Promise<unknown>;

@@ -38,6 +38,6 @@ interface BuiltInScope extends TransactionScope, Pick<Admission, 'grants' | 'gra
 export interface WantedMark {
   readonly key: string;
   readonly grant: LockGrant;
-  /** Given only to an adapter that has `swapMark`, which must store this text as it locks the key. */
+  /** The text to store while the key is being locked. */
   readonly raised?: string | undefined;
 }

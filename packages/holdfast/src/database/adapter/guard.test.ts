@@ -118,16 +118,22 @@ describe.skipIf(!installed(...postgresCommands))(
         },
       );
       await fails(db.enter(held(1), nothing, { wait: '300ms' }), 'deadline-exceeded');
-      await fails(db.once('a', nothing, { wait: '300ms' }), 'deadline-exceeded');
     });
 
-    test.each(['listMarks', 'deleteMark'])(
-      '`once` is refused if the adapter lacks %s',
-      async (method) => {
-        const { open } = await start();
-        await fails(open({}, { [method]: undefined }).once('a', nothing), 'unsupported');
-      },
-    );
+    test('once, effects, jobs and schedules are refused, with the databases that have them', async () => {
+      const { db } = await start();
+      for (const call of [
+        () => db.once('a', never),
+        () => db.effect('a', { call: never }),
+        () => db.job('a', never),
+        () => db.schedule('a', '0 0 1 1 *', never),
+        () => db.jobs.list(),
+      ])
+        await expect(async () => call()).rejects.toMatchObject({
+          code: 'unsupported',
+          message: expect.stringContaining('PostgreSQL, MySQL'),
+        });
+    });
 
     test('slow work outlasts the idle limit and its wait', async () => {
       const { open, value } = await start();
@@ -347,43 +353,6 @@ describe.skipIf(!installed(...postgresCommands))(
         await Promise.all([1, 2, 3].map(() => guardDatabase(good)));
         await fails(guardDatabase({ ...good, transaction }), 'unsupported');
       }
-    });
-
-    test('a tick commits once although the answer to its commit is lost', async () => {
-      const { good, hf, open, value } = await start();
-      let losesAnswer = false;
-      const db = open(
-        {},
-        {
-          async transaction(...args) {
-            await good.transaction(...args);
-            if (!losesAnswer) return;
-            losesAnswer = false;
-            throw new Error('connection reset');
-          },
-        },
-      );
-      const append = async (tx: Sql, { attempt, name }: { attempt: number; name: string }) => {
-        await writeNote(tx, 'a', `${(await readNote(tx, 'a')) ?? ''}${name} `);
-        losesAnswer = attempt === 1;
-      };
-      const retry = { retries: 1, backOff: '10ms' } as const;
-      await db.schedule('once', '0 0 1 1 *', append, retry).run();
-      await hf
-        .schedule('control', '0 0 1 1 *', (tick) => db.enter(tick, (tx) => append(tx, tick)), retry)
-        .run();
-      expect(await value()).toBe('once control control ');
-    });
-
-    test('a tick is repeated after a lost connection, but not after an error of its job', async () => {
-      const { db } = await start();
-      let runs = 0;
-      const schedule = db.schedule('a', '0 0 1 1 *', async (tx) => {
-        if (++runs > 1) throw new HoldfastError('unavailable', 'another service is down');
-        await tx.query('select pg_terminate_backend(pg_backend_pid())').catch(() => pause(200));
-      });
-      await schedule.run().catch(nothing);
-      expect(runs).toBe(2);
     });
 
     test('a transaction cannot commit after a savepoint has undone a joined mark', async () => {

@@ -46,7 +46,8 @@ export class Marks<Tx> {
    */
   raiseFirst(tx: Tx, admission: Admission, access: Access): Promise<void> {
     const isUsual = access === 'reusable' && !isTestAuthority(admission.grants[0]!.authority);
-    return this.#raise(tx, admission, { access, isEager: isUsual && !!this.#adapter.swapMark });
+    const canSwap = Boolean(this.#adapter.swapMark ?? this.#adapter.lockMarks);
+    return this.#raise(tx, admission, { access, isEager: isUsual && canSwap });
   }
 
   /** Raises the marks in a transaction that has begun earlier. A second one for the pin could wait for this one. */

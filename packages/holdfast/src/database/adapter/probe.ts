@@ -22,10 +22,11 @@ export async function probeAdapter<Tx>(
   }, {});
   const rollback = new HoldfastError('cancelled', 'the probe rolls back');
   await host
-    .runStatements(
-      (texts) => texts.swap(key, 'not rolled back').then(() => Promise.reject(rollback)),
-      {},
-    )
+    .runStatements(async (texts) => {
+      await texts.lock(key);
+      await texts.save(key, 'not rolled back');
+      throw rollback;
+    }, {})
     .catch((error) => error === rollback || Promise.reject(error));
   const stored = await host.runStatements(async (texts) => {
     const text = await texts.lock(key);

@@ -11,13 +11,6 @@ export function createTexts<Tx>(
     lock: (key) => run((tx) => adapter.lockMark(tx, key)),
     read: (key) => run((tx) => adapter.readMark(tx, key)),
     save: (key, text) => run((tx) => adapter.saveMark(tx, key, text)),
-    swap: (key, text) =>
-      run(async (tx) => {
-        if (adapter.swapMark) return await adapter.swapMark(tx, key, text);
-        const before = await adapter.lockMark(tx, key);
-        await adapter.saveMark(tx, key, text);
-        return before;
-      }),
     list: (after, limit) =>
       run(async (tx) =>
         (await adapter.listMarks!(tx, after, limit)).map(({ key, mark }) => [key, mark]),

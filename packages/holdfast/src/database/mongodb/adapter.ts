@@ -35,8 +35,6 @@ export function mongoAdapter({ db, mongoose }: Driver): BuiltInAdapter<Session> 
   const store = new MongoStore(db, evictor);
   const transactions = new WeakMap<Session, MongoTransaction>();
   const find = (session: Session) => transactions.get(session)!;
-  const lockMark = (session: Session, key: string, raised?: string) =>
-    find(session).lock([], () => lockOne(marks, session, { key, raised }));
   const saveMarks = (session: Session, texts: ReadonlyMap<string, string>) =>
     find(session).send(saveAll(marks, session, texts));
   return {
@@ -80,8 +78,7 @@ export function mongoAdapter({ db, mongoose }: Driver): BuiltInAdapter<Session> 
       );
       return adopted;
     },
-    lockMark,
-    swapMark: lockMark,
+    lockMark: (session, key) => find(session).lock([], () => lockOne(marks, session, { key })),
     lockMarks: (session, claims) =>
       find(session).lock(claims, () => lockAll(marks, session, claims)),
     readMark: async (session, _id) =>

@@ -335,17 +335,65 @@ describe.skipIf(!installed('mongod'))(
       await expect(db.enter(held(1), nothing)).rejects.toMatchObject({ code: 'stale' });
     });
 
-    test('a save that changes no document is an error', async () => {
-      const { db, client, add } = await open();
-      const work = (session: ClientSession) =>
-        client
-          .db()
-          .collection('holdfast_marks')
-          .deleteMany({}, { session })
-          .then(() => add(session))
-          .then(() => 'a result');
-      await expect(db.once('a', work)).rejects.toMatchObject({ code: 'corrupt' });
-      expect(await readCount()).toBe(0);
+    test.each<[string, MongoClientOptions]>([
+      ['weak concerns', { w: 0, readPreference: 'secondary', readConcernLevel: 'available' }],
+      ['other types of results', { promoteValues: false, promoteBuffers: true }],
+      ['the strict API', { serverApi: { version: '1', strict: true } }],
+      ['a time limit', { timeoutMS: 30_000 }],
+    ])('jobs rely only on what a majority has, and wait briefly, with %s', async (_, settings) => {
+      const { db, client, add } = await open({}, settings);
+      const concerns = new Set<string>();
+      client.on('commandStarted', ({ command, commandName }) => {
+        const { autocommit, readConcern, writeConcern, maxTimeMS } = command;
+        if (autocommit === false || !/jobs|effects/.test(command[commandName])) return;
+        concerns.add(JSON.stringify(writeConcern ? { ...writeConcern, maxTimeMS } : readConcern));
+      });
+      const jobs = db.job('a', (job) => job.effect('a', { call: nothing, store: add }));
+      await jobs.start('a', undefined);
+      await jobs.run('a');
+      expect([...concerns].sort()).toEqual([
+        '{"level":"majority"}',
+        '{"w":"majority","j":true,"maxTimeMS":1000}',
+      ]);
+      expect(await root.db().collection('holdfast_jobs').findOne()).toMatchObject({
+        state: 'done',
+        due_at: expect.any(Date),
+      });
+      expect(await readCount()).toBe(1);
+    });
+
+    test.each(['counters', 'holdfast_once'])(
+      'once is repeated if its transaction expires during a write to %s',
+      async (name) => {
+        const { db, add } = await open();
+        await failNext('update', { errorCode: 290, namespace: `test.${name}` });
+        await db.once('a', add, SOON);
+        expect(await readCount()).toBe(1);
+      },
+    );
+
+    test('a user who may not create indexes gets the commands, and cannot end the job of another user', async () => {
+      const actions = ['find', 'insert', 'update', 'remove', 'listIndexes'];
+      await root
+        .db()
+        .command({
+          createRole: 'rows',
+          privileges: [{ resource: { db: 'test', collection: '' }, actions }],
+          roles: [],
+        });
+      await root.db().command({ createUser: 'web', pwd: 'web', roles: ['rows'] });
+      await root.db().collection('holdfast_jobs').drop();
+      const openWeb = () => open({}, { auth: { username: 'web', password: 'web' } });
+      const { code, message } = await openWeb().catch((error) => error);
+      expect(code).toBe('permission-denied');
+      for (const [, command] of message.matchAll(/runCommand\((.*?)\)/g))
+        await root.db().command(JSON.parse(command));
+      const [web, worker] = [await openWeb(), await open()];
+      const resume = await worker.stall((work) =>
+        worker.db.job('a', (job) => job.finish(work)).run('a'),
+      );
+      await expect(web.db.jobs.cancel('a', 'a', { wait: '5s' })).rejects.toThrow('may not end it');
+      await resume();
     });
 
     test('a driver that numbers its transactions differently is refused', async () => {

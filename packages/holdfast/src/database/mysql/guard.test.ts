@@ -143,11 +143,12 @@ describe.skipIf(lacking).each(clients)('a transaction of %s', (name) => {
     const single = await MYSQL_ORMS[name]!(server.userUrl, 1);
     onTestFinished(async () => void (await single.close()));
     const settings = record(
-      "concat_ws(' ', connection_id(), @@wait_timeout, @@net_read_timeout, @@net_write_timeout, @@innodb_lock_wait_timeout, @@autocommit)",
+      "concat_ws(' ', connection_id(), @@wait_timeout, @@net_read_timeout, @@net_write_timeout, @@innodb_lock_wait_timeout, @@autocommit, @@lock_wait_timeout, @@max_sort_length)",
     );
     await single.raw(single.client, 'set wait_timeout = 777');
     await single.raw(single.client, settings);
     const own = await guardMysql(single.client, { hf, poolSize: 1 });
+    await own.job('settings').start(name, undefined);
     await own.withLock('a', (tx) => single.raw(tx, settings));
     await expect(own.withLock('a', () => Promise.reject(new Error('no')))).rejects.toThrow(/^no$/);
     await single.raw(single.client, settings);
@@ -208,19 +209,19 @@ describe.skipIf(lacking)('the guard', () => {
     await guardMysql(admin, { unprotectedTables: ['visits'] });
   });
 
-  it('needs no right to create tables once its own exists', async () => {
+  it('needs no right to create tables once its own exist', async () => {
     await admin.query(
       "create database other; create user app@'127.0.0.1'; grant select, insert, update, delete on other.* to app@'127.0.0.1'",
     );
     const url = server.url.replace('/test', '/other');
-    const [owner, app] = [createPool(url), createPool(url.replace('root', 'app'))];
+    const app = createPool(url.replace('root', 'app'));
+    const owner = createPool({ uri: url, multipleStatements: true });
     onTestFinished(() => owner.end().then(() => app.end()));
-    await expect(guardMysql(app)).rejects.toMatchObject({
-      code: 'permission-denied',
-      message: expect.stringContaining('create table'),
-    });
-    await guardMysql(owner);
-    await guardMysql(app);
+    const { code, message } = await guardMysql(app).catch((error) => error);
+    expect(code).toBe('permission-denied');
+    await owner.query(message.split('"')[1]);
+    await using db = await guardMysql(app);
+    expect(await db.job('a', () => 1).run('a')).toBe(1);
   });
 
   it('forgets unused marks, and still refuses their tokens', async () => {
@@ -293,12 +294,13 @@ describe.skipIf(lacking)('the guard', () => {
 
   it('commits a tick once, although the server crashes during it', async () => {
     const db = await guardMysql(admin, { hf });
+    onTestFinished(() => db.close());
     let runs = 0;
     const schedule = db.schedule('billing', '0 0 1 1 *', async (tx) => {
       await tx.query("insert into sales (customer) values ('ann')");
       if (++runs === 1) await crashServer();
     });
-    await schedule.run();
+    await schedule.run({ extra: true });
     expect([runs, await customers()]).toEqual([2, ['ann']]);
   }, 60_000);
 });

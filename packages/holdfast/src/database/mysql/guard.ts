@@ -77,8 +77,6 @@ export async function openAdapter(
 function createAdapter(server: Server, poolSize: number): BuiltInAdapter<Foreign> {
   const open = new WeakMap<object, { transaction: Transaction; marks: Marks }>();
   const marksOf = (tx: object): Marks => open.get(tx)?.marks ?? (tx as Marks);
-  const lockOne = async (tx: object, key: string, raised?: string) =>
-    (await marksOf(tx).lock([{ key, raised }], 0)).get(key);
   return {
     name: 'mysql',
     pool: server.driver.pool,
@@ -109,8 +107,7 @@ function createAdapter(server: Server, poolSize: number): BuiltInAdapter<Foreign
       return runStatement({ query: marks.query, transaction }, statement);
     },
     adopt: (tx) => adopt(server, tx),
-    lockMark: lockOne,
-    swapMark: lockOne,
+    lockMark: async (tx, key) => (await marksOf(tx).lock([{ key }], 0)).get(key),
     lockMarks: (tx, marks, graceMs) => marksOf(tx).lock(marks, graceMs),
     saveMark: (tx, key, mark) => saveMarks(marksOf(tx).query, [{ key, mark }]),
     saveMarks: (tx, texts) =>

@@ -1,4 +1,4 @@
-/** The table of marks: under unusual settings of the connection, beside other transactions, and its cost in statements. */
+/** The guard's tables: under unusual settings of the connection, beside other transactions, and their cost in statements. */
 import { randomUUID } from 'node:crypto';
 import { CamelCasePlugin, Kysely, MysqlDialect } from 'kysely';
 import type { PoolConnection, PoolOptions } from 'mysql2/promise';
@@ -35,7 +35,7 @@ it.skipIf(lacking)(
 describe.skipIf(lacking)('other locks and ids are not blocked', () => {
   /** In an empty table, a gap covers many keys. */
   async function openEmpty() {
-    await admin.query('drop table if exists holdfast_marks');
+    await admin.query('drop table if exists holdfast_marks, holdfast_once');
     const { db, pool } = await guardPool();
     await db.withLock('a', () => {});
     async function useOthers(): Promise<void> {
@@ -58,20 +58,37 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
 
   it('by a caller that has raced for a new row, whose insert was rolled back', async () => {
     const { db, useOthers } = await openEmpty();
-    const [missed, inserted] = [deferred<void>(), deferred<void>()];
-    let isRacing = false;
+    const { lock, old } = await takeGrants();
+    const [missed, inserted, gaveWay] = [deferred<void>(), deferred<void>(), deferred<void>()];
+    let phase = 'opening';
     const racer = await guardPool({}, async (text) => {
-      if (!isRacing || !text.startsWith('insert')) return;
+      if (phase === 'inserting') gaveWay.resolve();
+      if (phase !== 'racing' || !text.startsWith('insert')) return;
       missed.resolve();
       await inserted.promise;
+      phase = 'inserting';
     });
-    isRacing = true;
-    const racing = racer.db.once('raced', useOthers);
+    phase = 'racing';
+    const racing = racer.db.enter(old, useOthers, { lock });
     await missed.promise;
-    const failing = db.once('raced', async () => {
+    const fail = async () => {
       inserted.resolve();
-      const waits = () => select("show global status like 'Innodb_row_lock_current_waits'");
-      await expect.poll(waits, { timeout: 10_000 }).toMatchObject([{ Value: '1' }]);
+      await gaveWay.promise;
+      throw new Error('no');
+    };
+    await expect(db.enter(old, fail, { lock })).rejects.toThrow(/^no$/);
+    await racing;
+  });
+
+  it('by a caller of once that has waited for another, which was rolled back', async () => {
+    const { db, useOthers } = await openEmpty();
+    const racer = await guardPool();
+    let racing: Promise<unknown> | undefined;
+    const failing = db.once('raced', async () => {
+      racing = racer.db.once('raced', useOthers);
+      const waits = () =>
+        select("select 1 from information_schema.processlist where state = 'User lock'");
+      await expect.poll(waits, { timeout: 10_000 }).toHaveLength(1);
       throw new Error('no');
     });
     await expect(failing).rejects.toThrow(/^no$/);
@@ -88,6 +105,8 @@ describe.skipIf(lacking).each<[string, PoolOptions, string?]>([
   ['rowsAsArray', { rowsAsArray: true }],
   ['nestTables', { nestTables: true }],
   ['no FOUND_ROWS', { flags: ['-FOUND_ROWS'] }],
+  ['another time zone', { timezone: '-03:00' }, "set time_zone = '+09:00'"],
+  ['no autocommit', {}, 'set autocommit = 0'],
   ['limits', {}, 'set sql_select_limit = 0, sql_safe_updates = 1'],
   [
     'another sql_mode',
@@ -113,6 +132,29 @@ describe.skipIf(lacking).each<[string, PoolOptions, string?]>([
     expect(await kysely.once(id, () => 'again')).toBe('é 🎫');
     for (let round = 0; round < 2; round++) await db.withLock([id, 'a'], () => {});
     expect(await customers()).toEqual(['ann']);
+  });
+
+  it('runs a job and its effect once, and stores its times in UTC', async () => {
+    const { db, pool } = await open();
+    const readSettings = async () =>
+      (await pool.query('select connection_id(), @@autocommit, @@sql_safe_updates limit 1'))[0];
+    const before = await readSettings();
+    const id = `🎫 ${randomUUID()}`;
+    const jobs = db.job(id, (job, text: string) =>
+      job.effect(id, { call: () => text, store: (tx, answer) => sell(tx).then(() => answer) }),
+    );
+    const tx = await pool.getConnection();
+    await tx.query('start transaction');
+    expect(await jobs.start(id, 'é 🎫', { tx })).toBe(true);
+    await tx.commit().then(() => tx.release());
+    expect([await jobs.run(id, 'é 🎫'), await jobs.start(id, 'é 🎫')]).toEqual(['é 🎫', false]);
+    expect(await customers()).toEqual(['ann']);
+    expect(
+      await select(
+        `select state, timestampdiff(hour, updated_at, utc_timestamp()) as hours from holdfast_jobs where id = '${id}'`,
+      ),
+    ).toEqual([{ state: 'done', hours: 0 }]);
+    expect(await readSettings()).toEqual(before);
   });
 
   it('refuses a stale grant, also in a transaction of the application', async () => {
@@ -147,16 +189,6 @@ describe.skipIf(lacking)('the guard', () => {
     await db.withLock('a', (tx) => tx.query(text));
     await pool.query(`set sql_mode = '${mode}'`);
     await expect(db.withLock('a', (tx) => tx.query(text))).rejects.toThrow('not allowed');
-  });
-
-  it('rolls back if a save changes no row', async () => {
-    const { db } = await guardPool();
-    const call = db.once('deleted', async (tx) => {
-      await sell(tx);
-      await tx.query("delete from holdfast_marks where name like 'item%'");
-    });
-    await expect(call).rejects.toMatchObject({ code: 'corrupt' });
-    expect(await customers()).toEqual([]);
   });
 
   it('leaves no named lock on its connection, and keeps those of the application', async () => {

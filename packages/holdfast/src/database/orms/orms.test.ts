@@ -208,9 +208,11 @@ describe.skipIf(!hasPostgres)('the work', () => {
     let hooks = 0;
     const store = (tx: { afterCommit(hook: () => void): void }) =>
       void tx.afterCommit(() => hooks++);
+    const jobs = db.job('j', (job) => job.commit(1, store));
+    onTestFinished(() => jobs.stop());
     for (let round = 0; round < 2; round++) {
       await db.once('o', store);
-      await db.job('j', (job) => job.commit(1, store));
+      await jobs.run('a');
       await db.effect('e', { call: () => 1, store });
     }
     expect(hooks).toBe(3);

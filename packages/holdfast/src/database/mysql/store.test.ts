@@ -1,0 +1,109 @@
+/** What only MySQL can do to the tables for jobs. `marks.test.ts` has the unusual settings of a connection. */
+import { randomUUID } from 'node:crypto';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { MYSQL_ORMS } from '../../../../../test/support/orms/mysql-clients.ts';
+import {
+  admin,
+  clients,
+  customers,
+  guardPool,
+  lacking,
+  select,
+  server,
+  useShop,
+} from '../../../../../test/support/orms/mysql-shop.ts';
+import { evict, put, type Statement } from '../../jobs/store/statements.ts';
+import { chooseDriver } from './clients/index.ts';
+import { openAdapter } from './guard.ts';
+import { guardMysql } from './index.ts';
+import { lockNameSql } from './sql.ts';
+
+useShop();
+
+const renew = (holder: string) =>
+  put('workers', {
+    key: randomUUID(),
+    namespace: '',
+    holder,
+    names: '[]',
+    expires_at: Date.UTC(2400, 0),
+  });
+const findWorkers = (holder: string) =>
+  select(`select 1 from holdfast_workers where holder = '${holder}'`);
+
+describe.skipIf(lacking).each(clients)('the store of %s', (name) => {
+  async function open() {
+    const orm = await MYSQL_ORMS[name]!(server.userUrl, 3);
+    onTestFinished(async () => void (await orm.close()));
+    const db = await guardMysql(orm.client, { poolSize: 3 });
+    onTestFinished(() => db.close());
+    const store = (await openAdapter(await chooseDriver(orm.client), 3)).store!;
+    const run = (statement: Statement) => store.borrow((send) => send([statement]));
+    return { orm, db, store, run };
+  }
+
+  it('has a connection for renewals, which commits each of them', async () => {
+    const { store } = await open();
+    const closing = new AbortController();
+    onTestFinished(() => closing.abort());
+    const run = (await store.connect!(closing.signal))!;
+    for (const count of [1, 2]) {
+      await run([renew(name)]);
+      expect(await findWorkers(name)).toHaveLength(count);
+    }
+  });
+
+  it('reports that it may not evict another user', async () => {
+    const { run } = await open();
+    const tag = randomUUID();
+    expect(await run(evict(tag))).toEqual([true]);
+    await admin.query(`do get_lock(${lockNameSql(tag)}, 0)`);
+    expect(await run(evict(tag))).toEqual([false]);
+  });
+
+  it('is unavailable while the server is read-only', async () => {
+    const { db, run } = await open();
+    await admin.query('set global read_only = 1');
+    const error = await run(renew('')).catch((thrown) => thrown);
+    await admin.query('set global read_only = 0');
+    expect(error).toMatchObject({ code: 'unavailable' });
+    expect(await db.effect(name, { call: () => 1 })).toBe(1);
+  });
+
+  it('counts simultaneous starts, also in a nested transaction', async () => {
+    const { orm, db } = await open();
+    const jobs = db.job(name);
+    await jobs.start('known', undefined);
+    const startAll = async (tx: unknown) => {
+      const starts = [randomUUID(), 'known', randomUUID()].map((id) =>
+        jobs.start(id, undefined, { tx }),
+      );
+      expect(await Promise.all(starts)).toEqual([true, false, true]);
+    };
+    await orm.transact(startAll);
+    await db.once(
+      name,
+      async (tx) => void (await (orm.nest ? orm.nest(tx, startAll) : startAll(tx))),
+    );
+  });
+});
+
+describe.skipIf(lacking)('the store', () => {
+  it('neither joins nor commits a transaction that was left open in the pool', async () => {
+    for (const begin of ['begin', 'set autocommit = 0']) {
+      const { db, pool } = await guardPool({ connectionLimit: 1 });
+      await pool.query(begin);
+      await pool.query("insert into sales (customer) values ('left')");
+      await db.job('left').start(begin, undefined);
+      expect(await select(`select 1 from holdfast_jobs where id = '${begin}'`)).toHaveLength(1);
+      expect(await customers()).toEqual([]);
+    }
+  });
+
+  it('refuses a connection that is in no transaction', async () => {
+    const { db, pool } = await guardPool();
+    await expect(
+      db.job('a').start('a', undefined, { tx: await pool.getConnection() }),
+    ).rejects.toMatchObject({ code: 'invalid-argument' });
+  });
+});

@@ -1,0 +1,24 @@
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { realClock } from '../../base/node/system.ts';
+import { GAP_MS, Pace } from './pace.ts';
+
+test('guards that commit back to back to one file leave gaps, but not after each commit', async () => {
+  let nowMs = 0;
+  const gaps: number[] = [];
+  onTestFinished(() => void vi.restoreAllMocks());
+  vi.spyOn(realClock, 'now').mockImplementation(() => nowMs);
+  vi.spyOn(realClock, 'wakeAt').mockImplementation((atMs, wake) => {
+    gaps.push(atMs - nowMs);
+    nowMs = atMs;
+    queueMicrotask(wake);
+    return () => {};
+  });
+  for (let commits = 0; commits < 10; commits++) {
+    const pace = Pace.of('shop.db');
+    await pace.waitForTurn();
+    pace.noteLock();
+    nowMs += 40;
+    pace.noteUnlock();
+  }
+  expect(gaps).toEqual([GAP_MS, GAP_MS]);
+});

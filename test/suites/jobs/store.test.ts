@@ -1,0 +1,335 @@
+/** The contract of the statements for jobs, on each database. */
+import { randomUUID } from 'node:crypto';
+import { beforeAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
+import { newJob } from '../../../packages/holdfast/src/jobs/job-rows.ts';
+import { COLUMNS, type JobRow } from '../../../packages/holdfast/src/jobs/store/schema.ts';
+import {
+  count,
+  evict,
+  hold,
+  insert,
+  put,
+  READ_NAME,
+  READ_TIME,
+  remove,
+  type Selection,
+  type Statement,
+  select,
+  update,
+  type Where,
+} from '../../../packages/holdfast/src/jobs/store/statements.ts';
+import { hasPostgres } from '../../support/postgres-engine.ts';
+import { installed } from '../../support/servers/daemon.ts';
+import { startMongoShop } from '../database/mongodb.ts';
+import type { Server } from '../database/pair.ts';
+import { stayInside } from '../database/scene.ts';
+import { startMysqlShop, startPostgresShop } from '../database/sql.ts';
+import { startSqliteShop } from '../database/sqlite.ts';
+import { interceptStatements, type Replica } from './replica.ts';
+import { JOB, range, Scene, Stop } from './scene.ts';
+
+const DATABASES = [
+  { name: 'PostgreSQL', start: startPostgresShop, isPresent: hasPostgres },
+  { name: 'MySQL', start: startMysqlShop, isPresent: installed('mariadbd') },
+  { name: 'SQLite', start: startSqliteShop, isPresent: installed('g++', 'make') },
+  { name: 'MongoDB', start: startMongoShop, isPresent: installed('mongod') },
+];
+/** Shorter than the limits at which the servers end a wait or a transaction by themselves. */
+const SOON = { waitMs: 20_000 };
+const ODD_TEXT = `$é 😀 '"?\\ :name $1 `;
+
+let scene: Scene;
+
+const run = async <R>(statement: Statement<R>, { tables }: Replica = scene.own) =>
+  (await tables.run([statement], SOON))[0] as R;
+const job = (id: string, columns: Partial<JobRow> = {}) => ({
+  ...newJob(scene.own.tables, { name: JOB, id }),
+  due_at: 0,
+  ...columns,
+});
+const add = (...ids: string[]) =>
+  run(
+    insert(
+      'jobs',
+      ids.map((id) => job(id)),
+    ),
+  );
+const waiting = () => ({ state: 'waiting', namespace: scene.namespace, name: JOB }) as const;
+const raise = (id: string) =>
+  update('jobs', { where: { key: job(id).key }, set: { error: 'raised' }, increment: 'commits' });
+const take = (limit: number) =>
+  update('jobs', {
+    where: waiting(),
+    orderBy: ['due_at', 'id'],
+    limit,
+    set: { state: 'running' },
+    increment: 'attempts',
+  });
+
+async function listIds(where: Where<JobRow> = {}, page: Partial<Selection<JobRow>> = {}) {
+  const rows = await run(
+    select('jobs', { where: { ...waiting(), ...where }, orderBy: ['id'], ...page }),
+  );
+  return rows.map(({ id }) => id);
+}
+
+function commit({ tables }: Replica, opening: Statement[], work: (tx: unknown) => unknown) {
+  return tables.host.commit({
+    ...SOON,
+    name: 'test',
+    tag: randomUUID(),
+    opening,
+    work,
+    repeat: false,
+  });
+}
+
+beforeAll(interceptStatements);
+
+for (const { name, start, isPresent } of DATABASES) {
+  describe.skipIf(!isPresent)(`the store of ${name}`, () => {
+    let server: Server;
+    beforeAll(async () => {
+      server = await start();
+      return () => server.stop();
+    }, 600_000);
+    beforeEach(async () => {
+      scene = new Scene(server, '');
+      onTestFinished(() => scene.close());
+      // In the first test, these guards create the tables at the same time.
+      [scene.own] = await Promise.all([scene.open(), scene.open(), scene.open()]);
+    });
+
+    test('tells its time and its name', async () => {
+      const beforeMs = Date.now();
+      const databaseMs = await run(READ_TIME);
+      expect(databaseMs).toBeGreaterThanOrEqual(beforeMs - 1);
+      expect(databaseMs).toBeLessThanOrEqual(Date.now() + 1);
+      expect(await run(READ_NAME)).toContain(`${name} database "`);
+    });
+    testRows();
+    describe.skipIf(name === 'SQLite')('beside an open transaction (SQLite has one writer)', () =>
+      testLocks(name),
+    );
+  });
+}
+
+function testRows(): void {
+  test('returns each value as it was written, and null for the others', async () => {
+    const nulls = Object.fromEntries(Object.keys(COLUMNS.jobs).map((column) => [column, null]));
+    const rows = [
+      job(ODD_TEXT, { input: ODD_TEXT.repeat(4_000), error: '', at_most_once: false }),
+      job('語'.repeat(512), {
+        commits: 2 ** 53 - 1,
+        at_most_once: true,
+        due_at: Date.UTC(2400, 1, 29) + 7,
+      }),
+    ];
+    expect(await run(insert('jobs', rows))).toBe(2);
+    expect(await run(select('jobs', { where: waiting(), orderBy: ['id'] }))).toEqual(
+      rows.map((row) => ({ ...nulls, ...row })),
+    );
+  });
+
+  test('compares and sorts texts as bytes', async () => {
+    const long = range(5).map((end) => '語'.repeat(500) + end);
+    const ids = ['A', 'a', 'a ', 'á', ...long, 'ｚ', '😀', '😁'];
+    await add(...ids.toReversed());
+    expect(await listIds()).toEqual(ids);
+    for (const id of ids) expect(await listIds({ id })).toEqual([id]);
+    expect(await listIds({ name: [JOB.toUpperCase(), `${JOB} `] })).toEqual([]);
+  });
+
+  test('finds and counts by lists, ranges and null', async () => {
+    await run(
+      insert('jobs', [
+        job('a'),
+        job('b', { stalls_at: null }),
+        job('c', { stalls_at: 1 }),
+        job('d', { stalls_at: 2 }),
+      ]),
+    );
+    expect(await listIds({ stalls_at: null })).toEqual(['a', 'b']);
+    expect(await listIds({ stalls_at: { atMost: 1 } })).toEqual(['c']);
+    expect(await listIds({ stalls_at: { atLeast: 2, atMost: 2 } })).toEqual(['d']);
+    const groups = await run(
+      count('jobs', { ...waiting(), id: ['a', 'b', 'c'] }, ['name', 'stalls_at']),
+    );
+    expect(groups.sort((a, b) => a.count - b.count)).toEqual([
+      { name: JOB, stalls_at: 1, count: 1 },
+      { name: JOB, stalls_at: null, count: 2 },
+    ]);
+  });
+
+  test('continues a page in both directions', async () => {
+    await run(
+      insert(
+        'jobs',
+        [...'eabcd'].map((id, at) => job(id, { due_at: Math.ceil(at / 3) })),
+      ),
+    );
+    const page = { orderBy: ['name', 'due_at', 'id'], after: [JOB, 1, 'b'] } as const;
+    for (const name of [JOB, [JOB, 'other']]) {
+      expect(await listIds({ name }, page)).toEqual(['c', 'd']);
+      expect(await listIds({ name }, { ...page, isDescending: true })).toEqual(['a', 'e']);
+      expect(await listIds({ name }, { ...page, limit: 1 })).toEqual(['c']);
+    }
+  });
+
+  test('changes and counts only the rows that are new or match', async () => {
+    expect([await add('a'), await run(raise('a')), await add('a'), await add('a', 'b')]).toEqual([
+      1, 1, 0, 1,
+    ]);
+    const where = { key: [job('a').key, job('b').key], commits: 1 };
+    expect(await run(update('jobs', { where, set: { error: null } }))).toBe(1);
+    expect([await run(remove('jobs', { where })), await run(raise('a'))]).toEqual([1, 0]);
+    expect(await listIds()).toEqual(['b']);
+  });
+
+  test('put inserts a row, and replaces it', async () => {
+    const key = randomUUID();
+    for (const result of ['1', null]) {
+      const row = {
+        key,
+        namespace: '',
+        id: 'a',
+        input_hash: null,
+        result,
+        expires_at: scene.own.tables.expiry(),
+      };
+      await run(put('once', row));
+      expect(await run(select('once', { where: { key, namespace: '' } }))).toEqual([row]);
+    }
+  });
+
+  test('a write with a limit changes the first rows', async () => {
+    await add(...'edcba');
+    expect(await run(take(2))).toBe(2);
+    expect(await run(remove('jobs', { where: waiting(), orderBy: ['id'], limit: 1 }))).toBe(1);
+    expect(await listIds()).toEqual(['d', 'e']);
+  });
+
+  test('racing takers each get rows, within their limit, and no row twice', async () => {
+    await add(...range(100));
+    const counts = await Promise.all(range(24).map(() => run(take(2))));
+    expect(counts.filter((taken) => taken < 1 || taken > 2)).toEqual([]);
+    expect(await listIds({ state: 'running', attempts: { atLeast: 2 } })).toEqual([]);
+  });
+
+  test('refuses to join what is no transaction', async () => {
+    const jobs = scene.db.job(JOB);
+    await expect(async () => jobs.start('a', undefined, { tx: {} })).rejects.toMatchObject({
+      code: 'invalid-argument',
+    });
+    let ended: unknown;
+    await commit(scene.own, [], (tx) => {
+      ended = tx;
+    });
+    await expect(async () => jobs.start('a', undefined, { tx: ended })).rejects.toThrow();
+    expect(await listIds()).toEqual([]);
+  });
+}
+
+function testLocks(database: string): void {
+  test('a locked row delays no read and no duplicate, and a write only for a moment', async () => {
+    await add('a');
+    const leave = await stayInside((stay) => commit(scene.own, [raise('a')], stay));
+    expect([await listIds({ commits: 0 }), await add('a')]).toEqual([['a'], 0]);
+    await expect(scene.own.tables.send([raise('a')])).rejects.toMatchObject({
+      code: expect.stringMatching(/conflict|deadline-exceeded/),
+    });
+    expect(await leave()).toBe(true);
+  });
+
+  test.skipIf(database === 'MongoDB')(
+    'a write with a limit skips locked rows (MongoDB waits)',
+    async () => {
+      await add('a', 'b', 'c');
+      const leave = await stayInside((stay) => commit(scene.own, [raise('a')], stay));
+      expect([
+        await run(take(1)),
+        await run(remove('jobs', { where: waiting(), limit: 9 })),
+        await run(take(1)),
+      ]).toEqual([1, 1, 0]);
+      await leave();
+    },
+  );
+
+  test('an open start blocks no take and no other start', async () => {
+    const jobs = scene.db.job(JOB);
+    await jobs.start('known', undefined);
+    const leave = await stayInside((stay) =>
+      scene.own.client.transact(async (tx) => {
+        for (const id of ['known', ...'abcdefghij']) await jobs.start(id, undefined, { tx });
+        await stay();
+      }),
+    );
+    onTestFinished(async () => void (await leave()));
+    await add(...range(200));
+    await run(take(500));
+    expect(await listIds()).toEqual([]);
+  });
+
+  test('a start finds a job that is newer than the snapshot of its transaction', async () => {
+    const { client, db } = scene.own;
+    const jobs = db.job(JOB);
+    const starting = (id: string) => async (tx: unknown) => {
+      await client.countSales(tx, 'a');
+      await jobs.start(id, undefined);
+      expect(await jobs.start(id, undefined, { tx })).toBe(false);
+    };
+    await client.transact(starting('a'));
+    await db.once('b', starting('b'));
+  });
+
+  test.each(['awaits', 'runs a long statement'])(
+    'evict ends a transaction that %s, by either of its tags',
+    async (state) => {
+      const holder = await scene.open();
+      const tags = [randomUUID(), randomUUID()];
+      await add('a');
+      for (const tag of tags) {
+        const stop = new Stop();
+        const ended = commit(holder, [...tags.map(hold), raise('a')], async (tx) => {
+          await scene.writing('evicted', holder)(tx);
+          await Promise.all([
+            state !== 'awaits' && holder.client.sleep(tx, scene.namespace),
+            stop.wait(),
+          ]);
+        }).catch(() => false);
+        await stop.reached;
+        expect(await scene.own.tables.run([evict(tag), raise('a')], SOON)).toEqual([true, 1]);
+        stop.release();
+        expect(await ended).toBe(false);
+      }
+      await scene.expectRows();
+    },
+  );
+
+  test('evict spares the next transaction of the connection', async () => {
+    const holder = await scene.open({ poolSize: 1 });
+    const [committed, failed] = [randomUUID(), randomUUID()];
+    await add('a');
+    await commit(holder, [hold(committed), raise('a')], () => {});
+    expect(await commit(holder, [hold(failed), raise('missing')], () => {})).toBe(false);
+    const leave = await stayInside((stay) => commit(holder, [raise('a')], stay));
+    expect([await run(evict(committed)), await run(evict(failed)), await leave()]).toEqual([
+      true,
+      true,
+      true,
+    ]);
+  });
+
+  test('a write gets the row of a frozen process after its idle limit', async () => {
+    // The default limit would only make the test longer.
+    const frozen = await scene.open({ idleTimeout: '2s' });
+    await add('a');
+    const leave = await stayInside((stay) =>
+      commit(frozen, [hold(randomUUID()), raise('a')], stay).catch(() => false),
+    );
+    frozen.freeze();
+    expect(await run(raise('a'))).toBe(1);
+    frozen.thaw();
+    expect(await leave()).toBe(false);
+  });
+}
