@@ -16,6 +16,8 @@ type Of<Kind> = Extract<Statement, { kind: Kind }>;
 
 /** Outside a transaction, a write waits for a locked document. Inside, it fails at once. */
 const ROW_WAIT_MS = 1_000;
+/** The server has one limit for the wait and the work. Without more time, a long list might never get through. */
+const FURTHER_ROW_MS = 10;
 /** By default, a result of more than 101 documents takes a second request. */
 const BATCH_SIZE = 10_000;
 
@@ -23,13 +25,13 @@ export class JobCollection {
   readonly #collection: Collection<Document>;
   readonly #types: Readonly<Record<string, string>>;
   readonly #readOptions: object;
-  readonly #writeOptions: object;
+  readonly #session: Session | undefined;
 
   constructor(collection: Collection<Document>, table: Table, session?: Session) {
     this.#collection = collection;
     this.#types = COLUMNS[table];
     this.#readOptions = { session, batchSize: BATCH_SIZE };
-    this.#writeOptions = session ? { session } : { maxTimeMS: ROW_WAIT_MS };
+    this.#session = session;
   }
 
   run(statement: TableStatement): Promise<unknown> {
@@ -81,7 +83,7 @@ export class JobCollection {
         upsert: true,
       },
     }));
-    return (await this.#collection.bulkWrite(updates, { ...this.#writeOptions })).upsertedCount;
+    return (await this.#collection.bulkWrite(updates, this.#writeOptions(rows.length))).upsertedCount;
   }
 
   #changeSome(statement: Of<'update' | 'delete'>): Promise<number> {
@@ -96,12 +98,17 @@ export class JobCollection {
 
   async #change(statement: Of<'update' | 'delete'>): Promise<number> {
     const filter = this.#toFilter(statement);
-    const options = { ...this.#writeOptions, hint: { _id: 1 } };
+    const options = { ...this.#writeOptions([statement.where.key].flat().length), hint: { _id: 1 } };
     if (statement.kind === 'delete')
       return (await this.#collection.deleteMany(filter, options)).deletedCount;
     const { set, increment } = statement;
     const update = { $set: this.#toDocument(set), ...(increment && { $inc: { [increment]: 1 } }) };
     return (await this.#collection.updateMany(filter, update, options)).matchedCount;
+  }
+
+  #writeOptions(rows: number): object {
+    if (this.#session) return { session: this.#session };
+    return { maxTimeMS: ROW_WAIT_MS + (rows - 1) * FURTHER_ROW_MS };
   }
 
   /** Each branch of a page repeats all conditions, so that it is one range of an index. */

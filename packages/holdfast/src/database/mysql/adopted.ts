@@ -11,9 +11,11 @@ import { deleteSql, insertSql, LEAVE_AS_IT_IS, readRows, updateSql } from './tab
 import { isInTransaction, newTag } from './transaction.ts';
 
 /** Errors: `invalid-argument`. */
-export async function joinTransaction(tx: unknown): Promise<Query> {
+export async function joinTransaction(tx: Foreign): Promise<Query> {
   const query = adaptSender(chooseSender(tx));
-  if (await isInTransaction(query)) return query;
+  // Prisma sends simultaneous statements as one batch, all of which would fail with the probe. Its `tx` lacks `$connect`.
+  const isOfPrisma = tx.$queryRawUnsafe && !tx.$connect;
+  if (isOfPrisma || (await isInTransaction(query))) return query;
   throw invalidArgument('tx: expected an open transaction; begin it before this call');
 }
 

@@ -30,8 +30,8 @@ describe.skipIf(!installed('g++', 'make'))('SQLite (needs g++ and make)', () => 
       const args = [...STRACE, process.execPath, ...SOURCE_FLAGS, PROGRAM, path];
       const { stderr } = await promisify(execFile)('strace', args, { timeout: 100_000 });
       const events = stderr.match(/pwrite|unlink|sync(?=\()|(?<="step )\w+/g)!;
-      const before = (step: string) => events[events.indexOf(step) - 1];
-      expect(['call', 'store', 'done'].map(before)).toEqual(['sync', 'sync', 'sync']);
+      // The transaction of `store` has changed the row of the effect before it calls `store`.
+      expect(events.join(' ')).toMatch(/sync call .*sync (pwrite )*store .*sync done/);
     },
     120_000,
   );
