@@ -2,8 +2,8 @@
  * Opens the console in Chromium.
  *
  * - On each engine, a busy and healthy application shows no trouble. Then four troubles must each be named within 10 s.
- * - A worker is killed during a payment. The console must name the stalled job and the effect in doubt. The effect is
- *   resolved in the browser, and the next worker pays no customer twice. The control lacks `guards`, and misses both.
+ * - Five invoices fail, and a worker is killed during a payment. The console must name these two causes, and cut off no id
+ *   or key. After repairs in the browser, each customer has paid once. The control reads only the engine, and misses both.
  * - In each framework, a read-only console gets every action in many forms, and must change nothing. The control gets
  *   the same requests with `allowActions`, and loses its lock.
  * - axe-core checks every view, wide and narrow, light and dark. `--screenshots FOLDER` saves them.
@@ -15,9 +15,18 @@ import axe from 'axe-core';
 import type { Page } from 'playwright-core';
 import { CONSOLE_HEADER } from '../../packages/holdfast/src/http/console-protocol.ts';
 import type { Client } from '../../packages/holdfast/src/index.ts';
+import type { Effects } from '../../packages/holdfast/src/model/work.ts';
 import type { Context, Experiment } from '../../scripts/experiment.ts';
-import { startBilling } from './console/billing.ts';
-import { DESKTOP, openBrowser, openClient, startConsole } from './console/browser.ts';
+import { eventually } from '../support/waiting.ts';
+import { CUSTOMERS, startBilling } from './console/billing.ts';
+import {
+  DESKTOP,
+  listen,
+  MOUNT,
+  openBrowser,
+  openClient,
+  startConsole,
+} from './console/browser.ts';
 import { FRAMEWORKS, LOGIN } from './console/frameworks.ts';
 import { EU, EXPECTED, startWorkload } from './console/workload.ts';
 import { withEngine } from './support/engines.ts';
@@ -43,11 +52,11 @@ const VIEWS = {
   server: '.rows .row',
 };
 const AFTER_KILL = {
-  'stalled-job': /"billing.2026-12" has stalled, at 2 .*worker-1/,
-  'effect-in-doubt': /"billing.2026-12.customer-3"/,
+  'failed-job': /5 jobs of "invoice" have failed/,
+  'effect-in-doubt': /the effect "charge.2026-12.customer-/,
 };
 const RECEIPT = 'receipt-7731';
-const OVERFLOWS = `[...document.querySelectorAll('html, nav, main, .rows, .queue')].some((part) => part.scrollWidth > part.clientWidth)`;
+const OVERFLOWS = `[...document.querySelectorAll('html, nav, main, .rows, .queue, .wraps .row > span')].some((part) => part.scrollWidth > part.clientWidth)`;
 
 interface Trial extends Context {
   readonly page: Page;
@@ -59,14 +68,14 @@ interface Trial extends Context {
 
 const PARTS = [
   ...['directory', 'postgres', 'redis'].map((engine) => [engine, engine, findTroubles] as const),
-  ['work', 'postgres', resolveEffect] as const,
+  ['work', 'postgres', repairBilling] as const,
   ['views', 'server', checkViews] as const,
   ...Object.keys(FRAMEWORKS).map((name) => [name, 'directory', attackMounted] as const),
 ];
 
 export const experiment: Experiment = {
   about:
-    'the console names troubles within 10 s, resolves an effect, is accessible, and can be read-only',
+    'the console names troubles within 10 s, repairs a billing run, is accessible, and can be read-only',
   needs: { chromium: 'chromium', initdb: 'postgresql-15', 'redis-server': 'redis-server' },
   async run(context) {
     const { only } = context.options;
@@ -122,29 +131,11 @@ async function findTroubles(trial: Trial): Promise<void> {
   await Promise.all([workload.causeTroubles(), ...Object.entries(EXPECTED).map(waitForKind)]);
 }
 
-async function resolveEffect(trial: Trial): Promise<void> {
+async function repairBilling(trial: Trial): Promise<void> {
   const { page, url, check } = trial;
   const billing = await startBilling(trial, url);
-  const address = await startConsole(trial, url, { guards: [billing.db], allowActions: true });
-  await page.goto(address);
-  await page.getByText('Nothing needs attention').waitFor();
-  const worker = billing.startWorker();
-  await Promise.race([billing.thirdPayment, worker]);
-  worker.child.kill('SIGKILL');
-  const killedMs = Date.now();
-  for (const [kind, text] of Object.entries(AFTER_KILL)) {
-    await page.locator(`.trouble.${kind}`).getByText(text).waitFor();
-    const tookMs = Date.now() - killedMs;
-    check(`${kind} named after ms`, tookMs, tookMs <= NAMED_MS_MAX);
-  }
-
-  await page.goto(await startConsole(trial, url));
-  await page.locator('.stats').waitFor();
-  trial.control['without guards, the dead billing run goes unnoticed'] = await page
-    .getByText('Nothing needs attention')
-    .isVisible();
-
-  await page.goto(address);
+  const { db, payments } = billing;
+  const address = await listen(trial, db.console({ ...MOUNT, allowActions: true }));
   const traffic: Promise<string>[] = [];
   page.on('response', (response) =>
     traffic.push(
@@ -152,48 +143,108 @@ async function resolveEffect(trial: Trial): Promise<void> {
       response.text().catch(() => ''),
     ),
   );
-  await repairInBrowser(trial);
-  const isStored = (await billing.startWorker()).stdout === RECEIPT;
-  check('the next worker gets the typed answer', Number(isStored), isStored);
-  check('payments of 3 customers', billing.countPayments(), billing.countPayments() === 3);
-  await page.getByRole('link', { name: 'Overview' }).click();
+  const worker = billing.startWorker();
+  await page.goto(`${address}#/schedules/billing`);
+  await click(page, 'Run now', 'Confirm', 'Overview');
+  const job = { name: 'invoice', id: `2026-12/${await billing.lastPayment}` };
+  worker.kill('SIGKILL');
+  const killedMs = Date.now();
+  billing.startWorker();
+  for (const [kind, text] of Object.entries(AFTER_KILL)) {
+    await page.locator(`.trouble.${kind}`).getByText(text).waitFor();
+    const tookMs = Date.now() - killedMs;
+    check(`${kind} named after ms`, tookMs, tookMs <= NAMED_MS_MAX);
+  }
+  const findings = await page.locator('.trouble li').count();
+  check('findings for two causes', findings, findings === 2);
+  await inspectIncident(trial);
+
+  await page.goto(await startConsole(trial, url));
+  await page.locator('.stats').waitFor();
+  trial.control['without the database, the failed billing goes unnoticed'] = await page
+    .getByText('Nothing needs attention')
+    .isVisible();
+
+  await page.goto(address);
+  await resolveInBrowser(page, db.effects);
+  billing.addAddresses();
+  await click(page, 'Schedules', /^billing/, 'Run now: resume the last tick');
+  await eventually(
+    async () => (await db.jobs.list({ limit: 1 })).items[0]?.state === 'done',
+    'the last invoice',
+  );
+  await page.getByRole('button', { name: 'Run now', exact: true }).dblclick();
+  await click(page, 'Overview');
   await page.getByText('Nothing needs attention').waitFor();
+  const { length: ticks } = (await db.schedules.history('billing')).items;
+  check('ticks after further clicks on Run now', ticks, ticks === 1);
+  check(
+    `payments of ${CUSTOMERS.length} customers`,
+    payments.length,
+    `${payments.toSorted()}` === `${CUSTOMERS}`,
+  );
+
   page.removeAllListeners('response');
-  const leaks = (await Promise.all(traffic)).filter((text) => text.includes(RECEIPT)).length;
-  check('URLs and responses with the answer', leaks, leaks === 0);
+  const leaks = (await Promise.all(traffic)).filter(
+    (text) => text.includes(RECEIPT) || text.includes('@example.com'),
+  ).length;
+  check('URLs and responses with an input or the answer', leaks, leaks === 0);
+  await page.goto(`${address}#/jobs/${encodeURIComponent(job.id)}?name=${job.name}`);
+  await click(page, /^Show input/);
+  await page.getByText(RECEIPT).waitFor();
 }
 
-/** Cancels and restarts the job, and gives the effect its answer. */
-async function repairInBrowser(trial: Trial): Promise<void> {
+/** Clicks on links and buttons, one after the other. */
+async function click(page: Page, ...names: readonly (string | RegExp)[]): Promise<void> {
+  for (const name of names) {
+    const find = (role: 'link' | 'button') => page.getByRole(role, { name, exact: true });
+    await find('link').or(find('button')).first().click();
+  }
+}
+
+/** Goes through the views of the incident, and cancels and retries a job on the way. */
+async function inspectIncident(trial: Trial): Promise<void> {
   const { page, check, log } = trial;
   const faults: string[] = [];
-  const inspect = async (view: string, loaded: string): Promise<void> => {
-    await page.locator(loaded).first().waitFor();
-    faults.push(...(await inspectView(trial, view)));
-  };
   await page.evaluate(axe.source);
-  for (const name of ['Jobs', 'Effects', 'Overview']) {
-    await page.getByRole('link', { name, exact: true }).click();
-    await inspect(
-      `work-${name.toLowerCase()}`,
-      name === 'Overview' ? '.trouble' : `a.row[href*=${name.toLowerCase()}]`,
-    );
+  for (const [view, clicks, loaded] of [
+    ['overview', [], 'Retry all'],
+    ['effect', ['Open the effect'], 'It has happened'],
+    ['effects', ['Effects'], /^id$/],
+    ['schedules', ['Schedules'], 'items: 5 failed, 1 parked'],
+    ['ticks', [/^billing/], /^items: 5 failed/],
+    ['items', [/items: 5 failed/], 'waits for the effect'],
+    ['jobs', ['Jobs', 'invoice', 'Next page', 'Cancel all failed'], 'First page'],
+    ['job', ['First page', /has no address/, 'Cancel the job'], 'To undo the cancellation'],
+  ] as const) {
+    await click(page, ...clicks);
+    await page.getByText(loaded).first().waitFor();
+    await page.locator('.empty').waitFor({ state: 'detached' });
+    faults.push(...(await inspectView(trial, `work-${view}`)));
   }
-  await page.locator('.stalled-job a').click();
-  await inspect('work-job', 'main button');
-  await page.getByRole('button', { name: 'Cancel the job' }).click();
-  await page.locator('.facts').getByText('cancelled').waitFor();
-  await page.getByRole('button', { name: 'Restart' }).click();
-  await page.getByText('The job runs again').waitFor();
-  await page.goBack();
-  await page.locator('.effect-in-doubt a').click();
-  await page.getByLabel('It has happened').check();
-  await inspect('work-effect', 'textarea');
-  await page.getByLabel('as JSON').fill(JSON.stringify(RECEIPT));
-  await page.getByRole('button', { name: 'Resolve' }).click();
-  await page.locator('.facts').getByText('answered').waitFor();
+  await click(page, 'Retry now');
+  await page.locator('.facts').getByText('failed').waitFor();
   for (const fault of faults) log(fault);
   check('serious findings of axe-core, and overflows', faults.length, faults.length === 0);
+}
+
+/** A colleague abandons and reopens the effect meanwhile, so the page must ask before it decides the new version. */
+async function resolveInBrowser(page: Page, effects: Effects): Promise<void> {
+  await click(page, 'Open the effect');
+  await page.getByText(/worker-1 .* may only be paused/).waitFor();
+  await page.getByLabel('It has not happened').check();
+  await page.getByLabel('had ended before I asked').waitFor();
+  for (const resolution of ['abandon', 'reopen'] as const) {
+    const { id, version } = (await effects.list()).items[0]!;
+    await effects.resolve(id, resolution, { version });
+  }
+  await page.getByText('The effect has changed').waitFor();
+  await page.locator('.facts').getByText('in-doubt').waitFor();
+  await click(page, 'Decide on its present state');
+  await page.getByLabel('It has happened').check();
+  await page.getByLabel('as JSON').fill(JSON.stringify(RECEIPT));
+  await click(page, 'Resolve');
+  await page.getByText('The answer is saved').waitFor();
 }
 
 /** On a server, which has all views but those of jobs and effects. */
@@ -293,20 +344,10 @@ async function sendEverything(address: string, token: number): Promise<void> {
     token: `${token}`,
     generation: '0',
     reason: 'x',
-    from: '2020-01-01',
-    until: '2021-01-01',
+    extra: 'true',
     allowActions: 'true',
   };
-  const actions = [
-    'break',
-    'resume',
-    'run',
-    'pause',
-    'backfill',
-    'demo',
-    '__proto__',
-    'about&api=break',
-  ];
+  const actions = ['break', 'resume', 'run', 'pause', 'demo', '__proto__', 'about&api=break'];
   const reads = ['overview', 'queue', 'schedules', 'ticks', 'may-change'];
   const disguises = [
     {},

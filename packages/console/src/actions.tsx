@@ -2,8 +2,11 @@
 import { useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
+import type { Outcome } from '../../holdfast/src/client/survey/repairs.ts';
+import type { WorkAction } from '../../holdfast/src/http/console-protocol.ts';
 import { errorMessage } from '../../holdfast/src/model/errors.ts';
-import { about, isServer, read } from './api.ts';
+import { about, act, isServer, read } from './api.ts';
+import type { Query } from './route.ts';
 
 /** Shows its children only to users that may change the named thing. */
 export function IfAllowed(props: {
@@ -20,7 +23,7 @@ export function IfAllowed(props: {
     read('may-change', { kind, name }).then(show, () => show(false));
   }, [kind, name]);
   if (isAllowed.value) return <>{props.children}</>;
-  const option = about.value?.url ? '--allow-actions' : 'allowActions';
+  const option = about.value?.isCommand ? '--allow-actions' : 'allowActions';
   const refusal = `You may not change this ${kind}${isServer.value ? '' : `: that needs ${option}`}.`;
   return <p class="faint">{isAllowed.value === false && refusal}</p>;
 }
@@ -33,4 +36,49 @@ export function useAction(): [string, (work: () => Promise<string>) => Promise<v
     outcome.value = await work().catch(errorMessage);
   };
   return [outcome.value, start];
+}
+
+/** Sends an action that answers with a sentence on its outcome. */
+export async function repair(
+  action: WorkAction | 'run',
+  query: Query,
+  body?: string,
+): Promise<string> {
+  return ((await act(action, query, body)) as Outcome).text;
+}
+
+/** With a `warning`, the action needs a confirmation. That has another place, so that a double click cannot give it. */
+export function ActionButton(props: {
+  readonly label: string;
+  readonly action: WorkAction | 'run';
+  readonly query: Query;
+  readonly warning?: string | undefined;
+  readonly start: ReturnType<typeof useAction>[1];
+}): JSX.Element {
+  const isAsking = useSignal(false);
+  const toggle = (): void => {
+    isAsking.value = !isAsking.value;
+  };
+  const send = (): void => {
+    isAsking.value = false;
+    void props.start(() => repair(props.action, props.query));
+  };
+  return (
+    <>
+      <button type="button" onClick={props.warning ? toggle : send}>
+        {props.label}
+      </button>
+      {isAsking.value && (
+        <div class="tools confirmation" role="alert">
+          {props.warning}
+          <button type="button" onClick={send}>
+            Confirm
+          </button>
+          <button type="button" onClick={toggle}>
+            Leave it
+          </button>
+        </div>
+      )}
+    </>
+  );
 }

@@ -10,9 +10,8 @@ import {
 import { ERROR_CODES, type ErrorCode, HoldfastError } from '../../holdfast/src/model/errors.ts';
 import { orUnavailable, readLines } from './gateway.ts';
 import { route } from './navigation.ts';
+import type { Query } from './route.ts';
 import { gateway, loginRequired } from './session.ts';
-
-type Query = Readonly<Record<string, string>>;
 
 /** Undefined until the handler has answered. */
 export const about = signal<About | undefined>(undefined);

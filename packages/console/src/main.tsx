@@ -6,7 +6,7 @@ import { about, act, actionCount, isServer, namespace } from './api.ts';
 import { startClock, visible } from './clock.ts';
 import { pollLeases } from './leases.ts';
 import { linkTo, route, setPrefix } from './navigation.ts';
-import type { Page } from './route.ts';
+import { formatRoute, type Page } from './route.ts';
 import { login, loginRequired, signOut } from './session.ts';
 import { failure, isLive, pollSurvey, resetSurvey, survey } from './survey.ts';
 import { ChangesPage } from './views/changes.tsx';
@@ -53,12 +53,17 @@ const SERVER_PAGES: readonly string[] = ['leases', 'keys', 'changes', 'server'] 
 /** A server does not know the databases of its clients. */
 const DATABASE_PAGES: readonly string[] = ['jobs', 'effects'] satisfies Page[];
 
+const ENGINE_PAGES: readonly string[] = ['locks', 'queue', 'refusals'] satisfies Page[];
+/** Without an engine, an empty list of locks would say nothing about the application. */
+const lacksEngine = computed(() => survey.value !== undefined && !survey.value.engine);
+
 function isAvailable(page: string): boolean {
+  if (lacksEngine.value && ENGINE_PAGES.includes(page)) return false;
   return !(isServer.value ? DATABASE_PAGES : SERVER_PAGES).includes(page);
 }
 
 function Frame(): JSX.Element {
-  const { page, subject, below } = route.value;
+  const { page } = route.value;
   const { count, user } = login.value;
   const View = isAvailable(page) ? VIEWS[page] : Overview;
   const current = page === 'queue' ? 'locks' : page;
@@ -83,7 +88,7 @@ function Frame(): JSX.Element {
           {about.value?.hasLaboratory && <a href="lab/">Laboratory</a>}
         </nav>
         <span class="engine faint">
-          {about.value?.label}
+          {about.value?.label ?? survey.value?.database?.store ?? survey.value?.engine}
           {!isServer.value && namespace.value && `, ${namespace.value}`}
         </span>
         {isServer.value && (
@@ -105,7 +110,7 @@ function Frame(): JSX.Element {
         )}
       </header>
       <DemoButtons />
-      <main key={`${page} ${subject} ${below} ${count}`}>
+      <main key={`${formatRoute(route.value)} ${count}`}>
         <Notices />
         {loginRequired.value ? <SignIn /> : about.value && <View />}
       </main>
@@ -142,7 +147,7 @@ function Notices(): JSX.Element | null {
         You may not read every key here. Enter a namespace that you may read at the top.
       </p>
     );
-  if (error) return <p role="alert">The locks cannot be read: {error.message}</p>;
+  if (error) return <p role="alert">The state cannot be read: {error.message}</p>;
   return gaps.length > 0 ? <p class="notice">Incomplete: {gaps.join('; ')}.</p> : null;
 }
 

@@ -1,6 +1,7 @@
 /** The route of the page as a signal, and links that keep the selected prefix. */
 import { signal } from '@preact/signals';
-import { formatRoute, type Page, parseRoute, type Route } from './route.ts';
+import type { JobId } from '../../holdfast/src/model/work.ts';
+import { formatRoute, type Page, parseRoute, type Query, type Route } from './route.ts';
 
 export const route = signal<Route>(parseRoute(location.hash));
 
@@ -8,8 +9,17 @@ addEventListener('hashchange', () => {
   route.value = parseRoute(location.hash);
 });
 
-export function linkTo(page: Page, subject = ''): string {
-  return formatRoute({ page, subject, below: route.value.below });
+export function linkTo(page: Page, subject = '', query?: Query): string {
+  return formatRoute({ page, subject, query, below: route.value.below });
+}
+
+export function linkToJob({ name, id }: JobId): string {
+  return linkTo('jobs', id, { name });
+}
+
+/** The jobs that a job or tick has started. */
+export function linkToItems({ name, id }: JobId): string {
+  return linkTo('jobs', '', { parentName: name, parentId: id });
 }
 
 export function setPrefix(below: string): void {

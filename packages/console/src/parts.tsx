@@ -50,6 +50,14 @@ function TimeLeft({ left }: { readonly left: Omit<LeaseTime, 'atMs'> | undefined
   );
 }
 
+const GOOD = ['done', 'running'];
+const BAD = ['late', 'failed', 'parked', 'stalled'];
+
+/** The state of a schedule, a tick or a job. */
+export function State({ of }: { readonly of: string }): JSX.Element {
+  return <span class={GOOD.includes(of) ? 'done' : BAD.includes(of) ? 'refused' : ''}>{of}</span>;
+}
+
 export function Ago({ ms }: { readonly ms: number | undefined }): JSX.Element {
   if (ms === undefined) return <span class="faint">not known</span>;
   return <span title={formatTime(ms)}>{formatDuration(now.value - ms)}</span>;
@@ -186,6 +194,8 @@ export function Table<T>(props: {
   readonly id: (row: T) => string;
   readonly open?: (row: T) => string;
   readonly empty: ComponentChildren;
+  /** Cuts off no text. The rows then differ in height, so all of them are drawn. */
+  readonly wraps?: boolean;
 }): JSX.Element {
   const { rows, id, open } = props;
   const columns = props.columns.filter(({ isWide }) => !isWide || !isNarrow.value);
@@ -200,7 +210,7 @@ export function Table<T>(props: {
     watcher.observe(frame.current!);
     return () => watcher.disconnect();
   }, []);
-  const room = Math.ceil(height.value / rowHeight) + 2 * EXTRA_ROWS;
+  const room = props.wraps ? rows.length : Math.ceil(height.value / rowHeight) + 2 * EXTRA_ROWS;
   // The table may have become shorter than the part that was scrolled past.
   const from = Math.max(
     0,
@@ -212,7 +222,7 @@ export function Table<T>(props: {
     .map(({ width = '1fr' }) => width)
     .join(' ');
   return (
-    <div class="table">
+    <div class={props.wraps ? 'table wraps' : 'table'}>
       <div class="row head" style={{ gridTemplateColumns: template }}>
         {columns.map(({ title }) => (
           <span key={title}>{title}</span>

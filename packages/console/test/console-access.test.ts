@@ -61,13 +61,14 @@ test.each([
 test('a console without actions changes nothing, and survives bad requests', async () => {
   const { hf, api } = await standalone(false);
   const open = vi.spyOn(hf.engine, 'open');
-  for (const action of ['run', 'pause', 'resume', 'backfill', 'break']) {
+  for (const action of ['run', 'pause', 'resume', 'retry-job', 'break']) {
     expect((await send(`${api}=${action}&name=s`, 'POST')).status).toBe(403);
     expect((await send(`${api}=${action}&name=s`)).status).toBe(404);
   }
   expect((await send(`${api}=overview`, 'TRACE')).status).toBe(400);
-  for (const read of ['about', 'overview', 'queue', 'schedules', 'ticks', 'may-change'])
+  for (const read of ['about', 'overview', 'queue', 'schedules', 'may-change'])
     expect((await send(`${api}=${read}&name=s`)).status).toBe(200);
+  expect((await send(`${api}=ticks&name=s`)).status).toBe(404);
   expect((await send(`${api}=constructor`)).status).toBe(404);
   expect((await send(`${api}=queue&name=%00`)).status).toBe(400);
   expect(open).not.toHaveBeenCalled();

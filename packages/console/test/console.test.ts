@@ -153,6 +153,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       await page.getByRole('link', { name: 'Schedules' }).click();
       await page.locator('a.row', { hasText: 'billing' }).click();
       await page.getByRole('button', { name: 'Run now' }).click();
+      await page.getByRole('button', { name: 'Confirm' }).click();
       await page.locator('.row', { hasText: 'done' }).waitFor();
       await page.close();
       run.child.kill('SIGTERM');
@@ -307,7 +308,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     expectedErrors = /status of 40[0-3]/;
   });
 
-  test('shows the schedules, and runs, pauses, resumes and back-fills one', async () => {
+  test('shows the schedules, and runs, pauses and resumes one', async () => {
     const page = await open('#/schedules');
     await page.getByText('There is no schedule').waitFor();
     hf.schedule(
@@ -320,28 +321,21 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     );
     const row = page.locator('a.row', { hasText: 'billing' });
     await row.getByText('waiting').waitFor();
-    await page.getByText('Processes with schedules: api-7').waitFor();
+    await page.getByText('Processes with schedules in the engine: api-7').waitFor();
     await row.click();
     await page.getByText('No tick was due yet.').waitFor();
     await page.getByRole('button', { name: 'Run now' }).click();
+    await page.getByRole('button', { name: 'Confirm' }).click();
     const tick = page.locator('.row', { hasText: 'no paper' });
     await tick.getByText('failed').waitFor();
-    await page.getByRole('button', { name: 'Pause' }).click();
-    await page.getByRole('button', { name: 'Resume' }).waitFor();
+    await page.getByRole('button', { name: 'Pause', exact: true }).click();
+    await page.getByRole('button', { name: 'End the pause' }).waitFor();
     expect(await hf.schedules.list()).toMatchObject([{ name: 'billing', state: 'paused' }]);
-    await page.getByRole('button', { name: 'Resume' }).click();
-    await page.getByRole('button', { name: 'Pause' }).waitFor();
+    await page.getByRole('button', { name: 'End the pause' }).click();
+    await page.getByRole('button', { name: 'Pause', exact: true }).waitFor();
     expect(await hf.schedules.list()).toMatchObject([{ name: 'billing', state: 'waiting' }]);
-    await page.getByLabel('From').fill('2025-12-20T00:00');
-    await page.getByLabel('until').fill('2026-02-10T00:00');
-    await page.getByRole('button', { name: 'Back-fill' }).click();
-    await page.getByText('Ticks that are due now: 2.').waitFor();
-    // With that of "Run now".
-    await tick.nth(2).getByText('failed').waitFor();
-    await page.getByRole('button', { name: 'Back-fill' }).click();
-    await page.getByText('No tick of this time is missing.').waitFor();
     await hf.close();
-    await page.getByText('No process with schedules is alive').waitFor();
+    await page.getByText('No process with schedules in the engine is alive').waitFor();
   });
 
   test('a user without write permission sees a schedule without buttons', async () => {
@@ -362,7 +356,9 @@ describe.skipIf(!installed('chromium'))('the console', () => {
       const isReader = name === 'eve';
       if (isReader) await page.getByText('You may not change this schedule').waitFor();
       else await page.getByRole('button', { name: 'Run now' }).waitFor();
-      expect(await page.getByRole('button', { name: 'Pause' }).count()).toBe(isReader ? 0 : 1);
+      expect(await page.getByRole('button', { name: 'Pause', exact: true }).count()).toBe(
+        isReader ? 0 : 1,
+      );
       await page.getByRole('button', { name: 'sign out' }).click();
     }
     await shop.close();
@@ -381,6 +377,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);
     await row.click();
     await page.getByRole('button', { name: 'Run now' }).click();
+    await page.getByRole('button', { name: 'Confirm' }).click();
     await page.locator('.row', { hasText: 'done' }).waitFor();
     expect(await page.evaluate(OVERFLOW)).toBeLessThanOrEqual(0);
     for (const title of ['Locks', 'Refused writes', 'Leases', 'Keys', 'Server']) {

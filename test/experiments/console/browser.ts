@@ -1,7 +1,7 @@
 /** Chromium, and a console for it to open. */
 import { chromium, type Page } from 'playwright-core';
 import { listenAt } from '../../../packages/holdfast/src/cli/metrics-server.ts';
-import { type ConsoleOptions, consoleHandler } from '../../../packages/holdfast/src/http/index.ts';
+import { consoleHandler, type Handler } from '../../../packages/holdfast/src/http/index.ts';
 import { loopbackServer } from '../../../packages/holdfast/src/http/loopback-server.ts';
 import { type Client, type ClientOptions, connect } from '../../../packages/holdfast/src/index.ts';
 import { buildConsole } from '../../../scripts/console.mjs';
@@ -33,16 +33,15 @@ export async function openClient(
   return hf;
 }
 
-/** Returns its address. */
-export async function startConsole(
-  context: Context,
-  url: string,
-  options?: Partial<ConsoleOptions>,
-): Promise<string> {
-  const hf = await openClient(context, url);
-  const server = loopbackServer(
-    consoleHandler(hf, { path: '/', authorize: () => true, ...options }),
-  );
-  context.cleanup(() => server.close().closeAllConnections());
+export const MOUNT = { path: '/', authorize: () => true };
+
+/** Returns the address of a console for the engine at `url`. */
+export async function startConsole(context: Context, url: string): Promise<string> {
+  return await listen(context, consoleHandler(await openClient(context, url), MOUNT));
+}
+
+export async function listen({ cleanup }: Context, handler: Handler): Promise<string> {
+  const server = loopbackServer(handler);
+  cleanup(() => server.close().closeAllConnections());
   return `http://${await listenAt(server)}/`;
 }

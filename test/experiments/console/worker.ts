@@ -1,24 +1,32 @@
-/** `worker.ts URL PROVIDER`: a billing run that waits for the provider at its third payment, until it is killed. */
+/** A worker that bills customers, with one job for each. Its arguments are the URLs of the database and of the provider. */
 import pg from 'pg';
 import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
-import { connect } from '../../../packages/holdfast/src/index.ts';
 
-const [url, provider] = process.argv.slice(2) as [string, string];
-const hf = await connect(url, { holder: 'worker-1', ttl: '4s' });
-const pool = new pg.Pool({ connectionString: url });
-const db = await guardPostgres(pool, { hf });
+const [connectionString, provider] = process.argv.slice(2);
+const pool = new pg.Pool({ connectionString });
+// The short TTL and time limit leave most of the allowed 10 s to the console. Retries would only delay the failures.
+const db = await guardPostgres(pool, { holder: 'worker-1', ttl: '3s', log: () => {} });
 
-const lastReceipt = await db.job('billing/2026-12', async (job) => {
-  let receipt = '';
-  for (let customer = (job.checkpoint ?? 0) + 1; customer <= 3; customer++) {
-    receipt = await job.effect(`customer-${customer}`, {
-      call: async ({ signal }) => (await fetch(`${provider}/${customer}`, { signal })).text(),
-      timeLimit: '6s',
+const invoices = db.job(
+  'invoice',
+  async (job, { customer }: { customer: string }) => {
+    if (!(await fetch(`${provider}/address/${customer}`)).ok)
+      throw new Error('the customer has no address');
+    return await job.effect(`charge/${job.id}`, {
+      call: async ({ signal }) =>
+        (await fetch(`${provider}/charge/${customer}`, { signal })).text(),
+      timeLimit: '4s',
     });
-    await job.commit(customer);
-  }
-  return receipt;
+  },
+  { retries: 0, concurrency: 1 },
+);
+
+db.schedule('billing', '0 2 29 2 *', async (tx) => {
+  const customers = (await (await fetch(`${provider}/customers`)).json()) as string[];
+  await invoices.startMany(
+    customers.map(
+      (customer) => [`2026-12/${customer}`, { customer, email: 'ada@example.com' }] as const,
+    ),
+    { tx },
+  );
 });
-process.stdout.write(lastReceipt);
-await db.close();
-await Promise.all([hf.close(), pool.end()]);

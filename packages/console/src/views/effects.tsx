@@ -1,66 +1,135 @@
-/** The page of open effects, where a person resolves one that is in doubt. */
+/** The list of open effects, and the page of one effect, where a person resolves it. */
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
-import type { EffectRow } from '../../../holdfast/src/client/survey/work-rows.ts';
-import { act } from '../api.ts';
+import { adviseOnEffect, DECISIONS } from '../../../holdfast/src/client/survey/advice.ts';
+import type { EffectDetails, EffectReport } from '../../../holdfast/src/model/work.ts';
+import { IfAllowed, repair, useAction } from '../actions.tsx';
+import { actionCount, read } from '../api.ts';
+import { linkTo, linkToJob, route } from '../navigation.ts';
 import type { Column } from '../parts.tsx';
-import { type ControlProps, WorkPage } from './work.tsx';
+import { usePolling } from '../polling.ts';
+import { Advice, Facts, HiddenData, jsonCell, PagedTable, ReadError, UPDATED } from './work.tsx';
 
-const COLUMNS: readonly Column<EffectRow>[] = [
-  { title: 'key', cell: ({ key }) => <code>{key}</code>, width: '2fr' },
+const SUMMARY: readonly Column<EffectReport>[] = [
+  {
+    title: 'state',
+    cell: ({ state, needsPerson }) => <span class={needsPerson ? 'refused' : ''}>{state}</span>,
+    width: '6rem',
+  },
+  { title: 'key', cell: ({ key }) => <code>{key}</code>, width: '20rem', isWide: true },
+  { title: 'calls', cell: ({ calls }) => calls, width: '2.5rem' },
+  UPDATED,
+  {
+    title: 'last call',
+    cell: ({ error, mayStillCall }) => (mayStillCall ? 'has not reported its end' : error),
+    isWide: true,
+  },
+];
+const COLUMNS: readonly Column<EffectReport>[] = [
+  { title: 'id', cell: ({ id }) => <b>{id}</b>, width: '2fr' },
+  ...SUMMARY,
+];
+const FACTS: readonly Column<EffectReport>[] = [
+  ...SUMMARY,
   {
     title: 'first call',
     cell: ({ firstCalledAtMs }) => new Date(firstCalledAtMs).toLocaleString(),
-    width: '11.5rem',
-    isWide: true,
   },
-  { title: 'attempts', cell: ({ attempts }) => attempts, width: '4rem', isWide: true },
+  { title: 'holder', cell: ({ holder }) => holder },
+  {
+    title: 'job',
+    cell: ({ job }) => job && <a href={linkToJob(job)}>{`${job.name} ${job.id} (${job.state})`}</a>,
+  },
+];
+const DATA: readonly Column<EffectDetails>[] = [
+  { title: 'input', cell: ({ input }) => jsonCell(input) },
+  { title: 'unstored answers', cell: ({ answers }) => jsonCell(answers) },
+  { title: 'result', cell: ({ result }) => jsonCell(result) },
 ];
 
-const DECISIONS = {
-  answer: 'It has happened: store its answer',
-  'call-again': 'It has not happened: allow another call',
-  abandon: 'Abandon it: never call again',
-};
-
 export function Effects(): JSX.Element {
+  const { subject, query } = route.value;
+  return subject === '' ? <EffectList after={query?.after ?? ''} /> : <EffectPage id={subject} />;
+}
+
+function EffectList({ after }: { readonly after: string }): JSX.Element {
+  const polled = usePolling((stop) => read('effects', { after }, stop), [actionCount.value]);
   return (
-    <WorkPage
-      kind="effect"
-      select={({ effects }) => effects}
+    <PagedTable
+      polled={polled}
       columns={COLUMNS}
+      open={({ id }) => linkTo('effects', id)}
       empty="No effect is open. Programs make them with db.effect(…)."
-      Control={Control}
     />
   );
 }
 
-function Control({ row, start }: ControlProps<EffectRow>): JSX.Element | null {
-  const resolve = (decision: string, answer?: string): void =>
-    void start(async () => {
-      await act(
-        'resolve-effect',
-        { name: row.id, database: `${row.database}`, attempts: `${row.attempts}`, decision },
-        answer,
-      );
-      return 'The effect is resolved.';
-    });
-  // A decision on one attempt must not stay in the form for the next one.
-  if (row.state === 'in-doubt') return <Decision key={row.attempts} onDecide={resolve} />;
-  if (row.state !== 'late-answer') return null;
+function EffectPage({ id }: { readonly id: string }): JSX.Element {
+  const polled = usePolling((stop) => read('effect', { id }, stop), [actionCount.value]);
+  const { answer: effect } = polled;
   return (
-    <div class="tools">
-      <button type="button" onClick={() => resolve('abandon')}>
-        Abandon the late answer
-      </button>
-    </div>
+    <>
+      <h1>{id}</h1>
+      <ReadError of={polled} />
+      {effect && (
+        <>
+          <Facts row={effect} columns={FACTS} />
+          <Advice text={adviseOnEffect(effect)} />
+          <IfAllowed kind="effect" name={id}>
+            <Resolution effect={effect} />
+            <HiddenData
+              key={effect.version}
+              label="input and answers"
+              read={() => read('effect-data', { id })}
+              columns={DATA}
+            />
+          </IfAllowed>
+        </>
+      )}
+    </>
+  );
+}
+
+/**
+ * The page keeps polling while its user asks the provider. What the provider has said may not apply to a newer version, so
+ * only a click moves on to that.
+ */
+function Resolution({ effect }: { readonly effect: EffectReport }): JSX.Element {
+  const { id, version, actions } = effect;
+  const seenVersion = useSignal(version);
+  const [outcome, start] = useAction();
+  const decide = (decision: string, answer?: string): void =>
+    void start(() =>
+      repair('resolve-effect', { id, decision, version: seenVersion.value }, answer),
+    );
+  const moveOn = async (): Promise<string> => {
+    seenVersion.value = version;
+    return '';
+  };
+  return (
+    <>
+      {actions.length > 0 &&
+        (version === seenVersion.value ? (
+          <Decision effect={effect} onDecide={decide} />
+        ) : (
+          <p class="tools">
+            The effect has changed, so what the provider said earlier may be out of date.
+            <button type="button" onClick={() => void start(moveOn)}>
+              Decide on its present state
+            </button>
+          </p>
+        ))}
+      <output>{outcome}</output>
+    </>
   );
 }
 
 /** The field of the answer has no name, so that no browser can put it into a URL. */
 function Decision({
+  effect,
   onDecide,
 }: {
+  readonly effect: EffectReport;
   readonly onDecide: (decision: string, answer?: string) => void;
 }): JSX.Element {
   const decision = useSignal('');
@@ -70,23 +139,28 @@ function Decision({
   };
   return (
     <form class="decision" onSubmit={submit}>
-      {Object.entries(DECISIONS).map(([value, text]) => (
-        <label key={value}>
+      {effect.actions.map((action) => (
+        <label key={action}>
           <input
             type="radio"
             name="decision"
             required
             onChange={() => {
-              decision.value = value;
+              decision.value = action;
             }}
           />{' '}
-          {text}
+          {DECISIONS[action]}
         </label>
       ))}
       {decision.value === 'answer' && (
         <label>
           The result of the call, as JSON
           <textarea required rows={4} cols={60} autocomplete="off" spellcheck={false} />
+        </label>
+      )}
+      {decision.value === 'call-again' && effect.mayStillCall && (
+        <label>
+          <input type="checkbox" required /> {effect.holder} had ended before I asked the provider
         </label>
       )}
       <button type="submit">Resolve</button>

@@ -2,11 +2,13 @@
 import type { JSX } from 'preact';
 import { displayName } from '../../../holdfast/src/client/report/describe-queue.ts';
 import type { Contention, Lasting } from '../../../holdfast/src/client/survey/findings.ts';
+import type { Reads } from '../../../holdfast/src/http/console-protocol.ts';
+import type { JobsOverview } from '../../../holdfast/src/model/work.ts';
 import { about, isServer, namespace } from '../api.ts';
 import { formatDuration } from '../clock.ts';
 import { linkTo } from '../navigation.ts';
 import { Ago, Command, holdfast } from '../parts.tsx';
-import type { Page } from '../route.ts';
+import type { Page, Query } from '../route.ts';
 import { failure, isLive, survey, surveyedMs } from '../survey.ts';
 import { TroubleCard } from './troubles.tsx';
 
@@ -14,8 +16,7 @@ const UNKNOWN = 'The state is not fully known';
 
 export function Overview(): JSX.Element {
   if (!survey.value) return <h1>{failure.value ? UNKNOWN : 'Reading …'}</h1>;
-  const { troubles, gaps, held, waiting, schedules, refusals, waits, holds, contention } =
-    survey.value;
+  const { troubles, gaps, engine, database } = survey.value;
   const withoutTroubles =
     isLive.value && gaps.length === 0 ? (
       <h1 class="done">Nothing needs attention</h1>
@@ -31,8 +32,49 @@ export function Overview(): JSX.Element {
         ))}
       </div>
       <p class="faint">
-        {describeScope()} Read <Ago ms={surveyedMs.value} /> ago.
+        {describeStores(survey.value)} {describeScope()} Read <Ago ms={surveyedMs.value} /> ago.
       </p>
+      {database && <JobTotals {...database} />}
+      {engine && <LockTotals {...survey.value} />}
+    </>
+  );
+}
+
+function JobTotals({ names, otherNamespaces }: JobsOverview): JSX.Element {
+  return (
+    <>
+      {otherNamespaces.length > 0 && (
+        <p class="notice">
+          Other namespaces have unfinished work, which this console does not show:{' '}
+          {otherNamespaces.map((one) => `"${one}"`).join(', ')}.
+        </p>
+      )}
+      <section class="stats">
+        {(['waiting', 'running', 'parked', 'failed'] as const).map((state) => (
+          <Stat
+            key={state}
+            name={`jobs ${state}`}
+            value={names.reduce((sum, { counts }) => sum + (counts[state] ?? 0), 0)}
+            page="jobs"
+            query={{ state }}
+          />
+        ))}
+      </section>
+    </>
+  );
+}
+
+function LockTotals({
+  held,
+  waiting,
+  schedules,
+  refusals,
+  waits,
+  holds,
+  contention,
+}: Reads['overview']): JSX.Element {
+  return (
+    <>
       <section class="stats">
         <Stat name="held" value={held} page="locks" />
         <Stat name="waiting" value={waiting} page="locks" />
@@ -60,16 +102,20 @@ export function Overview(): JSX.Element {
   );
 }
 
+function describeStores({ engine, database }: Reads['overview']): string {
+  return `Locks: ${engine ?? 'none read'}. Jobs and effects: ${database?.store ?? 'none read'}.`;
+}
+
 function describeScope(): string {
   const clients = namespace.value
     ? `with exactly the namespace "${namespace.value}"`
     : 'without a namespace';
   const others = isServer.value
     ? ' For others, enter theirs at the top.'
-    : about.value?.url
+    : about.value?.isCommand
       ? ' For others, pass --namespace.'
       : '';
-  return `Schedules, hot locks and refused writes are those of clients ${clients}.${others}`;
+  return `Jobs, schedules, hot locks and refused writes are those of clients ${clients}.${others}`;
 }
 
 function describeLasting({ holder, ms }: Lasting): string {
@@ -84,9 +130,10 @@ function Stat(props: {
   readonly name: string;
   readonly value: number;
   readonly page: Page;
+  readonly query?: Query;
 }): JSX.Element {
   return (
-    <a class="stat" href={linkTo(props.page)}>
+    <a class="stat" href={linkTo(props.page, '', props.query)}>
       <b>{props.value.toLocaleString()}</b> {props.name}
     </a>
   );

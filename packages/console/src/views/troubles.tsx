@@ -1,40 +1,44 @@
 /** What needs attention, with a card for each kind of finding. */
 import type { JSX } from 'preact';
 import type { CycleStep } from '../../../holdfast/src/client/survey/deadlocks.ts';
-import { ADVICE, type FindingKind } from '../../../holdfast/src/client/survey/findings.ts';
+import {
+  ADVICE,
+  type Finding,
+  type FindingKind,
+  type Remedy,
+} from '../../../holdfast/src/client/survey/findings.ts';
 import type { Trouble } from '../../../holdfast/src/http/console-protocol.ts';
+import { ActionButton, IfAllowed, useAction } from '../actions.tsx';
 import { linkTo } from '../navigation.ts';
 import type { Page } from '../route.ts';
 
-const KINDS: Readonly<Record<FindingKind, readonly [title: string, page: Page, plural?: string]>> =
-  {
-    deadlock: ['Possible deadlock', 'queue'],
-    'effect-in-doubt': ['Effect in doubt', 'effects', 'effects in doubt'],
-    'unstored-answer': ['Unstored answer', 'effects'],
-    'late-answer': ['Late answer', 'effects'],
-    'failed-job': ['Failed job', 'jobs'],
-    'stalled-job': ['Stalled job', 'jobs'],
-    'refused-write': ['Refused write', 'refusals'],
-    'failing-schedule': ['Failing schedule', 'schedules'],
-    'overdue-schedule': ['Overdue schedule', 'schedules'],
-    'long-wait': ['Long wait', 'queue'],
-    'hot-lock': ['Hot lock', 'queue'],
-  };
+/** A kind without a page has remedies. Each of its findings stands for many jobs or effects, so its title has no number. */
+const KINDS: Readonly<Record<FindingKind, readonly [title: string, page?: Page]>> = {
+  deadlock: ['Possible deadlock', 'queue'],
+  'effect-in-doubt': ['Effects in doubt'],
+  'unfinished-effect': ['Unfinished effects'],
+  'late-answer': ['Late answers'],
+  'failed-job': ['Failed jobs'],
+  'parked-job': ['Parked jobs'],
+  'stalled-job': ['Stalled jobs'],
+  'no-worker': ['Jobs without a worker'],
+  'refused-write': ['Refused write', 'refusals'],
+  'failing-schedule': ['Failing schedule', 'schedules'],
+  'overdue-schedule': ['Overdue schedule', 'schedules'],
+  'long-wait': ['Long wait', 'queue'],
+  'hot-lock': ['Hot lock', 'queue'],
+};
 
 export function TroubleCard({ count, first }: Trouble): JSX.Element {
   const { kind } = first[0]!;
-  const [title, page, plural = `${title.toLowerCase()}s`] = KINDS[kind];
+  const [title, page] = KINDS[kind];
   return (
     <section class={`card trouble ${kind}`}>
-      <h2>{count > 1 ? `${count} ${plural}` : title}</h2>
+      <h2>{count > 1 && page ? `${count} ${title.toLowerCase()}s` : title}</h2>
       <ul class="plain">
-        {first.map(({ name, text, cycle }, at) => (
-          <li key={at}>
-            {cycle ? (
-              <Cycle steps={cycle} text={text} />
-            ) : (
-              <a href={linkTo(page, page === 'refusals' ? '' : name)}>{text}</a>
-            )}
+        {first.map((finding, at) => (
+          <li key={`${at} ${finding.name}`}>
+            {page ? <LinkedFinding {...finding} page={page} /> : <WorkFinding {...finding} />}
           </li>
         ))}
         {count > first.length && (
@@ -46,6 +50,58 @@ export function TroubleCard({ count, first }: Trouble): JSX.Element {
       <p class="faint">{ADVICE[kind]}</p>
     </section>
   );
+}
+
+function LinkedFinding({
+  name,
+  text,
+  cycle,
+  page,
+}: Finding & { readonly page: Page }): JSX.Element {
+  if (cycle) return <Cycle steps={cycle} text={text} />;
+  return <a href={linkTo(page, page === 'refusals' ? '' : name)}>{text}</a>;
+}
+
+function WorkFinding({ text, error, remedies = [] }: Finding): JSX.Element {
+  return (
+    <>
+      <p>{text}</p>
+      {error && <code>{error}</code>}
+      <div class="tools">
+        {remedies.map((remedy) => (
+          <RemedyControl key={remedy.action} remedy={remedy} />
+        ))}
+      </div>
+    </>
+  );
+}
+
+function RemedyControl({ remedy }: { readonly remedy: Remedy }): JSX.Element {
+  const [outcome, start] = useAction();
+  switch (remedy.action) {
+    case 'list-jobs':
+      return (
+        <a href={linkTo('jobs', '', { name: remedy.name, state: remedy.state })}>List the jobs</a>
+      );
+    case 'list-effects':
+      return <a href={linkTo('effects')}>List the effects</a>;
+    case 'show-effect':
+      return <a href={linkTo('effects', remedy.id)}>Open the effect</a>;
+    default: {
+      const { action, ...query } = remedy;
+      return (
+        <IfAllowed kind="job" name={remedy.name}>
+          <ActionButton
+            label={action === 'retry-failed' ? 'Retry all' : 'Restart this job'}
+            action={action}
+            query={query}
+            start={start}
+          />
+          <output>{outcome}</output>
+        </IfAllowed>
+      );
+    }
+  }
 }
 
 /** The style sheet draws the arrows, so that long names can wrap. */

@@ -1,132 +1,116 @@
-/** What the pages of jobs and of effects have in common: a list, and the details of one id. */
+/** What the pages of jobs and of effects have in common: a list in pages, and the facts and data of one item. */
+import { useSignal } from '@preact/signals';
 import { type ComponentChildren, Fragment, type JSX } from 'preact';
-import { ADVICE, WORK_FINDINGS } from '../../../holdfast/src/client/survey/findings.ts';
-import type { EffectRow, JobRow } from '../../../holdfast/src/client/survey/work-rows.ts';
-import type { Reads } from '../../../holdfast/src/http/console-protocol.ts';
-import { IfAllowed, useAction } from '../actions.tsx';
-import { about, actionCount, read } from '../api.ts';
+import type { ReportPage } from '../../../holdfast/src/model/work.ts';
+import { useAction } from '../actions.tsx';
 import { linkTo, route } from '../navigation.ts';
 import { Ago, type Column, Table } from '../parts.tsx';
-import { usePolling } from '../polling.ts';
+import type { Polled } from '../polling.ts';
 
-type Row = JobRow | EffectRow;
+export const UPDATED: Column<{ readonly updatedAtMs: number }> = {
+  title: 'updated',
+  cell: ({ updatedAtMs }) => (
+    <>
+      <Ago ms={updatedAtMs} /> ago
+    </>
+  ),
+  width: '6rem',
+};
 
-export interface ControlProps<T> {
-  readonly row: T;
-  /** The page shows the outcome, because an action may remove its row. */
-  readonly start: ReturnType<typeof useAction>[1];
-}
-
-interface WorkProps<T> {
-  readonly kind: 'job' | 'effect';
-  readonly select: (work: Reads['work']) => readonly T[];
+/** The position in the list is a part of the route, so the browser's Back button leads to the previous page. */
+export function PagedTable<T>(props: {
+  readonly polled: Polled<ReportPage<T>>;
   readonly columns: readonly Column<T>[];
+  readonly open: (row: T) => string;
   readonly empty: string;
-  readonly Control: (props: ControlProps<T>) => JSX.Element | null;
-}
-
-const ID: Column<Row> = { title: 'id', cell: ({ id }) => <b>{id}</b>, width: 'minmax(5rem, 2fr)' };
-const DATABASE: Column<Row> = {
-  title: 'database',
-  cell: ({ database }) => database + 1,
-  width: '4rem',
-  isWide: true,
-};
-const STATE: Column<Row> = {
-  title: 'state',
-  cell: ({ state }) => <span class={WORK_FINDINGS[state] ? 'refused' : ''}>{state}</span>,
-  width: '5.5rem',
-};
-const LAST: readonly Column<Row>[] = [
-  {
-    title: 'updated',
-    cell: ({ updatedAtMs }) => (
-      <>
-        <Ago ms={updatedAtMs} /> ago
-      </>
-    ),
-    width: '6rem',
-  },
-  { title: 'holder', cell: ({ holder }) => holder ?? '–', isWide: true },
-  { title: 'last error', cell: ({ lastError }) => lastError ?? '–', width: '2fr', isWide: true },
-];
-
-export function WorkPage<T extends Row>({
-  kind,
-  select,
-  Control,
-  ...props
-}: WorkProps<T>): JSX.Element {
-  const { subject } = route.value;
-  const databases = about.value?.databases ?? 0;
-  const [outcome, start] = useAction();
-  const { answer, error } = usePolling((stop) => read('work', {}, stop), [actionCount.value]);
-  if (databases === 0) return <NoDatabase />;
-  const rows = (answer ? select(answer) : []).filter(({ id }) => subject === '' || id === subject);
-  const columns = [...(databases > 1 ? [DATABASE] : []), STATE, ...props.columns, ...LAST];
-  const problem = error?.message ?? answer?.gaps.join('; ');
-  const unknown = problem ? 'Not known.' : !answer && 'Reading …';
+}): JSX.Element {
+  const { answer, error } = props.polled;
+  const { page, query: { after, ...filter } = {} } = route.value;
   return (
     <>
-      {problem && <p role="alert">This page may be wrong: {problem}.</p>}
-      {subject === '' ? (
-        <Table
-          columns={[ID, ...columns]}
-          rows={rows}
-          id={({ database, id }) => `${database} ${id}`}
-          open={({ id }) => linkTo(`${kind}s`, id)}
-          empty={unknown || props.empty}
-        />
-      ) : (
-        <>
-          <h1>{subject}</h1>
-          {rows.length === 0 && <p class="faint">{unknown || `No open ${kind} has this id.`}</p>}
-          {rows.map((row) => (
-            <Details key={row.database} row={row} columns={columns}>
-              <IfAllowed kind={kind} name={row.id}>
-                <Control row={row} start={start} />
-              </IfAllowed>
-            </Details>
-          ))}
-          <output>{outcome}</output>
-        </>
-      )}
+      <ReadError of={props.polled} />
+      <Table
+        wraps
+        columns={props.columns}
+        rows={answer?.items ?? []}
+        id={props.open}
+        open={props.open}
+        empty={error ? 'Not known.' : answer ? props.empty : 'Reading …'}
+      />
+      <p class="tools links">
+        {after && <a href={linkTo(page, '', filter)}>First page</a>}
+        {answer?.next && (
+          <a href={linkTo(page, '', { ...filter, after: answer.next })}>Next page</a>
+        )}
+      </p>
     </>
   );
 }
 
-function Details<T extends Row>({
+export function ReadError({
+  of: { answer, error },
+}: {
+  readonly of: Polled<unknown>;
+}): JSX.Element | null {
+  if (!error) return null;
+  return (
+    <p role="alert">
+      {answer ? 'This page is out of date' : 'This page cannot be read'}: {error.message}
+    </p>
+  );
+}
+
+/** Leaves out the columns without a value. */
+export function Facts<T>({
   row,
   columns,
-  children,
 }: {
   readonly row: T;
   readonly columns: readonly Column<T>[];
-  readonly children: ComponentChildren;
 }): JSX.Element {
-  const finding = WORK_FINDINGS[row.state];
   return (
-    <>
-      <dl class="facts">
-        {columns.map(({ title, cell }) => (
+    <dl class="facts links">
+      {columns
+        .filter(({ cell }) => cell(row) !== undefined)
+        .map(({ title, cell }) => (
           <Fragment key={title}>
             <dt>{title}</dt>
             <dd>{cell(row)}</dd>
           </Fragment>
         ))}
-      </dl>
-      {finding && <p class="notice">{ADVICE[finding]}</p>}
-      {children}
+    </dl>
+  );
+}
+
+export function Advice({ text }: { readonly text: string | undefined }): JSX.Element | null {
+  return text ? <p class="notice">{text}</p> : null;
+}
+
+/** Data that may be personal or secret. The page does not even request it before a click. */
+export function HiddenData<T>(props: {
+  readonly label: string;
+  readonly read: () => Promise<T>;
+  readonly columns: readonly Column<T>[];
+}): JSX.Element {
+  const data = useSignal<T | undefined>(undefined);
+  const [outcome, start] = useAction();
+  const toggle = async (): Promise<string> => {
+    data.value = data.value ? undefined : await props.read();
+    return '';
+  };
+  return (
+    <>
+      <div class="tools">
+        <button type="button" onClick={() => void start(toggle)}>
+          {data.value ? 'Hide' : 'Show'} {props.label}
+        </button>
+        <output>{outcome}</output>
+      </div>
+      {data.value && <Facts row={data.value} columns={props.columns} />}
     </>
   );
 }
 
-function NoDatabase(): JSX.Element {
-  return (
-    <p class="notice">
-      Jobs and effects are kept in your database. Name it with{' '}
-      <code>{about.value?.url ? '--database URL' : 'consoleHandler(hf, { guards: [db], … })'}</code>
-      .
-    </p>
-  );
+export function jsonCell(value: unknown): ComponentChildren {
+  return <pre>{JSON.stringify(value, null, 2) ?? 'none'}</pre>;
 }

@@ -19,6 +19,8 @@ export interface ScheduleRow extends Pick<ScheduleStatus, 'name' | 'cron' | 'tim
   /** What became of the latest work, such as `done; items: 5 failed`. */
   readonly latest: string;
   readonly hasFailures: boolean;
+  /** Whether a run would resume the last tick. Otherwise it needs an extra one. */
+  readonly isResumable: boolean;
 }
 
 export interface TickRow {
@@ -51,6 +53,7 @@ export function fromEngineSchedule(schedule: StoredSchedule, wallMs: number): Sc
     lastDoneMs: doneMs,
     latest,
     hasFailures: failures > 0,
+    isResumable: false,
   };
 }
 
@@ -66,10 +69,16 @@ export function fromDatabaseSchedule({
     ...schedule,
     state: isPaused ? 'paused' : isLate ? 'late' : activity,
     latest: last ? joinNotes(describeState(last), describeItems(last)) : '',
+    isResumable: last !== undefined && isResumable(last),
     hasFailures: (['failed', 'parked'] as const).some(
       (state) => last?.state === state || last?.items[state],
     ),
   };
+}
+
+/** Items that a person has cancelled stay so. */
+export function isResumable({ state, items }: TickJobReport): boolean {
+  return state !== 'done' || Object.keys(items).some((one) => one !== 'cancelled');
 }
 
 export function fromEngineTick(report: TickReport): TickRow {

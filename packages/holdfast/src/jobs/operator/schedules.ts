@@ -1,5 +1,6 @@
 /** The calls with which operators see and control the schedules in a database. The state of a tick is that of its job. */
 import { findExtraMoment, LATE_MS_MAX } from '../../client/schedule/rules.ts';
+import { isResumable } from '../../client/survey/schedule-rows.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type {
   DatabaseScheduleReport,
@@ -88,11 +89,6 @@ export async function runNow(
   const row = { ...newTick(tables, name, atMs), requested_at: tables.now() };
   await tables.run([insert('jobs', [row])], limits);
   return { id: row.id, isExtra: true };
-}
-
-/** Items that a person has cancelled stay so. */
-function isResumable({ state, items }: TickJobReport): boolean {
-  return state !== 'done' || Object.keys(items).some((one) => one !== 'cancelled');
 }
 
 async function listSchedules(tables: Tables, limits: Limits): Promise<DatabaseScheduleReport[]> {
