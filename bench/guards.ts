@@ -203,14 +203,16 @@ async function pairCheckpoint(context: Context, name: StoreName): Promise<Pair> 
     const update = (tx: unknown) => notes.write(tx, `r${i}`, `${++count}`);
     const grant = await hf.lock(`r${i}`).acquire();
     const [began, measured] = [deferred<void>(), deferred<void>()];
-    const done = guard.job(`job${i}`, (job) => {
-      sides[i] = {
-        enter: () => guard.enter(grant, update),
-        commit: () => job.commit(count, update),
-      };
-      began.resolve();
-      return measured.promise;
-    });
+    const done = guard
+      .job(`job${i}`, (job) => {
+        sides[i] = {
+          enter: () => guard.enter(grant, update),
+          commit: () => job.commit(count, update),
+        };
+        began.resolve();
+        return measured.promise;
+      })
+      .run('one');
     context.cleanup(() => {
       measured.resolve();
       return done;

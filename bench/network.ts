@@ -26,7 +26,8 @@ interface Bench {
 }
 
 export const experiment: Experiment = {
-  about: '`withLock` and leases against locks by hand, with a round trip of 1 ms to each server',
+  about:
+    '`withLock`, jobs and leases against the same by hand, with a round trip of 1 ms to each server',
   needs: {
     postgres: 'postgresql',
     mariadbd: 'mariadb-server',

@@ -8,7 +8,10 @@ import mysql from 'mysql2/promise';
 import pg from 'pg';
 import { type Client, connect } from '../../packages/holdfast/src/client/client.ts';
 import { guardMysql } from '../../packages/holdfast/src/database/mysql/index.ts';
-import { guardPostgres } from '../../packages/holdfast/src/database/postgres/index.ts';
+import {
+  type DatabaseGuard,
+  guardPostgres,
+} from '../../packages/holdfast/src/database/postgres/index.ts';
 import type { Context } from '../../scripts/experiment.ts';
 import { realRedlock } from '../../test/support/real-redlock.ts';
 import { RELEASE_LEASE, TAKE_LEASE } from '../postgres/designs.ts';
@@ -39,6 +42,10 @@ export interface Call {
   readonly rateMin?: Readonly<Record<(typeof CALLERS)[number], number>>;
 }
 
+const BY_HAND = 'a row by hand';
+const ADD_WORK = 'insert into work values ($1) on conflict do nothing';
+const SET_WORK = 'update work set value = $2 where id = $1';
+
 const twoNames = (name: string): string[] => [name, `${name}b`];
 
 export const CALLS: Readonly<Record<string, Call>> = {
@@ -63,6 +70,40 @@ export const CALLS: Readonly<Record<string, Call>> = {
     peer: { name: 'get_lock', open: getLock, roundTrips: 6 },
     rateMin: { 1: 0.55, 16: 0.4 },
   },
+  once: {
+    title: 'once on PostgreSQL',
+    servers: ['PostgreSQL'],
+    ours: {
+      open: guarded((db) => (name) => db.once(randomUUID(), (tx) => count(tx, name))),
+      roundTrips: 4,
+    },
+    peer: { name: BY_HAND, open: onceByHand, roundTrips: 6 },
+    rateMin: { 1: 1.1, 16: 0.7 },
+  },
+  effect: {
+    title: 'effect without store on PostgreSQL',
+    servers: ['PostgreSQL'],
+    ours: {
+      open: guarded((db) => () => db.effect(randomUUID(), { call: async () => 'done' })),
+      roundTrips: 2,
+    },
+    peer: { name: BY_HAND, open: jobByHand(0), roundTrips: 2 },
+    rateMin: { 1: 0.8, 16: 0.6 },
+  },
+  'job-1': {
+    title: 'job of one commit on PostgreSQL',
+    servers: ['PostgreSQL'],
+    ours: { open: job(1), roundTrips: 6 },
+    peer: { name: BY_HAND, open: jobByHand(1), roundTrips: 7 },
+    rateMin: { 1: 0.9, 16: 0.6 },
+  },
+  'job-11': {
+    title: 'job of eleven commits on PostgreSQL',
+    servers: ['PostgreSQL'],
+    ours: { open: job(11), roundTrips: 46 },
+    peer: { name: BY_HAND, open: jobByHand(11), roundTrips: 57 },
+    rateMin: { 1: 1, 16: 0.6 },
+  },
   'redis-lease': {
     title: 'lease on Redis',
     servers: ['Redis'],
@@ -83,12 +124,65 @@ export function newName(): string {
   return `n${names++}`;
 }
 
-function withLock(toNames: (name: string) => string | string[]): Side['open'] {
+function guarded(toRun: (db: DatabaseGuard<pg.PoolClient>) => Run): Side['open'] {
   return async (setting) => {
     const db = await guardPostgres(openPostgres(setting));
     setting.cleanup(() => db.close());
-    return (name) => db.withLock(toNames(name), (tx) => count(tx, name));
+    return toRun(db);
   };
+}
+
+function withLock(toNames: (name: string) => string | string[]): Side['open'] {
+  return guarded((db) => (name) => db.withLock(toNames(name), (tx) => count(tx, name)));
+}
+
+function job(commits: number): Side['open'] {
+  return guarded((db) => {
+    const jobs = db.job(
+      'count',
+      async (job, name: string) => {
+        for (let at = 0; at < commits; at++) await job.commit(at, (tx) => count(tx, name));
+      },
+      // The polls of a worker would be counted as round trips of its calls.
+      { concurrency: POOL_SIZE, worker: false },
+    );
+    return (name) => jobs.run(randomUUID(), name);
+  });
+}
+
+function jobByHand(commits: number): Side['open'] {
+  return (setting) => {
+    const pool = openPostgres(setting);
+    return async (name) => {
+      const id = randomUUID();
+      await pool.query(ADD_WORK, [id]);
+      for (let at = 0; at < commits; at++)
+        await transact(pool, (tx) => tx.query(SET_WORK, [id, at]).then(() => count(tx, name)));
+      await pool.query(SET_WORK, [id, 'done']);
+    };
+  };
+}
+
+function onceByHand(setting: Setting): Run {
+  const pool = openPostgres(setting);
+  return (name) =>
+    transact(pool, async (tx) => {
+      const id = randomUUID();
+      await tx.query(ADD_WORK, [id]);
+      await count(tx, name);
+      await tx.query(SET_WORK, [id, 'done']);
+    });
+}
+
+async function transact(pool: pg.Pool, work: (tx: pg.PoolClient) => Promise<void>): Promise<void> {
+  const tx = await pool.connect();
+  try {
+    await tx.query('begin');
+    await work(tx);
+    await tx.query('commit');
+  } finally {
+    tx.release();
+  }
 }
 
 function advisoryLocks(toNames: (name: string) => string[]): Side['open'] {
@@ -96,17 +190,8 @@ function advisoryLocks(toNames: (name: string) => string[]): Side['open'] {
   const lockAll = `select ${locks.join(', ')}`;
   return (setting) => {
     const pool = openPostgres(setting);
-    return async (name) => {
-      const tx = await pool.connect();
-      try {
-        await tx.query('begin');
-        await tx.query(lockAll, toNames(name));
-        await count(tx, name);
-        await tx.query('commit');
-      } finally {
-        tx.release();
-      }
-    };
+    return (name) =>
+      transact(pool, (tx) => tx.query(lockAll, toNames(name)).then(() => count(tx, name)));
   };
 }
 

@@ -48,6 +48,7 @@ async function preparePostgres(url: string, { cleanup }: Network): Promise<Serve
   await client.connect();
   cleanup(() => client.end());
   await client.query(TABLES);
+  await client.query('create table work (id text primary key, value text)');
   const { rows } = await client.query('show server_version');
   return { url, version: rows[0].server_version, ping: () => client.query(';') };
 }

@@ -36,3 +36,29 @@ test('work on SQLite may return anything but a promise', () => {
   };
   expectTypeOf(use).returns.resolves.toEqualTypeOf<string | undefined>();
 });
+
+test('a job infers its input and result, and a result has only what JSON keeps', () => {
+  const use = (
+    db: DatabaseGuard<ClientSession>,
+    rows: { at: Date; save(): void }[] & { count: number },
+  ) => {
+    const imports = db.job('import', async (job, { file }: { file: string }) =>
+      job.finish((tx) => ({ file, rows, ended: tx.hasEnded })),
+    );
+    // @ts-expect-error: the input lacks the file
+    void imports.start('a', {});
+    db.job('nightly', (_, tick) => tick.scheduledAt.getTime(), { cron: '0 2 * * *' });
+    return imports.run('a', { file: 'a.csv' });
+  };
+  expectTypeOf(use).returns.resolves.toEqualTypeOf<{
+    file: string;
+    rows: { at: string }[];
+    ended: boolean;
+  }>();
+});
+
+test('on SQLite, a start within a transaction is synchronous', () => {
+  const use = (db: SqliteGuard<Database.Database>) =>
+    db.once('a', (tx) => db.job('import').start('a', undefined, { tx }));
+  expectTypeOf(use).returns.resolves.toEqualTypeOf<boolean>();
+});

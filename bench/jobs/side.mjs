@@ -1,0 +1,150 @@
+/**
+ * `node --expose-gc side.mjs SIDE URL JOBS [crowded]` times one library on an empty database, and prints JSON. Each job
+ * is a transaction with one insert. It runs in a project of its own, because the peers need a newer Node.js.
+ */
+import { setTimeout as sleep } from 'node:timers/promises';
+import pg from 'pg';
+
+const AT_ONCE = 16;
+const POOL_SIZE = 20;
+const WARM_UP_JOBS = 1_000;
+const FINISHED_JOBS = 1_000_000;
+const WAITING_JOBS = 100_000;
+
+const [side, connectionString, jobs, isCrowded] = process.argv.slice(2);
+const openPool = () =>
+  new pg.Pool({ connectionString, max: POOL_SIZE, idleTimeoutMillis: 0 })
+    .on('error', console.error)
+    .on('connect', (client) => client.on('error', console.error));
+const admin = openPool();
+let worked = 0;
+
+async function work(tx, id) {
+  await tx.query('insert into output values ($1)', [id]);
+  worked++;
+}
+
+async function workAlone(pool, id) {
+  const tx = await pool.connect();
+  await tx.query('begin');
+  await work(tx, id);
+  await tx.query('commit');
+  tx.release();
+}
+
+/** Each side has `add(name, ids)`, and `begin(name)`, which returns a function that stops the workers. */
+async function openHoldfast() {
+  const { guardPostgres } = await import('holdfast/guard/postgres');
+  const db = await guardPostgres(openPool());
+  const finish = (job, { id }) => job.finish((tx) => work(tx, id));
+  return {
+    add: (name, ids) => db.job(name).startMany(ids.map((id) => [id, { id }])),
+    begin: (name) => db.job(name, finish, { concurrency: AT_ONCE }).stop,
+  };
+}
+
+async function openBoss(isFenced) {
+  const { PgBoss } = await import('pg-boss');
+  const boss = new PgBoss({ connectionString, max: POOL_SIZE }).on('error', console.error);
+  const pool = openPool();
+  const tuning = isFenced ? { transactional: true } : { batchSize: 25, burstWhenBatchFull: true };
+  const run = (id, tx) =>
+    isFenced ? work({ query: (...all) => tx.executeSql(...all) }, id) : workAlone(pool, id);
+  await boss.start();
+  return {
+    async add(name, ids) {
+      await boss.createQueue(name);
+      await boss.insert(
+        name,
+        ids.map((id) => ({ data: { id } })),
+      );
+    },
+    async begin(name) {
+      for (let count = 0; count < AT_ONCE; count++) {
+        const worker = await boss.work(
+          name,
+          { pollingIntervalSeconds: 0.5, ...tuning },
+          async (batch, tx) => {
+            for (const { data } of batch) await run(data.id, tx);
+            // Otherwise the worker would pause before its next fetch.
+            boss.notifyWorker(worker);
+          },
+        );
+      }
+      return () => boss.offWork(name);
+    },
+  };
+}
+
+async function openGraphile() {
+  const { Logger, makeWorkerUtils, run } = await import('graphile-worker');
+  const common = { pgPool: openPool(), logger: new Logger(() => () => {}), noHandleSignals: true };
+  const utils = await makeWorkerUtils(common);
+  const worker = {
+    concurrentJobs: AT_ONCE,
+    localQueue: { size: 200 },
+    completeJobBatchDelay: 5,
+    failJobBatchDelay: 5,
+  };
+  return {
+    add: (identifier, ids) => utils.addJobs(ids.map((id) => ({ identifier, payload: { id } }))),
+    async begin(name) {
+      const taskList = { [name]: ({ id }) => workAlone(common.pgPool, id) };
+      const runner = await run({ ...common, preset: { worker }, crontab: '', taskList });
+      return () => runner.stop();
+    },
+  };
+}
+
+/** Copies a real row of Holdfast. The waiting copies are due, but after the timed jobs. */
+async function copyJobs(state, count) {
+  const same =
+    'namespace, state, input_hash, start_id, attempt_id, commits, attempts, failures, crashes, worker, holder, started_at, updated_at, stalls_at';
+  await admin.query(
+    `insert into holdfast_guard.jobs (key, name, id, input, due_at, expires_at, ${same})
+     select gen_random_uuid(), 'timed', state || n, case when input is not null then json_build_object('id', state || n) end,
+       due_at + interval '1 ms', expires_at, ${same}
+     from (select * from holdfast_guard.jobs where state = $1 limit 1) model, generate_series(1, $2) n`,
+    [state, count],
+  );
+}
+
+const listIds = (name, length) => Array.from({ length }, (_, at) => `${name}${at}`);
+const countOutput = async () =>
+  (
+    await admin.query(
+      'select count(*)::int as all, count(distinct id)::int as distinct from output',
+    )
+  ).rows[0];
+
+/** Returns the jobs per second until `count` of them have committed. */
+async function time(library, name, count) {
+  const goal = worked + count;
+  const fromMs = performance.now();
+  const stop = await library.begin(name);
+  while (worked < goal || (await countOutput()).all < goal) await sleep(3);
+  const perSecond = (1_000 * count) / (performance.now() - fromMs);
+  globalThis.gc();
+  const heapMb = process.memoryUsage().heapUsed / 2 ** 20;
+  await stop();
+  return { perSecond, heapMb };
+}
+
+await admin.query('create table output (id text)');
+const SIDES = {
+  holdfast: openHoldfast,
+  boss: () => openBoss(true),
+  'boss-batches': () => openBoss(false),
+  graphile: openGraphile,
+};
+const library = await SIDES[side]();
+await library.add('warm', listIds('warm', WARM_UP_JOBS));
+await time(library, 'warm', WARM_UP_JOBS);
+await library.add('timed', listIds('timed', Number(jobs)));
+if (isCrowded) await copyJobs('done', FINISHED_JOBS).then(() => copyJobs('waiting', WAITING_JOBS));
+await admin.query('vacuum analyze');
+await admin.query('checkpoint');
+const figures = await time(library, 'timed', Number(jobs));
+const { all, distinct } = await countOutput();
+console.log(JSON.stringify({ ...figures, repeated: all - distinct }));
+process.exit(0);

@@ -1,0 +1,161 @@
+/** What only PostgreSQL does to jobs: roles, isolation levels, poolers, and its planner. test/suites/jobs has the rest. */
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
+import type pg from 'pg';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
+import { asRole, openPool, prepareShop } from '../../../../../test/support/orms/database.ts';
+import { installed } from '../../../../../test/support/servers/daemon.ts';
+import {
+  type Postgres,
+  postgresCommands,
+  startPgBouncer,
+  startPostgres,
+} from '../../../../../test/support/servers/postgres.ts';
+import { eventually } from '../../../../../test/support/waiting.ts';
+import { deferred } from '../../base/deferred.ts';
+import { COLUMNS } from '../../jobs/store/schema.ts';
+import { guardPostgres, type PostgresGuardOptions } from './index.ts';
+
+const IDS = Array.from({ length: 20 }, (_, at) => `${at}`);
+
+describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
+  let server: Postgres;
+  let owner: pg.Pool;
+
+  beforeAll(async () => {
+    server = await startPostgres();
+    owner = await prepareShop(server);
+    await server.psql('create role tenant; grant tenant to app');
+  });
+  afterAll(() => owner.end().finally(() => server.stop()));
+
+  async function open({
+    url = asRole(server.url, 'app'),
+    settings = {},
+    ...options
+  }: PostgresGuardOptions & { url?: string; settings?: pg.PoolConfig } = {}) {
+    const pool = openPool(url, settings);
+    const db = await guardPostgres(pool, { log() {}, ...options });
+    onTestFinished(() => db.close().then(() => pool.end()));
+    return { db, pool };
+  }
+
+  /** Starts a job, and resolves when its commit hangs. */
+  async function hangInCommit(name: string, url?: string) {
+    const { db } = await open(url ? { url } : {});
+    const entered = deferred<void>();
+    await db
+      .job(name, (job) => job.commit(1, () => new Promise(() => entered.resolve())))
+      .start('a');
+    await entered.promise;
+    return db;
+  }
+
+  it('the tables have the columns that the statements use', async () => {
+    for (const [table, columns] of Object.entries(COLUMNS)) {
+      const { fields } = await owner.query(`select * from holdfast_guard.${table} limit 0`);
+      expect(fields.map(({ name }) => name)).toEqual(Object.keys(columns));
+    }
+  });
+
+  it('a worker keeps to its concurrency, although the planner expects one row', async () => {
+    const { db } = await open();
+    await db.job('planned').start('first');
+    await owner.query('analyze holdfast_guard.jobs');
+    await db.job('planned').startMany(IDS.map((id) => [id, undefined]));
+    let begun = 0;
+    db.job('planned', () => new Promise(() => begun++), { concurrency: 2 });
+    await eventually(() => begun > 0, 'the attempts');
+    expect(begun).toBe(2);
+  });
+
+  it('work may set a role without rights, and keeps it after starting a job', async () => {
+    const { db } = await open();
+    const work = async (tx: pg.PoolClient) => {
+      await tx.query('set local role tenant');
+      await db.job('of a tenant').start('a', undefined, { tx });
+      return (await tx.query('select current_user')).rows[0].current_user;
+    };
+    expect(await db.once('role', work)).toBe('tenant');
+    expect(await db.effect('role', { call() {}, store: work })).toBe('tenant');
+    expect(await db.job('role', (job) => job.finish(work)).run('a')).toBe('tenant');
+  });
+
+  it.each(['repeatable\\ read', 'serializable'])(
+    'at %s, callers of one id and jobs on one row all succeed',
+    async (level) => {
+      const options = {
+        settings: { options: `-c default_transaction_isolation=${level}` },
+        repeat: false,
+      };
+      const guards = [await open(options), await open(options), await open(options)];
+      const sell = (tx: pg.PoolClient) =>
+        tx
+          .query(`insert into sales (seat, customer) select $1, '' from pg_sleep(0.2)`, [level])
+          .then(() => 1);
+      expect(await Promise.all(guards.map(({ db }) => db.once(level, sell)))).toEqual([1, 1, 1]);
+      const add = (tx: pg.PoolClient) =>
+        tx
+          .query(`update sales set customer = customer || 'x' where seat = $1`, [level])
+          .then(() => 1);
+      const jobs = guards[0]!.db.job(level, (job) => job.finish(add), { retries: 0 });
+      await Promise.all(IDS.map((id) => jobs.run(id)));
+      expect(
+        (await owner.query('select length(customer) from sales where seat = $1', [level])).rows,
+      ).toEqual([{ length: IDS.length }]);
+    },
+  );
+
+  it('an answer and its store outlast a database that is read-only for a moment', async () => {
+    const { db, pool } = await open({ settings: { max: 1 } });
+    const call = () => pool.query('set default_transaction_read_only = on').then(() => 'paid');
+    expect(await db.effect('read-only', { call, store: (_, answer) => answer })).toBe('paid');
+  });
+
+  it('commits are durable, although the connection has turned that off', async () => {
+    const { db } = await open({ settings: { options: '-c synchronous_commit=off' } });
+    await owner.query(
+      `alter table holdfast_guard.effects add check (current_setting('synchronous_commit') = 'on')`,
+    );
+    const store = async (tx: pg.PoolClient) =>
+      (await tx.query('show synchronous_commit')).rows[0].synchronous_commit;
+    expect(await db.effect('durable', { call() {}, store, wait: '10s' })).toBe('on');
+  });
+
+  it.skipIf(!installed('pgbouncer'))('cancel ends a hung commit behind PgBouncer', async () => {
+    const bouncer = await startPgBouncer(server, { poolMode: 'transaction' });
+    onTestFinished(() => bouncer.stop());
+    const db = await hangInCommit('pooled', bouncer.url);
+    await db.jobs.cancel('pooled', 'a');
+    expect(await db.jobs.get('pooled', 'a')).toMatchObject({ state: 'cancelled', commits: 0 });
+  });
+
+  it('a role that may not end the commit of a worker is told so', async () => {
+    await hangInCommit('foreign');
+    const { db } = await open({ url: asRole(server.url, 'migrator') });
+    await expect(db.jobs.cancel('foreign', 'a', { wait: '5s' })).rejects.toThrow(
+      'use the same user',
+    );
+  });
+
+  it('start refuses the pool in place of a transaction', async () => {
+    const { db, pool } = await open();
+    await expect(db.job('pool').start('a', undefined, { tx: pool as never })).rejects.toMatchObject(
+      { code: 'invalid-argument' },
+    );
+  });
+
+  it('a script that runs its own job ends by itself, and installs no engine', async () => {
+    const script = `import pg from 'pg'; import { guardPostgres } from 'holdfast/guard/postgres';
+      const db = await guardPostgres(new pg.Pool({ connectionString: '${server.url}', allowExitOnIdle: true }));
+      console.log(await db.job('script', (job) => job.finish(() => 'done'), { worker: false }).run('a'));`;
+    const args = [...SOURCE_FLAGS, '--input-type=module', '--eval', script];
+    expect((await promisify(execFile)(process.execPath, args, { timeout: 40_000 })).stdout).toBe(
+      'done\n',
+    );
+    expect(
+      (await owner.query(`select from pg_namespace where nspname = 'holdfast'`)).rowCount,
+    ).toBe(0);
+  });
+});
