@@ -118,9 +118,9 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
         (work) => db.withLock('a', work),
         (work) => hf.lock('a').run((grant) => db.enter(grant, work)),
         (work) => db.once(id(), work),
-        (work) => db.job(id(), (job) => job.commit(1, work), { retries: 0 }),
+        (work) => db.job(id(), (job) => job.commit(1, work), { retries: 0 }).run('one'),
         (store) => db.effect(id(), { call: () => 1, store }),
-        (work) => db.schedule(id(), '0 0 1 1 *', work).run(),
+        (work) => db.schedule(id(), '0 0 1 1 *', work).run({ extra: true }),
       ];
       let failures = 0;
       for (const run of kinds) {

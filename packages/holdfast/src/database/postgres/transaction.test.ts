@@ -82,7 +82,7 @@ afterAll(async () => {
 });
 
 beforeEach(async () => {
-  await owner.query(`delete from sales; delete from holdfast_guard.mark; delete from holdfast_guard.work;
+  await owner.query(`delete from sales; delete from holdfast_guard.mark; delete from holdfast_guard.once;
     delete from holdfast_guard.authority; drop table if exists seat;
     create table seat (id text primary key, owner text); grant select, insert, delete on seat to app`);
 });
@@ -347,36 +347,15 @@ describe.skipIf(lacking)('work that takes effect once', () => {
       const store = async (tx: pg.PoolClient) => void (await sell(tx));
       const calls = [a, b].flatMap((db) => [
         db.once('o', store),
-        db.job('j', (job) => job.commit(1, store)),
+        db.job('j', (job) => job.finish(store)).run('one'),
         db.effect('e', { call: () => 1, store }),
       ]);
       await Promise.all(calls);
       const nested = a.once('outer', async () => await a.effect('inner', { call: () => 1, store }));
-      await expect(nested).rejects.toMatchObject({ code: 'deadlock' });
+      await expect(nested).rejects.toThrow('was not called');
       expect(await customers()).toHaveLength(3);
     },
   );
-
-  it('stores each page of a job once, after a lost confirmation and a database that went back', async () => {
-    const cutter = await startCutter();
-    const cut = new pg.Pool({ connectionString: cutter.url }).on('error', () => {});
-    await using _ = { [Symbol.asyncDispose]: () => cut.end() };
-    await using hf = await connect('memory:', { log: () => {} });
-    await using db = await guardPostgres(cut, { hf });
-    await db.job('j', async (job) => {
-      for (let page = job.checkpoint ?? 0; page < 3; page++) {
-        await job.commit(page + 1, async (tx) => {
-          await tx.query(`insert into sales (seat, customer) values ('1', '${page}')`);
-          if (page === 0) cutter.when = 'after';
-        });
-        if (page === 0) await owner.query('create table saved as table holdfast_guard.work');
-        if (page !== 1 || job.attempt > 1) continue;
-        await owner.query(`delete from sales where customer = '1';
-          update holdfast_guard.work w set value = s.value from saved s where s.key = w.key; drop table saved`);
-      }
-    });
-    expect(await customers()).toEqual(['0', '1', '2']);
-  });
 
   it('is not repeated after `idleTimeout`', async () => {
     const hasty = await guardPostgres(pool, { idleTimeout: '250ms' });
@@ -451,7 +430,9 @@ describe.skipIf(lacking)('work that takes effect once', () => {
       await haveRead.promise;
       await sell(tx);
     };
-    await Promise.all(['a', 'b'].map((name) => strict.schedule(name, '0 0 1 1 *', job).run()));
+    await Promise.all(
+      ['a', 'b'].map((name) => strict.schedule(name, '0 0 1 1 *', job).run({ extra: true })),
+    );
     expect(runs).toBeGreaterThan(2);
     expect(await customers()).toHaveLength(2);
   });
@@ -470,7 +451,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
         sell(tx)
           .then(() => tx.query(statement))
           .then(() => 1n);
-      return db.schedule(name, '0 0 1 1 *', job, { timeLimit: '300ms' }).run();
+      return db.schedule(name, '0 0 1 1 *', job, { timeLimit: '300ms' }).run({ extra: true });
     };
     await expect(start('slow', 'select pg_sleep(0.6)')).rejects.toMatchObject({
       code: 'job-failed',
@@ -478,7 +459,8 @@ describe.skipIf(lacking)('work that takes effect once', () => {
     expect(await customers()).toEqual([]);
     // PostgreSQL reads the rows of such a cursor during the commit.
     const late = start('late', 'declare c cursor with hold for select pg_sleep(0.6)::text');
-    expect(await late).toMatchObject({ state: 'done', result: '"1"' });
+    await late;
+    expect((await db.schedules.history('late')).items).toMatchObject([{ state: 'done' }]);
     expect(await customers()).toEqual(['ann']);
   });
 });

@@ -109,7 +109,9 @@ describe.skipIf(!hasPostgres).each(Object.entries(ORMS))('withLock with %s', (na
       await expect.poll(async () => (await hf.lock('alone').inspect()).waiters).toHaveLength(1);
       await insert(admin, 'lease').then(grant.release);
       await waiting;
-      await alone.schedule(`alone ${name}`, '0 0 1 1 *', (tx) => sell(tx, 'tick')).run();
+      await alone
+        .schedule(`alone ${name}`, '0 0 1 1 *', (tx) => sell(tx, 'tick'))
+        .run({ extra: true });
       expect(await customers()).toEqual(['lease', 'ann', 'tick']);
     },
   );
@@ -515,13 +517,15 @@ describe.skipIf(!hasPostgres)('the next holder', () => {
     await Promise.all([run(one, 'x', 'y'), run(other, 'y', 'x')]);
   });
 
-  it('is the next tick after one that has run past its time limit', async () => {
+  it('is the next attempt of a tick that has run past its time limit', async () => {
     const { db } = await openProcess();
     let runs = 0;
     const job = (tx: pg.PoolClient) =>
       ++runs === 1 ? tx.query('select pg_sleep(53)') : insert(tx);
     const schedule = db.schedule('runaway', '0 0 1 1 *', job, { timeLimit: '1s' });
-    await expect(schedule.run({ wait: '8s' })).rejects.toMatchObject({ code: 'job-failed' });
+    await expect(schedule.run({ wait: '8s', extra: true })).rejects.toMatchObject({
+      code: 'job-failed',
+    });
     await schedule.run({ wait: '8s' });
     expect(await customers()).toEqual(['ann']);
   });

@@ -147,7 +147,10 @@ export class RowCommit {
   /** This comes after the opening, which tells whether the lost transaction has committed after all. */
   #ensureMayRun(): void {
     const loss = this.#losses.at(-1);
-    if (!loss || (this.#mayRepeat && this.#losses.length < RUNS_MAX)) return;
+    if (!loss) return;
+    // Work that has blocked the event loop beyond the idle limit would do so again.
+    const isHopeless = loss.code === 'deadline-exceeded' || this.#losses.length >= RUNS_MAX;
+    if (this.#mayRepeat && !isHopeless) return;
     this.#finalError = this.#mayRepeat ? loss : notRepeatedError(loss);
     throw this.#finalError;
   }

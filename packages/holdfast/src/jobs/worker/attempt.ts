@@ -145,7 +145,8 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
     // After a failure, the lease or another worker finds the row without an attempt.
     const isRecorded = await changeJob(tables, { row, change }, FOR_EVER).catch(() => false);
     if (ending.kind === 'done') return isRecorded ? { change } : undefined;
-    if (isRecorded || ending.kind === 'error') logEnding(tables, { ...row, ...change }, ending);
+    if (isRecorded || ending.kind === 'error')
+      logEnding(tables, { ...row, state: isRecorded ? change.state : undefined }, ending);
     return isRecorded ? { change, error: ending.error } : undefined;
   }
 

@@ -104,11 +104,16 @@ function afterError({ tables, definition, row }: Subject, error: unknown): JobCh
 
 export function logEnding(
   { host }: Tables,
-  row: Pick<JobRow, 'name' | 'id' | 'attempts' | 'state'>,
+  row: Pick<JobRow, 'name' | 'id' | 'attempts'> & { readonly state: JobRow['state'] | undefined },
   { kind, error }: Interruption,
 ): void {
   const { name, id, attempts, state } = row;
-  const next = state === 'waiting' || state === 'suspect' ? 'will run again' : `is now ${state}`;
+  const next =
+    state === 'waiting' || state === 'suspect'
+      ? 'will run again'
+      : state
+        ? `is now ${state}`
+        : 'has moved on without it';
   const text = `attempt ${attempts} of the job "${name}" "${id}" has ended, and the job ${next}: ${describeFailure(error).error}`;
   const level = kind === 'error' || kind === 'crash' || state === 'failed' ? 'error' : 'info';
   host.log(level, text, { job: name, id, attempt: attempts, error, worker: host.holder });
