@@ -33,9 +33,12 @@ export class JobService<Tx> {
     this.#services = {
       tables,
       shutdown: new Shutdown(host),
-      intents: new ConcurrencyLimit(host.poolSize),
+      intents: {
+        withStore: new ConcurrencyLimit(host.poolSize),
+        others: new ConcurrencyLimit(host.poolSize),
+      },
     };
-    this.#sweeper = new Sweeper(tables);
+    this.#sweeper = new Sweeper(tables, this.#services.shutdown);
     this.#worker = new Worker(this.#services, this.#sweeper);
     this.#scheduler = new Scheduler(this.#worker);
     this.calls = {
@@ -62,22 +65,22 @@ export class JobService<Tx> {
   }
 
   /** Ends the attempts. A running call of an effect keeps its whole time limit, because cutting it short leaves a doubt. */
-  async stopWork(): Promise<void> {
+  async close(): Promise<void> {
     const { tables, shutdown } = this.#services;
     this.drain();
     shutdown.close();
     await shutdown.calls.ended();
     const leave = async (): Promise<void> => {
-      await Promise.all([shutdown.effects.ended(), shutdown.attempts.ended()]);
+      await Promise.all([
+        shutdown.effects.ended(),
+        shutdown.attempts.ended(),
+        shutdown.sweeps.ended(),
+      ]);
       // Otherwise the row of this worker expires.
       await this.#worker.services.lease.close().catch(() => {});
     };
     await waitAtMost(tables.host.clock, CLOSE_MS_MAX, leave());
-  }
-
-  async close(): Promise<void> {
-    await this.stopWork();
-    this.#services.tables.close();
+    tables.close();
   }
 
   /** Makes a drain wait for a call, also between its statements. */

@@ -42,6 +42,8 @@ export class Shutdown {
   readonly effects: Tasks;
   /** The attempts, from their taking until their end is recorded. */
   readonly attempts: Tasks;
+  /** A script that closes its guard at once must still remove some expired rows. */
+  readonly sweeps: Tasks;
   readonly #draining = lastingController();
   readonly #closing = lastingController();
 
@@ -49,6 +51,7 @@ export class Shutdown {
     this.calls = new Tasks(host);
     this.effects = new Tasks(host);
     this.attempts = new Tasks(host);
+    this.sweeps = new Tasks(host);
   }
 
   /** From then on, no attempt or effect begins, and attempts hand over after their next commit. */

@@ -1,6 +1,8 @@
 /** Removes expired rows of all namespaces. Calls check the expiry themselves, so a sweep only frees space. */
+
 import { findJobs, isNeededBy } from './effects/table.ts';
 import { UNFINISHED } from './job-rows.ts';
+import type { Shutdown } from './shutdown.ts';
 import { remove, type Statement, select, update } from './store/statements.ts';
 import { BATCH_ROWS, type Tables, TEST_PREFIX } from './store/tables.ts';
 
@@ -11,9 +13,11 @@ const TEST_ROWS_MS = 24 * 3_600_000;
 
 export class Sweeper {
   readonly #tables: Tables;
+  readonly #shutdown: Shutdown;
   #dueAtMs = -Infinity;
 
-  constructor(tables: Tables) {
+  constructor(tables: Tables, shutdown: Shutdown) {
+    this.#shutdown = shutdown;
     this.#tables = tables;
   }
 
@@ -23,7 +27,9 @@ export class Sweeper {
     if (host.clock.now() < this.#dueAtMs) return;
     this.#dueAtMs = Infinity;
     try {
-      while (await host.detach(() => this.#sweepBatch()));
+      const { draining, sweeps } = this.#shutdown;
+      for (let hasMore = true; hasMore && !draining.aborted; )
+        hasMore = await host.detach(() => sweeps.run(() => this.#sweepBatch()));
     } catch {
       // The rows stay until the next sweep.
     }

@@ -1,5 +1,7 @@
 /** What operators see, and that each of their actions is safe. */
+
 import assert from 'node:assert/strict';
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
 import { type Case, cases, fail, JOB, jobsFor, range, Stop, until } from '../scene.ts';
@@ -66,6 +68,20 @@ export const REPAIR_CASES: Case[] = cases([], {
       job.effect('a', { call: () => job.attempt > 1 || fail(), idempotentFor: '23h' }),
     );
     assert.equal(await jobs.run('a'), true);
+  },
+  async 'a late error does not wake a parked job, which could then go round for ever'({
+    db,
+    untilJob,
+  }) {
+    const stop = new Stop();
+    await db
+      .job(JOB, (job) => job.effect('a', { call: () => stop.wait().then(fail), timeLimit: '2s' }))
+      .start('a');
+    await untilJob('a', 'parked');
+    stop.release();
+    await until('the error', async () => !(await db.effects.get('a'))!.mayStillCall);
+    await sleep(1_500);
+    assert.equal((await untilJob('a', 'parked')).attempts, 1);
   },
   async 'abandon cancels the job, and can be undone'({ db, decide, untilJob }) {
     await db

@@ -330,9 +330,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
     const sweeper = await guardPostgres(pool);
     await sweeper.once('kept', sell);
     await sweeper.close();
-    const { rows } = await owner.query(
-      `select value::json->>'name' as id from holdfast_guard.work where key like 'item%'`,
-    );
+    const { rows } = await owner.query('select id from holdfast_guard.once');
     expect(rows).toEqual([{ id: 'kept' }]);
   });
 

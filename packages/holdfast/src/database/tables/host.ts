@@ -20,7 +20,7 @@ export function createJobService<Tx>(database: Database): JobService<Tx> {
   const service = new JobService<Tx>(createHost(database));
   const drain = database.context?.drain;
   if (!drain) return service;
-  const handOver = () => service.stopWork();
+  const handOver = () => service.close();
   const unlink = endOf(drain).onEnd(() => service.drain());
   drain.handovers.add(handOver);
   endOf({ signal: database.closed }).onEnd(() => {

@@ -54,10 +54,10 @@ export class Caller {
 
   /** Calls, unless the row is no longer `before`. Returns the newest row. */
   call(before: EffectRow | undefined): Promise<EffectRow | undefined> {
-    const { shutdown, intents } = this.#services;
+    const { shutdown } = this.#services;
     const { limits, draining, key } = this.#request;
     const intendAndCall = async () => {
-      const { row, isOwn } = await intents.run(() => this.#intend(before), limits.signal);
+      const { row, isOwn } = await this.#inTurn(() => this.#intend(before));
       if (!row || !isOwn) return row;
       this.calls++;
       const intent = { row, before };
@@ -96,6 +96,20 @@ export class Caller {
 
   saveAgain(): Promise<EffectRow> {
     return this.#awaitSave(this.#saveAnswer(this.#answered!.row, this.#answered!.answer));
+  }
+
+  async #inTurn<T>(intend: () => Promise<T>): Promise<T> {
+    const { clock } = this.#tables.host;
+    const { id, options, limits } = this.#request;
+    const queue = this.#services.intents[options.store ? 'withStore' : 'others'];
+    await queue.enter((fail) =>
+      clock.wakeAt(clock.now() + (limits.waitMs ?? WAIT_MS), () => fail(waitError(id))),
+    );
+    try {
+      return await intend();
+    } finally {
+      queue.leave();
+    }
   }
 
   async #intend(
@@ -256,8 +270,8 @@ export class Caller {
         row = await this.#writePatiently(next);
         if (row?.version !== next.row.version) continue;
         // Another attempt may have found the doubt meanwhile, and parked the job.
-        if (!this.#request.attempt || this.#request.limits.signal?.aborted)
-          await resumeJob(tables, row);
+        const mayBeParked = !this.#request.attempt || this.#request.limits.signal?.aborted;
+        if (mayBeParked && row.state !== 'called') await resumeJob(tables, row);
         return row;
       }
     });

@@ -16,8 +16,8 @@ import { encodeInput, type StoredInput } from '../values.ts';
 export interface EffectServices {
   readonly tables: Tables;
   readonly shutdown: Shutdown;
-  /** Intents wait here and not in the pool, where answers would queue behind them. */
-  readonly intents: ConcurrencyLimit;
+  /** Intents wait here and not in the pool, where answers would queue behind them. Those with `store` cannot use the spare connection. */
+  readonly intents: Readonly<Record<'withStore' | 'others', ConcurrencyLimit>>;
 }
 
 /** The attempt of a job, as its effects see it. Its `commit` is fenced. */

@@ -47,9 +47,8 @@ export interface JobRow {
   readonly worker: string | null;
   readonly holder: string | null;
   readonly at_most_once: boolean | null;
-  /** The effect that has stopped the job, and the version in which the job saw it. */
+  /** The effect that has stopped the job. */
   readonly effect_id: string | null;
-  readonly effect_version: string | null;
   /** The job in whose transaction this one was started. */
   readonly parent: string | null;
   readonly parent_name: string | null;
@@ -175,7 +174,6 @@ export const COLUMNS: { readonly [T in Table]: Readonly<Record<keyof Rows[T], Co
     holder: 'text',
     at_most_once: 'boolean',
     effect_id: 'id',
-    effect_version: 'key',
     parent: 'key',
     parent_name: 'name',
     parent_id: 'id',

@@ -95,11 +95,11 @@ function afterError({ tables, definition, row }: Subject, error: unknown): JobCh
     return { ...toWaiting(row), due_at: tables.calendarNow() + Math.floor(pauseMs) };
   }
   if (!obstacle || row.at_most_once) return { state: 'failed' };
-  const { id, version, state } = obstacle.effect;
-  // A parked job is due at once, because the effect may have changed since the attempt has read it.
+  const { id, state } = obstacle.effect;
+  // A parked job is due at once, because the effect may have been decided since the attempt has read it.
   const stopped: JobChange =
     state === 'abandoned' ? toCancelled(tables) : { state: 'parked', due_at: tables.calendarNow() };
-  return { ...stopped, effect_id: id, effect_version: version };
+  return { ...stopped, effect_id: id };
 }
 
 export function logEnding(

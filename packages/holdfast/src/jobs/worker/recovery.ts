@@ -1,4 +1,4 @@
-/** Makes jobs due again that cannot go on by themselves: those of dead workers, and parked ones whose effect has changed. */
+/** Makes jobs due again that cannot go on by themselves: those of dead workers, and parked ones whose effect is no longer in doubt. */
 import { afterCrash, attemptTag, CANNOT_EVICT, toResumed, updateJob } from '../job-rows.ts';
 import { evict, select, update } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
@@ -32,7 +32,7 @@ export async function takeOver(
   await Promise.allSettled(rows.map(release));
 }
 
-/** The process that changes an effect resumes its job too, but it may die in between. */
+/** The process that ends a doubt resumes its job too, but it may die in between. */
 export async function checkParked(tables: Tables, name: string): Promise<void> {
   const due = {
     state: 'parked',
@@ -40,21 +40,21 @@ export async function checkParked(tables: Tables, name: string): Promise<void> {
     name,
     due_at: { atMost: tables.calendarNow() },
   } as const;
-  const columns = ['key', 'effect_id', 'effect_version'] as const;
+  const columns = ['key', 'effect_id'] as const;
   const [jobs] = await tables.send([
     select('jobs', { columns, where: due, orderBy: ['due_at'], limit: BATCH_ROWS }),
   ]);
   if (jobs.length === 0) return;
   const key = jobs.map(({ effect_id }) => tables.keyOf(effect_id!));
   const [effects] = await tables.send([
-    select('effects', { columns: ['version'], where: { key } }),
+    select('effects', { columns: ['id'], where: { key, state: 'called' } }),
   ]);
-  const versions = new Set(effects.map(({ version }) => version));
-  for (const isSame of [false, true]) {
+  const doubts = new Set(effects.map(({ id }) => id));
+  for (const isInDoubt of [false, true]) {
     const key = jobs
-      .filter((job) => versions.has(job.effect_version!) === isSame)
+      .filter((job) => doubts.has(job.effect_id!) === isInDoubt)
       .map((job) => job.key);
-    const set = isSame
+    const set = isInDoubt
       ? { due_at: tables.calendarNow() + CHECK_PARKED_EVERY_MS }
       : toResumed(tables);
     if (key.length > 0)

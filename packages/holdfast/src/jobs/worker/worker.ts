@@ -93,9 +93,10 @@ export class Worker {
     return this.services.lease.announce(polled.map(({ definition }) => definition.name));
   }
 
-  /** A process that is no worker polls only while it awaits jobs. */
+  /** A process that is no worker polls and sweeps only while it awaits jobs. */
   keepPolling(): void {
     this.#loop.wake(this.#pollMs);
+    void this.#sweeper.sweepIfDue();
   }
 
   async #poll(): Promise<number | undefined> {

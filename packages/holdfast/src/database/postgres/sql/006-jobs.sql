@@ -23,7 +23,6 @@ create table holdfast_guard.jobs (
   holder text,
   at_most_once boolean,
   effect_id text collate "C",
-  effect_version uuid,
   parent uuid,
   parent_name text collate "C",
   parent_id text collate "C",
