@@ -65,7 +65,7 @@ export class JobService<Tx> {
   }
 
   /** Ends the attempts. A running call of an effect keeps its whole time limit, because cutting it short leaves a doubt. */
-  async close(): Promise<void> {
+  async stopWork(): Promise<void> {
     const { tables, shutdown } = this.#services;
     this.drain();
     shutdown.close();
@@ -80,7 +80,11 @@ export class JobService<Tx> {
       await this.#worker.services.lease.close().catch(() => {});
     };
     await waitAtMost(tables.host.clock, CLOSE_MS_MAX, leave());
-    tables.close();
+  }
+
+  async close(): Promise<void> {
+    await this.stopWork();
+    this.#services.tables.close();
   }
 
   /** Makes a drain wait for a call, also between its statements. */
