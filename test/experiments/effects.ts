@@ -1,196 +1,133 @@
 /**
- * A process refreshes a login at an HTTP provider, and is killed and paused at each step. A second process asks for the
- * same effect meanwhile. Without `recover`, the provider must never get two calls; with an idempotency key, each effect
- * must happen once. Only an answer that no living process or database has may be in doubt. The control locks the call.
- * The short form runs on PostgreSQL, and the long one on all four databases.
+ * A process charges a customer at an HTTP provider, with default settings and no engine. It is killed and paused at each
+ * step, while another process takes over. Fleets meet the faults of `jobs/charge-cases.ts`. No customer may be charged
+ * twice. Only an answer that no living process or database has may be in doubt, and with a key or `recover` none may.
+ * The control is the same job without `job.effect`. Two further controls show the faults against which only a key helps.
  */
-import { randomUUID } from 'node:crypto';
-import { setTimeout as pause } from 'node:timers/promises';
-import type { Experiment, Report } from '../../scripts/experiment.ts';
+import assert from 'node:assert/strict';
+import type { Experiment } from '../../scripts/experiment.ts';
 import { STORE_PACKAGES } from '../support/stores/index.ts';
-import { eventually, within } from '../support/waiting.ts';
-import { COMMIT, type EffectTask, type Outcome, TTL_MS } from './jobs/messages.ts';
-import { type Fault, listFaults } from './jobs/plan.ts';
-import { type Login, type Provider, startProvider } from './jobs/provider.ts';
+import type { Charge } from './jobs/application.ts';
+import * as cases from './jobs/charge-cases.ts';
+import { checkInDoubt, checkStored } from './jobs/charges.ts';
+import { type Fault, findSteps, listFaults, startVictim, strike } from './jobs/faults.ts';
+import type { Outcome } from './jobs/messages.ts';
 import type { Replica } from './jobs/replica.ts';
-import { proveOnStores, STUCK_MS, type Stage } from './jobs/stage.ts';
+import type { Scene } from './jobs/scene.ts';
+import { type Counts, proveOnDatabases, type Stage } from './jobs/stage.ts';
+import { unlessStuck, until } from './jobs/waiting.ts';
 
-type EffectFault = Fault | { readonly kind: 'lost response'; readonly step: 'call: start' };
-
-interface Scene {
-  readonly stage: Stage;
-  readonly provider: Provider;
-  readonly successor: Replica;
-  caller: Replica;
+interface Form {
+  readonly call: 'db.effect' | 'job.effect';
+  readonly mode: Charge['mode'];
 }
 
-interface Case {
-  readonly task: EffectTask;
-  readonly fault: EffectFault;
-  /** The outcomes of the surviving callers. The last call began after all others had ended. */
-  readonly outcomes: readonly Outcome[];
-}
-
-/** A case with what the provider, the database and an operator see after all cases. */
-interface Evidence extends Case {
-  readonly login: Login | undefined;
-  readonly stored: readonly string[];
-  readonly isListedInDoubt: boolean;
-}
+/** The short form strikes this mode at each step, and the others only around the provider's call. */
+const THOROUGH = { 'db.effect': 'no key', 'job.effect': 'key' } as const;
 
 export const experiment: Experiment = {
-  about:
-    'an effect whose caller is killed and paused at each step is never repeated blindly: --guard NAME',
+  about: 'an effect is never repeated blindly, under faults at each step: --database NAME --case PATTERN',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql-15' },
-  run: (context) => proveOnStores(context, prove, context.long ? undefined : 'postgres'),
+  run: (context) => proveOnDatabases(context, prove),
 };
 
-async function prove(stage: Stage): Promise<Report> {
-  const scene: Scene = {
-    stage,
-    provider: await startProvider(stage.context),
-    caller: await stage.startReplica(),
-    successor: await stage.startReplica(),
-  };
-  const steps = await findSteps(scene);
-  stage.context.log(steps.join(', '));
-  const faults: EffectFault[] = steps.flatMap((step) => listFaults(step, stage.hasServer));
-  faults.push({ kind: 'lost response', step: 'call: start' });
-  const plain = await runCases(scene, 'effect', faults);
-  const keyed = await runCases(scene, 'effect with key', faults);
-  const control = await runCases(scene, 'locked call', listFaults('answer: start', false));
-  const wrong = [
-    ...plain.filter(
-      (one) =>
-        isCalledTwice(one) || !(losesAnswer(one.fault, steps) ? isInDoubt(one) : isStored(one)),
+async function prove(stage: Stage): Promise<void> {
+  await Promise.all([
+    strikeAtSteps(stage, 'db.effect'),
+    strikeAtSteps(stage, 'job.effect'),
+    stage.prove('a restore', cases.restore, { isAlone: true }),
+    stage.prove('an outage of the database', cases.stopDatabase, { isAlone: true }),
+    stage.prove('a call that kills its workers', (scene) => cases.poisonWorkers(scene, { mode: 'key', killsWorkerIn: 'call' })),
+    stage.prove('a store that kills its workers', (scene) => cases.poisonWorkers(scene, { mode: 'no key', killsWorkerIn: 'store' })),
+    stage.prove('rolling deployments', cases.deploy),
+    stage.prove('a pool of two', cases.usePoolOfTwo),
+    stage.prove('lost messages of the provider', cases.loseMessages),
+    stage.prove('the control', (scene) => runControl(stage, scene)),
+  ]);
+}
+
+async function strikeAtSteps(stage: Stage, call: Form['call']): Promise<void> {
+  const steps = await findSteps(stage, async (scene, replica) => {
+    assert.equal((await unlessStuck(begin(scene, replica, { call, mode: 'key' }), 'an effect')).error, undefined);
+  });
+  const unsaved = listUnsaved(stage, steps);
+  const aroundCall = listFaults(stage, ['call: start', 'answer: start']).filter(({ kind }) => kind === 'SIGKILL' || kind === 'SIGSTOP');
+  const proofs = (['no key', 'recover', 'key'] as const).flatMap((mode) =>
+    (stage.context.long || THOROUGH[call] === mode ? listFaults(stage, steps) : aroundCall).map((fault) =>
+      stage.prove(`${call}, ${mode}: ${fault.kind} at "${fault.step}"`, (scene) =>
+        runCase(stage, scene, { call, mode, ...fault, isUnsaved: unsaved.includes(fault.step) }),
+      ),
     ),
-    ...keyed.filter((one) => !isStored(one) || one.outcomes.some(({ error }) => error)),
-  ];
-  for (const one of wrong)
-    stage.context.log(JSON.stringify(one, (key, value) => (key === 'steps' ? undefined : value)));
-  const counts: Record<string, number> = {};
-  for (const { fault } of [...plain, ...keyed]) counts[fault.kind] = (counts[fault.kind] ?? 0) + 1;
-  const late = plain.filter(
-    (one) => isStored(one) && one.outcomes.some(({ code }) => code === 'in-doubt'),
   );
-  return {
-    ok:
-      wrong.length === 0 &&
-      late.length > 0 &&
-      keyed.some(isCalledTwice) &&
-      control.every(isCalledTwice),
-    results: {
-      steps: steps.length,
-      ...counts,
-      'without recover, called twice': plain.filter(isCalledTwice).length,
-      'without recover, stored once': plain.filter(isStored).length,
-      'without recover, stored after a doubt': late.length,
-      'without recover, in doubt': plain.filter(isInDoubt).length,
-      'with a key, called again': keyed.filter(isCalledTwice).length,
-      'with a key, happened and stored once': `${keyed.filter(isStored).length} of ${keyed.length}`,
-      'wrong outcomes': wrong.length,
-    },
-    control: {
-      'called twice': control.filter(isCalledTwice).length,
-      'logins lost': control.filter(({ login, stored }) => login && stored.length === 0).length,
-    },
+  await Promise.all(proofs);
+}
+
+/** The steps at which the intent has committed, and the answer has not. On a server, each is a single write. */
+function listUnsaved({ store }: Stage, steps: readonly string[]): string[] {
+  const commits = store === 'sqlite' ? 'commit' : '(insert|update)';
+  const find = (phase: string) => steps.findIndex((step) => new RegExp(`^${phase}: ${commits}`).test(step));
+  assert(find('intent') > 0 && find('answer') > 0, 'a write is not among the steps');
+  return steps.slice(find('intent') + 1, find('answer') + 1);
+}
+
+/** The process starts the job itself, so each kill is also the death of its starter. */
+async function begin({ name }: Scene, replica: Replica, { call, mode }: Form): Promise<Outcome> {
+  if (call === 'db.effect') return await replica.try('charge', name, { mode });
+  await replica.call('defineCharge', name, { worker: false });
+  return await replica.try('run', name, name, { mode });
+}
+
+async function runCase(stage: Stage, scene: Scene, plan: Form & Fault & { isUnsaved: boolean }): Promise<Counts> {
+  const { name, place } = scene;
+  const { call, mode, kind, isUnsaved } = plan;
+  const successor = await stage.findSuccessor(scene);
+  const victim = await startVictim(scene, plan);
+  const first = begin(scene, victim, plan);
+  const outcomes: Outcome[] = [];
+  const ask = async (): Promise<Outcome> => {
+    const asking = call === 'db.effect' ? successor.try('charge', name, { mode }) : successor.try('run', name, name, { mode });
+    outcomes.push(await unlessStuck(asking, 'the successor'));
+    return outcomes.at(-1)!;
   };
-}
-
-/** A death loses the answer after the commit of the intent, and before the commit of the answer. */
-function losesAnswer({ kind, step }: EffectFault, steps: readonly string[]): boolean {
-  if (kind !== 'SIGKILL') return kind === 'lost response';
-  const intent = steps.findLastIndex((one) => one.startsWith('intent') && COMMIT.test(one));
-  return steps.slice(intent + 1, steps.indexOf('answer: commit') + 1).includes(step);
-}
-
-function isCalledTwice({ login }: Evidence): boolean {
-  return login !== undefined && login.calls > 1;
-}
-
-function isStored({ login, stored, outcomes, isListedInDoubt }: Evidence): boolean {
-  return (
-    login?.effects === 1 &&
-    stored.join() === login.token &&
-    !isListedInDoubt &&
-    outcomes.at(-1)!.value === login.token &&
-    outcomes.every(({ value, code }) => value === login.token || code === 'in-doubt')
-  );
-}
-
-function isInDoubt({ stored, outcomes, isListedInDoubt }: Evidence): boolean {
-  return (
-    stored.length === 0 && isListedInDoubt && outcomes.every(({ code }) => code === 'in-doubt')
-  );
-}
-
-function createTask({ provider }: Scene, type: EffectTask['type']): EffectTask {
-  return { type, id: randomUUID(), provider: provider.url };
-}
-
-async function findSteps(scene: Scene): Promise<readonly string[]> {
-  const running = scene.caller.run(createTask(scene, 'effect'));
-  const { steps, error } = await within(running, 'an undisturbed effect', STUCK_MS);
-  if (error) throw new Error(error);
-  return steps;
-}
-
-async function runCases(
-  scene: Scene,
-  type: EffectTask['type'],
-  faults: readonly EffectFault[],
-): Promise<Evidence[]> {
-  const cases: Case[] = [];
-  for (const fault of faults) {
-    const task = createTask(scene, type);
-    const what = `the ${type} after ${fault.kind} at "${fault.step}"`;
-    const outcomes = await within(strike(scene, task, fault), what, STUCK_MS);
-    const askAgain = async (): Promise<boolean> => {
-      const outcome = await within(scene.successor.run(task), what, STUCK_MS);
-      outcomes.push(outcome);
-      // A resumed process may report the doubt while its late call is still running.
-      return fault.kind !== 'SIGSTOP' || outcome.code !== 'in-doubt';
-    };
-    await eventually(askAgain, `the answer of ${what}`);
-    cases.push({ task, fault, outcomes });
+  const takeoverMs = await strike(scene, { ...plan, victim }, async () => {
+    if (call === 'db.effect') return await ask();
+    await successor.call('defineCharge', name);
+    return await scene.waitForJob(name, 'done', 'parked');
+  });
+  // Without a key, the successor must leave a begun call its whole time limit.
+  if (mode === 'key' || !isUnsaved) stage.addTakeover(takeoverMs, plan);
+  const mayDoubt = mode === 'no key' && isUnsaved && /SIGKILL|SIGSTOP/.test(kind);
+  if (mayDoubt && kind === 'SIGKILL') {
+    assert.equal((await ask()).code, 'in-doubt');
+    return { ...(await checkInDoubt(scene, [name])), [kind]: 1 };
   }
-  const rows = await scene.stage.readRows();
-  const listed = await scene.stage.operate((db) => db.effects.list());
-  return cases.map((one) => ({
-    ...one,
-    login: scene.provider.logins.get(one.task.id),
-    stored: rows.get(one.task.id) ?? [],
-    isListedInDoubt: listed.some(({ id, state }) => id === one.task.id && state === 'in-doubt'),
-  }));
+  if (victim.isAlive) outcomes.push(await unlessStuck(first, 'the first caller'));
+  if (mode === 'recover' && kind.endsWith('SIGSTOP') && plan.step === 'call: start') return await checkLateCall(scene);
+  await until(async () => (await ask()).code !== 'in-doubt', 'the late answer');
+  if (victim.isAlive) await victim.terminate();
+  const [receipt] = place.provider.account(name).receipts;
+  for (const { value, code, error } of outcomes) assert(value === receipt || (mayDoubt && code === 'in-doubt'), error);
+  return { ...(await checkStored(scene, [name])), [kind]: 1 };
 }
 
-/** Returns the outcomes of the surviving callers. Throws if the fault could not be made. */
-async function strike(
-  scene: Scene,
-  task: EffectTask,
-  { kind, step }: EffectFault,
-): Promise<Outcome[]> {
-  const { stage, caller, successor, provider } = scene;
-  const { done } = await stage.runUntil(caller, task, step);
-  if (kind === 'SIGKILL') {
-    await caller.kill();
-    const second = successor.run(task);
-    scene.caller = await stage.startReplica();
-    return [await second];
-  }
-  if (kind === 'SIGSTOP') {
-    const second = successor.run(task);
-    // In SQLite, a paused transaction blocks the successor.
-    await (stage.hasServer ? second : Promise.race([second, pause(1.5 * TTL_MS)]));
-    caller.resume();
-    return await Promise.all([done, second]);
-  }
-  if (kind === 'lost answer') await stage.loseAnswer(caller);
-  else {
-    provider.losing.add(task.id);
-    caller.resume();
-  }
-  const outcome = await done;
-  if (provider.losing.size > 0) throw new Error('the provider has lost no response');
-  return [outcome];
+/** `recover` cannot see a call that a paused process is about to send. The second charge must then reach a person. */
+async function checkLateCall(scene: Scene): Promise<Counts> {
+  const { name, place } = scene;
+  await until(async () => (await place.db.effects.get(name))!.needsPerson, 'the late answer');
+  const { answers } = (await place.db.effects.get(name))!;
+  assert.deepEqual([...(await scene.readRows())(name), ...answers], place.provider.account(name).receipts);
+  return { 'control: with recover in place of a key, charged again and reported': 1 };
+}
+
+async function runControl(stage: Stage, scene: Scene): Promise<Counts> {
+  const fault = { kind: 'SIGKILL', step: 'answer: start' } as const;
+  const successor = await stage.findSuccessor(scene);
+  const victim = await startVictim(scene, fault);
+  await Promise.all([
+    begin(scene, victim, { call: 'job.effect', mode: 'no effect' }),
+    strike(scene, { ...fault, victim }, () => successor.call('defineCharge', scene.name)),
+  ]);
+  await scene.waitForJob(scene.name, 'done');
+  assert.equal(scene.place.provider.account(scene.name).receipts.length, 2, 'the control has done no harm');
+  return { 'control: without an effect, charged twice': 1 };
 }

@@ -1,122 +1,110 @@
 /**
- * Three processes import 1,000 pages as one job. Its holder is killed and paused at each step of entering the job, storing
- * a page, and finishing. The answer to each kind of commit is lost, and the database crashes. Every page must be stored
- * once, and all callers must get the same result. The control has a lock and an unfenced checkpoint.
+ * Processes import pages as jobs, with default settings and no engine. A process is killed and paused at each step of
+ * starting a job, taking it, storing a page and finishing, and the answer to each of its writes is lost. Fleets meet the
+ * faults of `jobs/import-cases.ts`. Every page must be stored once. The control stores its pages outside `job.commit`.
  */
-import type { Experiment, Report } from '../../scripts/experiment.ts';
+import assert from 'node:assert/strict';
+import type { Experiment } from '../../scripts/experiment.ts';
 import { STORE_PACKAGES } from '../support/stores/index.ts';
-import { eventually, within } from '../support/waiting.ts';
-import { Import, PROCESSES } from './jobs/import.ts';
-import { type ImportTask, TTL_MS } from './jobs/messages.ts';
-import { type JobSteps, planFaults } from './jobs/plan.ts';
-import { proveOnStores, STUCK_MS, type Stage } from './jobs/stage.ts';
-import { quantile } from './support/child.ts';
-
-const PAGES = 1_000;
-const FEW_PAGES = 20;
-const HALFWAY = `page ${FEW_PAGES / 2}: start`;
-const TAKEOVER_MS_MAX = TTL_MS + 1_000;
+import type { Import } from './jobs/application.ts';
+import { type Fault, findSteps, listFaults, startVictim, strike } from './jobs/faults.ts';
+import * as cases from './jobs/import-cases.ts';
+import { checkImports, describeImport, endImports, finishImports, startImports } from './jobs/imports.ts';
+import type { Scene } from './jobs/scene.ts';
+import { type Counts, proveOnDatabases, type Stage } from './jobs/stage.ts';
+import { unlessStuck, until } from './jobs/waiting.ts';
 
 export const experiment: Experiment = {
-  about:
-    'a job whose holder is killed and paused at each step stores every page once: --guard NAME',
+  about: 'jobs finish by themselves and store every page once, under faults at each step: --database NAME --case PATTERN',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql-15' },
-  run: (context) => proveOnStores(context, prove),
+  run: (context) => proveOnDatabases(context, prove),
 };
 
-async function prove(stage: Stage): Promise<Report> {
-  const steps = await findSteps(stage);
-  stage.context.log(steps.first.join(', '));
-  const faults = planFaults(steps, PAGES, stage.hasServer);
-  const job = new Import(stage, { type: 'job', id: 'import', pages: PAGES });
-  const outcomes = await job
-    .run(faults)
-    .finally(() => job.killAll())
-    .catch(async (error) => {
-      stage.context.log(JSON.stringify(await stage.operate((db) => db.jobs.list())));
-      throw error;
-    });
-  const pages = await countPages(stage, 'import', PAGES);
-  const agreeing = outcomes.filter(({ value }) => value && value === outcomes[0]!.value).length;
-  const control = await runControl(stage);
-  const tick = await killTick(stage);
-  const counts: Record<string, number> = {};
-  for (const { kind } of job.happened) counts[kind] = (counts[kind] ?? 0) + 1;
-  const slowestMs = Math.round(Math.max(...job.takeoversMs));
-  return {
-    ok:
-      pages.once === PAGES &&
-      agreeing === PROCESSES &&
-      tick.once === FEW_PAGES &&
-      control.twice > 0,
-    meetsTargets: slowestMs <= TAKEOVER_MS_MAX,
-    results: {
-      steps: new Set(job.happened.map(({ step }) => step.replace(/^page \d+/, 'page'))).size,
-      ...counts,
-      'pages stored once': pages.once,
-      'pages stored twice': pages.twice,
-      'callers with the same result': `${agreeing} of ${PROCESSES}`,
-      'pages of a killed tick stored once': `${tick.once} of ${FEW_PAGES}`,
-      'median takeover, ms': Math.round(quantile(job.takeoversMs, 0.5)),
-      [`slowest takeover, ms (target ${TAKEOVER_MS_MAX})`]: slowestMs,
-    },
-    control: { 'pages stored twice': control.twice },
-  };
-}
-
-async function findSteps(stage: Stage): Promise<JobSteps> {
-  const [old, successor] = await Promise.all([stage.startReplica(), stage.startReplica()]);
-  const record = async (id: string) => {
-    const { steps, error } = await within(
-      successor.run({ type: 'job', id, pages: 1 }),
-      'a job of one page',
-      STUCK_MS,
+async function prove(stage: Stage): Promise<void> {
+  const starter = await findSteps(stage, (scene, web) => web.call('upload', scene.name, describeImport(scene)));
+  const worker = await findWorkerSteps(stage);
+  const atEach = (steps: readonly string[], run: typeof strikeWorker) =>
+    listFaults(stage, steps).map((fault) =>
+      stage.prove(`${fault.kind} at "${fault.step}"`, async (scene) => ({ ...(await run(stage, scene, fault)), [fault.kind]: 1 })),
     );
-    if (error) throw new Error(error);
-    return steps;
-  };
-  await stage.runUntil(old, { type: 'job', id: 'later', pages: 1 }, 'page 0: start');
-  await old.kill();
-  const steps = { first: await record('first'), later: await record('later') };
-  await successor.kill();
-  return steps;
+  await Promise.all([
+    stage.prove('a restore', cases.restore, { isAlone: true }),
+    stage.prove('an outage of the database', cases.stopDatabase, { isAlone: true }),
+    stage.store !== 'sqlite' && stage.prove('an outage of the network', cases.silenceNetwork, { isAlone: true }),
+    stage.prove('a job that kills its workers', cases.poisonWorkers),
+    stage.prove('rolling deployments', cases.deploy),
+    stage.prove('a pool of two', cases.usePoolOfTwo),
+    stage.prove('starters that die', cases.killStarters),
+    stage.prove('a killed tick', cases.killTick),
+    stage.prove('the control', (scene) => runControl(stage, scene)),
+    ...atEach(worker, strikeWorker),
+    ...atEach(starter, strikeStarter),
+  ]);
 }
 
-async function countPages(stage: Stage, id: string, pages: number) {
-  const counts = new Array<number>(pages).fill(0);
-  for (const page of (await stage.readRows()).get(id) ?? []) counts[Number(page)]!++;
-  return {
-    once: counts.filter((count) => count === 1).length,
-    twice: counts.filter((count) => count > 1).length,
-  };
-}
-
-async function runControl(stage: Stage) {
-  const task: ImportTask = { type: 'unfenced job', id: 'control', pages: FEW_PAGES };
-  const [old, successor] = await Promise.all([stage.startReplica(), stage.startReplica()]);
-  const { done } = await stage.runUntil(old, task, HALFWAY);
-  await within(successor.run(task), 'the successor', STUCK_MS);
-  old.resume();
-  await within(done, 'the old holder', STUCK_MS);
-  return await countPages(stage, task.id, FEW_PAGES);
-}
-
-/** The other replicas only have the schedule. No application code calls the job of the dead one. */
-async function killTick(stage: Stage) {
-  const task: ImportTask = { type: 'scheduled job', id: 'billing', pages: FEW_PAGES };
-  const replicas = await Promise.all(Array.from({ length: PROCESSES }, () => stage.startReplica()));
-  const victim = await stage.stopAt(HALFWAY, () =>
-    Promise.all(replicas.map((one) => one.run(task))),
-  );
-  const [id] =
-    [...(await stage.readRows())].find(([, rows]) => rows.length === FEW_PAGES / 2) ?? [];
-  if (!id) throw new Error('no tick has stopped halfway');
-  await victim.kill();
-  await stage.operate(async (db) => {
-    const isDone = async () =>
-      (await db.jobs.list()).some((job) => job.id === id && job.state === 'done');
-    await eventually(isDone, 'the end of the killed tick', STUCK_MS);
+async function findWorkerSteps(stage: Stage): Promise<string[]> {
+  const steps = await findSteps(stage, async (scene, worker) => {
+    endImports(scene);
+    await startImports(scene, [scene.name]);
+    await worker.call('defineImport', scene.name);
+    await until(() => worker.commits.get(scene.name)?.length === 4, 'three pages and the end');
   });
-  await Promise.all(replicas.map((one) => one.kill()));
-  return await countPages(stage, id, FEW_PAGES);
+  for (const needed of ['take: ', 'page 1: commit', 'finish: commit'])
+    assert(steps.some((step) => step.startsWith(needed)), `"${needed}" is not among the steps`);
+  return [...steps.filter((step) => /^(take|page 1|finish):/.test(step)), 'return: start'];
+}
+
+/** The job exists if and only if the starter's data does. A client that repeats its request starts no second one. */
+async function strikeStarter(stage: Stage, scene: Scene, fault: Fault): Promise<Counts> {
+  const { name, place } = scene;
+  const successor = await stage.findSuccessor(scene);
+  const victim = await startVictim(scene, fault);
+  const countUploads = async () => (await scene.readRows())(`${name}/upload`).length;
+  const first = victim.try('upload', name, describeImport(scene));
+  await strike(scene, { ...fault, victim }, async () => {
+    if (!victim.isAlive) assert.equal(await countUploads(), (await place.db.jobs.get(name, name)) ? 1 : 0);
+    await successor.call('upload', name, describeImport(scene));
+  });
+  if (victim.isAlive) assert.equal((await unlessStuck(first, 'the starter')).error, undefined);
+  await successor.call('defineImport', name);
+  assert.equal(await countUploads(), 1);
+  return await checkImports(scene, [name]);
+}
+
+async function strikeWorker(stage: Stage, scene: Scene, fault: Fault): Promise<Counts> {
+  const options = { returns: fault.step.startsWith('return') };
+  await importUnder(stage, scene, { fault, options });
+  return await checkImports(scene, [scene.name], options);
+}
+
+/** A paused worker goes on while its successor is at work. In the end, both must get the same result. */
+async function importUnder(stage: Stage, scene: Scene, { fault, options }: { fault: Fault; options: Partial<Import> }): Promise<void> {
+  const { name } = scene;
+  const successor = await stage.findSuccessor(scene);
+  const victim = await startVictim(scene, fault);
+  const isAtEnd = /^(finish|return)/.test(fault.step);
+  if (isAtEnd) endImports(scene);
+  await startImports(scene, [name], options);
+  await victim.call('defineImport', name);
+  const takeoverMs = await strike(scene, { ...fault, victim }, async () => {
+    const before = victim.commits.get(name);
+    await successor.call('defineImport', name);
+    if (isAtEnd) await scene.waitForJob(name, 'done');
+    else await until(() => successor.commits.has(name) || victim.commits.get(name) !== before, 'the next page');
+  });
+  stage.addTakeover(takeoverMs, fault);
+  endImports(scene);
+  const callers = [victim, successor].filter(({ isAlive }) => isAlive);
+  const results = await Promise.all(callers.map((one) => one.call('run', name, name, describeImport(scene, options))));
+  for (const result of results) assert.equal(result, (await scene.waitForJob(name, 'done')).result);
+}
+
+async function runControl(stage: Stage, scene: Scene): Promise<Counts> {
+  const fault = { kind: 'unnoticed SIGSTOP', step: 'page 1: start' } as const;
+  await importUnder(stage, scene, { fault, options: { isUnfenced: true } });
+  await finishImports(scene, [scene.name]);
+  const pages = (await scene.readRows())(scene.name);
+  const twice = pages.length - new Set(pages).size;
+  assert(twice > 0, 'the control has done no harm');
+  return { 'control: pages stored twice': twice };
 }

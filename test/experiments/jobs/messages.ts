@@ -1,43 +1,43 @@
-/** What `prove jobs` and `prove effects` share with their worker processes. */
+/** What `prove jobs`, `prove effects` and `prove billing` share with their worker processes. */
 import type { StoreName } from '../../support/stores/index.ts';
 
-export const TTL_MS = 1_000;
-/** Matches a commit in a statement, and in the protocols of the three servers. */
-export const COMMIT = /\bcommit(Transaction)?\b/;
-
-/** The content of a breakpoint after which the process does not notice that it has lost its lock. */
-export const UNAWARE = 'unaware';
+/** The library's default. No process of these proofs sets it. */
+export const TTL_MS = 10_000;
 
 export interface Settings {
   readonly store: StoreName;
   readonly address: string;
-  readonly authority: string;
-  /** A folder with a file for each step at which the next process must stop. */
-  readonly breakpoints: string;
-}
-
-export interface ImportTask {
-  readonly type: 'job' | 'scheduled job' | 'unfenced job';
-  readonly id: string;
-  readonly pages: number;
-}
-
-export interface EffectTask {
-  readonly type: 'effect' | 'effect with key' | 'locked call';
-  readonly id: string;
   readonly provider: string;
+  readonly namespace: string | undefined;
+  readonly poolSize?: number | undefined;
+  readonly breakpoint?: Breakpoint;
 }
 
-export type Task = ImportTask | EffectTask;
+export interface Breakpoint {
+  /** `phase: request`, such as `page 1: commit`. */
+  readonly step: string;
+  /** The clocks of the process stop with it, so only the database can tell it that it was replaced. */
+  readonly stopsClocks?: boolean;
+}
 
 export interface Outcome {
   readonly value?: unknown;
   readonly code?: string | undefined;
   readonly error?: string;
-  /** All steps that the process has reached during the task, as `phase: name`. */
-  readonly steps: readonly string[];
+}
+
+export interface Request {
+  readonly number: number;
+  readonly call: string;
+  readonly args: readonly unknown[];
 }
 
 export type Message =
-  | { readonly type: 'ready' | 'stopped' | 'progress' }
-  | { readonly type: 'done'; readonly outcome: Outcome };
+  | { readonly type: 'ready' }
+  | { readonly type: 'stopped'; readonly isInTransaction: boolean }
+  | { readonly type: 'committed'; readonly id: string }
+  | { readonly type: 'outcome'; readonly number: number; readonly outcome: Outcome };
+
+export function tell(message: Message): void {
+  process.send!(message);
+}

@@ -1,38 +1,58 @@
-/** An HTTP provider that rotates the token of a login. It is strict: a second refresh ends the login, unless it repeats the key. */
+/** An HTTP provider of payments. Each POST charges a customer, unless it repeats an idempotency key. A GET finds a charge. */
 import { randomUUID } from 'node:crypto';
-import { createServer } from 'node:http';
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type { Context } from '../../../scripts/experiment.ts';
 import { listen } from '../../support/listening.ts';
 
-export interface Login {
-  readonly token: string;
-  readonly key: unknown;
+interface Account {
   calls: number;
-  /** The calls that no idempotency key has marked as repeated. */
-  effects: number;
+  /** One for each charge. */
+  readonly receipts: string[];
+  isDeclined?: boolean;
+  /** The next call breaks off, before or after its charge. */
+  loses?: 'request' | 'response' | undefined;
+  /** Awaited between a charge and its response. */
+  delay?: () => Promise<unknown>;
 }
 
-export interface Provider {
-  readonly url: string;
-  readonly logins: ReadonlyMap<string, Login>;
-  /** The next response for each of these logins is lost after its effect. */
-  readonly losing: Set<string>;
-}
+export class Provider {
+  url = '';
+  readonly #accounts = new Map<string, Account>();
+  readonly #receiptsByKey = new Map<unknown, string>();
 
-export async function startProvider(context: Context): Promise<Provider> {
-  const logins = new Map<string, Login>();
-  const losing = new Set<string>();
-  const server = createServer((request, response) => {
-    const id = request.url!.slice(1);
-    const key = request.headers['idempotency-key'];
-    const login = logins.get(id) ?? { token: randomUUID(), key, calls: 0, effects: 0 };
-    logins.set(id, login);
-    if (login.calls++ === 0 || !key || key !== login.key) login.effects++;
-    // A connection that expires during a pause would add a fault that is not planned.
-    response.setHeader('connection', 'close');
-    if (losing.delete(id)) response.destroy();
-    else if (login.effects > 1) response.writeHead(401).end('the login has ended');
-    else response.end(login.token);
-  });
-  return { url: await listen(context, server), logins, losing };
+  async listen(context: Context): Promise<void> {
+    // A process that is paused between connecting and sending must still get its call through.
+    const options = { headersTimeout: 0, requestTimeout: 0 };
+    this.url = await listen(context, createServer(options, (request, response) => this.#serve(request, response)));
+  }
+
+  account(id: string): Account {
+    if (!this.#accounts.has(id)) this.#accounts.set(id, { calls: 0, receipts: [] });
+    return this.#accounts.get(id)!;
+  }
+
+  /** Holds back the responses for these customers, until the returned function is called. */
+  hold(ids: readonly string[]): () => void {
+    const { promise, resolve } = deferred<void>();
+    for (const id of ids) this.account(id).delay = () => promise;
+    return resolve;
+  }
+
+  async #serve({ url, method, headers }: IncomingMessage, response: ServerResponse): Promise<unknown> {
+    const account = this.account(url!.slice(1));
+    if (method === 'GET') return response.end(account.receipts[0]);
+    account.calls++;
+    const { loses, isDeclined } = account;
+    account.loses = undefined;
+    if (isDeclined) return response.writeHead(402).end('the card was declined');
+    if (loses === 'request') return response.destroy();
+    const key = headers['idempotency-key'] ?? randomUUID();
+    if (!this.#receiptsByKey.has(key)) {
+      this.#receiptsByKey.set(key, randomUUID());
+      account.receipts.push(this.#receiptsByKey.get(key)!);
+    }
+    await account.delay?.();
+    return loses ? response.destroy() : response.end(this.#receiptsByKey.get(key));
+  }
 }

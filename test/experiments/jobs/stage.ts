@@ -1,138 +1,144 @@
-/** A database with worker processes, which reach it through a proxy each. A directory grants their locks. */
-import { mkdtempSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
-import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
-import type { DurableCalls } from '../../../packages/holdfast/src/guard/index.ts';
+/** Runs the cases of a proof on each database, side by side because they mostly wait, and collects their figures. */
+import { ConcurrencyLimit } from '../../../packages/holdfast/src/model/concurrency-limit.ts';
 import type { Context, Report, Results } from '../../../scripts/experiment.ts';
-import { startProxy } from '../../support/servers/proxy.ts';
 import { STORES, type StoreName } from '../../support/stores/index.ts';
-import type { Notes, RunningStore } from '../../support/stores/notes.ts';
-import { eventually, within } from '../../support/waiting.ts';
-import { openAuthority } from '../interleavings/worker.ts';
-import { COMMIT, type Outcome, type Settings, type Task } from './messages.ts';
-import { Replica } from './replica.ts';
+import { quantile } from '../support/child.ts';
+import { type Database, startDatabase } from './database.ts';
+import { TTL_MS } from './messages.ts';
+import { Provider } from './provider.ts';
+import type { Replica } from './replica.ts';
+import { type Place, Scene } from './scene.ts';
 
-/** After this time the work is taken to be stuck. */
-export const STUCK_MS = 60_000;
+/** A case throws if it does not hold. It returns counts, which are added up; those of a control begin with `control: `. */
+export type Counts = Readonly<Record<string, number>>;
+type Case = (scene: Scene) => Promise<Counts>;
+
+export interface CaseOptions {
+  /** The case stops or restores its server, so it runs alone on a second one. */
+  readonly isAlone?: boolean;
+  readonly namespace?: string;
+}
+
+const TAKEOVER_MS_MAX = TTL_MS + 2_000;
+/** More would exceed MySQL's default limit of connections. */
+const CASES_AT_ONCE = 12;
+const CONTROL = 'control: ';
 
 export class Stage {
   readonly context: Context;
-  readonly database: RunningStore;
-  readonly #settings: Settings;
-  #stopped = deferred<Replica>();
+  readonly store: StoreName;
+  readonly #takeoversMs: number[] = [];
+  readonly #provider: Provider;
+  readonly #counts: Record<string, number> = { 'cases that held': 0, 'cases that failed': 0 };
+  readonly #shared = new ConcurrencyLimit(CASES_AT_ONCE);
+  readonly #alone = new ConcurrencyLimit(1);
+  readonly #servers = new Map<boolean, Promise<Database>>();
+  #successor: Promise<Replica> | undefined;
 
-  constructor(context: Context, database: RunningStore, settings: Settings) {
-    this.context = context;
-    this.database = database;
-    this.#settings = settings;
+  constructor(context: Context, store: StoreName, provider: Provider) {
+    this.context = { ...context, log: (line) => context.log(`${store}: ${line}`) };
+    this.store = store;
+    this.#provider = provider;
   }
 
-  /** Without a server, no answer can get lost, and nothing ends the transaction of a paused process. */
-  get hasServer(): boolean {
-    return this.database.restart !== undefined;
+  /** Skips the case unless its title matches `--case`. */
+  async prove(title: string, run: Case, options: CaseOptions = {}): Promise<void> {
+    if (!new RegExp(String(this.context.options.case ?? '')).test(title)) return;
+    try {
+      this.#add({ ...(await this.inScene(run, options)), 'cases that held': 1 });
+    } catch (error) {
+      this.fail(title, error);
+    }
   }
 
-  async startReplica(): Promise<Replica> {
-    const direct = this.database.address;
-    const proxy = this.hasServer ? await startProxy(Number(new URL(direct).port)) : undefined;
-    const address = proxy ? direct.replace(/:\d+/, `:${proxy.port}`) : direct;
-    const replica: Replica = new Replica({ ...this.#settings, address }, proxy, () =>
-      this.#stopped.resolve(replica),
-    );
-    this.context.cleanup(() => Promise.all([replica.kill(), proxy?.close()]));
-    await within(replica.waitUntilReady(), 'a new process', STUCK_MS);
-    return replica;
+  fail(title: string, error: unknown): void {
+    this.context.log(`FAILED: ${title}: ${Object(error).stack}`);
+    this.#add({ 'cases that failed': 1 });
   }
 
-  /** Sets a breakpoint, runs `proceed`, and returns the first process that has stopped at the step. */
-  async stopAt(step: string, proceed: () => unknown, content = ''): Promise<Replica> {
-    this.#stopped = deferred();
-    writeFileSync(join(this.#settings.breakpoints, step), content);
-    await proceed();
-    const replica = await within(this.#stopped.promise, `the step "${step}"`, STUCK_MS);
-    await replica.waitUntilStopped();
-    return replica;
-  }
-
-  /** Starts a task, and resolves when its process has stopped at the step. */
-  async runUntil(replica: Replica, task: Task, step: string): Promise<{ done: Promise<Outcome> }> {
-    const done = deferred<Outcome>();
-    await this.stopAt(step, () => void replica.run(task).then(done.resolve));
-    return { done: done.promise };
-  }
-
-  /** Resumes a process that has stopped before a commit, and drops the answer of the database. */
-  async loseAnswer(replica: Replica): Promise<void> {
-    const proxy = replica.proxy!;
-    // The driver of MongoDB repeats a commit once, which would hide the loss from the library.
-    const count = this.#settings.store === 'mongodb' ? 2 : 1;
-    const expected = proxy.lostAnswers + count;
-    proxy.loseAnswers(COMMIT, count);
-    replica.resume();
-    await eventually(() => proxy.lostAnswers === expected, 'a lost answer', STUCK_MS);
-  }
-
-  /** Opens the guard as an operator does, without an engine. */
-  operate<T>(read: (db: DurableCalls<unknown>) => Promise<T>): Promise<T> {
-    return this.#inspect(async (notes) => {
-      const db = await notes.guard({});
-      return await read(db).finally(() => db.close());
+  inScene<T>(run: (scene: Scene) => Promise<T>, options: CaseOptions = {}): Promise<T> {
+    return (options.isAlone ? this.#alone : this.#shared).run(async () => {
+      const scene = new Scene(await this.#openPlace(options));
+      try {
+        return await run(scene).finally(() => scene.close());
+      } catch (error) {
+        for (const { output } of scene.replicas) if (output) this.context.log(output.slice(-1_500));
+        throw error;
+      } finally {
+        await scene.place.db.close();
+      }
     });
   }
 
-  /** Uses connections of its own, which no restart has broken. */
-  async #inspect<T>(read: (notes: Notes) => Promise<T>): Promise<T> {
-    const notes = await (await STORES[this.#settings.store]()).open(this.database.address);
-    return await read(notes).finally(() => notes.close());
+  /** A process that no fault strikes. The cases on a server share it, so a paused process must not hold up its other work. */
+  findSuccessor(scene: Scene): Promise<Replica> {
+    if (!scene.hasServer) return scene.start();
+    this.#successor ??= new Scene(scene.place).start();
+    return this.#successor;
   }
 
-  /** Returns the values that the workers have inserted, by the id of their job or effect. */
-  async readRows(): Promise<Map<string, string[]>> {
-    const rows = new Map<string, string[]>();
-    for (const [name, value] of Object.entries(await this.#inspect((notes) => notes.readAll()))) {
-      const [id = '', row] = name.split('#');
-      if (row) rows.set(id, [...(rows.get(id) ?? []), value]);
+  /** Records the time from a kill or a pause until another process has committed. */
+  addTakeover(ms: number | undefined, { kind, step }: { kind: string; step: string }): void {
+    if (ms === undefined) return;
+    this.#takeoversMs.push(ms);
+    if (ms > TAKEOVER_MS_MAX) this.context.log(`the takeover after ${kind} at "${step}" took ${Math.round(ms)} ms`);
+  }
+
+  report(): Report {
+    const figures = { ...this.#counts };
+    const slowestMs = Math.round(quantile(this.#takeoversMs, 1));
+    if (this.#takeoversMs.length > 0) {
+      figures['median takeover, ms'] = Math.round(quantile(this.#takeoversMs, 0.5));
+      figures[`slowest takeover, ms (target ${TAKEOVER_MS_MAX})`] = slowestMs;
     }
-    return rows;
+    const select = (isControl: boolean): Results =>
+      Object.fromEntries(
+        Object.entries(figures)
+          .filter(([name]) => name.startsWith(CONTROL) === isControl)
+          .map(([name, value]) => [`${this.store}: ${name.replace(CONTROL, '')}`, value]),
+      );
+    return {
+      ok: figures['cases that failed'] === 0 && figures['cases that held']! > 0,
+      meetsTargets: slowestMs <= TAKEOVER_MS_MAX,
+      results: select(false),
+      control: select(true),
+    };
+  }
+
+  /** On SQLite, a paused transaction blocks the whole file, so each case gets its own. */
+  async #openPlace({ isAlone = false, namespace }: CaseOptions): Promise<Place> {
+    const { context, store } = this;
+    if (store === 'sqlite' || !this.#servers.has(isAlone)) this.#servers.set(isAlone, startDatabase(context, store));
+    const database = await this.#servers.get(isAlone)!;
+    const db = await database.notes.guard({ namespace });
+    return { context, store, database, namespace, db, provider: this.#provider };
+  }
+
+  #add(counts: Counts): void {
+    for (const [name, count] of Object.entries(counts)) this.#counts[name] = (this.#counts[name] ?? 0) + count;
   }
 }
 
-/** Runs a proof on the database of `--guard` or `only`. Otherwise it runs on all at once, because it mostly waits for leases to expire. */
-export async function proveOnStores(
+/** Runs a proof on the database of `--database` or `only`, and otherwise on all at once. */
+export async function proveOnDatabases(
   context: Context,
-  prove: (stage: Stage) => Promise<Report>,
+  prove: (stage: Stage) => Promise<unknown>,
   only?: StoreName,
 ): Promise<Report> {
   const all = Object.keys(STORES) as StoreName[];
-  const names = all.filter((name) => (context.options.guard ?? only ?? name) === name);
-  if (names.length === 0) throw new Error(`--guard is one of ${all.join(', ')}`);
-  const stages: Stage[] = [];
-  for (const name of names) stages.push(await openStage(context, name));
-  const fail = (error: unknown): Report => ({
-    ok: false,
-    results: { error: String(error) },
-    control: {},
-  });
-  const reports = await Promise.all(stages.map((stage) => prove(stage).catch(fail)));
-  const merge = (part: 'results' | 'control'): Results =>
-    Object.fromEntries(
-      reports.flatMap((report, i) =>
-        Object.entries(report[part]).map(([key, value]) => [`${names[i]}: ${key}`, value]),
-      ),
-    );
+  const names = all.filter((name) => (context.options.database ?? only ?? name) === name);
+  if (names.length === 0) throw new Error(`--database is one of ${all.join(', ')}`);
+  const provider = new Provider();
+  await provider.listen(context);
+  const stages = names.map((name) => new Stage(context, name, provider));
+  // A database may have to be installed first, which would block this process in the middle of other cases.
+  await Promise.all(stages.map((stage) => stage.inScene(async () => {})));
+  await Promise.all(stages.map((stage) => prove(stage).catch((error) => stage.fail('the proof', error))));
+  const reports = stages.map((stage) => stage.report());
   return {
     ok: reports.every(({ ok }) => ok),
-    meetsTargets: reports.every(({ meetsTargets = true }) => meetsTargets),
-    results: merge('results'),
-    control: merge('control'),
+    meetsTargets: reports.every(({ meetsTargets }) => meetsTargets),
+    results: Object.assign({}, ...reports.map(({ results }) => results)),
+    control: Object.assign({}, ...reports.map(({ control }) => control)),
   };
-}
-
-async function openStage(outer: Context, store: StoreName): Promise<Stage> {
-  const scratch = mkdtempSync(join(outer.scratch, store));
-  const context: Context = { ...outer, scratch, log: (line) => outer.log(`${store}: ${line}`) };
-  const database = await (await STORES[store]()).start(context);
-  const authority = await openAuthority(context);
-  const breakpoints = mkdtempSync(join(scratch, 'breakpoints-'));
-  return new Stage(context, database, { store, address: database.address, authority, breakpoints });
 }

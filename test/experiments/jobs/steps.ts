@@ -1,84 +1,90 @@
 /**
- * Names the steps of a worker process, and stops the process at a breakpoint. Each request to the database is a step, so
- * the experiments follow the library when its statements change.
+ * Names the steps of a worker process, and stops the process at its breakpoint. Each request to the database is a step, so
+ * the proofs follow the library when its statements change.
  */
-import { existsSync, readFileSync, unlinkSync } from 'node:fs';
-import { join } from 'node:path';
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { syncBuiltinESMExports } from 'node:module';
+import os from 'node:os';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { Grant } from '../../../packages/holdfast/src/index.ts';
-import { COMMIT, type Message, UNAWARE } from './messages.ts';
+import { type Breakpoint, tell } from './messages.ts';
 
-const KEEP_ALIVE = /^(--|do 0)/;
-const ROLLBACK = /^(rollback|abortTransaction|killSessions)/;
+/** Keep-alives and readings of the clock depend on timing, so they are not in every run. */
+const OCCASIONAL = /^(--|do 0|hello|select [^']*(unix_timestamp|utc_timestamp|julianday))/;
+const COMMIT = /\bcommit(Transaction)?\b/;
+const WRITE = /\b(insert|update|delete|findAndModify)\b/;
+const TAKE = /\b(update|findAndModify) \S*jobs/;
 const SILENCE_MS = 100;
 
 export class Steps {
   readonly reached: string[] = [];
-  /** The newest grant of the job's lock. */
-  grant: Grant | undefined;
-  readonly #breakpoints: string;
+  /** The polls and renewals of the worker run outside this context. */
+  readonly #context = new AsyncLocalStorage<{ phase: string | undefined }>();
   readonly #counts = new Map<string, number>();
-  #statements = 0;
-  #phase: string | undefined;
+  readonly #breakpoint: Breakpoint | undefined;
+  #firstTake: 'ahead' | 'running' | 'over' = 'ahead';
+  #isInTransaction = false;
+  #requests = 0;
 
-  constructor(breakpoints: string) {
-    this.#breakpoints = breakpoints;
+  constructor(breakpoint: Breakpoint | undefined) {
+    this.#breakpoint = breakpoint;
   }
 
-  /** Starts a phase, whose beginning is its first step. */
+  /** Runs a phase. Its start and its end are steps too. */
+  run<T>(phase: string, work: () => Promise<T>): Promise<T> {
+    this.#firstTake = 'over';
+    const context: { phase: string | undefined } = { phase };
+    return this.#context.run(context, async () => {
+      try {
+        this.#reach(phase, 'start');
+        const result = await work();
+        this.#reach(context.phase, 'end');
+        return result;
+      } finally {
+        context.phase = undefined;
+      }
+    });
+  }
+
+  /** Goes on to another phase, within `run`. */
   begin(phase: string): void {
-    this.#phase = phase;
-    this.#counts.clear();
-    this.#reach('start');
-  }
-
-  /** Ignores all requests until the next phase. */
-  end(): void {
-    this.#phase = undefined;
+    const context = this.#context.getStore();
+    if (context?.phase === undefined) return;
+    context.phase = phase;
+    this.#reach(phase, 'start');
   }
 
   async waitForSilence(): Promise<void> {
-    for (let seen = -1; seen < this.#statements; await pause(SILENCE_MS)) seen = this.#statements;
+    for (let seen = -1; seen < this.#requests; await pause(SILENCE_MS)) seen = this.#requests;
   }
 
-  onStatement(text: string): void {
-    this.#statements++;
-    // A repeated transaction has the same steps again.
-    if (ROLLBACK.test(text)) this.#counts.clear();
-    else if (!KEEP_ALIVE.test(text))
-      this.#reach(COMMIT.test(text) ? 'commit' : /\w+/.exec(text)![0]);
+  onRequest(text: string): void {
+    this.#requests++;
+    if (this.#firstTake === 'ahead' && TAKE.test(text)) this.#firstTake = 'running';
+    const phase = this.#firstTake === 'running' ? 'take' : this.#context.getStore()?.phase;
+    if (!OCCASIONAL.test(text))
+      this.#reach(phase, (COMMIT.exec(text) ?? WRITE.exec(text) ?? /\w+/.exec(text)!)[0]);
+    if (/^(begin|commit|rollback$)/.test(text)) this.#isInTransaction = text.startsWith('begin');
   }
 
-  #reach(name: string): void {
-    if (this.#phase === undefined) return;
+  #reach(phase: string | undefined, request: string): void {
+    if (phase === undefined) return;
+    const name = `${phase}: ${request}`;
     const count = (this.#counts.get(name) ?? 0) + 1;
     this.#counts.set(name, count);
-    const step = `${this.#phase}: ${name}${count > 1 ? ` ${count}` : ''}`;
+    const step = count > 1 ? `${name} ${count}` : name;
     this.reached.push(step);
-    const breakpoint = claim(join(this.#breakpoints, step));
-    if (breakpoint === undefined) return;
-    if (breakpoint === UNAWARE) hideLoss(this.grant!);
-    // The next breakpoint in this phase is meant for the successor.
-    this.end();
-    process.send!({ type: 'stopped' } satisfies Message);
+    if (step !== this.#breakpoint?.step) return;
+    const stoppedAtMs = performance.now();
+    tell({ type: 'stopped', isInTransaction: this.#isInTransaction });
     process.kill(process.pid, 'SIGSTOP');
+    if (this.#breakpoint.stopsClocks) turnClocksBack(performance.now() - stoppedAtMs);
   }
 }
 
-/** Makes a grant claim to be held until its release, so that only the database can refuse it. */
-function hideLoss(grant: Grant): void {
-  grant.claim.onChange = () => {};
-  Object.defineProperty(grant, 'held', { get: () => !grant.endSignal.aborted });
-}
-
-/** Returns the content of the file to the one process that removes it. */
-function claim(path: string): string | undefined {
-  if (!existsSync(path)) return undefined;
-  try {
-    const content = readFileSync(path, 'utf8');
-    unlinkSync(path);
-    return content;
-  } catch {
-    return undefined;
-  }
+function turnClocksBack(ms: number): void {
+  const [now, uptime, wall] = [performance.now.bind(performance), os.uptime, Date.now];
+  performance.now = () => now() - ms;
+  os.uptime = () => uptime() - ms / 1_000;
+  Date.now = () => wall() - Math.floor(ms);
+  syncBuiltinESMExports();
 }

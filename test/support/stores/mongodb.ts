@@ -30,14 +30,15 @@ export const store: Store = {
     cleanup(() => server.stop());
     return {
       address: server.url,
-      async restart() {
+      async restart(whileDown) {
         await server.kill();
+        await whileDown?.(server.directory);
         server = await server.restart();
       },
     };
   },
-  open(url, onStatement) {
-    const client = new MongoClient(url, { monitorCommands: onStatement !== undefined });
+  open(url, onStatement, maxPoolSize) {
+    const client = new MongoClient(url, { monitorCommands: onStatement !== undefined, ...(maxPoolSize && { maxPoolSize }) });
     client.on('commandStarted', ({ commandName, command }) =>
       onStatement?.(`${commandName} ${command[commandName]}`),
     );

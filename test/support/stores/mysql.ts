@@ -22,14 +22,15 @@ export const store: Store = {
     await connection.query(CREATE).finally(() => connection.end());
     return {
       address: server.url,
-      async restart() {
+      async restart(whileDown) {
         await server.kill();
+        await whileDown?.(server.directory);
         server = await server.restart();
       },
     };
   },
-  async open(uri, onStatement): Promise<Notes<PoolConnection>> {
-    const pool = createPool({ uri, connectionLimit: 20 });
+  async open(uri, onStatement, connectionLimit = 20): Promise<Notes<PoolConnection>> {
+    const pool = createPool({ uri, connectionLimit });
     pool.pool.on('connection', (connection) => {
       if (!onStatement) return;
       connection.query = new Proxy(connection.query, {

@@ -29,14 +29,14 @@ export interface Notes<Tx = unknown> {
 export interface RunningStore {
   readonly address: string;
   /** Crashes the server, and starts it again on the same files and port. SQLite has no server. */
-  restart?(): Promise<void>;
+  restart?(whileDown?: (directory: string) => Promise<unknown>): Promise<void>;
 }
 
 export interface Store {
   /** Makes an empty database. */
   start(context: Pick<Context, 'cleanup' | 'scratch'>): Promise<RunningStore>;
   /** Calls `onStatement` before each request to the database. */
-  open(address: string, onStatement?: (text: string) => void): Promise<Notes>;
+  open(address: string, onStatement?: (text: string) => void, poolSize?: number): Promise<Notes>;
 }
 
 export function byName(rows: readonly unknown[]): Record<string, string> {

@@ -14,16 +14,17 @@ export const store: Store = {
     await (await openEmptyDatabase(server.url)).end();
     return {
       address: server.url,
-      async restart() {
+      async restart(whileDown) {
         // Unlike SIGKILL, this crash also ends the backends, beside which no server would start.
         server.signal('SIGQUIT');
         await eventually(() => !existsSync(`/proc/${server.pid}`), 'the end of PostgreSQL');
+        await whileDown?.(server.directory);
         server = await server.restart();
       },
     };
   },
-  async open(connectionString, onStatement): Promise<Notes<pg.PoolClient>> {
-    const pool = new pg.Pool({ connectionString }).on('error', () => {});
+  async open(connectionString, onStatement, max): Promise<Notes<pg.PoolClient>> {
+    const pool = new pg.Pool({ connectionString, ...(max && { max }) }).on('error', () => {});
     pool.on('connect', (client) => {
       if (!onStatement) return;
       client.query = new Proxy(client.query, {

@@ -1,0 +1,152 @@
+/** What happens to a fleet that charges customers, with and without idempotency keys. */
+import assert from 'node:assert/strict';
+import { setTimeout as pause } from 'node:timers/promises';
+import type { Charge } from './application.ts';
+import { checkInDoubt, checkStored, startCharges, waitForCalls, waitUntilDone } from './charges.ts';
+import { Fleet } from './fleet.ts';
+import { TTL_MS } from './messages.ts';
+import type { ReplicaOptions, Scene } from './scene.ts';
+import type { Counts } from './stage.ts';
+import { until } from './waiting.ts';
+
+/** Longer than the drain of a worker. */
+const SLOW_CALL_MS = 7_000;
+
+function openFleet(scene: Scene, options?: ReplicaOptions): Promise<Fleet> {
+  return new Fleet(scene, (worker) => worker.call('defineCharge', scene.name), options).open();
+}
+
+/** The first half has keys. */
+async function startBothKinds(scene: Scene, ids: readonly string[]): Promise<void> {
+  await startCharges(scene, ids.slice(0, ids.length / 2), { mode: 'key' });
+  await startCharges(scene, ids.slice(ids.length / 2), { mode: 'no key' });
+}
+
+/** Each worker gets SIGTERM while all its slots await the provider. In one turn of three, the answers come only after the drain. */
+export async function deploy(scene: Scene): Promise<Counts> {
+  const { provider } = scene.place;
+  const fleet = await openFleet(scene);
+  const all: string[] = [];
+  for (let turn = 0; turn < 6; turn++) {
+    const ids = scene.listIds(24, `turn${turn}`);
+    const release = provider.hold(ids);
+    await startBothKinds(scene, ids);
+    await until(() => ids.filter((id) => provider.account(id).calls > 0).length >= 15, 'busy workers');
+    const old = fleet.workers[turn % 3]!;
+    const answerLate = async () => {
+      await until(() => !fleet.workers.includes(old), 'SIGTERM');
+      await pause(turn % 3 === 0 ? SLOW_CALL_MS : 200).then(release);
+    };
+    await Promise.all([fleet.replace(old), answerLate()]);
+    await waitUntilDone(scene, ids);
+    all.push(...ids);
+  }
+  for (const id of all) assert.equal(provider.account(id).calls, 1);
+  return { ...(await checkStored(scene, all)), 'rolling deployments': 2 };
+}
+
+/** The answers arrive while the database is down, and their attempts and time limits end before it is back. */
+export async function stopDatabase(scene: Scene): Promise<Counts> {
+  const { provider, database } = scene.place;
+  const { workers } = await openFleet(scene);
+  const [ids, direct] = [scene.listIds(12), scene.listIds(3, 'direct')];
+  const release = provider.hold([...ids, ...direct]);
+  await startBothKinds(scene, ids);
+  const outage = async () => {
+    await waitForCalls(scene, [...ids, ...direct]);
+    await database.outage(() => {
+      release();
+      return pause(3 * TTL_MS);
+    });
+  };
+  await Promise.all([outage(), ...direct.map((id, at) => workers[at]!.call('charge', id, { mode: 'no key' }))]);
+  await waitUntilDone(scene, ids);
+  return { ...(await checkStored(scene, [...ids, ...direct])), 'outages of three TTLs': 1 };
+}
+
+/**
+ * Each pair has a charge with a key and one without. After the restore, all are requested again. If neither the backup nor
+ * a running process knows of a charge, only a key can prevent a second one: the control has none.
+ */
+export async function restore(scene: Scene): Promise<Counts> {
+  const { provider, database, db } = scene.place;
+  const pairs = {
+    doneBeforeBackup: scene.listIds(2, 'before'),
+    callingAtBackup: scene.listIds(2, 'backup'),
+    doneAfterBackup: scene.listIds(2, 'after'),
+    callingAtRestore: scene.listIds(2, 'restore'),
+  };
+  const charge = async (ids: string[], duringCalls?: () => Promise<void>) => {
+    const release = provider.hold(ids);
+    await startBothKinds(scene, ids);
+    await waitForCalls(scene, ids);
+    await duringCalls?.();
+    release();
+  };
+  await openFleet(scene);
+  await charge(pairs.doneBeforeBackup);
+  await waitUntilDone(scene, pairs.doneBeforeBackup);
+  await charge(pairs.callingAtBackup, database.backUp);
+  await charge(pairs.doneAfterBackup);
+  await waitUntilDone(scene, [...pairs.callingAtBackup, ...pairs.doneAfterBackup]);
+  await charge(pairs.callingAtRestore, database.restore);
+  for (const id of pairs.callingAtRestore) await until(() => db.effects.get(id), 'an answer whose intent is lost');
+  for (const ids of Object.values(pairs)) await startBothKinds(scene, ids);
+
+  const [doubtful, forgotten] = [pairs.callingAtBackup.pop()!, pairs.doneAfterBackup.pop()!];
+  const safe = Object.values(pairs).flat();
+  await waitUntilDone(scene, [...safe, forgotten]);
+  await scene.waitForJob(doubtful, 'parked');
+  assert.equal(provider.account(forgotten).receipts.length, 2, 'the restore has undone nothing');
+  return {
+    ...(await checkStored(scene, safe)),
+    ...(await checkInDoubt(scene, [doubtful])),
+    restores: 1,
+    'control: without a key, charged again after a restore': 1,
+  };
+}
+
+/** The deadly job charges once, and keeps its answer if it has got so far. Its neighbours have keys, and need no person. */
+export async function poisonWorkers(scene: Scene, input: Charge): Promise<Counts> {
+  const { provider, db } = scene.place;
+  const [deadly, ids] = [`${scene.name}/deadly`, scene.listIds(14)];
+  for (const id of ids) provider.account(id).delay = () => pause(500);
+  await startCharges(scene, [deadly], input);
+  await startCharges(scene, ids, { mode: 'key' });
+  const fleet = await openFleet(scene);
+  await fleet.replaceDeadUntil(scene.waitForJob(deadly, 'failed'));
+  await waitUntilDone(scene, ids);
+  const { receipts } = provider.account(deadly);
+  await until(async () => (await db.effects.get(deadly))!.needsPerson, 'a report for a person');
+  assert.equal(receipts.length, 1);
+  assert.deepEqual((await db.effects.get(deadly))!.answers, input.killsWorkerIn === 'store' ? receipts : []);
+  return { ...(await checkStored(scene, ids)), 'workers killed by jobs': fleet.deaths };
+}
+
+/** Beside the jobs, all three processes ask for the same effects at once. */
+export async function usePoolOfTwo(scene: Scene): Promise<Counts> {
+  const { workers } = await openFleet(scene, { poolSize: 2 });
+  const [ids, direct] = [scene.listIds(40), scene.listIds(40, 'direct')];
+  await startBothKinds(scene, ids);
+  const askAll = async (id: string) => {
+    const results = await Promise.all(workers.map((one) => one.call('charge', id, { mode: 'no key' })));
+    assert.deepEqual([...new Set(results)], scene.place.provider.account(id).receipts);
+  };
+  await Promise.all([waitUntilDone(scene, ids), ...direct.map(askAll)]);
+  return { ...(await checkStored(scene, [...ids, ...direct])), 'effects on pools of two': ids.length + direct.length };
+}
+
+export async function loseMessages(scene: Scene): Promise<Counts> {
+  const [safe, doubtful]: [string[], string[]] = [[], []];
+  await (await scene.start()).call('defineCharge', scene.name);
+  for (const mode of ['key', 'recover', 'no key'] as const) {
+    const ids = scene.listIds(2, mode.replace(' ', '-'));
+    scene.place.provider.account(ids[0]!).loses = 'request';
+    scene.place.provider.account(ids[1]!).loses = 'response';
+    await startCharges(scene, ids, { mode });
+    (mode === 'no key' ? doubtful : safe).push(...ids);
+  }
+  await waitUntilDone(scene, safe);
+  for (const id of doubtful) await scene.waitForJob(id, 'parked');
+  return { ...(await checkStored(scene, safe)), ...(await checkInDoubt(scene, doubtful)) };
+}

@@ -1,0 +1,45 @@
+/** Starts charges, and compares what the database has with the provider's ledger. */
+import assert from 'node:assert/strict';
+import type { Charge } from './application.ts';
+import type { Scene } from './scene.ts';
+import type { Counts } from './stage.ts';
+import { until } from './waiting.ts';
+
+export async function startCharges(scene: Scene, ids: readonly string[], input: Charge): Promise<void> {
+  await scene.place.db.job<Charge>(scene.name).startMany(ids.map((id) => [id, input]));
+}
+
+export async function waitForCalls({ place }: Scene, ids: readonly string[]): Promise<void> {
+  await until(() => ids.every((id) => place.provider.account(id).calls > 0), 'the calls');
+}
+
+export async function waitUntilDone(scene: Scene, ids: readonly string[]): Promise<void> {
+  for (const id of ids) await scene.waitForJob(id, 'done');
+}
+
+export async function checkStored(scene: Scene, ids: readonly string[]): Promise<Counts> {
+  const { provider, db } = scene.place;
+  const rows = await scene.readRows();
+  for (const id of ids) {
+    const { receipts } = provider.account(id);
+    const effect = await db.effects.get(id);
+    assert.equal(receipts.length, 1, `${id} was charged ${receipts.length} times`);
+    assert.deepEqual([id, rows(id), effect?.state, effect?.result], [id, receipts, 'done', receipts[0]]);
+  }
+  return {
+    'charged and stored once': ids.length,
+    'of them, called again safely': ids.filter((id) => provider.account(id).calls > 1).length,
+  };
+}
+
+export async function checkInDoubt(scene: Scene, ids: readonly string[]): Promise<Counts> {
+  const { provider, db } = scene.place;
+  const rows = await scene.readRows();
+  const { items } = await db.effects.list({ limit: 1_000 });
+  for (const id of ids) {
+    const effect = items.find((one) => one.id === id);
+    assert(provider.account(id).calls <= 1, `${id} was called twice`);
+    assert.deepEqual([id, rows(id), effect?.state, effect?.needsPerson], [id, [], 'in-doubt', true]);
+  }
+  return { 'without a key, shown as in doubt': ids.length };
+}

@@ -1,0 +1,68 @@
+/** The faults that strike a process at one of its steps. */
+import { setTimeout as pause } from 'node:timers/promises';
+import { TTL_MS } from './messages.ts';
+import type { Replica } from './replica.ts';
+import type { Scene } from './scene.ts';
+import type { Stage } from './stage.ts';
+import { unlessStuck, until } from './waiting.ts';
+
+export interface Fault {
+  readonly kind: 'SIGKILL' | 'SIGSTOP' | 'unnoticed SIGSTOP' | 'SIGTERM' | 'lost answer';
+  readonly step: string;
+}
+
+const WRITE = /(?<=: )(commit\w*|insert|update|findAndModify)/;
+
+/** Returns the steps of a process that no fault strikes. */
+export function findSteps(stage: Stage, run: (scene: Scene, replica: Replica) => Promise<unknown>): Promise<string[]> {
+  return stage.inScene(async (scene) => {
+    const replica = await scene.start({ breakpoint: { step: 'none' } });
+    await run(scene, replica);
+    const steps = await replica.call('listSteps');
+    stage.context.log(steps.join(', '));
+    return steps;
+  });
+}
+
+export function listFaults({ store }: Stage, steps: readonly string[]): Fault[] {
+  return steps.flatMap((step) => {
+    const kinds: Fault['kind'][] = ['SIGKILL', 'SIGSTOP'];
+    if (step.endsWith(': start')) kinds.push('unnoticed SIGSTOP', 'SIGTERM');
+    if (store !== 'sqlite' && WRITE.test(step)) kinds.push('lost answer');
+    return kinds.map((kind) => ({ kind, step }));
+  });
+}
+
+export function startVictim(scene: Scene, { kind, step }: Fault): Promise<Replica> {
+  const breakpoint = { step, stopsClocks: kind === 'unnoticed SIGSTOP' };
+  return scene.start({ breakpoint, hasProxy: kind === 'lost answer' });
+}
+
+/**
+ * Strikes when the victim has reached its step, and then calls `takeOver`. A paused victim goes on once that has resolved.
+ * Returns how long that took, unless the fault needs or allows no takeover.
+ */
+export async function strike(
+  scene: Scene,
+  { victim, kind, step }: Fault & { readonly victim: Replica },
+  takeOver: () => Promise<unknown>,
+): Promise<number | undefined> {
+  const { atMs, isInTransaction } = await victim.waitForBreakpoint();
+  if (kind === 'SIGKILL') await victim.kill();
+  if (kind === 'SIGTERM') await Promise.all([victim.terminate(), victim.signal('SIGCONT')]);
+  if (kind === 'lost answer') await loseAnswer(scene, victim, step);
+  // On SQLite, nothing can end a paused transaction. Such a case proves only that no harm follows.
+  const blocksOthers = !scene.hasServer && isInTransaction && kind.endsWith('SIGSTOP');
+  const resumeLate = () => pause(1.5 * TTL_MS).then(() => victim.signal('SIGCONT'));
+  await unlessStuck(Promise.all([takeOver(), blocksOthers && resumeLate()]), 'the takeover');
+  victim.signal('SIGCONT');
+  return blocksOthers || kind === 'lost answer' || kind === 'SIGTERM' ? undefined : performance.now() - atMs;
+}
+
+async function loseAnswer({ place }: Scene, victim: Replica, step: string): Promise<void> {
+  const proxy = victim.proxy!;
+  // The driver of MongoDB repeats a write once, which would hide the loss from the library.
+  proxy.loseAnswers(new RegExp(`${WRITE.exec(step)![0]}\\b`), place.store === 'mongodb' ? 2 : 1);
+  victim.signal('SIGCONT');
+  await until(() => proxy.lostAnswers > 0, 'a lost answer');
+}
