@@ -49,6 +49,9 @@ export function createCalls(app: Application) {
     andThen(db.job<Import>(name).start(name, input, { tx }), () => insert(app, tx, [`${name}/upload`, '']));
   return {
     listSteps: () => steps.reached,
+    stopAtNext: (step: string) => steps.stopAtNext(step),
+    defineBilling: (name: string, ids: readonly string[], input: Charge) => defineBilling(app, { name, ids, input }),
+    defineReminders: () => db.schedule('reminders', '0 3 1 1 *', () => {}).stop(),
     defineImport: (name: string, options?: JobOptions) =>
       void db.job(name, (job, input: Import) => importPages(app, job, input), options),
     defineCharge: (name: string, options?: JobOptions) =>
@@ -94,6 +97,18 @@ async function importPages(app: Application, job: Job<unknown>, input: Import): 
   return result;
 }
 
+/** All ticks fall into one period of billing, so they name the same ids. The newsletter always fails after it was sent. */
+function defineBilling(app: Application, { name, ids, input }: { name: string; ids: readonly string[]; input: Charge }): void {
+  const { db } = app;
+  const invoices = db.job(name, (job, due: Charge) => chargeInJob(app, job, due));
+  db.schedule('billing', { every: '15s' }, (tx) => invoices.startMany(ids.map((id) => [id, input]), { tx }));
+  const sendNewsletter = async ({ id }: Job<unknown>) => {
+    await callProvider(app, id, undefined);
+    throw new Error('the mail server has not confirmed it');
+  };
+  db.job('newsletter', sendNewsletter, { atMostOnce: true });
+}
+
 function chargeInJob(app: Application, job: Job<unknown>, input: Charge): Promise<string> {
   return app.steps.run('intent', async () => {
     if (input.mode !== 'no effect') return await job.effect(job.id, describeCharge(app, job.id, input));
@@ -116,6 +131,7 @@ function describeCharge(app: Application, id: string, input: Charge): EffectOpti
       return receipt;
     },
     store(tx, receipt) {
+      tell({ type: 'committed', id });
       if (killsWorkerIn === 'store') die();
       return insert(app, tx, [id, receipt]);
     },

@@ -141,8 +141,8 @@ export async function loseMessages(scene: Scene): Promise<Counts> {
   await (await scene.start()).call('defineCharge', scene.name);
   for (const mode of ['key', 'recover', 'no key'] as const) {
     const ids = scene.listIds(2, mode.replace(' ', '-'));
-    scene.place.provider.account(ids[0]!).loses = 'request';
-    scene.place.provider.account(ids[1]!).loses = 'response';
+    scene.place.provider.account(ids[0]!).losses = ['request'];
+    scene.place.provider.account(ids[1]!).losses = ['response'];
     await startCharges(scene, ids, { mode });
     (mode === 'no key' ? doubtful : safe).push(...ids);
   }

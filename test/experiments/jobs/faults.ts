@@ -11,7 +11,7 @@ export interface Fault {
   readonly step: string;
 }
 
-const WRITE = /(?<=: )(commit\w*|insert|update|findAndModify)/;
+const WRITE = /(?<=: )(commit\w*|insert|update)/;
 
 /** Returns the steps of a process that no fault strikes. */
 export function findSteps(stage: Stage, run: (scene: Scene, replica: Replica) => Promise<unknown>): Promise<string[]> {

@@ -40,7 +40,7 @@ export class Fleet {
   /** Starts a new process, and then sends SIGTERM to the old one. */
   async replace(old: Replica): Promise<void> {
     this.workers[this.workers.indexOf(old)] = await this.#start();
-    await old.terminate();
+    if (old.isAlive) await old.terminate();
   }
 
   async deploy(): Promise<void> {

@@ -10,8 +10,8 @@ interface Account {
   /** One for each charge. */
   readonly receipts: string[];
   isDeclined?: boolean;
-  /** The next call breaks off, before or after its charge. */
-  loses?: 'request' | 'response' | undefined;
+  /** The next calls break off, before or after their charge. */
+  losses: ('request' | 'response')[];
   /** Awaited between a charge and its response. */
   delay?: () => Promise<unknown>;
 }
@@ -28,7 +28,7 @@ export class Provider {
   }
 
   account(id: string): Account {
-    if (!this.#accounts.has(id)) this.#accounts.set(id, { calls: 0, receipts: [] });
+    if (!this.#accounts.has(id)) this.#accounts.set(id, { calls: 0, receipts: [], losses: [] });
     return this.#accounts.get(id)!;
   }
 
@@ -43,16 +43,16 @@ export class Provider {
     const account = this.account(url!.slice(1));
     if (method === 'GET') return response.end(account.receipts[0]);
     account.calls++;
-    const { loses, isDeclined } = account;
-    account.loses = undefined;
-    if (isDeclined) return response.writeHead(402).end('the card was declined');
-    if (loses === 'request') return response.destroy();
+    if (account.isDeclined) return response.writeHead(402).end('the card was declined');
+    const loss = account.losses.shift();
+    if (loss === 'request') return response.destroy();
     const key = headers['idempotency-key'] ?? randomUUID();
     if (!this.#receiptsByKey.has(key)) {
       this.#receiptsByKey.set(key, randomUUID());
       account.receipts.push(this.#receiptsByKey.get(key)!);
     }
+    if (loss) return response.destroy();
     await account.delay?.();
-    return loses ? response.destroy() : response.end(this.#receiptsByKey.get(key));
+    return response.end(this.#receiptsByKey.get(key));
   }
 }

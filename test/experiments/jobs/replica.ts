@@ -13,7 +13,7 @@ import { unlessStuck, until } from './waiting.ts';
 export class Replica {
   /** The way to the database, if the process was started with one. */
   readonly proxy: TcpProxy | undefined;
-  /** The times of the commits that this process has had confirmed, by the id of their import. */
+  /** The times of the commits that this process has had confirmed, by the id of their import or answer. */
   readonly commits = new Map<string, number[]>();
   /** Resolves to the signal or the exit code. */
   readonly exited: Promise<string | number>;
@@ -21,7 +21,7 @@ export class Replica {
   output = '';
   readonly #child: ChildProcess;
   readonly #ready = deferred<void>();
-  readonly #stopped = deferred<{ atMs: number; isInTransaction: boolean }>();
+  #stopped = deferred<{ atMs: number; isInTransaction: boolean }>();
   readonly #callers: ((outcome: Outcome) => void)[] = [];
 
   constructor(settings: Settings, proxy: TcpProxy | undefined) {
@@ -51,6 +51,7 @@ export class Replica {
   /** `isInTransaction` is known only on SQLite, where a process has one transaction at a time. */
   async waitForBreakpoint(): Promise<{ atMs: number; isInTransaction: boolean }> {
     const stop = await unlessStuck(this.#stopped.promise, 'the breakpoint');
+    this.#stopped = deferred();
     await until(() => isStopped(this.pid), 'SIGSTOP');
     return stop;
   }

@@ -41,6 +41,11 @@ export class Stage {
     this.#provider = provider;
   }
 
+  /** Installing a server and bundling the worker block this process, so they must not happen beside running cases. */
+  async prepare(): Promise<void> {
+    for (const isAlone of [false, true]) await this.inScene((scene) => scene.start(), { isAlone });
+  }
+
   /** Skips the case unless its title matches `--case`. */
   async prove(title: string, run: Case, options: CaseOptions = {}): Promise<void> {
     if (!new RegExp(String(this.context.options.case ?? '')).test(title)) return;
@@ -131,8 +136,7 @@ export async function proveOnDatabases(
   const provider = new Provider();
   await provider.listen(context);
   const stages = names.map((name) => new Stage(context, name, provider));
-  // A database may have to be installed first, which would block this process in the middle of other cases.
-  await Promise.all(stages.map((stage) => stage.inScene(async () => {})));
+  for (const stage of stages) await stage.prepare();
   await Promise.all(stages.map((stage) => prove(stage).catch((error) => stage.fail('the proof', error))));
   const reports = stages.map((stage) => stage.report());
   return {

@@ -9,10 +9,11 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { type Breakpoint, tell } from './messages.ts';
 
 /** Keep-alives and readings of the clock depend on timing, so they are not in every run. */
-const OCCASIONAL = /^(--|do 0|hello|select [^']*(unix_timestamp|utc_timestamp|julianday))/;
+const OCCASIONAL = /^(--|do 0|hello|select .*(utc_timestamp|strftime))/;
 const COMMIT = /\bcommit(Transaction)?\b/;
-const WRITE = /\b(insert|update|delete|findAndModify)\b/;
-const TAKE = /\b(update|findAndModify) \S*jobs/;
+const WRITE = /\b(insert|update|delete)\b/;
+const TAKE = /\bupdate (\S*jobs|\(select)/;
+const IDLE_MS = 3_000;
 const SILENCE_MS = 100;
 
 export class Steps {
@@ -24,6 +25,7 @@ export class Steps {
   #firstTake: 'ahead' | 'running' | 'over' = 'ahead';
   #isInTransaction = false;
   #requests = 0;
+  #next: { readonly name: string; readonly timer: NodeJS.Timeout } | undefined;
 
   constructor(breakpoint: Breakpoint | undefined) {
     this.#breakpoint = breakpoint;
@@ -53,6 +55,11 @@ export class Steps {
     this.#reach(phase, 'start');
   }
 
+  /** Stops the process when any of its jobs reaches this step. An idle process stops after a while anyway. */
+  stopAtNext(name: string): void {
+    this.#next = { name, timer: setTimeout(() => this.#stop(), IDLE_MS) };
+  }
+
   async waitForSilence(): Promise<void> {
     for (let seen = -1; seen < this.#requests; await pause(SILENCE_MS)) seen = this.#requests;
   }
@@ -73,11 +80,16 @@ export class Steps {
     this.#counts.set(name, count);
     const step = count > 1 ? `${name} ${count}` : name;
     this.reached.push(step);
-    if (step !== this.#breakpoint?.step) return;
+    if (step === this.#breakpoint?.step || name === this.#next?.name) this.#stop();
+  }
+
+  #stop(): void {
+    clearTimeout(this.#next?.timer);
+    this.#next = undefined;
     const stoppedAtMs = performance.now();
     tell({ type: 'stopped', isInTransaction: this.#isInTransaction });
     process.kill(process.pid, 'SIGSTOP');
-    if (this.#breakpoint.stopsClocks) turnClocksBack(performance.now() - stoppedAtMs);
+    if (this.#breakpoint?.stopsClocks) turnClocksBack(performance.now() - stoppedAtMs);
   }
 }
 
