@@ -28,6 +28,8 @@ export class Replica {
     this.proxy = proxy;
     this.#child = fork(bundled('test/experiments/jobs/worker.ts'), [JSON.stringify(settings)], {
       execArgv: [],
+      // No variable may name an engine. Extra certificates would also slow each start.
+      env: {},
       stdio: ['ignore', 'inherit', 'pipe', 'ipc'],
     });
     this.exited = once(this.#child, 'close').then(([code, signal]) => signal ?? code);
