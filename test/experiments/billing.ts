@@ -26,13 +26,17 @@ const DEPLOYMENTS: readonly Fault[] = Array(12).fill('deployment');
 const CLICK_EVERY_MS = 100;
 
 export const experiment: Experiment = {
-  about: '500 customers are billed once, under faults and an operator who clicks everything: --database NAME --case PATTERN',
+  about:
+    '500 customers are billed once, under faults and an operator who clicks everything: --database NAME --case PATTERN',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql-15' },
   run: (context) => proveOnDatabases(context, prove, 'postgres'),
 };
 
 async function prove(stage: Stage): Promise<void> {
-  assert(stage.store !== 'sqlite', 'on SQLite, a frozen transaction blocks the operator too: choose a server');
+  assert(
+    stage.store !== 'sqlite',
+    'on SQLite, a frozen transaction blocks the operator too: choose a server',
+  );
   bundleCommand();
   const phases: [string, Charge['mode'], Phase][] = [
     ['operator, no keys', 'no key', billWithOperator],
@@ -48,7 +52,9 @@ async function prove(stage: Stage): Promise<void> {
         title,
         async (scene) => {
           const counts = await phase(new Shop(scene, mode), seededRandom(stage.context.seed + at));
-          return Object.fromEntries(Object.entries(counts).map(([name, count]) => [`${title}: ${name}`, count]));
+          return Object.fromEntries(
+            Object.entries(counts).map(([name, count]) => [`${title}: ${name}`, count]),
+          );
         },
         { namespace: `shop${at}/` },
       ),
@@ -79,10 +85,17 @@ async function billWithOperator(shop: Shop, random: Random): Promise<Counts> {
   const shown = await auditOpenCharges(shop);
   assert(shown > 0, 'the tools had no doubt to show');
   shop.calmProvider();
-  const repairs = until(async () => !(await operator.repairAll()), 'the last repairs', BILLING_MS_MAX);
+  const repairs = until(
+    async () => !(await operator.repairAll()),
+    'the last repairs',
+    BILLING_MS_MAX,
+  );
   await shop.fleet.replaceDeadUntil(repairs);
   const sent = shop.account(shop.newsletter.id).calls;
-  assert(sent <= 1 + operator.counts['retry with again']!, 'a job with atMostOnce was repeated without a confirmation');
+  assert(
+    sent <= 1 + operator.counts['retry with again']!,
+    'a job with atMostOnce was repeated without a confirmation',
+  );
   return { 'shown before the last repairs': shown, ...(await auditEnd(shop)) };
 }
 

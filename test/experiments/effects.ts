@@ -26,7 +26,8 @@ interface Form {
 const THOROUGH = { 'db.effect': 'no key', 'job.effect': 'key' } as const;
 
 export const experiment: Experiment = {
-  about: 'an effect is never repeated blindly, under faults at each step: --database NAME --case PATTERN',
+  about:
+    'an effect is never repeated blindly, under faults at each step: --database NAME --case PATTERN',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql-15' },
   run: (context) => proveOnDatabases(context, prove),
 };
@@ -37,8 +38,12 @@ async function prove(stage: Stage): Promise<void> {
     strikeAtSteps(stage, 'job.effect'),
     stage.prove('a restore', cases.restore, { isAlone: true }),
     stage.prove('an outage of the database', cases.stopDatabase, { isAlone: true }),
-    stage.prove('a call that kills its workers', (scene) => cases.poisonWorkers(scene, { mode: 'key', killsWorkerIn: 'call' })),
-    stage.prove('a store that kills its workers', (scene) => cases.poisonWorkers(scene, { mode: 'no key', killsWorkerIn: 'store' })),
+    stage.prove('a call that kills its workers', (scene) =>
+      cases.poisonWorkers(scene, { mode: 'key', killsWorkerIn: 'call' }),
+    ),
+    stage.prove('a store that kills its workers', (scene) =>
+      cases.poisonWorkers(scene, { mode: 'no key', killsWorkerIn: 'store' }),
+    ),
     stage.prove('rolling deployments', cases.deploy),
     stage.prove('a pool of two', cases.usePoolOfTwo),
     stage.prove('lost messages of the provider', cases.loseMessages),
@@ -48,15 +53,21 @@ async function prove(stage: Stage): Promise<void> {
 
 async function strikeAtSteps(stage: Stage, call: Form['call']): Promise<void> {
   const steps = await findSteps(stage, async (scene, replica) => {
-    assert.equal((await unlessStuck(begin(scene, replica, { call, mode: 'key' }), 'an effect')).error, undefined);
+    assert.equal(
+      (await unlessStuck(begin(scene, replica, { call, mode: 'key' }), 'an effect')).error,
+      undefined,
+    );
   });
   const unsaved = listUnsaved(stage, steps);
-  const aroundCall = listFaults(stage, ['call: start', 'answer: start']).filter(({ kind }) => kind === 'SIGKILL' || kind === 'SIGSTOP');
+  const aroundCall = listFaults(stage, ['call: start', 'answer: start']).filter(
+    ({ kind }) => kind === 'SIGKILL' || kind === 'SIGSTOP',
+  );
   const proofs = (['no key', 'recover', 'key'] as const).flatMap((mode) =>
-    (stage.context.long || THOROUGH[call] === mode ? listFaults(stage, steps) : aroundCall).map((fault) =>
-      stage.prove(`${call}, ${mode}: ${fault.kind} at "${fault.step}"`, (scene) =>
-        runCase(stage, scene, { call, mode, ...fault, isUnsaved: unsaved.includes(fault.step) }),
-      ),
+    (stage.context.long || THOROUGH[call] === mode ? listFaults(stage, steps) : aroundCall).map(
+      (fault) =>
+        stage.prove(`${call}, ${mode}: ${fault.kind} at "${fault.step}"`, (scene) =>
+          runCase(stage, scene, { call, mode, ...fault, isUnsaved: unsaved.includes(fault.step) }),
+        ),
     ),
   );
   await Promise.all(proofs);
@@ -65,7 +76,8 @@ async function strikeAtSteps(stage: Stage, call: Form['call']): Promise<void> {
 /** The steps at which the intent has committed, and the answer has not. On a server, each is a single write. */
 function listUnsaved({ store }: Stage, steps: readonly string[]): string[] {
   const commits = store === 'sqlite' ? 'commit' : '(insert|update)';
-  const find = (phase: string) => steps.findIndex((step) => new RegExp(`^${phase}: ${commits}`).test(step));
+  const find = (phase: string) =>
+    steps.findIndex((step) => new RegExp(`^${phase}: ${commits}`).test(step));
   assert(find('intent') > 0 && find('answer') > 0, 'a write is not among the steps');
   return steps.slice(find('intent') + 1, find('answer') + 1);
 }
@@ -77,7 +89,11 @@ async function begin({ name }: Scene, replica: Replica, { call, mode }: Form): P
   return await replica.try('run', name, name, { mode });
 }
 
-async function runCase(stage: Stage, scene: Scene, plan: Form & Fault & { isUnsaved: boolean }): Promise<Counts> {
+async function runCase(
+  stage: Stage,
+  scene: Scene,
+  plan: Form & Fault & { isUnsaved: boolean },
+): Promise<Counts> {
   const { name, place } = scene;
   const { call, mode, kind, isUnsaved } = plan;
   const successor = await stage.findSuccessor(scene);
@@ -85,7 +101,10 @@ async function runCase(stage: Stage, scene: Scene, plan: Form & Fault & { isUnsa
   const first = begin(scene, victim, plan);
   const outcomes: Outcome[] = [];
   const ask = async (): Promise<Outcome> => {
-    const asking = call === 'db.effect' ? successor.try('charge', name, { mode }) : successor.try('run', name, name, { mode });
+    const asking =
+      call === 'db.effect'
+        ? successor.try('charge', name, { mode })
+        : successor.try('run', name, name, { mode });
     outcomes.push(await unlessStuck(asking, 'the successor'));
     return outcomes.at(-1)!;
   };
@@ -102,11 +121,13 @@ async function runCase(stage: Stage, scene: Scene, plan: Form & Fault & { isUnsa
     return { ...(await checkInDoubt(scene, [name])), [kind]: 1 };
   }
   if (victim.isAlive) outcomes.push(await unlessStuck(first, 'the first caller'));
-  if (mode === 'recover' && kind.endsWith('SIGSTOP') && plan.step === 'call: start') return await checkLateCall(scene);
+  if (mode === 'recover' && kind.endsWith('SIGSTOP') && plan.step === 'call: start')
+    return await checkLateCall(scene);
   await until(async () => (await ask()).code !== 'in-doubt', 'the late answer');
   if (victim.isAlive) await victim.terminate();
   const [receipt] = place.provider.account(name).receipts;
-  for (const { value, code, error } of outcomes) assert(value === receipt || (mayDoubt && code === 'in-doubt'), error);
+  for (const { value, code, error } of outcomes)
+    assert(value === receipt || (mayDoubt && code === 'in-doubt'), error);
   return { ...(await checkStored(scene, [name])), [kind]: 1 };
 }
 
@@ -115,7 +136,10 @@ async function checkLateCall(scene: Scene): Promise<Counts> {
   const { name, place } = scene;
   await until(async () => (await place.db.effects.get(name))!.needsPerson, 'the late answer');
   const { answers } = (await place.db.effects.get(name))!;
-  assert.deepEqual([...(await scene.readRows())(name), ...answers], place.provider.account(name).receipts);
+  assert.deepEqual(
+    [...(await scene.readRows())(name), ...answers],
+    place.provider.account(name).receipts,
+  );
   return { 'control: with recover in place of a key, charged again and reported': 1 };
 }
 
@@ -128,6 +152,10 @@ async function runControl(stage: Stage, scene: Scene): Promise<Counts> {
     strike(scene, { ...fault, victim }, () => successor.call('defineCharge', scene.name)),
   ]);
   await scene.waitForJob(scene.name, 'done');
-  assert.equal(scene.place.provider.account(scene.name).receipts.length, 2, 'the control has done no harm');
+  assert.equal(
+    scene.place.provider.account(scene.name).receipts.length,
+    2,
+    'the control has done no harm',
+  );
   return { 'control: without an effect, charged twice': 1 };
 }

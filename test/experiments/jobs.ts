@@ -9,28 +9,41 @@ import { STORE_PACKAGES } from '../support/stores/index.ts';
 import type { Import } from './jobs/application.ts';
 import { type Fault, findSteps, listFaults, startVictim, strike } from './jobs/faults.ts';
 import * as cases from './jobs/import-cases.ts';
-import { checkImports, describeImport, endImports, finishImports, startImports } from './jobs/imports.ts';
+import {
+  checkImports,
+  describeImport,
+  endImports,
+  finishImports,
+  startImports,
+} from './jobs/imports.ts';
 import type { Scene } from './jobs/scene.ts';
 import { type Counts, proveOnDatabases, type Stage } from './jobs/stage.ts';
 import { unlessStuck, until } from './jobs/waiting.ts';
 
 export const experiment: Experiment = {
-  about: 'jobs finish by themselves and store every page once, under faults at each step: --database NAME --case PATTERN',
+  about:
+    'jobs finish by themselves and store every page once, under faults at each step: --database NAME --case PATTERN',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql-15' },
   run: (context) => proveOnDatabases(context, prove),
 };
 
 async function prove(stage: Stage): Promise<void> {
-  const starter = await findSteps(stage, (scene, web) => web.call('upload', scene.name, describeImport(scene)));
+  const starter = await findSteps(stage, (scene, web) =>
+    web.call('upload', scene.name, describeImport(scene)),
+  );
   const worker = await findWorkerSteps(stage);
   const atEach = (steps: readonly string[], run: typeof strikeWorker) =>
     listFaults(stage, steps).map((fault) =>
-      stage.prove(`${fault.kind} at "${fault.step}"`, async (scene) => ({ ...(await run(stage, scene, fault)), [fault.kind]: 1 })),
+      stage.prove(`${fault.kind} at "${fault.step}"`, async (scene) => ({
+        ...(await run(stage, scene, fault)),
+        [fault.kind]: 1,
+      })),
     );
   await Promise.all([
     stage.prove('a restore', cases.restore, { isAlone: true }),
     stage.prove('an outage of the database', cases.stopDatabase, { isAlone: true }),
-    stage.store !== 'sqlite' && stage.prove('an outage of the network', cases.silenceNetwork, { isAlone: true }),
+    stage.store !== 'sqlite' &&
+      stage.prove('an outage of the network', cases.silenceNetwork, { isAlone: true }),
     stage.prove('a job that kills its workers', cases.poisonWorkers),
     stage.prove('rolling deployments', cases.deploy),
     stage.prove('a pool of two', cases.usePoolOfTwo),
@@ -50,7 +63,10 @@ async function findWorkerSteps(stage: Stage): Promise<string[]> {
     await until(() => worker.commits.get(scene.name)?.length === 4, 'three pages and the end');
   });
   for (const needed of ['take: ', 'page 1: commit', 'finish: commit'])
-    assert(steps.some((step) => step.startsWith(needed)), `"${needed}" is not among the steps`);
+    assert(
+      steps.some((step) => step.startsWith(needed)),
+      `"${needed}" is not among the steps`,
+    );
   return [...steps.filter((step) => /^(take|page 1|finish):/.test(step)), 'return: start'];
 }
 
@@ -62,7 +78,8 @@ async function strikeStarter(stage: Stage, scene: Scene, fault: Fault): Promise<
   const countUploads = async () => (await scene.readRows())(`${name}/upload`).length;
   const first = victim.try('upload', name, describeImport(scene));
   await strike(scene, { ...fault, victim }, async () => {
-    if (!victim.isAlive) assert.equal(await countUploads(), (await place.db.jobs.get(name, name)) ? 1 : 0);
+    if (!victim.isAlive)
+      assert.equal(await countUploads(), (await place.db.jobs.get(name, name)) ? 1 : 0);
     await successor.call('upload', name, describeImport(scene));
   });
   if (victim.isAlive) assert.equal((await unlessStuck(first, 'the starter')).error, undefined);
@@ -78,7 +95,11 @@ async function strikeWorker(stage: Stage, scene: Scene, fault: Fault): Promise<C
 }
 
 /** A paused worker goes on while its successor is at work. In the end, both must get the same result. */
-async function importUnder(stage: Stage, scene: Scene, { fault, options }: { fault: Fault; options: Partial<Import> }): Promise<void> {
+async function importUnder(
+  stage: Stage,
+  scene: Scene,
+  { fault, options }: { fault: Fault; options: Partial<Import> },
+): Promise<void> {
   const { name } = scene;
   const successor = await stage.findSuccessor(scene);
   const victim = await startVictim(scene, fault);
@@ -90,12 +111,18 @@ async function importUnder(stage: Stage, scene: Scene, { fault, options }: { fau
     const before = victim.commits.get(name);
     await successor.call('defineImport', name);
     if (isAtEnd) await scene.waitForJob(name, 'done');
-    else await until(() => successor.commits.has(name) || victim.commits.get(name) !== before, 'the next page');
+    else
+      await until(
+        () => successor.commits.has(name) || victim.commits.get(name) !== before,
+        'the next page',
+      );
   });
   stage.addTakeover(takeoverMs, fault);
   endImports(scene);
   const callers = [victim, successor].filter(({ isAlive }) => isAlive);
-  const results = await Promise.all(callers.map((one) => one.call('run', name, name, describeImport(scene, options))));
+  const results = await Promise.all(
+    callers.map((one) => one.call('run', name, name, describeImport(scene, options))),
+  );
   for (const result of results) assert.equal(result, (await scene.waitForJob(name, 'done')).result);
 }
 

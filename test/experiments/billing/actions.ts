@@ -1,5 +1,10 @@
 /** Each action of an operator, as a call of the library, as a request to the console, and as a command. */
-import type { EffectReport, JobFilter, JobId, JobOperations } from '../../../packages/holdfast/src/model/work.ts';
+import type {
+  EffectReport,
+  JobFilter,
+  JobId,
+  JobOperations,
+} from '../../../packages/holdfast/src/model/work.ts';
 import type { Query } from './tools.ts';
 
 export type Decision = EffectReport['actions'][number];
@@ -12,7 +17,11 @@ export interface Action {
   readonly body?: string;
 }
 
-export function repairJob(verb: 'retry' | 'restart' | 'cancel', { name, id }: JobId, again = false): Action {
+export function repairJob(
+  verb: 'retry' | 'restart' | 'cancel',
+  { name, id }: JobId,
+  again = false,
+): Action {
   return {
     call: (db) => db.jobs[verb](name, id, again ? { again } : {}),
     query: { api: `${verb}-job`, name, id, again: String(again) },
@@ -23,14 +32,24 @@ export function repairJob(verb: 'retry' | 'restart' | 'cancel', { name, id }: Jo
 export function repairFailed(verb: 'retry' | 'cancel', { name, parent }: JobFilter): Action {
   return {
     call: (db) => db.jobs[`${verb}Failed`]({ name, parent }),
-    query: { api: `${verb}-failed`, name: name ?? '', parentName: parent?.name ?? '', parentId: parent?.id ?? '' },
+    query: {
+      api: `${verb}-failed`,
+      name: name ?? '',
+      parentName: parent?.name ?? '',
+      parentId: parent?.id ?? '',
+    },
     words: ['jobs', verb, '--failed', name ?? `--tick=${parent!.name}/${parent!.id}`],
   };
 }
 
-export function resolveEffect({ id, version }: EffectReport, decision: Decision, answer?: string): Action {
+export function resolveEffect(
+  { id, version }: EffectReport,
+  decision: Decision,
+  answer?: string,
+): Action {
   return {
-    call: (db) => db.effects.resolve(id, decision === 'answer' ? { answer } : decision, { version }),
+    call: (db) =>
+      db.effects.resolve(id, decision === 'answer' ? { answer } : decision, { version }),
     query: { api: 'resolve-effect', id, decision, version },
     words: ['effects', 'resolve', id, decision, `--version=${version}`],
     ...(decision === 'answer' && { body: JSON.stringify(answer) }),

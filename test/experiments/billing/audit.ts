@@ -16,10 +16,17 @@ export async function auditOpenCharges(shop: Shop): Promise<number> {
     const rows = await scene.readRows();
     for (const id of charged.filter((one) => rows(one).length === 0)) {
       const effect = effects.find((one) => one.id === id);
-      assert(effect?.needsPerson || effect?.state === 'abandoned', `the ${tool} hides the charge of ${id}: ${JSON.stringify(effect)}`);
+      assert(
+        effect?.needsPerson || effect?.state === 'abandoned',
+        `the ${tool} hides the charge of ${id}: ${JSON.stringify(effect)}`,
+      );
       assert(shop.mode === 'key' || effect.state !== 'call-again', `${id} would be charged again`);
       if (!shop.answered.has(id)) continue;
-      const { answers } = await tools.read<EffectDetails>(tool, { api: 'effect-data', id }, ['effects', 'show', id]);
+      const { answers } = await tools.read<EffectDetails>(tool, { api: 'effect-data', id }, [
+        'effects',
+        'show',
+        id,
+      ]);
       assert.deepEqual([...new Set(answers)], shop.account(id).receipts);
     }
   }
@@ -34,15 +41,32 @@ export async function auditEnd(shop: Shop): Promise<Counts> {
   const charged = shop.listCharged();
   const rows = await scene.readRows();
   assert.deepEqual(shop.listCharged(2), [], 'customers were charged twice');
-  assert.deepEqual(customers.filter((id) => !charged.includes(id)), declined);
+  assert.deepEqual(
+    customers.filter((id) => !charged.includes(id)),
+    declined,
+  );
   for (const id of customers) assert.deepEqual([id, rows(id)], [id, shop.account(id).receipts]);
   for (const tool of TOOLS) {
-    const shown = (await tools.list(tool, 'jobs', { name })).map(({ id, state }) => `${id} ${state}`);
-    assert.deepEqual(shown.sort(), customers.map((id) => `${id} ${declined.includes(id) ? 'failed' : 'done'}`).sort());
-    assert.deepEqual(await tools.list(tool, 'effects'), []);
+    const shown = (await tools.list(tool, 'jobs', { name })).map(
+      ({ id, state }) => `${id} ${state}`,
+    );
+    assert.deepEqual(
+      shown.sort(),
+      customers.map((id) => `${id} ${declined.includes(id) ? 'failed' : 'done'}`).sort(),
+    );
+    // A refusal of the provider says nothing about an earlier call whose worker has died, so that effect stays open.
+    assert.deepEqual(
+      (await tools.list(tool, 'effects')).filter(({ id }) => !declined.includes(id)),
+      [],
+    );
     // Each command starts a process, so it reads only one receipt.
     for (const id of tool === 'console' ? charged : [shop.overlooked]) {
-      const { result } = await tools.read<JobDetails>(tool, { api: 'job-data', name, id }, ['jobs', 'show', name, id]);
+      const { result } = await tools.read<JobDetails>(tool, { api: 'job-data', name, id }, [
+        'jobs',
+        'show',
+        name,
+        id,
+      ]);
       assert.deepEqual([result], shop.account(id).receipts);
     }
   }

@@ -14,7 +14,11 @@ const FREEZE_MS = { 'short freeze': 1.3 * TTL_MS, 'long freeze': 4 * TTL_MS };
 /** The last fault begins when so many customers have been charged. */
 const CHARGES = 350;
 
-export async function strikeWorkers(shop: Shop, faults: readonly Fault[], random: Random): Promise<void> {
+export async function strikeWorkers(
+  shop: Shop,
+  faults: readonly Fault[],
+  random: Random,
+): Promise<void> {
   const struck = new Set<Replica>();
   const strikes: Promise<unknown>[] = [];
   const listFree = () => shop.fleet.workers.filter((one) => !struck.has(one));
@@ -31,7 +35,11 @@ export async function strikeWorkers(shop: Shop, faults: readonly Fault[], random
   await Promise.all(strikes);
 }
 
-async function strike({ fleet }: Shop, victim: Replica, { fault, step }: { fault: Fault; step: string }): Promise<void> {
+async function strike(
+  { fleet }: Shop,
+  victim: Replica,
+  { fault, step }: { fault: Fault; step: string },
+): Promise<void> {
   if (fault === 'deployment') return await fleet.replace(victim);
   void victim.try('stopAtNext', step);
   await victim.waitForBreakpoint();

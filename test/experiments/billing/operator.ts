@@ -6,10 +6,22 @@ import assert from 'node:assert/strict';
 import type { Random } from '../../../packages/holdfast/src/base/random.ts';
 import { EXIT } from '../../../packages/holdfast/src/cli/exit-codes.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
-import type { EffectReport, JobReport, JobState } from '../../../packages/holdfast/src/model/work.ts';
+import type {
+  EffectReport,
+  JobReport,
+  JobState,
+} from '../../../packages/holdfast/src/model/work.ts';
 import type { Guard } from '../jobs/application.ts';
 import type { Replica } from '../jobs/replica.ts';
-import { type Action, changeSchedule, type Decision, repairFailed, repairJob, resolveEffect, runNow } from './actions.ts';
+import {
+  type Action,
+  changeSchedule,
+  type Decision,
+  repairFailed,
+  repairJob,
+  resolveEffect,
+  runNow,
+} from './actions.ts';
 import type { Shop } from './shop.ts';
 
 const STATES: readonly JobState[] = ['failed', 'parked', 'running', 'waiting', 'cancelled', 'done'];
@@ -38,7 +50,8 @@ export class Operator {
     'extra tick': () => this.#do(runNow(true)),
     pause: () => this.#do(changeSchedule('pause')),
     resume: () => this.#do(changeSchedule('resume')),
-    'remove a schedule': () => this.#do(changeSchedule('remove', this.#random.pick(['billing', 'reminders']))),
+    'remove a schedule': () =>
+      this.#do(changeSchedule('remove', this.#random.pick(['billing', 'reminders']))),
     'stale decision, refused': () => this.#decideInOldTab(),
   };
 
@@ -49,7 +62,9 @@ export class Operator {
   }
 
   listUnused(): string[] {
-    return [...Object.keys(this.#moves), ...DECISIONS, 'by console', 'by command'].filter((name) => !this.counts[name]);
+    return [...Object.keys(this.#moves), ...DECISIONS, 'by console', 'by command'].filter(
+      (name) => !this.counts[name],
+    );
   }
 
   async actAtRandom(): Promise<void> {
@@ -67,26 +82,40 @@ export class Operator {
       await this.#decide(effect, (truthful) => truthful.find((one) => one !== 'abandon'));
     }
     const { items } = await this.#db.jobs.list({ name: scene.name, limit: 1_000 });
-    const left = items.filter(({ id, state }) => state !== (declined.includes(id) ? 'failed' : 'done'));
+    const left = items.filter(
+      ({ id, state }) => state !== (declined.includes(id) ? 'failed' : 'done'),
+    );
     // A job that an effect has stopped must go on by itself.
     for (const job of left)
-      if (['cancelled', 'failed'].includes(job.state) && !job.effect) await this.#do(repairJob('retry', job));
-    return effects.length + left.length > 0;
+      if (['cancelled', 'failed'].includes(job.state) && !job.effect)
+        await this.#do(repairJob('retry', job));
+    return left.length > 0 || effects.some(({ id }) => !declined.includes(id));
   }
 
   async #decideAtRandom(): Promise<void> {
-    const open = (await this.#shop.listEffects()).filter(({ id, actions }) => actions.length > 0 && id !== this.#shop.overlooked);
+    const open = (await this.#shop.listEffects()).filter(
+      ({ id, actions }) => actions.length > 0 && id !== this.#shop.overlooked,
+    );
     if (open.length === 0) return;
     const effect = this.#random.pick(open);
     this.#oldReports.push(effect);
-    await this.#decide(effect, (truthful) => truthful.find((one) => !this.counts[one]) ?? this.#random.pick(truthful));
+    await this.#decide(
+      effect,
+      (truthful) => truthful.find((one) => !this.counts[one]) ?? this.#random.pick(truthful),
+    );
   }
 
   /** The order matters: read the report, see that the caller has ended, and only then ask the provider. */
-  async #decide(effect: EffectReport, choose: (truthful: Decision[]) => Decision | undefined): Promise<void> {
+  async #decide(
+    effect: EffectReport,
+    choose: (truthful: Decision[]) => Decision | undefined,
+  ): Promise<void> {
     const mayRepeat = !this.#findCaller(effect);
     const receipt = await this.#shop.askProvider(effect.id);
-    const isTrue: Partial<Record<Decision, boolean>> = { answer: Boolean(receipt), 'call-again': mayRepeat && receipt === '' };
+    const isTrue: Partial<Record<Decision, boolean>> = {
+      answer: Boolean(receipt),
+      'call-again': mayRepeat && receipt === '',
+    };
     const decision = choose(effect.actions.filter((one) => isTrue[one] ?? true));
     if (!decision || !(await this.#do(resolveEffect(effect, decision, receipt)))) return;
     this.#count(decision);
@@ -111,14 +140,20 @@ export class Operator {
   }
 
   /** The job is an invoice, a tick or the newsletter. */
-  async #withJob(toAction: (job: JobReport) => Action, state = this.#random.pick(STATES)): Promise<boolean> {
+  async #withJob(
+    toAction: (job: JobReport) => Action,
+    state = this.#random.pick(STATES),
+  ): Promise<boolean> {
     const { items } = await this.#db.jobs.list({ state });
     return items.length > 0 && (await this.#do(toAction(this.#random.pick(items))));
   }
 
   #repairFailed(verb: 'retry' | 'cancel'): Promise<boolean> {
     const isByTick = this.#random.chance(0.5);
-    return this.#withJob(({ name, parent }) => repairFailed(verb, isByTick && parent ? { parent } : { name }), 'failed');
+    return this.#withJob(
+      ({ name, parent }) => repairFailed(verb, isByTick && parent ? { parent } : { name }),
+      'failed',
+    );
   }
 
   /** Resolves to false if the action is refused, as it is when a worker was faster. */
@@ -130,7 +165,10 @@ export class Operator {
     return isAccepted;
   }
 
-  async #send(way: 'library' | 'console' | 'command', { call, query, words, body }: Action): Promise<boolean> {
+  async #send(
+    way: 'library' | 'console' | 'command',
+    { call, query, words, body }: Action,
+  ): Promise<boolean> {
     const { tools } = this.#shop;
     if (way === 'console') {
       const { status, text } = await tools.request(query!, { method: 'POST', body: body ?? null });
@@ -142,8 +180,12 @@ export class Operator {
       assert(code === 0 || code === EXIT.unavailable, `${words}: ${stderr}`);
       return code === 0;
     }
-    const isRefusal = (error: unknown) => HoldfastError.is(error) && ['conflict', 'not-found'].includes(error.code);
-    return await call(this.#db).then(() => true, (error) => (isRefusal(error) ? false : Promise.reject(error)));
+    const isRefusal = (error: unknown) =>
+      HoldfastError.is(error) && ['conflict', 'not-found'].includes(error.code);
+    return await call(this.#db).then(
+      () => true,
+      (error) => (isRefusal(error) ? false : Promise.reject(error)),
+    );
   }
 
   #count(name: string): void {

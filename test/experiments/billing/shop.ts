@@ -38,7 +38,9 @@ export class Shop {
     this.#slow = this.#selectEvery(100, 2);
     this.overlooked = this.customers[1]!;
     this.newsletter = { name: 'newsletter', id: `${scene.name}/newsletter` };
-    this.fleet = new Fleet(scene, (worker) => worker.call('defineBilling', scene.name, this.customers, { mode }));
+    this.fleet = new Fleet(scene, (worker) =>
+      worker.call('defineBilling', scene.name, this.customers, { mode }),
+    );
     this.tools = new Tools(scene.place);
   }
 
@@ -64,8 +66,10 @@ export class Shop {
   /** Loses requests and responses, so that there are doubts even with keys. A few cards fail until `answerSlowly`. */
   disturbProvider(): void {
     const count = this.mode === 'key' ? MANY_LOSSES : 1;
-    for (const id of this.#selectEvery(50, 3)) this.account(id).losses = Array(count).fill('request');
-    for (const id of this.#selectEvery(50, 4)) this.account(id).losses = Array(count).fill('response');
+    for (const id of this.#selectEvery(50, 3))
+      this.account(id).losses = Array(count).fill('request');
+    for (const id of this.#selectEvery(50, 4))
+      this.account(id).losses = Array(count).fill('response');
     for (const id of this.#slow) this.account(id).isDeclined = true;
     this.account(this.overlooked).losses = Array(100_000).fill('response');
   }
@@ -90,12 +94,18 @@ export class Shop {
   calmProvider(except?: string): void {
     this.#pending.clear();
     for (const id of this.customers.filter((one) => one !== except))
-      Object.assign(this.account(id), { losses: [], delay: undefined, isDeclined: this.declined.includes(id) });
+      Object.assign(this.account(id), {
+        losses: [],
+        delay: undefined,
+        isDeclined: this.declined.includes(id),
+      });
   }
 
   /** Returns the receipt, an empty text if there was no charge, and `undefined` if the provider cannot tell yet. */
   async askProvider(id: string): Promise<string | undefined> {
-    const response = await fetch(`${this.scene.place.provider.url}/${id}`, { headers: { connection: 'close' } });
+    const response = await fetch(`${this.scene.place.provider.url}/${id}`, {
+      headers: { connection: 'close' },
+    });
     const receipt = await response.text();
     return this.#pending.has(id) ? undefined : receipt;
   }
@@ -103,7 +113,10 @@ export class Shop {
   /** Fails if an effect lacks an answer that was saved before. A later repair would hide that loss. */
   async listEffects(): Promise<readonly EffectReport[]> {
     const { replicas, place } = this.scene;
-    const saved = new Set([...this.answered, ...replicas.flatMap(({ commits }) => [...commits.keys()])]);
+    const saved = new Set([
+      ...this.answered,
+      ...replicas.flatMap(({ commits }) => [...commits.keys()]),
+    ]);
     const { items } = await place.db.effects.list({ limit: 1_000 });
     for (const { id, state } of items) {
       if (state === 'answered' || state === 'late-answer') this.answered.add(id);

@@ -2,7 +2,11 @@
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
 import { CONSOLE_HEADER } from '../../../packages/holdfast/src/http/console-protocol.ts';
-import type { EffectReport, JobReport, ReportPage } from '../../../packages/holdfast/src/model/work.ts';
+import type {
+  EffectReport,
+  JobReport,
+  ReportPage,
+} from '../../../packages/holdfast/src/model/work.ts';
 import { bundled } from '../../../scripts/bundled.ts';
 import type { Place } from '../jobs/scene.ts';
 import { until } from '../jobs/waiting.ts';
@@ -31,7 +35,10 @@ export class Tools {
   }
 
   async open(): Promise<this> {
-    const server = spawn(process.execPath, this.#toArguments(['console', '--port=0', '--allow-actions']));
+    const server = spawn(
+      process.execPath,
+      this.#toArguments(['console', '--port=0', '--allow-actions']),
+    );
     this.#place.context.cleanup(() => server.kill('SIGKILL'));
     let output = '';
     server.stderr.on('data', (chunk) => (output += chunk));
@@ -42,10 +49,16 @@ export class Tools {
     return this;
   }
 
-  run(words: readonly string[], input = ''): Promise<{ code: number | null; stdout: string; stderr: string }> {
+  run(
+    words: readonly string[],
+    input = '',
+  ): Promise<{ code: number | null; stdout: string; stderr: string }> {
     return new Promise((resolve) => {
-      const child = execFile(process.execPath, this.#toArguments(words), { timeout: 60_000 }, (_, stdout, stderr) =>
-        resolve({ code: child.exitCode, stdout, stderr }),
+      const child = execFile(
+        process.execPath,
+        this.#toArguments(words),
+        { timeout: 60_000 },
+        (_, stdout, stderr) => resolve({ code: child.exitCode, stdout, stderr }),
       );
       child.stdin!.end(input);
     });
@@ -53,14 +66,20 @@ export class Tools {
 
   async request(query: Query, init?: RequestInit): Promise<{ status: number; text: string }> {
     const headers = { [CONSOLE_HEADER]: '1', connection: 'close' };
-    const response = await fetch(`${this.#consoleUrl}?${new URLSearchParams(query)}`, { ...init, headers });
+    const response = await fetch(`${this.#consoleUrl}?${new URLSearchParams(query)}`, {
+      ...init,
+      headers,
+    });
     return { status: response.status, text: await response.text() };
   }
 
   async list<L extends keyof Lists>(tool: Tool, list: L, filter: Query = {}): Promise<Lists[L][]> {
     const query = { ...filter, limit: PAGE_SIZE };
     const flags = Object.entries(query).map(([name, value]) => `--${name}=${value}`);
-    const { items, next } = await this.read<ReportPage<Lists[L]>>(tool, { api: list, ...query }, [list, ...flags]);
+    const { items, next } = await this.read<ReportPage<Lists[L]>>(tool, { api: list, ...query }, [
+      list,
+      ...flags,
+    ]);
     return [...items, ...(next ? await this.list(tool, list, { ...filter, after: next }) : [])];
   }
 
@@ -77,6 +96,11 @@ export class Tools {
 
   #toArguments(words: readonly string[]): string[] {
     const { database, namespace } = this.#place;
-    return [bundleCommand(), ...words, `--database=${database.address}`, `--namespace=${namespace}`];
+    return [
+      bundleCommand(),
+      ...words,
+      `--database=${database.address}`,
+      `--namespace=${namespace}`,
+    ];
   }
 }

@@ -46,11 +46,14 @@ const DOWNLOAD_MS = 250;
 export function createCalls(app: Application) {
   const { db, notes, steps } = app;
   const upload = (tx: unknown, name: string, input: Import) =>
-    andThen(db.job<Import>(name).start(name, input, { tx }), () => insert(app, tx, [`${name}/upload`, '']));
+    andThen(db.job<Import>(name).start(name, input, { tx }), () =>
+      insert(app, tx, [`${name}/upload`, '']),
+    );
   return {
     listSteps: () => steps.reached,
     stopAtNext: (step: string) => steps.stopAtNext(step),
-    defineBilling: (name: string, ids: readonly string[], input: Charge) => defineBilling(app, { name, ids, input }),
+    defineBilling: (name: string, ids: readonly string[], input: Charge) =>
+      defineBilling(app, { name, ids, input }),
     defineReminders: () => db.schedule('reminders', '0 3 1 1 *', () => {}).stop(),
     defineImport: (name: string, options?: JobOptions) =>
       void db.job(name, (job, input: Import) => importPages(app, job, input), options),
@@ -92,16 +95,26 @@ async function importPages(app: Application, job: Job<unknown>, input: Import): 
   }
   const result = `${page} ${randomUUID()}`;
   if (input.returns) return await steps.run('return', async () => result);
-  await steps.run('finish', () => job.finish((tx) => insert(app, tx, [`${job.id}/result`, result])));
+  await steps.run('finish', () =>
+    job.finish((tx) => insert(app, tx, [`${job.id}/result`, result])),
+  );
   tell({ type: 'committed', id: job.id });
   return result;
 }
 
 /** All ticks fall into one period of billing, so they name the same ids. The newsletter always fails after it was sent. */
-function defineBilling(app: Application, { name, ids, input }: { name: string; ids: readonly string[]; input: Charge }): void {
+function defineBilling(
+  app: Application,
+  { name, ids, input }: { name: string; ids: readonly string[]; input: Charge },
+): void {
   const { db } = app;
   const invoices = db.job(name, (job, due: Charge) => chargeInJob(app, job, due));
-  db.schedule('billing', { every: '15s' }, (tx) => invoices.startMany(ids.map((id) => [id, input]), { tx }));
+  db.schedule('billing', { every: '15s' }, (tx) =>
+    invoices.startMany(
+      ids.map((id) => [id, input]),
+      { tx },
+    ),
+  );
   const sendNewsletter = async ({ id }: Job<unknown>) => {
     await callProvider(app, id, undefined);
     throw new Error('the mail server has not confirmed it');
@@ -111,13 +124,18 @@ function defineBilling(app: Application, { name, ids, input }: { name: string; i
 
 function chargeInJob(app: Application, job: Job<unknown>, input: Charge): Promise<string> {
   return app.steps.run('intent', async () => {
-    if (input.mode !== 'no effect') return await job.effect(job.id, describeCharge(app, job.id, input));
+    if (input.mode !== 'no effect')
+      return await job.effect(job.id, describeCharge(app, job.id, input));
     const receipt = await callProvider(app, job.id, undefined);
     return await job.finish((tx) => insert(app, tx, [job.id, receipt]));
   });
 }
 
-function describeCharge(app: Application, id: string, input: Charge): EffectOptions<unknown, string, string, Charge> {
+function describeCharge(
+  app: Application,
+  id: string,
+  input: Charge,
+): EffectOptions<unknown, string, string, Charge> {
   const { mode, killsWorkerIn } = input;
   const recover = async () => {
     const answer = await ask(`${app.provider}/${id}`, { method: 'GET' });
@@ -142,7 +160,11 @@ function describeCharge(app: Application, id: string, input: Charge): EffectOpti
 }
 
 /** It ignores the signal, which is the worst case: a paused process still calls after its deadline. */
-async function callProvider({ steps, provider }: Application, id: string, key: string | undefined): Promise<string> {
+async function callProvider(
+  { steps, provider }: Application,
+  id: string,
+  key: string | undefined,
+): Promise<string> {
   steps.begin('call');
   const headers = key ? { 'idempotency-key': key } : {};
   const receipt = await ask(`${provider}/${id}`, { method: 'POST', headers });
@@ -153,7 +175,9 @@ async function callProvider({ steps, provider }: Application, id: string, key: s
 /** A kept connection could expire during a pause, which would add a fault that is not planned. */
 async function ask(url: string, options: object): Promise<string> {
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
-    request(url, { ...options, agent: false }, resolve).on('error', reject).end();
+    request(url, { ...options, agent: false }, resolve)
+      .on('error', reject)
+      .end();
   });
   const body = await text(response);
   if (response.statusCode === 200) return body;

@@ -31,7 +31,10 @@ export async function deploy(scene: Scene): Promise<Counts> {
     const ids = scene.listIds(24, `turn${turn}`);
     const release = provider.hold(ids);
     await startBothKinds(scene, ids);
-    await until(() => ids.filter((id) => provider.account(id).calls > 0).length >= 15, 'busy workers');
+    await until(
+      () => ids.filter((id) => provider.account(id).calls > 0).length >= 15,
+      'busy workers',
+    );
     const old = fleet.workers[turn % 3]!;
     const answerLate = async () => {
       await until(() => !fleet.workers.includes(old), 'SIGTERM');
@@ -59,7 +62,10 @@ export async function stopDatabase(scene: Scene): Promise<Counts> {
       return pause(3 * TTL_MS);
     });
   };
-  await Promise.all([outage(), ...direct.map((id, at) => workers[at]!.call('charge', id, { mode: 'no key' }))]);
+  await Promise.all([
+    outage(),
+    ...direct.map((id, at) => workers[at]!.call('charge', id, { mode: 'no key' })),
+  ]);
   await waitUntilDone(scene, ids);
   return { ...(await checkStored(scene, [...ids, ...direct])), 'outages of three TTLs': 1 };
 }
@@ -90,7 +96,8 @@ export async function restore(scene: Scene): Promise<Counts> {
   await charge(pairs.doneAfterBackup);
   await waitUntilDone(scene, [...pairs.callingAtBackup, ...pairs.doneAfterBackup]);
   await charge(pairs.callingAtRestore, database.restore);
-  for (const id of pairs.callingAtRestore) await until(() => db.effects.get(id), 'an answer whose intent is lost');
+  for (const id of pairs.callingAtRestore)
+    await until(() => db.effects.get(id), 'an answer whose intent is lost');
   for (const ids of Object.values(pairs)) await startBothKinds(scene, ids);
 
   const [doubtful, forgotten] = [pairs.callingAtBackup.pop()!, pairs.doneAfterBackup.pop()!];
@@ -119,7 +126,10 @@ export async function poisonWorkers(scene: Scene, input: Charge): Promise<Counts
   const { receipts } = provider.account(deadly);
   await until(async () => (await db.effects.get(deadly))!.needsPerson, 'a report for a person');
   assert.equal(receipts.length, 1);
-  assert.deepEqual((await db.effects.get(deadly))!.answers, input.killsWorkerIn === 'store' ? receipts : []);
+  assert.deepEqual(
+    (await db.effects.get(deadly))!.answers,
+    input.killsWorkerIn === 'store' ? receipts : [],
+  );
   return { ...(await checkStored(scene, ids)), 'workers killed by jobs': fleet.deaths };
 }
 
@@ -129,11 +139,16 @@ export async function usePoolOfTwo(scene: Scene): Promise<Counts> {
   const [ids, direct] = [scene.listIds(40), scene.listIds(40, 'direct')];
   await startBothKinds(scene, ids);
   const askAll = async (id: string) => {
-    const results = await Promise.all(workers.map((one) => one.call('charge', id, { mode: 'no key' })));
+    const results = await Promise.all(
+      workers.map((one) => one.call('charge', id, { mode: 'no key' })),
+    );
     assert.deepEqual([...new Set(results)], scene.place.provider.account(id).receipts);
   };
   await Promise.all([waitUntilDone(scene, ids), ...direct.map(askAll)]);
-  return { ...(await checkStored(scene, [...ids, ...direct])), 'effects on pools of two': ids.length + direct.length };
+  return {
+    ...(await checkStored(scene, [...ids, ...direct])),
+    'effects on pools of two': ids.length + direct.length,
+  };
 }
 
 export async function loseMessages(scene: Scene): Promise<Counts> {

@@ -5,7 +5,11 @@ import type { Scene } from './scene.ts';
 import type { Counts } from './stage.ts';
 import { until } from './waiting.ts';
 
-export async function startCharges(scene: Scene, ids: readonly string[], input: Charge): Promise<void> {
+export async function startCharges(
+  scene: Scene,
+  ids: readonly string[],
+  input: Charge,
+): Promise<void> {
   await scene.place.db.job<Charge>(scene.name).startMany(ids.map((id) => [id, input]));
 }
 
@@ -24,7 +28,10 @@ export async function checkStored(scene: Scene, ids: readonly string[]): Promise
     const { receipts } = provider.account(id);
     const effect = await db.effects.get(id);
     assert.equal(receipts.length, 1, `${id} was charged ${receipts.length} times`);
-    assert.deepEqual([id, rows(id), effect?.state, effect?.result], [id, receipts, 'done', receipts[0]]);
+    assert.deepEqual(
+      [id, rows(id), effect?.state, effect?.result],
+      [id, receipts, 'done', receipts[0]],
+    );
   }
   return {
     'charged and stored once': ids.length,
@@ -39,7 +46,10 @@ export async function checkInDoubt(scene: Scene, ids: readonly string[]): Promis
   for (const id of ids) {
     const effect = items.find((one) => one.id === id);
     assert(provider.account(id).calls <= 1, `${id} was called twice`);
-    assert.deepEqual([id, rows(id), effect?.state, effect?.needsPerson], [id, [], 'in-doubt', true]);
+    assert.deepEqual(
+      [id, rows(id), effect?.state, effect?.needsPerson],
+      [id, [], 'in-doubt', true],
+    );
   }
   return { 'without a key, shown as in doubt': ids.length };
 }

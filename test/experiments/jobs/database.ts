@@ -23,7 +23,10 @@ interface Accidents {
   restore(): Promise<void>;
 }
 
-export async function startDatabase({ cleanup, scratch: parent }: Context, name: StoreName): Promise<Database> {
+export async function startDatabase(
+  { cleanup, scratch: parent }: Context,
+  name: StoreName,
+): Promise<Database> {
   const scratch = mkdtempSync(join(parent, name));
   const backup = join(scratch, 'backup');
   const store = await STORES[name]();

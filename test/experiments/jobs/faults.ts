@@ -14,7 +14,10 @@ export interface Fault {
 const WRITE = /(?<=: )(commit\w*|insert|update)/;
 
 /** Returns the steps of a process that no fault strikes. */
-export function findSteps(stage: Stage, run: (scene: Scene, replica: Replica) => Promise<unknown>): Promise<string[]> {
+export function findSteps(
+  stage: Stage,
+  run: (scene: Scene, replica: Replica) => Promise<unknown>,
+): Promise<string[]> {
   return stage.inScene(async (scene) => {
     const replica = await scene.start({ breakpoint: { step: 'none' } });
     await run(scene, replica);
@@ -56,7 +59,9 @@ export async function strike(
   const resumeLate = () => pause(1.5 * TTL_MS).then(() => victim.signal('SIGCONT'));
   await unlessStuck(Promise.all([takeOver(), blocksOthers && resumeLate()]), 'the takeover');
   victim.signal('SIGCONT');
-  return blocksOthers || kind === 'lost answer' || kind === 'SIGTERM' ? undefined : performance.now() - atMs;
+  return blocksOthers || kind === 'lost answer' || kind === 'SIGTERM'
+    ? undefined
+    : performance.now() - atMs;
 }
 
 async function loseAnswer({ place }: Scene, victim: Replica, step: string): Promise<void> {

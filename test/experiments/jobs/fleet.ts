@@ -10,7 +10,11 @@ export class Fleet {
   deaths = 0;
   readonly #start: () => Promise<Replica>;
 
-  constructor(scene: Scene, define: (worker: Replica) => Promise<unknown>, options?: ReplicaOptions) {
+  constructor(
+    scene: Scene,
+    define: (worker: Replica) => Promise<unknown>,
+    options?: ReplicaOptions,
+  ) {
     this.#start = async () => {
       const worker = await scene.start(options);
       await define(worker);

@@ -38,7 +38,9 @@ export async function killStarters(scene: Scene): Promise<Counts> {
 }
 
 export async function killTick(scene: Scene): Promise<Counts> {
-  const fleet = await new Fleet(scene, (worker) => worker.call('scheduleImport', scene.name, describeImport(scene))).open();
+  const fleet = await new Fleet(scene, (worker) =>
+    worker.call('scheduleImport', scene.name, describeImport(scene)),
+  ).open();
   const victim = await until(() => fleet.workers.find(({ commits }) => commits.size > 0), 'a tick');
   await victim.kill();
   const ids = [...victim.commits.keys()];
@@ -83,7 +85,10 @@ async function restoreUnder(scene: Scene, ids: readonly string[]): Promise<void>
   const before = Object.keys(await database.notes.readAll());
   await database.restore();
   const after = await database.notes.readAll();
-  assert(before.some((row) => !(row in after)), 'the restore has undone nothing');
+  assert(
+    before.some((row) => !(row in after)),
+    'the restore has undone nothing',
+  );
   await waitForPages(scene, ids);
 }
 
@@ -113,7 +118,9 @@ export async function silenceNetwork(scene: Scene): Promise<Counts> {
 async function checkAfterOutage(scene: Scene, ids: readonly string[]): Promise<Counts> {
   const fromMs = performance.now();
   await waitForPages(scene, ids, 1);
-  scene.place.context.log(`all imports went on ${Math.round(performance.now() - fromMs)} ms after an outage`);
+  scene.place.context.log(
+    `all imports went on ${Math.round(performance.now() - fromMs)} ms after an outage`,
+  );
   return { ...(await checkImports(scene, ids)), 'outages of three TTLs': 1 };
 }
 

@@ -11,8 +11,14 @@ export function describeImport({ place, name }: Scene, options?: Partial<Import>
   return { until: join(place.context.scratch, `${name}.end`), ...options };
 }
 
-export async function startImports(scene: Scene, ids: readonly string[], options?: Partial<Import>): Promise<void> {
-  await scene.place.db.job<Import>(scene.name).startMany(ids.map((id) => [id, describeImport(scene, options)]));
+export async function startImports(
+  scene: Scene,
+  ids: readonly string[],
+  options?: Partial<Import>,
+): Promise<void> {
+  await scene.place.db
+    .job<Import>(scene.name)
+    .startMany(ids.map((id) => [id, describeImport(scene, options)]));
 }
 
 export function endImports(scene: Scene): void {
@@ -20,9 +26,14 @@ export function endImports(scene: Scene): void {
 }
 
 /** Waits until each import has committed so many further pages. */
-export async function waitForPages({ replicas }: Scene, ids: readonly string[], pages = 2): Promise<void> {
+export async function waitForPages(
+  { replicas }: Scene,
+  ids: readonly string[],
+  pages = 2,
+): Promise<void> {
   const fromMs = performance.now();
-  const count = (id: string) => replicas.flatMap(({ commits }) => commits.get(id) ?? []).filter((atMs) => atMs > fromMs).length;
+  const count = (id: string) =>
+    replicas.flatMap(({ commits }) => commits.get(id) ?? []).filter((atMs) => atMs > fromMs).length;
   await until(() => ids.every((id) => count(id) >= pages), 'further pages');
 }
 
@@ -35,11 +46,17 @@ export async function finishImports(scene: Scene, ids: readonly string[]): Promi
   return results;
 }
 
-export async function checkImports(scene: Scene, ids: readonly string[], { returns }: Partial<Import> = {}): Promise<Counts> {
+export async function checkImports(
+  scene: Scene,
+  ids: readonly string[],
+  { returns }: Partial<Import> = {},
+): Promise<Counts> {
   const results = await finishImports(scene, ids);
   const rows = await scene.readRows();
   for (const [at, id] of ids.entries()) {
-    const pages = Array.from({ length: Number.parseInt(results[at]!, 10) }, (_, page) => String(page));
+    const pages = Array.from({ length: Number.parseInt(results[at]!, 10) }, (_, page) =>
+      String(page),
+    );
     assert.deepEqual(rows(id).sort(), pages.sort());
     assert.deepEqual(rows(`${id}/result`), returns ? [] : [results[at]]);
   }

@@ -24,7 +24,10 @@ export class Provider {
   async listen(context: Context): Promise<void> {
     // A process that is paused between connecting and sending must still get its call through.
     const options = { headersTimeout: 0, requestTimeout: 0 };
-    this.url = await listen(context, createServer(options, (request, response) => this.#serve(request, response)));
+    this.url = await listen(
+      context,
+      createServer(options, (request, response) => this.#serve(request, response)),
+    );
   }
 
   account(id: string): Account {
@@ -39,7 +42,10 @@ export class Provider {
     return resolve;
   }
 
-  async #serve({ url, method, headers }: IncomingMessage, response: ServerResponse): Promise<unknown> {
+  async #serve(
+    { url, method, headers }: IncomingMessage,
+    response: ServerResponse,
+  ): Promise<unknown> {
     const account = this.account(url!.slice(1));
     if (method === 'GET') return response.end(account.receipts[0]);
     account.calls++;

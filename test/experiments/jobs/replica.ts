@@ -67,7 +67,10 @@ export class Replica {
     return promise;
   }
 
-  async call<C extends keyof Calls>(call: C, ...args: Parameters<Calls[C]>): Promise<Awaited<ReturnType<Calls[C]>>> {
+  async call<C extends keyof Calls>(
+    call: C,
+    ...args: Parameters<Calls[C]>
+  ): Promise<Awaited<ReturnType<Calls[C]>>> {
     const { value, error } = await unlessStuck(this.try(call, ...args), call);
     if (error) throw new Error(error);
     return value as never;

@@ -12,7 +12,9 @@ import type { Provider } from './provider.ts';
 import { Replica } from './replica.ts';
 import { until } from './waiting.ts';
 
-export type ReplicaOptions = Pick<Settings, 'poolSize' | 'breakpoint'> & { readonly hasProxy?: boolean };
+export type ReplicaOptions = Pick<Settings, 'poolSize' | 'breakpoint'> & {
+  readonly hasProxy?: boolean;
+};
 
 export interface Place {
   readonly context: Context;
@@ -56,7 +58,10 @@ export class Scene {
       const address = proxy ? database.address.replace(/:\d+/, `:${proxy.port}`) : database.address;
       // The notes in MySQL would otherwise get a larger pool than the driver's default.
       const poolSize = store === 'mysql' ? 10 : undefined;
-      const replica = new Replica({ store, address, namespace, provider: provider.url, poolSize, ...options }, proxy);
+      const replica = new Replica(
+        { store, address, namespace, provider: provider.url, poolSize, ...options },
+        proxy,
+      );
       this.replicas.push(replica);
       context.cleanup(() => replica.kill());
       await replica.waitUntilReady();
@@ -76,18 +81,25 @@ export class Scene {
 
   /** Fails as soon as the job has ended in another state. */
   waitForJob(id: string, ...states: JobState[]): Promise<JobDetails> {
-    return until(async () => {
-      const job = await this.place.db.jobs.get(this.name, id);
-      if (!job || states.includes(job.state)) return job;
-      assert(job.state !== 'failed' && job.state !== 'done', `${id} is ${job.state}: ${job.errorDetail ?? job.error}`);
-      return undefined;
-    }, `${id} to be ${states.join(' or ')}`);
+    return until(
+      async () => {
+        const job = await this.place.db.jobs.get(this.name, id);
+        if (!job || states.includes(job.state)) return job;
+        assert(
+          job.state !== 'failed' && job.state !== 'done',
+          `${id} is ${job.state}: ${job.errorDetail ?? job.error}`,
+        );
+        return undefined;
+      },
+      `${id} to be ${states.join(' or ')}`,
+    );
   }
 
   /** Fails if an uncaught error has ended a process. */
   async close(): Promise<void> {
     this.#isClosed = true;
     await Promise.all(this.replicas.flatMap((one) => [one.kill(), one.proxy?.close()]));
-    for (const { exited } of this.replicas) assert([0, 'SIGKILL'].includes(await exited), 'a process has crashed');
+    for (const { exited } of this.replicas)
+      assert([0, 'SIGKILL'].includes(await exited), `a process has ended with ${await exited}`);
   }
 }

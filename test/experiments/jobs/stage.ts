@@ -86,7 +86,8 @@ export class Stage {
   addTakeover(ms: number | undefined, { kind, step }: { kind: string; step: string }): void {
     if (ms === undefined) return;
     this.#takeoversMs.push(ms);
-    if (ms > TAKEOVER_MS_MAX) this.context.log(`the takeover after ${kind} at "${step}" took ${Math.round(ms)} ms`);
+    if (ms > TAKEOVER_MS_MAX)
+      this.context.log(`the takeover after ${kind} at "${step}" took ${Math.round(ms)} ms`);
   }
 
   report(): Report {
@@ -113,14 +114,16 @@ export class Stage {
   /** On SQLite, a paused transaction blocks the whole file, so each case gets its own. */
   async #openPlace({ isAlone = false, namespace }: CaseOptions): Promise<Place> {
     const { context, store } = this;
-    if (store === 'sqlite' || !this.#servers.has(isAlone)) this.#servers.set(isAlone, startDatabase(context, store));
+    if (store === 'sqlite' || !this.#servers.has(isAlone))
+      this.#servers.set(isAlone, startDatabase(context, store));
     const database = await this.#servers.get(isAlone)!;
     const db = await database.notes.guard({ namespace });
     return { context, store, database, namespace, db, provider: this.#provider };
   }
 
   #add(counts: Counts): void {
-    for (const [name, count] of Object.entries(counts)) this.#counts[name] = (this.#counts[name] ?? 0) + count;
+    for (const [name, count] of Object.entries(counts))
+      this.#counts[name] = (this.#counts[name] ?? 0) + count;
   }
 }
 
@@ -137,7 +140,9 @@ export async function proveOnDatabases(
   await provider.listen(context);
   const stages = names.map((name) => new Stage(context, name, provider));
   for (const stage of stages) await stage.prepare();
-  await Promise.all(stages.map((stage) => prove(stage).catch((error) => stage.fail('the proof', error))));
+  await Promise.all(
+    stages.map((stage) => prove(stage).catch((error) => stage.fail('the proof', error))),
+  );
   const reports = stages.map((stage) => stage.report());
   return {
     ok: reports.every(({ ok }) => ok),

@@ -9,7 +9,11 @@ process.once('disconnect', () => process.exit(1));
 const settings: Settings = JSON.parse(process.argv[2]!);
 const steps = new Steps(settings.breakpoint);
 const store = await STORES[settings.store]();
-const notes = await store.open(settings.address, (text) => steps.onRequest(text), settings.poolSize);
+const notes = await store.open(
+  settings.address,
+  (text) => steps.onRequest(text),
+  settings.poolSize,
+);
 const db = await notes.guard({ namespace: settings.namespace });
 const calls = createCalls({ db, notes, steps, provider: settings.provider });
 

@@ -38,7 +38,10 @@ export const store: Store = {
     };
   },
   open(url, onStatement, maxPoolSize) {
-    const client = new MongoClient(url, { monitorCommands: onStatement !== undefined, ...(maxPoolSize && { maxPoolSize }) });
+    const client = new MongoClient(url, {
+      monitorCommands: onStatement !== undefined,
+      ...(maxPoolSize && { maxPoolSize }),
+    });
     client.on('commandStarted', ({ commandName, command }) =>
       onStatement?.(`${commandName} ${command[commandName]}`),
     );
