@@ -20,6 +20,9 @@ import type { Scene } from './jobs/scene.ts';
 import { type Counts, proveOnDatabases, type Stage } from './jobs/stage.ts';
 import { unlessStuck, until } from './jobs/waiting.ts';
 
+/** Jobs are taken in the background, where any further request may belong to a poll. */
+const STRUCK = /^(take: (update|commit|set|select|find)$|page 1:|finish:)/;
+
 export const experiment: Experiment = {
   about:
     'jobs finish by themselves and store every page once, under faults at each step: --database NAME --case PATTERN',
@@ -67,7 +70,7 @@ async function findWorkerSteps(stage: Stage): Promise<string[]> {
       steps.some((step) => step.startsWith(needed)),
       `"${needed}" is not among the steps`,
     );
-  return [...steps.filter((step) => /^(take|page 1|finish):/.test(step)), 'return: start'];
+  return [...steps.filter((step) => STRUCK.test(step)), 'return: start'];
 }
 
 /** The job exists if and only if the starter's data does. A client that repeats its request starts no second one. */

@@ -35,12 +35,9 @@ export async function deploy(scene: Scene): Promise<Counts> {
       () => ids.filter((id) => provider.account(id).calls > 0).length >= 15,
       'busy workers',
     );
-    const old = fleet.workers[turn % 3]!;
-    const answerLate = async () => {
-      await until(() => !fleet.workers.includes(old), 'SIGTERM');
-      await pause(turn % 3 === 0 ? SLOW_CALL_MS : 200).then(release);
-    };
-    await Promise.all([fleet.replace(old), answerLate()]);
+    const answering = pause(turn % 3 === 0 ? SLOW_CALL_MS : 200).then(release);
+    await Promise.all([fleet.workers[turn % 3]!.terminate(), answering]);
+    await fleet.replaceDead();
     await waitUntilDone(scene, ids);
     all.push(...ids);
   }
