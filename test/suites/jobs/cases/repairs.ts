@@ -96,6 +96,23 @@ export const REPAIR_CASES: Case[] = cases([], {
     await decide('a', 'call-again');
     await untilJob('a', 'done');
   },
+  async 'a job goes on if its effect is reopened just before the job is cancelled'({
+    db,
+    decide,
+    untilJob,
+  }) {
+    const reopen = async (error: unknown) => {
+      if (Object(error).code === 'cancelled') {
+        await decide('a', 'reopen');
+        await decide('a', { answer: 1 });
+      }
+      throw error;
+    };
+    await db.job(JOB, (job) => job.effect('a', { call: fail }).catch(reopen)).start('a');
+    await untilJob('a', 'parked');
+    await decide('a', 'abandon');
+    await untilJob('a', 'done');
+  },
   async 'abandon erases no answer, whether that comes before or after it'({
     db,
     decide,

@@ -25,6 +25,7 @@ import {
   type TakenJob,
 } from './endings.ts';
 import type { Lease, LeasedAttempt } from './lease.ts';
+import { checkAbandoned } from './recovery.ts';
 
 export interface AttemptServices extends EffectServices {
   readonly lease: Lease;
@@ -147,6 +148,7 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
     if (ending.kind === 'done') return isRecorded ? { change } : undefined;
     if (isRecorded || ending.kind === 'error')
       logEnding(tables, { ...row, state: isRecorded ? change.state : undefined }, ending);
+    if (isRecorded && change.state === 'cancelled') await checkAbandoned(tables, change.effect_id!);
     return isRecorded ? { change, error: ending.error } : undefined;
   }
 
