@@ -80,7 +80,6 @@ async function billWithOperator(shop: Shop, random: Random): Promise<Counts> {
   await clickDuring(operator, until(hasUsedAll, 'the use of every action')).finally(() =>
     shop.scene.place.context.log(`${shop.mode}: ${JSON.stringify(operator.counts)}`),
   );
-  shop.calmProvider(shop.overlooked);
   await shop.waitUntilIdle();
   const shown = await auditOpenCharges(shop);
   assert(shown > 0, 'the tools had no doubt to show');

@@ -91,9 +91,9 @@ export class Shop {
     }
   }
 
-  calmProvider(except?: string): void {
+  calmProvider(): void {
     this.#pending.clear();
-    for (const id of this.customers.filter((one) => one !== except))
+    for (const id of this.customers)
       Object.assign(this.account(id), {
         losses: [],
         delay: undefined,

@@ -67,7 +67,7 @@ export class Stage {
       try {
         return await run(scene).finally(() => scene.close());
       } catch (error) {
-        for (const { output } of scene.replicas) if (output) this.context.log(output.slice(-1_500));
+        for (const { output } of scene.replicas) if (output) this.context.log(output.slice(-1_000));
         throw error;
       } finally {
         await scene.place.db.close();
