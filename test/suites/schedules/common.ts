@@ -182,8 +182,11 @@ export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
   );
 
   check('a tick fails at its time limit', async (scene) => {
-    await scene.start({ timeLimit: '1s', work: hang });
+    await scene.start({ timeLimit: '20s', work: hang });
     await scene.reach(1);
+    await scene.expectBegun(1);
+    await scene.expectStatus({ isRunning: true });
+    await scene.pass(20_000);
     await scene.expectHistory('1 failed');
   });
 
