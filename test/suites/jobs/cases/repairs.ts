@@ -32,6 +32,7 @@ export const REPAIR_CASES: Case[] = cases([], {
   },
   async 'a late answer makes its parked job go on'({
     db,
+    changeRow,
     writing,
     expectRows,
     untilJob,
@@ -45,6 +46,8 @@ export const REPAIR_CASES: Case[] = cases([], {
       .start('a');
     await untilJob('a', 'parked');
     assert.equal((await untilEffect('a', 'in-doubt')).mayStillCall, true);
+    // The periodic check of parked jobs would resume it too, but only after half a minute.
+    await changeRow('a', { due_at: Date.now() + 3_600_000 });
     stop.release();
     await untilJob('a', 'done');
     await expectRows('paid');

@@ -41,6 +41,8 @@ export class Caller {
   calls = 0;
   /** The last error of `call` or `recover`. */
   cause: unknown;
+  /** Whether the code that has asked for the effect still awaits it. */
+  isAwaited = true;
   readonly #services: EffectServices;
   readonly #tables: Tables;
   readonly #request: EffectRequest;
@@ -269,8 +271,8 @@ export class Caller {
           : insertEffect(tables, { ...seen, ...change });
         row = await this.#writePatiently(next);
         if (row?.version !== next.row.version) continue;
-        // Another attempt may have found the doubt meanwhile, and parked the job.
-        const mayBeParked = !this.#request.attempt || this.#request.limits.signal?.aborted;
+        // This or another attempt may have found the doubt meanwhile, and parked the job.
+        const mayBeParked = !this.#request.attempt || !this.isAwaited;
         if (mayBeParked && row.state !== 'called') await resumeJob(tables, row);
         return row;
       }

@@ -46,6 +46,7 @@ export class Effect {
       while (row?.state !== 'done');
       return decodeValue(row.result);
     } catch (thrown) {
+      this.#caller.isAwaited = false;
       const error =
         signal?.aborted && thrown === signal.reason ? abortError(signal, 'rejected') : thrown;
       if (error === this.#caller.cause || HoldfastError.is(error, 'input-differs')) throw error;
