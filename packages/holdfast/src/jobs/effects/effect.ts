@@ -110,14 +110,17 @@ export class Effect {
         `the effect "${id}" was not called: its \`store\` needs a transaction of its own, and might never get one within another. Call it outside the transaction, and pass its lock as { lock }`,
       );
     if ((options.lock ?? options.grant) !== undefined)
-      await host.commit({
-        ...options,
-        ...limits,
-        name: id,
-        tag: key,
-        opening: [],
-        work: undefined,
-      });
+      await host
+        .commit({
+          ...options,
+          ...limits,
+          name: id,
+          tag: key,
+          opening: [],
+          work: undefined,
+        })
+        // Whatever has become of the lock or of this empty transaction, the effect has not begun.
+        .catch((error) => Promise.reject(withOutcome(error, 'rejected')));
   }
 
   /** A call has begun, and no answer is saved. */
