@@ -113,6 +113,7 @@ export const WORKER_CASES: Case[] = [
           JOB,
           async (job) => {
             most = Math.max(most, ++running);
+            await until('a worker without a free slot', () => most >= 3);
             await sleep(20);
             ran.push(job.id);
             running--;
