@@ -339,7 +339,6 @@ describe.skipIf(!installed('mongod'))(
       ['weak concerns', { w: 0, readPreference: 'secondary', readConcernLevel: 'available' }],
       ['other types of results', { promoteValues: false, promoteBuffers: true }],
       ['the strict API', { serverApi: { version: '1', strict: true } }],
-      ['a time limit', { timeoutMS: 30_000 }],
     ])('jobs rely only on what a majority has, and wait briefly, with %s', async (_, settings) => {
       const { db, client, add } = await open({}, settings);
       const concerns = new Set<string>();

@@ -71,7 +71,7 @@ export class MongoStore implements Store {
 
   #runDurably(statement: TableStatement): Promise<unknown> {
     const { table } = statement;
-    // The client's `timeoutMS` would replace the short wait for a document. The caller has a time limit of its own.
+    // In version 6 of the driver, the client's `timeoutMS` would replace the short wait for a document.
     const settings = { ...DURABLE, ...(this.#db.client.options.timeoutMS && { timeoutMS: 0 }) };
     return new JobCollection(this.#db.collection(tableName(table), settings), table).run(statement);
   }

@@ -17,7 +17,7 @@ test('guards that commit back to back to one file leave gaps, but not after each
     const pace = Pace.of('shop.db');
     await pace.waitForTurn();
     pace.noteLock();
-    nowMs += 40;
+    nowMs += 70;
     pace.noteUnlock();
   }
   expect(gaps).toEqual([GAP_MS, GAP_MS]);

@@ -9,8 +9,8 @@ import { realClock } from '../../base/node/system.ts';
 /** This is read once, so that the fake timers of a test do not stop a transaction. */
 export const nextTurn: () => Promise<void> = timers.setImmediate;
 /** After it has written for `STREAK_MS_MAX` without such a gap, a process leaves the file alone for this long. */
-export const GAP_MS = 10;
-const STREAK_MS_MAX = 150;
+export const GAP_MS = 25;
+const STREAK_MS_MAX = 250;
 
 /** The guards of a process would fill each other's gaps, so they share the pace of a file. */
 const paces = new Map<string, Pace>();

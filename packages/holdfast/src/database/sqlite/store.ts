@@ -8,9 +8,10 @@ import { adapterError } from '../adapter/connection.ts';
 import { type Connection, isBusy } from './connection.ts';
 import { runStatement } from './job-statements.ts';
 import type { OwnConnection } from './own-connection.ts';
-import { GAP_MS, nextTurn } from './pace.ts';
+import { nextTurn } from './pace.ts';
 
 const WAIT_MS_MAX = 1_000;
+const POLL_MS = 15;
 const RENEWAL_POLL_MS = 2;
 const WRITES: readonly Statement['kind'][] = ['insert', 'put', 'update', 'delete'];
 
@@ -48,7 +49,7 @@ async function runWhenFree(
     } catch (error) {
       if (!isBusy(error)) throw adapterError('sqlite', error);
     }
-    await sleep(realClock, isRenewal ? RENEWAL_POLL_MS : GAP_MS);
+    await sleep(realClock, isRenewal ? RENEWAL_POLL_MS : POLL_MS);
   } while (realClock.now() < untilMs);
   throw new HoldfastError('deadline-exceeded', 'another connection keeps the SQLite file locked');
 }
