@@ -74,6 +74,10 @@ export async function runNow(
   );
   const [tick] = await reportTicks(tables, rows, limits);
   if (tick && (extra ? UNFINISHED.includes(tick.state) : isResumable(tick))) {
+    if (tick.isAtMostOnce && tick.attempts > 0 && ['failed', 'cancelled'].includes(tick.state)) {
+      const text = `the last tick has atMostOnce, and has begun. If its work may happen twice, retry the job "${name}" "${tick.id}" with \`again\``;
+      throw new HoldfastError('conflict', text);
+    }
     if (tick.state !== 'done') await resumeJob(tables, tick, waits);
     await retryFailed(tables, { ...waits, parent: { name, id: tick.id } });
     return { id: tick.id, isExtra: false };
