@@ -37,7 +37,7 @@ groups:
           description: The console and holdfast doctor name the locks and their holders.
 
       - alert: HoldfastEffectInDoubt
-        expr: max by (job) (holdfast_findings{kind=~"effect-in-doubt|late-answer|unstored-answer"}) > 0
+        expr: max by (job) (holdfast_findings{kind=~"effect-in-doubt|late-answer|unfinished-effect"}) > 0
         for: 5m
         labels:
           severity: critical
@@ -52,16 +52,16 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }}: a job has used up its retries"
-          description: The console and holdfast jobs show its last error, and can restart it.
+          description: The console and holdfast jobs show its last error, and can retry all failed jobs of its name.
 
       - alert: HoldfastJobStalled
-        expr: max by (job) (holdfast_findings{kind="stalled-job"}) > 0
+        expr: max by (job) (holdfast_findings{kind=~"stalled-job|parked-job|no-worker"}) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.job }}: a job makes no progress"
-          description: No process calls it, or its holder hangs. The console and holdfast jobs name it.
+          description: It hangs, or no worker defines its name. The console and holdfast jobs name it.
 
       - alert: HoldfastFindingsUnread
         expr: max by (job) (holdfast_findings{kind="unread"}) > 0
@@ -80,7 +80,7 @@ groups:
           summary: "{{ $labels.instance }} lost {{ $value | humanize }} grants in ten minutes"
 
       - alert: HoldfastScheduleLate
-        expr: max by (schedule) (holdfast_schedule_state{state="late"}) == 1
+        expr: max by (schedule) (holdfast_schedule_state{state="late"} or holdfast_stored_schedule_state{state="late"}) == 1
         for: 1m
         labels:
           severity: critical
