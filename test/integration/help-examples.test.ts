@@ -37,7 +37,7 @@ const IN_A_SHELL = ['run', 'lead'];
 
 /** What the examples of a command rely on. */
 const BEFORE: Readonly<Record<string, readonly string[]>> = {
-  cron: ['holdfast cron run billing'],
+  cron: ['holdfast cron run billing --extra'],
   renew: ['grant=$(holdfast take renewed)'],
   release: ['grant=$(holdfast take released)'],
   who: ['holdfast take backup'],
@@ -58,8 +58,8 @@ const BEFORE: Readonly<Record<string, readonly string[]>> = {
   restore: ['holdfast backup locks.backup --from ./locks'],
 };
 
-/** Examples that cannot succeed here: a token or proof that exists only in the help, and an address of the network. */
-const FICTIONAL = ['--token 33', '42.proof', '--address'];
+/** Examples that cannot succeed here: a token or proof that exists only in the help, and addresses of the network. */
+const FICTIONAL = ['--token 33', '42.proof', '--address', '--database'];
 
 /** These run until they are stopped. */
 const ENDLESS = ["cron '", 'cron --file'];

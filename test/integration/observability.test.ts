@@ -42,6 +42,7 @@ const CLIENT_METRICS = new Set([
   'holdfast_lost_total',
   'holdfast_scheduler_up',
   'holdfast_schedule_state',
+  'holdfast_stored_schedule_state',
   'holdfast_schedule_ticks_total',
   'holdfast_schedule_takeovers_total',
   'holdfast_schedule_late_seconds_bucket',

@@ -66,9 +66,9 @@ test('a console without actions changes nothing, and survives bad requests', asy
     expect((await send(`${api}=${action}&name=s`)).status).toBe(404);
   }
   expect((await send(`${api}=overview`, 'TRACE')).status).toBe(400);
-  for (const read of ['about', 'overview', 'queue', 'schedules', 'may-change'])
+  for (const read of ['about', 'overview', 'queue', 'schedules', 'ticks', 'may-change'])
     expect((await send(`${api}=${read}&name=s`)).status).toBe(200);
-  expect((await send(`${api}=ticks&name=s`)).status).toBe(404);
+  expect((await send(`${api}=ticks&name=other`)).status).toBe(404);
   expect((await send(`${api}=constructor`)).status).toBe(404);
   expect((await send(`${api}=queue&name=%00`)).status).toBe(400);
   expect(open).not.toHaveBeenCalled();

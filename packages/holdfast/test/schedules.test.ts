@@ -62,31 +62,23 @@ test('the example of docs/guides/schedules.md runs a tick, and `holdfast cron` s
   programs.push(program);
   const printed = once(program.stdout!, 'data');
   await cronUntil(/^billing {2}waiting/, 'ls');
-  await cron('run', 'billing');
+  await cron('run', 'billing', '--extra');
   const [line] = (await printed) as [Buffer];
   expect(String(line)).toMatch(/^bills of 20\d\d-/);
 
   await cronUntil(/Z {2}done/, 'history', 'billing');
   expect(await cron('ls')).toMatch(
-    /^billing {2}waiting .* 0 2 1 \* \* \(Europe\/Berlin\)\n\nprocesses .*:\d+\n$/s,
+    /^billing {2}waiting .* 0 2 1 \* \* \(Europe\/Berlin\) +engine +latest: 1 done\n\nprocesses .*:\d+\nread from .*locks\n$/s,
   );
   await cron('pause', 'billing');
   expect(JSON.parse(await cron('ls', '--json'))).toMatchObject({
     schedules: [{ name: 'billing', state: 'paused' }],
   });
   await cron('resume', 'billing');
-  expect(await cron('run', 'billing')).toMatch(/^20\d\d-.*Z {2}done/);
-  expect(await cron('backfill', 'billing', '2026-01-01', '2026-01-31T12:00Z')).toBe(
-    'billing/2026-01-01T01:00:00.000Z is due\n',
-  );
-  expect(await cron('backfill', 'billing', '2026-02-01', '2026-02-01')).toBe(
-    'billing/2026-02-01T01:00:00.000Z is due\n',
-  );
-  await cronUntil(/2026-02-01T01:00:00.000Z {2}done/, 'history', 'billing');
-  await cronUntil(/2026-01-01T01:00:00.000Z {2}done/, 'history', 'billing');
+  expect(await cron('run', 'billing', '--extra')).toMatch(/^20\d\d-.*Z {2}done/);
   expect(await cron('rm', 'billing')).toMatch(/^billing is removed/);
-  await expect(cron('run', 'other')).rejects.toThrow(/there is no schedule "other"/);
-  await expect(cron('history', 'other')).rejects.toThrow(/"other" has no ticks/);
+  await expect(cron('run', 'other', '--extra')).rejects.toThrow(/there is no schedule "other"/);
+  await expect(cron('history', 'other')).rejects.toThrow(/there is no schedule "other"/);
   await expect(cron('ls', 'billing')).rejects.toThrow(/too many arguments/);
 });
 
@@ -146,7 +138,7 @@ test('`holdfast cron` leaves the tick of a command that it had to end to another
   writeFileSync(file, JSON.stringify({ job }));
   const first = await startCron('--file', 'schedules.json');
   await cronUntil(/^job/, 'ls');
-  const running = cron('run', 'job');
+  const running = cron('run', 'job', '--extra');
   while (linesOf('ticks').length < 1) await pause(100);
   await startCron('--file', 'schedules.json');
   await cronUntil(/:\d+, .*:\d+$/m, 'ls');
@@ -179,7 +171,7 @@ test('`holdfast cron` does not repeat a command that succeeds during the shutdow
   // The name is the whole line, without its last slash.
   const program = await startCron('0 0 1 1 *', '--', 'sh', '-c', script, 'a/');
   await cronUntil(/ a {2}waiting/, 'ls');
-  const running = cron('run', `0 0 1 1 * sh -c ${script} a`);
+  const running = cron('run', `0 0 1 1 * sh -c ${script} a`, '--extra');
   while (linesOf('ticks').length < 1) await pause(100);
   program.kill('SIGTERM');
   expect(await running).toMatch(/Z {2}done/);

@@ -4,18 +4,27 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync } from 'node:f
 import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { dirname, join, relative } from 'node:path';
+import pg from 'pg';
 import { Registry } from 'prom-client';
-import { beforeAll, expect, onTestFinished, test, vi } from 'vitest';
-import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
+import { beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { EXIT } from '../../../packages/holdfast/src/cli/exit-codes.ts';
 import { loadProgram } from '../../../packages/holdfast/src/cli/program.ts';
-import { findDatabase } from '../../../packages/holdfast/src/cli/work/database.ts';
-import { readWork } from '../../../packages/holdfast/src/client/survey/work.ts';
-import { CONSOLE_HEADER } from '../../../packages/holdfast/src/http/console-protocol.ts';
-import { consoleHandler, type Handler } from '../../../packages/holdfast/src/http/index.ts';
+import type { FindingKind } from '../../../packages/holdfast/src/client/survey/findings.ts';
+import type { DatabaseGuard } from '../../../packages/holdfast/src/database/guard.ts';
+import type { DatabaseGuardOptions } from '../../../packages/holdfast/src/database/options.ts';
+import {
+  CONSOLE_HEADER,
+  type Overview,
+} from '../../../packages/holdfast/src/http/console-protocol.ts';
+import type { Handler } from '../../../packages/holdfast/src/http/index.ts';
 import { connect } from '../../../packages/holdfast/src/index.ts';
 import { findingMetrics } from '../../../packages/holdfast/src/integrations/metrics.ts';
-import { REPORTS_MAX } from '../../../packages/holdfast/src/model/work.ts';
+import type {
+  JobCounts,
+  JobReport,
+  ReportPage,
+} from '../../../packages/holdfast/src/model/work.ts';
 import { failed, runCommand } from '../../support/commands.ts';
 import { temporaryDirectory } from '../../support/directory.ts';
 import { freePort, installed } from '../../support/servers/daemon.ts';
@@ -23,6 +32,10 @@ import { startMysql } from '../../support/servers/mysql.ts';
 import { postgresCommands } from '../../support/servers/postgres.ts';
 import { buildBetterSqlite } from '../../support/stores/better-sqlite3.ts';
 import { STORES, type StoreName } from '../../support/stores/index.ts';
+
+type Guard = DatabaseGuard<unknown>;
+
+vi.setConfig({ testTimeout: 300_000 });
 
 const NEEDS = {
   postgres: postgresCommands,
@@ -32,8 +45,19 @@ const NEEDS = {
 };
 const lacksSqlite = !installed(...NEEDS.sqlite);
 const SECRET = 'tok_secret';
+const CHECKPOINT = 987_654_321_987;
+const DATA = new RegExp(`${SECRET}|${CHECKPOINT}`);
+const CUSTOMERS = ['ada', 'bob', 'cy', 'di'];
+const RARELY = '0 2 29 2 *';
+const LONG_AGO = `'2020-01-01'`;
+const MOUNT = { path: '/', authorize: () => true };
+const POST = { method: 'POST' };
+// With the defaults, the tests would only wait longer for the same failures and doubts.
+const NO_RETRIES = { retries: 0 };
+const SOON_IN_DOUBT = { timeLimit: '3s' };
 const HOSTILE = '\u001b[2J\u009b1m\u202e\r';
 const CONTROLS = /(?!\n)[\p{Cc}\u202e]/u;
+const poll = <T>(read: () => T) => expect.poll(read, { timeout: 60_000, interval: 200 });
 const fail = (): Promise<never> => Promise.reject(new Error(`no paper${HOSTILE}`));
 
 // The command loads better-sqlite3 without the option `nativeBinding`, so the addon must be where that package searches.
@@ -59,6 +83,7 @@ async function startMariaDb(): Promise<string> {
   return server.url;
 }
 
+/** No guard has an engine, unless a test gives it one. */
 async function startDatabase(name: StoreName) {
   const store = await STORES[name]();
   const cleanup = (end: () => unknown): void => onTestFinished(async () => void (await end()));
@@ -67,37 +92,43 @@ async function startDatabase(name: StoreName) {
       ? await startMariaDb()
       : (await store.start({ cleanup, scratch: temporaryDirectory() })).address;
   const url = name === 'sqlite' ? `sqlite:${address}` : address;
-  /** Leaves a failed job, an effect in doubt, and an effect with an answer that is not stored. */
-  const startApplication = async () => {
+  const run = (line: string, input?: string) => holdfast(`${line} --database ${url}`, input);
+  const openGuard = async (options: DatabaseGuardOptions = {}) => {
     const notes = await store.open(address);
     cleanup(() => notes.close());
-    const locks = temporaryDirectory();
-    const hf = await connect(locks, { holder: 'api-1', ttl: '10m', log: () => {} });
-    cleanup(() => hf.close());
-    const db = await notes.guard({ hf });
+    const db = await notes.guard({ log: () => {}, ...options });
     cleanup(() => db.close());
-    await expect(
-      db.job('import', (job) => (job.checkpoint ? fail() : job.commit(7).then(fail)), {
-        retries: 0,
-      }),
-    ).rejects.toMatchObject({ code: 'job-failed' });
-    await expect(db.effect('pay', { call: fail })).rejects.toMatchObject({ code: 'in-doubt' });
-    await expect(
-      db.effect(`login${HOSTILE}`, {
-        call: () => SECRET,
-        store(_, answer) {
-          throw new Error(answer);
-        },
-      }),
-    ).rejects.toThrow();
-    return { hf, db, locks };
+    return db;
   };
-  return { url, startApplication };
+  /** Checks that doctor, console and metrics have exactly these findings. Returns the text of the doctor. */
+  const expectFindings = async (db: Guard, kinds: readonly FindingKind[]): Promise<string> => {
+    const { code, out } = await run('doctor');
+    expect(out.match(/(?<=^fault +)\S+/gm) ?? []).toEqual(kinds);
+    expect(code).toBe(kinds.length > 0 ? EXIT.unavailable : 0);
+    await poll(async () => {
+      const { troubles, gaps }: Overview = JSON.parse(
+        (await ask(db.console(MOUNT), 'overview')).text,
+      );
+      return [...troubles.flatMap(({ first }) => first.map(({ kind }) => kind)), ...gaps];
+    }).toEqual(kinds);
+    await poll(async () => (await scrape(db)).match(/(?<=kind=")[\w-]+"} [1-9]\d*/g) ?? []).toEqual(
+      kinds.map((kind) => `${kind}"} 1`),
+    );
+    return out;
+  };
+  return { url, run, openGuard, expectFindings };
 }
 
 async function holdfast(line: string, input?: string) {
   const args = line.split(' ');
   return await runCommand(await loadProgram(args[0]), args, input);
+}
+
+/** Runs the first command in an output that contains `words`, exactly as it was printed. */
+function follow(out: string, words: string, input?: string) {
+  const line = out.match(/(?<=^ +holdfast ).*/gm)?.find((one) => one.includes(words));
+  expect(line, out).toBeDefined();
+  return holdfast(line!.replaceAll("'", ''), input);
 }
 
 async function ask(handler: Handler, query: string, init: RequestInit = {}) {
@@ -107,73 +138,426 @@ async function ask(handler: Handler, query: string, init: RequestInit = {}) {
   return { status: response.status, text: await response.text() };
 }
 
+function scrape(...guards: Guard[]): Promise<string> {
+  const registry = new Registry();
+  findingMetrics(registry, ...guards);
+  return registry.metrics();
+}
+
+async function query(connectionString: string, sql: string): Promise<unknown[]> {
+  const pool = new pg.Pool({ connectionString });
+  return (await pool.query(sql).finally(() => pool.end())).rows;
+}
+
+function setEnv(name: string, value: string): void {
+  const before = process.env[name];
+  vi.stubEnv(name, value);
+  onTestFinished(() => void vi.stubEnv(name, before));
+}
+
+/** Waits until the unfinished jobs of a name are these. */
+function reach(db: Guard, name: string, counts: JobCounts): Promise<void> {
+  return poll(
+    async () => (await db.jobs.overview()).names.find((one) => one.name === name)?.counts,
+  ).toEqual(counts);
+}
+
+/** Bills ada. The provider charges bob, but its answer is lost. The invoices of cy and di cannot be stored until `fix`. */
+async function failBilling(db: Guard) {
+  const charges: string[] = [];
+  let isBroken = true;
+  const invoices = db.job(
+    'invoice',
+    async (job, input: string) => {
+      if (!job.checkpoint) await job.commit(CHECKPOINT);
+      return await job.effect(`charge/${job.id}`, {
+        input,
+        call: () => (charges.push(job.id) && job.id === 'bob' ? fail() : SECRET),
+        store(_, answer) {
+          if (isBroken && job.id >= 'cy') throw new Error(`no paper${HOSTILE}\nparams: ${answer}`);
+          return answer;
+        },
+      });
+    },
+    NO_RETRIES,
+  );
+  const dues = CUSTOMERS.map((id) => [id, SECRET] as const);
+  await db
+    .schedule('billing', RARELY, (tx) => invoices.startMany(dues, { tx }))
+    .run({ extra: true });
+  await reach(db, 'invoice', { failed: 2, parked: 1 });
+  const fix = (): void => {
+    isBroken = false;
+  };
+  return { charges, fix };
+}
+
 test.for(Object.keys(STORES) as StoreName[])(
-  'the commands list, cancel, restart and resolve on %s',
-  { timeout: 180_000 },
+  'the printed commands repair a billing run on %s, without an engine',
   async (name, { skip }) => {
     skip(!installed(...NEEDS[name]), `needs ${NEEDS[name].join(', ')}`);
-    const { url, startApplication } = await startDatabase(name);
-    const run = (line: string, input?: string) => holdfast(`${line} --database ${url}`, input);
-    // The second command would find any table that the first one has created.
-    for (const line of ['jobs', 'effects'])
-      expect(await run(line)).toEqual(failed(EXIT.unavailable, 'no guard has used'));
-    await using ofLocks = findDatabase({ url });
-    expect(await ofLocks?.jobs.list()).toEqual(name === 'postgres' ? [] : undefined);
-    await using ofConsole = findDatabase({ database: url })!;
-    await expect(ofConsole.jobs.list()).rejects.toMatchObject({ code: 'not-found' });
-
-    const { db, locks } = await startApplication();
-    expect(await ofConsole.jobs.list()).toHaveLength(1);
-    await using ofShop = findDatabase({ database: url, namespace: 'shop/' })!;
-    expect(await ofShop.jobs.list()).toEqual([]);
-    await expect(ofShop.jobs.cancel('import')).rejects.toMatchObject({ code: 'not-found' });
+    const { run, openGuard, expectFindings } = await startDatabase(name);
+    // Each command would find any table that an earlier one has created.
+    for (const line of ['doctor', 'cron ls', 'console', 'jobs', 'effects']) {
+      const { code, out, said } = await run(line);
+      expect([code, out + said]).toEqual([
+        EXIT.unavailable,
+        expect.stringContaining('no guard has used'),
+      ]);
+    }
+    const db = await openGuard();
+    const { charges, fix } = await failBilling(db);
+    const doctor = await expectFindings(db, ['effect-in-doubt', 'failed-job']);
     for (const [line, expected] of [
-      ['jobs', /import +failed +at 7 after 1 commit .*api-1.*no paper[\s\S]*restart the job/],
-      ['effects', /pay +in-doubt[\s\S]*Ask the provider/],
-      [`doctor --url ${locks}`, /effect-in-doubt +"pay".*\n.*failed-job +"import"/],
+      ['doctor', /2 jobs of "invoice" have failed.*"billing".*no paper/],
+      ['jobs', /invoice +bob +parked .*waits for the effect "charge.bob"/],
+      ['effects', /charge.bob +in-doubt[\s\S]*Ask the provider about the key/],
+      ['cron ls', /billing .*2 failed, 1 parked/],
+      ['cron history billing', /done .*2 failed, 1 parked/],
     ] as const) {
       const [{ out }, { out: json }] = [await run(line), await run(`${line} --json`)];
       expect(out).toMatch(expected);
+      expect(out).toContain('read from');
       expect(out + json).not.toMatch(CONTROLS);
-      expect(out + json).not.toContain(SECRET);
-      expect(JSON.stringify(JSON.parse(json))).toMatch(CONTROLS);
+      expect(out + JSON.stringify(JSON.parse(json))).not.toMatch(DATA);
     }
+    expect((await run('jobs show invoice cy')).out).toMatch(
+      new RegExp(`input +"${SECRET}"\ncheckpoint +${CHECKPOINT}.*params: `, 's'),
+    );
+    expect(
+      (await follow((await run('cron history billing')).out, 'jobs --tick')).out.match(
+        /^invoice/gm,
+      ),
+    ).toHaveLength(4);
 
-    const missing = await run(`jobs cancel ${HOSTILE}`);
-    expect([missing.code, CONTROLS.test(missing.said)]).toEqual([EXIT.unavailable, false]);
-    await run('jobs cancel import');
-    await expect(db.job('import', fail)).rejects.toMatchObject({ code: 'cancelled' });
-    await run('jobs restart import');
-    expect(await db.job('import', (job) => job.checkpoint)).toBe(7);
+    const abandoned = await follow((await follow(doctor, 'effects show')).out, 'abandon');
+    const cancelled = await run('jobs cancel invoice cy');
+    expect((await run('jobs cancel invoice --failed')).out).toMatch(/1 failed job.*To undo/);
+    await reach(db, 'invoice', {});
+    // The provider has charged two customers whose jobs are now cancelled.
+    await expectFindings(db, ['unfinished-effect']);
+    const reopened = await follow(abandoned.out, 'reopen');
+    await follow(cancelled.out, 'retry');
+    await run('jobs retry invoice di');
+    await reach(db, 'invoice', { failed: 2, parked: 1 });
 
-    const notJson = await run('effects resolve pay answer', SECRET);
+    fix();
+    await follow(doctor, 'jobs retry invoice --failed');
+    await reach(db, 'invoice', { parked: 1 });
+    const notJson = await follow(reopened.out, 'answer', SECRET);
     expect([notJson.code, notJson.said.includes(SECRET)]).toEqual([EXIT.usage, false]);
-    await run('effects resolve pay call-again');
-    await expect(db.effect('pay', { call: fail })).rejects.toMatchObject({ code: 'in-doubt' });
-    expect((await run('effects resolve pay call-again --attempts 1')).code).toBe(EXIT.unavailable);
-    await run('effects resolve pay answer --attempts 2', `"${SECRET}"`);
-    expect(await db.effect('pay', { call: fail })).toBe(SECRET);
-
-    const call = async () => {
-      await expect
-        .poll(async () => (await run('effects resolve mail abandon')).code, { timeout: 30_000 })
-        .toBe(0);
-      return SECRET;
-    };
-    let answer: Promise<string> | undefined;
-    await expect(
-      db.effect('mail', { call: () => (answer = call()), timeLimit: '2s' }),
-    ).rejects.toThrow();
-    await answer;
-    await expect
-      .poll(async () => (await run('effects')).out, { timeout: 30_000 })
-      .toMatch(/mail +late-answer[\s\S]*abandon the late answer/);
-    await run('effects resolve mail abandon');
-    expect((await run('effects')).out).not.toContain('mail');
+    await follow(reopened.out, 'answer', '"found"');
+    await reach(db, 'invoice', {});
+    await expectFindings(db, []);
+    expect(await run('cron run billing')).toEqual(failed(EXIT.unavailable, '--extra'));
+    expect(await db.jobs.get('invoice', 'bob')).toMatchObject({ state: 'done', result: 'found' });
+    expect(charges.sort()).toEqual(CUSTOMERS);
   },
 );
 
-test('a wrong database is reported without its password, and is not created', async () => {
+describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
+  async function start() {
+    const database = await startDatabase('postgres');
+    return { ...database, db: await database.openGuard() };
+  }
+
+  test('with only DATABASE_URL, diagnostics read that database, and create no engine', async () => {
+    const { url, db } = await start();
+    const home = temporaryDirectory();
+    setEnv('XDG_STATE_HOME', home);
+    for (const line of ['doctor', 'who seats', 'ls', 'cron ls', 'console'])
+      expect((await holdfast(line)).code).toBe(EXIT.unavailable);
+    setEnv('DATABASE_URL', url);
+    await failBilling(db);
+    expect(await holdfast('doctor')).toMatchObject({
+      code: EXIT.unavailable,
+      out: expect.stringMatching(/read from PostgreSQL.*failed-job/s),
+    });
+    expect((await holdfast(`cron ls --url ${url}`)).out).toContain('billing');
+    for (const read of [
+      'overview',
+      'schedules',
+      'ticks&name=billing',
+      'queue&name=a',
+      'holders&name=a',
+    ])
+      await ask(db.console(MOUNT), read);
+    await scrape(db);
+    expect(readdirSync(home)).toEqual([]);
+    await (await connect(join(home, 'holdfast'))).close();
+    expect(await holdfast('who seats')).toEqual(failed(EXIT.unavailable, 'keeps no locks'));
+    expect(await query(url, `select from pg_namespace where nspname = 'holdfast'`)).toEqual([]);
+
+    await db.client.lock('seats').acquire();
+    expect((await holdfast('who seats')).out).toContain('holds');
+    expect(await holdfast('who other')).toEqual(failed(EXIT.free, 'is free in postgres'));
+    await poll(async () => (await ask(db.console(MOUNT), 'overview')).text).toContain('"held":1');
+    setEnv('DATABASE_URL', 'mysql://app@db/shop');
+    expect(await holdfast('who seats')).toEqual(failed(EXIT.unavailable, '--url'));
+  });
+
+  test('a run resumes a failed tick, which then counts as a success everywhere', async () => {
+    const { db, run, expectFindings } = await start();
+    const admin = db.console({ ...MOUNT, allowActions: true });
+    const ticks: string[] = [];
+    const billing = db.schedule(
+      'billing',
+      RARELY,
+      (_, { id }) => ticks.push(id) < 3 && fail(),
+      NO_RETRIES,
+    );
+    await expect(billing.run({ extra: true })).rejects.toThrow();
+    expect(await expectFindings(db, ['failed-job'])).toContain('the tick "billing"');
+    expect((await run('cron ls')).out).toContain('latest: failed');
+    await run('cron run billing');
+    await reach(db, 'billing', { failed: 1 });
+    await ask(admin, 'run&name=billing', POST);
+    await reach(db, 'billing', {});
+    await expectFindings(db, []);
+    expect((await run('cron history billing')).out).toMatch(/^\S+ +done .*3 attempts\n\n/);
+    expect(await scrape(db)).toContain(
+      'last_success_timestamp_seconds{schedule="billing",store="database"}',
+    );
+    expect((await ask(admin, 'run&name=billing&extra=false', POST)).status).toBe(409);
+    expect(new Set(ticks).size).toBe(1);
+    await run('cron run billing --extra');
+    await poll(() => new Set(ticks).size).toBe(2);
+  });
+
+  test('work with atMostOnce begins again only after a confirmation for that job', async () => {
+    const { db, run } = await start();
+    const work = vi.fn(fail);
+    await expect(
+      db.job('mail', work, { cron: RARELY, atMostOnce: true }).run({ extra: true }),
+    ).rejects.toThrow();
+    const { id } = (await db.jobs.list()).items[0]!;
+    expect((await run('jobs retry mail --failed')).out).toMatch(/Made 0 .*atMostOnce/);
+    expect(await run('jobs retry mail --failed --again')).toEqual(failed(EXIT.usage, 'one job'));
+    expect(await run('cron run mail')).toEqual(
+      failed(EXIT.unavailable, `retry the job "mail" "${id}"`),
+    );
+    expect(await run(`jobs retry mail ${id}`)).toEqual(failed(EXIT.unavailable, '--again'));
+    expect(
+      (
+        await ask(
+          db.console({ ...MOUNT, allowActions: true }),
+          `retry-job&name=mail&id=${id}&again=false`,
+          POST,
+        )
+      ).status,
+    ).toBe(409);
+    await run(`jobs retry mail ${id} --again`);
+    await poll(() => work.mock.calls.length).toBe(2);
+  });
+
+  test('a decision is refused if an answer has come since its command was printed', async () => {
+    const { db, run, expectFindings } = await start();
+    const answer = deferred<string>();
+    for (const id of ['pay', 'mail'])
+      await expect(
+        db.effect(id, { call: () => answer.promise, store: (_, saved) => saved, ...SOON_IN_DOUBT }),
+      ).rejects.toThrow();
+    await poll(async () => (await run('effects')).out).toContain('2 effects may or may not');
+    const { out } = await run('effects');
+    expect(out).toMatch(
+      new RegExp(`:${process.pid}\\)? may only be paused.*only once that process has ended`),
+    );
+    expect(out).not.toMatch(/resolve pay (reopen|acknowledge)/);
+    expect(await run('effects resolve pay abandon')).toEqual(failed(EXIT.usage, '--version'));
+    await follow(out, 'mail abandon');
+    answer.resolve(SECRET);
+    await poll(async () => (await db.effects.list()).items.map(({ state }) => state)).toEqual([
+      'answered',
+      'late-answer',
+    ]);
+    expect(await follow(out, 'pay abandon')).toEqual(failed(EXIT.unavailable, 'has changed'));
+    expect(await db.effect('pay', { call: fail })).toBe(SECRET);
+    await expectFindings(db, ['late-answer']);
+    await follow((await run('effects')).out, 'acknowledge');
+    await expectFindings(db, []);
+    expect((await run('effects show mail')).out).toContain(SECRET);
+  });
+
+  test('a replica that awaits a job, and an equal late answer, need no person', async () => {
+    const { db, openGuard, expectFindings } = await start();
+    const [late, end] = [deferred<string>(), deferred<void>()];
+    const call = vi.fn(async () => 'paid').mockReturnValueOnce(late.promise);
+    await poll(() => db.effect('pay', { call, idempotentFor: '1h', ...SOON_IN_DOUBT })).toBe(
+      'paid',
+    );
+    late.resolve('paid');
+    const log = vi.fn();
+    const standby = await openGuard({ log: (level) => level === 'warn' && log() });
+    const runs = [db, standby].map((one) =>
+      one.job('import', () => end.promise).run('a', undefined),
+    );
+    await reach(db, 'import', { running: 1 });
+    // Without a lock, no wait can become a long one.
+    expect(await expectFindings(db, [])).toContain('keeps none');
+    end.resolve();
+    await Promise.all(runs);
+    expect(log).not.toHaveBeenCalled();
+  });
+
+  test('a stalled job, a name without a worker and a late schedule each need a person', async () => {
+    const { url, db, run, openGuard, expectFindings } = await start();
+    const gone = await openGuard();
+    await gone.schedule('billing', RARELY, () => {}).run({ extra: true });
+    await gone.close();
+    await run('cron run billing --extra');
+    await db.job('mail').start('a', undefined);
+    await db
+      .job('import', ({ attempt }) => attempt === 1 && deferred().promise)
+      .start('a', undefined);
+    await reach(db, 'import', { running: 1 });
+    await query(
+      url,
+      `update holdfast_guard.jobs set due_at = ${LONG_AGO}, stalls_at = ${LONG_AGO}`,
+    );
+    await query(url, `update holdfast_guard.schedules set next_at = ${LONG_AGO}`);
+    await follow(
+      await expectFindings(db, ['stalled-job', 'no-worker', 'overdue-schedule']),
+      'jobs restart',
+    );
+    await run('cron rm billing');
+    expect(await db.job('mail', () => 'sent').run('a', undefined)).toBe('sent');
+    await reach(db, 'import', {});
+    await expectFindings(db, []);
+  });
+
+  test('jobs that wait for the same effect are one finding, and a parked job without one is reported', async () => {
+    const { url, db, expectFindings } = await start();
+    const orders = db.job('order', (job) => job.effect('pay', { call: fail }));
+    for (const id of ['a', 'b']) await expect(orders.run(id, undefined)).rejects.toThrow();
+    await expectFindings(db, ['effect-in-doubt']);
+    await orders.stop();
+    await query(url, 'delete from holdfast_guard.effects');
+    await expectFindings(db, ['parked-job']);
+  });
+
+  test('a doubt behind a page of abandoned effects is found, and another namespace is mentioned', async () => {
+    const { url, db, run, expectFindings } = await start();
+    await expect(db.effect('pay', { call: fail })).rejects.toThrow();
+    await copyRow(url, 'effects', `'state', 'abandoned', 'first_called_at', ${LONG_AGO}`)(1_500);
+    await expectFindings(db, ['effect-in-doubt']);
+    for (const line of ['doctor', 'jobs'])
+      expect((await run(`${line} --namespace shop/`)).out).toContain(
+        'other namespaces have unfinished work ("")',
+      );
+  });
+
+  test('100,000 failed jobs are one finding, can be paged through, and are retried at once', async () => {
+    const { url, db, run, expectFindings } = await start();
+    await db.job('mail').start('a', undefined);
+    await copyRow(url, 'jobs', `'state', 'failed', 'at_most_once', false`)(100_000);
+    await db.jobs.cancel('mail', 'a');
+    const doctor = await expectFindings(db, ['failed-job']);
+    expect(await scrape(db)).toContain('holdfast_jobs{name="mail",state="failed"} 100000');
+    const ids: string[] = [];
+    for (let after: string | undefined = ''; after !== undefined; ) {
+      const page: ReportPage<JobReport> = JSON.parse(
+        (await ask(db.console(MOUNT), `jobs&state=failed&limit=1000&after=${after}`)).text,
+      );
+      ids.push(...page.items.map(({ id }) => id));
+      after = page.next;
+    }
+    expect([ids.length, new Set(ids).size]).toEqual([100_000, 100_000]);
+    const [next] = /--after=\S+/.exec((await run('jobs --limit 7')).out)!;
+    expect(JSON.parse((await run(`jobs --json ${next}`)).out).items[0].id).toBe(ids[7]);
+    expect((await follow(doctor, '--failed')).out).toContain('100000');
+  });
+
+  /** Returns a function that copies the only row of a table, with new ids and the given columns. */
+  function copyRow(url: string, table: string, columns: string) {
+    return (count: number) =>
+      query(
+        url,
+        `insert into holdfast_guard.${table} select copy.* from holdfast_guard.${table} original, generate_series(1, ${count}) n,
+          jsonb_populate_record(original, jsonb_build_object('key', md5(n::text), 'id', n, ${columns})) copy`,
+      );
+  }
+
+  test('the schedules of both stores are shown, and a name in both needs a choice', async () => {
+    const { db, run } = await start();
+    await db.schedule('billing', RARELY, () => {}).run({ extra: true });
+    await db.client.schedule('billing', RARELY, () => {}).run();
+    expect(await run('cron pause billing')).toEqual(failed(EXIT.usage, '--store'));
+    expect(await run('cron run billing --store engine')).toEqual(
+      failed(EXIT.unavailable, '--extra'),
+    );
+    await run('cron pause billing --store database');
+    expect((await run('cron ls')).out).toMatch(/waiting .* engine .*\nbilling +paused .* database/);
+    await poll(() => scrape(db)).toMatch(
+      /store="engine",state="waiting"} 1.*store="database",state="paused"} 1/s,
+    );
+    // The database can be repaired while the engine cannot be read.
+    await run(`cron resume billing --url ${temporaryDirectory()}/missing`);
+    expect(JSON.parse((await ask(db.console(MOUNT), 'schedules')).text).schedules).toMatchObject([
+      { store: 'engine' },
+      { store: 'database', state: 'waiting' },
+    ]);
+  });
+
+  test('a read-only console changes nothing, and shows no data even if asked', async () => {
+    const { db } = await start();
+    await failBilling(db);
+    const [viewer, admin] = [db.console(MOUNT), db.console({ ...MOUNT, allowActions: true })];
+    for (const read of [
+      'overview',
+      'jobs',
+      'effects',
+      'job&name=invoice&id=cy',
+      'job&name=invoice&id=ada',
+      'effect&id=charge/cy',
+    ])
+      expect(await ask(admin, read)).toEqual({
+        status: 200,
+        text: expect.not.stringMatching(DATA),
+      });
+    for (const read of ['job-data&name=invoice&id=cy', 'effect-data&id=charge/cy']) {
+      expect((await ask(viewer, read)).status).toBe(403);
+      expect((await ask(admin, read)).text).toContain(SECRET);
+    }
+    const readAll = () => Promise.all([db.jobs.list(), db.effects.list()]);
+    const before = await readAll();
+    const post = { ...POST, body: `"${SECRET}"` };
+    const resolve = `resolve-effect&id=charge/bob&decision=answer&version=${(await db.effects.get('charge/bob'))!.version}`;
+    const actions = [
+      resolve,
+      ...['retry-job', 'restart-job', 'retry-failed', 'cancel-failed', 'cancel-job'].map(
+        (one) => `${one}&name=invoice&id=cy`,
+      ),
+    ];
+    for (const action of actions) {
+      expect((await ask(viewer, action, post)).status).toBe(403);
+      expect((await ask(admin, action, { ...post, headers: {} })).status).toBe(403);
+      expect((await ask(admin, action)).status).toBe(404);
+    }
+    expect((await ask(admin, `${resolve}0`, post)).status).toBe(409);
+    expect((await ask(admin, 'cancel-failed', post)).status).toBe(400);
+    for (const body of ['', SECRET, '1'.repeat(2 << 20)])
+      expect(await ask(admin, `${resolve}&answer=1`, { ...post, body })).toEqual({
+        status: 400,
+        text: expect.not.stringContaining(SECRET),
+      });
+    expect(await readAll()).toEqual(before);
+    for (const action of actions) expect((await ask(admin, action, post)).status).toBe(200);
+    expect(await db.jobs.get('invoice', 'cy')).toMatchObject({ state: 'cancelled' });
+  });
+
+  test('the metrics add up several guards, and count one that cannot be read', async () => {
+    const { db, openGuard } = await start();
+    const other = await openGuard({ namespace: 'shop/' });
+    for (const one of [db, other])
+      await expect(one.effect('pay', { call: fail })).rejects.toThrow();
+    await poll(() => scrape(db, other)).toMatch(/"unread"} 0.*"effect-in-doubt"} 2/s);
+    await other.close();
+    await poll(() => scrape(db, other)).toMatch(/"unread"} 1.*"effect-in-doubt"} 1/s);
+    expect(() => scrape({} as never)).toThrow('database guard');
+  });
+});
+
+test('a wrong database is a fault, is reported without its password, and is not created', async () => {
   const folder = temporaryDirectory();
   expect(await holdfast(`jobs --database sqlite:${folder}/a.db`)).toEqual(
     failed(EXIT.unavailable, 'no such file'),
@@ -187,87 +571,8 @@ test('a wrong database is reported without its password, and is not created', as
     `mongodb://a:${SECRET}@/a`,
   ]) {
     const { out } = await holdfast(`doctor --url ${folder}/locks --database ${url}`);
-    expect(out).toMatch(/warning +work +jobs and effects cannot be read/);
+    expect(out).toMatch(/fault +jobs +jobs and effects cannot be read/);
     expect(out).not.toContain(SECRET);
   }
   expect(readdirSync(folder)).toEqual([]);
-});
-
-test.skipIf(lacksSqlite)(
-  'the console acts only if it may, and only on the chosen database',
-  async () => {
-    const { hf, db: first } = await (await startDatabase('sqlite')).startApplication();
-    const { db } = await (await startDatabase('sqlite')).startApplication();
-    const guards = [first, db];
-    const mount = { path: '/', authorize: () => true };
-    const [viewer, admin] = [
-      consoleHandler(hf, { ...mount, guards }),
-      consoleHandler(hf, { ...mount, guards, allowActions: true }),
-    ];
-    const before = await ask(viewer, 'work');
-    expect(before.text).toContain('answered');
-    expect(before.text).not.toContain(SECRET);
-    expect((await ask(viewer, 'overview')).text).toMatch(/effect-in-doubt.*failed-job/);
-    expect((await ask(consoleHandler(hf, mount), 'overview')).text).not.toContain('failed-job');
-
-    const post = { method: 'POST', body: `"${SECRET}"` };
-    const resolve = 'resolve-effect&name=pay&decision=answer';
-    const actions = ['restart-job&name=import', 'cancel-job&name=import', `${resolve}&attempts=1`];
-    for (const action of actions) {
-      expect((await ask(viewer, `${action}&database=1`, post)).status).toBe(403);
-      expect((await ask(admin, `${action}&database=1`, { ...post, headers: {} })).status).toBe(403);
-      expect((await ask(admin, `${action}&database=1`)).status).toBe(404);
-      expect((await ask(admin, `${action}&database=length`, post)).status).toBe(404);
-    }
-    expect((await ask(admin, `${resolve}&database=1&attempts=2`, post)).status).toBe(409);
-    for (const body of ['', SECRET, '1'.repeat(2 << 20)]) {
-      expect(
-        await ask(admin, `${resolve}&database=1&attempts=1&answer=1`, { ...post, body }),
-      ).toEqual({ status: 400, text: expect.not.stringContaining(SECRET) });
-    }
-    expect(await ask(viewer, 'work')).toEqual(before);
-
-    for (const action of actions)
-      expect((await ask(admin, `${action}&database=1`, post)).status).toBe(200);
-    expect(await db.effect('pay', { call: fail })).toBe(SECRET);
-    expect([await first.jobs.list(), await db.jobs.list()]).toMatchObject([
-      [{ state: 'failed' }],
-      [{ state: 'cancelled' }],
-    ]);
-  },
-);
-
-test.skipIf(lacksSqlite)(
-  'the metrics count findings, and databases that cannot be read',
-  async () => {
-    const { hf, db } = await (await startDatabase('sqlite')).startApplication();
-    const registry = new Registry();
-    expect(() => findingMetrics(registry, hf, { guards: [hf as never] })).toThrow(
-      'database guards',
-    );
-    findingMetrics(registry, hf, { guards: [db] });
-    const found = expect.poll(async () => (await registry.metrics()).match(/[\w-]+(?="} 1$)/gm), {
-      timeout: 20_000,
-    });
-    await found.toEqual(['effect-in-doubt', 'failed-job']);
-    await db.jobs.restart('import');
-    await found.toEqual(['effect-in-doubt', 'stalled-job']);
-    await db.close();
-    await found.toEqual(['unread']);
-  },
-);
-
-test('a silent database and a list that lacks open jobs are gaps', async () => {
-  const listing = (jobs: unknown) =>
-    ({ jobs: { list: async () => jobs }, effects: { list: async () => [] } }) as never;
-  const full = (state: string) => listing(Array(REPORTS_MAX).fill({ state }));
-  const { gaps } = await readWork(
-    [listing(new Promise(() => {})), full('running'), full('done')],
-    systemClock,
-    10,
-  );
-  expect(gaps).toEqual([
-    expect.stringContaining('database 1 cannot be read: no answer'),
-    expect.stringMatching(/only the first .* database 2/),
-  ]);
 });

@@ -59,7 +59,7 @@ test.each([
   ["missing required argument 'name'", cron, 'pause'],
   ['write --url after "pause"', cron, '--url ./other pause a'],
   ['too many arguments', cron, 'pause a b'],
-  ["missing required argument 'until'", cron, 'backfill billing 2027-01-01'],
+  ["missing required argument 'name'", cron, 'history'],
   ['takes a whole number from 1', cron, 'history billing --limit 0'],
 ])('wrong arguments get the message "%s" (%#)', async (text, command, line) => {
   expect(await runCommand(command, line.split(' '))).toEqual(failed(EXIT.usage, text));

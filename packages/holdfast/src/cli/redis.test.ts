@@ -56,7 +56,10 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
     await out('renew', grant);
     await out('break', 'a', '--reason', 'hangs');
     await out('release', await out('take', 'a', '--try'));
-    expect(await run('ls')).toEqual(printed());
+    expect(await run('ls')).toEqual({
+      ...printed(),
+      said: expect.stringContaining('is held in redis://'),
+    });
   });
 
   test('values are written, read and deleted', async () => {

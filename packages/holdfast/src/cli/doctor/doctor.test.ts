@@ -114,6 +114,7 @@ test.skipIf(!installed(...postgresCommands, 'pgbouncer'))('a pooler is recognize
   const server = await startPostgres();
   const bouncer = await startPgBouncer(server);
   try {
+    await (await connect(server.url)).close();
     const states: unknown[] = [];
     for (const { url } of [server, bouncer]) {
       const { findings } = await doctor('--url', url);

@@ -86,7 +86,10 @@ test('ls selects by prefix and sorts by name, and who needs the whole name', asy
   await ann.group('workers').join();
   expect(await json(ls, 'work')).toMatchObject([{ name: 'workers', kind: 'group' }]);
   expect(await json(ls, 'orders/')).toMatchObject([{ name: 'orders/1' }, { name: 'orders/2' }]);
-  expect(await server.run(ls, 'nothing')).toEqual(printed());
+  expect(await server.run(ls, 'nothing')).toEqual({
+    ...printed(),
+    said: `holdfast: no such lock is held in ${server.url}\n`,
+  });
   expect(await server.run(who, 'orders')).toEqual(failed(EXIT.free, '"orders" is free'));
 });
 

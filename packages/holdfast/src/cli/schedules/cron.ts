@@ -27,7 +27,7 @@ export const command = cronCommand
 
   holdfast cron ls
   holdfast cron history billing
-  holdfast cron run billing
+  holdfast cron run billing --extra            without --extra, it only resumes the last tick
   holdfast cron pause billing
   holdfast cron resume billing
   holdfast cron rm billing`)

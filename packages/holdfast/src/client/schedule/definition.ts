@@ -74,7 +74,7 @@ export async function storeExpression(
   };
   const { state } = await changeState(context, name, step, options);
   if (droppedMs !== undefined && droppedMs <= clock.wall()) {
-    const text = `${tickId(name, droppedMs)} does not run, because the clock was set before this first tick; holdfast cron run adds a tick`;
+    const text = `${tickId(name, droppedMs)} does not run, because the clock was set before this first tick; holdfast cron run --extra adds a tick`;
     context.log('warn', text, { schedule: name });
   }
   return { definition, ...(state && { state }) };

@@ -4,6 +4,8 @@ import { type Clock, sleep } from '../../base/clock.ts';
 import { type Client, connect } from '../client.ts';
 import { write } from '../write.ts';
 import { findCycles } from './deadlocks.ts';
+import { diagnose } from './diagnosis.ts';
+import { findStores } from './stores.ts';
 import { survey } from './survey.ts';
 
 const texts = async ({ context }: Client) =>
@@ -231,6 +233,16 @@ test.each([{ seenMs: [0, 0] }, { open: [0] }, { more: [[]] }, { cron: '1,'.repea
     expect(await gapsWith({ ...state, ...change })).toHaveLength(1);
   },
 );
+
+test('a silent database is a gap, and the locks are shown all the same', async () => {
+  const { hf, finish } = await setUp();
+  await hf.lock('a').acquire();
+  const stores = { ...findStores(hf), findDatabase: () => new Promise<never>(() => {}) };
+  expect(await finish(diagnose(stores), 10_000)).toMatchObject({
+    locks: { queues: [{ name: 'a' }] },
+    gaps: [{ store: 'database', text: expect.stringContaining('no answer') }],
+  });
+});
 
 test('the newest refusal comes first', async () => {
   const { hf, pass } = await setUp();
