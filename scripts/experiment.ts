@@ -4,7 +4,7 @@
  * experiment.
  */
 export interface Context {
-  /** Selects the long form. The short form takes at most a minute. */
+  /** Selects the long form. The short form takes a few minutes at most. */
   readonly long: boolean;
   /** Further options of the command line: `--guard redis` is `{ guard: 'redis' }`. */
   readonly options: Readonly<Record<string, string | true>>;

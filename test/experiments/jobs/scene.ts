@@ -28,6 +28,8 @@ export interface Place {
 
 /** Many starts at once would stall the running processes, which would be a fault that is not planned. */
 const starts = new ConcurrencyLimit(2);
+/** A fleet replaces its workers one after the other, so it must not queue behind all other cases each time. */
+const replacements = new ConcurrencyLimit(2);
 let scenes = 0;
 
 export class Scene {
@@ -52,7 +54,7 @@ export class Scene {
 
   start({ hasProxy, ...options }: ReplicaOptions = {}): Promise<Replica> {
     const { store, database, provider, namespace, context } = this.place;
-    return starts.run(async () => {
+    return (this.replicas.length < 2 ? starts : replacements).run(async () => {
       assert(!this.#isClosed, 'the case has ended');
       const proxy = hasProxy ? await startProxy(Number(new URL(database.address).port)) : undefined;
       const address = proxy ? database.address.replace(/:\d+/, `:${proxy.port}`) : database.address;
