@@ -27,7 +27,7 @@ import type { Shop } from './shop.ts';
 const STATES: readonly JobState[] = ['failed', 'parked', 'running', 'waiting', 'cancelled', 'done'];
 const DECISIONS: readonly Decision[] = ['answer', 'call-again', 'abandon', 'reopen', 'acknowledge'];
 /** Each command starts a process, so it is the rarest way. */
-const COMMAND_SHARE = 0.1;
+const COMMAND_SHARE = 0.05;
 
 export class Operator {
   /** How often each action and each way has succeeded. */
@@ -42,6 +42,8 @@ export class Operator {
     retry: () => this.#withJob((job) => repairJob('retry', job)),
     restart: () => this.#withJob((job) => repairJob('restart', job)),
     cancel: () => this.#withJob((job) => repairJob('cancel', job)),
+    'restart a running job': () => this.#withJob((job) => repairJob('restart', job), 'running'),
+    'cancel a running job': () => this.#withJob((job) => repairJob('cancel', job), 'running'),
     'undo a cancel': () => this.#withJob((job) => repairJob('retry', job), 'cancelled'),
     'retry with again': () => this.#do(repairJob('retry', this.#shop.newsletter, true)),
     'retry all failed': () => this.#repairFailed('retry'),
@@ -69,7 +71,9 @@ export class Operator {
 
   async actAtRandom(): Promise<void> {
     if (this.#random.chance(0.4)) return await this.#decideAtRandom();
-    const name = this.#random.pick(Object.keys(this.#moves));
+    const moves = Object.keys(this.#moves);
+    const unused = moves.filter((one) => !this.counts[one]);
+    const name = this.#random.pick(unused.length > 0 && this.#random.chance(0.5) ? unused : moves);
     if (await this.#moves[name]!()) this.#count(name);
   }
 
@@ -177,7 +181,7 @@ export class Operator {
     }
     if (way === 'command') {
       const { code, stderr } = await tools.run(words, body);
-      assert(code === 0 || code === EXIT.unavailable, `${words}: ${stderr}`);
+      assert(code === 0 || code === EXIT.unavailable, `${words}: ${code} ${stderr}`);
       return code === 0;
     }
     const isRefusal = (error: unknown) =>
