@@ -17,6 +17,7 @@ export class CommandDatabase {
   #opening: Promise<JobOperations | undefined> | undefined;
   #connection: Connection | undefined;
   #service: JobService<unknown> | undefined;
+  #isClosed = false;
 
   constructor(url: string, namespace: string) {
     this.#url = url;
@@ -41,6 +42,7 @@ export class CommandDatabase {
   }
 
   async close(): Promise<void> {
+    this.#isClosed = true;
     await this.#service?.close();
     // The result of the command is known, and a failure to disconnect must not replace it.
     await waitAtMost(systemClock, CLOSE_MS, this.#connection?.close()).catch(() => {});
@@ -48,6 +50,11 @@ export class CommandDatabase {
 
   async #openService(): Promise<JobOperations | undefined> {
     this.#connection ??= await connectTo(this.#url);
+    // A connection that opens after the command has given up would keep its process running.
+    if (this.#isClosed) {
+      await this.close();
+      throw new HoldfastError('closed', 'the command has ended');
+    }
     const source = await this.#connection.findDialect();
     if (!source) return undefined;
     this.#service ??= createJobService(new Database(source, { namespace: this.#namespace }));

@@ -109,6 +109,7 @@ export class CommandStores implements Stores, AsyncDisposable {
   async findDatabase(): Promise<JobOperations | undefined> {
     if (this.databaseUrl === undefined) return undefined;
     const { CommandDatabase } = await import('./database.ts');
+    this.#closing.signal.throwIfAborted();
     this.#database ??= new CommandDatabase(this.databaseUrl, this.namespace);
     const found = await this.#database.open();
     if (found) this.#opened.add(describeStore(this.databaseUrl));
