@@ -143,13 +143,13 @@ async function repairBilling(trial: Trial): Promise<void> {
       response.text().catch(() => ''),
     ),
   );
-  const worker = billing.startWorker();
+  const workers = [billing.startWorker(), billing.startWorker()];
   await page.goto(`${address}#/schedules/billing`);
   await click(page, 'Run now', 'Confirm', 'Overview');
   const job = { name: 'invoice', id: `2026-12/${await billing.lastPayment}` };
-  worker.kill('SIGKILL');
+  const { holder } = (await db.jobs.get(job.name, job.id))!;
+  workers.find(({ pid }) => holder!.endsWith(`:${pid})`))!.kill('SIGKILL');
   const killedMs = Date.now();
-  billing.startWorker();
   for (const [kind, text] of Object.entries(AFTER_KILL)) {
     await page.locator(`.trouble.${kind}`).getByText(text).waitFor();
     const tookMs = Date.now() - killedMs;

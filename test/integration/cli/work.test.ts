@@ -96,7 +96,7 @@ async function startDatabase(name: StoreName) {
   const openGuard = async (options: DatabaseGuardOptions = {}) => {
     const notes = await store.open(address);
     cleanup(() => notes.close());
-    const db = await notes.guard({ log: () => {}, ...options });
+    const db = (await notes.guard({ log: () => {}, ...options })) as Guard;
     cleanup(() => db.close());
     return db;
   };
