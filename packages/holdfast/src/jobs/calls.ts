@@ -172,18 +172,19 @@ export interface JobCalls<Tx> extends JobOperations {
     id: string,
     options: EffectOptions<Tx, Answer, T, Input>,
   ): Promise<AsJson<T>>;
-  /** Defines the jobs of a name, and makes this process their worker. Without `work`, it only starts and reads them. */
-  job<Input = void, Result = unknown, Checkpoint = number>(
-    name: string,
-    work?: (job: Job<Tx, Checkpoint>, input: Input) => Result,
-    options?: JobOptions,
-  ): JobHandle<Tx, Input, Awaited<Result>, Checkpoint>;
+  // This overload comes first, because the compiler takes the types of the work from the first one whose options fit.
   /** Defines a job that a cron pattern starts. */
   job<Checkpoint = number>(
     name: string,
     work: (job: Job<Tx, Checkpoint>, tick: DatabaseTick) => unknown,
     options: CronJobOptions,
   ): DatabaseSchedule;
+  /** Defines the jobs of a name, and makes this process their worker. Without `work`, it only starts and reads them. */
+  job<Input = void, Result = unknown, Checkpoint = number>(
+    name: string,
+    work?: (job: Job<Tx, Checkpoint>, input: Input) => Result,
+    options?: JobOptions,
+  ): JobHandle<Tx, Input, Awaited<Result>, Checkpoint>;
   /** Defines a job that a cron pattern starts, and that has one commit. */
   schedule(
     name: string,
