@@ -68,6 +68,10 @@ export function createHandle(
       return await runJob(worker, job!, parseLimits(options));
     },
     get: (id, options = {}) => getJob(tables, { name, id }, options),
-    stop: async () => queue && (await worker.remove(queue)),
+    async stop() {
+      if (!queue) return;
+      queue.handOver();
+      await worker.remove(queue);
+    },
   };
 }

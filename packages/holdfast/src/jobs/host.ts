@@ -24,6 +24,8 @@ export interface Commit extends Limits, Pick<OnceOptions, 'lock' | 'grant' | 're
   readonly closing?: (result: unknown) => readonly Statement[];
   /** The parent of the jobs that the work starts. */
   readonly job?: JobId;
+  /** Called after a confirmed commit, and before the client's hooks for it, which may still fail the call. */
+  readonly onCommit?: () => void;
   /** Called if the outcome stays unknown, or if the database has rolled back and the work may not run again. */
   readonly onLoss?: (error: unknown) => void;
 }

@@ -15,7 +15,7 @@ import type { Tables } from './store/tables.ts';
 export type JobChange = Partial<JobRow>;
 /** The row of a job as a process has seen it. */
 export type SeenJob = Pick<JobRow, 'key' | 'state' | 'attempt_id'> &
-  Partial<Pick<JobRow, 'commits'>>;
+  Partial<Pick<JobRow, 'commits' | 'updated_at'>>;
 
 export const WAITING = ['waiting', 'suspect'] as const;
 /** In these states, a job goes on without a person. */
@@ -95,10 +95,17 @@ export function toCancelled(tables: Tables): JobChange {
 /** Changes a job unless it has moved on since it was seen. */
 export function updateJob(
   tables: Tables,
-  { key, state, attempt_id, commits }: SeenJob,
+  { key, state, attempt_id, commits, updated_at }: SeenJob,
   change: JobChange,
 ): Statement<number> {
-  const where = { key, state, attempt_id, ...(change.state === 'done' && { commits: commits! }) };
+  const where = {
+    key,
+    state,
+    attempt_id,
+    ...(change.state === 'done' && { commits: commits! }),
+    // A job can return to a state without a new attempt, and a late copy of this statement must then do nothing.
+    ...(state !== 'running' && updated_at && { updated_at }),
+  };
   return update('jobs', { where, set: { ...change, updated_at: tables.now() } });
 }
 

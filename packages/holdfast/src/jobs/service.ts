@@ -1,4 +1,5 @@
 /** Puts together `once`, effects, jobs and schedules for one guard, and stops them in order. */
+import { abortable } from '../base/abort.ts';
 import { waitAtMost } from '../base/clock.ts';
 import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
@@ -7,6 +8,7 @@ import { Effect } from './effects/effect.ts';
 import { type EffectServices, parseEffect } from './effects/request.ts';
 import { createHandle } from './handle.ts';
 import type { Host } from './host.ts';
+import { WAIT_MS } from './limits.ts';
 import { runOnce } from './once.ts';
 import { operateEffects } from './operator/effects.ts';
 import { operateJobs } from './operator/jobs.ts';
@@ -101,11 +103,19 @@ export class JobService<Tx> {
   }
 
   async #runEffect<T>(id: string, options: object): Promise<T> {
+    const { tables, shutdown } = this.#services;
+    const request = parseEffect(this.#services, id, options);
+    const { waitMs = WAIT_MS, signal } = request.limits;
     try {
-      return await new Effect(this.#services, parseEffect(this.#services, id, options)).run();
+      return await new Effect(this.#services, request).run();
     } catch (error) {
       // An uncaught error would end the process before the other calls have saved their answers.
-      if (HoldfastError.is(error, 'closed')) await this.#services.shutdown.effects.ended();
+      if (HoldfastError.is(error, 'closed'))
+        await waitAtMost(
+          tables.host.clock,
+          waitMs,
+          abortable(shutdown.effects.ended(), signal),
+        ).catch(() => {});
       throw error;
     }
   }

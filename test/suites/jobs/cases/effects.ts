@@ -154,6 +154,16 @@ export const EFFECT_CASES: Case[] = [
       stop.release();
       assert.deepEqual([await late, calls], [1, 1]);
     },
+    async 'a call keeps its time although its intent has waited for the database'({ db, own }) {
+      void own.once(INTENT, (send) => sleep(5_000).then(send));
+      assert.equal(
+        await db.effect('a', {
+          timeLimit: '6s',
+          call: ({ signal }) => sleep(1_500, 'paid', { signal }),
+        }),
+        'paid',
+      );
+    },
     async 'an answer is saved after any error of the database'({ db, own }) {
       void own.once(ANSWER, () =>
         Promise.reject(new HoldfastError('permission-denied', 'for a moment')),

@@ -56,6 +56,19 @@ export const FENCE_CASES: Case[] = [
       await jobs.run('last');
       assert.equal(pages.join(' '), 'middle0 middle1 middle1 middle2 last0 last1 last2 last2');
     },
+    async 'a commit does not take another one of its attempt for its own'({
+      db,
+      changeRow,
+      writing,
+      expectRows,
+    }) {
+      const jobs = db.job(JOB, async (job) => {
+        if (job.attempt === 1) await changeRow('a', { commits: 1 });
+        await job.commit(1, writing('page'));
+      });
+      await jobs.run('a');
+      await expectRows('page');
+    },
     async 'finish ends the job in its commit'({ db, writing, expectRows, untilJob }) {
       await db.job(JOB, (job) => job.finish(writing('billed')).then(hang)).start('a');
       assert.equal((await untilJob('a', 'done')).result, 'billed');
@@ -148,6 +161,19 @@ export const FENCE_CASES: Case[] = [
       stop.release();
       await run;
       await expectRows();
+    },
+    async 'a signal ends the wait for a commit that gets no answer'({ openBehindProxy }) {
+      const { replica, proxy } = await openBehindProxy();
+      const abort = new AbortController();
+      const work = (): void => {
+        proxy.silence();
+        setTimeout(() => abort.abort(), 500);
+      };
+      await fails(
+        replica.db.once('a', work, { signal: abort.signal }),
+        'cancelled',
+        'unknown',
+      ).finally(() => proxy.cut());
     },
     async 'a commit whose answer is lost is neither repeated nor reported as failed'({
       openBehindProxy,

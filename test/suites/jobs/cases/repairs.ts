@@ -116,6 +116,32 @@ export const REPAIR_CASES: Case[] = cases([], {
     await decide('a', 'abandon');
     await untilJob('a', 'done');
   },
+  async 'an answer resumes all jobs that share an abandoned effect'({ db, decide, untilJob }) {
+    const untilBoth = (state: 'parked' | 'cancelled' | 'done') =>
+      Promise.all([untilJob('a', state), untilJob('b', state)]);
+    await db.job(JOB, (job) => job.effect('login', { call: fail })).startMany(jobsFor(['a', 'b']));
+    await untilBoth('parked');
+    await decide('login', 'abandon');
+    await untilBoth('cancelled');
+    await decide('login', 'reopen');
+    await decide('login', { answer: 1 });
+    await untilBoth('done');
+  },
+  async 'a late copy of cancel or pause does not undo a later decision'({ db, own }) {
+    const copies: (() => Promise<unknown>)[] = [];
+    const copy = (pattern: RegExp) =>
+      own.once(pattern, (send) => send().finally(() => copies.push(send)));
+    await db.schedule('yearly', '0 0 1 1 *', nothing).stop();
+    await db.job(JOB).start('a');
+    await Promise.all([copy(/"set":\{"paused_at"/), db.schedules.pause('yearly')]);
+    await Promise.all([copy(/"set":\{"state":"cancelled"/), db.jobs.cancel(JOB, 'a')]);
+    await Promise.all([db.schedules.resume('yearly'), db.jobs.retry(JOB, 'a')]);
+    for (const send of copies) await send();
+    assert.deepEqual(
+      [(await db.schedules.list())[0]!.isPaused, (await db.jobs.get(JOB, 'a'))!.state],
+      [false, 'waiting'],
+    );
+  },
   async 'abandon erases no answer, whether that comes before or after it'({
     db,
     decide,

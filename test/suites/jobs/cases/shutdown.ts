@@ -65,6 +65,25 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
       assert.deepEqual(calls, ['first', 'second']);
     }
   },
+  async 'stop hands over a job that would never end'({ db, untilJob }) {
+    const jobs = db.job(JOB, async (job) => {
+      for (;;) await job.commit(await sleep(50, 1));
+    });
+    await jobs.start('a');
+    await untilJob('a', 'running');
+    await jobs.stop();
+    await untilJob('a', 'waiting');
+  },
+  async 'an effect that a drain refuses waits for other calls only within its own limits'({ db }) {
+    const stop = new Stop();
+    const running = db.effect('a', { call: stop.wait, timeLimit: '1h' });
+    await stop.reached;
+    const closing = db.close({ drain: '1h' });
+    for (const limit of [{ wait: '100ms' }, { signal: AbortSignal.timeout(2_000) }] as const)
+      await fails(db.effect('b', { call: fail, ...limit }), 'closed');
+    stop.release();
+    await Promise.all([running, closing]);
+  },
   async 'close hands over work that hangs or returns early, without counting it'({ db, open }) {
     const old = await open();
     let begun = 0;

@@ -1,7 +1,9 @@
 /** What only PostgreSQL does to jobs: roles, isolation levels, poolers, and its planner. test/suites/jobs has the rest. */
+
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import type pg from 'pg';
+import { Sequelize, type Transaction } from 'sequelize';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { SOURCE_FLAGS } from '../../../../../scripts/source.mjs';
 import { asRole, openPool, prepareShop } from '../../../../../test/support/orms/database.ts';
@@ -137,6 +139,23 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     await expect(db.jobs.cancel('foreign', 'a', { wait: '5s' })).rejects.toThrow(
       'use the same user',
     );
+  });
+
+  it('a hook that fails after a commit costs the job neither a page nor its attempt', async () => {
+    const sequelize = new Sequelize(server.url, { logging: false });
+    const db = await guardPostgres(sequelize, { log() {} });
+    onTestFinished(() => db.close().then(() => sequelize.close()));
+    let runs = 0;
+    const work = (tx: Transaction) => {
+      tx.afterCommit(() => Promise.reject(new Error('the cache is down')));
+      return ++runs;
+    };
+    const jobs = db.job('hooks', async (job) => {
+      for (const page of [1, 2]) await job.commit(page, work).catch(() => {});
+      return await job.finish(work);
+    });
+    expect(await jobs.run('a')).toBe(3);
+    expect(await jobs.get('a')).toMatchObject({ attempts: 1, commits: 3 });
   });
 
   it('start refuses the pool in place of a transaction', async () => {

@@ -48,7 +48,11 @@ export class RowCommit {
         signal,
       });
       try {
-        return await call.run(() => this.#underLock(call));
+        await call.run(async () => {
+          await this.#underLock(call);
+          this.#commit.onCommit?.();
+        });
+        return true;
       } catch (error) {
         if (error === REFUSED) return false;
         if (
@@ -84,7 +88,7 @@ export class RowCommit {
     return this.#mayHaveCommitted ? withOutcome(error, 'unknown') : error;
   }
 
-  async #underLock(call: Call): Promise<true> {
+  async #underLock(call: Call): Promise<void> {
     const { lock, grant } = this.#commit;
     if (grant !== undefined) {
       if (typeof lock === 'object')
@@ -100,7 +104,7 @@ export class RowCommit {
     );
   }
 
-  #transact(call: Call, grants: readonly LockGrant[]): Promise<true> {
+  #transact(call: Call, grants: readonly LockGrant[]): Promise<void> {
     const { name, tag, opening, signal } = this.#commit;
     const turn = {
       key: `row ${tag}`,
@@ -110,7 +114,11 @@ export class RowCommit {
       timeoutError: () => waitError(name),
     };
     // A row may have no newer holder who could end this transaction, so hung work must not keep it after an abort.
-    const watch = (open: OpenTransaction) => open.abandonWith(signal);
+    const watch = (open: OpenTransaction) => {
+      open.abandonWith(signal);
+      // A commit on its way gets only a moment more. The row tells the next caller what became of it.
+      open.follow(signal, (aborted) => open.close(aborted));
+    };
     return this.#database.turns.run(turn, (endTurn) => {
       const request = {
         grants,
@@ -127,7 +135,7 @@ export class RowCommit {
     });
   }
 
-  async #work(call: Call, open: OpenTransaction): Promise<true> {
+  async #work(call: Call, open: OpenTransaction): Promise<void> {
     const { work, closing, job, signal } = this.#commit;
     if (open.driver.openingResults.includes(0)) throw REFUSED;
     this.#mayHaveCommitted = false;
@@ -141,7 +149,6 @@ export class RowCommit {
       ));
     const statements = closing?.(result) ?? [];
     if (statements.length > 0) await open.driver.runBeforeCommit(statements);
-    return true;
   }
 
   /** This comes after the opening, which tells whether the lost transaction has committed after all. */

@@ -13,7 +13,7 @@ import { decodeValue, encodeValue } from '../values.ts';
 import { unsavedAnswerError } from './errors.ts';
 import type { EffectRequest, EffectServices } from './request.ts';
 import { type Answer, addAnswer, type EffectChange, hasAnswer, toDone, withdraw } from './rules.ts';
-import { insertEffect, resumeJob, updateEffect, type Write, write } from './table.ts';
+import { insertEffect, resumeJobs, updateEffect, type Write, write } from './table.ts';
 
 /** The row that this caller has written before its call, and the row that it has replaced. */
 interface Intent {
@@ -25,6 +25,8 @@ type Outcome<T = unknown> = { readonly value: T } | { readonly error: unknown };
 
 /** A timer that is later than this reveals a pause. The process then gets as long to read an answer that has arrived. */
 const PAUSE_MS = 250;
+const LATE_INTENTS_MAX = 6;
+const LIMIT_PART_MIN = 0.9;
 const SAVE_AGAIN_AFTER_MS = 1_000;
 const NO_ANSWER = {
   has_happened: null,
@@ -37,7 +39,7 @@ const NO_ANSWER = {
 } as const;
 
 export class Caller {
-  /** How many intents this caller has written. */
+  /** How often this caller has called. */
   calls = 0;
   /** The last error of `call` or `recover`. */
   cause: unknown;
@@ -46,6 +48,7 @@ export class Caller {
   readonly #services: EffectServices;
   readonly #tables: Tables;
   readonly #request: EffectRequest;
+  #lateIntents = 0;
   #answered: { readonly row: EffectRow; readonly answer: Answer } | undefined;
 
   constructor(services: EffectServices, request: EffectRequest) {
@@ -61,12 +64,11 @@ export class Caller {
     const intendAndCall = async () => {
       const { row, isOwn } = await this.#inTurn(() => this.#intend(before));
       if (!row || !isOwn) return row;
-      this.calls++;
       const intent = { row, before };
-      // After the deadline, another caller may already have recovered the effect.
       const leftMs = row.deadline_at - this.#tables.now();
-      if (leftMs <= 0 || limits.signal?.aborted || draining.aborted)
+      if (this.#isTooLate(leftMs) || limits.signal?.aborted || draining.aborted)
         return await this.#awaitSave(this.#withdraw(intent));
+      this.calls++;
       const { outcome, isInTime } = this.#start(this.#request.options.call, row, leftMs);
       const saving = outcome.then((known) => this.#saveOutcome(intent, known));
       saving.catch(() => {});
@@ -100,6 +102,17 @@ export class Caller {
     return this.#awaitSave(this.#saveAnswer(this.#answered!.row, this.#answered!.answer));
   }
 
+  /**
+   * After the deadline, another caller may already have recovered the effect. Shortly before it, a healthy call would be cut
+   * short, and leave a doubt. A new intent has a new deadline; only a database that is always slow shortens the call.
+   */
+  #isTooLate(leftMs: number): boolean {
+    const neededMs =
+      this.#lateIntents < LATE_INTENTS_MAX / 2 ? LIMIT_PART_MIN * this.#request.limitMs : 0;
+    if (leftMs <= neededMs) this.#lateIntents++;
+    return leftMs <= neededMs;
+  }
+
   async #inTurn<T>(intend: () => Promise<T>): Promise<T> {
     const { clock } = this.#tables.host;
     const { id, options, limits } = this.#request;
@@ -119,6 +132,10 @@ export class Caller {
   ): Promise<{ row: EffectRow | undefined; isOwn: boolean }> {
     const { attempt, limits, options, draining, key } = this.#request;
     draining.throwIfAborted();
+    if (this.#lateIntents === LATE_INTENTS_MAX) {
+      const text = `the timeLimit of "${this.#request.id}" keeps ending before its call can begin: raise it`;
+      throw new HoldfastError('deadline-exceeded', text);
+    }
     const intent = this.#writeIntent(before);
     // A `store` will need the pool. While that is full, it is better not to call.
     const via = options.store && 'pool';
@@ -273,7 +290,7 @@ export class Caller {
         if (row?.version !== next.row.version) continue;
         // This or another attempt may have found the doubt meanwhile, and parked the job.
         const mayBeParked = !this.#request.attempt || !this.isAwaited;
-        if (mayBeParked && row.state !== 'called') await resumeJob(tables, row);
+        if (mayBeParked && row.state !== 'called') await resumeJobs(tables, row);
         return row;
       }
     });

@@ -64,10 +64,7 @@ export class Effect {
       case 'called':
         return this.#settleDoubt(row);
       default:
-        if (this.#caller.calls < 2 * CALLS_MAX) return this.#caller.call(row);
-        throw invalidArgument(
-          `the timeLimit of "${this.#request.id}" keeps ending before its call can begin: raise it`,
-        );
+        return this.#caller.call(row);
     }
   }
 

@@ -4,7 +4,7 @@ import type { Limits } from '../host.ts';
 import { toResumed } from '../job-rows.ts';
 import { type EffectRow, type JobRow, toKey } from '../store/schema.ts';
 import { insert, type Statement, select, update } from '../store/statements.ts';
-import type { Tables } from '../store/tables.ts';
+import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 import type { EffectChange } from './rules.ts';
 
 type JobLink = Pick<EffectRow, 'namespace' | 'job_name' | 'job_id'>;
@@ -65,12 +65,19 @@ export function isNeededBy(job: LinkedJob | undefined): boolean {
   return job !== undefined && job.state !== 'done';
 }
 
-/** Resumes the job that this effect has stopped. If that fails, a worker finds the change within half a minute. */
-export async function resumeJob(tables: Tables, effect: EffectRow): Promise<void> {
-  const key = findJobKey(effect);
-  if (!key) return;
-  const where = { key, state: ['parked', 'cancelled'], effect_id: effect.id } as const;
-  await tables.send([update('jobs', { where, set: toResumed(tables) })]).catch(() => {});
+/** Resumes the jobs that this effect has stopped. If that fails, a worker finds a parked one within half a minute. */
+export async function resumeJobs(
+  tables: Tables,
+  { namespace, id, job_name }: EffectRow,
+): Promise<void> {
+  if (job_name === null) return;
+  const where = { state: ['parked', 'cancelled'], namespace, effect_id: id } as const;
+  const resume = update('jobs', { where, set: toResumed(tables), limit: BATCH_ROWS });
+  try {
+    while ((await tables.send([resume]))[0] === BATCH_ROWS);
+  } catch {
+    // The change of the effect has succeeded all the same.
+  }
 }
 
 function findJobKey({ namespace, job_name, job_id }: JobLink): string | undefined {

@@ -2,7 +2,7 @@
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { EffectReport, Effects } from '../../model/work.ts';
 import { findState, hasAnswer, listActions, listLateAnswers, resolve } from '../effects/rules.ts';
-import { findJobs, type LinkedJob, resumeJob, updateEffect } from '../effects/table.ts';
+import { findJobs, type LinkedJob, resumeJobs, updateEffect } from '../effects/table.ts';
 import { ACTIVE } from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';
 import { COLUMNS, type EffectRow } from '../store/schema.ts';
@@ -79,7 +79,7 @@ export function operateEffects(tables: Tables): Effects {
         return newest?.version === next.row.version ? undefined : (last?.outcome ?? 'rejected');
       });
       if (outcome) throw new HoldfastError('conflict', changed, { outcome });
-      await resumeJob(tables, next.row);
+      await resumeJobs(tables, next.row);
     },
   };
 }

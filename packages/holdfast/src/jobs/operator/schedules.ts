@@ -37,8 +37,12 @@ export function operateSchedules(tables: Tables): DatabaseSchedules {
     options: DatabaseWaitOptions,
   ): Promise<void> {
     const limits = parseLimits(options);
-    const { key } = await readSchedule(tables, name, limits);
-    await tables.run([update('schedules', { where: { key }, set: { paused_at } })], limits);
+    // With the revision, a late copy of the statement cannot undo a later decision.
+    for (let changed = 0; changed === 0; ) {
+      const { key, revision } = await readSchedule(tables, name, limits);
+      const change = { where: { key, revision }, set: { paused_at, revision: revision + 1 } };
+      [changed] = await tables.run([update('schedules', change)], limits);
+    }
   }
   return {
     list: async (options = {}) => await listSchedules(tables, parseLimits(options)),

@@ -39,6 +39,8 @@ export interface JobRow {
   /** The random id of the last attempt. While the job runs, this and `commits` are its fence. */
   readonly attempt_id: string | null;
   readonly commits: number;
+  /** Lets the last commit recognize itself after a lost answer. */
+  readonly commit_id: string | null;
   readonly attempts: number;
   /** The attempts that have thrown since the last progress, and those that were lost with their worker. */
   readonly failures: number;
@@ -87,7 +89,7 @@ export interface ScheduleRow {
   readonly paused_at: number | null;
   /** The key of the worker whose pattern this is. */
   readonly defined_by: string;
-  /** A transaction locks the row by raising this. */
+  /** Each change raises this, and a transaction locks the row so. */
   readonly revision: number;
   readonly updated_at: number;
 }
@@ -167,6 +169,7 @@ export const COLUMNS: { readonly [T in Table]: Readonly<Record<keyof Rows[T], Co
     start_id: 'key',
     attempt_id: 'key',
     commits: 'integer',
+    commit_id: 'key',
     attempts: 'integer',
     failures: 'integer',
     crashes: 'integer',

@@ -7,6 +7,7 @@ import {
   decideTicks,
   findReplaced,
   isCatchingUp,
+  LATE_MS_MAX,
   type Moments,
   REPLACED,
   type Rules,
@@ -32,6 +33,7 @@ const OPEN_COLUMNS = [
   'scheduled_at',
   'requested_at',
   'started_at',
+  'updated_at',
   'failures',
 ] as const;
 type OpenTick = Pick<JobRow, (typeof OPEN_COLUMNS)[number]>;
@@ -46,6 +48,7 @@ export class Timetable implements Selector {
   readonly #loop: Loop;
   /** Since when the pattern of this process should apply, as long as it is not stored. */
   #definesFromMs: number | undefined;
+  #reportedMs: number | undefined;
   #isStopped = false;
   #cancelTimer = (): void => {};
 
@@ -69,6 +72,7 @@ export class Timetable implements Selector {
   /** The pattern of the newest process applies while that is alive. So a deployment changes it, and a rollback restores it. */
   notice(row: ScheduleRow | undefined, liveWorkers: ReadonlySet<string>): void {
     const { cron, timeZone } = this.#settings;
+    if (row) this.#reportWrongClock(row);
     if (
       row &&
       ((row.cron === cron && row.time_zone === timeZone) || liveWorkers.has(row.defined_by))
@@ -99,21 +103,34 @@ export class Timetable implements Selector {
     // Other replicas would replace the pattern of a process that they take for dead.
     if (this.#definesFromMs !== undefined) await this.#worker.announce();
     const [[seen]] = await tables.send([this.#selectRow()]);
-    if (seen && this.#definesFromMs === undefined && !this.#isDue(seen))
-      return void this.#wakeWhenDue(seen);
-    const { row, overtaken } = await tables.host.transact((send) => this.#decideAndDefine(send));
+    const isDecided = seen && this.#definesFromMs === undefined && !this.#isDue(seen);
+    const row = isDecided
+      ? seen
+      : await tables.host.transact((send) => this.#decideAndDefine(send));
     this.#definesFromMs = undefined;
     this.#wakeWhenDue(row);
-    const change = { ...toCancelled(tables), error: 'the next tick was due' };
-    for (const tick of overtaken) await changeJob(tables, { row: tick, change }, {});
-    for (const attempt of this.#worker.services.lease.attempts)
-      if (overtaken.some(({ key }) => key === attempt.row.key)) attempt.confirm(false);
+    if (this.#settings.overlap === 'cancel') await this.#cancelOvertaken();
+    if (isDecided) return;
     this.#worker.find(this.name)?.wake();
     await trimHistory(tables, this.name, this.#settings.historyMax);
   }
 
+  async #cancelOvertaken(): Promise<void> {
+    const tables = this.#tables;
+    const [open] = await tables.send([this.#selectOpen()]);
+    const change = { ...toCancelled(tables), error: 'the next tick was due' };
+    // Missed ticks that wait in a row do not overtake each other.
+    const isOvertaken = (row: OpenTick) =>
+      open.some((next) => next.attempts === 0 && next.updated_at > row.started_at!);
+    for (const row of open.filter((tick) => tick.state === 'running' && isOvertaken(tick))) {
+      await changeJob(tables, { row, change }, {});
+      for (const attempt of this.#worker.services.lease.attempts)
+        if (attempt.row.key === row.key) attempt.confirm(false);
+    }
+  }
+
   /** The ticks that are due under an old pattern are decided first. A new pattern applies only from now on. */
-  async #decideAndDefine(send: Send): Promise<{ row: ScheduleRow; overtaken: OpenTick[] }> {
+  async #decideAndDefine(send: Send): Promise<ScheduleRow> {
     const tables = this.#tables;
     const [key, nowMs] = [this.#key, tables.calendarNow()];
     const identity = {
@@ -167,8 +184,7 @@ export class Timetable implements Selector {
       ...(ticks.length > 0 ? [insert('jobs', ticks)] : []),
       ...this.#skipReplaced(open, opened),
     ]);
-    const overtaken = this.#settings.overlap === 'cancel' && opened.length > 0 ? running : [];
-    return { row: { ...stored!, ...set }, overtaken };
+    return { ...stored!, ...set };
   }
 
   #define(present: Moments | undefined, nowMs: number) {
@@ -197,6 +213,15 @@ export class Timetable implements Selector {
       tick,
       ranMs: this.#tables.now() - started_at!,
     });
+  }
+
+  /** Going back could run a tick twice, so the schedule waits for the clock. */
+  #reportWrongClock({ decided_at }: ScheduleRow): void {
+    if (decided_at < this.#tables.calendarNow() + LATE_MS_MAX || decided_at === this.#reportedMs)
+      return;
+    this.#reportedMs = decided_at;
+    const text = `"${this.name}" has no tick before ${new Date(decided_at).toISOString()}, because the database's clock has been there already. If it was wrong then, delete the schedule's row`;
+    this.#tables.host.log('error', text, { schedule: this.name });
   }
 
   #isDue({ next_at, delay_ms }: ScheduleRow): boolean {

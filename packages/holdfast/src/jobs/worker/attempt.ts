@@ -2,6 +2,7 @@
  * One attempt of a job. Its row is its fence: each of its transactions begins by updating the row where the id of the
  * attempt and the count of commits are its own. Once it has ended, its code may go on, but can change nothing.
  */
+import { randomUUID } from 'node:crypto';
 import { linkAbort, onAbort } from '../../base/abort.ts';
 import { deferred } from '../../base/deferred.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
@@ -29,6 +30,8 @@ import { checkAbandoned } from './recovery.ts';
 
 export interface AttemptServices extends EffectServices {
   readonly lease: Lease;
+  /** Aborts when the attempt should hand over: at a drain, and at the `stop` of its name. */
+  readonly draining: AbortSignal;
 }
 
 /** What an attempt has written to its row at its end. */
@@ -116,7 +119,7 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
   }
 
   async #work(): Promise<void> {
-    const { lease, shutdown } = this.#services;
+    const { lease, draining } = this.#services;
     try {
       const value = await this.#definition.work(
         this.#createHandle(),
@@ -129,7 +132,7 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
     } catch (error) {
       // After a pause, the work can fail before the timer of the lease has fired.
       lease.checkDeadline();
-      const isShutdown = shutdown.draining.aborted && HoldfastError.is(error, 'closed');
+      const isShutdown = draining.aborted && HoldfastError.is(error, 'closed');
       this.#ending.resolve({ kind: isShutdown ? 'hand-over' : 'error', error });
     }
     this.#stop.abort(ENDED);
@@ -186,13 +189,15 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
       const set = { ...this.#lastChange, updated_at: this.#tables.now() };
       return [update('jobs', { where: { key: this.#row.key }, set })];
     };
+    const onCommit = (): void => {
+      this.#row = { ...this.#row, state: 'done' };
+    };
     try {
-      await this.#commitAlone({ work, closing }, {});
+      await this.#commitAlone({ work, closing, onCommit }, {});
     } catch (error) {
       if (this.#row.state !== 'done') this.#lastChange = undefined;
       throw error;
     }
-    this.#row = { ...this.#row, state: 'done' };
     return decodeValue(this.#lastChange!.result!);
   }
 
@@ -218,7 +223,10 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
   }
 
   /** Checkpoints have an order, so two of them cannot be on their way at once. */
-  async #commitAlone(steps: Pick<Commit, 'work' | 'closing'>, change: JobChange): Promise<void> {
+  async #commitAlone(
+    steps: Pick<Commit, 'work' | 'closing' | 'onCommit'>,
+    change: JobChange,
+  ): Promise<void> {
     this.#ensureRunning();
     if (this.#openCommits > 0)
       throw invalidArgument(`a commit of "${this.job.id}" is still running: await each one`);
@@ -238,63 +246,56 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
     }
   }
 
-  /** Returns false if the opening of `commit` has refused it. If the fence has, the attempt ends. */
+  /** The stores of a job's effects may come at once, but each fence needs the count of the commit before. */
   #transact(commit: Commit, change: JobChange): Promise<boolean> {
+    const turn = { key: `attempt ${this.#tag}`, name: this.job.id, signal: commit.signal! };
+    return this.#tables.host.inTurn(turn, () => this.#commitFenced(commit, change));
+  }
+
+  /** Returns false if the opening of `commit` has refused it. If the fence has, the attempt ends. */
+  async #commitFenced(commit: Commit, change: JobChange): Promise<boolean> {
     const tables = this.#tables;
     const { stalledMs, atMostOnce } = this.#definition;
-    return tables.host.inTurn(
-      { key: `attempt ${this.#tag}`, name: this.job.id, signal: commit.signal! },
-      async () => {
-        const { key, attempt_id, commits } = this.#row;
-        const set = {
-          ...change,
-          commits: commits + 1,
-          updated_at: tables.now(),
-          stalls_at: tables.now() + stalledMs,
-        };
-        const fence = update('jobs', {
-          where: { key, state: 'running', attempt_id, commits },
-          set,
-        });
-        const isConfirmed = await tables.host.commit({
-          ...commit,
-          job: this.job,
-          opening: [hold(this.#tag), fence, ...commit.opening],
-          repeat: atMostOnce ? false : commit.repeat,
-          onLoss: (error) =>
-            this.interrupt({
-              kind: HoldfastError.is(error, 'conflict') ? 'conflict' : 'crash',
-              error,
-            }),
-        });
-        if (!isConfirmed && !(await this.#hasCommitted())) return false;
-        this.#row = { ...this.#row, ...set };
-        return true;
-      },
-    );
+    const { key, attempt_id, commits } = this.#row;
+    const times = { updated_at: tables.now(), stalls_at: tables.now() + stalledMs };
+    const set = { ...change, ...times, commits: commits + 1, commit_id: randomUUID() };
+    const fence = update('jobs', { where: { key, state: 'running', attempt_id, commits }, set });
+    const onCommit = (): void => {
+      this.#row = { ...this.#row, ...set };
+      commit.onCommit?.();
+    };
+    const isConfirmed = await tables.host.commit({
+      ...commit,
+      job: this.job,
+      opening: [hold(this.#tag), fence, ...commit.opening],
+      repeat: atMostOnce ? false : commit.repeat,
+      onCommit,
+      onLoss: (error) =>
+        this.interrupt({ kind: HoldfastError.is(error, 'conflict') ? 'conflict' : 'crash', error }),
+    });
+    if (isConfirmed) return true;
+    const hasCommitted = await this.#hasCommitted(set.commit_id);
+    if (hasCommitted) onCommit();
+    return hasCommitted;
   }
 
   /** After a refused opening, the row tells whether an earlier try has committed, although its answer was lost. */
-  async #hasCommitted(): Promise<boolean> {
+  async #hasCommitted(commitId: string): Promise<boolean> {
     const { key, attempt_id, commits } = this.#row;
-    const stored = await this.#tables
-      .read('jobs', key, { ...FOR_EVER, signal: this.#stop.signal })
-      .catch(() => undefined);
-    if (stored?.attempt_id === attempt_id && stored.commits === commits + 1) return true;
-    if (
-      stored?.attempt_id === attempt_id &&
-      stored.commits === commits &&
-      stored.state === 'running'
-    )
-      return false;
+    const limits = { ...FOR_EVER, signal: this.#stop.signal };
+    const stored = await this.#tables.read('jobs', key, limits).catch(() => undefined);
+    if (stored?.attempt_id === attempt_id) {
+      if (stored.commit_id === commitId) return true;
+      if (stored.commits === commits && stored.state === 'running') return false;
+    }
     this.#giveWay();
     throw this.#stop.signal.reason;
   }
 
   /** A job with `atMostOnce` has no successor, so it works until the drain ends. */
   get #draining(): AbortSignal {
-    const { draining, closing } = this.#services.shutdown;
-    return this.#definition.atMostOnce ? closing : draining;
+    const { draining, shutdown } = this.#services;
+    return this.#definition.atMostOnce ? shutdown.closing : draining;
   }
 
   #handOverIfDraining(): void {

@@ -1,6 +1,8 @@
 /** The jobs of one name in this process: it takes due ones while it has free slots, and runs their attempts. */
+import { type LinkedAbort, linkAbort } from '../../base/abort.ts';
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
 import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import type { Key } from '../../model/nesting.ts';
 import type { Limits } from '../host.ts';
 import {
@@ -21,7 +23,7 @@ import type { Results } from './results.ts';
 
 export type WaitingState = (typeof WAITING)[number];
 
-export interface QueueServices extends AttemptServices {
+export interface QueueServices extends Omit<AttemptServices, 'draining'> {
   readonly results: Results;
   /** The queues of a process take suspects one after the other. */
   readonly suspects: ConcurrencyLimit;
@@ -42,7 +44,8 @@ export class Queue {
   readonly definition: Definition;
   /** For the deadlock detection, each attempt of this queue holds this key. */
   readonly slotKey: Key;
-  readonly #services: QueueServices;
+  readonly #services: QueueServices & AttemptServices;
+  readonly #draining: LinkedAbort;
   readonly #tables: Tables;
   readonly #selector: Selector | undefined;
   readonly #loop: Loop;
@@ -56,7 +59,8 @@ export class Queue {
   constructor(services: QueueServices, definition: Definition, selector?: Selector) {
     this.definition = definition;
     this.slotKey = `slot ${services.lease.key} ${definition.name}`;
-    this.#services = services;
+    this.#draining = linkAbort(services.shutdown.draining);
+    this.#services = { ...services, draining: this.#draining.signal };
     this.#tables = services.tables;
     this.#selector = selector;
     this.#loop = new Loop(services.tables, `take jobs of "${definition.name}"`, () => this.#fill());
@@ -93,15 +97,22 @@ export class Queue {
     return isNew;
   }
 
+  /** Makes the running attempts end after their next commit, or before their next effect. */
+  handOver(): void {
+    const text = `this process has stopped "${this.definition.name}", and leaves the work to another one`;
+    this.#draining.controller.abort(new HoldfastError('closed', text));
+  }
+
   /** Takes no more jobs, and resolves when the running attempts have ended. */
   async stop(): Promise<void> {
     this.#isStopped = true;
     await this.#loop.runOnce();
     await Promise.all(this.#running);
+    this.#draining.unlink();
   }
 
   get #isOpen(): boolean {
-    return !this.#isStopped && !this.#services.shutdown.draining.aborted;
+    return !this.#isStopped && !this.#draining.signal.aborted;
   }
 
   async #fill(): Promise<number | undefined> {

@@ -1,5 +1,5 @@
 /** Makes jobs due again that cannot go on by themselves: those of dead workers, and parked ones whose effect is no longer in doubt. */
-import { resumeJob } from '../effects/table.ts';
+import { resumeJobs } from '../effects/table.ts';
 import { afterCrash, attemptTag, CANNOT_EVICT, toResumed, updateJob } from '../job-rows.ts';
 import { evict, select, update } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
@@ -69,7 +69,7 @@ export async function checkParked(tables: Tables, name: string): Promise<void> {
 export async function checkAbandoned(tables: Tables, effectId: string): Promise<void> {
   try {
     const effect = await tables.read('effects', tables.keyOf(effectId), {});
-    if (effect && effect.state !== 'abandoned') await resumeJob(tables, effect);
+    if (effect && effect.state !== 'abandoned') await resumeJobs(tables, effect);
   } catch {
     // The open effect of a cancelled job is reported, so a person retries the job.
   }

@@ -16,6 +16,7 @@ create table holdfast_guard.jobs (
   start_id uuid,
   attempt_id uuid,
   commits bigint,
+  commit_id uuid,
   attempts bigint,
   failures bigint,
   crashes bigint,
