@@ -6,6 +6,7 @@ import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { bundled } from '../../../scripts/bundled.ts';
 import { isStopped } from '../../support/servers/daemon.ts';
 import type { TcpProxy } from '../../support/servers/proxy.ts';
+import { trySetPriority } from '../support/priority.ts';
 import type { Calls } from './application.ts';
 import type { Message, Outcome, Request, Settings } from './messages.ts';
 import { unlessStuck, until } from './waiting.ts';
@@ -32,6 +33,7 @@ export class Replica {
       env: {},
       stdio: ['ignore', 'inherit', 'pipe', 'ipc'],
     });
+    trySetPriority(this.pid, 0);
     this.exited = once(this.#child, 'close').then(([code, signal]) => signal ?? code);
     this.#child.stderr!.on('data', (chunk) => (this.output += chunk));
     this.#child.on('message', (message: Message) => this.#receive(message));

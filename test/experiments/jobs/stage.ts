@@ -3,6 +3,7 @@ import { ConcurrencyLimit } from '../../../packages/holdfast/src/model/concurren
 import type { Context, Report, Results } from '../../../scripts/experiment.ts';
 import { STORES, type StoreName } from '../../support/stores/index.ts';
 import { quantile } from '../support/child.ts';
+import { trySetPriority } from '../support/priority.ts';
 import { type Database, startDatabase } from './database.ts';
 import { TTL_MS } from './messages.ts';
 import { Provider } from './provider.ts';
@@ -136,6 +137,8 @@ export async function proveOnDatabases(
   const all = Object.keys(STORES) as StoreName[];
   const names = all.filter((name) => (context.options.database ?? only ?? name) === name);
   if (names.length === 0) throw new Error(`--database is one of ${all.join(', ')}`);
+  // The servers stand for other machines. Among many busy processes, MongoDB takes a second for each request.
+  trySetPriority(process.pid, -15);
   const provider = new Provider();
   await provider.listen(context);
   const stages = names.map((name) => new Stage(context, name, provider));

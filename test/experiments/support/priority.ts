@@ -3,6 +3,7 @@
  * and the client that is measured must not wait for a processor.
  */
 import { execFileSync } from 'node:child_process';
+import { setPriority } from 'node:os';
 
 /** Runs this process only while others leave a processor free. */
 export function runInBackground(): void {
@@ -12,6 +13,15 @@ export function runInBackground(): void {
 /** Runs this process, which must use little processor time, as soon as it can. */
 export function runFirst(): void {
   schedule('--rr', 1);
+}
+
+/** Sets the nice value of a process, which those that it starts inherit. Without the permission, it stays as it is. */
+export function trySetPriority(pid: number, nice: number): void {
+  try {
+    setPriority(pid, nice);
+  } catch {
+    // The experiment then needs more free processors.
+  }
 }
 
 /** Includes threads that exist already, in particular those that collect garbage. */
