@@ -163,7 +163,14 @@ function runTests({ options, log }: Context): Report {
       'database/postgres/with-lock.test',
     ),
     MariaDB: run('MariaDB', 'database/mysql'),
-    MySQL: run('MySQL', 'database/mysql', 'jobs/mysql', 'jobs/store', 'database/implicit', 'implicit-transactions'),
+    MySQL: run(
+      'MySQL',
+      'database/mysql',
+      'jobs/mysql',
+      'jobs/store',
+      'database/implicit',
+      'implicit-transactions',
+    ),
   };
   return { ok: Object.values(results).every(Boolean), results, control: {} };
 }

@@ -14,7 +14,7 @@ type Interceptor = (text: string, send: () => Promise<unknown>) => Promise<unkno
 
 const replicas = new WeakMap<Clock, Replica>();
 
-export function outage(): HoldfastError {
+function outage(): HoldfastError {
   return new HoldfastError('unavailable', 'the connection was lost', { outcome: 'unknown' });
 }
 

@@ -26,7 +26,7 @@ export interface Notes<Tx = unknown> {
   close(): Promise<unknown>;
 }
 
-export interface RunningStore {
+interface RunningStore {
   readonly address: string;
   /** Crashes the server, and starts it again on the same files and port. SQLite has no server. */
   restart?(whileDown?: (directory: string) => Promise<unknown>): Promise<void>;

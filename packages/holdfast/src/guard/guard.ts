@@ -64,7 +64,7 @@ export function withLockOf<Handle>(
 }
 
 /** The lock that `withLock` takes. Errors: `invalid-argument`, `unsupported`. */
-export function chooseLock(
+function chooseLock(
   { hf, kind = 'lock', witnesses }: LockSource,
   name: string | readonly string[],
 ): Lockable<Grant> {

@@ -373,13 +373,11 @@ describe.skipIf(!installed('mongod'))(
 
     test('a user who may not create indexes gets the commands, and cannot end the job of another user', async () => {
       const actions = ['find', 'insert', 'update', 'remove', 'listIndexes'];
-      await root
-        .db()
-        .command({
-          createRole: 'rows',
-          privileges: [{ resource: { db: 'test', collection: '' }, actions }],
-          roles: [],
-        });
+      await root.db().command({
+        createRole: 'rows',
+        privileges: [{ resource: { db: 'test', collection: '' }, actions }],
+        roles: [],
+      });
       await root.db().command({ createUser: 'web', pwd: 'web', roles: ['rows'] });
       await root.db().collection('holdfast_jobs').drop();
       const openWeb = () => open({}, { auth: { username: 'web', password: 'web' } });

@@ -83,7 +83,8 @@ export class JobCollection {
         upsert: true,
       },
     }));
-    return (await this.#collection.bulkWrite(updates, this.#writeOptions(rows.length))).upsertedCount;
+    return (await this.#collection.bulkWrite(updates, this.#writeOptions(rows.length)))
+      .upsertedCount;
   }
 
   #changeSome(statement: Of<'update' | 'delete'>): Promise<number> {
@@ -98,7 +99,10 @@ export class JobCollection {
 
   async #change(statement: Of<'update' | 'delete'>): Promise<number> {
     const filter = this.#toFilter(statement);
-    const options = { ...this.#writeOptions([statement.where.key].flat().length), hint: { _id: 1 } };
+    const options = {
+      ...this.#writeOptions([statement.where.key].flat().length),
+      hint: { _id: 1 },
+    };
     if (statement.kind === 'delete')
       return (await this.#collection.deleteMany(filter, options)).deletedCount;
     const { set, increment } = statement;

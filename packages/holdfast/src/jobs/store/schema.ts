@@ -66,7 +66,7 @@ export interface JobRow {
   readonly expires_at: number | null;
 }
 
-export interface WorkerRow {
+interface WorkerRow {
   readonly key: string;
   readonly namespace: string;
   readonly holder: string;
