@@ -27,7 +27,7 @@ const CLICK_EVERY_MS = 100;
 
 export const experiment: Experiment = {
   about:
-    '500 customers are billed once, under faults and an operator who clicks everything: --database NAME --case PATTERN',
+    '500 customers are billed once, under faults and an operator: --database NAME --case PATTERN',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql-15' },
   run: (context) => proveOnDatabases(context, prove, 'postgres'),
 };

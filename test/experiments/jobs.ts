@@ -24,8 +24,7 @@ import { unlessStuck, until } from './jobs/waiting.ts';
 const STRUCK = /^(take: (update|commit|set|select|find)$|page 1:|finish:)/;
 
 export const experiment: Experiment = {
-  about:
-    'jobs finish by themselves and store every page once, under faults at each step: --database NAME --case PATTERN',
+  about: 'jobs store every page once, under faults at each step: --database NAME --case PATTERN',
   needs: { ...STORE_PACKAGES, initdb: 'postgresql-15' },
   run: (context) => proveOnDatabases(context, prove),
 };

@@ -83,7 +83,7 @@ afterAll(async () => {
 
 beforeEach(async () => {
   await owner.query(`delete from sales; delete from holdfast_guard.mark; delete from holdfast_guard.once;
-    delete from holdfast_guard.authority; drop table if exists seat;
+    delete from holdfast_guard.effects; delete from holdfast_guard.authority; drop table if exists seat;
     create table seat (id text primary key, owner text); grant select, insert, delete on seat to app`);
 });
 
@@ -280,7 +280,11 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
     };
     cutter.when = 'after';
     await cut.effect('e', { call, store: async (tx, answer) => void (await sell(tx, answer)) });
-    expect([calls, await customers(), await cut.effects.list()]).toEqual([1, ['call 1'], []]);
+    expect([calls, await customers(), (await cut.effects.list()).items]).toEqual([
+      1,
+      ['call 1'],
+      [],
+    ]);
   });
 
   it('stops waiting for an earlier holder after `wait`, and at its signal', async () => {
