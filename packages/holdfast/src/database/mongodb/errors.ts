@@ -13,6 +13,14 @@ export const CODES = {
   interrupted: 11_601,
 } as const;
 
+const NETWORK_ERRORS = [
+  'MongoNetworkError',
+  'MongoNetworkTimeoutError',
+  'MongoPoolClearedError',
+  'PoolClearedOnNetworkError',
+  'MongoServerSelectionError',
+];
+
 export function hasCode(error: unknown, ...codes: number[]): boolean {
   const { code, hasErrorLabel } = Object(error);
   return hasErrorLabel !== undefined && codes.includes(Number(code));
@@ -27,9 +35,13 @@ export function isTransient(error: unknown): boolean {
   return Object(error).hasErrorLabel?.('TransientTransactionError') === true;
 }
 
-/** For errors before the commit. An operation that runs while its transaction is ended fails without a label. */
+/**
+ * For errors before the commit. An operation fails without a label if it runs while its transaction is ended, or if the
+ * network fails while it waits for a connection.
+ */
 export function isRollback(error: unknown): boolean {
-  return isTransient(error) || hasCode(error, CODES.lifetimeExceeded, CODES.interrupted);
+  const isInterrupted = hasCode(error, CODES.lifetimeExceeded, CODES.interrupted);
+  return isTransient(error) || isInterrupted || NETWORK_ERRORS.includes(Object(error).name);
 }
 
 /** Before any work of the user, every rollback counts as a conflict, so that the guard repeats its statements. */

@@ -309,6 +309,25 @@ describe.skipIf(!installed('mongod'))(
       expect(await readCount()).toBe(30);
     });
 
+    test('a tick runs again if the network fails while its operation waits for a connection', async () => {
+      const { db, counters, add } = await open({}, { maxPoolSize: 1 });
+      let runs = 0;
+      const work = async (session: ClientSession): Promise<void> => {
+        if (++runs > 1) return await add(session);
+        await failNext('distinct', {
+          blockConnection: true,
+          blockTimeMS: 500,
+          closeConnection: true,
+        });
+        await Promise.all([
+          counters.distinct('count').catch(nothing),
+          pause(100, session).then(add),
+        ]);
+      };
+      await db.schedule('blip', '0 0 1 1 *', work).run({ extra: true });
+      expect(await readCount()).toBe(1);
+    });
+
     test('a transaction that expires within an operation is reported as rolled back', async () => {
       const { db, counters } = await open();
       // This test is about the server's limit, and would otherwise take more than a minute.
