@@ -211,7 +211,7 @@ test.for(Object.keys(STORES) as StoreName[])(
     for (const [line, expected] of [
       ['doctor', /2 jobs of "invoice" have failed.*"billing".*no paper/],
       ['jobs', /invoice +bob +parked .*waits for the effect "charge.bob"/],
-      ['effects', /charge.bob +in-doubt[\s\S]*Ask the provider about the key/],
+      ['effects', /charge.bob +in-doubt[\s\S]*ask the provider. It may never have got the key/],
       ['cron ls', /billing .*2 failed, 1 parked/],
       ['cron history billing', /done .*2 failed, 1 parked/],
     ] as const) {
@@ -322,6 +322,20 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(new Set(ticks).size).toBe(1);
     await run('cron run billing --extra');
     await poll(() => new Set(ticks).size).toBe(2);
+  });
+
+  test('doctor suggests no retry of a failed tick that a later success has overtaken', async () => {
+    const { url, db, expectFindings } = await start();
+    let isBroken = true;
+    const sync = db.schedule('sync', RARELY, () => isBroken && fail(), NO_RETRIES);
+    await expect(sync.run({ extra: true })).rejects.toThrow();
+    expect(await expectFindings(db, ['failed-job'])).toContain('jobs retry sync --failed');
+    const { id } = (await db.jobs.list()).items[0]!;
+    await db.jobs.cancel('sync', id);
+    isBroken = false;
+    await sync.run({ extra: true });
+    await query(url, `update holdfast_guard.jobs set state = 'failed' where id = '${id}'`);
+    expect(await expectFindings(db, ['failed-job'])).not.toContain('jobs retry');
   });
 
   test('work with atMostOnce begins again only after a confirmation for that job', async () => {

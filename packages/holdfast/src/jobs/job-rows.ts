@@ -22,9 +22,10 @@ export const WAITING = ['waiting', 'suspect'] as const;
 export const ACTIVE: readonly JobRow['state'][] = [...WAITING, 'running'];
 export const UNFINISHED: readonly JobRow['state'][] = [...ACTIVE, 'parked', 'failed'];
 
-/** A job that was present at so many crashes runs without other suspects, so that its neighbours survive. */
-export const SUSPECT_CRASHES = 2;
+/** A job that was present at so many crashes begins without other suspects, so that its neighbours survive. */
+const SUSPECT_CRASHES = 2;
 const CRASHES_MAX = 5;
+const ISOLATION_GROWTH = 8;
 
 export function newJob(tables: Tables, { name, id }: JobId): NewRow<JobRow> {
   return {
@@ -51,6 +52,18 @@ export function toWaiting({ crashes }: Pick<JobRow, 'crashes'>): JobChange {
   return { state: crashes >= SUSPECT_CRASHES ? 'suspect' : 'waiting' };
 }
 
+/**
+ * Whether this running job keeps further suspects out of its process. It may await one of them, or run for days, so that
+ * ends after a TTL. Each further crash makes the time longer, because a job may need long to kill its worker.
+ */
+export function isIsolated(
+  tables: Tables,
+  { crashes, started_at }: Pick<JobRow, 'crashes' | 'started_at'>,
+): boolean {
+  const forMs = tables.host.ttlMs * ISOLATION_GROWTH ** (crashes - SUSPECT_CRASHES);
+  return crashes >= SUSPECT_CRASHES && tables.now() < started_at! + forMs;
+}
+
 type Interrupted = Pick<JobRow, 'crashes' | 'at_most_once' | 'error' | 'holder'>;
 
 export function afterHandOver(row: Interrupted): JobChange {
@@ -70,11 +83,12 @@ export function afterCrash(row: Interrupted): JobChange {
   return { state: 'failed', crashes, error: row.error ?? lost };
 }
 
-/** Makes a job due now, with all its retries. */
+/** Makes a job due now, with all its retries, even if its schedule is paused. */
 export function toResumed(tables: Tables): JobChange {
   return {
     state: 'waiting',
     due_at: tables.calendarNow(),
+    requested_at: tables.now(),
     updated_at: tables.now(),
     failures: 0,
     crashes: 0,

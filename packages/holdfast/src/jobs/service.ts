@@ -17,6 +17,7 @@ import { Shutdown } from './shutdown.ts';
 import { Tables } from './store/tables.ts';
 import { Sweeper } from './sweep.ts';
 import { Scheduler } from './ticks/scheduler.ts';
+import { handOverCallers } from './worker/attempt.ts';
 import { type Definition, parseDefinition } from './worker/definition.ts';
 import { Worker } from './worker/worker.ts';
 
@@ -110,7 +111,7 @@ export class JobService<Tx> {
       return await new Effect(this.#services, request).run();
     } catch (error) {
       // An uncaught error would end the process before the other calls have saved their answers.
-      if (HoldfastError.is(error, 'closed'))
+      if (HoldfastError.is(error, 'closed') && !handOverCallers())
         await waitAtMost(
           tables.host.clock,
           waitMs,

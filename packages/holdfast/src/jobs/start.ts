@@ -1,5 +1,5 @@
 /** Stores new jobs. The steps are a generator, because they must also run within the synchronous transactions of SQLite. */
-import { randomUUID } from 'node:crypto';
+import { randomId } from '../base/node/system.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../model/errors.ts';
 import type { JobId } from '../model/work.ts';
 import type { Limits } from './host.ts';
@@ -30,7 +30,7 @@ export function prepareJobs(
     parent_name: parent.name,
     parent_id: parent.id,
   };
-  const common = { start_id: randomUUID(), due_at: tables.calendarNow(), ...origin };
+  const common = { start_id: randomId(), due_at: tables.calendarNow(), ...origin };
   const rows = new Map<string, NewJob>();
   for (const job of Symbol.iterator in Object(jobs) ? jobs : [undefined]) {
     if (!Array.isArray(job)) throw invalidArgument('startMany: expected a list of [id, input]');

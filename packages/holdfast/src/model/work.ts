@@ -126,7 +126,7 @@ export interface Jobs {
 
 export interface EffectReport {
   readonly id: string;
-  /** The idempotency key that `call` has got. */
+  /** The idempotency key that `call` has got. The provider knows it only if `call` has passed it on. */
   readonly key: string;
   /** `resolve` needs it, so that it decides only what the operator has seen. */
   readonly version: string;
@@ -146,6 +146,8 @@ export interface EffectReport {
   readonly actions: readonly ('answer' | Extract<EffectResolution, string>)[];
   /** The last call has not reported its end. If `holder` is only paused, it may still reach the provider. */
   readonly mayStillCall: boolean;
+  /** Present while `idempotentFor` lasts. Until then, a retry of the job or the next caller settles a doubt without a person. */
+  readonly repeatableUntilMs: number | undefined;
   readonly calls: number;
   readonly holder: string;
   /** Only the name and code of the error, because its message may contain a secret. */
@@ -164,7 +166,8 @@ export interface EffectDetails extends EffectReport {
 }
 
 /**
- * `{ answer }` and `call-again` decide a doubt. After `abandon`, callers get `cancelled`, until `reopen` undoes it.
+ * `{ answer }` and `call-again` decide a doubt; a further `{ answer }` corrects the first until `store` has committed it.
+ * After `abandon`, callers get `cancelled`, until `reopen` undoes it.
  * `acknowledge` says that a person has dealt with the late answers. No resolution erases an answer.
  */
 export type EffectResolution =
@@ -203,6 +206,8 @@ export interface DatabaseScheduleReport {
   /** The newest tick that was not skipped. */
   readonly last: TickJobReport | undefined;
   readonly lastDoneMs: number | undefined;
+  /** The failed and parked jobs that earlier ticks have started. */
+  readonly earlierItems: JobCounts;
 }
 
 export interface RunNowOptions extends DatabaseWaitOptions {

@@ -69,6 +69,40 @@ export const EFFECT_CASES: Case[] = [
       await fails(db.effect('a', { call, idempotentFor: 30_010 }), 'in-doubt', 'unknown');
       assert.equal(calls, 1);
     },
+    async 'a release that adds idempotentFor repeats no call that was made without a key'({
+      db,
+      decide,
+      untilEffect,
+    }) {
+      let calls = 0;
+      const pay = (idempotentFor?: '23h') =>
+        fails(
+          db.effect('a', { call: () => ++calls && fail(), idempotentFor }),
+          'in-doubt',
+          'unknown',
+        );
+      await pay();
+      await pay('23h');
+      assert.deepEqual(
+        [calls, (await untilEffect('a', 'in-doubt')).repeatableUntilMs],
+        [1, undefined],
+      );
+      await decide('a', 'call-again');
+      await pay('23h');
+      const { repeatableUntilMs, firstCalledAtMs } = await untilEffect('a', 'in-doubt');
+      assert.deepEqual([calls, repeatableUntilMs], [4, firstCalledAtMs + 23 * 3_600_000 - 30_000]);
+    },
+    async 'a call without effect leaves its id free for a corrected input'({ db }) {
+      const pay = (input: number) =>
+        db.effect('a', {
+          input,
+          call: () => (input < 0 ? fail() : input),
+          hadNoEffect: () => true,
+        });
+      await assert.rejects(pay(-5), /bad line/);
+      assert.equal(await pay(5), 5);
+      await fails(pay(-5), 'input-differs');
+    },
     async 'an equal late answer is discarded with idempotentFor, and needs a person without'({
       db,
       open,
@@ -113,12 +147,12 @@ export const EFFECT_CASES: Case[] = [
     },
     async 'a call without effect leaves no doubt, and erases no earlier one'({ db, untilEffect }) {
       await assert.rejects(db.effect('a', { call: fail, hadNoEffect: () => true }), /bad line/);
-      await fails(db.effect('a', { call: fail }), 'in-doubt', 'unknown');
+      await fails(db.effect('a', { call: fail, idempotentFor: '23h' }), 'in-doubt', 'unknown');
       await assert.rejects(
         db.effect('a', { call: fail, hadNoEffect: () => true, idempotentFor: '23h' }),
         /bad line/,
       );
-      assert.equal((await untilEffect('a', 'in-doubt')).calls, 1);
+      assert.equal((await untilEffect('a', 'in-doubt')).calls, 3);
     },
     async 'an answer that is not JSON leads to no second call'({ db }) {
       let calls = 0;

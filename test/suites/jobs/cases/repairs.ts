@@ -66,6 +66,58 @@ export const REPAIR_CASES: Case[] = cases([], {
     await changeRow('a', { due_at: 0 });
     await untilJob('a', 'done');
   },
+  async 'a mistyped answer can be corrected until it is stored, and is kept'({
+    db,
+    decide,
+    untilJob,
+  }) {
+    const store = (_: unknown, answer: unknown) => Object(answer).id ?? fail();
+    const jobs = db.job(JOB, (job) => job.effect('a', { call: fail, store }), { retries: 0 });
+    await fails(jobs.run('a'), 'in-doubt', 'unknown');
+    await decide('a', { answer: 'ch_1' });
+    await untilJob('a', 'failed');
+    await decide('a', { answer: { id: 'ch_1' } });
+    await db.jobs.retry(JOB, 'a');
+    assert.deepEqual(
+      [await jobs.run('a'), (await db.effects.get('a'))!.answers],
+      ['ch_1', ['ch_1']],
+    );
+    await fails(decide('a', { answer: { id: 'ch_2' } }), 'conflict');
+  },
+  async "an answer finishes an effect without store, and replaces no provider's answer"({
+    db,
+    decide,
+  }) {
+    await fails(db.effect('a', { call: fail }), 'in-doubt', 'unknown');
+    await decide('a', { answer: 'mistyped' });
+    assert.deepEqual((await db.effects.list()).items, []);
+    await decide('a', { answer: 'sent' });
+    assert.equal(await db.effect('a', { call: fail }), 'sent');
+    await db.effect('done', { call: () => 1 });
+    await assert.rejects(db.effect('unstored', { call: () => 1, store: fail }), /bad line/);
+    for (const id of ['done', 'unstored']) await fails(decide(id, { answer: 2 }), 'conflict');
+  },
+  async 'a resolved tick goes on while its schedule is paused'({ db, decide, untilJob }) {
+    const schedule = db.job(JOB, (job) => job.effect('a', { call: fail }), { cron: '0 0 1 1 *' });
+    await fails(schedule.run({ extra: true }), 'in-doubt', 'unknown');
+    const { job } = (await db.effects.get('a'))!;
+    await sleep(10);
+    await db.schedules.pause(JOB);
+    await decide('a', { answer: 1 });
+    await untilJob(job!.id, 'done');
+  },
+  async 'a later tick does not hide the failed items of an earlier one'({ db, untilJob }) {
+    const jobs = db.job(JOB, fail, { retries: 0 });
+    const schedule = db.schedule('billing', '0 0 1 1 *', (tx) =>
+      jobs.start('a', undefined, { tx }),
+    );
+    const readEarlier = async () => (await db.schedules.list())[0]!.earlierItems;
+    await schedule.run({ extra: true });
+    await untilJob('a', 'failed');
+    assert.deepEqual(await readEarlier(), {});
+    await schedule.run({ extra: true });
+    assert.deepEqual(await readEarlier(), { failed: 1 });
+  },
   async 'with idempotentFor, a job uses its retries before it is parked'({ db }) {
     const jobs = db.job(JOB, (job) =>
       job.effect('a', { call: () => job.attempt > 1 || fail(), idempotentFor: '23h' }),

@@ -65,6 +65,29 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
       assert.deepEqual(calls, ['first', 'second']);
     }
   },
+  async 'work that swallows the refusals of a drain is handed over, and is not done'({ db, open }) {
+    const [old, stop] = [await open(), new Stop()];
+    const mails = old.db.job('mail');
+    const jobs = old.db.job(JOB, async (job) => {
+      if (job.id === 'run')
+        return void (await Promise.allSettled([mails.run('a'), mails.run('b')]));
+      await stop.wait();
+      await old.db.effect('a', { call: nothing }).catch(nothing);
+    });
+    await jobs.startMany(jobsFor(['effect', 'run']));
+    await Promise.all([
+      stop.reached,
+      until('the mails', async () => (await db.jobs.list({ name: 'mail' })).items.length === 2),
+    ]);
+    const closing = old.db.close({ drain: '1h' });
+    stop.release();
+    await closing;
+    const { items } = await db.jobs.list({ name: JOB });
+    assert.deepEqual(
+      items.map(({ state }) => state),
+      ['waiting', 'waiting'],
+    );
+  },
   async 'stop hands over a job that would never end'({ db, untilJob }) {
     const jobs = db.job(JOB, async (job) => {
       for (;;) await job.commit(await sleep(50, 1));

@@ -2,6 +2,9 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
+import { prepareJobs } from '../../../../packages/holdfast/src/jobs/start.ts';
+import type { ScheduleRow } from '../../../../packages/holdfast/src/jobs/store/schema.ts';
+import { insert } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
 import { fails, nothing } from '../../database/scene.ts';
 import { type Case, cases, fail, hang, JOB, jobsFor, range, Stop, TAKE, until } from '../scene.ts';
 
@@ -54,6 +57,26 @@ export const WORKER_CASES: Case[] = [
       const { error, crashes } = await untilJob('poison', 'failed');
       assert.deepEqual([error, crashes], ['Error: bad line', 5]);
       for (const id of ['a', 'z']) await untilJob(id, 'done');
+    },
+    async 'a job that awaits another one finishes, although both have crashed twice'({
+      own,
+      open,
+      changeRow,
+    }) {
+      const { db } = await open(SHORT);
+      const stop = new Stop();
+      await db.job(JOB).start('parent');
+      await changeRow('parent', { state: 'suspect', crashes: 2 });
+      const jobs = db.job(JOB, async (job): Promise<string> => {
+        if (job.id === 'child') return 'done';
+        await stop.wait();
+        return await jobs.run('child');
+      });
+      await stop.reached;
+      const [child] = prepareJobs(own.tables, { name: JOB }, [['child', undefined]]);
+      await own.tables.run([insert('jobs', [{ ...child!, state: 'suspect', crashes: 2 }])], {});
+      stop.release();
+      assert.equal(await jobs.run('parent', undefined, { wait: '40s' }), 'done');
     },
     async 'a crash uses up no retry, but atMostOnce forbids a second attempt'({
       db,
@@ -123,6 +146,25 @@ export const WORKER_CASES: Case[] = [
       }
       await until('all jobs', () => ran.length >= 90);
       assert.deepEqual([ran.sort(), most], [range(90), 3]);
+    },
+    async 'an old release does not take its pattern back while a process of the new one lives'({
+      own,
+      open,
+    }) {
+      const read = () => own.tables.read('schedules', own.tables.keyOf(JOB), {});
+      const untilRedefined = (before: ScheduleRow | undefined) =>
+        until('another definer', async () => {
+          const row = await read();
+          return row !== undefined && row.defined_by !== before?.defined_by && row;
+        });
+      let [row, newest] = [await read(), own];
+      for (const cron of ['0 0 1 1 *', '0 0 2 1 *', '0 0 2 1 *']) {
+        newest = await open();
+        newest.db.schedule(JOB, cron, nothing);
+        row = await untilRedefined(row);
+      }
+      await newest.db.close();
+      assert.equal((await untilRedefined(row)).cron, '0 0 2 1 *');
     },
     async 'a long backlog of one name hides no other'({ db, open, untilJob }) {
       await db.job('a backlog').startMany(jobsFor(range(200)));

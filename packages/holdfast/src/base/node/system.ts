@@ -81,3 +81,8 @@ export const systemRandom: Random = {
   ...fromUint32(() => crypto.getRandomValues(new Uint32Array(1))[0]!),
   bytes: (length) => crypto.getRandomValues(new Uint8Array(length)),
 };
+
+/** For ids that must never repeat, not even in a test with a seed. */
+export function randomId(): string {
+  return crypto.randomUUID();
+}

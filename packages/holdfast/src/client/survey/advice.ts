@@ -31,13 +31,15 @@ export function findEffectKind({
 }
 
 export function adviseOnEffect(effect: EffectReport): string | undefined {
-  const { state, key, holder, needsPerson, mayStillCall } = effect;
+  const { state, key, holder, needsPerson, mayStillCall, repeatableUntilMs } = effect;
   if (state === 'abandoned')
     return 'The call may have happened, and nothing is stored. To go on, reopen the effect.';
   if (state !== 'in-doubt') return needsPerson ? ADVICE[findEffectKind(effect)] : undefined;
   const sentences = [
     !needsPerson && 'Its job is still active, and may settle this by itself.',
-    `Ask the provider about the key ${key}.`,
+    repeatableUntilMs &&
+      `Until ${new Date(repeatableUntilMs).toJSON()}, the provider recognizes a repeated call, so it is enough to retry the job or to repeat the request.`,
+    `To decide, ask the provider. It may never have got the key ${key}, so search by the input and the time too.`,
     mayStillCall &&
       `The process ${holder} may only be paused, and can still make its call. Call again only once that process has ended, and the provider has no such call after that.`,
   ];
@@ -50,7 +52,8 @@ export function adviseOnJob({
   isStalled,
   isAtMostOnce,
 }: JobReport): string | undefined {
-  if (state === 'parked') return `Resolve the effect "${effect}". The job then goes on by itself.`;
+  if (state === 'parked')
+    return `The effect "${effect}" tells whether a retry helps. Otherwise resolve it, and the job goes on by itself.`;
   if (state === 'cancelled')
     return effect === undefined
       ? 'To undo the cancellation, retry the job.'

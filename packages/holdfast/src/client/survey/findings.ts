@@ -13,11 +13,11 @@ import { type CycleStep, findCycles, findStuck } from './deadlocks.ts';
 export const ADVICE = {
   deadlock: 'Break one of the locks. Then take them in one order, or together with hf.locks().',
   'effect-in-doubt':
-    'Ask the provider about the key of each effect, and resolve it. Its job then goes on by itself. A retry is safe, but helps only with idempotentFor or recover.',
+    'Ask the provider whether each call has happened, and resolve its effect. Its job then goes on by itself. A retry is safe, but helps only with idempotentFor or recover.',
   'late-answer':
     'The call may have happened twice, or after it was abandoned. Check that at the provider. Then acknowledge the answer, or reopen an abandoned effect to store it.',
   'unfinished-effect':
-    'The effect has an answer to store, or may be called again. Retry its job, or repeat the request that has made it.',
+    'The effect has an answer to store, or may be called again. Retry its job if that is unfinished, or repeat the request that has made it. If nothing will call it again, finish its work by hand, and abandon it.',
   'failed-job':
     'Remove the cause of the error, and retry. A job goes on from its checkpoint, and repeats no finished effect. Cancel a job that is no longer needed.',
   'parked-job':

@@ -61,17 +61,23 @@ export function fromDatabaseSchedule({
   isPaused,
   isLate,
   last,
+  earlierItems,
   ...schedule
 }: DatabaseScheduleReport): ScheduleRow {
   const activity = last?.state === 'running' ? 'running' : 'waiting';
+  const earlier = describeCounts(earlierItems);
   return {
     store: 'database',
     ...schedule,
     state: isPaused ? 'paused' : isLate ? 'late' : activity,
-    latest: last ? joinNotes(describeState(last), describeItems(last)) : '',
+    latest: joinNotes(
+      last && describeState(last),
+      last && describeItems(last),
+      earlier && `items of earlier ticks: ${earlier}`,
+    ),
     isResumable: last !== undefined && isResumable(last),
     hasFailures: (['failed', 'parked'] as const).some(
-      (state) => last?.state === state || last?.items[state],
+      (state) => last?.state === state || last?.items[state] || earlierItems[state],
     ),
   };
 }

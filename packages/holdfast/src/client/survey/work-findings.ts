@@ -91,7 +91,10 @@ function describeEffects(group: readonly EffectReport[]): Finding {
 function describeJobs(example: JobReport, work: Work): Finding[] {
   const { name, id, state, parent, error } = example;
   const { counts, stalled, lacksWorker } = work.names.find((one) => one.name === name)!;
-  const noun = work.schedules.some((one) => one.name === name) ? 'tick' : 'job';
+  const schedule = work.schedules.find((one) => one.name === name);
+  const noun = schedule ? 'tick' : 'job';
+  // Only a person knows whether an old tick may still run after a newer one.
+  const isOvertaken = state === 'failed' && (schedule?.lastDoneMs ?? 0) > example.updatedAtMs;
   const describe = (count: number, what: string): string =>
     (count > 1
       ? `${count} ${noun}s of "${name}" have ${what}, such as "${id}"`
@@ -99,7 +102,7 @@ function describeJobs(example: JobReport, work: Work): Finding[] {
     (parent ? `, started by "${parent.name}" "${parent.id}"` : '');
   const remediesWith = (repair: Remedy): Remedy[] => [
     { action: 'list-jobs', name, state },
-    ...(example.isAtMostOnce ? [] : [repair]),
+    ...(example.isAtMostOnce || isOvertaken ? [] : [repair]),
   ];
   if (state === 'running') {
     const text = `${describe(stalled, 'stalled')}, on ${example.holder}`;

@@ -2,6 +2,8 @@
 
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import type pg from 'pg';
 import { Sequelize, type Transaction } from 'sequelize';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
@@ -156,6 +158,23 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     });
     expect(await jobs.run('a')).toBe(3);
     expect(await jobs.get('a')).toMatchObject({ attempts: 1, commits: 3 });
+  });
+
+  it('a run that has stopped waiting leaves nothing in memory', async () => {
+    setFlagsFromString('--expose-gc');
+    const collectGarbage = runInNewContext('gc');
+    const { db } = await open();
+    const jobs = db.job('unworked');
+    const giveUp = async (): Promise<WeakRef<object>> => {
+      const abort = new AbortController();
+      const run = jobs.run('a', undefined, { signal: abort.signal }).catch(() => {});
+      await eventually(async () => (await jobs.get('a')) !== undefined, 'the start');
+      abort.abort(new Error('the client has hung up'));
+      await run;
+      return new WeakRef(abort.signal.reason);
+    };
+    const reason = await giveUp();
+    await eventually(() => collectGarbage() ?? !reason.deref(), 'the release of the reason');
   });
 
   it('start refuses the pool in place of a transaction', async () => {

@@ -1,8 +1,9 @@
 /** Calls the provider of an effect: it writes the intent before, and saves the outcome afterwards, however late that is. */
-import { randomUUID } from 'node:crypto';
+
 import { abortable } from '../../base/abort.ts';
 import { sleep, waitAtMost } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
+import { randomId } from '../../base/node/system.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
 import type { EffectCall } from '../calls.ts';
 import { nameError } from '../error-texts.ts';
@@ -161,16 +162,20 @@ export class Caller {
 
   #writeIntent(before: EffectRow | undefined): Write {
     const tables = this.#tables;
-    const { key, id, input, limitMs, attempt } = this.#request;
+    const { key, id, input, limitMs, idempotentMs, options, attempt } = this.#request;
     const nowMs = tables.now();
+    const first_called_at = before?.calls ? before.first_called_at : nowMs;
     const intent = {
       ...input,
       state: 'called',
-      call_id: randomUUID(),
+      call_id: randomId(),
       calls: (before?.calls ?? 0) + 1,
       holder: tables.host.holder,
       error: null,
-      first_called_at: before?.calls ? before.first_called_at : nowMs,
+      first_called_at,
+      // A repeat must have ended before the provider forgets the key.
+      repeatable_until: idempotentMs > 0 ? first_called_at + idempotentMs - limitMs : null,
+      has_store: options.store !== undefined,
       called_at: nowMs,
       deadline_at: nowMs + limitMs,
       expires_at: null,
@@ -248,7 +253,13 @@ export class Caller {
       text = encodeValue(value, `the answer of "${seen.id}"`);
     } catch (problem) {
       const error = 'the call has succeeded, but its answer is not JSON or too large';
-      const doubt = { state: 'called', has_happened: true, error, expires_at: null } as const;
+      const doubt = {
+        state: 'called',
+        has_happened: true,
+        error,
+        repeatable_until: null,
+        expires_at: null,
+      } as const;
       const saved = await this.#save(seen, (row) =>
         hasAnswer(row) || row.has_happened ? undefined : doubt,
       );

@@ -10,7 +10,7 @@ import { decodeValue, encodeValue, ensureSameInput } from '../values.ts';
 import { Caller } from './caller.ts';
 import { abandonedError, doubtError } from './errors.ts';
 import type { EffectRequest, EffectServices } from './request.ts';
-import { toDone } from './rules.ts';
+import { isRepeatable, toDone } from './rules.ts';
 import { findJobs, isNeededBy, updateEffect, write } from './table.ts';
 
 /** Each step returns the newest row, or `undefined` if there is none. */
@@ -86,8 +86,11 @@ export class Effect {
       );
       return undefined;
     }
-    ensureSameInput(row, input);
-    this.#hasBegun ||= row.state !== 'unused';
+    // A call without effect binds no input, so a corrected request can use the id.
+    if (row.state !== 'unused') {
+      ensureSameInput(row, input);
+      this.#hasBegun = true;
+    }
     if (!isUnneeded || !attempt) return row;
     const link = {
       job_name: attempt.job.name,
@@ -125,7 +128,8 @@ export class Effect {
     const { options, idempotentMs, limitMs } = this.#request;
     const nowMs = this.#tables.now();
     if (row.has_happened) throw this.#doubt(row, false);
-    if (nowMs + limitMs < row.first_called_at + idempotentMs)
+    // An earlier release may have called without the key, so both the row and this code must allow a repeat.
+    if (isRepeatable(row, nowMs) && nowMs + limitMs < row.first_called_at + idempotentMs)
       return await this.#repeatPromptly(row);
     // After an error, the provider may still be at work. So `recover` could not yet trust what it finds.
     const isWorthWaiting = options.recover || row.error === null;

@@ -18,10 +18,10 @@ export function findObstacle(error: unknown): Obstacle | undefined {
 }
 
 export function doubtError(obstacle: Obstacle, cause: unknown): HoldfastError {
-  const { id, key, error } = obstacle.effect;
+  const { id, error } = obstacle.effect;
   const remedy = obstacle.mayRetry
     ? 'It is safe to try again'
-    : `Ask its provider about the key ${key}, and resolve it in the console or with \`holdfast effects\``;
+    : 'Ask its provider, and resolve it in the console or with `holdfast effects`';
   const text = `the effect "${id}" is in doubt (${error ?? 'no answer came in time'}). ${remedy}`;
   return remember(new HoldfastError('in-doubt', text, { outcome: 'unknown', cause }), obstacle);
 }

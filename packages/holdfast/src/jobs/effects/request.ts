@@ -67,7 +67,7 @@ export function parseEffect(
   tables.host.checkWork(options.store);
   const limitMs = Math.ceil(parseDurationStrict(options.timeLimit ?? '30s', 'timeLimit'));
   if (limitMs === 0) throw invalidArgument('timeLimit: expected more than 0');
-  const idempotentMs = parseDurationStrict(options.idempotentFor ?? 0, 'idempotentFor');
+  const idempotentMs = Math.floor(parseDurationStrict(options.idempotentFor ?? 0, 'idempotentFor'));
   if (idempotentMs > 0 && idempotentMs <= limitMs)
     throw invalidArgument('idempotentFor: expected more than the timeLimit of one call');
   const input = encodeInput(options.input, id);

@@ -21,6 +21,10 @@ export function hasAnswer({ answer_hash }: EffectRow): boolean {
   return answer_hash !== null;
 }
 
+export function isRepeatable({ repeatable_until }: EffectRow, nowMs: number): boolean {
+  return repeatable_until !== null && nowMs < repeatable_until;
+}
+
 export function listLateAnswers({ late_answers }: EffectRow): Record<string, string | null> {
   return decodeValue(late_answers) ?? {};
 }
@@ -69,8 +73,8 @@ export function withdraw(
   if (row.call_id !== callId || row.state !== 'called' || row.has_happened) return undefined;
   if (!before || before.state === 'unused')
     return { state: 'unused', input: null, calls: 0, expires_at: expiryMs };
-  const { state, call_id, calls, holder, error, called_at, deadline_at } = before;
-  return { state, call_id, calls, holder, error, called_at, deadline_at };
+  const { state, call_id, calls, holder, error, called_at, deadline_at, repeatable_until } = before;
+  return { state, call_id, calls, holder, error, called_at, deadline_at, repeatable_until };
 }
 
 export function findState(row: EffectRow, nowMs: number): EffectReport['state'] {
@@ -80,13 +84,17 @@ export function findState(row: EffectRow, nowMs: number): EffectReport['state'] 
 }
 
 export function listActions(row: EffectRow, nowMs: number): EffectReport['actions'] {
+  // An answer that no call has brought may be mistyped. It can be corrected until a `store` has committed it.
+  const correction = row.answered_by === null ? (['answer'] as const) : [];
   switch (findState(row, nowMs)) {
     case 'in-doubt':
       return ['answer', 'call-again', 'abandon'];
     case 'call-again':
       return ['answer', 'abandon'];
     case 'answered':
-      return ['abandon'];
+      return [...correction, 'abandon'];
+    case 'done':
+      return row.has_store ? [] : correction;
     case 'abandoned':
       return ['reopen'];
     case 'late-answer':
@@ -109,11 +117,31 @@ export function resolve(
       return { state: 'abandoned' };
     case 'reopen': {
       const has_unseen_answer = row.has_unseen_answer && row.late_answers !== null;
-      return { state: hasAnswer(row) ? 'answered' : 'called', has_unseen_answer };
+      if (!hasAnswer(row)) return { state: 'called', has_unseen_answer };
+      return toAnswered(row, { has_unseen_answer }, expiryMs);
     }
     case 'acknowledge':
       return { has_unseen_answer: null, expires_at: row.state === 'done' ? expiryMs : null };
     default:
-      return addAnswer(row, { text: encodeValue(resolution.answer, 'the answer'), callId: null })!;
+      return toAnswered(row, enterAnswer(row, resolution.answer), expiryMs);
   }
+}
+
+/** A corrected answer is kept beside the late ones. */
+function enterAnswer(row: EffectRow, value: unknown): EffectChange {
+  const answer = encodeValue(value, 'the answer');
+  const corrected = hasAnswer(row) && {
+    late_answers: JSON.stringify({
+      ...listLateAnswers(row),
+      [row.version]: row.state === 'done' ? row.result : row.answer,
+    }),
+  };
+  return { answer, answer_hash: hashValue(answer), answered_by: null, ...corrected };
+}
+
+/** Without `store`, nothing is left to do for a caller, and none may ever come. */
+function toAnswered(row: EffectRow, change: EffectChange, expiryMs: number): EffectChange {
+  const answered = { ...row, ...change };
+  if (row.has_store) return { ...change, state: 'answered' };
+  return { ...change, ...toDone(answered, answered.answer, expiryMs) };
 }

@@ -1,5 +1,5 @@
 /** Reads and writes the rows of effects. Each write names the version that it replaces. */
-import { randomUUID } from 'node:crypto';
+import { randomId } from '../../base/node/system.ts';
 import type { Limits } from '../host.ts';
 import { toResumed } from '../job-rows.ts';
 import { type EffectRow, type JobRow, toKey } from '../store/schema.ts';
@@ -18,7 +18,7 @@ export interface Write {
 
 export function updateEffect(tables: Tables, before: EffectRow, change: EffectChange): Write {
   const { key, version } = before;
-  const set = { ...change, version: randomUUID(), updated_at: tables.now() };
+  const set = { ...change, version: randomId(), updated_at: tables.now() };
   return {
     statement: update('effects', { where: { key, version }, set }),
     row: { ...before, ...set },
@@ -29,7 +29,7 @@ export function insertEffect(
   tables: Tables,
   given: Omit<EffectRow, 'version' | 'updated_at'>,
 ): Write {
-  const row = { ...given, version: randomUUID(), updated_at: tables.now() };
+  const row = { ...given, version: randomId(), updated_at: tables.now() };
   return { statement: insert('effects', [row]), row };
 }
 

@@ -1,7 +1,14 @@
 /** The calls with which operators list and decide effects. */
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import type { EffectReport, Effects } from '../../model/work.ts';
-import { findState, hasAnswer, listActions, listLateAnswers, resolve } from '../effects/rules.ts';
+import {
+  findState,
+  hasAnswer,
+  isRepeatable,
+  listActions,
+  listLateAnswers,
+  resolve,
+} from '../effects/rules.ts';
 import { findJobs, type LinkedJob, resumeJobs, updateEffect } from '../effects/table.ts';
 import { ACTIVE } from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';
@@ -94,6 +101,8 @@ function reportEffect(row: EffectRow, job: LinkedJob | undefined, nowMs: number)
     needsPerson: needsPerson(row, job, nowMs),
     actions: listActions(row, nowMs),
     mayStillCall: row.error === null && row.state !== 'unused' && !hasAnswer(row),
+    repeatableUntilMs:
+      row.state === 'called' && isRepeatable(row, nowMs) ? row.repeatable_until! : undefined,
     calls,
     holder,
     error: row.error ?? undefined,

@@ -78,7 +78,7 @@ export async function resumeJob(
         job,
         'has atMostOnce, and its work has begun. If that work may happen twice, confirm it with `again`',
       );
-    return { ...toResumed(tables), requested_at: tables.now() };
+    return toResumed(tables);
   };
   await decideJob(tables, { ...job, decide }, limits);
 }
@@ -87,10 +87,9 @@ export function retryFailed(
   tables: Tables,
   options: JobFilter & DatabaseWaitOptions,
 ): Promise<number> {
-  const set = { ...toResumed(tables), requested_at: tables.now() };
   return changeAll(tables, options, {
     where: { state: ['failed', 'parked'], at_most_once: false },
-    set,
+    set: toResumed(tables),
   });
 }
 

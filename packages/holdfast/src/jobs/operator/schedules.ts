@@ -87,7 +87,7 @@ export async function runNow(
     return { id: tick.id, isExtra: false };
   }
   if (!extra) {
-    const text = `"${name}" has no unfinished tick. An extra tick would do its work one more time: confirm that with \`extra\``;
+    const text = `"${name}" has no last tick to resume. An extra tick would do its work one more time: confirm that with \`extra\``;
     throw new HoldfastError('conflict', text);
   }
   const atMs = findExtraMoment(
@@ -113,6 +113,18 @@ async function listSchedules(tables: Tables, limits: Limits): Promise<DatabaseSc
   };
   const last = await reportTicks(tables, await readNewest(NOT_SKIPPED), limits);
   const done = await readNewest(['done']);
+  const stopped = {
+    state: ['failed', 'parked'],
+    namespace: tables.namespace,
+    parent_name: schedules.map(({ name }) => name),
+  } as const;
+  const [items] = await tables.run(
+    [count('jobs', stopped, ['parent_name', 'parent_id', 'state'])],
+    limits,
+  );
+  const earlier = items.filter(
+    (group) => !last.some(({ name, id }) => name === group.parent_name && id === group.parent_id),
+  );
   return schedules.map(({ name, cron, time_zone, next_at, delay_ms, paused_at }) => ({
     name,
     cron,
@@ -125,6 +137,7 @@ async function listSchedules(tables: Tables, limits: Limits): Promise<DatabaseSc
       next_at + delay_ms < tables.calendarNow() - LATE_MS_MAX,
     last: last.find((tick) => tick.name === name),
     lastDoneMs: done.find((tick) => tick.name === name)?.updated_at,
+    earlierItems: sumByState(earlier.filter(({ parent_name }) => parent_name === name)),
   }));
 }
 

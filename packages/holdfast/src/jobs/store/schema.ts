@@ -57,7 +57,7 @@ export interface JobRow {
   readonly parent_id: string | null;
   /** The moment of a tick. */
   readonly scheduled_at: number | null;
-  /** When an operator last asked for this job. A tick then runs despite an earlier pause. */
+  /** When an operator, or the end of a doubt, last resumed this job. A tick then runs despite an earlier pause. */
   readonly requested_at: number | null;
   readonly started_at: number | null;
   readonly updated_at: number;
@@ -108,6 +108,10 @@ export interface EffectRow {
   readonly call_id: string;
   readonly calls: number;
   readonly holder: string;
+  /** Until then, the provider recognizes a repeat of the last call. It is null if that call had no `idempotentFor`. */
+  readonly repeatable_until: number | null;
+  /** Without `store`, the answer of an operator finishes the effect. */
+  readonly has_store: boolean;
   /** How the last call has failed. It will then bring no answer. */
   readonly error: string | null;
   /** A call has succeeded, but its answer could not be saved. Only an operator may allow another one. */
@@ -116,7 +120,7 @@ export interface EffectRow {
   readonly answer: string | null;
   readonly answered_by: string | null;
   readonly answer_hash: string | null;
-  /** The answers that came after the first one, as a JSON object by the id of their call. */
+  /** The answers that came after the first one or were corrected, as a JSON object by the id of their call. */
   readonly late_answers: string | null;
   /** An answer has come that nothing will store, and no person has acknowledged it. */
   readonly has_unseen_answer: boolean | null;
@@ -213,6 +217,8 @@ export const COLUMNS: { readonly [T in Table]: Readonly<Record<keyof Rows[T], Co
     call_id: 'key',
     calls: 'integer',
     holder: 'text',
+    repeatable_until: 'time',
+    has_store: 'boolean',
     error: 'text',
     has_happened: 'boolean',
     answer: 'text',

@@ -48,6 +48,8 @@ export class Timetable implements Selector {
   readonly #loop: Loop;
   /** Since when the pattern of this process should apply, as long as it is not stored. */
   #definesFromMs: number | undefined;
+  /** The worker of the stored pattern, if the last poll has found it gone. */
+  #lostDefiner: string | undefined;
   #reportedMs: number | undefined;
   #isStopped = false;
   #cancelTimer = (): void => {};
@@ -72,13 +74,17 @@ export class Timetable implements Selector {
   /** The pattern of the newest process applies while that is alive. So a deployment changes it, and a rollback restores it. */
   notice(row: ScheduleRow | undefined, liveWorkers: ReadonlySet<string>): void {
     const { cron, timeZone } = this.#settings;
-    if (row) this.#reportWrongClock(row);
-    if (
-      row &&
-      ((row.cron === cron && row.time_zone === timeZone) || liveWorkers.has(row.defined_by))
-    ) {
-      this.#wakeWhenDue(row);
-      return;
+    if (row) {
+      this.#reportWrongClock(row);
+      const isAlive = liveWorkers.has(row.defined_by);
+      const isOwnPattern = row.cron === cron && row.time_zone === timeZone;
+      // When the definer has gone, the replicas that share its pattern get one poll to take its place.
+      const mustWait = isAlive || (!isOwnPattern && this.#lostDefiner !== row.defined_by);
+      this.#lostDefiner = isAlive ? undefined : row.defined_by;
+      if (mustWait) {
+        this.#wakeWhenDue(row);
+        return;
+      }
     }
     this.#definesFromMs ??= this.#tables.calendarNow();
     this.#loop.wake();

@@ -2,11 +2,12 @@
  * One attempt of a job. Its row is its fence: each of its transactions begins by updating the row where the id of the
  * attempt and the count of commits are its own. Once it has ended, its code may go on, but can change nothing.
  */
-import { randomUUID } from 'node:crypto';
+
 import { linkAbort, onAbort } from '../../base/abort.ts';
 import { deferred } from '../../base/deferred.ts';
+import { randomId } from '../../base/node/system.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
-import { type Key, RunningWork } from '../../model/nesting.ts';
+import { findStuck, type Key, RunningWork } from '../../model/nesting.ts';
 import { TimeLimit } from '../../model/time-limit.ts';
 import type { JobId } from '../../model/work.ts';
 import type { Job } from '../calls.ts';
@@ -47,6 +48,20 @@ const ENDED = new HoldfastError(
   'the attempt has ended: await each of its calls, and make none after `finish`',
 );
 
+/** Every attempt holds this key, so that a call can find the attempts that await it. */
+const ATTEMPT_KEY: Key = 'attempt of a job';
+const attemptsByWork = new WeakMap<RunningWork, Attempt>();
+
+/**
+ * Call this before a drain refuses a call. Work that catches that error would skip the call, and take its job for done.
+ * Returns whether an attempt awaits the running code, which shows only after an `await`.
+ */
+export function handOverCallers(): boolean {
+  const works = findStuck(ATTEMPT_KEY);
+  for (const work of works) attemptsByWork.get(work)!.noticeRefusal();
+  return works.length > 0;
+}
+
 export class Attempt implements FencedAttempt, LeasedAttempt {
   readonly job: JobId;
   readonly #services: AttemptServices;
@@ -85,7 +100,8 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
       onAbort(limit.signal, () => this.interrupt({ kind: 'error', error: limit.signal.reason }));
     limit?.start(this.job.id);
     const running = new RunningWork();
-    void running.run(keys, () => this.#work());
+    attemptsByWork.set(running, this);
+    void running.run([ATTEMPT_KEY, ...keys], () => this.#work());
     const ending = await this.#ending.promise;
     running.end();
     limit?.cancel();
@@ -97,6 +113,12 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
   interrupt(interruption: Interruption): void {
     this.#ending.resolve(interruption);
     this.#stop.abort(withOutcome(interruption.error, 'unknown'));
+  }
+
+  /** The refusal may come from another guard, whose drain is only an error for this attempt. */
+  noticeRefusal(): void {
+    const { draining } = this.#services;
+    if (draining.aborted) this.interrupt({ kind: 'hand-over', error: draining.reason });
   }
 
   selectIfCurrent(): Statement<unknown[]> {
@@ -258,7 +280,7 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
     const { stalledMs, atMostOnce } = this.#definition;
     const { key, attempt_id, commits } = this.#row;
     const times = { updated_at: tables.now(), stalls_at: tables.now() + stalledMs };
-    const set = { ...change, ...times, commits: commits + 1, commit_id: randomUUID() };
+    const set = { ...change, ...times, commits: commits + 1, commit_id: randomId() };
     const fence = update('jobs', { where: { key, state: 'running', attempt_id, commits }, set });
     const onCommit = (): void => {
       this.#row = { ...this.#row, ...set };

@@ -25,6 +25,7 @@ export const TAKEN_COLUMNS = [
   'holder',
   'at_most_once',
   'scheduled_at',
+  'started_at',
 ] as const;
 export type TakenJob = Pick<JobRow, (typeof TAKEN_COLUMNS)[number]>;
 
@@ -66,7 +67,8 @@ export function applyEnding(subject: Subject, ending: Ending): JobChange {
     case 'hand-over':
       return afterHandOver(row);
     case 'crash':
-      return afterCrash(row);
+      // Without an earlier error, only the cause of the crash tells an operator what has happened.
+      return { ...afterCrash(row), ...(row.error === null && describeFailure(ending.error)) };
     case 'conflict': {
       const pauseMs =
         Math.min(row.attempts * CONFLICT_PAUSE_MS, CONFLICT_PAUSE_MS_MAX) * systemRandom.next();

@@ -2,7 +2,7 @@
  * The row of this process among the workers. While it has not expired, others leave the jobs of this process alone. The
  * lease decides only when a job is taken over; the row of the job decides who may commit.
  */
-import { randomUUID } from 'node:crypto';
+import { randomId } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { afterHandOver, changeJob } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
@@ -31,7 +31,7 @@ const COLUMNS = [
 ] as const;
 
 export class Lease {
-  readonly key: string = randomUUID();
+  readonly key: string = randomId();
   readonly attempts = new Set<LeasedAttempt>();
   readonly #tables: Tables;
   readonly #loop: Loop;
@@ -65,7 +65,7 @@ export class Lease {
   /** Calls `take` with the id for new attempts, if the lease is valid. `take` adds them before it settles. */
   async cover<T>(take: (attemptId: string) => Promise<T>): Promise<T | undefined> {
     const { ttlMs } = this.#tables.host;
-    const attemptId = randomUUID();
+    const attemptId = randomId();
     this.#taking.add(attemptId);
     try {
       if (this.#ageMs > ttlMs / 2) await this.#loop.runOnce();

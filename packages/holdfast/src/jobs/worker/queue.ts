@@ -5,13 +5,7 @@ import type { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Key } from '../../model/nesting.ts';
 import type { Limits } from '../host.ts';
-import {
-  changeJob,
-  type JobChange,
-  SUSPECT_CRASHES,
-  toWaiting,
-  type WAITING,
-} from '../job-rows.ts';
+import { changeJob, isIsolated, type JobChange, toWaiting, type WAITING } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
 import { type NewJob, storeJobs } from '../start.ts';
 import { select, update } from '../store/statements.ts';
@@ -36,8 +30,6 @@ export interface Selector {
   readonly isExclusive?: boolean;
 }
 
-/** For the deadlock detection, every attempt holds this key. */
-export const ATTEMPT_KEY: Key = 'attempt of a job';
 const FOR_EVER = { waitMs: Infinity } as const;
 
 export class Queue {
@@ -117,7 +109,7 @@ export class Queue {
 
   async #fill(): Promise<number | undefined> {
     const { suspects, lease } = this.#services;
-    const hasSuspect = () => [...lease.attempts].some(({ row }) => row.crashes >= SUSPECT_CRASHES);
+    const hasSuspect = () => [...lease.attempts].some(({ row }) => isIsolated(this.#tables, row));
     if (this.#backlog.has('suspect'))
       await suspects.run(() => this.#take('suspect', hasSuspect() ? 0 : 1));
     await this.#take('waiting', BATCH_ROWS);
@@ -220,7 +212,7 @@ export class Queue {
     const { lease, results, shutdown } = this.#services;
     const attempt = new Attempt(this.#services, this.definition, row);
     const run = async (): Promise<void> => {
-      const end = await attempt.run([ATTEMPT_KEY, this.slotKey, jobKey(row.key)]);
+      const end = await attempt.run([this.slotKey, jobKey(row.key)]);
       lease.remove(attempt);
       unrefProcess();
       this.#running.delete(running);

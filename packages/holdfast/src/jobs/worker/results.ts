@@ -49,6 +49,8 @@ export class Results {
     refProcess();
     const end = (): void => {
       unrefProcess();
+      // A pending promise would keep its listeners on the signals of the guard.
+      caller.resolve(undefined);
       watch.callers.delete(caller);
       if (watch.callers.size === 0) this.#watches.delete(key);
     };

@@ -2,12 +2,13 @@
 import { abortable } from '../../base/abort.ts';
 import { abortAfter } from '../../base/clock.ts';
 import { abortError, HoldfastError, withOutcome } from '../../model/errors.ts';
-import { findStuck, refuseDeadlock } from '../../model/nesting.ts';
+import { refuseDeadlock } from '../../model/nesting.ts';
 import type { JobId } from '../../model/work.ts';
 import type { Limits } from '../host.ts';
 import { waitError } from '../limits.ts';
 import { type NewJob, storeJobs } from '../start.ts';
-import { ATTEMPT_KEY, jobKey } from './queue.ts';
+import { handOverCallers } from './attempt.ts';
+import { jobKey } from './queue.ts';
 import { type JobOutcome, readResult } from './results.ts';
 import type { Worker } from './worker.ts';
 
@@ -89,7 +90,7 @@ async function awaitOutcome(
     await refuseDeadlock(clock, wait, runsHere() ? { name, keys: () => [jobKey(job.key)] } : slots);
     return await wait;
   } catch (error) {
-    if (error !== shutdown.draining.reason || findStuck(ATTEMPT_KEY).length > 0) throw error;
+    if (error !== shutdown.draining.reason || handOverCallers()) throw error;
     // An uncaught error would end the process before its attempts have handed over, and its calls have saved their answers.
     const handOver = shutdown.attempts.ended().then(() => shutdown.effects.ended());
     await abortable(handOver, signal);

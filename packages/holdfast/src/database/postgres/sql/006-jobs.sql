@@ -72,6 +72,8 @@ create table holdfast_guard.effects (
   call_id uuid,
   calls bigint,
   holder text,
+  repeatable_until timestamptz,
+  has_store boolean,
   error text,
   has_happened boolean,
   answer text,
