@@ -30,6 +30,12 @@ export function isConflict(error: unknown): boolean {
   return hasCode(error, CODES.lockTimeout, CODES.writeConflict, CODES.snapshotUnavailable);
 }
 
+/** The primary has applied the write, and its time limit has ended while it waited for a majority. */
+export function isUnconfirmed(error: unknown): boolean {
+  const { writeConcernError, result } = Object(error);
+  return Boolean(writeConcernError ?? result?.getWriteConcernError?.());
+}
+
 /** After an error with this label, even of the commit, the transaction has certainly not committed. */
 export function isTransient(error: unknown): boolean {
   return Object(error).hasErrorLabel?.('TransientTransactionError') === true;

@@ -15,7 +15,7 @@ export type TableStatement = Extract<Statement, { table: Table }>;
 type Of<Kind> = Extract<Statement, { kind: Kind }>;
 
 /** Outside a transaction, a write waits for a locked document. Inside, it fails at once. */
-const ROW_WAIT_MS = 1_000;
+export const ROW_WAIT_MS = 1_000;
 /** The server has one limit for the wait and the work. Without more time, a long list might never get through. */
 const FURTHER_ROW_MS = 10;
 /** By default, a result of more than 101 documents takes a second request. */
@@ -26,12 +26,18 @@ export class JobCollection {
   readonly #types: Readonly<Record<string, string>>;
   readonly #readOptions: object;
   readonly #session: Session | undefined;
+  readonly #waitMs: number;
 
-  constructor(collection: Collection<Document>, table: Table, session?: Session) {
+  constructor(
+    collection: Collection<Document>,
+    table: Table,
+    { session, waitMs = ROW_WAIT_MS }: { readonly session?: Session; readonly waitMs?: number },
+  ) {
     this.#collection = collection;
     this.#types = COLUMNS[table];
     this.#readOptions = { session, batchSize: BATCH_SIZE };
     this.#session = session;
+    this.#waitMs = waitMs;
   }
 
   run(statement: TableStatement): Promise<unknown> {
@@ -112,7 +118,7 @@ export class JobCollection {
 
   #writeOptions(rows: number): object {
     if (this.#session) return { session: this.#session };
-    return { maxTimeMS: ROW_WAIT_MS + (rows - 1) * FURTHER_ROW_MS };
+    return { maxTimeMS: this.#waitMs + (rows - 1) * FURTHER_ROW_MS };
   }
 
   /** Each branch of a page repeats all conditions, so that it is one range of an index. */

@@ -1,4 +1,5 @@
 /** The collections for jobs. They are those of the driver, so no setting, plugin or implicit session of Mongoose applies. */
+import { realClock } from '../../base/node/system.ts';
 import type { Run, Store } from '../../jobs/store/contract.ts';
 import type { Statement } from '../../jobs/store/statements.ts';
 import { tableName } from '../tables/layout.ts';
@@ -10,9 +11,9 @@ import {
   type Session,
   TRANSACTION_SETTINGS,
 } from './clients.ts';
-import { storeError } from './errors.ts';
+import { isUnconfirmed, storeError } from './errors.ts';
 import type { Evictor } from './eviction.ts';
-import { JobCollection, type TableStatement } from './job-statements.ts';
+import { JobCollection, ROW_WAIT_MS, type TableStatement } from './job-statements.ts';
 import { requireTransaction } from './session.ts';
 
 /** A failover cannot undo what is written or read with these settings. */
@@ -22,9 +23,17 @@ const DURABLE = {
   writeConcern: TRANSACTION_SETTINGS.writeConcern,
 };
 
+/**
+ * The server has one limit for the waits for a locked document and for a majority. A lagging majority would fail every
+ * write, so after one such failure, writes get more time for a while.
+ */
+const LAGGING_WAIT_MS = 8_000;
+const LAGGING_FOR_MS = 60_000;
+
 export class MongoStore implements Store {
   readonly #db: Db;
   readonly #evictor: Evictor;
+  #laggingUntilMs = -Infinity;
 
   constructor(db: Db, evictor: Evictor) {
     this.#db = db;
@@ -49,11 +58,9 @@ export class MongoStore implements Store {
   async runWithin(session: Session, statement: Statement): Promise<unknown> {
     if (!('table' in statement)) return await this.#runAlone(statement);
     const { table, kind } = statement;
-    const result = await new JobCollection(
-      openCollection(this.#db, tableName(table)),
-      table,
+    const result = await new JobCollection(openCollection(this.#db, tableName(table)), table, {
       session,
-    ).run(statement);
+    }).run(statement);
     // A transaction also sees commits that no majority has yet. The caller will read why its update was refused, and must
     // find them too. A write that changes nothing waits for them.
     if (kind === 'update' && result === 0)
@@ -69,11 +76,18 @@ export class MongoStore implements Store {
     return `MongoDB database "${this.#db.databaseName}"${me ? ` at ${me}` : ''}`;
   }
 
-  #runDurably(statement: TableStatement): Promise<unknown> {
+  async #runDurably(statement: TableStatement): Promise<unknown> {
     const { table } = statement;
     // In version 6 of the driver, the client's `timeoutMS` would replace the short wait for a document.
     const settings = { ...DURABLE, ...(this.#db.client.options.timeoutMS && { timeoutMS: 0 }) };
-    return new JobCollection(this.#db.collection(tableName(table), settings), table).run(statement);
+    const collection = this.#db.collection(tableName(table), settings);
+    const waitMs = realClock.now() < this.#laggingUntilMs ? LAGGING_WAIT_MS : ROW_WAIT_MS;
+    try {
+      return await new JobCollection(collection, table, { waitMs }).run(statement);
+    } catch (error) {
+      if (isUnconfirmed(error)) this.#laggingUntilMs = realClock.now() + LAGGING_FOR_MS;
+      throw error;
+    }
   }
 
   /** The write may have waited for the transaction of a paused process. */
