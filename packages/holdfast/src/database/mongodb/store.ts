@@ -13,7 +13,12 @@ import {
 } from './clients.ts';
 import { isUnconfirmed, storeError } from './errors.ts';
 import type { Evictor } from './eviction.ts';
-import { JobCollection, ROW_WAIT_MS, type TableStatement } from './job-statements.ts';
+import {
+  type Document,
+  JobCollection,
+  ROW_WAIT_MS,
+  type TableStatement,
+} from './job-statements.ts';
 import { requireTransaction } from './session.ts';
 
 /** A failover cannot undo what is written or read with these settings. */
@@ -80,7 +85,7 @@ export class MongoStore implements Store {
     const { table } = statement;
     // In version 6 of the driver, the client's `timeoutMS` would replace the short wait for a document.
     const settings = { ...DURABLE, ...(this.#db.client.options.timeoutMS && { timeoutMS: 0 }) };
-    const collection = this.#db.collection(tableName(table), settings);
+    const collection = this.#db.collection<Document>(tableName(table), settings);
     const waitMs = realClock.now() < this.#laggingUntilMs ? LAGGING_WAIT_MS : ROW_WAIT_MS;
     try {
       return await new JobCollection(collection, table, { waitMs }).run(statement);
