@@ -55,7 +55,7 @@ export function guardSqlite(_open: unknown, options: Options): object {
 
 export async function guardPostgres(
   client: Pool | { transaction: Enter },
-  options: Options | ClientOptions,
+  { lock: _unchecked, ...options }: (Options | ClientOptions) & { readonly lock?: string },
 ): Promise<object> {
   const hf = 'hf' in options ? options.hf : await connect(process.env.DATABASE_URL, options);
   const transact: Enter = async (work) => {
