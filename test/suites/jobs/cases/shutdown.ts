@@ -97,6 +97,27 @@ export const SHUTDOWN_CASES: Case[] = cases([], {
     await jobs.stop();
     await untilJob('a', 'waiting');
   },
+  async 'close lets a slow call save its answer'({ db, open }) {
+    const [old, stop] = [await open(), new Stop()];
+    old.db.effect('a', { call: stop.wait }).catch(nothing);
+    await stop.reached;
+    // This is longer than a closing guard waits for the database.
+    await Promise.all([old.db.close(), sleep(6_000).then(stop.release)]);
+    assert.equal((await db.effects.get('a'))!.state, 'done');
+  },
+  async 'an effect that a drain refuses fails only after the running call has saved its answer'({
+    db,
+    open,
+  }) {
+    const [old, stop] = [await open(), new Stop()];
+    const running = old.db.effect('a', { call: stop.wait });
+    await stop.reached;
+    const closing = old.db.close({ drain: '1h' });
+    void sleep(1_000).then(stop.release);
+    await fails(old.db.effect('b', { call: fail }), 'closed');
+    assert.equal((await db.effects.get('a'))!.state, 'done');
+    await Promise.all([running, closing]);
+  },
   async 'an effect that a drain refuses waits for other calls only within its own limits'({ db }) {
     const stop = new Stop();
     const running = db.effect('a', { call: stop.wait, timeLimit: '1h' });
