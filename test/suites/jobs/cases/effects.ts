@@ -5,7 +5,7 @@ import type { EffectCall } from '../../../../packages/holdfast/src/guard/index.t
 import { HoldfastError } from '../../../../packages/holdfast/src/index.ts';
 import { remove } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
 import { fails, nothing } from '../../database/scene.ts';
-import { ANSWER, type Case, cases, fail, INTENT, range, Stop } from '../scene.ts';
+import { ANSWER, type Case, cases, fail, INTENT, JOB, range, Stop } from '../scene.ts';
 
 /** These cases wait for the deadline of a call. `prove effects` has their twins with the default. */
 const BRIEF = { timeLimit: '2s' } as const;
@@ -32,6 +32,15 @@ export const EFFECT_CASES: Case[] = [
       ];
       assert.deepEqual([await Promise.all(results), calls], [['paid', 'paid'], 1]);
       await expectRows('paid');
+    },
+    async 'two jobs and a request that name the same effect make one call'({ db }) {
+      let calls = 0;
+      const options = { call: () => ++calls };
+      const jobs = db.job(JOB, (job) => job.effect('may/ada', options));
+      assert.deepEqual(
+        [await jobs.run('tick'), await jobs.run('extra tick'), await db.effect('may/ada', options)],
+        [1, 1, 1],
+      );
     },
     async 'a second request cannot store the answer of the first under another input'({ db }) {
       const [stop, hangUp] = [new Stop(), new AbortController()];

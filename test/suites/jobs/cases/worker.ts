@@ -201,6 +201,17 @@ export const WORKER_CASES: Case[] = [
     },
   }),
   ...cases(['work that awaits'], {
+    async 'a job with atMostOnce does not repeat the work of a lost commit'({
+      db,
+      own,
+      namespace,
+    }) {
+      let runs = 0;
+      const work = async (tx: unknown) => ++runs === 1 && (await own.client.cut(tx, namespace));
+      const jobs = db.job(JOB, (job) => job.commit(1, work), { atMostOnce: true });
+      await fails(jobs.run('a'), 'job-failed', 'unknown');
+      assert.equal(runs, 1);
+    },
     async "a worker keeps its jobs while the application's transactions fill the pool"({ open }) {
       const { db, client } = await open({ ...SHORT, poolSize: 2 });
       const occupy = () => client.transact(() => sleep(SHORT.ttl * 1.5));
