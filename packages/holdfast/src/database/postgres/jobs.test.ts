@@ -74,6 +74,22 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     expect(begun).toBe(2);
   });
 
+  it('a worker keeps its jobs while starts that wait for a row occupy the spare connection', async () => {
+    // The default TTL would only make the test longer.
+    const { db, pool } = await open({ ttl: '4s', settings: { max: 1 } });
+    const mails = db.job('mail');
+    const startOften = async () => {
+      const tx = await pool.connect();
+      await tx.query('begin');
+      await mails.start('a', undefined, { tx });
+      const duplicates = IDS.map(() => mails.start('a'));
+      await tx.query('select pg_sleep(6); commit').finally(() => tx.release());
+      await Promise.all(duplicates);
+    };
+    const jobs = db.job('crowded', (job) => job.attempt === 1 && startOften().then(() => 'kept'));
+    expect(await jobs.run('a')).toBe('kept');
+  });
+
   it('work may set a role without rights, and keeps it after starting a job', async () => {
     const { db } = await open();
     const work = async (tx: pg.PoolClient) => {
@@ -117,6 +133,12 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     expect(await db.effect('read-only', { call, store: (_, answer) => answer })).toBe('paid');
   });
 
+  it('a start outlasts a database that is read-only for a moment', async () => {
+    const { db, pool } = await open({ settings: { max: 1 } });
+    await pool.query('set default_transaction_read_only = on');
+    expect(await db.job('read-only').start('a')).toBe(true);
+  });
+
   it('commits are durable, although the connection has turned that off', async () => {
     const { db } = await open({ settings: { options: '-c synchronous_commit=off' } });
     await owner.query(
@@ -141,6 +163,21 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     await expect(db.jobs.cancel('foreign', 'a', { wait: '5s' })).rejects.toThrow(
       'use the same user',
     );
+  });
+
+  it('a worker that may not end the commit of a lost one says so in its log', async () => {
+    await hangInCommit('lost');
+    const logs: string[] = [];
+    const { db } = await open({
+      url: asRole(server.url, 'migrator'),
+      log: (_, text) => logs.push(text),
+    });
+    db.job('lost', () => {});
+    const expireAndReadLogs = async () => {
+      await owner.query('delete from holdfast_guard.workers');
+      return logs.join();
+    };
+    await expect.poll(expireAndReadLogs, { timeout: 20_000 }).toContain('use the same user');
   });
 
   it('a hook that fails after a commit costs the job neither a page nor its attempt', async () => {

@@ -36,6 +36,24 @@ describe.skipIf(!installed('g++', 'make'))('SQLite (needs g++ and make)', () => 
     120_000,
   );
 
+  test('a worker renews its lease while its job commits back to back', async () => {
+    const path = join(temporaryDirectory(), 'shop.db');
+    await using db = await guardSqlite(() => connect(path));
+    const expiries = new Set<string>();
+    const jobs = db.job(
+      'import',
+      async (job) => {
+        while (job.attempt === 1 && expiries.size < 2)
+          await job.commit(1, (tx) =>
+            expiries.add(JSON.stringify(tx.prepare('select * from holdfast_workers').get())),
+          );
+        return job.attempt;
+      },
+      { worker: false },
+    );
+    expect(await jobs.run('a')).toBe(1);
+  });
+
   test('a database in memory needs no journal on the disk', async () => {
     await using db = await guardSqlite(() => connect(':memory:'));
     expect([await db.once('a', () => 1), await db.once('a', () => 2)]).toEqual([1, 1]);
