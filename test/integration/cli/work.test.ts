@@ -285,6 +285,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await scrape(db);
     expect(readdirSync(home)).toEqual([]);
     await (await connect(join(home, 'holdfast'))).close();
+    expect((await holdfast('doctor')).out).not.toContain(home);
     expect(await holdfast('who seats')).toEqual(failed(EXIT.unavailable, 'keeps no locks'));
     expect(await query(url, `select from pg_namespace where nspname = 'holdfast'`)).toEqual([]);
 
