@@ -92,14 +92,14 @@ function toTableSql(statement: Extract<Statement, { table: Table }>): string {
   }
 }
 
-/** `on conflict` waits for a transaction that has updated the known row, as each commit of a job does. */
+/** `on conflict` waits for a transaction that has updated the known row, as each commit of a job and each `store` does. */
 function rowsSql(
   sql: TableSql,
   { table, rows }: { table: Table; rows: readonly AnyRow[] },
 ): string {
   const columns = sql.listUsed(rows);
-  if (table !== 'jobs' || rows.length > 1)
+  if ((table !== 'jobs' && table !== 'effects') || rows.length > 1)
     return `(${columns}) values ${rows.map((row) => `(${sql.values(row, columns)})`)}`;
-  const known = `select from holdfast_guard.jobs ${sql.filter({ where: { key: rows[0]!.key! } })}`;
+  const known = `select from holdfast_guard.${table} ${sql.filter({ where: { key: rows[0]!.key! } })}`;
   return `(${columns}) select ${sql.values(rows[0]!, columns)} where not exists (${known})`;
 }

@@ -401,6 +401,24 @@ describe.skipIf(lacking)('work that takes effect once', () => {
     expect(await guard.once('a', () => 'second', { wait: '20s' })).toBe(winner);
   });
 
+  it('stores an answer for the second caller if the first is paused within a statement', async () => {
+    const client = postgres(url, { max: 1 });
+    onTestFinished(() => client.end({ timeout: 0 }));
+    await using db = await guardPostgres(client, { idleTimeout: '2s' });
+    const reading = deferred<void>();
+    const read = async (tx: postgres.TransactionSql) =>
+      await tx`select generate_series(1, 3)`.cursor(() => new Promise(() => reading.resolve()));
+    db.effect('paused', { call: () => 'paid', store: read, repeat: false }).catch(() => {});
+    await reading.promise;
+    expect(
+      await guard.effect('paused', {
+        call: () => 'again',
+        store: (_, saved) => saved,
+        wait: '20s',
+      }),
+    ).toBe('paid');
+  });
+
   it('is repeated only when its last run has ended', async () => {
     const steps: string[] = [];
     const cut = (tx: pg.PoolClient) => (tx as unknown as Wired).connection.stream.destroy();
