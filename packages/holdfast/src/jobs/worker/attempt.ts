@@ -42,6 +42,8 @@ export interface RecordedEnd {
 }
 
 const PROGRESS = { failures: 0, crashes: 0 } as const;
+/** The time at which a job has ended may be recorded so much too early. */
+const QUICK_MS = 100;
 const FOR_EVER = { waitMs: Infinity } as const;
 const ENDED = new HoldfastError(
   'closed',
@@ -205,17 +207,20 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
 
   async #finish<T>(work: Commit['work']): Promise<T> {
     if (typeof work !== 'function') throw invalidArgument('expected finish(work)');
+    const tables = this.#tables;
+    const subject = { tables, definition: this.#definition, row: this.#row };
+    const done = applyEnding(subject, { kind: 'done', result: null });
+    const begunAtMs = tables.now();
+    // The fence marks the job as done, so quick work without a result needs no second statement.
     const closing = (value: unknown) => {
-      const subject = { tables: this.#tables, definition: this.#definition, row: this.#row };
-      this.#lastChange = applyEnding(subject, { kind: 'done', result: this.#encodeResult(value) });
-      const set = { ...this.#lastChange, updated_at: this.#tables.now() };
+      const result = this.#encodeResult(value);
+      this.#lastChange = applyEnding(subject, { kind: 'done', result });
+      if (result === null && tables.now() < begunAtMs + QUICK_MS) return [];
+      const set = { ...this.#lastChange, updated_at: tables.now() };
       return [update('jobs', { where: { key: this.#row.key }, set })];
     };
-    const onCommit = (): void => {
-      this.#row = { ...this.#row, state: 'done' };
-    };
     try {
-      await this.#commitAlone({ work, closing, onCommit }, {});
+      await this.#commitAlone({ work, closing }, done);
     } catch (error) {
       if (this.#row.state !== 'done') this.#lastChange = undefined;
       throw error;
@@ -245,10 +250,7 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
   }
 
   /** Checkpoints have an order, so two of them cannot be on their way at once. */
-  async #commitAlone(
-    steps: Pick<Commit, 'work' | 'closing' | 'onCommit'>,
-    change: JobChange,
-  ): Promise<void> {
+  async #commitAlone(steps: Pick<Commit, 'work' | 'closing'>, change: JobChange): Promise<void> {
     this.#ensureRunning();
     if (this.#openCommits > 0)
       throw invalidArgument(`a commit of "${this.job.id}" is still running: await each one`);
