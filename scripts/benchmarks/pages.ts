@@ -23,6 +23,12 @@ const ON_REDIS = {
   redlock: 'redlock',
   'redis-semaphore': 'redis-semaphore',
 };
+const QUEUES = {
+  'Holdfast, fenced': 'Holdfast (fenced)',
+  'pg-boss, fenced': 'pg-boss with transactions (fenced)',
+  'pg-boss, unfenced': 'pg-boss in batches (unfenced)',
+  'Graphile, unfenced': 'Graphile Worker in batches (unfenced)',
+};
 const CONTENDERS = { ...ON_REDIS, 'redlock, retry 5 ms': 'redlock, 5 ms' };
 
 export const BENCHMARK_DOCUMENTS: Readonly<Record<string, () => string>> = {
@@ -40,6 +46,15 @@ export const BENCHMARK_DOCUMENTS: Readonly<Record<string, () => string>> = {
         },
         { Holdfast: '', 'advisory lock': 'advisory, ' },
         (load, side) => `postgres/${load}: ${side}cycles/s`,
+      ),
+    ),
+  'docs/charts/jobs.svg': () =>
+    drawBars(
+      'Jobs a second, 16 at once (more is better)',
+      readGroups(
+        { '3,000 jobs on PostgreSQL': 'jobs/s' },
+        QUEUES,
+        (figure, side) => `jobs/${side}: ${figure}`,
       ),
     ),
   'docs/charts/postgres.svg': () =>
@@ -106,7 +121,14 @@ waits for a contended lock are much shorter than with locks that retry.
 
 ${METHOD}
 
-${networkSection()}## PostgreSQL
+${networkSection()}## Jobs
+
+![Jobs a second of Holdfast, pg-boss and Graphile Worker](charts/jobs.svg)
+
+${versions('jobs/PostgreSQL', 'jobs/pg-boss', 'jobs/graphile-worker')}, on loopback. Each job inserts one row in a transaction. A *fenced* job ends in that
+transaction, so a worker that was frozen cannot commit it a second time.
+
+## PostgreSQL
 
 ![Transactions a second with withLock and with an advisory lock, by the number of clients](charts/transactions.svg)
 
