@@ -111,6 +111,9 @@ async function runCase(
   const takeoverMs = await strike(scene, { ...plan, victim }, async () => {
     if (call === 'db.effect') return await ask();
     await successor.call('defineCharge', name);
+    // On MongoDB, the request that stores the job is a step too. Before it, there is no job, and the client must ask again.
+    if (plan.step === 'take: update')
+      assert(await place.db.job<Charge>(name).start(name, { mode }));
     return await scene.waitForJob(name, 'done', 'parked');
   });
   // Without a key, the successor must leave a begun call its whole time limit.
