@@ -112,7 +112,7 @@ async function runCase(
     if (call === 'db.effect') return await ask();
     await successor.call('defineCharge', name);
     // On MongoDB, the request that stores the job is a step too. Before it, there is no job, and the client must ask again.
-    if (plan.step === 'take: update')
+    if (plan.step === 'take: update' && kind !== 'lost answer')
       assert(await place.db.job<Charge>(name).start(name, { mode }));
     return await scene.waitForJob(name, 'done', 'parked');
   });
