@@ -25,14 +25,14 @@ export interface CronOptions extends ScheduleOptions {
   readonly disabled?: boolean | undefined;
 }
 
-type Factory<T> = Pick<FactoryProvider<T>, 'inject' | 'useFactory'>;
-
 /** `useFactory` returns the `Client`, which providers can inject. The module closes what its factories return. */
 export interface HoldfastModuleOptions
-  extends Partial<Factory<Client>>,
+  extends Partial<Pick<FactoryProvider<Client>, 'inject' | 'useFactory'>>,
     Pick<ModuleMetadata, 'imports'> {
   /** Opens the guard for `@JobWorker`, `@DatabaseCron` and `@InjectDatabase`. They need no client. */
-  readonly database?: Factory<Pick<DatabaseGuard<unknown>, 'jobs' | 'close'>> | undefined;
+  readonly database?:
+    | Pick<FactoryProvider<Pick<DatabaseGuard<unknown>, 'jobs' | 'close'>>, 'inject' | 'useFactory'>
+    | undefined;
   /** How long a shutdown waits for running ticks, jobs and locks. @default '20s' */
   readonly drain?: Duration | undefined;
 }
