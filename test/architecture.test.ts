@@ -199,8 +199,12 @@ const SOURCE_BANS: readonly Ban[] = [
   {
     pattern: /\basync_hooks\b|\bAsyncLocalStorage\b/,
     instead: 'an argument: pools and queues pass the async context on to other tasks',
-    // These contexts admit nothing. They only refuse what would leave an implicit transaction.
-    except: ['database/mongodb/mongoose.ts', 'database/context/scope.ts'],
+    // These contexts admit nothing. They only refuse what would leave an implicit transaction, or add a check.
+    except: [
+      'database/mongodb/mongoose.ts',
+      'database/context/scope.ts',
+      'database/postgres/follow/scope.ts',
+    ],
   },
   { pattern: /\bexport default\b/, instead: 'a named export' },
 ];

@@ -23,6 +23,8 @@ export class Call {
   readonly running: RunningWork = new RunningWork();
   /** The last transaction in which the user's work has begun. */
   worked: OpenTransaction | undefined;
+  /** Whether the user's work has begun. That of `follow` has no transaction. */
+  hasWorked = false;
   readonly #database: Database;
   readonly #waitMs: number | undefined;
   #link: LinkedAbort | undefined;
@@ -91,6 +93,7 @@ export class Call {
   /** Runs the user's work in one transaction of the call. */
   work<Tx, T>(open: OpenTransaction, work: Work<Tx, T>): Promise<T> {
     this.worked = open;
+    this.hasWorked = true;
     return this.#database.contexts.enter(open, () => open.work(work));
   }
 
@@ -109,7 +112,7 @@ export class Call {
         // The first of several leases can be lost during the wait for a later one.
         const isPartLost = names.length > 1 && HoldfastError.is(error, 'grant-lost');
         const needsNewTokens = isPartLost || HoldfastError.is(error, 'too-old');
-        if (this.worked || !needsNewTokens || retakes === RETAKES_MAX) throw error;
+        if (this.hasWorked || !needsNewTokens || retakes === RETAKES_MAX) throw error;
         await leases.release(this.options.signal);
       }
     }

@@ -4,11 +4,13 @@
  */
 
 import type { ClientContext } from '../client/context.ts';
+import type { Log } from '../client/log.ts';
 import type { GrantVerifier } from '../guard/grants/grant-verifier.ts';
 import type { LockGrant } from '../guard/grants/verified-grant.ts';
 import type { Forgetting, Sweep } from '../guard/marks/forgetting.ts';
 import type { Store } from '../jobs/store/contract.ts';
 import type { Statement } from '../jobs/store/statements.ts';
+import type { Follower } from './follow/follower.ts';
 import type { SqlClient } from './orms/bridge.ts';
 import type { Admission, Transaction, TransactionDriver } from './transaction.ts';
 
@@ -19,6 +21,8 @@ export interface Dialect {
   /** Whether the client remembers which objects it has saved. After a rollback, it would not save them again. */
   readonly tracksChanges: boolean;
   readonly transactionLocks?: TransactionLocks | undefined;
+  /** Exists if the option `follow` is set, and the client allows it. */
+  readonly following?: Following | undefined;
   /** The tables for jobs. An adapter of the user has none. */
   readonly store: Store | undefined;
   /** Prepares the database, and proves that the client works as the guard expects. */
@@ -68,6 +72,16 @@ export interface TransactionLocks {
   locate(): Promise<unknown>;
 }
 
+/** Fences the statements that work sends through the application's own client. */
+export interface Following {
+  /** Hooks the driver, and proves that the hook works. Errors: `unsupported`. */
+  open(sql: SqlClient): Promise<void>;
+  /** Lets the transaction that has fenced with these grants also record that their holder is a follower. */
+  register(connection: Connection, grants: readonly LockGrant[]): void;
+  /** Calls `work` in an async context whose transactions can write only while the follower has its locks. */
+  run<T>(follower: Follower, work: () => T): T;
+}
+
 /** A transaction fails with this error if a name of its plan cannot be held without a lease. Callers never see it. */
 export const NEEDS_LEASE: Error = new Error('the lock needs a lease');
 
@@ -91,6 +105,7 @@ export interface Limits {
 /** What the guard supplies to its dialect. */
 export interface DialectHost {
   readonly verifier: GrantVerifier;
+  readonly log: Log;
   readonly forgetting: Forgetting | undefined;
   /** The inner parts of the client that takes the locks. A client of Kubernetes Leases does not show them. */
   readonly context: ClientContext | undefined;

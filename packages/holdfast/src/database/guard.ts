@@ -5,23 +5,25 @@ import type { Client, CloseOptions } from '../client/client.ts';
 import { knownStores, type Stores } from '../client/survey/stores.ts';
 import { notFencedInTime } from '../guard/contract.ts';
 import { checkRule } from '../guard/fence.ts';
-import type { PresentedGrant } from '../guard/grants/presented-grant.ts';
+import type { GrantCarrier, PresentedGrant } from '../guard/grants/presented-grant.ts';
 import { type ConsoleOptions, serveConsole } from '../http/console.ts';
 import type { Handler } from '../http/node-handler.ts';
-import type { JobCalls } from '../jobs/calls.ts';
+import type { Job, JobCalls } from '../jobs/calls.ts';
 import type { JobService } from '../jobs/service.ts';
 import { parseDurationStrict } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
-import type { Fenceable } from '../model/grant.ts';
+import type { Fenceable, GrantLike } from '../model/grant.ts';
 import { checkOptions } from '../model/options.ts';
 import type { JobOperations } from '../model/work.ts';
 import { isTestAuthority } from '../test-authority.ts';
 import { Call } from './call.ts';
 import { Database, toAdmission } from './database.ts';
 import type { DialectSource } from './dialect.ts';
+import { cannotFollowError, follow } from './follow/follow.ts';
 import type {
   DatabaseEnterOptions,
   DatabaseFenceOptions,
+  DatabaseFollowOptions,
   DatabaseGuardOptions,
   DatabaseLockOptions,
 } from './options.ts';
@@ -51,9 +53,24 @@ export interface DatabaseGuard<Tx> extends JobCalls<Tx>, Fenceable, AsyncDisposa
     work: (tx: Tx, context: WorkContext) => T | PromiseLike<T>,
     options?: DatabaseEnterOptions,
   ): Promise<T>;
+  /**
+   * Provisional; needs the option `follow`. Takes up to 1,000 locks, or uses a grant, a tick or a job, and runs code that
+   * passes no `tx`. No awaited write of a replaced holder commits. The work keeps its own transactions, so its earlier
+   * writes stay. A string is always a name; pass the text of a grant as `{ grant: text }`.
+   */
+  follow<T>(
+    subject:
+      | string
+      | readonly string[]
+      | GrantLike
+      | GrantCarrier
+      | Pick<Job<Tx>, 'id' | 'attempt'>,
+    work: (context: WorkContext) => T | PromiseLike<T>,
+    options?: DatabaseFollowOptions,
+  ): Promise<T>;
   /** Raises the mark, in a transaction of its own or in yours. */
   fence(grant: PresentedGrant, options?: DatabaseFenceOptions<Tx>): Promise<void>;
-  /** Within work whose transaction is implicit, runs `work` outside of it: nothing fences it, and no rollback undoes it. */
+  /** Runs `work` outside the enclosing `follow` or implicit transaction: nothing fences it, and no rollback undoes it. */
   outside<T>(work: () => T): T;
   /** Returns a handler that serves the console for the locks, schedules, jobs and effects of this guard. */
   console(options: ConsoleOptions): Handler;
@@ -64,6 +81,8 @@ export interface DatabaseGuard<Tx> extends JobCalls<Tx>, Fenceable, AsyncDisposa
   close(options?: CloseOptions): Promise<void>;
   /** The first half of `close`. Afterwards locks, `once` and `start` still work, for the last requests of a server. @internal */
   drain(drainMs: number): Promise<void>;
+  /** Whether the guard was opened with the option `follow`. @internal */
+  readonly canFollow: boolean;
 }
 
 const ENTER_OPTIONS = { lock: 'string', wait: true, signal: true } as const;
@@ -78,8 +97,11 @@ export async function openGuard<Tx>(
     : await (await import('./own-client.ts')).openOwnClient(source, options);
   try {
     const database = new Database(source, options, own);
+    const { following } = database.dialect;
+    if (options.follow && !following) throw cannotFollowError();
     await database.dialect.open();
     await probeTx(database, source.sql);
+    await following?.open(source.sql!);
     // A guard that has named no engine may be meant only for the grants of others.
     if (options.hf ?? options.locks) await checkEngine(database);
     const jobs = createJobService<Tx>(database);
@@ -122,6 +144,8 @@ export function createGuard<Tx>(
         return await database.enter(request, (open) => call.work(open, work));
       });
     },
+    follow: (subject, work, options) => follow(database, { subject, work }, options),
+    canFollow: dialect.following !== undefined,
     fence: (presented, options = {}) => fence(database, presented, options),
     outside(work) {
       if (typeof work !== 'function') throw invalidArgument('expected outside(() => …)');

@@ -36,6 +36,11 @@ export interface DatabaseGuardOptions
   readonly rememberFor?: Duration | undefined;
   /** Makes `tx` the current transaction of code that passes none. Sequelize, MikroORM and Mongoose need no option. */
   readonly context?: TransactionContext | undefined;
+  /**
+   * Provisional. Hooks the package `pg`, which `db.follow` needs. A write that bypasses the `tx` of its work is then logged
+   * with its stack. With `'strict'` it is refused, which suits tests.
+   */
+  readonly follow?: boolean | 'strict' | undefined;
 }
 
 export interface DatabaseLockOptions<Tx> extends RunOptions, RepeatOption {
@@ -44,6 +49,11 @@ export interface DatabaseLockOptions<Tx> extends RunOptions, RepeatOption {
    * commit if the work fails. `wait` is then 10 s by default.
    */
   readonly tx?: Tx | undefined;
+}
+
+export interface DatabaseFollowOptions extends RunOptions {
+  /** For a grant of another process: the lock that the work needs. */
+  readonly lock?: string | undefined;
 }
 
 export interface DatabaseEnterOptions extends EnterOptions, RepeatOption {
@@ -74,6 +84,7 @@ const OPTIONS: OptionNames<Omit<DatabaseGuardOptions, keyof GuardOptions>> = {
   idleTimeout: true,
   rememberFor: true,
   context: true,
+  follow: true,
   repeat: 'boolean',
 };
 
@@ -83,7 +94,9 @@ export function checkDatabaseOptions<T extends DatabaseGuardOptions>(
   own: OptionNames<Omit<T, keyof DatabaseGuardOptions>>,
 ): void {
   checkGuardOptions<DatabaseGuardOptions>(options, { ...OPTIONS, ...own });
-  const { hf, idleTimeout, locks } = options;
+  const { hf, idleTimeout, locks, follow = false } = options;
+  if (typeof follow !== 'boolean' && follow !== 'strict')
+    throw invalidArgument(`follow: expected true, false or 'strict', got ${follow}`);
   if (idleTimeout !== undefined && parseDurationStrict(idleTimeout, 'idleTimeout') === 0)
     throw invalidArgument('idleTimeout: expected more than 0');
   // A pattern of names would be taken for a directory, and each machine would have its own locks.

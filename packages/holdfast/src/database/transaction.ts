@@ -92,7 +92,7 @@ const OPENING_MS_MIN = 2_000;
  */
 const COMMIT_MS_MAX = 60_000;
 const CLOSING_COMMIT_MS_MAX = 1_000;
-const KEEP_ALIVES_PER_IDLE_LIMIT = 4;
+export const KEEP_ALIVES_PER_IDLE_LIMIT = 4;
 
 export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
   readonly plan: Plan;

@@ -10,6 +10,7 @@ export type { DatabaseGuard } from '../database/guard.ts';
 export type {
   DatabaseEnterOptions,
   DatabaseFenceOptions,
+  DatabaseFollowOptions,
   DatabaseGuardOptions,
   DatabaseLockOptions,
   RepeatOption,

@@ -14,6 +14,7 @@ import { Client } from '../client/client.ts';
 import type { Recurrence } from '../client/schedule/expression.ts';
 import type { Schedule } from '../client/schedule/schedule.ts';
 import type { ScheduleOptions } from '../client/schedule/scheduler.ts';
+import type { Tick } from '../client/schedule/tick.ts';
 import type { CronJobOptions, DatabaseGuard, JobOptions } from '../guard/index.ts';
 import { type Duration, parseDurationStrict } from '../model/duration.ts';
 import { invalidArgument } from '../model/errors.ts';
@@ -23,6 +24,8 @@ export interface CronOptions extends ScheduleOptions {
   readonly name: string;
   /** If true, this instance does not run the schedule. */
   readonly disabled?: boolean | undefined;
+  /** Provisional. Runs the method in `db.follow`, which fences the services that it calls. The guard needs this option too. */
+  readonly follow?: boolean | undefined;
 }
 
 /** `useFactory` returns the `Client`, which providers can inject. The module closes what its factories return. */
@@ -47,7 +50,7 @@ type Definition =
     }
   | {
       readonly decorator: 'JobWorker';
-      readonly options: JobOptions & Pick<CronOptions, 'name' | 'disabled'>;
+      readonly options: JobOptions & Pick<CronOptions, 'name' | 'disabled' | 'follow'>;
     };
 
 type DecoratedMethod = Definition & { readonly method: string | symbol };
@@ -77,14 +80,17 @@ export function Cron(cron: Recurrence, options: CronOptions): MethodDecorator {
 }
 
 /** Like `db.schedule`: the method gets the transaction and the `DatabaseTick`. */
-export function DatabaseCron(cron: Recurrence, options: CronOptions): MethodDecorator {
+export function DatabaseCron(
+  cron: Recurrence,
+  options: Omit<CronOptions, 'follow'>,
+): MethodDecorator {
   return decorate({ decorator: 'DatabaseCron', cron, options });
 }
 
 /** Like `db.job`: the method gets the `Job`, and its input or tick. */
 export function JobWorker(
   name: string,
-  options: (JobOptions | CronJobOptions) & Pick<CronOptions, 'disabled'> = {},
+  options: (JobOptions | CronJobOptions) & Pick<CronOptions, 'disabled' | 'follow'> = {},
 ): MethodDecorator {
   return decorate({ decorator: 'JobWorker', options: { ...options, name } });
 }
@@ -95,6 +101,10 @@ function decorate(definition: Definition): MethodDecorator {
     const example = decorator === 'JobWorker' ? "'import'" : "'0 3 * * *', { name: 'report' }";
     throw invalidArgument(`expected a name, the same in all instances: @${decorator}(${example})`);
   }
+  if (decorator === 'DatabaseCron' && options.follow)
+    throw invalidArgument(
+      '@DatabaseCron gives its method a tx. For code that passes none, use @JobWorker(name, { cron, follow: true })',
+    );
   return (prototype, method) => {
     METHODS.set(prototype, [...(METHODS.get(prototype) ?? []), { ...definition, method }]);
   };
@@ -160,9 +170,17 @@ export class HoldfastModule {
         this.#start(one, (...args) => instance[one.method]!(...args));
   }
 
-  #start(definition: Definition, work: Work): void {
+  #start(definition: Definition, method: Work): void {
     const { client, db } = this.#resources;
-    const { name, disabled: _, ...options } = definition.options;
+    const { name, disabled: _, follow, ...options } = definition.options;
+    if (follow && !db?.canFollow)
+      throw invalidArgument(
+        `@${definition.decorator} "${name}" has the option follow: give HoldfastModule.forRootAsync a \`database\` that was opened with { follow: true }`,
+      );
+    // The first argument is the tick or the job.
+    const work: Work = follow
+      ? (...args) => db!.follow(args[0] as Tick, () => method(...args))
+      : method;
     if (definition.decorator === 'Cron') {
       this.#schedules.push((client ?? db!.client).schedule(name, definition.cron, work, options));
       return;

@@ -224,7 +224,7 @@ function findAwaiters(holders: readonly ReadonlySet<RunningWork>[]): RunningWork
   }
 }
 
-function captureTrace(): Error {
+export function captureTrace(): Error {
   const { stackTraceLimit } = Error;
   Error.stackTraceLimit = FRAMES_MAX;
   const trace = new Error();
@@ -247,12 +247,21 @@ function cycleError(cycle: readonly string[], own: Error, other: Error): Holdfas
   return new HoldfastError('deadlock', text, { cycle });
 }
 
-/** The file and line of the first frame outside of Holdfast, after the frame with the name `after`. */
-function findPlace({ stack = '' }: Error, after = ''): string {
+/** The file and line of the application's first frame in a stack from `captureTrace`. */
+export function findCaller(trace: Error): string | undefined {
+  return listPlaces(trace).find((place) => !place.includes('node_modules'));
+}
+
+function findPlace(trace: Error, after?: string): string {
+  return listPlaces(trace, after)[0] ?? 'an unknown place';
+}
+
+/** The files and lines of the frames outside of Holdfast, after the frame with the name `after`. */
+function listPlaces({ stack = '' }: Error, after = ''): string[] {
   const places = (text: string) =>
     [...text.matchAll(/at (?:async )?(?:.*? \()?(.+:\d+:\d+)\)?$/gm)].map(([, place]) => place!);
   // The first frame is in this file, whose folder lies directly in that of Holdfast.
   const ownFolder = places(stack)[0]?.replace(/[^/\\]+[/\\][^/\\]+$/, '') ?? '';
   const isForeign = (place: string) => !place.startsWith(ownFolder) && !place.startsWith('node:');
-  return places(stack.slice(stack.indexOf(after))).find(isForeign) ?? 'an unknown place';
+  return places(stack.slice(stack.indexOf(after))).filter(isForeign);
 }

@@ -44,6 +44,18 @@ export interface PgModule {
   readonly Pool: new (config: Readonly<Record<string, unknown>>) => PgPool;
 }
 
+/** Flags a client that only Holdfast uses. `db.follow` leaves it alone, whichever work has caused its statements. */
+export const OWN_CONNECTION: symbol = Symbol.for('holdfast.postgres.own');
+
+export function flagAsOwn(client: PgClient): PgClient {
+  return Object.assign(client, { [OWN_CONNECTION]: true });
+}
+
+/** The classes of the copy of `pg` that has made this pool. */
+export function classesOf(pool: object): PgModule {
+  return { Client: (pool as PoolParts).Client!, Pool: pool.constructor as PgModule['Pool'] };
+}
+
 /** Errors: `unsupported` if the package cannot be loaded. */
 export async function loadPg(): Promise<PgModule> {
   // Next.js follows this constant, and so copies `pg` into a standalone build.

@@ -41,6 +41,8 @@ interface Checks extends ContextSupport {
 
 /** For a library that lends the connections of its driver. */
 export interface DriverBridge extends Library {
+  /** The library's own copy of its driver, as far as `follow` needs it. */
+  readonly driverModule?: Foreign;
   acquire(): Promise<{ readonly connection: Foreign; release(isBroken: boolean): unknown }>;
 }
 

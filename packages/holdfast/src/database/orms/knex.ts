@@ -8,6 +8,7 @@ export function knexBridge(knex: Foreign): Bridge {
   const { client } = knex;
   return {
     driver: (['pg', 'mysql2'] as const).find((name) => name === client.driverName),
+    driverModule: client.driver,
     pool: client,
     poolSize: client.pool?.max,
     async reveal() {

@@ -14,6 +14,7 @@ export function sequelizeBridge(sequelize: Foreign): Bridge {
   const manager = sequelize.connectionManager;
   return {
     driver: DRIVERS[sequelize.getDialect()],
+    driverModule: manager.lib,
     pool: manager,
     poolSize: (manager.pool.write ?? manager.pool).maxSize,
     tracksChanges: true,

@@ -28,6 +28,7 @@ export function typeormBridge(source: Foreign): Bridge {
   const pool = driver.master ?? driver.pool ?? driver;
   return {
     driver: DRIVERS[options.type],
+    driverModule: driver.postgres,
     pool,
     poolSize: options.extra?.max ?? options.extra?.connectionLimit ?? options.poolSize,
     tracksChanges: true,

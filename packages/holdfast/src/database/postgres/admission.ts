@@ -18,6 +18,11 @@ export function admissionSql(admission: Admission, idleMs?: number): string {
   return `(array[${calls.map((one) => `${one}::text`)}])[${calls.length}]`;
 }
 
+/** The name of a grant's mark. The engine of a test has marks of its own (`sql/005-tests.sql`). */
+export function markOf({ authority, resource }: LockGrant): string {
+  return isTestAuthority(authority) ? `.holdfast/test//~${authority}/${resource}` : resource;
+}
+
 function listCalls(
   grant: LockGrant,
   { rule, waitMs, graceMs }: Admission,
@@ -26,7 +31,7 @@ function listCalls(
   const { token, holder, generation = 0, session, authority, isReader = false } = grant;
   const isTest = isTestAuthority(authority);
   const namespace = isTest ? `~${authority}/` : (grant.namespace ?? '');
-  const lock = isTest ? `.holdfast/test//${namespace}${grant.resource}` : grant.resource;
+  const lock = markOf(grant);
   const position = { lock, token, generation, authority };
   const shown = {
     ...position,
@@ -40,6 +45,7 @@ function listCalls(
   const isWriter = !isReader && rule !== 'fence';
   return [
     callByName('make_way', { ...position, is_reader: isReader, grace_ms: graceMs }),
+    callByName('evict_follower', { ...position, grace_ms: graceMs }),
     ...(isTest ? [call('begin_test', lock, grant.resource, isWriter, waitMs ?? WAIT_MS)] : []),
     idleMs === undefined
       ? callByName('admit', shown)

@@ -8,6 +8,7 @@ import type { Admission, Plan, Transaction } from '../transaction.ts';
 import { admissionSql, explainRefusal } from './admission.ts';
 import { evaluateUrgently } from './clients/beside-pool.ts';
 import { commitError, databaseError, findServerError, tablesError } from './errors.ts';
+import type { PostgresFollowing } from './follow/following.ts';
 import type { Answer, Driver, OpenConnection } from './gate.ts';
 import { READ_COMMITTED, StatementGate } from './gate.ts';
 import { readResults, runSql } from './job-statements.ts';
@@ -19,6 +20,7 @@ export interface Server {
   readonly driver: Driver;
   readonly verifier: GrantVerifier;
   readonly transactionLocks: PostgresLocks | undefined;
+  readonly following: PostgresFollowing | undefined;
   /** The option of that name. */
   readonly isolation: string | undefined;
   /** The setting `role` with which the client's transactions begin. */
@@ -58,6 +60,10 @@ export class PostgresConnection extends StatementGate implements Connection {
     const [answer, results] = connection.answer!.split(' ');
     this.openingResults = readResults(opening, results!);
     return super.lend({ ...connection, answer });
+  }
+
+  aroundWork<T>(work: () => Promise<T>): Promise<T> {
+    return this.#server.following?.watch(this.transaction, work) ?? work();
   }
 
   async runOnTables(statements: readonly Statement[]): Promise<unknown[]> {

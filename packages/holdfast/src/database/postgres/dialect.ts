@@ -15,6 +15,8 @@ import { refuseVersion3 } from './clients/postgres-js.ts';
 import { probeClient } from './clients/probe.ts';
 import { PostgresConnection, type Server } from './connection.ts';
 import { databaseError } from './errors.ts';
+import { PostgresFollowing } from './follow/following.ts';
+import { runOutside } from './follow/scope.ts';
 import type { Answer, Driver } from './gate.ts';
 import { evaluate } from './gate.ts';
 import { call } from './literal.ts';
@@ -23,6 +25,7 @@ import { postgresStore } from './store.ts';
 import { PostgresLocks } from './transaction-locks.ts';
 
 interface Settings {
+  readonly follow?: boolean | 'strict' | undefined;
   readonly isolation?: string | undefined;
   readonly poolSize?: number | undefined;
 }
@@ -43,18 +46,23 @@ class PostgresDialect implements Dialect, Server {
   readonly verifier: GrantVerifier;
   readonly isolation: string | undefined;
   readonly store: Store;
+  readonly following: PostgresFollowing | undefined;
+  readonly outside = runOutside;
   role = 'none';
   readonly #namespace: string;
   readonly #locks: PostgresLocks | undefined;
   #isReadCommitted = false;
 
-  constructor(driver: Driver, { verifier, context }: DialectHost, settings: Settings) {
+  constructor(driver: Driver, host: DialectHost, settings: Settings) {
+    const { verifier, context } = host;
     this.pool = driver.pool;
     this.poolSize = settings.poolSize ?? driver.poolSize ?? POOL_SIZE;
     this.tracksChanges = driver.tracksChanges ?? false;
     this.driver = driver;
     this.verifier = verifier;
     this.isolation = settings.isolation;
+    if (settings.follow && driver.findPg)
+      this.following = new PostgresFollowing(driver, host, settings.follow === 'strict');
     this.store = postgresStore(this);
     this.#namespace = context?.namespace ?? '';
     this.#locks = context && new PostgresLocks(context, (expression) => this.#evaluate(expression));

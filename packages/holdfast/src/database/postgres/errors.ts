@@ -71,6 +71,8 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
 export function databaseError(cause: unknown): HoldfastError {
   if (HoldfastError.is(cause)) return cause;
   const { state = '', message = describeCause(cause), detail } = findServerError(cause) ?? {};
+  // Prisma keeps only the code and the message of a refusal by `db.follow`.
+  if (Object(cause).code === 'stale') return new HoldfastError('stale', message, { cause });
   if (state === '53200') {
     const text = `PostgreSQL: ${message}. If calls take hundreds of names, run fewer of them at once, or raise max_locks_per_transaction`;
     return new HoldfastError('resource-exhausted', text, { cause });

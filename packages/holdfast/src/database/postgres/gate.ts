@@ -6,6 +6,7 @@ import { abortable } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
 import { controlError } from '../../guard/contract.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import type { PgModule } from '../../postgres/driver.ts';
 import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../postgres/facts.ts';
 import { endedError, silentConnectionError } from '../errors.ts';
 import { RunningStatements } from '../running-statements.ts';
@@ -18,6 +19,7 @@ import {
   idleError,
   lostConnectionError,
 } from './errors.ts';
+import { runAsGuard, runOutside } from './follow/scope.ts';
 import { findTransactionControl } from './transaction-control.ts';
 
 /** The text in the column `answer`, through which the guard's statements return their result. */
@@ -40,6 +42,8 @@ export interface Driver {
    * hides its settings.
    */
   readonly reveal?: (() => object | Promise<object>) | undefined;
+  /** Finds the copy of `pg` that the client uses. It is absent for other drivers. */
+  readonly findPg?: (() => PgModule | Promise<PgModule>) | undefined;
 }
 
 /** The connection with an open transaction that a driver lends to the work. */
@@ -64,7 +68,7 @@ interface Script {
 }
 
 /** An empty statement restarts the idle limit, and cannot fail, not even after a failed statement of the work. */
-const KEEP_ALIVE = '-- holdfast keeps this transaction alive';
+export const KEEP_ALIVE = '-- holdfast keeps this transaction alive';
 /** A busy server gets at least this long to answer a keep-alive. */
 const KEEP_ALIVE_MS_MIN = 5_000;
 const EVALUATION_MS_MAX = 30_000;
@@ -100,7 +104,8 @@ export class StatementGate implements TransactionDriver {
   }
 
   transact(): Promise<unknown> {
-    return this.driver.transact(this);
+    const run = this.transaction.plan.isInternal ? runOutside : runAsGuard;
+    return run(() => this.driver.transact(this));
   }
 
   /** A driver calls this after the opening. It commits if the result resolves, and rolls back if it rejects. */

@@ -7,20 +7,22 @@ import { holdConnection } from '../tables/hold-connection.ts';
 import { connectBesidePool } from './clients/beside-pool.ts';
 import type { Server } from './connection.ts';
 import { tablesError } from './errors.ts';
+import { runOutside } from './follow/scope.ts';
 import { type Query, READ_COMMITTED, runStatements } from './gate.ts';
 import { readResults, runSql } from './job-statements.ts';
 
 export function postgresStore(server: Server & { readonly poolSize: number }): Store {
-  const { driver, verifier } = server;
+  const { driver, verifier, following } = server;
   const toRun =
     (query: Query, prefix: string): Run =>
-    async (statements) =>
-      readResults(
-        statements,
-        (await query(`${prefix}select ${runSql(statements, server)} as answer`).catch(
-          failOnTables,
-        ))!,
-      );
+    async (statements) => {
+      const select = `${prefix}select ${runSql(statements, server)} as answer`;
+      const send: Query = (text) => runOutside(() => query(text)).catch(failOnTables);
+      // A replaced holder must start no job. The other statements are bookkeeping, such as saving the answer of an effect.
+      const startsJobs = statements.some((one) => one.kind === 'insert' && one.table === 'jobs');
+      const answer = following && startsJobs ? following.sendFenced(send, select) : send(select);
+      return readResults(statements, (await answer)!);
+    };
   // The statements of one message form a transaction.
   const alone = (query: Query) => toRun(query, `${READ_COMMITTED}; `);
   const borrow: Store['borrow'] = (use) =>

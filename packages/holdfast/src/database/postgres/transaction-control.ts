@@ -3,9 +3,10 @@
 import { controlError } from '../../guard/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
 
+const BEGIN = /^(begin|start\s+transaction)\b/i;
 /** `rollback to SAVEPOINT` is not one of them. */
-const CONTROL =
-  /^(begin|start\s+transaction|commit|end|abort|prepare\s+transaction|rollback(?!(\s+(work|transaction))?\s+to\b))\b/i;
+const END =
+  /^(commit|end|abort|prepare\s+transaction|rollback(?!(\s+(work|transaction))?\s+to\b))\b/i;
 
 /** Within a name, an `e` or a `$` begins no string. */
 const OUTSIDE_NAME = String.raw`(?<![\w$\x80-\uffff])`;
@@ -33,11 +34,31 @@ export function refuseTransactionControl(text: string): void {
 
 /** Returns the first such statement, without its comments and quoted parts. */
 export function findTransactionControl(text: string): string | undefined {
+  return splitStatements(text).find(({ code }) => BEGIN.test(code) || END.test(code))?.code;
+}
+
+export function isTransactionEnd(code: string): boolean {
+  return END.test(code);
+}
+
+export interface SqlStatement {
+  /** The statement, with spaces in place of its comments and quoted parts. */
+  readonly code: string;
+  /** The offset of its end in the text. */
+  readonly end: number;
+}
+
+/** Leaves out empty statements. */
+export function splitStatements(text: string): SqlStatement[] {
+  let end = -1;
   return withoutQuotesAndComments(text)
-    .replace(FUNCTION_BODY, ' ')
+    .replace(FUNCTION_BODY, (definition) => definition.replaceAll(';', ' '))
     .split(';')
-    .map((statement) => statement.trim())
-    .find((statement) => CONTROL.test(statement));
+    .map((part) => {
+      end += part.length + 1;
+      return { code: part.trim(), end };
+    })
+    .filter(({ code }) => code !== '');
 }
 
 function withoutQuotesAndComments(text: string): string {
@@ -46,9 +67,10 @@ function withoutQuotesAndComments(text: string): string {
   for (;;) {
     const found = QUOTE_OR_COMMENT.exec(rest);
     if (!found) return code + rest;
-    code += `${rest.slice(0, found.index)} `;
-    rest = rest.slice(found.index);
-    rest = rest.slice(found[0] === '/*' ? blockCommentLength(rest) : found[0].length);
+    const length =
+      found[0] === '/*' ? blockCommentLength(rest.slice(found.index)) : found[0].length;
+    code += rest.slice(0, found.index) + ' '.repeat(length);
+    rest = rest.slice(found.index + length);
   }
 }
 

@@ -1,9 +1,11 @@
 /** One connection, which runs one query at a time. It opens on demand, and closes when it is idle or seems dead. */
+
 import { onAbort } from '../../base/abort.ts';
 import type { Clock } from '../../base/clock.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { abortError, engineClosed, HoldfastError, withOutcome } from '../../model/errors.ts';
 import type { Connector, PgClient } from '../../postgres/driver.ts';
+import { flagAsOwn } from '../../postgres/driver.ts';
 import { isStandbyWarning, UNCONFIRMED_COMMIT } from '../../postgres/facts.ts';
 import { isConnectionUsable, toHoldfastError } from './faults.ts';
 
@@ -145,7 +147,7 @@ export class PostgresConnection {
   }
 
   async #connect(): Promise<PgClient> {
-    const client = this.#connector.create();
+    const client = flagAsOwn(this.#connector.create());
     if (!client.connection)
       throw new HoldfastError(
         'unsupported',

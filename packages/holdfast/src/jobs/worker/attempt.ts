@@ -53,6 +53,12 @@ const ENDED = new HoldfastError(
 /** Every attempt holds this key, so that a call can find the attempts that await it. */
 const ATTEMPT_KEY: Key = 'attempt of a job';
 const attemptsByWork = new WeakMap<RunningWork, Attempt>();
+const attemptsByHandle = new WeakMap<object, Attempt>();
+
+/** The attempt whose work has got this `Job`. */
+export function findAttempt(handle: unknown): Attempt | undefined {
+  return attemptsByHandle.get(Object(handle));
+}
 
 /**
  * Call this before a drain refuses a call. Work that catches that error would skip the call, and take its job for done.
@@ -137,6 +143,14 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
     if (!isCurrent && !this.#lastChange) this.#giveWay();
   }
 
+  /** Asks the database whether the job still belongs to this attempt, and ends the attempt if not. */
+  async ensureCurrent(): Promise<void> {
+    const { signal } = this.#stop;
+    const [rows] = await this.#tables.run([this.selectIfCurrent()], { ...FOR_EVER, signal });
+    this.confirm(rows.length > 0);
+    signal.throwIfAborted();
+  }
+
   /** Stores the answer of an effect. */
   commit(commit: Commit): Promise<boolean> {
     return this.#transact(commit, PROGRESS);
@@ -145,10 +159,9 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
   async #work(): Promise<void> {
     const { lease, draining } = this.#services;
     try {
-      const value = await this.#definition.work(
-        this.#createHandle(),
-        decodeValue<never>(this.#row.input),
-      );
+      const handle = this.#createHandle();
+      attemptsByHandle.set(handle, this);
+      const value = await this.#definition.work(handle, decodeValue<never>(this.#row.input));
       if (this.#openCommits > 0)
         throw invalidArgument(`a commit of "${this.job.id}" is still running: await it`);
       const result = this.#row.state === 'done' ? null : this.#encodeResult(value);

@@ -2,7 +2,7 @@
 
 import { onAbort } from '../../../base/abort.ts';
 import type { Clock } from '../../../base/clock.ts';
-import { connectLikePool, toPool } from '../../../postgres/driver.ts';
+import { connectLikePool, flagAsOwn, toPool } from '../../../postgres/driver.ts';
 import { askUrgently } from '../../beside-pool.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { type Answer, type Driver, evaluate, type Query } from '../gate.ts';
@@ -26,7 +26,7 @@ export function evaluateUrgently(
 export async function connectBesidePool(driver: Driver, signal: AbortSignal): Promise<Query> {
   const { create, onConnect } = connectLikePool(await toPool(await driver.reveal!()));
   signal.throwIfAborted();
-  const client: Foreign = create();
+  const client: Foreign = flagAsOwn(create());
   // The running step rejects with the same error.
   client.on('error', () => {});
   onAbort(signal, () => {

@@ -5,6 +5,7 @@
 
 import type { EventEmitter } from 'node:events';
 import { deferred } from '../../../base/deferred.ts';
+import { classesOf, loadPg } from '../../../postgres/driver.ts';
 import type { KyselyBridge } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { compile } from '../../orms/kysely.ts';
@@ -54,7 +55,9 @@ export function kyselyDriver({
       const checked = checkedConnection(connection, gate);
       await runOnConnection(gate, { send, checked, discard }, wrap).finally(stopListening);
     });
-  return { transact, borrow, pool, poolSize, reveal, tracksChanges };
+  // Plain Kysely hides its pool. If that is of another copy of `pg`, the probe of `follow` fails.
+  const findPg = async () => (reveal ? classesOf(await reveal()) : await loadPg());
+  return { transact, borrow, pool, poolSize, reveal, tracksChanges, findPg };
 }
 
 /** Kysely drops the rows of a text with several statements. The answer is the last value that arrives. */

@@ -5,6 +5,7 @@
 
 import type { EventEmitter } from 'node:events';
 import { invalidArgument } from '../../../model/errors.ts';
+import { classesOf } from '../../../postgres/driver.ts';
 import type { DriverBridge, Wrap } from '../../orms/bridge.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import type { WorkHooks } from '../../work-hooks.ts';
@@ -32,14 +33,15 @@ export function poolDriver(pool: Foreign, wrap?: Wrap): Driver {
     const client = await pool.connect();
     return await lendClient(client, use, (isBroken) => client.release(isBroken));
   };
-  return { transact, borrow, pool, poolSize: pool.options?.max, reveal: () => pool };
+  const findPg = () => classesOf(pool);
+  return { transact, borrow, pool, poolSize: pool.options?.max, reveal: () => pool, findPg };
 }
 
 /**
  * A newer holder ends the backend of a transaction that the application has fenced itself. `pg` would end the process
  * then, because nothing listens to a client that is in use. With a listener, its next query fails.
  */
-function outliveErrors(client: EventEmitter): void {
+export function outliveErrors(client: EventEmitter): void {
   if (!client.listeners('error').includes(ignore)) client.on('error', ignore);
 }
 
@@ -52,6 +54,7 @@ export function bridgeDriver({
   poolSize,
   reveal,
   tracksChanges,
+  driverModule,
 }: DriverBridge): Driver {
   const transact = async (gate: StatementGate): Promise<void> => {
     const { connection, release } = await acquire();
@@ -61,7 +64,7 @@ export function bridgeDriver({
     const { connection, release } = await acquire();
     return await lendClient(connection, use, release);
   };
-  return { transact, borrow, pool, poolSize, reveal, tracksChanges };
+  return { transact, borrow, pool, poolSize, reveal, tracksChanges, findPg: () => driverModule };
 }
 
 async function lendClient<T>(

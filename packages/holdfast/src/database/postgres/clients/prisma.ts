@@ -1,5 +1,6 @@
 /** Runs an interactive transaction of Prisma. */
 
+import { classesOf } from '../../../postgres/driver.ts';
 import type { Foreign } from '../../orms/foreign.ts';
 import { transactWithPrisma } from '../../orms/prisma.ts';
 import { findServerError } from '../errors.ts';
@@ -40,9 +41,14 @@ export function prismaDriver(prisma: Foreign): Driver {
     await transactWithPrisma(prisma, intercept, run);
   };
   // The adapter has the pool of `pg` that it was given, or the settings for its own.
-  const { externalPool, config } = prisma._engineConfig?.adapter ?? {};
+  const adapter = prisma._engineConfig?.adapter;
+  const { externalPool, config } = adapter ?? {};
   const reveal = config && (() => externalPool ?? config);
-  return { transact, pool: externalPool ?? config ?? prisma, poolSize: config?.max, reveal };
+  // `connect` only makes a pool, which has no connections and need not be ended.
+  const findPg =
+    config && (async () => classesOf(externalPool ?? (await adapter.connect()).underlyingDriver()));
+  const pool = externalPool ?? config ?? prisma;
+  return { transact, pool, poolSize: config?.max, reveal, findPg };
 }
 
 function isAborted(error: unknown): boolean {

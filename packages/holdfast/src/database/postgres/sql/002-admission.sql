@@ -5,6 +5,7 @@
 --   1216, of the mark:  shared for a reader, and otherwise exclusive
 --   1217 and 1218:  shared. They only tell others which holder this is; see show_holder.
 --   1219, of the tag of a job, an effect or a once:  exclusive
+--   1220, of a follower:  shared for its transactions, and exclusive for the holder that replaces it
 
 -- Identifies the present transaction for cancel_statement.
 create function holdfast_guard.backend_id() returns text language sql stable as $body$
@@ -49,6 +50,11 @@ $body$;
 -- Orders holders by token and generation.
 create function holdfast_guard.rank_of(token bigint, generation bigint) returns bigint language sql immutable as $body$
   select pg_catalog.int8or(pg_catalog.int8shl(token, 8), least(generation, 255))
+$body$;
+
+-- The name of a lock. The marks of other kinds than locks have the kind and the slot before it.
+create function holdfast_guard.name_of(mark text) returns text language sql immutable as $body$
+  select case when pg_catalog.starts_with(mark, '.holdfast/') then pg_catalog.regexp_replace(mark, '^([^/]*/){3}', '') else mark end
 $body$;
 
 -- Shows a holder in pg_locks, because others cannot read its mark before the commit. The first key reveals its rank to the
@@ -117,8 +123,7 @@ declare
   place tid;
   is_new boolean;
   writer bigint[] := case when is_write then array[token, generation] else '{0,0}' end;
-  -- The marks of other kinds than locks have the kind and the slot before the name.
-  name text := case when starts_with(lock, '.holdfast/') then regexp_replace(lock, '^([^/]*/){3}', '') else lock end;
+  name text := holdfast_guard.name_of(lock);
   pinned text;
   has_readers boolean;
   setting text;
@@ -159,6 +164,7 @@ begin
     perform holdfast_guard.pass_readers(lock, token, generation, session, place);
   end if;
   if not is_permanent then setting := holdfast_guard.require_claim(lock, name, token, generation, pinned); end if;
+  setting := holdfast_guard.replace_follower(lock, token, generation);
   setting := set_config('lock_timeout', usual_wait, true);
   if idle_ms > 0 then setting := holdfast_guard.limit_idle(idle_ms); end if;
   return holdfast_guard.backend_id();
@@ -390,16 +396,23 @@ declare
   locks text[] := array(select m.resource from holdfast_guard.mark m where m.at < since and m.mark <= token_max
     and not exists (select from holdfast_guard.reader r where r.resource = m.resource and (r.at >= since or r.token > token_max))
     limit batch for update skip locked);
+  followers_max constant integer := 500;
+  followed text[] := array(select f.resource from holdfast_guard.follower f where f.resource = any (locks) limit followers_max);
 begin
   perform holdfast_guard.create_floor();
+  -- A follower with an open transaction keeps its mark. Each takes a place in the server's table of locks, hence the limit.
+  with unused as materialized (select * from holdfast_guard.follower f where f.resource = any (followed))
+  delete from holdfast_guard.follower f using unused u
+  where f.resource = u.resource and pg_try_advisory_xact_lock(holdfast_guard.follower_key(u.resource, u.token, u.generation));
   -- The readers are checked again, because one may have committed just before its mark was locked.
   with removed as (
     delete from holdfast_guard.mark m where m.resource = any (locks)
+      and not exists (select from holdfast_guard.follower f where f.resource = m.resource)
       and not exists (select from holdfast_guard.reader r where r.resource = m.resource and (r.at >= since or r.token > token_max))
     returning greatest(m.mark, (select max(r.token) from holdfast_guard.reader r where r.resource = m.resource)) as token
   ) update holdfast_guard.floor f set token = highest.token
     from (select max(token) as token from removed) highest where f.token < highest.token;
-  return cardinality(locks) < batch;
+  return cardinality(locks) < batch and cardinality(followed) < followers_max;
 end
 $body$;
 

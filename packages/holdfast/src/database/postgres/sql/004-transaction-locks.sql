@@ -74,18 +74,19 @@ begin
 end
 $body$;
 
--- Whether this transaction has presented a grant of the lock, or holds it as a transaction lock. Every role can forge
--- the setting `holdfast.held`, so the role's right and the advisory lock are checked too.
+-- Whether this transaction has presented a grant of the lock, follows it, or holds it as a transaction lock. Every role can
+-- forge the two settings, so they count only for a role that may show grants, and could therefore invent one.
 create function holdfast_guard.is_holder(lock text) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
 declare
   key bigint := hashtextextended(lock, 1214);
   hold constant text := 'holdfast_guard.hold(text[], text, text, integer)';
+  is_followed boolean := coalesce(strpos(current_setting('holdfast.followed', true), concat('<', key, '>')) > 0, false);
 begin
-  if strpos(current_setting('holdfast.held', true), concat('<', key, '>')) > 0 then
+  if is_followed or strpos(current_setting('holdfast.held', true), concat('<', key, '>')) > 0 then
     return (has_function_privilege(session_user, hold, 'execute')
       or has_function_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), hold, 'execute'))
-      and pg_try_advisory_xact_lock(key);
+      and (is_followed or pg_try_advisory_xact_lock(key));
   end if;
   return exists (select from holdfast_guard.mark m
     where m.resource = lock and m.passed_in = pg_current_xact_id_if_assigned() and m.passed_at = now());

@@ -8,7 +8,7 @@ import { COLUMNS } from '../../../jobs/store/schema.ts';
 import { ownerSql } from '../../../postgres/steps.ts';
 
 const APP_FUNCTIONS = [
-  ...['admit', 'enter', 'forget', 'create_floor'],
+  ...['admit', 'enter', 'forget', 'create_floor', 'add_follower'],
   ...['hold', 'pin_engine', 'refuse_copy', 'find_other_authority', 'begin_test', 'begin_work'],
 ];
 /** These tables have no marks, so the application's role writes them itself. */
@@ -18,6 +18,7 @@ const PUBLIC_FUNCTIONS = [
   ...['protect', 'unprotect', 'lock_table', 'tables_of'],
   ...['is_holder', 'make_way', 'rank_of', 'show_holder', 'cancel_statement'],
   ...['evaluate_as', 'run', 'hold_tag', 'find_stalled', 'evict'],
+  ...['follow', 'find_older_follower', 'evict_follower'],
 ];
 
 const SCHEMA = `(select oid from pg_catalog.pg_namespace where nspname = 'holdfast_guard')`;

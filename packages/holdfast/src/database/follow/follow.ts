@@ -1,0 +1,150 @@
+/** `db.follow` takes a lock, commits its mark, and runs work that writes in transactions of its own (ADR 230). */
+import { abortable, endOf, linkAbort } from '../../base/abort.ts';
+import { sleep } from '../../base/clock.ts';
+import type { GrantCarrier } from '../../guard/grants/presented-grant.ts';
+import { ensureCanWrite, type LockGrant } from '../../guard/grants/verified-grant.ts';
+import type { Job } from '../../jobs/calls.ts';
+import { findAttempt } from '../../jobs/worker/attempt.ts';
+import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
+import type { GrantLike } from '../../model/grant.ts';
+import { checkOptions } from '../../model/options.ts';
+import { Call } from '../call.ts';
+import { captureContexts } from '../context/scope.ts';
+import type { Database } from '../database.ts';
+import type { Limits } from '../dialect.ts';
+import { sortNames } from '../leases.ts';
+import type { DatabaseFollowOptions } from '../options.ts';
+import type { WorkContext } from '../transaction.ts';
+import { Follower } from './follower.ts';
+
+interface Task<T> {
+  readonly subject:
+    | string
+    | readonly string[]
+    | GrantLike
+    | GrantCarrier
+    | Pick<Job<never>, 'id' | 'attempt'>;
+  readonly work: (context: WorkContext) => T | PromiseLike<T>;
+}
+
+const LIMITS = { wait: true, signal: true, timeLimit: true } as const;
+const LEASE_OPTIONS = {
+  ...LIMITS,
+  ttl: true,
+  within: true,
+  guards: true,
+  onWait: 'function',
+} as const;
+const GRANT_OPTIONS = { ...LIMITS, lock: 'string' } as const;
+
+export function cannotFollowError(): HoldfastError {
+  const text =
+    'follow needs PostgreSQL through the package pg, and a guard that was opened with { follow: true }. Elsewhere, use withLock and its tx';
+  return new HoldfastError('unsupported', text);
+}
+
+export async function follow<T>(
+  database: Database,
+  { subject, work }: Task<T>,
+  options: DatabaseFollowOptions = {},
+): Promise<T> {
+  if (!database.dialect.following) throw cannotFollowError();
+  if (typeof work !== 'function') throw invalidArgument('expected follow(name, work, options)');
+  // A job has no token, so it gets a lock of its own.
+  const attempt = findAttempt(subject);
+  const given = attempt ? `jobs/${attempt.row.key}` : subject;
+  const names =
+    typeof given === 'string' || Array.isArray(given) ? sortNames(database, given) : undefined;
+  checkOptions<object>(options, names ? LEASE_OPTIONS : GRANT_OPTIONS);
+  database.contexts.refuseEnclosingTransaction();
+
+  const subjectSignal: AbortSignal | undefined = Object(subject).signal;
+  const { signal, unlink } = linkAbort(options.signal, attempt && subjectSignal);
+  const call = new Call(database, { ...options, signal });
+  const fenceAndRun = async (grants: readonly LockGrant[]): Promise<T> => {
+    for (const grant of grants) ensureCanWrite(grant);
+    await fence(database, grants, call);
+    // A newer attempt may have had the lock before. From now on, it would have to take it from this one.
+    await attempt?.ensureCurrent();
+    call.hasWorked = true;
+    const running = run(database, call, { grants, work, subjectSignal });
+    // The next attempt needs the lock, even if the work of this one hangs.
+    return await abortable(running, attempt && subjectSignal);
+  };
+  try {
+    return await call.run(async () => {
+      if (names) return await call.withLeases(names, fenceAndRun);
+      const expected = { lock: options.lock, mustKnowLock: true };
+      return await fenceAndRun(await database.verifier.verify(subject as GrantLike, expected));
+    });
+  } catch (error) {
+    throw call.hasWorked ? error : withOutcome(error, 'rejected');
+  } finally {
+    unlink();
+  }
+}
+
+/** Commits the marks. Afterwards no transaction of an earlier holder is open, or can write again. */
+async function fence(
+  database: Database,
+  grants: readonly LockGrant[],
+  { waitMs, signal }: Limits,
+): Promise<void> {
+  if (grants.length === 0) return signal?.throwIfAborted();
+  const request = { grants, rule: 'fence', isInternal: true, waitMs, signal } as const;
+  await database.enter(request, async ({ driver }) =>
+    database.dialect.following!.register(driver, grants),
+  );
+}
+
+interface FencedTask<T> extends Pick<Task<T>, 'work'> {
+  readonly grants: readonly LockGrant[];
+  readonly subjectSignal: AbortSignal | undefined;
+}
+
+/** The caller's signal only asks the work to end. Refusing its writes would leave it half done. */
+async function run<T>(database: Database, call: Call, task: FencedTask<T>): Promise<T> {
+  const { grants, work, subjectSignal } = task;
+  const follower = new Follower(database, grants, database.chooseIdleMs(call.options.ttl));
+  const stop = linkAbort(call.limit?.signal, database.closed);
+  const request = linkAbort(
+    follower.stopped,
+    call.signal,
+    call.options.within?.signal,
+    subjectSignal,
+  );
+  const settled = new AbortController();
+  endOf(stop).onEnd(() => follower.stop(stop.signal.reason));
+  call.limit?.start(grants[0]?.lockName ?? '');
+  keepMarks(database, follower, settled.signal).catch(() => {});
+  const start = () => follower.run(() => work({ signal: abortInContext(request.signal) }));
+  try {
+    return await (grants.length > 0 ? database.dialect.following!.run(follower, start) : start());
+  } finally {
+    settled.abort();
+    stop.unlink();
+    request.unlink();
+  }
+}
+
+/** Returns a copy of the signal whose listeners run in the present async context, so that their writes are fenced too. */
+function abortInContext(signal: AbortSignal): AbortSignal {
+  const controller = new AbortController();
+  const resume = captureContexts();
+  endOf({ signal }).onEnd(() => resume(() => controller.abort(signal.reason)));
+  return controller.signal;
+}
+
+/** The transactions of the work write no mark, so `forgetAfter` would take it for unused. */
+async function keepMarks(
+  database: Database,
+  follower: Follower,
+  signal: AbortSignal,
+): Promise<void> {
+  const { forgetting, clock } = database;
+  while (forgetting) {
+    await sleep(clock, forgetting.intervalMs, signal);
+    if (!follower.mayWrite()) return;
+    await fence(database, follower.grants, { signal }).catch(() => {});
+  }
+}

@@ -1,0 +1,112 @@
+/** One run of the work of `db.follow`. It knows whether the work may still write, and why not. */
+import { waitAtMost } from '../../base/clock.ts';
+import type { Log } from '../../client/log.ts';
+import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
+import type { LockGrant } from '../../guard/grants/verified-grant.ts';
+import { errorMessage, HoldfastError, withOutcome } from '../../model/errors.ts';
+
+/** A check is answered only with its statement, which may be slow. After this time it has surely run. */
+const CHECK_MS_MAX = 1_000;
+
+export class Follower {
+  readonly grants: readonly LockGrant[];
+  readonly idleMs: number;
+  readonly #verifier: GrantVerifier;
+  readonly #log: Log;
+  readonly #stop = new AbortController();
+  readonly #checks = new Set<Promise<void>>();
+  #result: 'succeeded' | 'failed' | undefined;
+  /** `ensureHeld` may itself end a grant, whose listener asks again. The loss must be reported only once. */
+  #isAsking = false;
+  #hasWarned = false;
+
+  constructor(
+    { verifier, log }: { verifier: GrantVerifier; log: Log },
+    grants: readonly LockGrant[],
+    idleMs: number,
+  ) {
+    this.idleMs = idleMs;
+    this.#log = log;
+    this.grants = grants;
+    this.#verifier = verifier;
+  }
+
+  /** Aborts when the running work loses its right to write. */
+  get stopped(): AbortSignal {
+    return this.#stop.signal;
+  }
+
+  get hasSucceeded(): boolean {
+    return this.#result === 'succeeded';
+  }
+
+  /** Rejects after a stop even if the work returns, because it may have swallowed a refusal. */
+  async run<T>(work: () => T | PromiseLike<T>): Promise<T> {
+    const unlinks = this.grants.map((grant) => grant.onEnd?.(() => this.mayWrite()));
+    try {
+      if (!this.mayWrite()) throw this.stopped.reason;
+      const result = await work();
+      if (!this.mayWrite()) throw this.stopped.reason;
+      this.#result = 'succeeded';
+      // The release must not overtake a write that the work has not awaited, and make it fail.
+      if (this.#checks.size > 0)
+        await waitAtMost(this.#verifier.clock, CHECK_MS_MAX, Promise.all(this.#checks));
+      return result;
+    } catch (error) {
+      // Stopped work fails with whatever its ORM has made of the refusal, but the caller needs the reason.
+      throw this.mayWrite() ? error : this.stopped.reason;
+    } finally {
+      this.#result ??= 'failed';
+      for (const unlink of unlinks) unlink?.();
+    }
+  }
+
+  /** Whether the work may write, as far as this process knows. The database has the last word. */
+  mayWrite(): boolean {
+    if (this.#result || this.stopped.aborted || this.#isAsking) return false;
+    this.#isAsking = true;
+    try {
+      for (const grant of this.grants) grant.ensureHeld?.();
+    } catch (error) {
+      this.stop(error);
+    }
+    this.#isAsking = false;
+    return !this.stopped.aborted;
+  }
+
+  /** The outcome is unknown, because the earlier transactions of the work stay committed. */
+  stop(reason: unknown): void {
+    if (!this.#result) this.#stop.abort(withOutcome(reason, 'unknown'));
+  }
+
+  /** Notes a check that is on its way to the database. */
+  noteCheck(answered: Promise<void>): void {
+    this.#checks.add(answered);
+    void answered.then(() => this.#checks.delete(answered));
+  }
+
+  /** The database has refused a check. A newer holder may not have committed its mark yet, or may need none. */
+  noteReplaced({ resource, mark }: { readonly resource: string; readonly mark: number }): void {
+    if (this.stopped.aborted) return;
+    const grant = this.grants.find((one) => one.resource === resource)!;
+    const { token, lockName } = grant;
+    const text = `stale: token ${token} no longer holds "${lockName}"`;
+    this.stop(
+      mark > token
+        ? this.#verifier.reportRefused(grant, { token: mark })
+        : this.#verifier.reportError(grant, new HoldfastError('stale', text, { token })),
+    );
+  }
+
+  createRefusal(): HoldfastError {
+    const { aborted, reason } = this.stopped;
+    const why = aborted ? errorMessage(reason) : 'it has failed, or was replaced';
+    const text = `the work of "${this.grants[0]!.lockName}" may no longer write: ${why}. Start a task that should outlive the work with db.outside(() => …)`;
+    // No caller gets the error of a leftover task, which may be a timer that the whole application relies on.
+    if (this.#result && !this.#hasWarned) {
+      this.#hasWarned = true;
+      this.#log('warn', text, { isAboutUsage: true });
+    }
+    return new HoldfastError('stale', text);
+  }
+}

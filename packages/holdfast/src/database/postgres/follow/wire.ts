@@ -1,0 +1,91 @@
+/**
+ * Sends statements of the guard in the round trip and the transaction of an application's query, and hides their answers.
+ * It works on the protocol connection of `pg`, below all kinds of queries: plain, prepared, cursors and `COPY`.
+ */
+import type { Foreign } from '../../orms/foreign.ts';
+
+/** A text as `pg` is about to send it. A simple one has no parameters, and may have several statements. */
+export interface Outgoing {
+  readonly text: string;
+  readonly isSimple: boolean;
+}
+
+export interface Insertion {
+  readonly statements: readonly string[];
+  /** How many statements of a simple text come first, and where they end. */
+  readonly after?: { readonly count: number; readonly offset: number } | undefined;
+  /** Called once, with the first row that the statements have returned, or an empty one. */
+  onRow?(row: readonly (string | null)[]): void;
+}
+
+const ANSWERS = ['parseComplete', 'bindComplete', 'rowDescription', 'dataRow', 'commandComplete'];
+const ENDS = ['readyForQuery', 'errorMessage', 'error', 'end'];
+
+/** Calls `send`, and asks `decide` what to insert before the first message that it sends. */
+export function sendWithInsertion(
+  wire: Foreign,
+  send: () => void,
+  decide: (outgoing: Outgoing) => Insertion | undefined,
+): void {
+  const { query, parse, bind } = wire;
+  const restore = () => Object.assign(wire, { query, parse, bind });
+  const insertExtended = (text: string): void => {
+    restore();
+    const insertion = decide({ text, isSimple: false });
+    if (!insertion) return;
+    hideAnswers(wire, insertion, 0);
+    // No Sync follows, so the query runs in the same transaction, and is skipped after an error.
+    for (const statement of insertion.statements) {
+      wire.parse({ text: statement });
+      wire.bind({});
+      wire.execute({});
+    }
+  };
+  wire.query = (text: string) => {
+    restore();
+    const insertion = decide({ text, isSimple: true });
+    if (!insertion) return wire.query(text);
+    const offset = insertion.after?.offset ?? 0;
+    const inserted = `${offset > 0 ? '; ' : ''}${insertion.statements.join('; ')}; `;
+    hideAnswers(wire, insertion, inserted.length);
+    wire.query(text.slice(0, offset) + inserted + text.slice(offset));
+  };
+  wire.parse = (message: Foreign) => {
+    insertExtended(message.text ?? '');
+    wire.parse(message);
+  };
+  wire.bind = (message: Foreign) => {
+    insertExtended(wire.parsedStatements[message.statement] ?? 'execute');
+    wire.bind(message);
+  };
+  try {
+    send();
+  } finally {
+    restore();
+  }
+}
+
+/** `insertedLength` is the number of characters by which the position of an error has moved. */
+function hideAnswers(wire: Foreign, insertion: Insertion, insertedLength: number): void {
+  const { statements, after: { count, offset } = { count: 0, offset: 0 } } = insertion;
+  const { emit } = wire;
+  let { onRow } = insertion;
+  let completed = 0;
+  const report = (row: (string | null)[]): void => {
+    onRow?.(row);
+    onRow = undefined;
+  };
+  wire.emit = (event: string, message: Foreign, ...rest: unknown[]) => {
+    const isOwn = completed >= count && completed < count + statements.length;
+    if (event === 'commandComplete') completed++;
+    if (isOwn && event === 'dataRow') report(message.fields);
+    if (isOwn && ANSWERS.includes(event)) return true;
+    if (ENDS.includes(event)) {
+      wire.emit = emit;
+      report([]);
+      if (message?.position > offset + insertedLength)
+        message.position = String(message.position - insertedLength);
+    }
+    return emit.call(wire, event, message, ...rest);
+  };
+}

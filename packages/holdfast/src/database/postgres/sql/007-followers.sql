@@ -1,0 +1,121 @@
+-- Followers: holders whose work writes in transactions of the application (`db.follow`). These transactions write no mark,
+-- so any number of them can run at once. Each shares the advisory lock of its follower, and checks that the follower's row
+-- exists. A newer holder takes that lock exclusively, and deletes the row. The same holder and older ones touch neither.
+
+create table holdfast_guard.follower (
+  resource text primary key references holdfast_guard.mark on delete cascade,
+  token bigint not null,
+  generation bigint not null,
+  -- The name of the lock, and the authority of its tokens.
+  name text not null,
+  authority text,
+  is_permanent boolean not null
+);
+
+create function holdfast_guard.follower_key(lock text, token bigint, generation bigint) returns bigint language sql stable as $body$
+  select pg_catalog.hashtextextended(pg_catalog.concat(token, ' ', generation, ' ', lock), 1220)
+$body$;
+
+-- Makes the holder whose mark this transaction has raised a follower.
+create function holdfast_guard.add_follower(lock text) returns void
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
+declare
+  name text := holdfast_guard.name_of(lock);
+begin
+  insert into holdfast_guard.follower
+  select lock, m.mark, m.generation, name, holdfast_guard.pin(name, '', null), m.is_permanent
+  from holdfast_guard.mark m where m.resource = lock
+  on conflict do nothing;
+end
+$body$;
+
+-- Returns the advisory key of the follower that this grant replaces, if there is one.
+create function holdfast_guard.find_older_follower(lock text, token bigint, generation bigint, authority text) returns bigint
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
+#variable_conflict use_variable
+begin
+  return (select holdfast_guard.follower_key(lock, f.token, f.generation) from holdfast_guard.follower f
+    where f.resource = lock and (f.token, f.generation) < (token, generation) and (f.authority = authority) is not false);
+end
+$body$;
+
+-- Like make_way, for the transactions of a follower.
+create function holdfast_guard.evict_follower(lock text, token bigint, generation bigint, authority text, grace_ms integer)
+returns boolean language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = 0 as $body$
+declare
+  key bigint := holdfast_guard.find_older_follower(lock, token, generation, authority);
+  backend integer;
+begin
+  if key is null then return true; end if;
+  perform set_config('lock_timeout', grace_ms::text, true);
+  perform pg_advisory_xact_lock(key);
+  return true;
+exception when lock_not_available then
+  for backend in select pid from pg_locks
+    where locktype = 'advisory' and objsubid = 1 and (classid::bigint << 32 | objid::bigint) = key and mode = 'ShareLock'
+      and pid <> pg_backend_pid() and database = (select oid from pg_database where datname = current_database())
+  loop
+    -- The work may also have used a pool with another role.
+    begin
+      perform pg_terminate_backend(backend);
+    exception when insufficient_privilege then null;
+    end;
+  end loop;
+  return false;
+end
+$body$;
+
+-- Waits for the transactions of an older follower, and keeps it from beginning more. The caller has locked the mark.
+create function holdfast_guard.replace_follower(lock text, token bigint, generation bigint) returns boolean
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
+declare
+  key bigint := holdfast_guard.find_older_follower(lock, token, generation, null);
+begin
+  if key is null then return false; end if;
+  perform pg_advisory_xact_lock(key);
+  delete from holdfast_guard.follower f where f.resource = lock;
+  return true;
+end
+$body$;
+
+-- Admits a transaction of a follower, and returns null. If the follower was replaced, it makes the transaction read-only,
+-- and returns the mark. An error would also fail the reads, which a batch may share with other requests. Every role may
+-- call this, because the application may have set one; is_holder checks the right to write to tables that `protects` protects.
+create function holdfast_guard.follow(lock text, token bigint, generation bigint, protects text) returns text
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
+#variable_conflict use_variable
+declare
+  known holdfast_guard.follower;
+  setting text;
+begin
+  -- This statement has taken a snapshot, so PostgreSQL no longer allows "set transaction read write".
+  if current_setting('transaction_read_only')::boolean then return null; end if;
+  if not pg_try_advisory_xact_lock_shared(holdfast_guard.follower_key(lock, token, generation)) then raise sqlstate 'HF001'; end if;
+  if current_setting('transaction_isolation') = 'read committed' then
+    select * into known from holdfast_guard.follower f where f.resource = lock and f.token = token and f.generation = generation;
+  else
+    -- The snapshot is older than the advisory lock, and may show a row that is gone. Locking that row fails.
+    begin
+      select * into known from holdfast_guard.follower f where f.resource = lock and f.token = token and f.generation = generation
+      for key share;
+      raise exception using errcode = 'HF009', message = 'undo';
+    exception when sqlstate 'HF009' or serialization_failure then null;
+    end;
+  end if;
+  if known.resource is null then raise sqlstate 'HF001'; end if;
+  if not known.is_permanent then
+    -- A transaction lock leaves the row alone. If the claim still exists, that transaction is about to give the name back.
+    if not pg_try_advisory_xact_lock_shared(hashtextextended(known.name, 1214)) then
+      setting := holdfast_guard.require_claim(lock, known.name, token, generation, known.authority);
+      setting := pg_advisory_xact_lock_shared(hashtextextended(known.name, 1214));
+    end if;
+    setting := holdfast_guard.require_claim(lock, known.name, token, generation, known.authority);
+  end if;
+  setting := set_config('holdfast.followed', concat(current_setting('holdfast.followed', true), '<', hashtextextended(protects, 1214), '>'), true);
+  return null;
+exception when sqlstate 'HF001' then
+  -- The exception has released the advisory locks, so no newer holder waits for this transaction.
+  setting := set_config('transaction_read_only', 'on', true);
+  return json_build_object('resource', protects, 'mark', holdfast_guard.mark_of(lock))::text;
+end
+$body$;
