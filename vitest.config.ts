@@ -34,6 +34,8 @@ const ALONE = [
   // typeorm-transactional patches TypeORM for good.
   'test/integration/implicit-transactions.test.ts',
   'test/suites/database/implicit.test.ts',
+  // The option `follow` patches `pg` for good.
+  'test/integration/follow/*.test.ts',
   'packages/holdfast/src/storage/file/progress-file.test.ts',
   'packages/etcd/test/storage/{handover,living-former-owner}.test.ts',
   'packages/holdfast/src/guard/file/permissions.test.ts',

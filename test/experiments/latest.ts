@@ -28,6 +28,7 @@ const SUITES = {
     'run',
     'implicit-transactions',
   ],
+  'the tests of follow': ['node_modules/vitest/vitest.mjs', 'run', 'integration/follow'],
   'the tests of the Redis clients': [
     'node_modules/vitest/vitest.mjs',
     'run',

@@ -158,6 +158,7 @@ function runTests({ options, log }: Context): Report {
       '',
       'database/orms',
       'implicit-transactions',
+      'follow/clients',
       'suites/database/postgres',
       'database/postgres/transaction.test',
       'database/postgres/with-lock.test',

@@ -1,0 +1,329 @@
+/** How a call of `db.follow` begins and ends, and how it meets the other calls of the guard. */
+import { once } from 'node:events';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import { breakHold } from '../../../packages/holdfast/src/client/break-hold.ts';
+import { stayInside } from '../../suites/database/scene.ts';
+import { asRole } from '../../support/orms/database.ts';
+import { hasPostgres, startClient } from '../../support/postgres-engine.ts';
+import { eventually } from '../../support/waiting.ts';
+import { FAILURE, outcomeOf, STALE, transact, useShop } from './shop.ts';
+
+const YEARLY = '0 0 1 1 *';
+
+describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const)(
+  'follow, with locks in %s',
+  (locks) => {
+    const shop = useShop(locks);
+
+    test('callers take turns, and lose no update', async () => {
+      const { db, sell } = await shop.open();
+      const append = async () => await sell(String((await shop.sales()).length));
+      const expected = Array.from({ length: 20 }, (_, at) => String(at));
+      await Promise.all(expected.map(() => db.follow(shop.seat, append)));
+      expect(await shop.sales()).toEqual(expected);
+    });
+
+    test.each([0, 1_000])('it takes %i names', async (length) => {
+      const { db, sell } = await shop.open();
+      await db.follow(
+        Array.from({ length }, (_, at) => `${shop.seat}/${at}`),
+        () => sell('ann'),
+      );
+      expect(await shop.sales()).toEqual(['ann']);
+    });
+
+    test('the call fails although the work swallows a refusal, and the refusal is reported once', async () => {
+      const refusals: string[] = [];
+      const { db, sell } = await shop.open({ onRefuse: ({ resource }) => refusals.push(resource) });
+      const work = () => Promise.allSettled([sell('old'), sell('old')]);
+      await expect(shop.followReplaced(db, work)).rejects.toMatchObject(STALE);
+      expect([refusals, await shop.sales()]).toEqual([[shop.seat], []]);
+    });
+
+    test('a successor ends the open transaction of a holder that knows nothing', async () => {
+      const { db, pool, sell } = await shop.open();
+      const late = shop.followUnaware(db, (replace) =>
+        transact(pool, (tx) => sell('old', tx).then(replace)),
+      );
+      await expect(late).rejects.toThrow();
+      expect(await shop.sales()).toEqual([]);
+    });
+
+    test('a loss aborts the signal, whose listeners cannot write', async () => {
+      const { db, sell } = await shop.open();
+      const written = deferred<string>();
+      const leave = await stayInside((stay) =>
+        db.follow(shop.seat, ({ signal }) => {
+          signal.addEventListener('abort', () => outcomeOf(sell('old')).then(written.resolve));
+          return stay();
+        }),
+      );
+      const { token } = (await shop.hf.lock(shop.seat).inspect()).holders[0]!;
+      const hold = { name: shop.seat, token, generation: 0, reason: 'a test' };
+      await breakHold(shop.hf.context, hold, new AbortController().signal);
+      expect(await written.promise).toBe('stale');
+      await expect(leave()).rejects.toMatchObject({ code: 'grant-lost', outcome: 'unknown' });
+    });
+
+    test("the caller's signal asks the work to end, and lets it tidy up", async () => {
+      const { db, sell } = await shop.open();
+      const request = new AbortController();
+      const work = ({ signal }: { signal: AbortSignal }) => {
+        request.abort();
+        return sell(`aborted: ${signal.aborted}`);
+      };
+      await db.follow(shop.seat, work, { signal: request.signal });
+      await expect(db.follow(shop.seat, work, { signal: request.signal })).rejects.toMatchObject({
+        code: 'cancelled',
+      });
+      expect(await shop.sales()).toEqual(['aborted: true']);
+    });
+
+    test('after the time limit, the lock is free, and the work cannot write', async () => {
+      const { db, sell } = await shop.open();
+      const written = deferred<string>();
+      const work = ({ signal }: { signal: AbortSignal }) =>
+        once(signal, 'abort').then(() => outcomeOf(sell('old')).then(written.resolve));
+      const call = db.follow(shop.seat, work, { timeLimit: '50ms' });
+      await expect(call).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'unknown' });
+      expect(await written.promise).toBe('stale');
+      await db.follow(shop.seat, () => {}, { wait: '10s' });
+    });
+
+    test('an open transaction of failed work cannot commit, and a warning names the remedy', async () => {
+      const { db, pool, sell } = await shop.open();
+      let commit!: () => Promise<void>;
+      const failed = db.follow(shop.seat, async () => {
+        commit = await stayInside((stay) => transact(pool, (tx) => sell('old', tx).then(stay)));
+        throw FAILURE;
+      });
+      await expect(failed).rejects.toBe(FAILURE);
+      await expect(commit()).rejects.toMatchObject({ code: 'stale' });
+      expect(await shop.sales()).toEqual([]);
+      expect(shop.warnings).toMatchObject([{ message: expect.stringContaining('db.outside') }]);
+    });
+
+    test('after close, interrupted work stays refused, and other code is left alone', async () => {
+      const { db, sell } = await shop.open();
+      const leave = await stayInside((stay) =>
+        db.follow(shop.seat, () => stay().then(() => sell('old'))),
+      );
+      await db.close();
+      await expect(leave()).rejects.toMatchObject({ code: 'closed', outcome: 'unknown' });
+      await expect(db.follow(shop.seat, () => {})).rejects.toMatchObject({
+        code: 'closed',
+        outcome: 'rejected',
+      });
+      await sell('innocent');
+      expect(await shop.sales()).toEqual(['innocent']);
+    });
+
+    test('a drain lets the work finish', async () => {
+      const { db, sell } = await shop.open();
+      const leave = await stayInside((stay) =>
+        db.follow(shop.seat, () => stay().then(() => sell('ann'))),
+      );
+      await Promise.all([db.close({ drain: '30s' }), sleep(50).then(leave)]);
+      expect(await shop.sales()).toEqual(['ann']);
+    });
+
+    test('writes that successful work has not awaited do not fail', async () => {
+      const { db, sell } = await shop.open();
+      const writes: PromiseLike<string>[] = [];
+      const work = async (): Promise<void> => {
+        writes.push(outcomeOf(sleep(writes.length % 4).then(() => sell('ann'))));
+        await sleep(1);
+      };
+      await Promise.all(Array.from({ length: 40 }, () => db.follow(shop.seat, work)));
+      expect(await Promise.all(writes)).toEqual(Array(40).fill('ok'));
+    });
+
+    test('the holder uses its grant again while a transaction of its work is open', async () => {
+      const { db, pool, sell } = await shop.open();
+      const old = await shop.hf.lock(shop.seat).run(String);
+      await using grant = await shop.hf.lock(shop.seat).acquire();
+      await db.follow(grant, () =>
+        transact(pool, async (tx) => {
+          await sell('own', tx);
+          await db.enter(grant, (entered) => sell('enter', entered));
+          await db.follow(grant, () => sell('follow'));
+          // An older holder neither waits for this transaction, nor ends it.
+          await expect(db.outside(() => db.fence(old))).rejects.toMatchObject({ code: 'stale' });
+        }),
+      );
+      expect(await shop.sales()).toEqual(['own', 'enter', 'follow']);
+    });
+
+    test('nested work needs the outer lock too, and the same name is a deadlock', async () => {
+      const { db, sell } = await shop.open();
+      const inner = () => db.follow(`${shop.seat}/inner`, () => sell('ann'));
+      await db.follow(shop.seat, inner);
+      await expect(shop.followReplaced(db, inner)).rejects.toMatchObject(STALE);
+      expect(await shop.sales()).toEqual(['ann']);
+      const twice = db.follow(shop.seat, async () => await db.follow(shop.seat, () => {}));
+      await expect(twice).rejects.toMatchObject({ code: 'deadlock' });
+    });
+
+    test('a client that connects within refused work takes locks', async () => {
+      const { db } = await shop.open({ follow: 'strict' });
+      const lock = async () =>
+        (await startClient(shop.url)).lock(`${shop.seat}/inner`).run(() => {}, { wait: '10s' });
+      await db.withLock(shop.seat, lock);
+      await shop.followReplaced(db, lock);
+    });
+
+    test('a reader replaces a writer, and cannot follow', async () => {
+      const { db, sell } = await shop.open({ kind: 'read-write-lock' });
+      const lock = shop.hf.readWriteLock(shop.seat);
+      const writer = await lock.acquire('write');
+      const leave = await stayInside((stay) =>
+        db.follow({ grant: String(writer) }, () => stay().then(() => sell('old')), {
+          lock: shop.seat,
+        }),
+      );
+      await writer.release();
+      await using reader = await lock.acquire('read');
+      await db.enter(reader, () => {});
+      await expect(leave()).rejects.toMatchObject(STALE);
+      await expect(db.follow(reader, () => {})).rejects.toMatchObject({ code: 'wrong-lock' });
+    });
+
+    test('it follows a tick', async () => {
+      const { db, sell } = await shop.open();
+      const schedule = shop.hf.schedule(shop.seat, YEARLY, (tick) =>
+        db.follow(tick, async () => void (await sell('tick'))),
+      );
+      onTestFinished(() => schedule.stop());
+      await schedule.run();
+      expect(await shop.sales()).toEqual(['tick']);
+    });
+
+    test('the next attempt of a job replaces one that hangs', async () => {
+      const { db, sell } = await shop.open();
+      const [entered, wake, written] = [deferred<void>(), deferred<void>(), deferred<string>()];
+      let runs = 0;
+      const jobs = db.job(shop.seat, (job) =>
+        db.follow(job, async () => {
+          if (++runs > 1) return await job.finish(async (tx) => void (await sell('new', tx)));
+          entered.resolve();
+          await wake.promise;
+          written.resolve(await outcomeOf(sell('old')));
+        }),
+      );
+      await jobs.start('1');
+      await entered.promise;
+      await db.jobs.restart(shop.seat, '1');
+      await eventually(async () => (await shop.sales()).length > 0, 'the second attempt');
+      wake.resolve();
+      expect([await written.promise, await shop.sales()]).toEqual(['stale', ['new']]);
+    });
+
+    test('an attempt that was replaced before it got its lock does not begin', async () => {
+      const { db, sell } = await shop.open();
+      const outcome = deferred<string>();
+      const jobs = db.job(shop.seat, async (job) => {
+        await shop.other.jobs.cancel(shop.seat, '1');
+        outcome.resolve(await outcomeOf(db.follow(job, () => sell('old'))));
+      });
+      await jobs.start('1');
+      expect([await outcome.promise, await shop.sales()]).toEqual(['cancelled', []]);
+    });
+  },
+);
+
+describe.skipIf(!hasPostgres)('follow', () => {
+  const shop = useShop();
+
+  test('slow work keeps its transaction beyond the idle limit, and failed work does not, even if no successor may end it', async () => {
+    const { db, pool, sell } = await shop.open();
+    const otherRole = shop.openPool({}, asRole(shop.server.url, 'migrator'));
+    const name = `${shop.seat}/failed`;
+    const leave = await stayInside((stay) =>
+      db.follow(shop.seat, () => transact(pool, (tx) => sell('slow', tx).then(stay))),
+    );
+    let commit!: () => Promise<void>;
+    const failed = db.follow(name, async () => {
+      commit = await stayInside((stay) => transact(otherRole, (tx) => sell('old', tx).then(stay)));
+      throw FAILURE;
+    });
+    await expect(failed).rejects.toBe(FAILURE);
+    await db.follow(name, () => sell('new'));
+    await expect(commit()).rejects.toThrow(/not queryable|idle-in-transaction/);
+    await leave();
+    expect(await shop.sales()).toEqual(['slow', 'new']);
+  });
+
+  test('a full pool ends the call with its wait, and frees the lock', async () => {
+    const { db, pool } = await shop.open({}, shop.openPool({ max: 1 }));
+    const call = transact(pool, () => db.follow(shop.seat, () => {}, { wait: '1s' }));
+    await expect(call).rejects.toMatchObject({ outcome: 'rejected' });
+    await db.follow(shop.seat, () => pool.query('select'), { wait: '10s' });
+  });
+
+  test('strict refuses a bypass in once, commit and store', async () => {
+    const { db, sell } = await shop.open({ follow: 'strict' });
+    const seen: string[] = [];
+    const bypass = async () => void seen.push(await outcomeOf(sell('ann')));
+    await db.once(shop.seat, bypass);
+    await db.effect(shop.seat, { call: () => 1, store: bypass });
+    await db.job(shop.seat, (job) => job.commit(1, bypass)).run('1');
+    expect(seen).toEqual(Array(3).fill('invalid-argument'));
+  });
+
+  test('an unawaited bypass does not fail the work, and is free after the commit', async () => {
+    const { db, sell } = await shop.open({ follow: 'strict' });
+    const committed = deferred<void>();
+    let later: Promise<unknown> | undefined;
+    await db.withLock(shop.seat, async (tx) => {
+      later = committed.promise.then(() => sell('later'));
+      await Promise.allSettled([sell('bypass'), sell('tx', tx)]);
+    });
+    committed.resolve();
+    await later;
+    expect(await shop.sales()).toEqual(['tx', 'later']);
+  });
+
+  test('bad input says what to do', async () => {
+    const { db } = await shop.open();
+    const text = await shop.hf.lock(shop.seat).run(String);
+    await expect(shop.other.follow('a', () => {})).rejects.toThrow('{ follow: true }');
+    await expect(shop.open({ follow: 'yes' as never })).rejects.toThrow("'strict'");
+    await expect(db.follow('a', undefined as never)).rejects.toThrow('follow(name, work');
+    await expect(db.follow(undefined as never, () => {})).rejects.toMatchObject({
+      code: 'token-invalid',
+    });
+    await expect(db.follow({ grant: text }, () => {})).rejects.toThrow('say which one');
+    await expect(db.follow(text, () => {}, { lock: shop.seat })).rejects.toMatchObject({
+      code: 'invalid-argument',
+    });
+  });
+
+  test('the engine of a test has followers of its own', async () => {
+    const { db, sell } = await shop.open();
+    const inTest = await shop.open({ hf: await startClient('memory:') });
+    await db.follow(shop.seat, () => inTest.db.follow(shop.seat, () => sell('ann')));
+    expect(await shop.sales()).toEqual(['ann']);
+  });
+
+  test('long work refreshes its mark, and an open transaction keeps it from being forgotten', async () => {
+    const read = async () =>
+      (await shop.server.psql(`select at from holdfast_guard.mark where resource = '${shop.seat}'`))
+        .stdout;
+    const forgetAll = () =>
+      shop.server.psql(`select holdfast_guard.forget(0, ${Number.MAX_SAFE_INTEGER})`);
+    const { db, pool, sell } = await shop.open({ forgetAfter: '4s' });
+    await db.follow(shop.seat, () =>
+      transact(pool, async (tx) => {
+        await sell('ann', tx);
+        await forgetAll();
+        const first = await read();
+        expect(first).not.toBe('');
+        await eventually(async () => (await read()) > first, 'a fresh mark');
+      }),
+    );
+    await forgetAll();
+    expect(await read()).toBe('');
+  });
+});

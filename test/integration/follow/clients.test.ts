@@ -1,0 +1,220 @@
+/** `db.follow` with each client on `pg`, through its own calls. */
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import type { Foreign } from '../../../packages/holdfast/src/database/orms/foreign.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { ORMS } from '../../support/orms/clients.ts';
+import { IMPLICIT_ORMS } from '../../support/orms/implicit.ts';
+import type { Library } from '../../support/orms/libraries.ts';
+import { hasPostgres } from '../../support/postgres-engine.ts';
+import { FAILURE, type Guard, outcomeOf, STALE, useShop } from './shop.ts';
+
+const POOL_SIZE = 4;
+const CLIENTS = Object.entries({ ...ORMS, ...IMPLICIT_ORMS }).filter(
+  ([name]) => !name.includes('postgres.js'),
+);
+const times = <T>(count: number, call: (at: number) => T) =>
+  Promise.all(Array.from({ length: count }, (_, at) => call(at)));
+
+describe.skipIf(!hasPostgres)('follow', () => {
+  const shop = useShop();
+
+  describe.each(CLIENTS)('%s', (name, openOrm) => {
+    let orm: Library<Foreign> & { options?: object };
+    let db: Guard;
+    const open = (follow: true | 'strict') =>
+      guardPostgres(orm.client, {
+        ...orm.options,
+        hf: shop.hf,
+        poolSize: POOL_SIZE,
+        follow,
+      }) as Promise<Guard>;
+    const sell = (customer: string, tx = orm.client) => orm.sell(tx, { seat: shop.seat, customer });
+    const sellInTransaction = (customer: string) =>
+      orm.transact(async (tx) => void (await sell(customer, tx)));
+    beforeAll(async () => {
+      orm = await openOrm(shop.url, POOL_SIZE);
+      db = await open(true);
+    });
+    afterAll(async () => {
+      await db?.close();
+      await orm.close();
+    });
+
+    test('the holder writes alone, in parallel transactions, and in calls of the guard', async () => {
+      await db.follow(shop.seat, async () => {
+        await sell('ann');
+        await times(6, () => sellInTransaction('ann'));
+        await db.withLock(`${shop.seat}/inner`, (tx) => sell('ann', tx));
+        expect(await orm.find(orm.client, shop.seat)).toHaveLength(8);
+      });
+    });
+
+    test.each<[string, () => PromiseLike<unknown>]>([
+      ['alone', () => sell('old')],
+      ['in a transaction', () => sellInTransaction('old')],
+      ['through a select', () => orm.raw(orm.client, `select sell('${shop.seat}')`)],
+      ['under another lock', () => db.withLock(`${shop.seat}/inner`, (tx) => sell('old', tx))],
+      ['in once', () => db.once(shop.seat, async (tx) => void (await sell('old', tx)))],
+    ])('a replaced holder cannot write %s', async (_, write) => {
+      await expect(shop.followReplaced(db, write)).rejects.toMatchObject(STALE);
+      expect(await shop.sales()).toEqual([]);
+    });
+
+    test('control: it can outside', async () => {
+      await shop.followReplaced(db, () => db.outside(() => sell('old')));
+      expect(await shop.sales()).toEqual(['old']);
+    });
+
+    test('only the holder starts a job', async () => {
+      const jobs = db.job('mail', () => {}, { worker: false });
+      await db.follow(shop.seat, () => jobs.start(`${shop.seat}/new`));
+      const late = shop.followReplaced(db, () => jobs.start(`${shop.seat}/old`));
+      await expect(late).rejects.toMatchObject({ code: 'stale' });
+      const select = 'select id from holdfast_guard.jobs where starts_with(id, $1)';
+      expect((await shop.owner.query(select, [shop.seat])).rows).toEqual([
+        { id: `${shop.seat}/new` },
+      ]);
+    });
+
+    test('a full pool confuses no callers, and refusals leave its connections usable', async () => {
+      const go = deferred<void>();
+      const crowd = (customer: string) =>
+        times(12, (at) => outcomeOf(at % 2 ? sell(customer) : sellInTransaction(customer)));
+      const innocent = go.promise.then(() => crowd('innocent'));
+      const late = shop.followReplaced(db, () => {
+        go.resolve();
+        return crowd('old');
+      });
+      await expect(late).rejects.toMatchObject(STALE);
+      expect([...(await innocent), ...(await crowd('innocent'))]).toEqual(Array(24).fill('ok'));
+      expect(await shop.sales()).toEqual(Array(24).fill('innocent'));
+    });
+
+    test('a successor ends an open transaction, and the process and its pool go on', async () => {
+      const late = shop.followUnaware(db, (replace) =>
+        orm.transact(async (tx) => {
+          await sell('old', tx);
+          await replace();
+        }),
+      );
+      await expect(late).rejects.toThrow();
+      await times(8, () => sell('innocent'));
+      expect(await shop.sales()).toEqual(Array(8).fill('innocent'));
+    });
+
+    test('a leftover task of failed work stays refused', async () => {
+      const go = deferred<void>();
+      let leftover: Promise<unknown> | undefined;
+      const failed = db.follow(shop.seat, () => {
+        leftover = go.promise.then(() => sell('old'));
+        throw FAILURE;
+      });
+      await expect(failed).rejects.toBe(FAILURE);
+      go.resolve();
+      await expect(leftover).rejects.toThrow();
+      expect(await shop.sales()).toEqual([]);
+    });
+
+    test('a write in a transaction that is older than the work is refused', async () => {
+      const outer = orm.transact(
+        async (tx) => void (await db.follow(shop.seat, () => sell('ann', tx))),
+      );
+      const error: Foreign = await outer.catch((thrown) => thrown);
+      expect(`${error} ${error?.cause}`).toMatch(
+        /began before db.follow|within a transaction of yours/,
+      );
+      expect(await shop.sales()).toEqual([]);
+    });
+
+    test('writes through tx are neither reported nor refused', async () => {
+      const strict = await open('strict');
+      onTestFinished(() => strict.close());
+      await strict.withLock(shop.seat, async (tx) => {
+        await sell('ann', tx);
+        // MikroORM joins no locks.
+        const joining = name.startsWith('MikroORM') ? {} : { tx };
+        await strict.withLock(`${shop.seat}/joined`, (same) => sell('ann', same), joining);
+        await strict.withLock(`${shop.seat}/nested`, (own) => sell('ann', own));
+      });
+      expect(await shop.sales()).toHaveLength(3);
+      expect(shop.warnings).toEqual([]);
+    });
+
+    // Where the transaction is implicit, such a write joins it, or is refused without the option.
+    if (name in IMPLICIT_ORMS || name === 'MikroORM') return;
+
+    test('a write that bypasses tx is logged once, with its stack', async () => {
+      async function forgetfulService(tx: unknown): Promise<void> {
+        await orm.find(tx, shop.seat);
+        await orm.find(orm.client, shop.seat);
+        await sell('ann');
+      }
+      for (const _ of [1, 2]) await db.withLock(shop.seat, forgetfulService);
+      expect(await shop.sales()).toEqual(['ann', 'ann']);
+      expect(shop.warnings).toEqual([
+        {
+          message: expect.stringContaining('bypassed'),
+          stack: expect.stringContaining('forgetfulService'),
+        },
+      ]);
+    });
+
+    test('with strict, it is refused', async () => {
+      const strict = await open('strict');
+      onTestFinished(() => strict.close());
+      await strict.withLock(shop.seat, async (tx) => {
+        await expect(sell('alone')).rejects.toThrow();
+        await expect(sellInTransaction('own transaction')).rejects.toThrow();
+        await strict.outside(() => sell('outside'));
+        await sell('tx', tx);
+      });
+      expect(await shop.sales()).toEqual(['outside', 'tx']);
+    });
+  });
+
+  async function openWith(name: string) {
+    const orm: Library<Foreign> = await ORMS[name]!(shop.url, POOL_SIZE);
+    onTestFinished(async () => void (await orm.close()));
+    const db = await guardPostgres(orm.client, { hf: shop.hf, follow: true });
+    return { db, client: orm.client };
+  }
+
+  test.each(['old', 'innocent'])(
+    'Prisma keeps the batches of one tick apart, if %s is first',
+    async (first) => {
+      const { db, client } = await openWith('Prisma');
+      const turns = { old: deferred<void>(), innocent: deferred<void>() };
+      const batch = (customer: keyof typeof turns) =>
+        turns[customer].promise.then(() =>
+          client.$transaction([
+            client.sale.create({ data: { seat: shop.seat, customer } }),
+            client.sale.count(),
+          ]),
+        );
+      const innocent = batch('innocent');
+      const late = shop.followReplaced(db, () => {
+        const old = batch('old');
+        for (const turn of [turns[first as 'old'], ...Object.values(turns)]) turn.resolve();
+        return old;
+      });
+      await Promise.all([expect(late).rejects.toMatchObject(STALE), innocent]);
+      expect(await shop.sales()).toEqual(['innocent']);
+    },
+  );
+
+  test('an error of a hook after the commit leaves the write in place, as it does without follow', async () => {
+    const { db, client } = await openWith('Sequelize');
+    const work = () =>
+      client.transaction(async (transaction: Foreign) => {
+        await client.query(`select sell('${shop.seat}')`, { transaction });
+        transaction.afterCommit(() => Promise.reject(FAILURE));
+      });
+    await expect(db.follow(shop.seat, work)).rejects.toBe(FAILURE);
+    expect(await shop.sales()).toEqual(['function']);
+  });
+
+  test('postgres.js is refused at the opening', async () => {
+    await expect(openWith('postgres.js 3')).rejects.toMatchObject({ code: 'unsupported' });
+  });
+});

@@ -1,0 +1,110 @@
+/** The writes that no async context sees. Each is made twice: it passes into a plain table, and `protectTable` refuses it. */
+import { Kysely, PostgresDialect } from 'kysely';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import {
+  guardPostgres,
+  protectTable,
+  unprotectTable,
+} from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { openMikroOrm } from '../../support/orms/libraries.ts';
+import { connectPg, hasPostgres, startClient } from '../../support/postgres-engine.ts';
+import { loadCopyOfPg, outcomeOf, STALE, transact, useShop } from './shop.ts';
+
+describe.skipIf(!hasPostgres)('follow', () => {
+  const shop = useShop();
+
+  async function protect(): Promise<void> {
+    await protectTable(shop.owner, 'sales', { lock: '{seat}' });
+    onTestFinished(() => unprotectTable(shop.owner, 'sales'));
+  }
+
+  const openPoolOfCopy = () => shop.openPoolOf(loadCopyOfPg());
+
+  const GAPS: Record<string, (opened: Awaited<ReturnType<typeof shop.open>>) => Promise<unknown>> =
+    {
+      'a batcher that another request has started'({ db, sell }) {
+        const batch = deferred<string>();
+        const flushed = batch.promise.then(sell);
+        return shop.followReplaced(db, () => {
+          batch.resolve('old');
+          return flushed;
+        });
+      },
+      async 'a task that outlives successful work'({ db, sell }) {
+        const replaced = deferred<void>();
+        const { task } = await db.follow(shop.seat, () => ({
+          task: replaced.promise.then(() => sell('old')),
+        }));
+        await db.follow(shop.seat, () => {});
+        replaced.resolve();
+        await task;
+      },
+      async 'an unawaited write beside a tx'({ db, sell }) {
+        const write = deferred<unknown>();
+        await Promise.all([
+          write.promise,
+          db.withLock(shop.seat, () => write.resolve(sell('old'))),
+        ]);
+      },
+      async 'an entity that MikroORM flushes after the work'() {
+        const { client, sales, close } = await openMikroOrm(shop.url, 4);
+        onTestFinished(async () => void (await close()));
+        const db = await guardPostgres(client, { hf: shop.hf, follow: true });
+        const em = client.em.fork();
+        await db.follow(shop.seat, () => em.create(sales, { seat: shop.seat, customer: 'old' }));
+        await em.flush();
+      },
+      'a second copy of pg': ({ db, sell }) =>
+        shop.followReplaced(db, () => sell('old', openPoolOfCopy())),
+    };
+
+  test.each(Object.entries(GAPS))('only protectTable refuses %s', async (_, write) => {
+    const opened = await shop.open();
+    await write(opened);
+    await protect();
+    await expect(write(opened)).rejects.toThrow('has shown no grant');
+    expect(await shop.sales()).toEqual(['old']);
+  });
+
+  test('a batcher that flushes outside serves other requests, although a replaced holder has started it', async () => {
+    const { db, sell } = await shop.open();
+    await expect(shop.followReplaced(db, () => sell('innocent'))).rejects.toMatchObject(STALE);
+    await shop.followReplaced(db, () => db.outside(() => sell('innocent')));
+    expect(await shop.sales()).toEqual(['innocent']);
+  });
+
+  test.each(['read committed', 'repeatable read', 'serializable'])(
+    'a protected table accepts its follower at %s, and no other',
+    async (level) => {
+      const { db, pool, sell } = await shop.open();
+      await protect();
+      const write = () => transact(pool, (tx) => sell('ann', tx), `begin isolation level ${level}`);
+      await db.follow(shop.seat, () => Promise.all([write(), write(), sell('ann')]));
+      expect(await outcomeOf(db.follow(`${shop.seat}/other`, write))).toBe('HF002');
+      expect(await outcomeOf(write())).toBe('HF002');
+      expect(await shop.sales()).toHaveLength(3);
+    },
+  );
+
+  test("a protected table accepts the follower of a test's engine", async () => {
+    const { db, sell } = await shop.open({ hf: await startClient('memory:') });
+    await protect();
+    await db.follow(shop.seat, () => sell('ann'));
+  });
+
+  test('a role that may show no grant cannot pass for the follower', async () => {
+    await shop.server.psql('create role stranger login; grant insert on sales to stranger');
+    const stranger = await connectPg(shop.url.replace('app@', 'stranger@'));
+    const { db, sell } = await shop.open();
+    await protect();
+    expect(await outcomeOf(db.follow(shop.seat, () => sell('ann', stranger)))).toBe('HF002');
+  });
+
+  test('a client whose copy of pg cannot be found is refused at the opening', async () => {
+    const kysely = new Kysely({ dialect: new PostgresDialect({ pool: openPoolOfCopy() }) });
+    await expect(guardPostgres(kysely, { hf: shop.hf, follow: true })).rejects.toMatchObject({
+      code: 'unsupported',
+    });
+  });
+});

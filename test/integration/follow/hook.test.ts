@@ -1,0 +1,148 @@
+/** How the hook of `db.follow` lives beside others: tracers, spies, NestJS, and a second copy of Holdfast. */
+import { NestFactory } from '@nestjs/core';
+import { PgInstrumentation } from '@opentelemetry/instrumentation-pg';
+import {
+  BasicTracerProvider,
+  InMemorySpanExporter,
+  SimpleSpanProcessor,
+} from '@opentelemetry/sdk-trace-base';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import {
+  Cron,
+  DatabaseCron,
+  HoldfastModule,
+  JobWorker,
+} from '../../../packages/holdfast/src/integrations/nestjs.ts';
+import { hasPostgres } from '../../support/postgres-engine.ts';
+import { eventually } from '../../support/waiting.ts';
+import { FAILURE, type Guard, loadCopyOfPg, outcomeOf, STALE, useShop } from './shop.ts';
+
+describe.skipIf(!hasPostgres)('follow', () => {
+  const shop = useShop();
+
+  test('only the option patches pg', async () => {
+    const copy = loadCopyOfPg();
+    const pool = shop.openPoolOf(copy);
+    const prototypes = [copy.Client.prototype, Object.getPrototypeOf(copy.Pool.prototype)];
+    const describeAll = () =>
+      prototypes.map((one) =>
+        Reflect.ownKeys(one).map((key) => Reflect.getOwnPropertyDescriptor(one, key)),
+      );
+    const before = describeAll();
+    const { db, sell } = await shop.open({ follow: false }, pool);
+    await db.withLock(shop.seat, (tx) => sell('ann', tx));
+    expect(describeAll()).toEqual(before);
+    await shop.open({}, pool);
+    expect(describeAll()).not.toEqual(before);
+  });
+
+  test('a spy that is restored after the opening takes nothing away', async () => {
+    const copy = loadCopyOfPg();
+    const spies = [
+      vi.spyOn(copy.Client.prototype, 'query'),
+      vi.spyOn(Object.getPrototypeOf(copy.Pool.prototype), 'connect'),
+    ];
+    const { db, pool, sell } = await shop.open({}, shop.openPoolOf(copy));
+    for (const spy of spies) spy.mockRestore();
+    const late = shop.followReplaced(db, async () => {
+      const busy = db.outside(() =>
+        Promise.all(Array.from({ length: 20 }, () => pool.query('select'))),
+      );
+      await sell('old').finally(() => busy);
+    });
+    await expect(late).rejects.toMatchObject(STALE);
+  });
+
+  test('OpenTelemetry sees only the statement of the application, and can be turned off and on', async () => {
+    const exporter = new InMemorySpanExporter();
+    const tracing = new PgInstrumentation();
+    onTestFinished(() => tracing.disable());
+    tracing.setTracerProvider(
+      new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }),
+    );
+    const { db, sell } = await shop.open({}, shop.openPoolOf(loadCopyOfPg()));
+    for (const isOn of [true, false, true]) {
+      tracing[isOn ? 'enable' : 'disable']();
+      await db.follow(shop.seat, async () => {
+        exporter.reset();
+        await sell('ann');
+        const queries = exporter
+          .getFinishedSpans()
+          .filter(({ name }) => name.startsWith('pg.query'));
+        expect(queries.map(({ name }) => name)).toEqual(
+          isOn ? [expect.stringMatching(/insert/i)] : [],
+        );
+      });
+      await expect(shop.followReplaced(db, () => sell('old'))).rejects.toMatchObject(STALE);
+    }
+  });
+
+  test('two copies of Holdfast share the hook, and honour each other’s outside', async () => {
+    const { db, pool, sell } = await shop.open();
+    vi.resetModules();
+    const copy = await import('../../../packages/holdfast/src/database/postgres/index.ts');
+    await using second = await copy.guardPostgres(pool, { hf: shop.hf, follow: true });
+    await shop.followReplaced(db, () => second.outside(() => sell('outside')));
+    await shop.followReplaced(second, () => db.outside(() => sell('outside')));
+    await expect(shop.followReplaced(second, () => sell('old'))).rejects.toMatchObject(STALE);
+    expect(await shop.sales()).toEqual(['outside', 'outside']);
+  });
+
+  describe('as an option of the decorators', () => {
+    async function start(
+      db: Pick<Guard, 'jobs' | 'close'>,
+      decorator: MethodDecorator,
+      work: (...args: never[]) => unknown,
+    ) {
+      class Service {
+        run = work;
+      }
+      decorator(Service.prototype, 'run', {});
+      const imports = [HoldfastModule.forRootAsync({ database: { useFactory: () => db } })];
+      const root = { module: class Root {}, imports, providers: [Service] };
+      const app = await NestFactory.createApplicationContext(root, {
+        logger: false,
+        abortOnError: false,
+      });
+      onTestFinished(() => app.close());
+    }
+
+    test.each([true, false])(
+      'with follow: %s, the leftover tasks of failed methods',
+      async (follow) => {
+        const [forTick, forJob] = [await shop.open(), await shop.open()];
+        const ended = deferred<void>();
+        const leftovers: Promise<unknown>[] = [];
+        const method = async (_: unknown, input = 'tick') => {
+          await forTick.sell(input);
+          leftovers.push(ended.promise.then(() => forTick.sell('old')));
+          throw FAILURE;
+        };
+        await start(forTick.db, Cron('0 0 1 1 *', { name: shop.seat, retries: 0, follow }), method);
+        await start(forJob.db, JobWorker(shop.seat, { retries: 0, follow }), method);
+        await eventually(
+          async () => (await shop.hf.schedules.list()).some(({ name }) => name === shop.seat),
+          'the schedule',
+        );
+        await outcomeOf(shop.hf.schedules.run(shop.seat));
+        await outcomeOf(forJob.db.job<string>(shop.seat).run('1', 'job'));
+        ended.resolve();
+        await Promise.allSettled(leftovers);
+        expect(await shop.sales()).toEqual(
+          follow ? ['tick', 'job'] : ['tick', 'job', 'old', 'old'],
+        );
+      },
+    );
+
+    test('a guard without the option fails the start, and @DatabaseCron names its alternative', async () => {
+      const { db } = await shop.open({ follow: false });
+      await expect(start(db, JobWorker('a', { follow: true }), () => {})).rejects.toThrow(
+        '{ follow: true }',
+      );
+      expect(() => DatabaseCron('* * * * *', { name: 'a', follow: true } as never)).toThrow(
+        '@JobWorker',
+      );
+    });
+  });
+});

@@ -1,0 +1,300 @@
+/** What `db.follow` does to each kind of statement and connection of `pg`. */
+import { once } from 'node:events';
+import { Readable } from 'node:stream';
+import { text as readText } from 'node:stream/consumers';
+import { pipeline } from 'node:stream/promises';
+import pg from 'pg';
+import { from as copyFrom, to as copyTo } from 'pg-copy-streams';
+import QueryStream from 'pg-query-stream';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import { connectPg, hasPostgres } from '../../support/postgres-engine.ts';
+import { startPgBouncer, startStandby } from '../../support/servers/postgres.ts';
+import { startProxy } from '../../support/servers/proxy.ts';
+import { eventually } from '../../support/waiting.ts';
+import { FAILURE, INSERT, outcomeOf, STALE, transact, useShop } from './shop.ts';
+
+type Use = (client: pg.Client, seat: string) => Promise<unknown>;
+
+const inTurn =
+  (...texts: string[]): Use =>
+  async (client, seat) => {
+    for (const text of texts) await client.query(text.replace('SELL', `select sell('${seat}')`));
+  };
+
+/** Each sells the seat once. */
+const WRITES: Readonly<Record<string, Use>> = {
+  'a named statement': (client, seat) =>
+    client.query({ name: 'sell', text: INSERT, values: [seat, 'ann'] }),
+  'a whole transaction in one text': inTurn(
+    `/* ; */ begin; set local application_name = ';'; SELL; commit`,
+  ),
+  'a block': inTurn('do $$ declare n int; begin SELL into n; end $$'),
+  'an isolation level after begin': inTurn(
+    'begin',
+    'set transaction isolation level serializable',
+    'SELL',
+    'end',
+  ),
+  'a rollback to a first savepoint': inTurn(
+    'begin',
+    'savepoint s',
+    'select 1',
+    'rollback to s',
+    'SELL',
+    'commit',
+  ),
+  'a read-only transaction made writable': inTurn(
+    'begin read only',
+    'set transaction read write',
+    'SELL',
+    'commit',
+  ),
+  'a chained transaction': inTurn('begin', 'select 1', 'commit and chain', 'SELL', 'commit'),
+  'a transaction whose queries are all queued at once': (client, seat) =>
+    Promise.all(['begin', `select sell('${seat}')`, 'commit'].map((text) => client.query(text))),
+  'a cursor': (client, seat) => client.query(new QueryStream('select sell($1)', [seat])).toArray(),
+  COPY: (client, seat) =>
+    pipeline(
+      Readable.from([`${seat}\tann\n`]),
+      client.query(copyFrom('copy sales (seat, customer) from stdin')),
+    ),
+  'the callback of a query': (client, seat) =>
+    new Promise((resolve) =>
+      client.query('select 1', () => resolve(client.query(INSERT, [seat, 'ann']))),
+    ),
+  'a listener of a stream': (client, seat) =>
+    new Promise((resolve) =>
+      client
+        .query(new QueryStream('select 1'))
+        .on('data', () => resolve(client.query(INSERT, [seat, 'ann']))),
+    ),
+};
+
+const QUERIES: Readonly<Record<string, (client: pg.Client) => Promise<unknown>>> = {
+  'one statement': (client) => client.query('select 1 as a -- the end'),
+  'several statements': (client) => client.query('begin; select 1 as a;; select 2 as b; commit'),
+  'no statement': (client) => client.query('-- nothing'),
+  'no rows': (client) => client.query('delete from sales where id = $1', [-1]),
+  arrays: (client) => client.query({ text: 'select $1::int', values: [1], rowMode: 'array' }),
+  'an error with a position': (client) => client.query('select nothing'),
+  'an error of syntax': (client) => client.query('set local role none; select from from'),
+  'values that are no list': (client) => client.query('select $1', 1 as never),
+  'a value that cannot be sent': (client) => client.query('select $1::json', [{ big: 1n }]),
+  'a read-only transaction': (client) => client.query('begin read only; select 1; commit'),
+  'a stream': (client) => client.query(new QueryStream('select generate_series(1, 250)')).toArray(),
+  'a failing stream': (client) => client.query(new QueryStream('select nothing')).toArray(),
+};
+
+describe.skipIf(!hasPostgres)('follow', () => {
+  const shop = useShop();
+
+  describe.each(['directly', 'through PgBouncer'])('%s', (route) => {
+    async function open() {
+      const pooler =
+        route === 'directly'
+          ? undefined
+          : await startPgBouncer(shop.server, { role: 'app', poolSize: 1 });
+      onTestFinished(() => pooler?.stop());
+      return { ...(await shop.open()), client: await connectPg(pooler?.url ?? shop.url) };
+    }
+
+    test.each(Object.entries(WRITES))('only the holder writes with %s', async (_, write) => {
+      const { db, client } = await open();
+      await db.follow(shop.seat, () => write(client, shop.seat));
+      await expect(shop.followReplaced(db, () => write(client, shop.seat))).rejects.toMatchObject(
+        STALE,
+      );
+      await client.query('rollback');
+      expect(await shop.sales()).toHaveLength(1);
+      await write(client, shop.seat);
+      expect(await shop.sales()).toHaveLength(2);
+    });
+
+    test('results and errors are the same as outside, even for a replaced holder', async () => {
+      const { db, client, sell } = await open();
+      for (const [name, query] of Object.entries(QUERIES)) {
+        const see = () => query(client).catch(({ message, position }) => ({ message, position }));
+        const expected = await see();
+        expect(await db.follow(shop.seat, see), name).toEqual(expected);
+        const seen = deferred<unknown>();
+        await outcomeOf(shop.followReplaced(db, () => see().then(seen.resolve)));
+        if (name !== 'no rows') expect(await seen.promise, name).toEqual(expected);
+        await sell('innocent', client);
+      }
+    });
+  });
+
+  test.each<[string, Use]>([
+    ['vacuum', inTurn('vacuum')],
+    ['an index that is built concurrently', inTurn('create index concurrently on sales (seat)')],
+    ['a text with two transactions', inTurn('begin; select 1; commit; SELL')],
+    [
+      'a procedure that commits',
+      (client, seat) => client.query(`call sell_after_commit('${seat}')`),
+    ],
+    [
+      'a procedure with parameters',
+      (client, seat) => client.query('call sell_after_commit($1)', [seat]),
+    ],
+    ['a lone COPY TO', (client) => readText(client.query(copyTo('copy sales to stdout')))],
+  ])('%s is refused with a remedy that works', async (_, use) => {
+    const { db } = await shop.open();
+    const client = await connectPg(shop.server.url);
+    await db.follow(shop.seat, async () => {
+      const refusal = { code: 'invalid-argument', message: expect.stringContaining('db.outside') };
+      await expect(use(client, shop.seat)).rejects.toMatchObject(refusal);
+      expect(await shop.sales()).toEqual([]);
+      await db.outside(() => use(client, shop.seat));
+    });
+  });
+
+  test('a followed statement costs no extra round trip', async () => {
+    await using proxy = await startProxy(shop.server.port);
+    const url = shop.url.replace(String(shop.server.port), String(proxy.port));
+    const { db, pool, sell } = await shop.open({}, shop.openPool({}, url));
+    const count = async (): Promise<number> => {
+      const before = proxy.roundTrips;
+      await sell('ann');
+      await pool.query(`select sell('${shop.seat}')`);
+      await transact(pool, (tx) => sell('ann', tx));
+      return proxy.roundTrips - before;
+    };
+    expect([await db.follow(shop.seat, count), await count()]).toEqual([5, 5]);
+  });
+
+  test('a transaction takes its snapshot after its table locks', async () => {
+    const { db, pool, sell } = await shop.open();
+    const work = async (tx: pg.PoolClient) => {
+      await tx.query('lock sales in access share mode');
+      await sell('ann');
+      return (await tx.query('select from sales where seat = $1', [shop.seat])).rowCount;
+    };
+    expect(
+      await db.follow(shop.seat, () =>
+        transact(pool, work, 'begin isolation level repeatable read'),
+      ),
+    ).toBe(1);
+  });
+
+  test.each(['repeatable read', 'serializable'])(
+    'an old snapshot admits no replaced holder at %s',
+    async (level) => {
+      const { db, pool, sell } = await shop.open();
+      const late = shop.followUnaware(db, (replace) => {
+        // The snapshot of a check precedes its locks by microseconds. An imported one makes that gap as wide as needed.
+        const begin = `begin isolation level ${level}`;
+        const snapshot = deferred<string>();
+        const written = snapshot.promise.then((id) =>
+          transact(pool, (tx) => sell('old', tx), `${begin}; set transaction snapshot '${id}'`),
+        );
+        const exportSnapshot = async (tx: pg.PoolClient) => {
+          const { rows } = await tx.query('select pg_export_snapshot() as id');
+          await replace();
+          snapshot.resolve(rows[0].id);
+          await written;
+        };
+        return db.outside(() => transact(pool, exportSnapshot, begin));
+      });
+      await expect(late).rejects.toMatchObject(STALE);
+      expect(await shop.sales()).toEqual([]);
+    },
+  );
+
+  test('an older transaction can read within the work, and write after it', async () => {
+    const { db, pool, sell } = await shop.open();
+    await transact(pool, async (tx) => {
+      await sell('before', tx);
+      await db.follow(shop.seat, async () => {
+        await tx.query('savepoint own');
+        expect((await tx.query('select from sales where seat = $1', [shop.seat])).rowCount).toBe(1);
+        await expect(tx.query(`select sell('${shop.seat}')`)).rejects.toThrow('began before');
+        await tx.query('rollback to own');
+        await tx.query('select 1');
+      });
+      await sell('after', tx);
+    });
+    expect(await shop.sales()).toEqual(['before', 'after']);
+  });
+
+  test('a transaction of the work is checked in whatever context its statements arrive', async () => {
+    const { db, pool, sell } = await shop.open();
+    const late = shop.followReplaced(db, () =>
+      transact(pool, (tx) => db.outside(() => sell('old', tx))),
+    );
+    await expect(late).rejects.toMatchObject(STALE);
+  });
+
+  test('a role that the application sets needs no right to the guard', async () => {
+    await shop.server.psql(
+      'create role customer; grant customer to app; grant insert on sales to customer',
+    );
+    const { db, pool, sell } = await shop.open();
+    const work = () => transact(pool, (tx) => sell('ann', tx), 'begin; set local role customer');
+    await db.follow(shop.seat, work);
+    await expect(shop.followReplaced(db, work)).rejects.toMatchObject(STALE);
+    expect(await shop.sales()).toEqual(['ann']);
+  });
+
+  test('a second pool is fenced, another database is left alone, and a standby answers', async () => {
+    await shop.server.psql('create database logs owner app');
+    const standby = await startStandby(shop.server);
+    onTestFinished(() => standby.stop());
+    const { db, sell } = await shop.open();
+    const second = shop.openPool({}, shop.url.replace('127.0.0.1', 'localhost'));
+    const logs = shop.openPool({}, shop.url.replace(/postgres$/, 'logs'));
+    await db.follow(shop.seat, () => shop.openPool({}, standby.url).query('select from sales'));
+    await shop.followReplaced(db, () => logs.query('create table lines ()'));
+    await expect(shop.followReplaced(db, () => sell('old', second))).rejects.toMatchObject(STALE);
+  });
+
+  test('a connection that failed work has opened serves other requests', async () => {
+    const { db, sell } = await shop.open();
+    const client = new pg.Client(shop.url);
+    onTestFinished(() => client.end());
+    await expect(
+      db.follow(shop.seat, () => client.connect().then(() => Promise.reject(FAILURE))),
+    ).rejects.toBe(FAILURE);
+    await WRITES['the callback of a query']!(client, shop.seat);
+    const onConnect = (opened: pg.ClientBase) => sell('set-up', opened);
+    const pool = shop.openPool({ max: 1, onConnect });
+    const first = await pool.connect();
+    const innocent = sell('innocent', pool);
+    await shop.followReplaced(db, async () => {
+      // A full pool replaces a connection that it cannot reuse at once, in the context of its last user.
+      await first.connection.stream.destroy();
+      await once(first, 'error');
+      first.release();
+      await innocent;
+    });
+    expect(await shop.sales()).toEqual(['ann', 'set-up', 'set-up', 'innocent']);
+  });
+
+  test('a successor ends a slow statement, and the pool does not lend its connection again', async () => {
+    const { db, pool, sell } = await shop.open({}, shop.openPool({ max: 1 }));
+    const isAsleep = async () =>
+      (await shop.server.psql(`select count(*) from pg_stat_activity where wait_event = 'PgSleep'`))
+        .stdout === '1';
+    await shop.followUnaware(db, async (replace) => {
+      const client = await pool.connect();
+      const slow = outcomeOf(
+        client.query('select sell($1), pg_sleep(60)', [shop.seat]).finally(client.release),
+      );
+      const innocent = db.outside(() => sell('innocent'));
+      await eventually(isAsleep, 'the statement');
+      await Promise.all([replace(), innocent]);
+      expect(await slow).toBe('57P01');
+    });
+    expect(await shop.sales()).toEqual(['innocent']);
+  });
+
+  test('a client in pipeline mode is refused, and only within the work', async () => {
+    const pipelined = shop.openPool({ pipeline: true } as pg.PoolConfig);
+    await expect(shop.open({}, pipelined)).rejects.toMatchObject({ code: 'unsupported' });
+    const { db, sell } = await shop.open();
+    await expect(db.follow(shop.seat, () => sell('ann', pipelined))).rejects.toThrow(
+      'pipeline mode',
+    );
+    await sell('innocent', pipelined);
+  });
+});
