@@ -1,0 +1,76 @@
+/**
+ * What the option `follow` costs a statement, in processor time of Node.js: outside any work, and within. Each side has
+ * a process of its own, because the hook stays. The sides alternate, and each ratio is the median of all rounds.
+ */
+import { fork } from 'node:child_process';
+import { resolve } from 'node:path';
+import type { Context, Experiment, Results } from '../scripts/experiment.ts';
+import { SOURCE_FLAGS } from '../scripts/source.mjs';
+import { ask, nextMessage, quantile } from '../test/experiments/support/child.ts';
+import { installProgram } from '../test/experiments/support/conda.ts';
+import { startPostgres } from '../test/support/servers/postgres.ts';
+
+const ROUNDS = 15;
+/** Two processes of the same program can differ by several percent, so the rounds use several pairs. */
+const PAIRS = 5;
+const OUTSIDE_RATIO_MAX = 1.05;
+
+export interface Sample {
+  readonly processorUs: number;
+  readonly elapsedUs: number;
+}
+
+export const experiment: Experiment = {
+  about: 'the processor time that the hook of db.follow adds to a statement',
+  needs: { initdb: 'postgresql-15' },
+  async run(context) {
+    await using server = await startPostgres();
+    const node24 = installProgram(resolve('.cache/runtimes'), 'nodejs=24', 'node');
+    const own = await compare(context, process.execPath, server.url);
+    const newer = await compare(context, node24, server.url);
+    const meetsTargets = newer.outside <= OUTSIDE_RATIO_MAX;
+    return { ok: true, meetsTargets, results: { ...own.results, ...newer.results }, control: {} };
+  },
+};
+
+async function compare(
+  { cleanup }: Context,
+  execPath: string,
+  url: string,
+): Promise<{ outside: number; results: Results }> {
+  let version = '';
+  const start = async (side: string) => {
+    const child = fork(new URL('follow/caller.ts', import.meta.url), [url, side], {
+      execPath,
+      execArgv: SOURCE_FLAGS,
+    });
+    cleanup(() => child.kill());
+    version = await nextMessage(child);
+    return child;
+  };
+  const rounds: Record<'plain' | 'outside' | 'within', Sample>[] = [];
+  for (let pair = 0; pair < PAIRS; pair++) {
+    const [plain, hooked] = [await start('plain'), await start('hooked')];
+    for (let round = 0; round < ROUNDS; round++)
+      rounds.push({
+        plain: await ask(plain, 'outside'),
+        outside: await ask(hooked, 'outside'),
+        within: await ask(hooked, 'within'),
+      });
+    for (const child of [plain, hooked]) child.kill();
+  }
+  const median = (read: (round: (typeof rounds)[0]) => number) =>
+    Number(quantile(rounds.map(read), 0.5).toFixed(3));
+  const outside = median((one) => one.outside.processorUs / one.plain.processorUs);
+  const results = {
+    [`${version}: without the option, µs`]: median(({ plain }) => plain.processorUs),
+    [`${version}: outside any work, ratio`]: outside,
+    [`${version}: followed, ratio`]: median(
+      ({ within, plain }) => within.processorUs / plain.processorUs,
+    ),
+    [`${version}: followed, added delay, µs`]: median(
+      ({ within, plain }) => within.elapsedUs - plain.elapsedUs,
+    ),
+  };
+  return { outside, results };
+}
