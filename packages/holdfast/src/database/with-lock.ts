@@ -214,7 +214,7 @@ function warnOfUnusedTx(database: Database, names: readonly string[]): void {
   if (haveWarned.has(database)) return;
   haveWarned.add(database);
   const name = describeNames(names);
-  const text = `the work of "${name}" has not used its tx. Only what it writes through tx is protected: pass tx on, or set the option context. For a lock without a transaction, use db.client.lock(name).run(work)`;
+  const text = `the work of "${name}" has not used its tx. Only what it writes through tx is protected: pass tx on, set the option context, or use db.follow. For a lock without a transaction, use db.client.lock(name).run(work)`;
   database.log('warn', text, { name, isAboutUsage: true });
 }
 
