@@ -25,7 +25,7 @@ const SECTIONS: Readonly<Record<string, readonly string[]>> = {
   ),
   'Protect a resource': inFolder(
     'guides',
-    'database mysql sqlite mongodb files redis object-stores http-services queues caches devices write-your-own',
+    'database follow mysql sqlite mongodb files redis object-stores http-services queues caches devices write-your-own',
   ),
   'More guides': [
     ...inFolder(
