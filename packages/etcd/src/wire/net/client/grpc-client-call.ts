@@ -7,7 +7,7 @@
 
 import { HoldfastError } from 'holdfast';
 import { abortError } from 'holdfast/engine';
-import { type Bytes, EMPTY } from 'holdfast/internal';
+import { type Bytes, EMPTY, onAbort } from 'holdfast/internal';
 import { AsyncQueue } from '../../../base/queue.ts';
 import type { DeadlineSlot, Expiring } from '../../grpc/deadlines.ts';
 import { MessageReader, wholeMessage } from '../../grpc/message-reader.ts';
@@ -39,8 +39,7 @@ export abstract class ClientCall implements CallHandler, Expiring {
   /** The HTTP/2 call; undefined until the client is connected. */
   protected call: Call | undefined = undefined;
   #isOver = false;
-  #signal: AbortSignal | undefined = undefined;
-  #onAbort: (() => void) | undefined = undefined;
+  #unwatch: (() => void) | undefined = undefined;
 
   constructor(method: Method, effect: CallEffect, owner: ClientOwner) {
     this.method = method;
@@ -58,10 +57,10 @@ export abstract class ClientCall implements CallHandler, Expiring {
   }
 
   watch(signal: AbortSignal): void {
-    this.#signal = signal;
-    this.#onAbort = () => this.giveUp(abortError(signal, this.openOutcome()));
-    signal.addEventListener('abort', this.#onAbort, { once: true });
-    if (signal.aborted) this.#onAbort();
+    const giveUp = () => this.giveUp(abortError(signal, this.openOutcome()));
+    // Many calls may share the signal, and Node.js warns of a leak at its eleventh listener.
+    if (signal.aborted) giveUp();
+    else this.#unwatch = onAbort(signal, giveUp);
   }
 
   onDeadline(): void {
@@ -132,7 +131,7 @@ export abstract class ClientCall implements CallHandler, Expiring {
   /** Called once, before the caller gets the result. */
   protected close(): void {
     this.#isOver = true;
-    if (this.#onAbort) this.#signal?.removeEventListener('abort', this.#onAbort);
+    this.#unwatch?.();
     this.owner.ended(this);
   }
 }
