@@ -16,8 +16,12 @@ export function generatePrisma(provider: 'postgresql' | 'mysql' = 'postgresql'):
   const folder = resolve(`.cache/prisma-${hash.digest('hex').slice(0, 12)}`);
   if (existsSync(folder)) return folder;
   const own = `${folder}.${process.pid}`;
-  // Without these, Prisma looks for updates, and downloads a program that only migrations need.
-  const offline = { CHECKPOINT_DISABLE: '1', PRISMA_SCHEMA_ENGINE_BINARY: '/usr/bin/true' };
+  // Without these, Prisma looks for updates, and downloads programs that a client with a driver adapter does not need.
+  const offline = {
+    CHECKPOINT_DISABLE: '1',
+    PRISMA_SCHEMA_ENGINE_BINARY: '/usr/bin/true',
+    PRISMA_QUERY_ENGINE_LIBRARY: '/usr/bin/true',
+  };
   const env = { ...process.env, ...offline, PRISMA_OUTPUT: own };
   mkdirSync('.cache', { recursive: true });
   writeFileSync(`${own}.prisma`, schema);
