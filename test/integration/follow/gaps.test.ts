@@ -1,4 +1,6 @@
 /** The writes that no async context sees. Each is made twice: it passes into a plain table, and `protectTable` refuses it. */
+import { AsyncResource } from 'node:async_hooks';
+import { PassThrough } from 'node:stream';
 import { Kysely, PostgresDialect } from 'kysely';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
@@ -55,6 +57,19 @@ describe.skipIf(!hasPostgres)('follow', () => {
         await db.follow(shop.seat, () => em.create(sales, { seat: shop.seat, customer: 'old' }));
         await em.flush();
       },
+      'the listener of a stream that is older than the work'({ db, sell }) {
+        const upload = new PassThrough({ encoding: 'utf8' });
+        const listening = deferred<void>();
+        void listening.promise.then(() => upload.write('old'));
+        return shop.followReplaced(
+          db,
+          () =>
+            new Promise((resolve) => {
+              upload.on('data', (customer) => resolve(sell(customer)));
+              setImmediate(listening.resolve);
+            }),
+        );
+      },
       'a second copy of pg': ({ db, sell }) =>
         shop.followReplaced(db, () => sell('old', openPoolOfCopy())),
     };
@@ -66,6 +81,28 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await expect(write(opened)).rejects.toThrow('has shown no grant');
     expect(await shop.sales()).toEqual(['old']);
   });
+
+  test.each([
+    ['bound to their callers', AsyncResource.bind, 'new'],
+    ['control: unbound, even on a protected table', (task: () => unknown) => task, 'old'],
+  ])(
+    'tasks that a shared queue runs in the context of another holder, %s',
+    async (_, bind, sold) => {
+      const { db, sell } = await shop.open();
+      await protect();
+      const late = shop.followReplaced(db, async () => {
+        const ofOld = bind(() => outcomeOf(sell('old')));
+        const inOld = AsyncResource.bind((task: () => unknown) => task());
+        await db.outside(() =>
+          db.follow(shop.seat, () =>
+            Promise.all([ofOld(), inOld(bind(() => outcomeOf(sell('new'))))]),
+          ),
+        );
+      });
+      await expect(late).rejects.toMatchObject(STALE);
+      expect(await shop.sales()).toEqual([sold]);
+    },
+  );
 
   test('a batcher that flushes outside serves other requests, although a replaced holder has started it', async () => {
     const { db, sell } = await shop.open();

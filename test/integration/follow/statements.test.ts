@@ -11,7 +11,7 @@ import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { connectPg, hasPostgres } from '../../support/postgres-engine.ts';
 import { startPgBouncer, startStandby } from '../../support/servers/postgres.ts';
 import { startProxy } from '../../support/servers/proxy.ts';
-import { eventually } from '../../support/waiting.ts';
+import { eventually, within } from '../../support/waiting.ts';
 import { FAILURE, INSERT, outcomeOf, STALE, transact, useShop } from './shop.ts';
 
 type Use = (client: pg.Client, seat: string) => Promise<unknown>;
@@ -29,6 +29,7 @@ const WRITES: Readonly<Record<string, Use>> = {
   'a whole transaction in one text': inTurn(
     `/* ; */ begin; set local application_name = ';'; SELL; commit`,
   ),
+  'a quoted function': (client, seat) => client.query('select public."sell" ($1)', [seat]),
   'a block': inTurn('do $$ declare n int; begin SELL into n; end $$'),
   'an isolation level after begin': inTurn(
     'begin',
@@ -206,7 +207,9 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await transact(pool, async (tx) => {
       await sell('before', tx);
       await db.follow(shop.seat, async () => {
-        await tx.query('savepoint own');
+        await new Promise((resolve) =>
+          tx.query('select 1', () => tx.query('savepoint own', resolve)),
+        );
         expect((await tx.query('select from sales where seat = $1', [shop.seat])).rowCount).toBe(1);
         await expect(tx.query(`select sell('${shop.seat}')`)).rejects.toThrow('began before');
         await tx.query('rollback to own');
@@ -286,6 +289,36 @@ describe.skipIf(!hasPostgres)('follow', () => {
       expect(await slow).toBe('57P01');
     });
     expect(await shop.sales()).toEqual(['innocent']);
+  });
+
+  test('the next holder neither awaits nor ends a lone read, such as a stream that the work has returned', async () => {
+    const { db } = await shop.open();
+    const client = await connectPg(shop.url);
+    const stream = await db.follow(shop.seat, async () => {
+      const rows = client.query(new QueryStream('select abs(n) from generate_series(1, 3000) n'));
+      await once(rows, 'readable');
+      return rows;
+    });
+    await db.follow(shop.seat, () => {});
+    expect(await within(stream.toArray(), 'the rows')).toHaveLength(3_000);
+  });
+
+  test('a write that a view hides does not pass for a read', async () => {
+    await shop.owner.query(
+      `create view hidden as select sell('${shop.seat}'); grant select on hidden to app`,
+    );
+    const { db, pool } = await shop.open();
+    await expect(shop.followReplaced(db, () => pool.query('table hidden'))).rejects.toThrow(
+      'read-only',
+    );
+    await db.follow(shop.seat, () => transact(pool, (tx) => tx.query('table hidden')));
+    expect(await shop.sales()).toHaveLength(1);
+  });
+
+  test('a text may have millions of escapes', async () => {
+    const { db, pool } = await shop.open();
+    const text = `select length(${pg.escapeLiteral('a\\'.repeat(5e6))})`;
+    expect((await db.follow(shop.seat, () => pool.query(text))).rows).toEqual([{ length: 1e7 }]);
   });
 
   test('a client in pipeline mode is refused, and only within the work', async () => {

@@ -55,7 +55,8 @@ export interface DatabaseGuard<Tx> extends JobCalls<Tx>, Fenceable, AsyncDisposa
   ): Promise<T>;
   /**
    * Provisional; needs the option `follow`. Takes up to 1,000 locks, or uses a grant, a tick or a job, and runs code that
-   * passes no `tx`. No awaited write of a replaced holder commits. The work keeps its own transactions, so its earlier
+   * passes no `tx`. No awaited write of a replaced holder commits, as far as its async context reaches.
+   * The work keeps its own transactions, so its earlier
    * writes stay. A string is always a name; pass the text of a grant as `{ grant: text }`.
    */
   follow<T>(

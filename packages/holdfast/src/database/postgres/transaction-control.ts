@@ -14,7 +14,7 @@ const QUOTE_OR_COMMENT = new RegExp(
   [
     `'[^']*'`,
     `"[^"]*"`,
-    String.raw`${OUTSIDE_NAME}[eE]'[^'\\]*(?:(?:\\.|'(?:\s|--[^\r\n]*[\r\n])*')[^'\\]*)*'`,
+    `${OUTSIDE_NAME}[eE]'`,
     String.raw`${OUTSIDE_NAME}(\$(?!\d)[\w\x80-\uffff]*\$).*?\1`,
     String.raw`--[^\r\n]*`,
     String.raw`/\*`,
@@ -67,11 +67,23 @@ function withoutQuotesAndComments(text: string): string {
   for (;;) {
     const found = QUOTE_OR_COMMENT.exec(rest);
     if (!found) return code + rest;
-    const length =
-      found[0] === '/*' ? blockCommentLength(rest.slice(found.index)) : found[0].length;
+    const length = measure(found[0], rest.slice(found.index));
     code += rest.slice(0, found.index) + ' '.repeat(length);
     rest = rest.slice(found.index + length);
   }
+}
+
+/** The length of the quote or comment with which `text` begins. Of two kinds, the pattern has matched only the start. */
+function measure(matched: string, text: string): number {
+  if (matched === '/*') return blockCommentLength(text);
+  return /^e'/i.test(matched) ? escapeStringLength(text) : matched.length;
+}
+
+/** One pattern for the whole string would overflow the stack at a few million escapes. */
+function escapeStringLength(text: string): number {
+  for (const part of text.matchAll(/^e'|\\.|'(?:\s|--[^\r\n]*[\r\n])*'|'/gis))
+    if (part[0] === "'") return part.index + 1;
+  return text.length;
 }
 
 /** In PostgreSQL, block comments nest. */

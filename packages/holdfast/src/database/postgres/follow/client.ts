@@ -10,7 +10,8 @@ import type { Foreign } from '../../orms/foreign.ts';
 import { KEEP_ALIVES_PER_IDLE_LIMIT } from '../../transaction.ts';
 import { outliveErrors } from '../clients/pg.ts';
 import { KEEP_ALIVE } from '../gate.ts';
-import { isTransactionEnd, splitStatements } from '../transaction-control.ts';
+import { call } from '../literal.ts';
+import { isTransactionEnd, type SqlStatement, splitStatements } from '../transaction-control.ts';
 import { needsTraces } from './bypass.ts';
 import {
   currentScope,
@@ -22,7 +23,14 @@ import {
   SCOPE,
   type Scope,
 } from './scope.ts';
-import { findObstacle, findPlace, isCommit, isControl, needsCheck } from './texts.ts';
+import {
+  findObstacle,
+  findPlace,
+  isCommit,
+  isControl,
+  listCallsOfQuery,
+  needsCheck,
+} from './texts.ts';
 import { type Insertion, type Outgoing, sendWithInsertion } from './wire.ts';
 
 /** An SQL expression that is equal for a database and its standbys. */
@@ -134,9 +142,7 @@ export class WatchedClient {
     if (obstacle) return refuse(query, cannotCheck(obstacle));
 
     const check =
-      due.length > 0
-        ? this.#check(query, due, codes.length > 1 || this.#status !== 'I')
-        : { statements: [] };
+      due.length > 0 ? this.#check(query, due, { text, statements }) : { statements: [] };
     // After `commit and chain`, the server reports an open transaction, but it is a new one.
     if (codes.some(isTransactionEnd)) this.#transaction = { scope: transaction.scope };
     if (!carriesCheck) return undefined;
@@ -145,15 +151,24 @@ export class WatchedClient {
     return { ...check, statements: [...check.statements, ...readOnly], after };
   }
 
-  #check(query: Foreign, rules: readonly Rule[], mayStayOpen: boolean): Insertion {
+  #check(
+    query: Foreign,
+    rules: readonly Rule[],
+    { text, statements }: { text: string; statements: readonly SqlStatement[] },
+  ): Insertion {
     const transaction = this.#transaction;
     const checks = rules.map((rule) => rule.createCheck!());
     transaction.isChecked = true;
     outliveErrors(this.#client);
     this.#explainErrors(query);
+    const calls = this.#status === 'I' ? listCallsOfQuery(text, statements) : undefined;
+    const columns = checks.map(({ sql }) =>
+      calls ? `case when ${call('may_write', calls)} then ${sql} end` : sql,
+    );
+    const mayStayOpen = this.#status !== 'I' || statements.length > 1;
     // The guard's own transactions have their idle limit already.
     const idleMs = mayStayOpen && !transaction.scope?.isGuard ? rules.at(-1)!.idleMs : undefined;
-    const columns = [...checks.map(({ sql }) => sql), ...(idleMs ? [limitIdleSql(idleMs)] : [])];
+    if (idleMs) columns.push(limitIdleSql(idleMs));
     return {
       statements: [`select ${columns}`],
       onRow: (answers) => {
@@ -183,8 +198,8 @@ export class WatchedClient {
   #forbidWrites(query: Foreign, rule: Rule): string[] {
     replaceErrors(query, (error) => (error.code === '25006' ? outlivesError(rule) : error));
     wrap(query, 'handleReadyForQuery', (handle, wire) => {
-      handle(wire);
       this.#sendFirst(`release ${SAVEPOINT}`, () => {});
+      handle(wire);
     });
     return [SAVEPOINT, `select ${READ_ONLY}`];
   }

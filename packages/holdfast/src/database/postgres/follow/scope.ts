@@ -1,4 +1,4 @@
-/** Knows which checks the statements of the running code need. A scope admits nothing: it only adds checks. */
+/** Knows which checks the statements of the running code need. A scope grants no lock: the database decides. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 
 /** The database of a guard. The work may use others too, whose statements are left alone. */

@@ -1,4 +1,4 @@
-/** Finds the place for a check in a text of the application. The server decides which statements write, not these patterns. */
+/** Finds out which check a text of the application needs, and where. No pattern takes a statement for a read unless the server enforces that. */
 import { isTransactionEnd, type SqlStatement } from '../transaction-control.ts';
 import type { Insertion } from './wire.ts';
 
@@ -7,6 +7,23 @@ const SETTING = /^(begin|start|set|reset|show|lock|listen|unlisten|discard|deall
 const SAVEPOINT = /^(savepoint|release|rollback)\b/i;
 const PROCEDURE = /^(call|do)\b/i;
 const COPY_OUT = /^copy\b.*\bto\s+stdout\b/is;
+const QUERY = /^[\s(]*(select|with|values|table)\b/i;
+const CHANGE_OR_ROW_LOCK = /\b(insert|update|delete|merge|into|share)\b/i;
+/** PostgreSQL cuts names after 63 bytes. */
+const CALLED_NAME = /(?:"([^"]{1,63})"|(?<![\w$\x80-\uffff])([\w$\x80-\uffff]+))\s*\(/g;
+
+/** If only a function could make this text write, returns all names that may be those of functions. */
+export function listCallsOfQuery(
+  text: string,
+  statements: readonly SqlStatement[],
+): string[] | undefined {
+  if (!statements.every(({ code }) => QUERY.test(code) && !CHANGE_OR_ROW_LOCK.test(code)))
+    return undefined;
+  const names = [...text.matchAll(CALLED_NAME)].map(
+    ([, quoted, plain]) => quoted ?? plain!.toLowerCase(),
+  );
+  return [...new Set(names)];
+}
 
 export function needsCheck({ code }: SqlStatement): boolean {
   return !SETTING.test(code) && !isTransactionEnd(code);

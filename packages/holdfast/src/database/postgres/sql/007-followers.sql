@@ -119,3 +119,14 @@ exception when sqlstate 'HF001' then
   return json_build_object('resource', protects, 'mark', holdfast_guard.mark_of(lock))::text;
 end
 $body$;
+
+-- Whether a query that calls functions of these names may write. If not, it needs no admission, so no newer holder ends it.
+-- The transaction is then made read-only, because a view can hide a call.
+create function holdfast_guard.may_write(functions text[]) returns boolean
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
+begin
+  if exists (select from pg_proc where proname = any (functions::name[]) and provolatile = 'v') then return true; end if;
+  perform set_config('transaction_read_only', 'on', true);
+  return false;
+end
+$body$;
