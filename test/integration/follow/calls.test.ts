@@ -129,15 +129,17 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual(['ann']);
     });
 
-    test('writes that successful work has not awaited do not fail', async () => {
-      const { db, sell } = await shop.open();
-      const writes: PromiseLike<string>[] = [];
-      const work = async (): Promise<void> => {
-        writes.push(outcomeOf(sleep(writes.length % 4).then(() => sell('ann'))));
-        await sleep(1);
-      };
-      await Promise.all(Array.from({ length: 40 }, () => db.follow(shop.seat, work)));
-      expect(await Promise.all(writes)).toEqual(Array(40).fill('ok'));
+    test('the release does not overtake a write that successful work has sent, but not awaited', async () => {
+      const { db, pool, sell } = await shop.open();
+      const client = await pool.connect();
+      onTestFinished(() => client.release());
+      const { write } = await db.follow(shop.seat, () => {
+        client.connection.stream.cork();
+        setTimeout(() => client.connection.stream.uncork(), 200);
+        return { write: outcomeOf(sell('ann', client)) };
+      });
+      await db.follow(shop.seat, () => {});
+      expect(await write).toBe('ok');
     });
 
     test('the holder uses its grant again while a transaction of its work is open', async () => {

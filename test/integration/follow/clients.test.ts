@@ -1,4 +1,5 @@
 /** `db.follow` with each client on `pg`, through its own calls. */
+import { AsyncResource } from 'node:async_hooks';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type { Foreign } from '../../../packages/holdfast/src/database/orms/foreign.ts';
@@ -38,7 +39,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     });
     afterAll(async () => {
       await db?.close();
-      await orm.close();
+      await orm?.close();
     });
 
     test('the holder writes alone, in parallel transactions, and in calls of the guard', async () => {
@@ -78,16 +79,14 @@ describe.skipIf(!hasPostgres)('follow', () => {
     });
 
     test('a full pool confuses no callers, and refusals leave its connections usable', async () => {
-      const go = deferred<void>();
-      const crowd = (customer: string) =>
-        times(12, (at) => outcomeOf(at % 2 ? sell(customer) : sellInTransaction(customer)));
-      const innocent = go.promise.then(() => crowd('innocent'));
-      const late = shop.followReplaced(db, () => {
-        go.resolve();
-        return crowd('old');
-      });
+      const write = (customer: string, at: number) =>
+        outcomeOf(at % 2 ? sell(customer) : sellInTransaction(customer));
+      const asOtherRequest = AsyncResource.bind((at: number) => write('innocent', at));
+      const late = shop.followReplaced(db, () =>
+        times(12, (at) => Promise.all([asOtherRequest(at), write('old', at)])),
+      );
       await expect(late).rejects.toMatchObject(STALE);
-      expect([...(await innocent), ...(await crowd('innocent'))]).toEqual(Array(24).fill('ok'));
+      await times(12, asOtherRequest);
       expect(await shop.sales()).toEqual(Array(24).fill('innocent'));
     });
 

@@ -202,6 +202,20 @@ describe.skipIf(!hasPostgres)('follow', () => {
     },
   );
 
+  test('a chained transaction is checked anew', async () => {
+    const { db, pool, sell } = await shop.open();
+    const late = shop.followUnaware(db, (replace) =>
+      transact(pool, async (tx) => {
+        await sell('ann', tx);
+        await tx.query('commit and chain');
+        await replace();
+        await sell('old', tx);
+      }),
+    );
+    await expect(late).rejects.toMatchObject(STALE);
+    expect(await shop.sales()).toEqual(['ann']);
+  });
+
   test('an older transaction can read within the work, and write after it', async () => {
     const { db, pool, sell } = await shop.open();
     await transact(pool, async (tx) => {
