@@ -204,6 +204,8 @@ const SOURCE_BANS: readonly Ban[] = [
       'database/mongodb/mongoose.ts',
       'database/context/scope.ts',
       'database/postgres/follow/scope.ts',
+      // It only takes background work out of a caller's context.
+      'base/node/async-context.ts',
     ],
   },
   { pattern: /\bexport default\b/, instead: 'a named export' },

@@ -63,7 +63,12 @@ export function etcdEngine(
 }
 
 class EtcdEngine implements Engine {
-  readonly properties: Properties = { name: 'etcd', allowsPermanentRecords: true, batchLength };
+  readonly properties: Properties = {
+    name: 'etcd',
+    allowsPermanentRecords: true,
+    canSendTraces: true,
+    batchLength,
+  };
   readonly #store: Store;
   readonly #time: Time;
   readonly #sessions = new Map<SessionId, SessionRunner>();

@@ -249,7 +249,8 @@ export class Client implements AsyncDisposable {
     const host = hostname();
     this.identity = { holder: options.holder ?? `${host}:${process.pid}`, host, pid: process.pid };
     const log = toLogFunction(options.log);
-    const requests = new Requests(clock, random, log);
+    const isTraced = Boolean(tracer && engine.properties.canSendTraces);
+    const requests = new Requests(clock, random, log, { isTraced });
     const shared = {
       engine,
       clock,

@@ -127,6 +127,11 @@ export interface Properties {
   /** Whether queues show only their holders, as with Kubernetes Leases. */
   readonly hasHiddenWaiters?: boolean;
   /**
+   * Whether the engine passes the active trace on to its server. A client with a tracer then sends the requests of a call
+   * in the caller's async context, and not in that of `connect`.
+   */
+  readonly canSendTraces?: boolean;
+  /**
    * Returns how many of these operations the client may send at once, at least one. An engine sets it if a full batch
    * may be too much.
    */

@@ -1,4 +1,5 @@
 /** An engine that is opened at its first use. After a failure, the next use tries again. */
+import { captureContexts } from '../base/node/async-context.ts';
 import { engineClosed } from '../model/errors.ts';
 import type { Engine, Properties } from './contract.ts';
 
@@ -6,6 +7,8 @@ export class OnDemandEngine implements Engine {
   /** Those that were expected, until the engine is open. */
   properties: Properties;
   readonly #open: () => Promise<Engine>;
+  /** The connections and timers of the engine must not keep the async context of its first use. */
+  readonly #inOwnContext = captureContexts();
   #opening: Promise<Engine> | undefined;
   #isClosed = false;
 
@@ -42,7 +45,7 @@ export class OnDemandEngine implements Engine {
 
   async #engine(): Promise<Engine> {
     if (this.#isClosed) throw engineClosed();
-    this.#opening ??= this.#open();
+    this.#opening ??= this.#inOwnContext(this.#open);
     try {
       const engine = await this.#opening;
       this.properties = engine.properties;

@@ -25,7 +25,7 @@ export class View implements AsyncDisposable {
     this.#context = context;
     this.#prefix = context.namespace + checkText(prefix, 'prefix');
     this.#open = linkAbort(context.closed);
-    void this.#follow();
+    void context.requests.inClientContext(() => this.#follow());
   }
 
   get size(): number {
@@ -54,7 +54,8 @@ export class View implements AsyncDisposable {
       const present = this.#started;
       // Otherwise frequent calls would keep every feed from delivering.
       await this.#until(() => this.#delivered >= present, signal);
-      if (this.#started === present) void this.#follow();
+      if (this.#started === present)
+        void this.#context.requests.inClientContext(() => this.#follow());
       await this.#until(() => this.#delivered > present, signal);
     });
   }

@@ -87,7 +87,8 @@ export class RefusalReporter {
       lastMs,
     };
     this.#unsent.add(pending);
-    this.#sending ??= this.#sendAll().finally(() => {
+    const { inClientContext } = this.#context.requests;
+    this.#sending ??= inClientContext(() => this.#sendAll()).finally(() => {
       this.#sending = undefined;
     });
   }

@@ -49,7 +49,8 @@ export class SummaryReporter {
   countWait(name: string, waitedMs: number): void {
     if (this.#isRefused) return;
     // A summary only informs, so it may be lost.
-    if (this.#waits.size === 0) this.#reportLater().catch(() => {});
+    if (this.#waits.size === 0)
+      this.#context.requests.inClientContext(() => this.#reportLater()).catch(() => {});
     const waits = this.#waits.get(name) ?? { name, count: 0, totalMs: 0 };
     if (this.#waits.size < COUNTED_MAX) this.#waits.set(name, waits);
     waits.count++;

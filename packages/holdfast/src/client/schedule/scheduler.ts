@@ -110,7 +110,7 @@ export class Scheduler {
 
   /** Errors: `invalid-argument`. */
   add(name: string, when: Recurrence, work: ScheduleWork, options: ScheduleOptions): Schedule {
-    const { namespace, closing, drain, clock, log } = this.#context;
+    const { namespace, closing, drain, clock, log, requests } = this.#context;
     if (closing() || drain.signal.aborted)
       throw new HoldfastError('closed', 'the client has been closed');
     checkName(name, namespace);
@@ -133,8 +133,10 @@ export class Scheduler {
       const { name: running, atMs = 0 } = parseScheduleKey(key);
       if (running === name) schedule.setRunning(atMs, true);
     }
-    this.#running ??= this.#run();
-    this.#define([schedule]);
+    requests.inClientContext(() => {
+      this.#running ??= this.#run();
+      this.#define([schedule]);
+    });
     return schedule;
   }
 

@@ -73,7 +73,7 @@ export class Batches {
         cleanUp: undefined,
       };
       const link = this.#unsent.add(entry);
-      this.#sending ??= this.#sendAll();
+      this.#sending ??= this.#context.requests.inEngineContext(() => this.#sendAll());
       if (signal) entry.cleanUp = onAbort(signal, () => this.#cancel(link, signal.reason));
     });
   }
@@ -103,16 +103,14 @@ export class Batches {
     else entry.cleanUp = clock.wakeAt(clock.now() + CONFIRMATION_MS, giveUp);
   }
 
-  /**
-   * Sends batches until no operation waits. The next call then starts a new loop, so that its batch appears in its own
-   * trace.
-   */
+  /** Sends batches until no operation waits. Only the first batch belongs to the trace of the call that starts the loop. */
   async #sendAll(): Promise<void> {
-    while (this.#unsent.first) {
+    const sendNext = () => this.#sendBatch(this.#takeBatch());
+    for (let isFirst = true; this.#unsent.first; isFirst = false) {
       // All tasks that can run now add their operations first.
       await new Promise((resolve) => nextTick(resolve));
       if (!this.#unsent.first) break;
-      await this.#sendBatch(this.#takeBatch());
+      await (isFirst ? sendNext() : this.#context.requests.inClientContext(sendNext));
     }
     this.#sending = undefined;
   }

@@ -43,7 +43,7 @@ export class Health {
         'the health check of this process fails',
       );
       // All waiting calls share one check.
-      this.#recheck ??= this.#checkLater(ttlMs);
+      this.#recheck ??= this.#context.requests.inClientContext(() => this.#checkLater(ttlMs));
       await abortable(this.#recheck, signal);
     }
   }

@@ -2,6 +2,7 @@
 import { abortable, lastingController, linkAbort, onAbort } from '../../base/abort.ts';
 import { backOff } from '../../base/backoff.ts';
 import { type Clock, inBackground } from '../../base/clock.ts';
+import { captureContexts, type RunInContext } from '../../base/node/async-context.ts';
 import type { Random } from '../../base/random.ts';
 import { isTransient } from '../../engine/contract.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
@@ -28,12 +29,23 @@ interface RetryOptions {
 export class Requests {
   /** Why the engine does not answer, for the errors of calls that time out. */
   lastFailure: unknown;
+  /**
+   * Runs work in the async context of `connect`. Work that outlives a call, or serves several calls, must start here.
+   * Otherwise it would stay in the trace and in the transaction of the call that happened to start it.
+   */
+  readonly inClientContext: RunInContext = captureContexts();
+  /**
+   * Runs the request of a call. The engine may open a connection or set a timer for it, so it runs in the client's
+   * context too, unless the engine sends the caller's trace to its server.
+   */
+  readonly inEngineContext: RunInContext;
   readonly #time: { readonly clock: Clock; readonly random: Random };
   readonly #log: Log;
   /** The controller of the last successful request. The next request reuses it, because creating one is slow. */
   #spareController: AbortController | undefined;
 
-  constructor(clock: Clock, random: Random, log: Log) {
+  constructor(clock: Clock, random: Random, log: Log, { isTraced = false } = {}) {
+    this.inEngineContext = isTraced ? (work) => work() : this.inClientContext;
     this.#time = { clock: inBackground(clock), random };
     this.#log = log;
   }
@@ -78,7 +90,7 @@ export class Requests {
     try {
       const answer = await new Promise<T>((resolve, reject) => {
         giveUp = reject;
-        send(controller.signal).then(resolve, reject);
+        this.inEngineContext(() => send(controller.signal)).then(resolve, reject);
       });
       this.#spareController = controller;
       this.lastFailure = undefined;
@@ -112,10 +124,11 @@ export class Requests {
         clock.now() + limitMs,
         () => hasFirstItem && stream.controller.abort(noAnswerError()),
       );
-      const items = open(stream.signal)[Symbol.asyncIterator]();
+      const items = this.inClientContext(() => open(stream.signal)[Symbol.asyncIterator]());
       try {
         for (;;) {
-          const step = await abortable(items.next(), stream.signal);
+          const next = this.inClientContext(() => items.next());
+          const step = await abortable(next, stream.signal);
           cancelTimer();
           if (step.done) break;
           attempt = 0;
@@ -127,8 +140,10 @@ export class Requests {
       } finally {
         cancelTimer();
         stream.unlink();
-        stream.controller.abort(signal.reason);
-        items.return?.().catch(() => {});
+        this.inClientContext(() => {
+          stream.controller.abort(signal.reason);
+          items.return?.().catch(() => {});
+        });
       }
       await backOff(this.#time, attempt, undefined, signal);
     }

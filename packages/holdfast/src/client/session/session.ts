@@ -146,7 +146,8 @@ export class Session {
 
   /** Registers a claim before its request, because notices may overtake the answer. */
   newClaim(names: readonly string[]): OwnClaim {
-    if (this.#lastClaim === 0) void this.#followNotices();
+    if (this.#lastClaim === 0)
+      void this.#context.requests.inClientContext(() => this.#followNotices());
     const claim = new OwnClaim(this, ++this.#lastClaim, names);
     this.#claims[claim.id] = claim;
     this.#claimCount++;
@@ -255,6 +256,11 @@ export class Session {
   }
 
   /** The timers of a session do not keep the process running. */
+  #setTimer(atMs: number, wake: () => void): () => void {
+    const { clock, requests } = this.#context;
+    return requests.inClientContext(() => clock.wakeAt(atMs, wake, true));
+  }
+
   #scheduleRenewal(fromMs: number, partOfTtl: number): void {
     const { clock, random } = this.#context;
     this.#cancelRenewal();
@@ -262,7 +268,7 @@ export class Session {
     const atMs = fromMs + this.ttlMs * partOfTtl * (0.85 + random.next() * 0.15);
     // After a slow answer, `atMs` may have passed already. That must not count as a lag of the event loop.
     this.#renewalDueMs = Math.max(atMs, clock.now());
-    this.#cancelRenewal = clock.wakeAt(atMs, () => void this.#onRenewalDue(), true);
+    this.#cancelRenewal = this.#setTimer(atMs, () => void this.#onRenewalDue());
   }
 
   async #onRenewalDue(): Promise<void> {
@@ -299,7 +305,7 @@ export class Session {
 
   #watchDeadline(): void {
     const check = (): unknown => this.alive && this.#watchDeadline();
-    this.#cancelDeadline = this.#context.clock.wakeAt(this.#deadlineMs, check, true);
+    this.#cancelDeadline = this.#setTimer(this.#deadlineMs, check);
   }
 
   #loseAtDeadline(): void {

@@ -131,11 +131,13 @@ export class Sessions {
   }
 
   /** Tries to end an unrenewed session until its TTL has passed, even if the client closes meanwhile. */
-  async endUnrenewed({ id, ttlMs }: Pick<OpenedSession, 'id' | 'ttlMs'>): Promise<void> {
+  endUnrenewed({ id, ttlMs }: Pick<OpenedSession, 'id' | 'ttlMs'>): Promise<void> {
     const { engine, requests, clock } = this.#context;
-    const limit = abortAfter(inBackground(clock), ttlMs, undefined);
-    await requests.retry((signal) => engine.end(id, signal), limit.signal).catch(() => {});
-    limit.unlink();
+    return requests.inClientContext(async () => {
+      const limit = abortAfter(inBackground(clock), ttlMs, undefined);
+      await requests.retry((signal) => engine.end(id, signal), limit.signal).catch(() => {});
+      limit.unlink();
+    });
   }
 
   /** Registers a lease at witnesses, so that `close` releases it. Errors: `closed`. */
@@ -165,7 +167,9 @@ export class Sessions {
   }
 
   #open(kind: SessionKind, signal: AbortSignal): Promise<Session> {
-    return this.#opening.join(kind.key, (shared) => this.#start(kind, shared), signal);
+    const start = (shared: AbortSignal) =>
+      this.#context.requests.inClientContext(() => this.#start(kind, shared));
+    return this.#opening.join(kind.key, start, signal);
   }
 
   async #start({ key, ttlMs, delayMs }: SessionKind, signal: AbortSignal): Promise<Session> {
@@ -185,9 +189,10 @@ export class Sessions {
     const session = new Session(this.#context, init);
     onAbort(session.signal, () => {
       if (this.#live.get(key) === session) this.#live.delete(key);
+      const ending = this.#context.requests.inClientContext(() => this.#end(session, delayMs));
       this.#ending.set(
         session,
-        this.#end(session, delayMs).finally(() => this.#ending.delete(session)),
+        ending.finally(() => this.#ending.delete(session)),
       );
     });
     if (signal.aborted || this.#closing.signal.aborted)
