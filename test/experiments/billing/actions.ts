@@ -58,7 +58,7 @@ export function resolveEffect(
 
 export function runNow(extra: boolean): Action {
   return {
-    call: (db) => db.schedules.runNow('billing', { extra }),
+    call: (db) => db.schedules.trigger('billing', { extra }),
     query: { api: 'run', name: 'billing', extra: String(extra) },
     words: ['cron', 'run', 'billing', ...(extra ? ['--extra'] : [])],
   };

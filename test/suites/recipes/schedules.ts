@@ -1,6 +1,6 @@
 /** Recipe cases for schedules: one run for each tick, and another client that continues after a loss. */
 import type { Tick } from '../../../packages/holdfast/src/client/schedule/tick.ts';
-import { expectEqual, expectTrue } from '../kv/conformance/expect.ts';
+import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
 import type { RecipeCase, World } from './world.ts';
 
 export function scheduleCases(): readonly RecipeCase[] {
@@ -12,6 +12,25 @@ const EVERY_SECOND = '* * * * * *';
 const ONCE_A_YEAR = '0 0 1 1 *';
 
 const SCHEDULES = [
+  {
+    name: 'trigger resolves before its tick starts, and the tick outlives the caller',
+    run: async (world: World) => {
+      const [former, caller] = [world.client('former'), world.client('caller')];
+      await expectError(caller.schedules.trigger('s'), 'invalid-argument');
+      await world.finish(
+        former.schedule('s', ONCE_A_YEAR, () => {}).run(),
+        'the first tick',
+        60_000,
+      );
+      await former.close();
+      const { id } = await caller.schedules.trigger('s');
+      await caller.close();
+      const ids: string[] = [];
+      world.client('worker').schedule('s', ONCE_A_YEAR, (tick) => ids.push(tick.id));
+      await world.until(() => ids.length > 0, 'the triggered tick', 60_000);
+      expectEqual(ids, [id]);
+    },
+  },
   {
     name: 'each tick of several clients runs once, with a rising token',
     run: async (world: World) => {

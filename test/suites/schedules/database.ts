@@ -122,7 +122,7 @@ export function testDatabaseSchedules(name: StoreName): void {
     expect(statements).toEqual([]);
   });
 
-  for (const repair of ['runNow', 'runNow with extra', 'retry'] as const) {
+  for (const repair of ['trigger', 'trigger with extra', 'retry'] as const) {
     check(
       `${repair} resumes a failed tick from its checkpoint, and the schedule shows the success`,
       async (scene) => {
@@ -143,7 +143,7 @@ export function testDatabaseSchedules(name: StoreName): void {
         await scene.reach(0, 1);
         await scene.expect(schedules.list, [{ last: { state: 'failed' }, lastDoneMs: undefined }]);
         if (repair === 'retry') await jobs.retry(NAME, FIRST_TICK);
-        else await schedules.runNow(NAME, { extra: repair !== 'runNow' });
+        else await schedules.trigger(NAME, { extra: repair !== 'trigger' });
         await scene.expectHistory('1 done');
         expect(await schedules.list()).toMatchObject([
           { last: { state: 'done', error: undefined }, lastDoneMs: expect.any(Number) },
@@ -153,7 +153,7 @@ export function testDatabaseSchedules(name: StoreName): void {
     );
   }
 
-  check('a tick shows its failed items, and runNow repeats only those', async (scene) => {
+  check('a tick shows its failed items, and trigger repeats only those', async (scene) => {
     const { schedules } = scene.operator.db;
     const { db } = await scene.connect();
     const billed: string[] = [];
@@ -173,20 +173,20 @@ export function testDatabaseSchedules(name: StoreName): void {
     );
     await scene.reach(0, 1);
     await scene.expect(schedules.list, [{ last: { state: 'done', items: { failed: 1 } } }]);
-    expect(await schedules.runNow(NAME)).toEqual({ id: FIRST_TICK, isExtra: false });
+    expect(await schedules.trigger(NAME)).toEqual({ id: FIRST_TICK, isExtra: false });
     await scene.expect(() => billed.toSorted(), ['ada', 'ben']);
   });
 
   check(
-    'after a success, runNow adds a tick only with a confirmation, even during a pause',
+    'after a success, trigger adds a tick only with a confirmation, even during a pause',
     async (scene) => {
       const { schedules } = scene.operator.db;
       await scene.start();
       await scene.reach(1);
       await scene.expectHistory('1 done');
       await schedules.pause(NAME);
-      await expect(schedules.runNow(NAME)).rejects.toMatchObject({ code: 'conflict' });
-      const { id } = await schedules.runNow(NAME, { extra: true });
+      await expect(schedules.trigger(NAME)).rejects.toMatchObject({ code: 'conflict' });
+      const { id } = await schedules.trigger(NAME, { extra: true });
       await scene.expect(schedules.list, [{ last: { id, state: 'done' } }]);
       expect(scene.begun).toHaveLength(2);
     },

@@ -59,8 +59,8 @@ export type {
   PageOptions,
   ReportPage,
   RetryOptions,
-  RunNowOptions,
   TickJobReport,
+  TriggerOptions,
 } from '../model/work.ts';
 export type { TokenRule } from './fence.ts';
 export {

@@ -7,7 +7,7 @@ import type {
   DatabaseWaitOptions,
   JobDetails,
   JobOperations,
-  RunNowOptions,
+  TriggerOptions,
 } from '../model/work.ts';
 
 /** A value after it was stored as JSON: a `Date` has become a string, and an array has only its elements. */
@@ -154,8 +154,8 @@ export interface DatabaseTick extends Pick<Job<unknown>, 'id' | 'attempt' | 'sig
 
 export interface DatabaseSchedule {
   readonly name: string;
-  /** Does `db.schedules.runNow`, and awaits the result of that tick. Errors: `conflict`, and those of a job's `run`. */
-  run(options?: RunNowOptions): Promise<unknown>;
+  /** Does `db.schedules.trigger`, and awaits the result of that tick. Errors: `conflict`, and those of a job's `run`. */
+  run(options?: TriggerOptions): Promise<unknown>;
   /** This process runs the tick that is due or running, and no later one. A tick must not await its own `stop`. */
   stop(): Promise<void>;
 }

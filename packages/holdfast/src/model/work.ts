@@ -210,7 +210,7 @@ export interface DatabaseScheduleReport {
   readonly earlierItems: JobCounts;
 }
 
-export interface RunNowOptions extends DatabaseWaitOptions {
+export interface TriggerOptions extends DatabaseWaitOptions {
   /** Confirms that the work may run one more time. A failed or unfinished tick is resumed all the same. */
   readonly extra?: boolean | undefined;
 }
@@ -222,11 +222,12 @@ export interface DatabaseSchedules {
   history(name: string, options?: PageOptions): Promise<ReportPage<TickJobReport>>;
   /**
    * Resumes the last tick if it is not done, and retries its failed items. After a tick that has ended, `extra` adds another
-   * one instead. It works during a pause, too. Errors: `conflict` if there is nothing to resume.
+   * one instead. It works during a pause, too. Resolves as soon as the request is stored.
+   * Errors: `conflict` if there is nothing to resume.
    */
-  runNow(
+  trigger(
     name: string,
-    options?: RunNowOptions,
+    options?: TriggerOptions,
   ): Promise<{ readonly id: string; readonly isExtra: boolean }>;
   /** Skips new ticks until `resume`, and holds back those that wait. */
   pause(name: string, options?: DatabaseWaitOptions): Promise<void>;

@@ -8,6 +8,7 @@ import { runNow } from './run-now.ts';
 import type { Scheduler } from './scheduler.ts';
 import { pause, resume, type ScheduleState, type TickReport } from './state.ts';
 import {
+  addTick,
   type Change,
   changeState,
   deleteSchedule,
@@ -15,6 +16,7 @@ import {
   readReports,
   readSchedules,
 } from './store.ts';
+import { tickId } from './tick.ts';
 
 export interface HistoryOptions extends WaitOptions {
   /** Default 20. */
@@ -62,8 +64,18 @@ export class Schedules {
   }
 
   /**
-   * Runs a tick now, also while the schedule is paused, in any process with this schedule. Resolves with the report when
-   * it has ended. Errors: `job-failed`; `invalid-argument`. A time limit ends the wait, but not the tick.
+   * Adds a tick, also while the schedule is paused, and resolves as soon as the engine has stored it. Any process with
+   * this schedule runs it, even one that starts later. Errors: `invalid-argument`.
+   */
+  async trigger(name: string, options?: WaitOptions): Promise<{ readonly id: string }> {
+    const limits = await this.#scheduler.ensureStored(name, options);
+    const { atMs } = await addTick(this.#context, name, limits);
+    return { id: tickId(name, atMs) };
+  }
+
+  /**
+   * Like `trigger`, but resolves with the report when the tick has ended.
+   * Errors: `job-failed`; `invalid-argument`. A time limit ends the wait, but not the tick.
    */
   async run(name: string, options?: WaitOptions): Promise<TickReport> {
     const limits = await this.#scheduler.ensureStored(name, options);

@@ -182,7 +182,7 @@ async function findInDatabase(
   return {
     history: async (limit) =>
       (await schedules.history(name, { ...LIMITS, limit })).items.map(fromDatabaseTick),
-    run: async (extra) => describeRun(await schedules.runNow(name, { ...LIMITS, extra })),
+    run: async (extra) => describeRun(await schedules.trigger(name, { ...LIMITS, extra })),
     change: (action) => schedules[action](name, LIMITS),
   };
 }

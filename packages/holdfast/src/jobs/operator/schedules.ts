@@ -6,8 +6,8 @@ import type {
   DatabaseScheduleReport,
   DatabaseSchedules,
   DatabaseWaitOptions,
-  RunNowOptions,
   TickJobReport,
+  TriggerOptions,
 } from '../../model/work.ts';
 import type { Limits } from '../host.ts';
 import { selectLiveWorkers, UNFINISHED } from '../job-rows.ts';
@@ -57,18 +57,18 @@ export function operateSchedules(tables: Tables): DatabaseSchedules {
       const { rows, next } = cutPage(found, limit, (last) => [last.id]);
       return { items: await reportTicks(tables, rows, limits), next };
     },
-    runNow: (name, options = {}) => runNow(tables, name, options),
+    trigger: (name, options = {}) => trigger(tables, name, options),
     pause: (name, options = {}) => setPause(name, tables.now(), options),
     resume: (name, options = {}) => setPause(name, null, options),
     remove: async (name, options = {}) => await removeSchedule(tables, name, parseLimits(options)),
   };
 }
 
-export async function runNow(
+export async function trigger(
   tables: Tables,
   name: string,
-  options: RunNowOptions,
-): ReturnType<DatabaseSchedules['runNow']> {
+  options: TriggerOptions,
+): ReturnType<DatabaseSchedules['trigger']> {
   const limits = parseLimits(options, { extra: 'boolean' });
   const { extra, ...waits } = options;
   await readSchedule(tables, name, limits);

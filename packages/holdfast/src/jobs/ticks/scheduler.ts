@@ -7,7 +7,7 @@ import type { CronJobOptions, DatabaseSchedule, DatabaseTick, Job } from '../cal
 import { selectLiveWorkers } from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';
 import { Loop } from '../loop.ts';
-import { runNow } from '../operator/schedules.ts';
+import { trigger } from '../operator/schedules.ts';
 import { select } from '../store/statements.ts';
 import type { Tables } from '../store/tables.ts';
 import { type Definition, parseDefinition } from '../worker/definition.ts';
@@ -92,7 +92,7 @@ export class Scheduler {
       run: async (options = {}) =>
         await startAndAwait(this.#worker, parseLimits(options, { extra: 'boolean' }), async () => {
           await timetable.catchUp();
-          const { id } = await runNow(this.#tables, name, options);
+          const { id } = await trigger(this.#tables, name, options);
           return { name, id, key: this.#tables.keyOfJob(name, id), isNew: false };
         }),
       stop: async () => {
