@@ -35,6 +35,7 @@ export type {
   TtlOptions,
 } from './client/recipes/lockable.ts';
 export type { MultiGrant, MultiLock } from './client/recipes/multi-lock.ts';
+export type { OwnedLockOptions, OwnedLocks } from './client/recipes/owned/owned-locks.ts';
 export type { ReadWriteLock, ReadWriteMode } from './client/recipes/read-write-lock.ts';
 export type { ResumeOptions } from './client/recipes/resume.ts';
 export type { Permit, Semaphore } from './client/recipes/semaphore.ts';

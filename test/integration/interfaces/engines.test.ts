@@ -9,7 +9,7 @@ import { Verrou } from '@verrou/core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { RECHECK_MS } from '../../../packages/holdfast/src/engine/database/listener.ts';
 import { guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
-import { type Client, connect } from '../../../packages/holdfast/src/index.ts';
+import { type Client, connect, type GrantRecord } from '../../../packages/holdfast/src/index.ts';
 import { holdfastStore } from '../../../packages/holdfast/src/integrations/verrou.ts';
 import { webLocks } from '../../../packages/holdfast/src/integrations/web-locks/index.ts';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
@@ -136,6 +136,18 @@ for (const [title, programs, start, skipped] of ENGINES) {
         (error) => error.message,
       );
       expect([late, readFileSync(file, 'utf8')]).toEqual(expected);
+    });
+
+    test('a guard accepts the grant of an owner across renewals, until the next owner has come', async () => {
+      await using files = await guardFiles(temporaryDirectory(), { hf, lock: 'cart' });
+      const write = ([grant]: GrantRecord[]) => files.enter(grant!, (dir) => dir.write('cart', ''));
+      const terms = { owner: 'first', ttl: null };
+      const first = await hf.ownedLocks.acquire('cart', terms);
+      await write(await hf.ownedLocks.renew('cart', terms));
+      await write(first);
+      await hf.ownedLocks.release('cart', { owner: 'first' });
+      await write(await hf.ownedLocks.acquire('cart', { ...terms, owner: 'second' }));
+      await expect(write(first)).rejects.toMatchObject({ code: 'stale' });
     });
 
     test('verrou: a lock outlives its client, and another process restores it by its owner', async () => {

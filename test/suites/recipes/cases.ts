@@ -3,6 +3,7 @@ import { detachedCases } from './detached.ts';
 import { electionCases } from './elections.ts';
 import { lockCases } from './locks.ts';
 import { otherCases } from './others.ts';
+import { ownedCases } from './owned.ts';
 import { scheduleCases } from './schedules.ts';
 import { sessionCases } from './sessions.ts';
 import { sharedLockCases } from './shared-locks.ts';
@@ -14,6 +15,7 @@ export function recipeCases(): readonly RecipeCase[] {
     ...lockCases(),
     ...sharedLockCases(),
     ...detachedCases(),
+    ...ownedCases(),
     ...electionCases(),
     ...otherCases(),
     ...scheduleCases(),

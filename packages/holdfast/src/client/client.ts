@@ -41,6 +41,7 @@ import { Group } from './recipes/group.ts';
 import { Lock, type LockOptions } from './recipes/lock.ts';
 import type { ExclusiveOptions, TtlOptions } from './recipes/lockable.ts';
 import { MultiLock } from './recipes/multi-lock.ts';
+import { OwnedLocks } from './recipes/owned/owned-locks.ts';
 import { ReadWriteLock } from './recipes/read-write-lock.ts';
 import { type ResumeOptions, releaseDetached, renewDetached, resume } from './recipes/resume.ts';
 import { Semaphore } from './recipes/semaphore.ts';
@@ -226,6 +227,8 @@ export class Client implements AsyncDisposable {
   readonly identity: Identity;
   /** Shows and controls all schedules of the namespace. */
   readonly schedules: Schedules;
+  /** Locks by name and owner, which any process can renew or release. Provisional. */
+  readonly ownedLocks: OwnedLocks;
   readonly #scheduler: Scheduler;
   readonly #ownsEngine: boolean;
   readonly #refusals: RefusalReporter;
@@ -270,6 +273,7 @@ export class Client implements AsyncDisposable {
     this.#context = { ...shared, sessions, summaries: new SummaryReporter(shared, sessions) };
     this.#refusals = new RefusalReporter(this.#context);
     this.#scheduler = new Scheduler(this.#context);
+    this.ownedLocks = new OwnedLocks(this.#context);
     this.schedules = new Schedules(this.#context, this.#scheduler);
   }
 

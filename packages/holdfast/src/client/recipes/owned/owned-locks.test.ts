@@ -1,0 +1,122 @@
+/** Faults at each step of a call. The cases for all engines are in the suite of the recipes. */
+import { expect, test } from 'vitest';
+import {
+  beginHistory,
+  NEVER_ANSWERED,
+  NEVER_ARRIVES,
+  setUp,
+  TTL_MS,
+} from '../../../../../../test/support/clients.ts';
+import {
+  arriveLate,
+  delay,
+  dropAnswer,
+  repeatLate,
+  type Verdict,
+} from '../../../testing/verdicts.ts';
+
+const FIRST = { owner: 'first', ttl: null };
+const SECOND = { owner: 'second', ttl: null, wait: 0 };
+const NAMES = ['a', 'b'];
+
+type Scene = Awaited<ReturnType<typeof setUp>>;
+
+/** Runs `check` with the fault at the first request, then at the second, and so on until none is left. */
+async function atEachStep(verdict: Verdict, check: (scene: Scene) => Promise<void>): Promise<void> {
+  for (let step = 1; ; step++) {
+    const scene = await setUp();
+    let requests = 0;
+    scene.link.inject(() => (++requests === step ? verdict : undefined));
+    await check(scene);
+    if (requests < step) return;
+  }
+}
+
+test.each([
+  ['a lost answer', dropAnswer()],
+  ['a late request', arriveLate(60_000)],
+  ['a late copy', repeatLate(60_000)],
+])('%s at any step changes no result, and no later lock of the same owner', (_, verdict) =>
+  atEachStep(verdict, async ({ hf, other, finish, pass }) => {
+    const grants = await finish(hf.ownedLocks.acquire(NAMES, FIRST));
+    expect(await finish(hf.ownedLocks.renew(NAMES, { ...FIRST, ttl: '30s' }))).toEqual(grants);
+    expect(await finish(hf.ownedLocks.release(NAMES, { owner: 'first' }))).toBe(true);
+    const later = await finish(other.ownedLocks.acquire(NAMES, FIRST));
+    await pass(120_000);
+    expect(await finish(other.ownedLocks.renew(NAMES, FIRST))).toEqual(later);
+  }),
+);
+
+test.each([
+  ['an answer that never comes', NEVER_ANSWERED],
+  ['a request that never arrives', NEVER_ARRIVES],
+  ['a request that arrives after the limit', delay(2_000)],
+])('with %s at any step, acquire ends in time with all new names or none', (_, verdict) =>
+  atEachStep(verdict, async ({ hf, other, finish, pass, queues }) => {
+    await other.ownedLocks.acquire('b', FIRST);
+    const acquiring = hf.ownedLocks.acquire(['a', 'b', 'c'], {
+      ...FIRST,
+      reentrant: true,
+      wait: '1s',
+    });
+    const grants = await finish(
+      acquiring.catch(() => undefined),
+      1_300,
+    );
+    await pass(TTL_MS);
+    expect((await queues()).map(({ name }) => name)).toEqual(grants ? ['a', 'b', 'c'] : ['b']);
+  }),
+);
+
+test('a lock of an earlier history cannot be renewed, but can be released', async () => {
+  const { hf, engine, finish } = await setUp();
+  await hf.ownedLocks.acquire('a', FIRST);
+  await beginHistory(engine);
+  const lost = { code: 'grant-lost', message: expect.stringContaining('release it') };
+  await expect(finish(hf.ownedLocks.renew('a', FIRST))).rejects.toMatchObject(lost);
+  await expect(
+    finish(hf.ownedLocks.acquire('a', { ...FIRST, reentrant: true })),
+  ).rejects.toMatchObject(lost);
+  expect(await finish(hf.ownedLocks.release('a', { owner: 'first' }))).toBe(true);
+  await finish(hf.ownedLocks.acquire('a', SECOND));
+});
+
+test.each(['cancelled', 'closed'])('a wait that is %s leaves no claim', async (code) => {
+  const { hf, other, finish, pass, queues } = await setUp();
+  await other.ownedLocks.acquire('b', SECOND);
+  const controller = new AbortController();
+  const options = { ...FIRST, reentrant: true, signal: controller.signal };
+  const failure = hf.ownedLocks.acquire(NAMES, options).catch((error) => error);
+  await pass(1_000);
+  if (code === 'closed') void hf.close();
+  else controller.abort();
+  expect(await finish(failure)).toMatchObject({ code });
+  expect(await queues()).toMatchObject([{ name: 'b', waiters: [] }]);
+});
+
+test('renewals and the release leave no session', async () => {
+  const { hf, engine } = await setUp();
+  const sessions: string[] = [];
+  for (const method of ['acquire', 'renew'] as const) {
+    await hf.ownedLocks[method]('a', FIRST);
+    sessions.push((await hf.lock('a').inspect()).holder!.session);
+  }
+  await hf.ownedLocks.release('a', { owner: 'first' });
+  for (const id of sessions)
+    await expect(engine.renew(id)).rejects.toMatchObject({ code: 'session-lost' });
+});
+
+test.each([
+  ['a', undefined],
+  ['a', { ttl: null }],
+  ['a', { owner: 'first' }],
+  ['a', { ...FIRST, owner: '' }],
+  ['a', { ...FIRST, ttl: 30 }],
+  ['a', { ...FIRST, signal: 'stop' }],
+  [['a', 7], FIRST],
+])('acquire refuses %j with %j', async (names, options) => {
+  const { hf } = await setUp();
+  await expect(hf.ownedLocks.acquire(names as never, options as never)).rejects.toMatchObject({
+    code: 'invalid-argument',
+  });
+});
