@@ -26,7 +26,7 @@ test('an extension without an answer fails in time, and leaves the lock with its
   });
   await pass(1_000);
   expect((await other.lock('a').inspect()).holder).toMatchObject({
-    holder: 'verrou:ann',
+    holder: 'owner:ann',
     generation: 2,
   });
 });
