@@ -3,28 +3,30 @@
  * Each one meets a fault. Its control is a copy with one change, in which that fault must do harm.
  * `--only NAME,NAME` selects examples; `npm run example -- NAME` shows what happens in one.
  */
-import { writeFileSync } from 'node:fs';
-import { join } from 'node:path';
 import type { Context, Experiment } from '../../scripts/experiment.ts';
-import { tool } from '../../scripts/tool.mjs';
 import { Network, NO_NETWORK } from '../support/servers/network.ts';
-import { copyExample, EXAMPLES, installFor } from './examples/support/folders.ts';
+import { checkTypes, EXAMPLES, installFor } from './examples/support/folders.ts';
 import type { ExampleStory } from './examples/support/story.ts';
 
 /** Examples mostly wait for leases to expire. */
 const SIDE_BY_SIDE = 3;
 
-const stories: ExampleStory[] = await Promise.all(
+const all: ExampleStory[] = await Promise.all(
   EXAMPLES.map(async (name) => (await import(`./examples/${name}.ts`)).story),
 );
+const stories = all.filter(({ isStandalone }) => !isStandalone);
 
 export const experiment: Experiment = {
   about: 'every example against the packed package, and its harm after one change',
   needs: Object.assign({}, ...stories.map(({ needs }) => needs)),
   async run(context) {
-    const names = context.options.only ? String(context.options.only).split(',') : EXAMPLES;
+    const names = context.options.only
+      ? String(context.options.only).split(',')
+      : stories.map(({ name }) => name);
+    const other = names.find((name) => !stories.some((story) => story.name === name));
+    if (other) throw new Error(`${other} is no example, or belongs to \`prove applications\``);
     await installFor(context.scratch, names);
-    const typeErrors = await checkTypes(context, names);
+    const typeErrors = await checkTypes(context.scratch, names);
     if (typeErrors) context.log(typeErrors);
     const results: Record<string, string> = { types: typeErrors === undefined ? 'held' : 'FAILED' };
     const control: Record<string, string> = {};
@@ -61,22 +63,4 @@ async function judge(
   if (!report?.ok) context.log(lines.join('\n'));
   const harm = Object.entries(report?.control ?? {}).map((entry) => entry.join(': '));
   return [verdict, harm.join('; ')];
-}
-
-function checkTypes({ scratch }: Context, names: readonly string[]): Promise<string | undefined> {
-  for (const name of names) copyExample(name, join(scratch, 'types', name));
-  const compilerOptions = {
-    module: 'nodenext',
-    lib: ['es2023', 'esnext.disposable'],
-    types: ['node'],
-    strict: true,
-    noUncheckedIndexedAccess: true,
-    allowImportingTsExtensions: true,
-    noEmit: true,
-    skipLibCheck: true,
-  };
-  // Some examples have no TypeScript, and the compiler refuses an empty project.
-  const include = ['types', 'node_modules/holdfast/dist/index.d.ts'];
-  writeFileSync(join(scratch, 'tsconfig.json'), JSON.stringify({ compilerOptions, include }));
-  return tool('tsc', '-p', scratch);
 }

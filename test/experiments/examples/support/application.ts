@@ -23,8 +23,10 @@ export class Application {
   /** For all programs. They inherit no address of the user's own databases. */
   readonly env: Record<string, string>;
   readonly #context: Context;
+  readonly #node: string;
 
-  constructor(context: Context, commands: string) {
+  constructor(context: Context, commands: string, node: string = process.execPath) {
+    this.#node = node;
     this.#context = context;
     this.env = { PATH: `${commands}${delimiter}${process.env.PATH}`, HOME: context.scratch };
   }
@@ -49,7 +51,7 @@ export class Application {
 
   start(...[name, command, { env, pauseAt, within = [], isQuiet } = {}]: Role): Program {
     const [file = '', ...rest] = typeof command === 'string' ? command.split(' ') : command;
-    const node = [process.execPath, ...(pauseAt ? ['--import', './pause.js'] : [])];
+    const node = [this.#node, ...(pauseAt ? ['--import', './pause.js'] : [])];
     const main = file.endsWith('.ts') ? [...node, file.replace(/ts$/, 'js')] : [file];
     const [program = '', ...args] = [...within, ...main, ...rest];
     const child = spawn(program, args, {

@@ -3,6 +3,7 @@ import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { transform } from 'esbuild';
 import { installPacked } from '../../../../scripts/packed.mjs';
+import { tool } from '../../../../scripts/tool.mjs';
 
 export const EXAMPLES: readonly string[] = readdirSync('examples', { withFileTypes: true })
   .filter((entry) => entry.isDirectory())
@@ -25,7 +26,7 @@ export async function installFor(folder: string, examples: readonly string[]): P
 }
 
 /** Leaves out folders, which only a run in place creates. */
-export function copyExample(example: string, to: string): void {
+function copyExample(example: string, to: string): void {
   for (const entry of readdirSync(`examples/${example}`, { withFileTypes: true })) {
     if (entry.isFile()) cpSync(`examples/${example}/${entry.name}`, join(to, entry.name));
   }
@@ -54,4 +55,23 @@ export async function buildExample(
     const { code } = await transform(source, { loader: 'ts', target: 'node20' });
     writeFileSync(join(to, file.replace(/ts$/, 'js')), code);
   }
+}
+
+/** Resolves with the compiler's errors, if there are any. The packages must be installed in `scratch`. */
+export function checkTypes(scratch: string, names: readonly string[]): Promise<string | undefined> {
+  for (const name of names) copyExample(name, join(scratch, 'types', name));
+  const compilerOptions = {
+    module: 'nodenext',
+    lib: ['es2023', 'esnext.disposable'],
+    types: ['node'],
+    strict: true,
+    noUncheckedIndexedAccess: true,
+    allowImportingTsExtensions: true,
+    noEmit: true,
+    skipLibCheck: true,
+  };
+  // Some examples have no TypeScript, and the compiler refuses an empty project.
+  const include = ['types', 'node_modules/holdfast/dist/index.d.ts'];
+  writeFileSync(join(scratch, 'tsconfig.json'), JSON.stringify({ compilerOptions, include }));
+  return tool('tsc', '-p', scratch);
 }

@@ -5,6 +5,7 @@ import { within } from '../../../support/waiting.ts';
 import { isolated } from '../../support/hosts.ts';
 import { Application } from './application.ts';
 import { buildExample, type Edit, installFor } from './folders.ts';
+import { findNewNode, installStandalone } from './standalone.ts';
 
 const RUN_MS_MAX = 150_000;
 
@@ -19,6 +20,8 @@ interface Plot extends Omit<Story, 'run'> {
   readonly name: string;
   /** It creates network namespaces, which needs root. */
   readonly hasHosts?: boolean;
+  /** It installs a real application from npm. `prove applications` runs it, and `prove examples` does not. */
+  readonly isStandalone?: boolean;
   /** For a fault that cannot come from outside the process. All copies get it. */
   readonly fault?: Edit;
   readonly expected: Results;
@@ -38,7 +41,8 @@ export function defineStory(plot: Plot): ExampleStory {
     tell: (context) => tell(plot, context),
     async run(context) {
       context.log(`Installing the package beside a copy of examples/${plot.name} …\n`);
-      await installFor(context.scratch, [plot.name]);
+      if (plot.isStandalone) await installStandalone(context.scratch, plot.name);
+      else await installFor(context.scratch, [plot.name]);
       return await tell(plot, context);
     },
   };
@@ -72,7 +76,8 @@ async function tell(plot: Plot, context: Context): Promise<Report> {
 function runCopy(plot: Plot, context: Context, edits: readonly Edit[]): Promise<Results> {
   return isolated(context, async (own) => {
     await buildExample(plot.name, own.scratch, plot.fault ? [plot.fault, ...edits] : edits);
-    const app = new Application(own, join(context.scratch, 'node_modules', '.bin'));
+    const node = plot.isStandalone ? findNewNode() : undefined;
+    const app = new Application(own, join(context.scratch, 'node_modules', '.bin'), node);
     return await within(plot.drive(app, own), `the end of ${plot.name}`, RUN_MS_MAX);
   });
 }

@@ -1,0 +1,33 @@
+/** A buyer finds the last lamp in stock, and is frozen before Medusa reserves it. Another buyer takes the lamp. */
+import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
+import { defineStory } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'medusa-locking',
+  about: 'Medusa reserves its last piece: once, or twice',
+  needs: POSTGRES_NEEDS,
+  isStandalone: true,
+  columns: ['with follow', 'without'],
+  expected: { 'lamps reserved, of 1': 1, 'the second buyer is served': true },
+  controls: [
+    {
+      change: 'provider.ts takes the same lock without follow',
+      edits: [['provider.ts', '.follow(keys, ', '.client.lock(keys).run(']],
+      harm: { 'lamps reserved, of 1': 2 },
+    },
+  ],
+  async drive(app, context) {
+    const database = await startDatabase(app, context);
+    await app.run('setup', 'setup.ts', { isQuiet: true });
+    const [, second] = await app.overtake(
+      { bytes: 'insert into "reservation_item"' },
+      ['first', 'buy.ts'],
+      ['second', 'buy.ts'],
+    );
+    const { stdout } = await database.psql('select sum(quantity) from reservation_item');
+    return {
+      'lamps reserved, of 1': Number(stdout),
+      'the second buyer is served': second.includes('gets a lamp'),
+    };
+  },
+});
