@@ -39,6 +39,7 @@ export type { OwnedLockOptions, OwnedLocks } from './client/recipes/owned/owned-
 export type { ReadWriteLock, ReadWriteMode } from './client/recipes/read-write-lock.ts';
 export type { ResumeOptions } from './client/recipes/resume.ts';
 export type { Permit, Semaphore } from './client/recipes/semaphore.ts';
+export type { Spread, SpreadOptions } from './client/recipes/spread/spread.ts';
 export type { ShareRecord, Stock, StockReport } from './client/recipes/stock.ts';
 export type { Transaction } from './client/recipes/transact.ts';
 export type { Unique, UniqueClaim } from './client/recipes/unique.ts';

@@ -7,6 +7,7 @@ import { ownedCases } from './owned.ts';
 import { scheduleCases } from './schedules.ts';
 import { sessionCases } from './sessions.ts';
 import { sharedLockCases } from './shared-locks.ts';
+import { spreadCases } from './spreads.ts';
 import type { RecipeCase } from './world.ts';
 
 export function recipeCases(): readonly RecipeCase[] {
@@ -17,6 +18,7 @@ export function recipeCases(): readonly RecipeCase[] {
     ...detachedCases(),
     ...ownedCases(),
     ...electionCases(),
+    ...spreadCases(),
     ...otherCases(),
     ...scheduleCases(),
   ];

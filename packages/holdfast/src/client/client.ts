@@ -45,6 +45,7 @@ import { OwnedLocks } from './recipes/owned/owned-locks.ts';
 import { ReadWriteLock } from './recipes/read-write-lock.ts';
 import { type ResumeOptions, releaseDetached, renewDetached, resume } from './recipes/resume.ts';
 import { Semaphore } from './recipes/semaphore.ts';
+import { Spread, type SpreadOptions } from './recipes/spread/spread.ts';
 import { Stock } from './recipes/stock.ts';
 import { type Transaction, transact } from './recipes/transact.ts';
 import { Unique } from './recipes/unique.ts';
@@ -207,8 +208,8 @@ async function openWithRetry(
 export interface CloseOptions {
   /**
    * How long to wait for running work: until ticks have ended, and locks are neither held nor awaited. Meanwhile no new
-   * tick starts, and the signal of a leader's work aborts. `lead` returns only after the drain, so give it `within`
-   * if it runs under another lock. Default: no wait.
+   * tick starts, and the work of leaders and spreads gets its signal. `lead` returns only after the drain, so give it
+   * `within` if it runs under another lock. Default: no wait.
    */
   readonly drain?: Duration | undefined;
 }
@@ -334,6 +335,20 @@ export class Client implements AsyncDisposable {
   /** The present members of a group, with events when members join, leave or fail. */
   group(name: string, options: TtlOptions = {}): Group {
     return new Group(name, this.#context, checkTtl(options));
+  }
+
+  /**
+   * Shares `names` evenly among the replicas that call this with the same `name`. Each name runs on one replica that lists
+   * it, under a lock. The work should run until the signal of its grant aborts, and starts again after a pause if it ends
+   * earlier. Provisional: it may change in a minor version.
+   */
+  spread(
+    name: string,
+    names: Iterable<string>,
+    work: (name: string, grant: Grant) => unknown,
+    options: SpreadOptions = {},
+  ): Spread {
+    return new Spread(name, this.#context, { names, work, options });
   }
 
   /** A permanent unique claim, such as a user name. */

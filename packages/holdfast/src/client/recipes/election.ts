@@ -20,6 +20,7 @@ import {
   whileOpen,
   withLimits,
 } from '../limits.ts';
+import { isAbort, isStopError, LATE_WORK_MS } from '../stopping.ts';
 import {
   type ExclusiveOptions,
   type FenceOptions,
@@ -51,10 +52,6 @@ export interface Leader {
   readonly token: Token;
 }
 
-/** `lead` logs an error if its work is still running this long after the leadership was lost. */
-const LATE_WORK_MS = 10_000;
-/** The errors with which work ends when it is told to stop. */
-const STOP_CODES: readonly string[] = ['cancelled', 'grant-lost', 'closed'];
 const PASSING_FENCE_CODES: readonly string[] = ['unavailable', 'deadline-exceeded', 'stale'];
 const FENCE_RETRY_MS = 1_000;
 
@@ -211,8 +208,7 @@ export class Election {
 
   /** The work was told to stop, so `lead` resolves. An error of its clean-up must still be visible. */
   #logUnlessAbort(error: unknown, signal?: AbortSignal): void {
-    if (isAbort(error, signal) || (HoldfastError.is(error) && STOP_CODES.includes(error.code)))
-      return;
+    if (isStopError(error, signal)) return;
     const text = `"${this.name}": the work failed while it stopped: ${error}`;
     this.#context.log('error', text, { election: this.name, error });
   }
@@ -274,8 +270,4 @@ async function wasLost(leadership: Leadership, signal: AbortSignal | undefined):
     if (leadership.held) return answer?.type === 'not-held';
   }
   return leadership.lossReason !== 'released';
-}
-
-function isAbort(error: unknown, signal: AbortSignal | undefined): boolean {
-  return error === signal?.reason || (error as Error | undefined)?.name === 'AbortError';
 }

@@ -2,15 +2,26 @@
 import { decodeComponent } from '../../base/url.ts';
 import type { Claim, Queue } from '../../engine/contract.ts';
 
-export const KINDS = ['lock', 'election', 'read-write lock', 'semaphore', 'group'] as const;
+export const KINDS = [
+  'lock',
+  'election',
+  'read-write lock',
+  'semaphore',
+  'group',
+  'spread',
+] as const;
 export type QueueKind = (typeof KINDS)[number];
 
-const GROUP = /\.holdfast\/group\/([^/]+)$/;
+/** The value of the claims for the names of a spread. Like all claims with a value, they may last without a finding. */
+export const SPREAD_VALUE = '.holdfast/spread';
+
+const GROUP = /\.holdfast\/(?:group|spread)\/([^/]+)$/;
 
 /** The engine knows only modes. So a read-write lock without readers looks like a lock. */
 export function kindOf({ name, holders, waiters }: Queue): QueueKind {
   const claims = [...holders, ...waiters];
   if (GROUP.test(name)) return 'group';
+  if (claims.some(({ value }) => value === SPREAD_VALUE)) return 'spread';
   if (claims.some(({ mode }) => typeof mode === 'object')) return 'semaphore';
   if (claims.some(({ mode }) => mode === 'shared')) return 'read-write lock';
   return claims.some(({ value }) => value !== undefined) ? 'election' : 'lock';

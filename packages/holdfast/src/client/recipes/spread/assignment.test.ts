@@ -1,0 +1,58 @@
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { assign, toNameId } from './assignment.ts';
+
+const IDS = Array.from({ length: 1_000 }, (_, at) => toNameId(`tenant-${at}`));
+const TOKEN = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER });
+
+const assignTo = (tokens: readonly number[], ids = IDS) =>
+  assign(new Map(tokens.map((token) => [token, ids])));
+
+test('each name goes to a replica that lists it, in whichever order the lists have arrived', () => {
+  const entries = fc.array(fc.tuple(TOKEN, fc.shuffledSubarray(IDS.slice(0, 20))));
+  fc.assert(
+    fc.property(entries, (all) => {
+      const lists = new Map(all);
+      const assigned = assign(lists);
+      for (const id of [...lists.values()].flat())
+        expect(lists.get(assigned.get(id)!)).toContain(id);
+      expect(assign(new Map([...lists].reverse()))).toEqual(assigned);
+    }),
+  );
+});
+
+test('with equal lists, shares differ by at most one name', () => {
+  fc.assert(
+    fc.property(fc.uniqueArray(TOKEN, { minLength: 1 }), fc.nat(50), (tokens, count) => {
+      const owners = [...assignTo(tokens, IDS.slice(0, count)).values()];
+      const shares = tokens.map((token) => owners.filter((owner) => owner === token).length);
+      expect(Math.max(...shares) - Math.min(...shares)).toBeLessThanOrEqual(1);
+    }),
+  );
+});
+
+test.each([2, 3, 4, 5, 6, 7, 8])('replica %i moves at most 1.5 times its share', (count) => {
+  for (let first = 1; first < 200; first += 10) {
+    const tokens = Array.from({ length: count }, (_, at) => first + at);
+    const [before, after] = [assignTo(tokens.slice(0, -1)), assignTo(tokens)];
+    const moved = IDS.filter((id) => before.get(id) !== after.get(id));
+    expect(moved.length).toBeLessThanOrEqual((1.5 * IDS.length) / count);
+  }
+});
+
+test('the rule stays the same, because replicas of two versions must agree', () => {
+  const ids = IDS.slice(0, 30);
+  const assigned = assign(
+    new Map([
+      [1, ids],
+      [2, ids],
+      [3, ids.slice(5)],
+    ]),
+  );
+  expect([ids[0], ids.map((id) => assigned.get(id)).join('')]).toMatchInlineSnapshot(`
+    [
+      "0e74f59a0da956309a2fb17e",
+      "112213331131122321123222333123",
+    ]
+  `);
+});

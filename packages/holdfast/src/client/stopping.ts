@@ -1,0 +1,15 @@
+/** What elections and spreads expect of work that runs until its signal aborts. */
+import { HoldfastError } from '../model/errors.ts';
+
+/** An error is logged if the work is still running this long after it had to stop. */
+export const LATE_WORK_MS = 10_000;
+const STOP_CODES: readonly string[] = ['cancelled', 'grant-lost', 'closed'];
+
+/** Whether this is one of the errors with which work ends when it is told to stop. */
+export function isStopError(error: unknown, signal: AbortSignal | undefined): boolean {
+  return isAbort(error, signal) || (HoldfastError.is(error) && STOP_CODES.includes(error.code));
+}
+
+export function isAbort(error: unknown, signal: AbortSignal | undefined): boolean {
+  return error === signal?.reason || (error as Error | undefined)?.name === 'AbortError';
+}
