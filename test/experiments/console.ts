@@ -41,6 +41,7 @@ const VIEWS = {
   locks: 'a.row .deadlocked',
   [`queue/${encodeURIComponent(EU)}`]: '.claim p',
   'queue/inventory': '.tenure.past',
+  spreads: '.rows details',
   schedules: 'a.row',
   'schedules/billing': '.rows .row',
   refusals: '.rows .row',

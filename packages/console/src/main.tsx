@@ -21,10 +21,12 @@ import { Refusals } from './views/refusals.tsx';
 import { Schedules } from './views/schedules.tsx';
 import { Server } from './views/server.tsx';
 import { SignIn } from './views/sign-in.tsx';
+import { Spreads } from './views/spreads.tsx';
 
 const TITLES: Partial<Record<Page, string>> = {
   overview: 'Overview',
   locks: 'Locks',
+  spreads: 'Spreads',
   schedules: 'Schedules',
   jobs: 'Jobs',
   effects: 'Effects',
@@ -39,6 +41,7 @@ const VIEWS: Readonly<Record<Page, () => JSX.Element>> = {
   overview: Overview,
   locks: Locks,
   queue: QueuePage,
+  spreads: Spreads,
   schedules: Schedules,
   jobs: Jobs,
   effects: Effects,
@@ -53,7 +56,7 @@ const SERVER_PAGES: readonly string[] = ['leases', 'keys', 'changes', 'server'] 
 /** A server does not know the databases of its clients. */
 const DATABASE_PAGES: readonly string[] = ['jobs', 'effects'] satisfies Page[];
 
-const ENGINE_PAGES: readonly string[] = ['locks', 'queue', 'refusals'] satisfies Page[];
+const ENGINE_PAGES: readonly string[] = ['locks', 'queue', 'spreads', 'refusals'] satisfies Page[];
 /** Without an engine, an empty list of locks would say nothing about the application. */
 const lacksEngine = computed(() => survey.value !== undefined && !survey.value.engine);
 
@@ -154,7 +157,9 @@ function Notices(): JSX.Element | null {
 /** What the survey depends on. It is not read again when only the page changes. */
 const below = computed(() => route.value.below);
 const selection = computed(() => ({ below: below.value, logins: login.value.count }));
-const needsQueues = computed(() => ['locks', 'queue', 'leases'].includes(route.value.page));
+const needsQueues = computed(() =>
+  ['locks', 'queue', 'spreads', 'leases'].includes(route.value.page),
+);
 
 /** Says whether the page shows the current state. */
 function ConnectionStatus(): JSX.Element {

@@ -8,6 +8,7 @@ const PAGES = [
   'overview',
   'locks',
   'queue',
+  'spreads',
   'schedules',
   'jobs',
   'effects',

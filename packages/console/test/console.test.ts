@@ -100,6 +100,30 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await row.waitFor({ state: 'detached' });
   });
 
+  test('shows which replica of a spread holds a name, and which one waits for it', async () => {
+    const other = await connect(etcdEngine(fixture.kv), { holder: 'api-8' });
+    onTestFinished(() => other.close());
+    const page = await open('#/spreads');
+    await page.getByText('No process runs hf.spread').waitFor();
+    const cells = (holder: string) =>
+      expect.poll(
+        () => page.locator('.row', { hasText: holder }).locator('> span').allTextContents(),
+        { timeout: WAIT_MS },
+      );
+    const hang = () => new Promise(() => {});
+    const first = hf.spread('eu/pollers', ['acme/1', 'globex'], hang);
+    const second = other.spread('eu/pollers', [], hang);
+    await cells('api-7').toEqual(['eu/pollers', expect.any(String), '2', 'acme/1, globex', '–']);
+    await cells('api-8').toEqual(['eu/pollers', expect.any(String), '0', '–', '–']);
+    void first.stop();
+    second.update(['globex', 'initech']);
+    await cells('api-8').toEqual(['eu/pollers', expect.any(String), '1', 'initech', 'globex']);
+    await page.getByText(/api-7.*leaving/).waitFor();
+    await page.getByRole('searchbox').fill('ACME');
+    await cells('api-8').toEqual([]);
+    await cells('api-7').toContain('acme/1');
+  });
+
   test('a late write of a former holder shows on the bar of its lock, and in the list', async () => {
     const late = await hf.lock('printer').acquire();
     const page = await open('#/queue/printer');

@@ -1,4 +1,5 @@
 /** An application that is busy and healthy, and the four troubles that it can get into. */
+import { once } from 'node:events';
 import { mkdtemp } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -14,6 +15,7 @@ import { openClient } from './browser.ts';
 
 export const EU = 'imports/customers/europe/2026-12-30';
 const US = 'imports/customers/america/2026-12-30';
+const TENANTS = Array.from({ length: 30 }, (_, at) => `tenant-${at}`);
 
 /** What the first screen must say, by the kind of finding. */
 export const EXPECTED: Readonly<Record<string, readonly RegExp[]>> = {
@@ -43,6 +45,7 @@ export async function startWorkload(context: Context, url: string) {
   for (const [at, hf] of [one, two].entries()) {
     for (const name of [`orders/${at}`, 'orders/shared']) leave(repeat(hf, name));
     hf.schedule('cleanup', '* * * * * *', () => {});
+    hf.spread('pollers', TENANTS, (_, { signal }) => once(signal, 'abort'));
   }
   return {
     countCycles: () => cycles,

@@ -1,0 +1,52 @@
+/** Finds in the queues of a survey which replica of a spread holds which names. */
+import { decodeComponent } from '../../holdfast/src/base/url.ts';
+import {
+  claimantName,
+  displayName,
+  SPREAD_VALUE,
+} from '../../holdfast/src/client/report/describe-queue.ts';
+import type { Claim, Queue } from '../../holdfast/src/engine/contract.ts';
+import { reservedKey } from '../../holdfast/src/model/names.ts';
+
+export interface Replica {
+  readonly id: string;
+  /** The name of the spread, with its namespace. */
+  readonly spread: string;
+  readonly holder: string;
+  /** A replica that has left the group keeps its names until their work has ended. */
+  readonly isMember: boolean;
+  readonly held: string[];
+  readonly awaited: string[];
+}
+
+export function listReplicas(queues: readonly Queue[]): Replica[] {
+  const replicas = new Map<string, Replica>();
+  const findOrAdd = (spread: string, claim: Claim, isMember = false): Replica => {
+    const id = `${spread} ${claim.session}`;
+    if (!replicas.has(id))
+      replicas.set(id, {
+        id,
+        spread,
+        holder: claimantName(claim),
+        isMember,
+        held: [],
+        awaited: [],
+      });
+    return replicas.get(id)!;
+  };
+  for (const group of queues.filter(({ name }) => name.includes(reservedKey('spread', ''))))
+    for (const claim of group.holders) findOrAdd(displayName(group.name), claim, true);
+  for (const { name: lock, holders, waiters } of queues) {
+    const slash = lock.lastIndexOf('/');
+    const [spread, name] = [lock.slice(0, slash), decodeComponent(lock.slice(slash + 1))];
+    for (const claim of holders.filter(isOfSpread)) findOrAdd(spread, claim).held.push(name);
+    for (const claim of waiters.filter(isOfSpread)) findOrAdd(spread, claim).awaited.push(name);
+  }
+  return [...replicas.values()].sort(
+    (a, b) => a.spread.localeCompare(b.spread) || a.holder.localeCompare(b.holder),
+  );
+}
+
+function isOfSpread({ value }: Claim): boolean {
+  return value === SPREAD_VALUE;
+}

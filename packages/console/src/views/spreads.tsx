@@ -1,0 +1,68 @@
+/** The spreads page: the replicas of each `hf.spread`, and the names that they hold or wait for. */
+import { useSignal } from '@preact/signals';
+import type { JSX } from 'preact';
+import { type Column, Search, Table } from '../parts.tsx';
+import { listReplicas, type Replica } from '../spreads.ts';
+import { survey } from '../survey.ts';
+
+const NAMES_SHOWN = 8;
+
+export function Spreads(): JSX.Element {
+  const sought = useSignal('');
+  const queues = survey.value?.queues;
+  const matches = (name: string): boolean => name.toLowerCase().includes(sought.value);
+  const replicas = listReplicas(queues ?? []).filter(
+    ({ held, awaited }) => !sought.value || held.some(matches) || awaited.some(matches),
+  );
+  const columns: Column<Replica>[] = [
+    { title: 'spread', cell: ({ spread }) => <b>{spread}</b> },
+    {
+      title: 'replica',
+      cell: ({ holder, isMember }) => (isMember ? holder : `${holder}, leaving`),
+    },
+    { title: 'holds', cell: ({ held }) => held.length.toLocaleString(), width: '4rem' },
+    { title: 'names', cell: ({ held }) => <Names all={held.filter(matches)} />, width: '3fr' },
+    {
+      title: 'waits for',
+      cell: ({ awaited }) => <Names all={awaited.filter(matches)} />,
+      isWide: true,
+    },
+  ];
+  const nothing = sought.value ? 'No replica holds such a name now.' : 'No process runs hf.spread.';
+  return (
+    <>
+      <section class="tools">
+        <Search
+          label="find the replica of a name"
+          hint="name"
+          onSearch={(words) => {
+            sought.value = words.toLowerCase();
+          }}
+        />
+      </section>
+      <Table
+        wraps
+        columns={columns}
+        rows={replicas}
+        id={({ id }) => id}
+        empty={queues ? nothing : 'Reading …'}
+      />
+    </>
+  );
+}
+
+function Names({ all }: { readonly all: readonly string[] }): JSX.Element {
+  if (all.length === 0) return <span class="faint">–</span>;
+  const rest = all.slice(NAMES_SHOWN);
+  return (
+    <div>
+      {all.slice(0, NAMES_SHOWN).join(', ')}
+      {rest.length > 0 && (
+        <details>
+          <summary>{rest.length.toLocaleString()} more</summary>
+          {rest.join(', ')}
+        </details>
+      )}
+    </div>
+  );
+}
