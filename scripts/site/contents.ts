@@ -21,7 +21,7 @@ const SECTIONS: Readonly<Record<string, readonly string[]>> = {
   ],
   Coordinate: inFolder(
     'guides',
-    'locks schedules jobs effects leader limits unique-names migrations',
+    'locks schedules jobs effects leader spread limits unique-names migrations',
   ),
   'Protect a resource': inFolder(
     'guides',
