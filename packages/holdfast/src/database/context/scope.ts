@@ -2,7 +2,8 @@
  * Knows which work the running code belongs to, so that it cannot leave an implicit transaction by accident. The scope
  * admits nothing. Only a commit ends it, so the leftover tasks of failed work stay refused.
  */
-import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { captureContexts } from '../../base/node/async-context.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import type { Foreign } from '../orms/foreign.ts';
 import type { Transaction } from '../transaction.ts';
@@ -53,12 +54,6 @@ export function closeExit(
     // The library may batch this call with those of other requests, which must not inherit the scope.
     return await runInScope(owner, undefined, () => original.apply(this, args));
   });
-}
-
-/** Returns a function that runs its callback in all async contexts of this moment. */
-export function captureContexts(): <T>(work: () => T) => T {
-  const resource = new AsyncResource('holdfast');
-  return (work) => resource.runInAsyncScope(work);
 }
 
 /** Sets a library's current transaction, and clears it after a commit, as the library would. */

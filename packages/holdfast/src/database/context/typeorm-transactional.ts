@@ -1,10 +1,11 @@
 /** The context of typeorm-transactional. It has no public way to take a transaction that exists. */
 import { EventEmitter } from 'node:events';
+import { captureContexts } from '../../base/node/async-context.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { type Foreign, requireMembers } from '../orms/foreign.ts';
 import type { Transaction } from '../transaction.ts';
 import type { Context } from './contract.ts';
-import { captureContexts, setUntilCommit } from './scope.ts';
+import { setUntilCommit } from './scope.ts';
 
 const SOURCE = '@transactional/data-source';
 const HOOKS = '@transactional/hook';

@@ -1,6 +1,7 @@
 /** `db.follow` takes a lock, commits its mark, and runs work that writes in transactions of its own (ADR 230). */
 import { abortable, endOf, linkAbort } from '../../base/abort.ts';
 import { sleep } from '../../base/clock.ts';
+import { captureContexts } from '../../base/node/async-context.ts';
 import type { GrantCarrier } from '../../guard/grants/presented-grant.ts';
 import { ensureCanWrite, type LockGrant } from '../../guard/grants/verified-grant.ts';
 import type { Job } from '../../jobs/calls.ts';
@@ -9,7 +10,6 @@ import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.
 import type { GrantLike } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
 import { Call } from '../call.ts';
-import { captureContexts } from '../context/scope.ts';
 import type { Database } from '../database.ts';
 import type { Limits } from '../dialect.ts';
 import { sortNames } from '../leases.ts';

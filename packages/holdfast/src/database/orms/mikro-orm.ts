@@ -2,9 +2,11 @@
  * The bridge to MikroORM, which stands on Knex in version 6 and on Kysely in version 7. The work gets a fork with an empty
  * identity map, because entities that were loaded before the lock may be out of date.
  */
+
+import { captureContexts } from '../../base/node/async-context.ts';
 import { controlError } from '../../guard/contract.ts';
 import type { Context } from '../context/contract.ts';
-import { captureContexts, closeExit } from '../context/scope.ts';
+import { closeExit } from '../context/scope.ts';
 import type { WorkHooks } from '../work-hooks.ts';
 import type { Bridge, Transact } from './bridge.ts';
 import { type Foreign, requireMembers, unsuitableLibrary } from './foreign.ts';

@@ -1,13 +1,14 @@
 /** The guard, as jobs see it. */
 import { hostname } from 'node:os';
 import { endOf } from '../../base/abort.ts';
+import { captureContexts } from '../../base/node/async-context.ts';
 import { parseTtl, TTL_MS_DEFAULT } from '../../client/session/sessions.ts';
 import type { Host, Send } from '../../jobs/host.ts';
 import { JobService } from '../../jobs/service.ts';
 import { parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { testAuthorities } from '../../test-authority.ts';
-import { captureContexts, refuseExit } from '../context/scope.ts';
+import { refuseExit } from '../context/scope.ts';
 import type { Database } from '../database.ts';
 import { endedError } from '../errors.ts';
 import { jobsOfTransactions, RowCommit } from './commit.ts';
