@@ -1,10 +1,17 @@
 /** The times, limits and errors of a spread, with default settings. The recipe suite has the cases for all engines. */
 import { once } from 'node:events';
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { beginHistory, setUp, TTL_MS } from '../../../../../../test/support/clients.ts';
-import { dropAnswer, repeatLate, sometimes } from '../../../testing/verdicts.ts';
+import { faultyEngine } from '../../../testing/faults.ts';
+import {
+  dropAnswer,
+  failWith,
+  onMethod,
+  repeatLate,
+  sometimes,
+} from '../../../testing/verdicts.ts';
 import { breakHold } from '../../break-hold.ts';
-import type { Client } from '../../client.ts';
+import { Client } from '../../client.ts';
 import type { Grant } from '../../grant.ts';
 import type { SpreadOptions } from './spread.ts';
 
@@ -89,6 +96,43 @@ test.each<[string, (scene: Scene) => unknown]>([
   await lose(scene);
   await scene.pass(TTL_MS + 1);
   expect(grants.map(({ held }) => held)).toEqual([false, true]);
+});
+
+test('a replica that keeps crashing takes only one share from the others', async () => {
+  const { hf, other, engine, clock, pass, finish } = await setUp();
+  const names = Array.from({ length: 60 }, (_, at) => String(at));
+  const healthy = [start(hf, { names }), start(other, { names })];
+  const countHeld = () => healthy[0]!.countHeld() + healthy[1]!.countHeld();
+  for (let restarts = 0; restarts < 15; restarts++) {
+    const link = faultyEngine(engine, { clock });
+    const crashing = new Client(link, { clock, log() {} });
+    onTestFinished(() => finish(crashing.close()));
+    start(crashing, { names });
+    await pass(900);
+    link.partition();
+    expect(countHeld()).toBeGreaterThanOrEqual(40);
+  }
+  await pass(2 * TTL_MS);
+  expect(countHeld()).toBe(60);
+});
+
+test('a replica that cannot read the lists gets no share', async () => {
+  const { hf, other, link, pass } = await setUp();
+  const healthy = start(other);
+  link.inject(
+    onMethod('followRecords', failWith('resource-exhausted')),
+  );
+  start(hf);
+  await pass(TTL_MS);
+  expect([healthy.countHeld(), healthy.grants.length]).toEqual([2, 2]);
+});
+
+test('without a log, a failure of the work is a warning of the process', async () => {
+  using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {});
+  const { hf, pass } = await setUp({ log: undefined });
+  start(hf, { names: ['a'], work: () => Promise.reject(new Error('no feed')) });
+  await pass(1);
+  expect(warn).toHaveBeenCalledWith('"s/a": the work failed: no feed', 'HoldfastWarning');
 });
 
 test('a replica joins again after an operator has broken its membership', async () => {

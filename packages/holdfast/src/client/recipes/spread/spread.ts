@@ -9,7 +9,6 @@ import { type Duration, parseDurationStrict } from '../../../model/duration.ts';
 import { errorMessage, HoldfastError, invalidArgument } from '../../../model/errors.ts';
 import { checkName, checkText, reservedKey } from '../../../model/names.ts';
 import { checkOptions } from '../../../model/options.ts';
-import type { Token } from '../../../model/token.ts';
 import { acquire } from '../../acquire.ts';
 import type { ClientContext } from '../../context.ts';
 import { Grant } from '../../grant.ts';
@@ -18,6 +17,7 @@ import { closedError, parseTtl } from '../../session/sessions.ts';
 import { write } from '../../write.ts';
 import { checkGuards, type FenceOptions, type TtlOptions } from '../lockable.ts';
 import { assign, type NameId, toNameId } from './assignment.ts';
+import { Roster } from './roster.ts';
 import { runWorker, type WorkerSettings } from './worker.ts';
 
 export interface SpreadOptions extends TtlOptions, FenceOptions {
@@ -56,7 +56,7 @@ export class Spread implements AsyncDisposable {
   readonly #runs = new Set<Promise<unknown>>();
   readonly #ended: Promise<void>;
   #list: List;
-  #listChanged = deferred<void>();
+  #recordChanged = deferred<void>();
 
   /** @internal */
   constructor(name: string, context: ClientContext, { names, work, options }: SpreadInit) {
@@ -81,7 +81,7 @@ export class Spread implements AsyncDisposable {
     const list = toList(this.name, names, this.#context.namespace);
     if (list.size === this.#list.size && [...list.keys()].every((id) => this.#list.has(id))) return;
     this.#list = list;
-    this.#listChanged.resolve();
+    this.#recordChanged.resolve();
     this.#stopWorkers((id) => !list.has(id));
   }
 
@@ -113,7 +113,7 @@ export class Spread implements AsyncDisposable {
       } catch (error) {
         if (signal.aborted || closing()) return;
         const text = `"${this.name}": the spread tries again after: ${errorMessage(error)}`;
-        log('error', text, { name: this.name, error });
+        log('error', text, { spread: this.name, error });
         await sleep(clock, RETRY_MS, signal).catch(() => {});
       }
     }
@@ -124,10 +124,11 @@ export class Spread implements AsyncDisposable {
     const membership = await this.#join(stop);
     membership.onEnd(membership.abortWith(stop));
     // The session may outlast the membership. If the session is lost, the record ends with it.
-    membership.onEnd(() => this.#writeList(membership, null).catch(() => {}));
-    void this.#repeat(membership.signal, () => this.#publishUntilChange(membership));
+    membership.onEnd(() => this.#writeRecord(membership, null).catch(() => {}));
+    const roster = new Roster(membership.token);
+    void this.#repeat(membership.signal, () => this.#publishUntilChange(membership, roster));
     try {
-      await this.#followLists(membership);
+      await this.#followLists(membership, roster);
     } finally {
       this.#stopWorkers(() => true);
       await membership.release();
@@ -144,35 +145,30 @@ export class Spread implements AsyncDisposable {
     return new Grant({ context, claim, kind: 'group', name });
   }
 
-  async #publishUntilChange(membership: Grant): Promise<void> {
+  async #publishUntilChange(membership: Grant, roster: Roster): Promise<void> {
     const changed = deferred<void>();
-    this.#listChanged = changed;
-    await this.#writeList(membership, [...this.#list.keys()].join(' '));
+    this.#recordChanged = changed;
+    await this.#writeRecord(membership, roster.toRecord(this.#list.keys()));
     await abortable(changed.promise, membership.signal);
   }
 
   /** A session applies its writes in order, so no list is stored after its deletion. */
-  #writeList({ session, token }: Grant, value: string | null): Promise<unknown> {
+  #writeRecord({ session, token }: Grant, value: string | null): Promise<unknown> {
     const changes = [{ key: this.#listsPrefix + token, value, isEphemeral: value !== null }];
     return write(this.#context, { session, changes }, session.signal);
   }
 
-  async #followLists({ token, signal }: Grant): Promise<void> {
+  async #followLists({ token, signal }: Grant, roster: Roster): Promise<void> {
     const { clock, reader } = this.#context;
-    const lists = new Map<Token, readonly NameId[]>();
-    const toToken = (key: string): Token => Number(key.slice(this.#listsPrefix.length));
     const rebalance = (): void => {
-      const assigned = assign(lists);
+      const assigned = assign(roster.lists);
       this.#stopWorkers((id) => assigned.get(id) !== token);
       this.#startWorkers((id) => assigned.get(id) === token);
     };
     let cancel = (): void => {};
     try {
       for await (const update of reader.followRecords(this.#listsPrefix, signal)) {
-        if (update.isWhole) lists.clear();
-        for (const key of update.deleted) lists.delete(toToken(key));
-        for (const { key, value } of update.records)
-          lists.set(toToken(key), value.match(/\w+/g) ?? []);
+        if (roster.apply(update)) this.#recordChanged.resolve();
         // Long lists take time to assign. The timer makes that happen once for a burst of updates, so renewals go on.
         cancel();
         cancel = clock.wakeAt(clock.now(), rebalance);
@@ -188,7 +184,13 @@ export class Spread implements AsyncDisposable {
       const controller = new AbortController();
       this.#workers.set(id, controller);
       const work = (grant: Grant): unknown => this.#work(name, grant);
-      const worker = { ...this.#settings, lock, work, signal: controller.signal };
+      const worker = {
+        ...this.#settings,
+        spread: this.name,
+        lock,
+        work,
+        signal: controller.signal,
+      };
       const run: Promise<unknown> = runWorker(this.#context, worker).then(() =>
         this.#runs.delete(run),
       );

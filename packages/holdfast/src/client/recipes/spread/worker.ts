@@ -15,6 +15,7 @@ export interface WorkerSettings extends TtlOptions, FenceOptions {
 }
 
 interface Worker extends WorkerSettings {
+  readonly spread: string;
   readonly lock: string;
   readonly work: (grant: Grant) => unknown;
   readonly signal: AbortSignal;
@@ -33,7 +34,7 @@ export async function runWorker(context: ClientContext, worker: Worker): Promise
 
 /** Ends with the grant, even if the work goes on. No other replica asks for the name, so hung work must not block it. */
 async function runOnce(context: ClientContext, worker: Worker): Promise<void> {
-  const { lock, ttl, guards, signal } = worker;
+  const { spread, lock, ttl, guards, signal } = worker;
   const terms: LockTerms<Grant> = {
     kind: 'lock',
     names: [lock],
@@ -52,7 +53,11 @@ async function runOnce(context: ClientContext, worker: Worker): Promise<void> {
   runWithLock(context, terms, { task: { work }, options }).catch((error) => {
     ended.resolve(undefined);
     if (hasBegun || signal.aborted || context.closing()) return;
-    context.log('error', `"${lock}": cannot start: ${errorMessage(error)}`, { name: lock, error });
+    context.log('error', `"${lock}": cannot start: ${errorMessage(error)}`, {
+      spread,
+      name: lock,
+      error,
+    });
   });
   const grant = await ended.promise;
   // This only waits for the engine's answer. A lost grant is not released, so its work keeps its time to stop.
@@ -60,13 +65,13 @@ async function runOnce(context: ClientContext, worker: Worker): Promise<void> {
 }
 
 /** Runs the work, logs its failure, and watches that it ends after its signal. */
-async function superviseWork(grant: Grant, { work, stopWithinMs }: Worker): Promise<void> {
+async function superviseWork(grant: Grant, { spread, work, stopWithinMs }: Worker): Promise<void> {
   const { name, signal } = grant;
   const { clock, log } = grant.context;
   const onLate = (): void => {
     if (stopWithinMs !== undefined && grant.held) void grant.release();
     const effect = grant.held ? 'keeps its lock; set `stopWithin` to limit that' : 'has no lock';
-    log('error', `"${name}": the work goes on after its signal, and ${effect}`, { name });
+    log('error', `"${name}": the work goes on after its signal, and ${effect}`, { spread, name });
   };
   let cancel = onAbort(signal, () => {
     cancel = clock.wakeAt(clock.now() + (stopWithinMs ?? LATE_WORK_MS), onLate, true);
@@ -75,7 +80,7 @@ async function superviseWork(grant: Grant, { work, stopWithinMs }: Worker): Prom
     await work(grant);
   } catch (error) {
     if (signal.aborted && isStopError(error, signal)) return;
-    log('error', `"${name}": the work failed: ${errorMessage(error)}`, { name, error });
+    log('error', `"${name}": the work failed: ${errorMessage(error)}`, { spread, name, error });
   } finally {
     cancel();
   }
