@@ -192,6 +192,23 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       await expect(db.follow(reader, () => {})).rejects.toMatchObject({ code: 'wrong-lock' });
     });
 
+    test('it follows the lock of an owner across renewals, as does enter, until the next holder', async () => {
+      const { db, sell } = await shop.open();
+      const { seat: lock, hf } = shop;
+      const terms = { owner: 'checkout', ttl: '2m' };
+      const [grant] = await hf.ownedLocks.acquire(lock, terms);
+      await db.enter(grant!, (tx) => sell('enter', tx), { lock });
+      const work = async (): Promise<void> => {
+        await hf.ownedLocks.renew(lock, terms);
+        await sell('renewed');
+        await hf.ownedLocks.release(lock, { owner: terms.owner });
+        await db.outside(() => db.withLock(lock, (tx) => sell('new', tx)));
+        await sell('old');
+      };
+      await expect(db.follow(grant!, work, { lock })).rejects.toMatchObject(STALE);
+      expect(await shop.sales()).toEqual(['enter', 'renewed', 'new']);
+    });
+
     test('it follows a tick', async () => {
       const { db, sell } = await shop.open();
       const schedule = shop.hf.schedule(shop.seat, YEARLY, (tick) =>

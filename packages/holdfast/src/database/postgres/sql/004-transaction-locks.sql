@@ -113,7 +113,8 @@ begin
       'Restore it, or let a new one take its place: holdfast adopt STORE %s. If that is elsewhere, also run: update '
       'holdfast_guard.engine set schema = null, last_token = TOKEN, where no token of the lost engine was higher', known.schema, authority);
   end if;
-  search := format('select true from %I.claim where name = $1 and state = ''held'' and token = $2 and generation = $3', known.schema);
+  -- A claim that has moved has held its name all along, as the lock of an owner does across renewals. The mark orders generations.
+  search := format('select true from %I.claim where name = $1 and state = ''held'' and token = $2 and generation >= $3', known.schema);
   if current_setting('transaction_isolation') = 'read committed' then
     execute search into is_held using name, token, generation;
   else
