@@ -119,9 +119,7 @@ test('a replica that keeps crashing takes only one share from the others', async
 test('a replica that cannot read the lists gets no share', async () => {
   const { hf, other, link, pass } = await setUp();
   const healthy = start(other);
-  link.inject(
-    onMethod('followRecords', failWith('resource-exhausted')),
-  );
+  link.inject(onMethod('followRecords', failWith('resource-exhausted')));
   start(hf);
   await pass(TTL_MS);
   expect([healthy.countHeld(), healthy.grants.length]).toEqual([2, 2]);
