@@ -40,7 +40,7 @@ async function compare(
 ): Promise<{ outside: number; results: Results }> {
   let version = '';
   const start = async (side: string) => {
-    const child = fork(new URL('follow/caller.ts', import.meta.url), [url, side], {
+    const child = fork(new URL('./follow/caller.js', import.meta.url), [url, side], {
       execPath,
       execArgv: SOURCE_FLAGS,
     });
@@ -65,10 +65,10 @@ async function compare(
   const results = {
     [`${version}: without the option, µs`]: median(({ plain }) => plain.processorUs),
     [`${version}: outside any work, ratio`]: outside,
-    [`${version}: followed, ratio`]: median(
+    [`${version}: followed read, ratio`]: median(
       ({ within, plain }) => within.processorUs / plain.processorUs,
     ),
-    [`${version}: followed, added delay, µs`]: median(
+    [`${version}: followed read, added delay, µs`]: median(
       ({ within, plain }) => within.elapsedUs - plain.elapsedUs,
     ),
   };

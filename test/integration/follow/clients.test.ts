@@ -1,15 +1,19 @@
 /** `db.follow` with each client on `pg`, through its own calls. */
-import { AsyncResource } from 'node:async_hooks';
+import { execFileSync } from 'node:child_process';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import { captureContexts } from '../../../packages/holdfast/src/base/node/async-context.ts';
 import type { Foreign } from '../../../packages/holdfast/src/database/orms/foreign.ts';
 import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { locate } from '../../../scripts/packages.mjs';
+import { stayInside } from '../../suites/database/scene.ts';
 import { ORMS } from '../../support/orms/clients.ts';
 import { IMPLICIT_ORMS } from '../../support/orms/implicit.ts';
 import type { Library } from '../../support/orms/libraries.ts';
 import { hasPostgres } from '../../support/postgres-engine.ts';
 import { FAILURE, type Guard, outcomeOf, STALE, useShop } from './shop.ts';
 
+const asOtherRequest = captureContexts();
 const POOL_SIZE = 4;
 const CLIENTS = Object.entries({ ...ORMS, ...IMPLICIT_ORMS }).filter(
   ([name]) => !name.includes('postgres.js'),
@@ -81,12 +85,12 @@ describe.skipIf(!hasPostgres)('follow', () => {
     test('a full pool confuses no callers, and refusals leave its connections usable', async () => {
       const write = (customer: string, at: number) =>
         outcomeOf(at % 2 ? sell(customer) : sellInTransaction(customer));
-      const asOtherRequest = AsyncResource.bind((at: number) => write('innocent', at));
+      const writeInnocently = (at: number) => asOtherRequest(() => write('innocent', at));
       const late = shop.followReplaced(db, () =>
-        times(12, (at) => Promise.all([asOtherRequest(at), write('old', at)])),
+        times(12, (at) => Promise.all([writeInnocently(at), write('old', at)])),
       );
       await expect(late).rejects.toMatchObject(STALE);
-      await times(12, asOtherRequest);
+      await times(12, writeInnocently);
       expect(await shop.sales()).toEqual(Array(24).fill('innocent'));
     });
 
@@ -100,6 +104,28 @@ describe.skipIf(!hasPostgres)('follow', () => {
       await expect(late).rejects.toThrow();
       await times(8, () => sell('innocent'));
       expect(await shop.sales()).toEqual(Array(8).fill('innocent'));
+    });
+
+    test('a refused commit does not pass an ended backend on to a waiting request', async () => {
+      const grant = await shop.hf.lock(shop.seat).acquire();
+      const leaves = await times(POOL_SIZE - 1, () => stayInside((stay) => orm.transact(stay)));
+      const isFull = deferred<void>();
+      const innocent = outcomeOf(isFull.promise.then(() => sell('innocent')));
+      const late = db.follow(grant, () =>
+        orm.transact(async (tx) => {
+          await sell('old', tx);
+          isFull.resolve();
+          await grant.release();
+          // This blocks the event loop, as a pause would.
+          const evict =
+            'select pg_terminate_backend(pid, 10000) from pg_stat_activity where backend_xid is not null';
+          execFileSync(locate('psql')!, ['-d', shop.server.url, '-c', evict]);
+        }),
+      );
+      await expect(late).rejects.toMatchObject({ code: 'grant-lost' });
+      await innocent;
+      await Promise.allSettled(leaves.map((leave) => leave()));
+      expect([await innocent, await shop.sales()]).toEqual(['ok', ['innocent']]);
     });
 
     test('a leftover task of failed work stays refused', async () => {

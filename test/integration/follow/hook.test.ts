@@ -6,6 +6,7 @@ import {
   InMemorySpanExporter,
   SimpleSpanProcessor,
 } from '@opentelemetry/sdk-trace-base';
+import { PrismaPg } from '@prisma/adapter-pg';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
@@ -14,6 +15,7 @@ import {
   HoldfastModule,
   JobWorker,
 } from '../../../packages/holdfast/src/integrations/nestjs.ts';
+import { openPrisma } from '../../support/orms/libraries.ts';
 import { hasPostgres } from '../../support/postgres-engine.ts';
 import { eventually } from '../../support/waiting.ts';
 import { FAILURE, type Guard, loadCopyOfPg, outcomeOf, STALE, useShop } from './shop.ts';
@@ -87,6 +89,16 @@ describe.skipIf(!hasPostgres)('follow', () => {
     await shop.followReplaced(second, () => db.outside(() => sell('outside')));
     await expect(shop.followReplaced(second, () => sell('old'))).rejects.toMatchObject(STALE);
     expect(await shop.sales()).toEqual(['outside', 'outside']);
+  });
+
+  test('beside Prisma, a guard on its pool follows nothing until another has hooked Prisma', async () => {
+    const { db, pool } = await shop.open();
+    const { client } = await openPrisma(new PrismaPg(pool));
+    const refusal = { code: 'unsupported', message: expect.stringContaining('PrismaClient') };
+    await expect(shop.open({}, pool)).rejects.toMatchObject(refusal);
+    await expect(db.follow(shop.seat, () => {})).rejects.toMatchObject(refusal);
+    await shop.open({}, client as never);
+    await db.follow(shop.seat, () => {});
   });
 
   describe('as an option of the decorators', () => {

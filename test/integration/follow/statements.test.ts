@@ -30,6 +30,8 @@ const WRITES: Readonly<Record<string, Use>> = {
     `/* ; */ begin; set local application_name = ';'; SELL; commit`,
   ),
   'a quoted function': (client, seat) => client.query('select public."sell" ($1)', [seat]),
+  'a call among quotes and a comment': (client, seat) =>
+    client.query('select 1 as "a", sell /* it */ ($1) as "(b)"', [seat]),
   'a block': inTurn('do $$ declare n int; begin SELL into n; end $$'),
   'an isolation level after begin': inTurn(
     'begin',
@@ -323,7 +325,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     );
     const { db, pool } = await shop.open();
     await expect(shop.followReplaced(db, () => pool.query('table hidden'))).rejects.toThrow(
-      'read-only',
+      'within a transaction',
     );
     await db.follow(shop.seat, () => transact(pool, (tx) => tx.query('table hidden')));
     expect(await shop.sales()).toHaveLength(1);

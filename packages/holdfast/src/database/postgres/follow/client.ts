@@ -40,6 +40,8 @@ export const DATABASE_ID = `(select pg_catalog.concat(system_identifier, '/', pg
 const NOT_POSTGRES = /^(42(?!501)|0A|3F|XX)/;
 /** A refused query fails at the server, so that every library cleans up as after any other error. */
 const REFUSE = `select 'holdfast has refused this statement'::integer`;
+/** A newer holder, or the idle limit, has ended the backend. */
+const BACKEND_ENDED = ['57P01', '25P03'];
 const SAVEPOINT = 'savepoint holdfast_read';
 /** Through these methods `pg` calls the callbacks and listeners of a query. */
 const HANDLERS = ['DataRow', 'PortalSuspended', 'CommandComplete', 'ReadyForQuery', 'Error'];
@@ -47,6 +49,8 @@ const HANDLERS = ['DataRow', 'PortalSuspended', 'CommandComplete', 'ReadyForQuer
 interface OpenTransaction {
   readonly scope: Scope | undefined;
   isChecked?: boolean;
+  /** Whether it is a lone query, which runs read-only unless it names a volatile function. */
+  isLoneQuery?: boolean;
   /** The rule whose check has made the transaction read-only. */
   refusedBy?: Rule | undefined;
 }
@@ -162,6 +166,7 @@ export class WatchedClient {
     outliveErrors(this.#client);
     this.#explainErrors(query);
     const calls = this.#status === 'I' ? listCallsOfQuery(text, statements) : undefined;
+    transaction.isLoneQuery = calls !== undefined;
     const columns = checks.map(({ sql }) =>
       calls ? `case when ${call('may_write', calls)} then ${sql} end` : sql,
     );
@@ -208,10 +213,14 @@ export class WatchedClient {
     const transaction = this.#transaction;
     const isAlone = this.#status === 'I';
     replaceErrors(query, (error) => {
-      // A newer holder or the idle limit has ended the backend. Its socket closes later, when the pool may have lent it to another request.
-      if (['57P01', '25P03'].includes(error.code)) this.#client.connection.emit('error', error);
+      // The socket of an ended backend closes later, when the pool may have lent it to another request.
+      if (BACKEND_ENDED.includes(error.code)) this.#client.connection.emit('error', error);
       if (error.code === '25006' && transaction.refusedBy)
         return transaction.refusedBy.createRefusal();
+      if (error.code === '25006' && transaction.isLoneQuery)
+        return cannotCheck(
+          `${error.message}. If a view hides this write, send it within a transaction`,
+        );
       const needsNoTransaction = isAlone && ['25001', '2D000'].includes(error.code);
       return needsNoTransaction ? cannotCheck(`${error.message}. Leave it out`) : error;
     });
@@ -254,7 +263,7 @@ function isEnforced(rule: Rule): boolean {
 }
 
 function refuse(query: Foreign, error: Error, before: readonly string[] = []): Insertion {
-  replaceErrors(query, () => error);
+  replaceErrors(query, (given) => (BACKEND_ENDED.includes(given.code) ? given : error));
   return { statements: [...before, REFUSE] };
 }
 

@@ -12,7 +12,7 @@ import { type Answer, type Driver, evaluate, type Query, type StatementGate } fr
 import { call } from '../literal.ts';
 import { Bypasses } from './bypass.ts';
 import { DATABASE_ID } from './client.ts';
-import { hookPg, hookPrisma } from './hook.ts';
+import { hookPg, hookPrisma, refuseUnhookedPrisma } from './hook.ts';
 import {
   type Check,
   currentScope,
@@ -39,6 +39,7 @@ export class PostgresFollowing implements Following {
     this.#database.id = (await evaluate(this.#driver, this.#host.verifier.clock, DATABASE_ID))!;
     hookPg(await this.#driver.findPg!());
     if (client.$transaction) hookPrisma(client);
+    refuseUnhookedPrisma();
     await probe(this.#database, bridge?.sendToPool ?? chooseSender(client));
   }
 
@@ -51,6 +52,8 @@ export class PostgresFollowing implements Following {
   }
 
   run<T>(follower: Follower, work: () => T): T {
+    // Prisma may have been loaded since the opening.
+    refuseUnhookedPrisma();
     const outer = listRules(currentScope());
     // A timer that failed work has left would otherwise collect one more rule with each call.
     const stopped = outer.find((rule) => rule.isStopped?.());

@@ -2,11 +2,16 @@
  * Patches one copy of `pg`, so that each query is sent with the scope of the code that has made it. The patch stays after
  * the guard's `close`, when only interrupted work still has a scope. Without the patch, that work could write again.
  */
+import { HoldfastError } from '../../../model/errors.ts';
 import { OWN_CONNECTION } from '../../../postgres/driver.ts';
 import { type Foreign, requireMembers } from '../../orms/foreign.ts';
 import { runWithTraces } from './bypass.ts';
 import { WatchedClient } from './client.ts';
 import { bindToScope, currentScope, runInScope, SCOPE, type Scope } from './scope.ts';
+
+/** The runtime of Prisma sets these when it is loaded, also in a bundle. */
+const PRISMA_GLOBALS = ['NODE_CLIENT', 'DEBUG_COLORS'];
+const IS_PRISMA_HOOKED = Symbol.for('holdfast.follow.prisma');
 
 /**
  * Tracers and spies replace the public methods, and may restore them later, which would remove a patch on top of theirs.
@@ -81,6 +86,15 @@ export function hookPrisma(prisma: Foreign): void {
       return original(request);
     });
   });
+  Reflect.set(globalThis, IS_PRISMA_HOOKED, true);
+}
+
+/** Only a client of Prisma leads to its batches, so a guard on its pool cannot hook them. Errors: `unsupported`. */
+export function refuseUnhookedPrisma(): void {
+  if (IS_PRISMA_HOOKED in globalThis || !PRISMA_GLOBALS.every((name) => name in globalThis)) return;
+  const text =
+    'this process uses Prisma, which would send the writes of one caller in the context of another. Open the first guard with { follow: true } on the PrismaClient, and not on its pool';
+  throw new HoldfastError('unsupported', text);
 }
 
 type Replacement = (self: Foreign, original: Foreign, args: Foreign[]) => unknown;

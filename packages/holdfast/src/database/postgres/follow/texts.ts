@@ -9,8 +9,9 @@ const PROCEDURE = /^(call|do)\b/i;
 const COPY_OUT = /^copy\b.*\bto\s+stdout\b/is;
 const QUERY = /^[\s(]*(select|with|values|table)\b/i;
 const CHANGE_OR_ROW_LOCK = /\b(insert|update|delete|merge|into|share)\b/i;
+const PLAIN_CALL = /(?<![\w$\x80-\uffff])[\w$\x80-\uffff]+(?=\s*\()/g;
 /** PostgreSQL cuts names after 63 bytes. */
-const CALLED_NAME = /(?:"([^"]{1,63})"|(?<![\w$\x80-\uffff])([\w$\x80-\uffff]+))\s*\(/g;
+const QUOTED_CALL = /(?<=")[^"]{1,63}(?="\s*\()/g;
 
 /** If only a function could make this text write, returns all names that may be those of functions. */
 export function listCallsOfQuery(
@@ -19,10 +20,8 @@ export function listCallsOfQuery(
 ): string[] | undefined {
   if (!statements.every(({ code }) => QUERY.test(code) && !CHANGE_OR_ROW_LOCK.test(code)))
     return undefined;
-  const names = [...text.matchAll(CALLED_NAME)].map(
-    ([, quoted, plain]) => quoted ?? plain!.toLowerCase(),
-  );
-  return [...new Set(names)];
+  const plain = statements.flatMap(({ code }) => code.toLowerCase().match(PLAIN_CALL) ?? []);
+  return [...new Set([...plain, ...(text.match(QUOTED_CALL) ?? [])])];
 }
 
 export function needsCheck({ code }: SqlStatement): boolean {
