@@ -309,6 +309,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     const text = await shop.hf.lock(shop.seat).run(String);
     await expect(shop.other.follow('a', () => {})).rejects.toThrow('{ follow: true }');
     await expect(shop.open({ follow: 'yes' as never })).rejects.toThrow("'strict'");
+    await expect(db.follow('a', () => {}, { signal: 1 as never })).rejects.toThrow('AbortSignal');
     await expect(db.follow('a', undefined as never)).rejects.toThrow('follow(name, work');
     await expect(db.follow(undefined as never, () => {})).rejects.toMatchObject({
       code: 'token-invalid',

@@ -2,9 +2,8 @@
 import { abortable, endOf, linkAbort } from '../../base/abort.ts';
 import { sleep } from '../../base/clock.ts';
 import { captureContexts } from '../../base/node/async-context.ts';
-import type { GrantCarrier } from '../../guard/grants/presented-grant.ts';
+import { checkSignal } from '../../client/limits.ts';
 import { ensureCanWrite, type LockGrant } from '../../guard/grants/verified-grant.ts';
-import type { Job } from '../../jobs/calls.ts';
 import { findAttempt } from '../../jobs/worker/attempt.ts';
 import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
 import type { GrantLike } from '../../model/grant.ts';
@@ -18,12 +17,7 @@ import type { WorkContext } from '../transaction.ts';
 import { Follower } from './follower.ts';
 
 interface Task<T> {
-  readonly subject:
-    | string
-    | readonly string[]
-    | GrantLike
-    | GrantCarrier
-    | Pick<Job<never>, 'id' | 'attempt'>;
+  readonly subject: unknown;
   readonly work: (context: WorkContext) => T | PromiseLike<T>;
 }
 
@@ -56,6 +50,7 @@ export async function follow<T>(
   const names =
     typeof given === 'string' || Array.isArray(given) ? sortNames(database, given) : undefined;
   checkOptions<object>(options, names ? LEASE_OPTIONS : GRANT_OPTIONS);
+  checkSignal(options.signal);
   database.contexts.refuseEnclosingTransaction();
 
   const subjectSignal: AbortSignal | undefined = Object(subject).signal;
@@ -113,15 +108,15 @@ async function run<T>(database: Database, call: Call, task: FencedTask<T>): Prom
     call.options.within?.signal,
     subjectSignal,
   );
-  const settled = new AbortController();
   endOf(stop).onEnd(() => follower.stop(stop.signal.reason));
   call.limit?.start(grants[0]?.lockName ?? '');
-  keepMarks(database, follower, settled.signal).catch(() => {});
+  keepMarks(database, follower, stop.signal).catch(() => {});
   const start = () => follower.run(() => work({ signal: abortInContext(request.signal) }));
   try {
     return await (grants.length > 0 ? database.dialect.following!.run(follower, start) : start());
   } finally {
-    settled.abort();
+    // This only ends `keepMarks`, because a follower that has settled ignores a stop.
+    stop.controller.abort();
     stop.unlink();
     request.unlink();
   }

@@ -116,6 +116,7 @@ export class WatchedClient {
       query.submit = () => cannotCheck('its client is in pipeline mode. Turn that off');
   }
 
+  /** Returns what must travel with this text: nothing, the check of its transaction, or a refusal. */
   #decide(query: Foreign, { text, isSimple }: Outgoing): Insertion | undefined {
     const transaction = this.#transaction;
     const own = this.#selectRules(transaction.scope);
@@ -129,10 +130,7 @@ export class WatchedClient {
     for (const rule of [...own, ...newer]) rule.observe?.(codes, query[SCOPE]?.traces);
     if (![...own, ...newer].some(isEnforced)) return undefined;
 
-    // No newer holder may have come yet, so the database would let an admitted transaction of failed work commit.
-    const isCommitting =
-      transaction.isChecked && !transaction.refusedBy && statements.some(isCommit);
-    const stopped = isCommitting && own.find((rule) => rule.isStopped?.());
+    const stopped = statements.some(isCommit) && this.#findStopped(own);
     if (stopped) return refuse(query, stopped.createRefusal(), ['rollback']);
 
     const due = !transaction.isChecked && statements.some(needsCheck) ? own.filter(isEnforced) : [];
@@ -155,6 +153,13 @@ export class WatchedClient {
     return { ...check, statements: [...check.statements, ...readOnly], after };
   }
 
+  /** No newer holder may have come yet, so the database would let an admitted transaction of failed work commit. */
+  #findStopped(rules: readonly Rule[]): Rule | undefined {
+    const { isChecked, refusedBy } = this.#transaction;
+    return isChecked && !refusedBy ? rules.find((rule) => rule.isStopped?.()) : undefined;
+  }
+
+  /** Returns the statement that admits the present transaction, or makes it read-only. */
   #check(
     query: Foreign,
     rules: readonly Rule[],
