@@ -4,7 +4,8 @@ import { once } from 'node:events';
 
 /** The exit code of an experiment that has held, but has missed a target of speed or score. */
 export const BELOW_TARGET = 2;
-const LIMIT_MS = 600_000;
+/** Ends an experiment that hangs. The longest one, `follow`, takes a quarter of an hour on two cores. */
+const LIMIT_MS = 1_800_000;
 /** For unmounting disks and removing networks, between SIGTERM and SIGKILL. */
 const CLEANUP_MS = 30_000;
 

@@ -10,7 +10,7 @@ permissions:
 jobs:
   prove:
     runs-on: ubuntu-latest
-    timeout-minutes: 150
+    timeout-minutes: 210
     # The experiments install Debian's servers, and need root for network namespaces and loop mounts.
     container:
       image: node:20-bookworm

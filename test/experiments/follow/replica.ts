@@ -22,6 +22,9 @@ function listMethods(): unknown[] {
     .map(({ value }) => value);
 }
 
+// Sequelize and Knex print each refused commit and each ended connection.
+Object.assign(console, { warn() {}, log() {} });
+
 const before = listMethods();
 const plan = { client: client!, follow: side === 'follow', random: seededRandom(Number(seed)) };
 const tallies: Tally[] = [];
