@@ -49,6 +49,8 @@ export const experiment: Experiment = {
       for (const [at, tally] of fenced.tallies.entries())
         if (!hasHeld(tally))
           context.log(`${client}, ${settings[at]!.name}: ${JSON.stringify(tally)}`);
+      for (const [at, { faults }] of unfenced.tallies.entries())
+        for (const fault of faults) context.log(`control, ${settings[at]!.name}: ${fault}`);
       ok &&= fenced.tallies.every(hasHeld) && fenced.isPatched && !unfenced.isPatched;
       broke &&= unfenced.tallies.every(({ lost }) => lost > 0);
       results[client] = summarize(fenced);
