@@ -28,6 +28,7 @@ class LongFirst extends BaseSequencer {
 const ALONE = [
   'packages/etcd/test/grpc/garbage.test.ts',
   'packages/etcd/src/kv/mvcc/pauses.test.ts',
+  'packages/etcd/src/kv/mvcc/write/committer.test.ts',
   // A process warns only of its first long wait.
   'packages/holdfast/src/client/log.test.ts',
   'test/integration/production.test.ts',

@@ -33,6 +33,7 @@ export {
 } from './base/bytes.ts';
 export { crc32c } from './base/checksum.ts';
 export { abortAfter, inBackground, sleep, waitAtMost } from './base/clock.ts';
+export { type Link, LinkedList } from './base/collections/linked-list.ts';
 export { IN_ORDER, type QueueKey, RoundRobin } from './base/collections/round-robin.ts';
 export { SerialQueue } from './base/collections/serial-queue.ts';
 export { type Deferred, deferred } from './base/deferred.ts';

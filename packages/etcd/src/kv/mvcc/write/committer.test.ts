@@ -19,16 +19,24 @@ function open(isBatchFull: boolean, options: Partial<CommitterOptions> = {}): Co
   });
 }
 
-test('a long queue is carried out in order, and is not copied for every batch', async () => {
+/** Returns the processor time for a queue of this length, in which each request fills a batch. */
+async function measureQueue(length: number): Promise<number> {
   const committer = open(true);
   const order: number[] = [];
-  const expected = Array.from({ length: 30_000 }, (_, i) => i);
+  const expected = Array.from({ length }, (_, i) => i);
   const before = process.cpuUsage();
   await Promise.all(expected.map((i) => committer.submit(() => order.push(i))));
-  const { user, system } = process.cpuUsage(before);
+  const { user } = process.cpuUsage(before);
   expect(order).toEqual(expected);
-  // Takes about 0.2 s of processor time. Copying the queue for each batch would far exceed the limit.
-  expect((user + system) / 1e6).toBeLessThan(2);
+  return user;
+}
+
+test('a long queue is carried out in order, and costs about as much as many short ones', async () => {
+  let short = 0;
+  for (let i = 0; i < 40; i++) short += await measureQueue(5_000);
+  const ratio = (await measureQueue(200_000)) / short;
+  // The ratio is about 1. It exceeds 10 if each batch walks over the requests that have left the queue.
+  expect(ratio).toBeLessThan(4);
 });
 
 test.each([true, false])(

@@ -9,7 +9,14 @@
 
 import { type Clock, HoldfastError } from 'holdfast';
 import { abortError, withOutcome } from 'holdfast/engine';
-import { onAbort, type Store, storeStoppedError, type Table } from 'holdfast/internal';
+import {
+  type Link,
+  LinkedList,
+  onAbort,
+  type Store,
+  storeStoppedError,
+  type Table,
+} from 'holdfast/internal';
 import type { CallOptions } from '../../contract.ts';
 import type { Revision } from '../../model/transaction.ts';
 import { encodeState, type RevisionChanges, STATE_KEY, type State } from '../layout.ts';
@@ -66,7 +73,8 @@ export class Committer {
   readonly #limit: ChangeLimit;
   /** The state after the last evaluated round, which may not be durable yet. */
   #state: State;
-  readonly #queue = new Set<Pending>();
+  /** Not a `Set`, whose iterator would walk over the deleted entries again in each round. */
+  readonly #queue = new LinkedList<Pending>();
   /** A scheduled round that has not taken its requests yet. */
   #scheduledRound: Promise<void> | undefined;
   #latestRound: Promise<void> = Promise.resolve();
@@ -108,9 +116,9 @@ export class Committer {
         error: undefined,
       };
     });
-    this.#queue.add(pending);
+    const link = this.#queue.add(pending);
     this.#scheduleRound();
-    return signal ? this.#cancellable(pending, answer, signal) : answer;
+    return signal ? this.#cancellable(link, answer, signal) : answer;
   }
 
   /** Call after `stopAccepting`. Resolves when all requests have been answered; never rejects. */
@@ -124,9 +132,10 @@ export class Committer {
     this.#refusal ??= error;
   }
 
-  async #cancellable<T>(pending: Pending, answer: Promise<T>, signal: AbortSignal): Promise<T> {
+  async #cancellable<T>(link: Link<Pending>, answer: Promise<T>, signal: AbortSignal): Promise<T> {
+    const pending = link.value;
     const forget = onAbort(signal, () => {
-      this.#queue.delete(pending);
+      this.#queue.delete(link);
       pending.reject(abortError(signal, pending.isStarted ? 'unknown' : 'rejected'));
     });
     return await answer.finally(forget);
@@ -174,12 +183,11 @@ export class Committer {
     const state = isBehind ? { ...this.#state, revision: revisionMin } : this.#state;
     const writer = new Writer(table, state, leases, this.#limit);
     this.#options.onRoundStart?.(writer);
-    for (const pending of this.#queue) {
-      if (!this.#hasRoom(taken)) break;
-      this.#queue.delete(pending);
-      runRequest(pending, writer, taken);
+    for (let link = this.#queue.first; link && this.#hasRoom(taken); link = this.#queue.first) {
+      this.#queue.delete(link);
+      runRequest(link.value, writer, taken);
     }
-    if (this.#queue.size > 0) this.#scheduleRound();
+    if (this.#queue.first) this.#scheduleRound();
     if (writer.state !== this.#state) table.put(STATE_KEY, encodeState(writer.state));
     this.#state = writer.state;
     const { revisions, afterCommit } = writer;
@@ -212,8 +220,7 @@ export class Committer {
     this.#scheduledRound = undefined;
     this.#refusal = refusal;
     for (const pending of taken) pending.reject(lost);
-    for (const pending of this.#queue) pending.reject(refusal);
-    this.#queue.clear();
+    this.#queue.drain((pending) => pending.reject(refusal));
     if (isFirst) this.#options.onFailure(refusal);
   }
 }
