@@ -274,6 +274,27 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect(await shop.sales()).toEqual(['slow', 'new']);
   });
 
+  test('the idle limit also covers a transaction that has only locked a table', async () => {
+    const { db, pool, sell } = await shop.open();
+    const name = `${shop.seat}/failed`;
+    const lockTable = (mode: string, stay: () => Promise<void>) =>
+      transact(pool, (tx) => tx.query(`lock sales in ${mode} mode`).then(stay));
+    const leave = await stayInside((stay) =>
+      db.follow(shop.seat, () => lockTable('access share', stay)),
+    );
+    let commit!: () => Promise<void>;
+    const failed = db.follow(name, async () => {
+      commit = await stayInside((stay) => lockTable('exclusive', stay));
+      throw FAILURE;
+    });
+    await expect(failed).rejects.toBe(FAILURE);
+    const written = await outcomeOf(db.follow(name, () => sell('new'), { timeLimit: '30s' }));
+    await leave();
+    const committed = await outcomeOf(commit());
+    expect(written).toBe('ok');
+    expect(committed).toMatch(/not queryable|25P03/);
+  });
+
   test('a full pool ends the call with its wait, and frees the lock', async () => {
     const { db, pool } = await shop.open({}, shop.openPool({ max: 1 }));
     const call = transact(pool, () => db.follow(shop.seat, () => {}, { wait: '1s' }));

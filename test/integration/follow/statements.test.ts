@@ -166,6 +166,18 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect([await db.follow(shop.seat, count), await count()]).toEqual([5, 5]);
   });
 
+  test('a text that begins a transaction and locks a table keeps its results, and leaves no setting', async () => {
+    const { db, pool } = await shop.open({}, shop.openPool({ max: 1 }));
+    const work = async () => {
+      const begun = await pool.query('begin isolation level serializable; lock sales');
+      await pool.query('commit');
+      const { rows } = await pool.query('show idle_in_transaction_session_timeout');
+      const alone = await outcomeOf(pool.query('lock sales'));
+      return [[begun].flat().map(({ command }) => command), rows, alone];
+    };
+    expect(await db.follow(shop.seat, work)).toEqual(await work());
+  });
+
   test('a transaction takes its snapshot after its table locks', async () => {
     const { db, pool, sell } = await shop.open();
     const work = async (tx: pg.PoolClient) => {

@@ -28,6 +28,7 @@ import {
   findPlace,
   isCommit,
   isControl,
+  isTableLock,
   listCallsOfQuery,
   needsCheck,
 } from './texts.ts';
@@ -42,6 +43,7 @@ const NOT_POSTGRES = /^(42(?!501)|0A|3F|XX)/;
 const REFUSE = `select 'holdfast has refused this statement'::integer`;
 /** A newer holder, or the idle limit, has ended the backend. */
 const BACKEND_ENDED = ['57P01', '25P03'];
+const IDLE_LIMIT = 'idle_in_transaction_session_timeout';
 const SAVEPOINT = 'savepoint holdfast_read';
 /** Through these methods `pg` calls the callbacks and listeners of a query. */
 const HANDLERS = ['DataRow', 'PortalSuspended', 'CommandComplete', 'ReadyForQuery', 'Error'];
@@ -49,6 +51,8 @@ const HANDLERS = ['DataRow', 'PortalSuspended', 'CommandComplete', 'ReadyForQuer
 interface OpenTransaction {
   readonly scope: Scope | undefined;
   isChecked?: boolean;
+  /** Whether it has got its idle limit before its check, with a table lock. */
+  hasEarlyLimit?: boolean;
   /** Whether it is a lone query, which runs read-only unless it names a volatile function. */
   isLoneQuery?: boolean;
   /** The rule whose check has made the transaction read-only. */
@@ -122,7 +126,7 @@ export class WatchedClient {
     const own = this.#selectRules(transaction.scope);
     // The work of these rules has begun after the transaction, which would outlive it.
     const newer = this.#selectRules(query[SCOPE]).filter((rule) => !own.includes(rule));
-    if (transaction.isChecked) this.#explainErrors(query);
+    if (transaction.isChecked || transaction.hasEarlyLimit) this.#explainErrors(query);
     if (own.length + newer.length === 0) return undefined;
 
     const statements = splitStatements(text);
@@ -147,7 +151,7 @@ export class WatchedClient {
       due.length > 0 ? this.#check(query, due, { text, statements }) : { statements: [] };
     // After `commit and chain`, the server reports an open transaction, but it is a new one.
     if (codes.some(isTransactionEnd)) this.#transaction = { scope: transaction.scope };
-    if (!carriesCheck) return undefined;
+    if (!carriesCheck) return this.#limitTableLock(own, statements);
     const readOnly = forbidding ? this.#forbidWrites(query, forbidding) : [];
     const after = isSimple ? findPlace(statements) : undefined;
     return { ...check, statements: [...check.statements, ...readOnly], after };
@@ -175,9 +179,7 @@ export class WatchedClient {
     const columns = checks.map(({ sql }) =>
       calls ? `case when ${call('may_write', calls)} then ${sql} end` : sql,
     );
-    const mayStayOpen = this.#status !== 'I' || statements.length > 1;
-    // The guard's own transactions have their idle limit already.
-    const idleMs = mayStayOpen && !transaction.scope?.isGuard ? rules.at(-1)!.idleMs : undefined;
+    const idleMs = this.#chooseIdleMs(rules, statements);
     if (idleMs) columns.push(limitIdleSql(idleMs));
     return {
       statements: [`select ${columns}`],
@@ -187,6 +189,32 @@ export class WatchedClient {
         for (const [at, check] of checks.entries()) check.settle?.(answers[at]);
       },
     };
+  }
+
+  /**
+   * `lock` carries no check, but a paused holder must not keep the table. Only `set` takes no snapshot, so this limit
+   * cannot depend on whether the application has its own.
+   */
+  #limitTableLock(
+    rules: readonly Rule[],
+    statements: readonly SqlStatement[],
+  ): Insertion | undefined {
+    const transaction = this.#transaction;
+    if (transaction.isChecked || transaction.hasEarlyLimit) return undefined;
+    const idleMs = statements.some(isTableLock) && this.#chooseIdleMs(rules, statements);
+    if (!idleMs) return undefined;
+    transaction.hasEarlyLimit = true;
+    outliveErrors(this.#client);
+    return {
+      statements: [`set local ${IDLE_LIMIT} = ${idleMs}`],
+      onRow: () => this.#keepAlive(transaction, idleMs),
+    };
+  }
+
+  /** A lone statement needs no idle limit, and the guard's own transactions have theirs already. */
+  #chooseIdleMs(rules: readonly Rule[], statements: readonly SqlStatement[]): number | undefined {
+    const mayStayOpen = this.#status !== 'I' || statements.length > 1;
+    return mayStayOpen && !this.#transaction.scope?.isGuard ? rules.at(-1)?.idleMs : undefined;
   }
 
   /** Restarts the idle limit while this process runs, so that slow work keeps its transaction. Stopped work does not. */
@@ -259,8 +287,7 @@ export class WatchedClient {
 
 /** An SQL expression that sets the idle limit, for a successor that may not end the backend. It is null if the application has its own. */
 function limitIdleSql(idleMs: number): string {
-  const name = `'idle_in_transaction_session_timeout'`;
-  return `case pg_catalog.current_setting(${name}) when '0' then pg_catalog.set_config(${name}, '${idleMs}', true) end`;
+  return `case pg_catalog.current_setting('${IDLE_LIMIT}') when '0' then pg_catalog.set_config('${IDLE_LIMIT}', '${idleMs}', true) end`;
 }
 
 function isEnforced(rule: Rule): boolean {

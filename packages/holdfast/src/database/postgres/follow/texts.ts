@@ -28,6 +28,10 @@ export function needsCheck({ code }: SqlStatement): boolean {
   return !SETTING.test(code) && !isTransactionEnd(code);
 }
 
+export function isTableLock({ code }: SqlStatement): boolean {
+  return /^lock\b/i.test(code);
+}
+
 export function isControl({ code }: SqlStatement): boolean {
   return SAVEPOINT.test(code) || isTransactionEnd(code);
 }
