@@ -86,7 +86,7 @@ describe.skipIf(!hasPostgres)('follow', () => {
     ['bound to their callers', AsyncResource.bind, 'new'],
     ['control: unbound, even on a protected table', (task: () => unknown) => task, 'old'],
   ])(
-    'tasks that a shared queue runs in the context of another holder, %s',
+    'tasks that a shared queue runs in the context of a successor that has stopped waiting, %s',
     async (_, bind, sold) => {
       const { db, sell } = await shop.open();
       await protect();

@@ -19,6 +19,7 @@ import { findStuck } from '../model/nesting.ts';
 import { Contexts } from './context/contexts.ts';
 import type { Connection, Dialect, DialectHost, DialectSource, Limits, Texts } from './dialect.ts';
 import { notBegunError, notRepeatedError } from './errors.ts';
+import { Predecessors } from './follow/predecessors.ts';
 import type { DatabaseGuardOptions, RepeatOption } from './options.ts';
 import { PoolShare } from './pool-share.ts';
 import { type Admission, type Plan, Transaction, WAIT_MS } from './transaction.ts';
@@ -60,6 +61,7 @@ export class Database implements DialectHost {
   readonly drain: Drain = new Drain();
   /** Lets calls wait for each other in memory. In the database, each would occupy a connection. */
   readonly turns: Turns;
+  readonly predecessors: Predecessors;
   readonly #pool: PoolShare;
   readonly #closing = lastingController();
   readonly #byTx = new WeakMap<object, OpenTransaction>();
@@ -78,6 +80,7 @@ export class Database implements DialectHost {
     this.forgetting = Forgetting.after(options.forgetAfter);
     this.idleMs = this.chooseIdleMs(options.ttl);
     this.turns = new Turns(this.clock);
+    this.predecessors = new Predecessors(this.clock, this.log);
     this.dialect = source.createDialect(this);
     this.contexts = new Contexts(this.dialect.pool, options.context, source.sql);
     this.sqlClient = source.sql?.client;

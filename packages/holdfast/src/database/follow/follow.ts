@@ -59,12 +59,14 @@ export async function follow<T>(
   const fenceAndRun = async (grants: readonly LockGrant[]): Promise<T> => {
     for (const grant of grants) ensureCanWrite(grant);
     await fence(database, grants, call);
+    const patienceMs = Math.min(database.chooseIdleMs(options.ttl), call.waitMs ?? Infinity);
+    await database.predecessors.waitFor(grants, patienceMs / 2, call.signal);
     // A newer attempt may have had the lock before. From now on, it would have to take it from this one.
     await attempt?.ensureCurrent();
     call.hasWorked = true;
     const running = run(database, call, { grants, work, subjectSignal });
     // The next attempt needs the lock, even if the work of this one hangs.
-    return await abortable(running, attempt && subjectSignal);
+    return await abortable(database.predecessors.track(grants, running), attempt && subjectSignal);
   };
   try {
     return await call.run(async () => {
