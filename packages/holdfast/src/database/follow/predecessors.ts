@@ -10,6 +10,8 @@ import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { abortError } from '../../model/errors.ts';
 
 const WAIT_MS_MAX = 3_000;
+/** Work that hangs under a name which is never used again would otherwise be remembered for ever. */
+const RESOURCES_MAX = 10_000;
 
 interface Run {
   readonly grant: LockGrant;
@@ -34,6 +36,7 @@ export class Predecessors {
     for (const run of runs) {
       const { resource } = run.grant;
       this.#runs.set(resource, (this.#runs.get(resource) ?? new Set<Run>()).add(run));
+      if (this.#runs.size > RESOURCES_MAX) this.#runs.delete(this.#runs.keys().next().value!);
     }
     try {
       return await running;
