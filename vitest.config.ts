@@ -61,7 +61,7 @@ const config: ViteUserConfig = {
     maxConcurrency: 5,
     sequence: { sequencer: LongFirst },
     setupFiles: process.env.HOLDFAST_TEST_COVERAGE
-      ? ['test/experiments/mutants/record-coverage.ts']
+      ? ['test/experiments/as-documented/mutants/record-coverage.ts']
       : [],
     env: {
       // Tests kill servers, but cut no power, so etcd need not wait for the disk. This halves its processor time.

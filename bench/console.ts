@@ -3,7 +3,11 @@
  * cycles. `--engine directory|redis` selects another engine than PostgreSQL.
  */
 import type { Context, Experiment, Report } from '../scripts/experiment.ts';
-import { openBrowser, openClient, startConsole } from '../test/experiments/console/browser.ts';
+import {
+  openBrowser,
+  openClient,
+  startConsole,
+} from '../test/experiments/as-documented/console/browser.ts';
 import { quantile } from '../test/experiments/support/child.ts';
 import { withEngine } from '../test/experiments/support/engines.ts';
 import { startPostgres } from '../test/support/servers/postgres.ts';

@@ -3,7 +3,7 @@
  * page at rest.
  */
 import type { Context, Experiment, Report } from '../scripts/experiment.ts';
-import { LABORATORY, openLaboratory } from '../test/experiments/lab/browser.ts';
+import { LABORATORY, openLaboratory } from '../test/experiments/as-documented/lab/browser.ts';
 
 const RUNS = {
   'paused leader': 'setting=paused-leader',

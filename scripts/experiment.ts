@@ -1,7 +1,6 @@
 /**
- * The interface of the programs that `npm run prove` and `npm run bench` run. Each is a file in
- * `test/experiments/` or `bench/` that exports `experiment`. The name of the file is the name of the
- * experiment.
+ * The interface of the programs that `npm run prove` and `npm run bench` run. Each is a file that exports
+ * `experiment`, in one of the folders of catalog.ts.
  */
 export interface Context {
   /** Selects the long form. The short form takes a few minutes at most. */
@@ -41,7 +40,7 @@ export interface Experiment {
 }
 
 /**
- * What `npm run example -- NAME` does with `examples/NAME/`: a file in `test/experiments/examples/` that exports `story`.
+ * What `npm run example -- NAME` does with `examples/NAME/`: a file in `test/experiments/as-documented/examples/` that exports `story`.
  * It reports events through `context.log`. What it measures with the guard (`results`) and without it
  * (`control`) are printed side by side, under the same names.
  */

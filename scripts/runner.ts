@@ -1,53 +1,25 @@
-/**
- * Runs one experiment of `test/experiments/` or `bench/`, or one example of `examples/`. See experiment.ts.
- */
-
-import { existsSync } from 'node:fs';
-import { mkdtemp, readdir, rm } from 'node:fs/promises';
+/** Runs experiments, benchmarks and examples. experiment.ts has their interface, and catalog.ts finds them. */
+import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { extname, join } from 'node:path';
+import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { type Arguments, parseArguments } from './arguments.ts';
 import { saveReport } from './benchmarks/saved.ts';
+import { type Entry, findEntries, KINDS, type Kind, load, names } from './catalog.ts';
 import type { Context, Experiment, Report, Story } from './experiment.ts';
 import { install } from './packages.mjs';
 import { BELOW_TARGET, runAll } from './run-all.ts';
-
-/** By kind: the folder, and the name that its files export. */
-export const KINDS = {
-  prove: { folder: 'test/experiments', exported: 'experiment' },
-  bench: { folder: 'bench', exported: 'experiment' },
-  example: { folder: 'test/experiments/examples', exported: 'story' },
-} as const;
-export type Kind = keyof typeof KINDS;
 
 /** Exit codes of sysexits.h. */
 const USAGE = 64;
 const UNAVAILABLE = 69;
 
-export async function names(kind: Kind): Promise<string[]> {
-  const { folder } = KINDS[kind];
-  if (!existsSync(folder)) return [];
-  const entries = await readdir(folder, { withFileTypes: true });
-  return entries
-    .filter((entry) => entry.isFile() && /^[a-z0-9-]+\.ts$/.test(entry.name))
-    .map((entry) => entry.name.slice(0, -3))
-    .sort();
-}
-
-export async function load(kind: Kind, name: string): Promise<Story> {
-  const { folder, exported } = KINDS[kind];
-  // Compiled experiments are next to the compiled runner.
-  const url = new URL(`../${folder}/${name}${extname(import.meta.url)}`, import.meta.url);
-  const module = (await import(url.href)) as Record<string, Story | undefined>;
-  const found = module[exported];
-  if (!found) throw new Error(`${folder}/${name}.ts exports no \`${exported}\``);
-  return found;
-}
-
 async function list(kind: Kind): Promise<void> {
-  for (const name of await names(kind)) {
-    console.log(`${name.padEnd(30)} ${(await load(kind, name)).about}`);
+  let heading: string | undefined;
+  for (const { name, group } of findEntries(kind)) {
+    if (kind === 'prove' && group !== heading) console.log(`\n${group}`);
+    heading = group;
+    console.log(`  ${name.padEnd(28)} ${(await load(kind, name)).about}`);
   }
 }
 
@@ -129,14 +101,17 @@ async function run(kind: Kind, name: string, given: Arguments): Promise<number> 
 }
 
 /** Each experiment installs what it needs in its own process. */
-async function proveAll({ options: { seed } }: Arguments): Promise<number> {
+async function proveEach(
+  entries: readonly Entry[],
+  { options: { seed } }: Arguments,
+): Promise<number> {
   const runner = [
     ...process.execArgv,
     process.argv[1]!,
     'prove',
     ...(seed ? [`--seed=${seed}`] : []),
   ];
-  const programs = new Map((await names('prove')).map((name) => [name, [...runner, name]]));
+  const programs = new Map(entries.map(({ name }) => [name, [...runner, name]]));
   return (await runAll(programs)) ? 0 : 1;
 }
 
@@ -148,17 +123,20 @@ async function main(words: readonly string[]): Promise<number> {
   }
   const given = parseArguments(rest);
   const name = given.words[0];
-  if (given.options.all) {
+  const chosen = findEntries('prove').filter(({ group }) =>
+    name ? group === name : given.options.all,
+  );
+  if (given.options.all || (kind === 'prove' && chosen.length > 0)) {
     const isPlain = Object.keys(given.options).every((one) => ['all', 'seed'].includes(one));
-    if (kind === 'prove' && !name && isPlain) return await proveAll(given);
-    console.error('usage: npm run prove -- --all [--seed N]');
+    if (kind === 'prove' && chosen.length > 0 && isPlain) return await proveEach(chosen, given);
+    console.error('usage: npm run prove -- --all | GROUP [--seed N]');
     return USAGE;
   }
   if (given.options.list || !name) {
     await list(kind as Kind);
     return given.options.list ? 0 : USAGE;
   }
-  if (!(await names(kind as Kind)).includes(name)) {
+  if (!names(kind as Kind).includes(name)) {
     console.error(`unknown name "${name}"; for all names: npm run ${kind} -- --list`);
     return USAGE;
   }

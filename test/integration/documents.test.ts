@@ -1,6 +1,6 @@
 /** Checks that generated documents are current and that links between documents work. */
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import { join, posix } from 'node:path';
+import { existsSync, readFileSync } from 'node:fs';
+import { basename, join, posix } from 'node:path';
 import { expect, test } from 'vitest';
 import { DOCUMENTS } from '../../scripts/documents.ts';
 import { listFiles, listPages } from '../../scripts/markdown.ts';
@@ -53,10 +53,10 @@ test('control: a broken link is reported', () => {
 });
 
 test('every decision record has a unique number and a title', () => {
-  const records = readdirSync('docs/adr').filter((name) => /^\d{4}-/.test(name));
-  const numbers = records.map((name) => name.slice(0, 4));
+  const records = listPages().filter((path) => /\/adr\/\d{4}-/.test(path));
+  const numbers = records.map((path) => basename(path).slice(0, 4));
   expect(numbers.filter((number, i) => numbers.indexOf(number) !== i)).toEqual([]);
-  for (const name of records) {
-    expect(readFileSync(join('docs/adr', name), 'utf8')).toMatch(/^# \S/);
+  for (const path of records) {
+    expect(readFileSync(path, 'utf8')).toMatch(/^# \S/);
   }
 });

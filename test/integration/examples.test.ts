@@ -2,9 +2,13 @@
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
 import { SETTINGS } from '../../packages/lab/src/settings/index.ts';
-import { load, names } from '../../scripts/runner.ts';
-import { applyEdit, EXAMPLES, packagesOf } from '../experiments/examples/support/folders.ts';
-import type { ExampleStory } from '../experiments/examples/support/story.ts';
+import { load, names } from '../../scripts/catalog.ts';
+import {
+  applyEdit,
+  EXAMPLES,
+  packagesOf,
+} from '../experiments/as-documented/examples/support/folders.ts';
+import type { ExampleStory } from '../experiments/as-documented/examples/support/story.ts';
 import { runExperiment } from '../support/run-experiment.ts';
 import { readTree } from '../support/source-tree.ts';
 
@@ -38,9 +42,9 @@ test('an edit fails unless it matches exactly once', () => {
   expect(() => applyEdit('c', ['file', 'a', 'b'])).toThrow('0 times');
 });
 
-test('the index names every example and every setting of the laboratory', async () => {
+test('the index names every example and every setting of the laboratory', () => {
   const index = read('examples/README.md');
-  expect(await names('example')).toEqual(EXAMPLES);
+  expect(names('example')).toEqual(EXAMPLES);
   expect(EXAMPLES.filter((name) => !index.includes(`(${name}/README.md)`))).toEqual([]);
   const listed = [...index.matchAll(/`([\w-]+)` \|$/gm)].map(([, name]) => name);
   expect(listed.sort()).toEqual(SETTINGS.map(({ name }) => name).sort());

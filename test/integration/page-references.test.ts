@@ -1,6 +1,7 @@
 /** Checks that the code names real pages, and that the guarantees name real experiments and count their exceptions. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
+import { names } from '../../scripts/catalog.ts';
 import { listFiles } from '../../scripts/markdown.ts';
 
 const PAGE = readFileSync('docs/guarantees.md', 'utf8');
@@ -8,9 +9,9 @@ const PAGE = readFileSync('docs/guarantees.md', 'utf8');
 test('every experiment that the guarantees name exists', () => {
   const tables = PAGE.match(/\| experiments \|\n(\|.*\n)+/g)!.join('');
   const lastCells = tables.match(/[^|]+\|$/gm)!.join('');
-  const names = [...lastCells.matchAll(/`(.+?)`/g)].map(([, name]) => name);
-  expect(names.length).toBeGreaterThan(30);
-  expect(names.filter((name) => !existsSync(`test/experiments/${name}.ts`))).toEqual([]);
+  const named = [...lastCells.matchAll(/`(.+?)`/g)].map(([, name]) => name);
+  expect(named.length).toBeGreaterThan(30);
+  expect(named.filter((name) => !names('prove').includes(name!))).toEqual([]);
 });
 
 test('the guarantees have as many exceptions as they say', () => {

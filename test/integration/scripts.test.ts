@@ -2,9 +2,9 @@
 import { existsSync } from 'node:fs';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { parseArguments } from '../../scripts/arguments.ts';
+import { findEntries, KINDS, type Kind, load, names } from '../../scripts/catalog.ts';
 import { install, locate, missing } from '../../scripts/packages.mjs';
 import { BELOW_TARGET, runAll } from '../../scripts/run-all.ts';
-import { KINDS, type Kind, load, names } from '../../scripts/runner.ts';
 import { closingLine, failureLines, tally } from '../../scripts/tally.mjs';
 import { plantedTree } from '../support/source-tree.ts';
 import { integrationTests } from '../support/unit-tests.ts';
@@ -116,13 +116,17 @@ describe('the closing line', () => {
   });
 });
 
-const programs = await Promise.all(
-  (Object.keys(KINDS) as Kind[]).map(async (kind) =>
-    (await names(kind)).map((name) => [kind, name] as const),
-  ),
-).then((kinds) => kinds.flat());
+const programs = (Object.keys(KINDS) as Kind[]).flatMap((kind) =>
+  names(kind).map((name) => [kind, name] as const),
+);
 
-describe.skipIf(programs.length === 0)('programs', () => {
+describe('programs', () => {
+  test('a word names one experiment or one group', () => {
+    const groups = new Set(findEntries('prove').map(({ group }) => group));
+    const words = [...names('prove'), ...groups];
+    expect(words).toEqual([...new Set(words)]);
+  });
+
   test.each(programs)('%s %s loads, says what it is about and can be run', async (kind, name) => {
     const program = await load(kind, name);
     expect(program.about).toMatch(/^.{10,100}$/);

@@ -6,8 +6,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, it } from 'vitest';
-import { runConformance } from '../../../test/suites/kv/conformance/run.ts';
-import { openFileIn } from '../../../test/suites/kv/fixtures.ts';
+import { runConformance } from './kv/conformance/run.ts';
+import { openFileIn } from './kv/fixtures.ts';
 
 const folder = mkdtempSync(join(tmpdir(), 'holdfast-conformance-'));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));

@@ -1,7 +1,7 @@
 /** Runs the conformance suite on the memory store. The other stores have their own files. */
 import { describe, it } from 'vitest';
-import { runConformance } from '../../../test/suites/kv/conformance/run.ts';
-import { openMemory } from '../../../test/suites/kv/fixtures.ts';
+import { runConformance } from './kv/conformance/run.ts';
+import { openMemory } from './kv/fixtures.ts';
 
 runConformance(
   { describe, it },

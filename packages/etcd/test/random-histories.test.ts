@@ -6,10 +6,10 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { MUTANTS } from '../../../test/experiments/kv-conformance/mutants.ts';
-import type { OpenKvFixture } from '../../../test/suites/kv/conformance/suite.ts';
-import { openFileIn, openMemory } from '../../../test/suites/kv/fixtures.ts';
-import { compareWithModel, describeComparison } from '../../../test/suites/kv/random-histories.ts';
+import { MUTANTS } from './experiments/like-etcd/kv-conformance/mutants.ts';
+import type { OpenKvFixture } from './kv/conformance/suite.ts';
+import { openFileIn, openMemory } from './kv/fixtures.ts';
+import { compareWithModel, describeComparison } from './kv/random-histories.ts';
 
 const seed = Date.now() % 2 ** 31;
 

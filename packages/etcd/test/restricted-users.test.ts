@@ -3,11 +3,11 @@
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { storedClaim } from '../../../test/support/claim-keys.ts';
 import { utf8 } from '../../holdfast/src/base/bytes.ts';
 import { type Client, connect } from '../../holdfast/src/client/client.ts';
 import { prefixEnd } from '../src/kv/model/range.ts';
 import { AuthService } from '../src/wire/messages/methods.ts';
+import { storedClaim } from './claim-keys.ts';
 import { PASSWORDS, ServerFixture } from './security/server-fixture.ts';
 
 const NAME = 'orders/42';

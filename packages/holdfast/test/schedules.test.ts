@@ -8,7 +8,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { afterEach, expect, test, vi } from 'vitest';
 import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
-import { simulate } from '../../../test/experiments/cron/simulation.ts';
+import { simulate } from '../../../test/experiments/never-twice/cron/simulation.ts';
 import { MAIN } from '../../../test/support/servers/holdfast.ts';
 import { command } from '../src/cli/schedules/cron.ts';
 

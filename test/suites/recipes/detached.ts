@@ -3,7 +3,7 @@
 import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
 import type { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { dropAnswer, onMethod } from '../../../packages/holdfast/src/testing/verdicts.ts';
-import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
+import { expectEqual, expectError, expectTrue } from '../expect.ts';
 import { keepSession, type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function detachedCases(): readonly RecipeCase[] {

@@ -2,7 +2,7 @@
  * Recipe cases for elections: one leader per term, increasing terms, and no leader without a claim.
  */
 import type { Leader } from '../../../packages/holdfast/src/client/recipes/election.ts';
-import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
+import { expectEqual, expectError, expectTrue } from '../expect.ts';
 import { keepSession, type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function electionCases(): readonly RecipeCase[] {

@@ -4,7 +4,7 @@ import type { WaitReport } from '../../../packages/holdfast/src/client/waiting.t
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import { dropAnswer, onMethod } from '../../../packages/holdfast/src/testing/verdicts.ts';
 import { eventually } from '../../support/waiting.ts';
-import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
+import { expectEqual, expectError, expectTrue } from '../expect.ts';
 import { keepSession, type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function lockCases(): readonly RecipeCase[] {

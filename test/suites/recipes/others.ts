@@ -2,7 +2,7 @@
 
 import type { GroupEvent } from '../../../packages/holdfast/src/client/recipes/group.ts';
 import { dropAnswer, onMethod } from '../../../packages/holdfast/src/testing/verdicts.ts';
-import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
+import { expectEqual, expectError, expectTrue } from '../expect.ts';
 import { type FaultyConnection, type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function otherCases(): readonly RecipeCase[] {

@@ -1,5 +1,5 @@
 /** Recipe cases for locks by name and owner. */
-import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
+import { expectEqual, expectError, expectTrue } from '../expect.ts';
 import { type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function ownedCases(): readonly RecipeCase[] {

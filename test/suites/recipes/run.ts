@@ -1,5 +1,5 @@
 /** Registers the recipe suite with a test framework, or runs one case. */
-import type { Framework } from '../kv/conformance/run.ts';
+import type { Framework } from '../../../packages/etcd/test/kv/conformance/run.ts';
 import { recipeCases } from './cases.ts';
 import { type OpenFixture, type RecipeCase, World } from './world.ts';
 

@@ -1,6 +1,6 @@
 /** Recipe cases for schedules: one run for each tick, and another client that continues after a loss. */
 import type { Tick } from '../../../packages/holdfast/src/client/schedule/tick.ts';
-import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
+import { expectEqual, expectError, expectTrue } from '../expect.ts';
 import type { RecipeCase, World } from './world.ts';
 
 export function scheduleCases(): readonly RecipeCase[] {

@@ -1,6 +1,6 @@
 /** Recipe cases for sessions: renewal, and the loss of a lease. */
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
-import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
+import { expectEqual, expectError, expectTrue } from '../expect.ts';
 import type { RecipeCase, World } from './world.ts';
 
 export function sessionCases(): readonly RecipeCase[] {

@@ -1,7 +1,7 @@
 /** Recipe cases for the read-write lock, the semaphore and the multi-lock. */
 import type { Client } from '../../../packages/holdfast/src/client/client.ts';
 import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
-import { expectEqual, expectError, expectTrue } from '../kv/conformance/expect.ts';
+import { expectEqual, expectError, expectTrue } from '../expect.ts';
 import { keepSession, type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function sharedLockCases(): readonly RecipeCase[] {

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import type { Grant } from '../../../packages/holdfast/src/client/grant.ts';
-import { expectEqual, expectTrue } from '../kv/conformance/expect.ts';
+import { expectEqual, expectTrue } from '../expect.ts';
 import { type RecipeCase, trackSettlement, type World } from './world.ts';
 
 export function spreadCases(): readonly RecipeCase[] {

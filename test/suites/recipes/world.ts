@@ -12,7 +12,7 @@ import type { Message, Send } from '../../../packages/holdfast/src/testing/engin
 import { FaultyWrapper } from '../../../packages/holdfast/src/testing/faults.ts';
 import { type InstalledFault, lost } from '../../../packages/holdfast/src/testing/injector.ts';
 import { turn } from '../../support/waiting.ts';
-import { fail } from '../kv/conformance/expect.ts';
+import { fail } from '../expect.ts';
 
 /** A store for one case. */
 export interface Fixture {

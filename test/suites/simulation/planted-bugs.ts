@@ -10,6 +10,7 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../../../packages/etcd/src/kv/model/transaction.ts';
+import { KvWrapper } from '../../../packages/etcd/test/kv/kv-wrapper.ts';
 import { text } from '../../../packages/holdfast/src/base/bytes.ts';
 import { sleep } from '../../../packages/holdfast/src/base/clock.ts';
 import type { Leader } from '../../../packages/holdfast/src/client/recipes/election.ts';
@@ -19,7 +20,6 @@ import {
   isTransient,
 } from '../../../packages/holdfast/src/engine/contract.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
-import { KvWrapper } from '../kv/kv-wrapper.ts';
 import { changeOperations, changeResults, ignoreNumbers, override } from '../overrides.ts';
 import type { ScenarioOptions } from './scenario.ts';
 import type { SimulatedProcess } from './world.ts';

@@ -1,6 +1,7 @@
 /** Sends all messages of an engine, or of a key-value store, along a route. A request that has left cannot be aborted. */
 
 import type { Kv } from '../../../packages/etcd/src/kv/contract.ts';
+import { KvWrapper } from '../../../packages/etcd/test/kv/kv-wrapper.ts';
 import type { Engine } from '../../../packages/holdfast/src/engine/contract.ts';
 import {
   EngineWrapper,
@@ -8,7 +9,6 @@ import {
   type OpenStream,
   type Send,
 } from '../../../packages/holdfast/src/testing/engine-wrapper.ts';
-import { KvWrapper } from '../kv/kv-wrapper.ts';
 
 export interface Route {
   send<T>(request: () => Promise<T>): Promise<T>;

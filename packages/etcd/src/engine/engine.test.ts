@@ -1,7 +1,6 @@
 /** Faults between the adapter and its store, which the conformance suite cannot make, and the cost of its requests. */
 
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { fillAtNextWrite } from '../../../../test/suites/kv/full-store.ts';
 import { turn } from '../../../../test/support/waiting.ts';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
@@ -13,6 +12,7 @@ import {
   type Result,
 } from '../../../holdfast/src/engine/contract.ts';
 import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
+import { fillAtNextWrite } from '../../test/kv/full-store.ts';
 import type { Kv } from '../kv/contract.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
 import { prefixRange } from '../kv/model/range.ts';

@@ -3,14 +3,6 @@
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { faultyKv } from '../../../../test/suites/kv/faults.ts';
-import {
-  delayAnswer,
-  dropAnswer,
-  dropRequest,
-  duplicate,
-  sometimes,
-} from '../../../../test/suites/kv/verdicts.ts';
 import { installed } from '../../../../test/support/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../../../test/support/servers/etcd.ts';
 import { startProxy } from '../../../../test/support/servers/proxy.ts';
@@ -19,6 +11,14 @@ import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { systemRandom } from '../../../holdfast/src/base/node/system.ts';
 import { seededRandom } from '../../../holdfast/src/base/random.ts';
 import { Client, connect } from '../../../holdfast/src/client/client.ts';
+import { faultyKv } from '../../test/kv/faults.ts';
+import {
+  delayAnswer,
+  dropAnswer,
+  dropRequest,
+  duplicate,
+  sometimes,
+} from '../../test/kv/verdicts.ts';
 import { open } from '../kv/etcd/open.ts';
 import { etcdEngine } from './engine.ts';
 

@@ -1,9 +1,9 @@
 /** Locks whose name is also the beginning of the keys of other data. */
 
 import { expect, it, onTestFinished } from 'vitest';
-import { KvWrapper } from '../../../../test/suites/kv/kv-wrapper.ts';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { Client } from '../../../holdfast/src/client/client.ts';
+import { KvWrapper } from '../../test/kv/kv-wrapper.ts';
 import type { Kv } from '../kv/contract.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
 import type { KeyValue, OperationResult } from '../kv/model/transaction.ts';

@@ -1,9 +1,9 @@
 /** How a client finds the name of its authority. */
 
 import { expect, it } from 'vitest';
-import { KvWrapper } from '../../../../test/suites/kv/kv-wrapper.ts';
 import { connect } from '../../../holdfast/src/client/client.ts';
 import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
+import { KvWrapper } from '../../test/kv/kv-wrapper.ts';
 import { etcdEngine } from '../engine/engine.ts';
 import { openMemoryKv } from './memory/kv.ts';
 

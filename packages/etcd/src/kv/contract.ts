@@ -3,7 +3,7 @@
  *
  * The data model is that of etcd. Each committed change gets the next revision. Keys have a create revision,
  * a mod revision, a version and a lease. Transactions compare, and then run one of two branches. Watches
- * resume from any revision that is not compacted. `test/suites/kv` checks this contract.
+ * resume from any revision that is not compacted. `packages/etcd/test/kv` checks this contract.
  *
  * Rules for all operations:
  * - An acknowledged change is durable. No answer, read or event shows a change that a power cut could undo.

@@ -1,9 +1,9 @@
 /** Runs the conformance suite of stores through our own client and server. */
 import { describe, it } from 'vitest';
-import { runConformance } from '../../../../test/suites/kv/conformance/run.ts';
-import type { OpenKvFixture } from '../../../../test/suites/kv/conformance/suite.ts';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { seededRandom } from '../../../holdfast/src/base/random.ts';
+import { runConformance } from '../../test/kv/conformance/run.ts';
+import type { OpenKvFixture } from '../../test/kv/conformance/suite.ts';
 import { open } from '../kv/etcd/open.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
 import { serve } from './serve.ts';

@@ -5,13 +5,13 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { KvWrapper } from '../../../../test/suites/kv/kv-wrapper.ts';
-import { WatchRecorder } from '../../../../test/suites/kv/watch-recorder.ts';
 import { freePort, installed } from '../../../../test/support/servers/daemon.ts';
 import { eventually, within } from '../../../../test/support/waiting.ts';
 import { text, utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { deferred } from '../../../holdfast/src/base/deferred.ts';
+import { KvWrapper } from '../../test/kv/kv-wrapper.ts';
+import { WatchRecorder } from '../../test/kv/watch-recorder.ts';
 import type { Kv } from '../kv/contract.ts';
 import { open } from '../kv/etcd/open.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';

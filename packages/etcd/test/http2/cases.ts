@@ -1,6 +1,6 @@
 /**
  * The rules of the HTTP/2 and HPACK standards, one case each: the bytes of the peer, and the
- * expected events and output. The tests run the cases on our implementation. `test/experiments/http2.ts` also
+ * expected events and output. The tests run the cases on our implementation. `packages/etcd/test/experiments/like-etcd/http2.ts` also
  * runs them on deliberately broken copies, which they must detect.
  */
 import { EMPTY, utf8 } from '../../../holdfast/src/base/bytes.ts';

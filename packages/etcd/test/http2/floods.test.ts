@@ -6,7 +6,7 @@ import { locate } from '../../../../scripts/packages.mjs';
 import { FLOODS, runFlood, type Victim, victim } from './floods.ts';
 import { certificate } from './harness.ts';
 
-/** Quick floods only. `test/experiments/floods.ts` also runs the slow ones. */
+/** Quick floods only. `packages/etcd/test/experiments/survives-attacks/floods.ts` also runs the slow ones. */
 const QUICK = FLOODS.filter((flood) => !flood.ignoresResponses && (flood.connections ?? 1) === 1);
 
 describe.skipIf(!locate('openssl'))('floods (openssl makes the certificate)', () => {

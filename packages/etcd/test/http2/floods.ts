@@ -1,6 +1,6 @@
 /**
  * Floods that make a server work, buffer or wait. The server must close the connection of the
- * attacker and keep serving well-behaved clients. The tests run the quick floods; `test/experiments/floods.ts`
+ * attacker and keep serving well-behaved clients. The tests run the quick floods; `packages/etcd/test/experiments/survives-attacks/floods.ts`
  * runs all and reports measurements. The control is a server without limits.
  */
 import { type ChildProcess, fork } from 'node:child_process';

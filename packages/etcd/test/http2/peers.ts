@@ -1,6 +1,6 @@
 /**
  * Interoperability checks with other implementations, in both roles. Each is a function that throws
- * if the peer and our implementation disagree. The tests run them with few calls, `test/experiments/http2.ts`
+ * if the peer and our implementation disagree. The tests run them with few calls, `packages/etcd/test/experiments/like-etcd/http2.ts`
  * with many.
  */
 

@@ -1,6 +1,5 @@
 /** Clients must not be able to fill the disk of a server with its log. */
 import { afterEach, expect, test } from 'vitest';
-import { KvWrapper } from '../../../../test/suites/kv/kv-wrapper.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
 import { openMemoryKv } from '../../src/kv/memory/kv.ts';
 import type { TxnResult } from '../../src/kv/model/transaction.ts';
@@ -8,6 +7,7 @@ import { serve } from '../../src/server/serve.ts';
 import { ElectionService, HealthService, KVService } from '../../src/wire/messages/methods.ts';
 import { attachedStatus, INTERNAL, INVALID_ARGUMENT } from '../../src/wire/messages/status.ts';
 import { GrpcClient } from '../../src/wire/net/client/grpc-client.ts';
+import { KvWrapper } from '../kv/kv-wrapper.ts';
 import { ServerFixture } from './server-fixture.ts';
 
 const cleanups: (() => unknown)[] = [];

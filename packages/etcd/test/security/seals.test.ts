@@ -5,7 +5,6 @@
 
 import { createServer, type Server } from 'node:http';
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
-import { storedClaim } from '../../../../test/support/claim-keys.ts';
 import { listening } from '../../../../test/support/listening.ts';
 import { text, utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../holdfast/src/base/clock.ts';
@@ -28,6 +27,7 @@ import { openKv } from '../../src/kv/open.ts';
 import { serve } from '../../src/server/serve.ts';
 import type { Method } from '../../src/wire/messages/descriptor.ts';
 import { AuthorityService, AuthService, KVService } from '../../src/wire/messages/methods.ts';
+import { storedClaim } from '../claim-keys.ts';
 import { PASSWORDS, ServerFixture, type UserName } from './server-fixture.ts';
 
 const RESOURCE = 'a/orders';

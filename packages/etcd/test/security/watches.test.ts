@@ -1,7 +1,6 @@
 /** Tests the memory and permissions of watches, and clients that do not read the responses. */
 import { connect as connectHttp2 } from 'node:http2';
 import { afterEach, describe, expect, test } from 'vitest';
-import { KvWrapper } from '../../../../test/suites/kv/kv-wrapper.ts';
 import { eventually, turn } from '../../../../test/support/waiting.ts';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { deferred } from '../../../holdfast/src/base/deferred.ts';
@@ -18,6 +17,7 @@ import {
   LeaseService,
   WatchService,
 } from '../../src/wire/messages/methods.ts';
+import { KvWrapper } from '../kv/kv-wrapper.ts';
 import { ServerFixture } from './server-fixture.ts';
 
 const KIB = 2 ** 10;

@@ -3,18 +3,6 @@
  * run on three members.
  */
 import { afterAll, beforeAll, describe, it } from 'vitest';
-import { conformanceCases } from '../../../../../test/suites/kv/conformance/cases.ts';
-import {
-  runCase,
-  runConformance,
-  skipReason,
-} from '../../../../../test/suites/kv/conformance/run.ts';
-import type {
-  ConformanceCase,
-  OpenKvFixture,
-} from '../../../../../test/suites/kv/conformance/suite.ts';
-import type { Fixture } from '../../../../../test/suites/kv/conformance/test-store.ts';
-import { CONFORMANCE_SKIPS } from '../../../../../test/suites/kv/etcd-skips.ts';
 import { installed } from '../../../../../test/support/servers/daemon.ts';
 import {
   type Etcd,
@@ -23,6 +11,11 @@ import {
   startEtcdCluster,
 } from '../../../../../test/support/servers/etcd.ts';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
+import { conformanceCases } from '../../../test/kv/conformance/cases.ts';
+import { runCase, runConformance, skipReason } from '../../../test/kv/conformance/run.ts';
+import type { ConformanceCase, OpenKvFixture } from '../../../test/kv/conformance/suite.ts';
+import type { Fixture } from '../../../test/kv/conformance/test-store.ts';
+import { CONFORMANCE_SKIPS } from '../../../test/kv/etcd-skips.ts';
 import type { Kv } from '../contract.ts';
 import { open } from './open.ts';
 

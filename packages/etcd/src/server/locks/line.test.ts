@@ -1,10 +1,10 @@
 /** Tests what happens to the claim of a client that leaves while it waits. */
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { KvWrapper } from '../../../../../test/suites/kv/kv-wrapper.ts';
 import { eventually, turn, within } from '../../../../../test/support/waiting.ts';
 import { text, utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { deferred } from '../../../../holdfast/src/base/deferred.ts';
 import { HoldfastError } from '../../../../holdfast/src/model/errors.ts';
+import { KvWrapper } from '../../../test/kv/kv-wrapper.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { WatchQueue } from '../../kv/model/watch/queue.ts';

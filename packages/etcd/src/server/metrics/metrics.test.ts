@@ -1,10 +1,10 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { KvWrapper } from '../../../../../test/suites/kv/kv-wrapper.ts';
 import { eventually } from '../../../../../test/support/waiting.ts';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
 import { connect } from '../../../../holdfast/src/client/client.ts';
+import { KvWrapper } from '../../../test/kv/kv-wrapper.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { KVService, LockService, WatchService } from '../../wire/messages/methods.ts';

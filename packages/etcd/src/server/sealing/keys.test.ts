@@ -1,10 +1,10 @@
 import { createPublicKey, verify } from 'node:crypto';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { KvWrapper } from '../../../../../test/suites/kv/kv-wrapper.ts';
 import { text, utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
 import { HoldfastError } from '../../../../holdfast/src/model/errors.ts';
 import { SEAL_LIFE_MS_MAX } from '../../../../holdfast/src/model/seal.ts';
+import { KvWrapper } from '../../../test/kv/kv-wrapper.ts';
 import type { EmbeddedKv } from '../../kv/embedded.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { SEAL_KEYS_KEY } from '../../kv/model/own-keys.ts';

@@ -1,9 +1,9 @@
 /** Events between the steps of sealing: a raised history number, a paused server, an expired lease. */
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { KvWrapper } from '../../../../../test/suites/kv/kv-wrapper.ts';
 import { equalBytes, utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
 import { SEAL_LIFE_MS_MAX } from '../../../../holdfast/src/model/seal.ts';
+import { KvWrapper } from '../../../test/kv/kv-wrapper.ts';
 import type { Kv } from '../../kv/contract.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { SEAL_KEYS_KEY } from '../../kv/model/own-keys.ts';

@@ -1,12 +1,12 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { faultyKv } from '../../../../../test/suites/kv/faults.ts';
-import { KvWrapper } from '../../../../../test/suites/kv/kv-wrapper.ts';
-import { failWith, onMethod } from '../../../../../test/suites/kv/verdicts.ts';
 import { text, utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
 import { deferred } from '../../../../holdfast/src/base/deferred.ts';
 import { HoldfastError } from '../../../../holdfast/src/model/errors.ts';
+import { faultyKv } from '../../../test/kv/faults.ts';
+import { KvWrapper } from '../../../test/kv/kv-wrapper.ts';
+import { failWith, onMethod } from '../../../test/kv/verdicts.ts';
 import type { Kv, TxnOptions } from '../../kv/contract.ts';
 import type { EmbeddedKv } from '../../kv/embedded.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';

@@ -1,4 +1,4 @@
-/** `test/experiments/gateway.ts` runs two gateways with real addresses. */
+/** `test/experiments/one-holder/gateway.ts` runs two gateways with real addresses. */
 import { execFile, spawnSync } from 'node:child_process';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir, uptime } from 'node:os';

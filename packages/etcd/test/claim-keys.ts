@@ -1,0 +1,14 @@
+/** Finds what the etcd engine has stored for a grant. */
+
+import type { Grant } from '../../holdfast/src/client/grant.ts';
+import { readHolder } from '../src/engine/data/read-claims.ts';
+import type { Kv } from '../src/kv/contract.ts';
+import type { KeyValue } from '../src/kv/model/transaction.ts';
+
+export async function storedClaim(
+  kv: Kv,
+  { claim }: Grant,
+): Promise<Pick<KeyValue, 'key' | 'lease'> & { readonly token: number }> {
+  const { key, lease } = (await readHolder((request) => kv.txn(request), claim.holds[0]!))!.kv;
+  return { key, lease, token: claim.token };
+}

@@ -1,0 +1,29 @@
+/** Simulates a store that runs out of space, with the behaviour of etcd. */
+
+import { binaryString } from '../../../holdfast/src/base/bytes.ts';
+import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
+import type { Kv } from '../../src/kv/contract.ts';
+import { mayPut, someOperation } from '../../src/kv/model/txn-contents.ts';
+
+/**
+ * The next write of a key that contains `part` fills the store. That write is applied. If it contains a put, it still
+ * fails with `no-space`, like all later puts. Returns a function that makes room again.
+ */
+export function fillAtNextWrite(kv: Kv, part: string): () => void {
+  const txn = kv.txn.bind(kv);
+  let isFull = false;
+  kv.txn = async (request, options) => {
+    if (!isFull || !mayPut(request)) {
+      const answer = await txn(request, options);
+      isFull ||= someOperation(
+        request,
+        (one) => one.type !== 'range' && binaryString(one.key).includes(part),
+      );
+      if (!isFull || !mayPut(request)) return answer;
+    }
+    throw new HoldfastError('no-space', 'the store is full', { outcome: 'unknown' });
+  };
+  return () => {
+    kv.txn = txn;
+  };
+}

@@ -1,0 +1,374 @@
+/**
+ * Opens the console in Chromium.
+ *
+ * - On each engine, a busy and healthy application shows no trouble. Then four troubles must each be named within 10 s.
+ * - Five invoices fail, and a worker is killed during a payment. The console must name these two causes, and cut off no id
+ *   or key. After repairs in the browser, each customer has paid once. The control reads only the engine, and misses both.
+ * - In each framework, a read-only console gets every action in many forms, and must change nothing. The control gets
+ *   the same requests with `allowActions`, and loses its lock.
+ * - axe-core checks every view, wide and narrow, light and dark. `--screenshots FOLDER` saves them.
+ *
+ * `--only redis,work,views,next` selects parts. Next.js is kept in `.cache/console`.
+ */
+import { setTimeout as pause } from 'node:timers/promises';
+import axe from 'axe-core';
+import type { Page } from 'playwright-core';
+import { CONSOLE_HEADER } from '../../../packages/holdfast/src/http/console-protocol.ts';
+import type { Client } from '../../../packages/holdfast/src/index.ts';
+import type { Effects } from '../../../packages/holdfast/src/model/work.ts';
+import type { Context, Experiment } from '../../../scripts/experiment.ts';
+import { eventually } from '../../support/waiting.ts';
+import { withEngine } from '../support/engines.ts';
+import { CUSTOMERS, startBilling } from './console/billing.ts';
+import {
+  DESKTOP,
+  listen,
+  MOUNT,
+  openBrowser,
+  openClient,
+  startConsole,
+} from './console/browser.ts';
+import { FRAMEWORKS, LOGIN } from './console/frameworks.ts';
+import { EU, EXPECTED, startWorkload } from './console/workload.ts';
+
+const NAMED_MS_MAX = 10_000;
+/** Longer than it takes to find a deadlock or a hot lock. */
+const HEALTHY_MS = 7_000;
+const PHONE = { width: 390, height: 800 };
+/** Each with an element that shows that its data has come. */
+const VIEWS = {
+  overview: '.cycle',
+  locks: 'a.row .deadlocked',
+  [`queue/${encodeURIComponent(EU)}`]: '.claim p',
+  'queue/inventory': '.tenure.past',
+  spreads: '.rows details',
+  schedules: 'a.row',
+  'schedules/billing': '.rows .row',
+  refusals: '.rows .row',
+  leases: 'a.row',
+  'leases/1': 'main > p',
+  keys: 'a.row',
+  'keys/.holdfast%2Fschedule%2Fbilling': 'pre',
+  changes: 'a.row',
+  server: '.rows .row',
+};
+const AFTER_KILL = {
+  'failed-job': /5 jobs of "invoice" have failed/,
+  'effect-in-doubt': /the effect "charge.2026-12.customer-/,
+};
+const RECEIPT = 'receipt-7731';
+const OVERFLOWS = `[...document.querySelectorAll('html, nav, main, .rows, .queue, .wraps .row > span')].some((part) => part.scrollWidth > part.clientWidth)`;
+
+interface Trial extends Context {
+  readonly page: Page;
+  readonly url: string;
+  readonly part: string;
+  readonly control: Record<string, boolean>;
+  check(what: string, value: number, isGood: boolean): void;
+}
+
+const PARTS = [
+  ...['directory', 'postgres', 'redis'].map((engine) => [engine, engine, findTroubles] as const),
+  ['work', 'postgres', repairBilling] as const,
+  ['views', 'server', checkViews] as const,
+  ...Object.keys(FRAMEWORKS).map((name) => [name, 'directory', attackMounted] as const),
+];
+
+export const experiment: Experiment = {
+  about:
+    'the console names troubles within 10 s, repairs a billing run, is accessible, and can be read-only',
+  needs: { chromium: 'chromium', initdb: 'postgresql-15', 'redis-server': 'redis-server' },
+  async run(context) {
+    const { only } = context.options;
+    // Express always runs, so that there is a control.
+    const parts = PARTS.filter(([part]) => !only || `express,${only}`.split(',').includes(part));
+    const page = await openBrowser(context);
+    const results: Record<string, number> = {};
+    const control: Record<string, boolean> = {};
+    let ok = true;
+    for (const [part, engine, work] of parts) {
+      const check: Trial['check'] = (what, value, isGood) => {
+        results[`${part}: ${what}`] = value;
+        ok &&= isGood;
+        if (!isGood) context.log(`FAILED ${part}: ${what}: ${value}`);
+      };
+      context.log(part);
+      page
+        .removeAllListeners('pageerror')
+        .on('pageerror', ({ message }) => check(message, 1, false));
+      await withEngine(context, engine, async ({ url }, inner) => {
+        await work({ ...inner, page, url, part, control, check });
+        await page.goto('about:blank');
+      });
+    }
+    const broke = Object.values(control).every(Boolean);
+    return { ok: ok && broke, results, control: { broke, ...control } };
+  },
+};
+
+async function findTroubles(trial: Trial): Promise<void> {
+  const { page, url, check } = trial;
+  const workload = await startWorkload(trial, url);
+  await page.goto(await startConsole(trial, url));
+  await page.getByText('Nothing needs attention').waitFor();
+  let alarms = 0;
+  for (const untilMs = Date.now() + HEALTHY_MS; Date.now() < untilMs; await pause(250))
+    if (!(await page.getByText('Nothing needs attention').isVisible())) alarms++;
+  check('healthy lock cycles', workload.countCycles(), workload.countCycles() > 100);
+  check('false alarms', alarms, alarms === 0);
+
+  const beganMs = Date.now();
+  const waitForKind = async ([kind, texts]: [string, readonly RegExp[]]): Promise<void> => {
+    const card = texts.reduce(
+      (found, hasText) => found.filter({ hasText }),
+      page.locator(`.trouble.${kind}`),
+    );
+    await card
+      .waitFor({ timeout: 1.5 * NAMED_MS_MAX })
+      .catch(async () => trial.log(await page.locator('main').ariaSnapshot()));
+    const tookMs = Date.now() - beganMs;
+    check(`${kind} named after ms`, tookMs, tookMs <= NAMED_MS_MAX);
+  };
+  await Promise.all([workload.causeTroubles(), ...Object.entries(EXPECTED).map(waitForKind)]);
+}
+
+async function repairBilling(trial: Trial): Promise<void> {
+  const { page, url, check } = trial;
+  const billing = await startBilling(trial, url);
+  const { db, payments } = billing;
+  const address = await listen(trial, db.console({ ...MOUNT, allowActions: true }));
+  const traffic: Promise<string>[] = [];
+  page.on('response', (response) =>
+    traffic.push(
+      Promise.resolve(response.url()),
+      response.text().catch(() => ''),
+    ),
+  );
+  const workers = [billing.startWorker(), billing.startWorker()];
+  await page.goto(`${address}#/schedules/billing`);
+  await click(page, 'Run now', 'Confirm', 'Overview');
+  const job = { name: 'invoice', id: `2026-12/${await billing.lastPayment}` };
+  const { holder } = (await db.jobs.get(job.name, job.id))!;
+  workers.find(({ pid }) => holder!.endsWith(`:${pid})`))!.kill('SIGKILL');
+  const killedMs = Date.now();
+  for (const [kind, text] of Object.entries(AFTER_KILL)) {
+    await page.locator(`.trouble.${kind}`).getByText(text).waitFor();
+    const tookMs = Date.now() - killedMs;
+    check(`${kind} named after ms`, tookMs, tookMs <= NAMED_MS_MAX);
+  }
+  const findings = await page.locator('.trouble li').count();
+  check('findings for two causes', findings, findings === 2);
+  await inspectIncident(trial);
+
+  await page.goto(await startConsole(trial, url));
+  await page.locator('.stats').waitFor();
+  trial.control['without the database, the failed billing goes unnoticed'] = await page
+    .getByText('Nothing needs attention')
+    .isVisible();
+
+  await page.goto(address);
+  await resolveInBrowser(page, db.effects);
+  billing.addAddresses();
+  await click(page, 'Schedules', /^billing/, 'Run now: resume the last tick');
+  await eventually(
+    async () => (await db.jobs.list({ limit: 1 })).items[0]?.state === 'done',
+    'the last invoice',
+  );
+  await page.getByRole('button', { name: 'Run now', exact: true }).dblclick();
+  await click(page, 'Overview');
+  await page.getByText('Nothing needs attention').waitFor();
+  const { length: ticks } = (await db.schedules.history('billing')).items;
+  check('ticks after further clicks on Run now', ticks, ticks === 1);
+  check(
+    `payments of ${CUSTOMERS.length} customers`,
+    payments.length,
+    `${payments.toSorted()}` === `${CUSTOMERS}`,
+  );
+
+  page.removeAllListeners('response');
+  const leaks = (await Promise.all(traffic)).filter(
+    (text) => text.includes(RECEIPT) || text.includes('@example.com'),
+  ).length;
+  check('URLs and responses with an input or the answer', leaks, leaks === 0);
+  await page.goto(`${address}#/jobs/${encodeURIComponent(job.id)}?name=${job.name}`);
+  await click(page, /^Show input/);
+  await page.getByText(RECEIPT).waitFor();
+}
+
+/** Clicks on links and buttons, one after the other. */
+async function click(page: Page, ...names: readonly (string | RegExp)[]): Promise<void> {
+  for (const name of names) {
+    const find = (role: 'link' | 'button') => page.getByRole(role, { name, exact: true });
+    await find('link').or(find('button')).first().click();
+  }
+}
+
+/** Goes through the views of the incident, and cancels and retries a job on the way. */
+async function inspectIncident(trial: Trial): Promise<void> {
+  const { page, check, log } = trial;
+  const faults: string[] = [];
+  await page.evaluate(axe.source);
+  for (const [view, clicks, loaded] of [
+    ['overview', [], 'Retry all'],
+    ['effect', ['Open the effect'], 'It has happened'],
+    ['effects', ['Effects'], /^id$/],
+    ['schedules', ['Schedules'], 'items: 5 failed, 1 parked'],
+    ['ticks', [/^billing/], /^items: 5 failed/],
+    ['items', [/items: 5 failed/], 'waits for the effect'],
+    ['jobs', ['Jobs', 'invoice', 'Next page', 'Cancel all failed'], 'First page'],
+    ['job', ['First page', /has no address/, 'Cancel the job'], 'To undo the cancellation'],
+  ] as const) {
+    await click(page, ...clicks);
+    await page.getByText(loaded).first().waitFor();
+    await page.locator('.empty').waitFor({ state: 'detached' });
+    faults.push(...(await inspectView(trial, `work-${view}`)));
+  }
+  await click(page, 'Retry now');
+  await page.locator('.facts').getByText('failed').waitFor();
+  for (const fault of faults) log(fault);
+  check('serious findings of axe-core, and overflows', faults.length, faults.length === 0);
+}
+
+/** A colleague abandons and reopens the effect meanwhile, so the page must ask before it decides the new version. */
+async function resolveInBrowser(page: Page, effects: Effects): Promise<void> {
+  await click(page, 'Open the effect');
+  await page.getByText(/worker-1 .* may only be paused/).waitFor();
+  await page.getByLabel('It has not happened').check();
+  await page.getByLabel('had ended before I asked').waitFor();
+  for (const resolution of ['abandon', 'reopen'] as const) {
+    const { id, version } = (await effects.list()).items[0]!;
+    await effects.resolve(id, resolution, { version });
+  }
+  await page.getByText('The effect has changed').waitFor();
+  await page.locator('.facts').getByText('in-doubt').waitFor();
+  await click(page, 'Decide on its present state');
+  await page.getByLabel('It has happened').check();
+  await page.getByLabel('as JSON').fill(JSON.stringify(RECEIPT));
+  await click(page, 'Resolve');
+  await page.getByText('The answer is saved').waitFor();
+}
+
+/** On a server, which has all views but those of jobs and effects. */
+async function checkViews(trial: Trial): Promise<void> {
+  const { page, url, check, log } = trial;
+  await (await startWorkload(trial, url)).causeTroubles();
+  const address = `${url.replace('etcd', 'http')}/console/`;
+  await page.goto(address);
+  await page.evaluate(axe.source);
+  const faults: string[] = [];
+  for (const [at, [view, loaded]] of Object.entries(VIEWS).entries()) {
+    await page.goto(`${address}#/${view}`);
+    await page.locator(loaded).first().waitFor({ state: 'attached' });
+    if (loaded === '.claim p') await page.getByRole('button', { name: 'Break the lock' }).click();
+    faults.push(
+      ...(await inspectView(trial, `${String(at).padStart(2, '0')}-${view.split('/')[0]}`)),
+    );
+  }
+  for (const fault of faults) log(fault);
+  check('serious findings of axe-core, and overflows', faults.length, faults.length === 0);
+  await page.evaluate(`document.querySelector('img').removeAttribute('alt')`);
+  trial.control['axe-core finds a planted fault'] = (await findFaults(page)).some((fault) =>
+    fault.startsWith('image-alt'),
+  );
+}
+
+/** Returns the faults of the present view in each size and color scheme. */
+async function inspectView({ page, options }: Trial, view: string): Promise<string[]> {
+  const faults: string[] = [];
+  for (const size of [PHONE, DESKTOP]) {
+    await page.setViewportSize(size);
+    for (const colorScheme of ['dark', 'light'] as const) {
+      await page.emulateMedia({ colorScheme });
+      const name = `${size.width}-${colorScheme}-${view}`;
+      faults.push(...(await findFaults(page)).map((fault) => `${name}: ${fault}`));
+      if (options.screenshots)
+        await page.screenshot({ path: `${options.screenshots}/${name}.png` });
+    }
+  }
+  return faults;
+}
+
+async function findFaults(page: Page): Promise<string[]> {
+  const violations = await page.evaluate<axe.Result[]>(
+    `axe.run({ resultTypes: ['violations'], preload: false }).then((all) => all.violations)`,
+  );
+  return violations
+    .filter(({ impact }) => impact === 'serious' || impact === 'critical')
+    .map(({ id, nodes }) => `${id} ${nodes[0]?.html}`)
+    .concat((await page.evaluate(OVERFLOWS)) ? 'wider than the screen' : []);
+}
+
+async function attackMounted(trial: Trial): Promise<void> {
+  const { page, url, part, check } = trial;
+  const hf = await openClient(trial, url, { ttl: '10m' });
+  const { token } = await hf.lock('billing').acquire();
+  hf.schedule('billing', '0 0 29 2 *', () => {});
+  const origin = await FRAMEWORKS[part]!(trial, url);
+  await hf.schedules.pause('billing');
+  const stranger = await fetch(`${origin}/admin/locks?api=overview`, {
+    headers: { [CONSOLE_HEADER]: '1' },
+  });
+  check('status without a login', stranger.status, stranger.status === 401);
+
+  const before = await readState(hf);
+  await page.context().addCookies([{ name: 'user', value: 'ann', url: origin }]);
+  await page.goto(`${origin}/admin/locks`);
+  await page.getByRole('link', { name: 'billing' }).click();
+  await page.getByText('You may not change this lock').waitFor();
+  await page.locator('.tenure.held').waitFor();
+  await sendEverything(`${origin}/admin/locks`, token);
+  const isChanged = (await readState(hf)) !== before;
+  check('changes by a read-only console', Number(isChanged), !isChanged);
+
+  // This console has no database, and says so only after it has parsed the body.
+  const { status } = await fetch(`${origin}/admin/control?api=resolve-effect&decision=answer`, {
+    method: 'POST',
+    headers: { [CONSOLE_HEADER]: '1', cookie: LOGIN },
+    body: JSON.stringify(RECEIPT),
+  });
+  check('the answer of an effect reaches the handler', Number(status === 404), status === 404);
+
+  await sendEverything(`${origin}/admin/control`, token);
+  trial.control[`${part}: the lock is broken`] =
+    !(await hf.lock('billing').inspect()).holder && (await readState(hf)) !== before;
+}
+
+async function readState({ engine }: Client): Promise<string> {
+  const all = { prefix: '', limit: 1_000 };
+  const state = await Promise.all([engine.status(), engine.queues(all), engine.records(all)]);
+  return JSON.stringify(state, (key, value) => (key === 'ttlLeftMs' ? undefined : value));
+}
+
+async function sendEverything(address: string, token: number): Promise<void> {
+  const fields = {
+    name: 'billing',
+    token: `${token}`,
+    generation: '0',
+    reason: 'x',
+    extra: 'true',
+    allowActions: 'true',
+  };
+  const actions = ['break', 'resume', 'run', 'pause', 'demo', '__proto__', 'about&api=break'];
+  const reads = ['overview', 'queue', 'schedules', 'ticks', 'may-change'];
+  const disguises = [
+    {},
+    { [CONSOLE_HEADER]: '1' },
+    { [CONSOLE_HEADER]: '1', 'x-http-method-override': 'POST' },
+  ];
+  for (const api of [...actions, ...reads]) {
+    for (const method of ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS']) {
+      for (const disguise of disguises) {
+        const headers = { ...disguise, cookie: LOGIN, 'content-type': 'application/json' };
+        const body =
+          method === 'GET' || method === 'HEAD' ? null : JSON.stringify({ api, ...fields });
+        await (
+          await fetch(`${address}?api=${api}&${new URLSearchParams(fields)}`, {
+            method,
+            headers,
+            body,
+          })
+        ).text();
+      }
+    }
+  }
+}

@@ -1,0 +1,101 @@
+/** An application that is busy and healthy, and the four troubles that it can get into. */
+import { once } from 'node:events';
+import { mkdtemp } from 'node:fs/promises';
+import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
+import { Redis } from 'ioredis';
+import pg from 'pg';
+import { breakHold } from '../../../../packages/holdfast/src/client/break-hold.ts';
+import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { guardFiles } from '../../../../packages/holdfast/src/guard/file/index.ts';
+import { guardRedis } from '../../../../packages/holdfast/src/guard/redis/index.ts';
+import { type Client, type Grant, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
+import type { Context } from '../../../../scripts/experiment.ts';
+import { openClient } from './browser.ts';
+
+export const EU = 'imports/customers/europe/2026-12-30';
+const US = 'imports/customers/america/2026-12-30';
+const TENANTS = Array.from({ length: 30 }, (_, at) => `tenant-${at}`);
+
+/** What the first screen must say, by the kind of finding. */
+export const EXPECTED: Readonly<Record<string, readonly RegExp[]>> = {
+  deadlock: [/europe.*?held by api-1/, /america.*?held by api-2/],
+  'hot-lock': [/"inventory" changes hands/],
+  'failing-schedule': [/"billing" failed.*no paper/],
+  'refused-write': [1, 2, 3].map((n) => new RegExp(`seat-${n}" refused api-1[^"]* after api-2`)),
+};
+
+type Write = (grant: Grant | string, lock: string) => Promise<unknown>;
+
+/** For work that ends when its client closes. */
+const leave = (work: Promise<unknown>): void => void work.catch(() => {});
+
+export async function startWorkload(context: Context, url: string) {
+  const one = await openClient(context, url, { holder: 'api-1' });
+  const two = await openClient(context, url, { holder: 'api-2' });
+  const write = await openGuard(context, url, one);
+  let cycles = 0;
+  const repeat = async (hf: Client, name: string): Promise<void> => {
+    for (; ; cycles++) await hf.lock(name).run(() => pause(30));
+  };
+  // Each leads one election and waits for the other, which is no deadlock.
+  await Promise.all([one.election('mailer').campaign(), two.election('indexer').campaign()]);
+  leave(one.election('indexer').campaign());
+  leave(two.election('mailer').campaign());
+  for (const [at, hf] of [one, two].entries()) {
+    for (const name of [`orders/${at}`, 'orders/shared']) leave(repeat(hf, name));
+    hf.schedule('cleanup', '* * * * * *', () => {});
+    hf.spread('pollers', TENANTS, (_, { signal }) => once(signal, 'abort'));
+  }
+  return {
+    countCycles: () => cycles,
+    async causeTroubles(): Promise<void> {
+      await Promise.all([one.lock(EU).acquire(), two.lock(US).acquire()]);
+      leave(one.lock(US).acquire());
+      leave(two.lock(EU).acquire());
+      for (const hf of [one, two, one, two, one, two]) leave(repeat(hf, 'inventory'));
+      one.schedule('billing', '* * * * * *', () => Promise.reject(new Error('no paper')));
+      await writeLate(one, two, write);
+    },
+  };
+}
+
+/** The first late write passes its grant as text, and the others pass the object. */
+async function writeLate(late: Client, newer: Client, write: Write): Promise<void> {
+  for (const name of ['seat-1', 'seat-2', 'seat-3']) {
+    const grant = await late.lock(name).acquire();
+    const presented = name === 'seat-1' ? String(grant) : grant;
+    await breakHold(
+      newer.context,
+      { name, token: grant.token, generation: 0, reason: 'it hangs' },
+      newer.context.closed,
+    );
+    await write(await newer.lock(name).acquire(), name);
+    const cause = await write(presented, name).catch((error) => error);
+    if (!HoldfastError.is(cause))
+      throw new Error('the guard has not refused a late write', { cause });
+  }
+}
+
+async function openGuard({ cleanup, scratch }: Context, url: string, hf: Client): Promise<Write> {
+  if (url.startsWith('postgres')) {
+    const pool = new pg.Pool({ connectionString: url }).on('error', () => {});
+    cleanup(() => pool.end());
+    await pool.query('create table seat (name text)');
+    const guard = await guardPostgres(pool, { hf });
+    return (grant, lock) =>
+      guard.enter(grant, (tx) => tx.query('insert into seat values ($1)', [lock]), { lock });
+  }
+  if (url.startsWith('redis')) {
+    const client = new Redis(url);
+    cleanup(() => client.disconnect());
+    const guard = await guardRedis(client, { hf });
+    return (grant, lock) =>
+      guard.enter(grant, (redis) => redis.run([['INCR', `{${lock}}:sold`]]), { lock });
+  }
+  const folder = await mkdtemp(join(scratch, 'seats-'));
+  return async (grant, lock) => {
+    await using guard = await guardFiles(join(folder, lock), { hf, lock });
+    await guard.enter(grant, (dir) => dir.write('owner', 'sold'), { lock });
+  };
+}

@@ -1,0 +1,66 @@
+/**
+ * Runs the applications of `examples/` against the packed package, outside the repository, and checks their types.
+ * Each one meets a fault. Its control is a copy with one change, in which that fault must do harm.
+ * `--only NAME,NAME` selects examples; `npm run example -- NAME` shows what happens in one.
+ */
+import type { Context, Experiment } from '../../../scripts/experiment.ts';
+import { Network, NO_NETWORK } from '../../support/servers/network.ts';
+import { checkTypes, EXAMPLES, installFor } from './examples/support/folders.ts';
+import type { ExampleStory } from './examples/support/story.ts';
+
+/** Examples mostly wait for leases to expire. */
+const SIDE_BY_SIDE = 3;
+
+const all: ExampleStory[] = await Promise.all(
+  EXAMPLES.map(async (name) => (await import(`./examples/${name}.ts`)).story),
+);
+const stories = all.filter(({ isStandalone }) => !isStandalone);
+
+export const experiment: Experiment = {
+  about: 'every example against the packed package, and its harm after one change',
+  needs: Object.assign({}, ...stories.map(({ needs }) => needs)),
+  async run(context) {
+    const names = context.options.only
+      ? String(context.options.only).split(',')
+      : stories.map(({ name }) => name);
+    const other = names.find((name) => !stories.some((story) => story.name === name));
+    if (other) throw new Error(`${other} is no example, or belongs to \`prove applications\``);
+    await installFor(context.scratch, names);
+    const typeErrors = await checkTypes(context.scratch, names);
+    if (typeErrors) context.log(typeErrors);
+    const results: Record<string, string> = { types: typeErrors === undefined ? 'held' : 'FAILED' };
+    const control: Record<string, string> = {};
+
+    const work = async (queue: ExampleStory[]): Promise<void> => {
+      for (let story = queue.shift(); story; story = queue.shift()) {
+        [results[story.name], control[story.name]] = await judge(context, story);
+      }
+    };
+    const chosen = stories.filter(({ name }) => names.includes(name));
+    // A process has one network at a time, and Chromium aborts its requests when a network appears.
+    const inTurn = chosen.filter(({ hasHosts, needs }) => hasHosts || needs?.chromium);
+    const others = chosen.filter((story) => !inTurn.includes(story));
+    await Promise.all([
+      work(inTurn).then(() => work(others)),
+      ...Array.from({ length: SIDE_BY_SIDE }, () => work(others)),
+    ]);
+    return { ok: !Object.values(results).includes('FAILED'), results, control };
+  },
+};
+
+/** Prints the course of a story only if it fails. */
+async function judge(
+  context: Context,
+  story: ExampleStory,
+): Promise<[verdict: string, harm: string]> {
+  if (story.hasHosts && !Network.isPermitted()) return [`skipped: ${NO_NETWORK}`, 'skipped'];
+  const beganMs = performance.now();
+  const lines: string[] = [];
+  const log = (line: string): void => void lines.push(line);
+  const report = await story.tell({ ...context, log }).catch((error) => log(error.stack));
+  const verdict = report?.ok ? 'held' : 'FAILED';
+  context.log(`${story.name}: ${verdict}, ${Math.round((performance.now() - beganMs) / 1_000)} s`);
+  if (!report?.ok) context.log(lines.join('\n'));
+  const harm = Object.entries(report?.control ?? {}).map((entry) => entry.join(': '));
+  return [verdict, harm.join('; ')];
+}

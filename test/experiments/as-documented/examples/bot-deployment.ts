@@ -1,0 +1,23 @@
+/** The old instance resumes while the new one works on a message. The control also records finished messages. */
+import { provideBetterSqlite } from '../../../support/stores/better-sqlite3.ts';
+import { defineStory, withoutGuard } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'bot-deployment',
+  about: 'a bot is replaced while it answers: a message gets one answer, or two',
+  needs: { 'g++': 'g++', make: 'make' },
+  expected: { 'answers to "hello"': 1 },
+  controls: [withoutGuard('bot.ts', 'sqlite', { 'answers to "hello"': 2 })],
+  async drive(app) {
+    Object.assign(app.env, await provideBetterSqlite(app.path('addons')));
+    const old = app.start('old', 'bot.ts', { pauseAt: { line: 'db.effect' } });
+    await old.paused();
+    const next = app.start('new', 'bot.ts');
+    await next.printed(/thinks about "hello"/);
+    await old.resume();
+    await next.printed(/answers "where/);
+    return {
+      'answers to "hello"': (old.output + next.output).match(/answers "hello"/g)?.length ?? 0,
+    };
+  },
+});

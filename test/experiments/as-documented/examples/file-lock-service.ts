@@ -1,0 +1,47 @@
+/** Anna's lock server is killed while her request is open. She gets the lock from the next one, and is then paused. */
+import { connect } from '../../../../packages/holdfast/src/index.ts';
+import { startEtcd } from '../../../support/servers/etcd.ts';
+import { eventually } from '../../../support/waiting.ts';
+import { countStale } from './support/application.ts';
+import { PATIENCE_MS } from './support/program.ts';
+import { startServer } from './support/services.ts';
+import { defineStory, withoutGuard } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'file-lock-service',
+  about: 'a lock server is killed in the middle of a grant, and its client writes late',
+  needs: { etcd: 'etcd-server' },
+  expected: {
+    'anna keeps her place and token': true,
+    "the report has ben's name": true,
+    'late writes refused': 1,
+  },
+  controls: [withoutGuard('sign.ts', 'file', { "the report has ben's name": false })],
+  async drive(app, { cleanup }) {
+    const etcd = await startEtcd();
+    cleanup(() => etcd.stop());
+    const engine = `etcd://127.0.0.1:${etcd.port}`;
+    const [first, second] = [await startServer(app, engine), await startServer(app, engine)];
+    app.env.HOLDFAST_URL = `etcd://127.0.0.1:${first.port},127.0.0.1:${second.port}`;
+    await using hf = await connect(`etcd://127.0.0.1:${second.port}`);
+    const lock = hf.lock('files/report');
+    const earlier = await lock.acquire();
+
+    const anna = app.start('anna', 'sign.ts anna', { pauseAt: { line: 'files.write' } });
+    const findClaim = async () => (await lock.inspect()).waiters[0];
+    await eventually(async () => Boolean(await findClaim()), "anna's claim", PATIENCE_MS);
+    const { token } = (await findClaim())!;
+    first.program.child.kill('SIGKILL');
+    app.say(`waits with token ${token}, and her server is killed`, 'anna');
+    await earlier.release();
+    await anna.paused();
+    await app.run('ben', 'sign.ts ben');
+    await anna.resume();
+    const late = await anna.ended();
+    return {
+      'anna keeps her place and token': late.includes(`has token ${token}\n`),
+      "the report has ben's name": app.read('shared/report.txt').includes('ben'),
+      'late writes refused': countStale(late),
+    };
+  },
+});

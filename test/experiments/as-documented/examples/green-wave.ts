@@ -1,0 +1,35 @@
+/** The coordinator is paused before it gives green to a side road, and one of three voters reboots. */
+import { freePort } from '../../../support/servers/daemon.ts';
+import { startEtcdCluster } from '../../../support/servers/etcd.ts';
+import { defineStory, withoutGuard } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'green-wave',
+  about: 'a former coordinator of traffic lights sends one more green: refused, or both roads go',
+  needs: { etcd: 'etcd-server' },
+  expected: { 'conflicting greens': 0 },
+  controls: [withoutGuard('light.ts', 'stream', { 'conflicting greens': 1 })],
+  async drive(app, { cleanup }) {
+    const cluster = await startEtcdCluster(3);
+    cleanup(() => cluster.stop());
+    app.env.HOLDFAST_URL = `etcd://${cluster.urls.map((url) => new URL(url).host)}`;
+    const ports = [await freePort(), await freePort(), await freePort()];
+    const lights = await Promise.all(
+      ports.map((port, i) => app.serve(`light-${i + 1}`, `light.ts ${port}`, { isQuiet: i > 0 })),
+    );
+    const command = `coordinator.ts ${ports.join(' ')}`;
+    const former = app.start('former', command, { pauseAt: { bytes: 'green side' } });
+    await former.paused();
+
+    await cluster.members[2]!.kill();
+    const rebooted = await cluster.members[2]!.restart();
+    cleanup(() => rebooted.stop());
+    app.say('A member of the cluster is killed, and starts again with the votes on its disk.');
+    app.start('next', command);
+    const first = lights[0]!;
+    await first.printed(/green main.*green main/s);
+    await former.resume();
+    await first.printed(/green main.*green main.*red/s);
+    return { 'conflicting greens': first.output.match(/AND/g)?.length ?? 0 };
+  },
+});

@@ -1,0 +1,48 @@
+/** A replica is killed between a payment and its row. The client returns only after another replica has stored that. */
+import { eventually } from '../../../support/waiting.ts';
+import { PATIENCE_MS } from './support/program.ts';
+import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
+import { defineStory } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'idempotent-endpoint',
+  about: 'a client repeats a payment whose replica has died: it pays once, or each time',
+  needs: POSTGRES_NEEDS,
+  expected: { charges: 1, 'cents stored': 500, statuses: '201,201,422', 'same answer': true },
+  controls: [
+    {
+      change: "server.ts ignores the client's key",
+      edits: [['server.ts', "c.req.header('idempotency-key')", 'crypto.randomUUID()']],
+      harm: { charges: 4 },
+    },
+  ],
+  async drive(app, context) {
+    const database = await startDatabase(app, context);
+    const sumUp = async () =>
+      Number((await database.psql('select sum(cents) from payments')).stdout);
+    app.env.PROVIDER_URL = await app.assignPort('PORT');
+    const provider = await app.serve('provider', 'provider.ts');
+    const url = await app.assignPort('PORT');
+    const pay = (cents: number) =>
+      fetch(`${url}/payments/${cents}`, {
+        method: 'POST',
+        headers: { 'idempotency-key': 'order-42' },
+      });
+    const red = await app.serve('red', 'server.ts', { pauseAt: { line: 'if (!answer.ok)' } });
+    const lost = pay(500).catch(() => {});
+    process.kill(await red.paused(), 'SIGKILL');
+    app.say('is KILLED', 'red');
+    await lost;
+    await app.serve('blue', 'server.ts');
+    await eventually(async () => (await sumUp()) > 0, 'the row of the payment', PATIENCE_MS);
+    const answers = await Promise.all([500, 500, 5].map(pay));
+    const [first, second] = await Promise.all(answers.map((answer) => answer.text()));
+    await provider.stop();
+    return {
+      charges: provider.output.match(/charges/g)!.length,
+      'cents stored': await sumUp(),
+      statuses: answers.map(({ status }) => status).join(),
+      'same answer': first === second,
+    };
+  },
+});

@@ -1,0 +1,92 @@
+/** The server changes an order, hides it, and shows the order of yesterday with the true proofs of yesterday. */
+
+import { createHash } from 'node:crypto';
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import { text } from 'node:stream/consumers';
+import { listen } from '../../../support/listening.ts';
+import { freePort } from '../../../support/servers/daemon.ts';
+import { startWitnesses } from './support/services.ts';
+import { defineStory } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'lying-file-server',
+  about: 'a file server lies about a directory: caught, or believed',
+  columns: ['with witnesses', 'without'],
+  expected: {
+    'after a late upload': 'believes 42.txt: paid',
+    'the truth': 'believed',
+    'a wrong content': 'caught',
+    'a hidden file': 'caught',
+    'an old state': 'caught',
+  },
+  controls: [
+    {
+      change: 'the auditor reads what the server shows',
+      edits: [
+        [
+          'audit.ts',
+          'await readCertified()',
+          "fs.readdirSync('orders').map((name) => fs.readFileSync('orders/' + name))",
+        ],
+      ],
+      harm: {
+        'a wrong content': 'believed',
+        'a hidden file': 'believed',
+        'an old state': 'believed',
+      },
+    },
+  ],
+  async drive(app, context) {
+    await startWitnesses(app, 'sh setup.sh');
+    const keeper = `127.0.0.1:${await freePort()}`;
+    await app.serve(
+      'keeper',
+      `${JSON.parse(app.read('package.json')).scripts.keeper} --listen ${keeper}`,
+    );
+    app.env.KEEPER_URL = `http://${keeper}`;
+    const answers = new Map<string, string>();
+    const replaying = createServer(async (request, response) => {
+      const body = await text(request);
+      const question = String(JSON.parse(body).keys);
+      if (!answers.has(question)) {
+        const headers = { 'content-type': String(request.headers['content-type']) };
+        const answer = await fetch(`http://${keeper}${request.url}`, {
+          method: 'POST',
+          headers,
+          body,
+        });
+        answers.set(question, await answer.text());
+      }
+      response.end(answers.get(question));
+    });
+    const yesterday = { KEEPER_URL: await listen(context, replaying) };
+    await app.run('shop', 'shop.ts 42 unpaid');
+    await app.run('auditor', 'audit.ts', { env: yesterday });
+    await app.overtake(
+      { line: 'await writeFile' },
+      ['late', 'shop.ts 42 cancelled'],
+      ['shop', 'shop.ts 42 paid'],
+    );
+    const afterLateUpload = await app.run('auditor', 'audit.ts');
+
+    const show = async (content?: string, named = 'paid', env = {}): Promise<string> => {
+      app.say(`shows order 42 as ${content ?? 'missing'}`, 'server');
+      rmSync(app.path('orders'), { recursive: true });
+      mkdirSync(app.path('orders'));
+      const file = `orders/${createHash('sha256').update(named).digest('hex')}`;
+      if (content) writeFileSync(app.path(file), content);
+      const auditor = app.start('auditor', 'audit.ts', { env });
+      await auditor.ended();
+      const [word] = await auditor.printed(/^believes|lies about 42|code: 'proof-invalid'/m);
+      return word === 'believes' ? 'believed' : 'caught';
+    };
+    return {
+      'after a late upload': afterLateUpload.trim(),
+      'the truth': await show('paid'),
+      'a wrong content': await show('refunded'),
+      'a hidden file': await show(undefined),
+      'an old state': await show('unpaid', 'unpaid', yesterday),
+    };
+  },
+});

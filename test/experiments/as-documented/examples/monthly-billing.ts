@@ -1,0 +1,58 @@
+/** A replica is paused between a payment and its bill, and the provider fails for one customer until it is repaired. */
+import { eventually } from '../../../support/waiting.ts';
+import { PATIENCE_MS } from './support/program.ts';
+import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
+import { defineStory } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'monthly-billing',
+  about: 'the replica that runs the monthly billing is paused: one payment each, or two',
+  needs: POSTGRES_NEEDS,
+  expected: {
+    'billed before the repair': 'ben,eva',
+    billed: 'ada,ben,eva',
+    'a customer paid twice': false,
+  },
+  controls: [
+    {
+      change: "service.ts sends a new key with each call, in place of the effect's",
+      edits: [['service.ts', "'idempotency-key': key", "'idempotency-key': crypto.randomUUID()"]],
+      harm: { 'a customer paid twice': true },
+    },
+  ],
+  async drive(app, context) {
+    const database = await startDatabase(app, context);
+    const ask = async (sql: string) => (await database.psql(sql)).stdout;
+    const until = (sql: string) =>
+      eventually(async () => (await ask(sql)) === 't', sql, PATIENCE_MS);
+    const listBills = () => ask("select string_agg(customer, ',' order by customer) from bills");
+    app.env.HOLDFAST_DATABASE = database.url;
+    app.env.PROVIDER_URL = await app.assignPort('PORT');
+    const broken = await app.serve('provider', 'provider.ts', { env: { BROKEN_CUSTOMER: 'ada' } });
+    const red = app.start('red', 'service.ts', { pauseAt: { line: 'return await answer.text' } });
+    await red.printed(/waits/);
+    await until('select count(*) = 1 from holdfast_guard.schedules');
+    app.start('operator', 'holdfast cron run billing --extra');
+    await red.paused();
+    app.start('blue', 'service.ts');
+    await until(
+      "select array_agg(state) = '{parked}' from holdfast_guard.jobs where state <> 'done'",
+    );
+    const before = await listBills();
+    await red.resume();
+    await red.stop();
+
+    await broken.stop();
+    const repaired = await app.serve('provider', 'provider.ts');
+    for (const flag of ['', ' --extra']) {
+      await app.run('operator', `holdfast cron run billing${flag}`);
+      await until("select bool_and(state = 'done') from holdfast_guard.jobs");
+    }
+    const charges = (broken.output + repaired.output).match(/charges \w+/g)!;
+    return {
+      'billed before the repair': before,
+      billed: await listBills(),
+      'a customer paid twice': new Set(charges).size < charges.length,
+    };
+  },
+});

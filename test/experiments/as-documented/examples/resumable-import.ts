@@ -1,0 +1,55 @@
+/** The replica that took the POST is killed, the next is paused before it stores a page, and the third meets a bad page. */
+import { eventually } from '../../../support/waiting.ts';
+import { PATIENCE_MS } from './support/program.ts';
+import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
+import { defineStory } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'resumable-import',
+  about: 'the workers of an import are killed and paused: each page is stored once, or one twice',
+  needs: POSTGRES_NEEDS,
+  expected: { 'pages stored': 20, 'pages stored twice': 0 },
+  controls: [
+    {
+      change: 'server.ts stores a page through the pool, before its checkpoint',
+      edits: [
+        [
+          'server.ts',
+          'job.commit(page + 1, (tx) => insert(tx, name))',
+          'insert(pool, name); await job.commit(page + 1)',
+        ],
+      ],
+      harm: { 'pages stored twice': 1 },
+    },
+  ],
+  async drive(app, context) {
+    const database = await startDatabase(app, context);
+    app.env.HOLDFAST_DATABASE = database.url;
+    const pauseAt = { line: 'stores page', skip: 3 };
+    let url = await app.assignPort('PORT');
+    const red = await app.serve('red', 'server.ts', { pauseAt });
+    const { headers } = await fetch(`${url}/imports`, { method: 'POST', redirect: 'manual' });
+    const path = headers.get('location')!;
+    const pollUntil = (text: string) =>
+      eventually(async () => (await (await fetch(url + path)).text()) === text, text, PATIENCE_MS);
+    process.kill(await red.paused(), 'SIGKILL');
+    app.say('is KILLED', 'red');
+
+    await app.assignPort('PORT');
+    const green = app.start('green', 'server.ts', { pauseAt });
+    await green.paused();
+    url = await app.assignPort('PORT');
+    const blue = await app.serve('blue', 'server.ts', { env: { BROKEN_PAGE: '15' } });
+    await pollUntil('failed: 15 of 20 pages');
+    await green.resume();
+    await Promise.all([green.stop(), blue.stop()]);
+
+    await app.serve('repaired', 'server.ts');
+    await app.run('operator', `holdfast jobs retry import ${path.split('/').at(-1)}`);
+    await pollUntil('done: 20 of 20 pages');
+    const count = async (what: string) =>
+      Number((await database.psql(`select count(${what}) from products`)).stdout);
+    const pages = await count('distinct name');
+    return { 'pages stored': pages, 'pages stored twice': (await count('*')) - pages };
+  },
+});

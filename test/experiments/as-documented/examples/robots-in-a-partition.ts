@@ -1,0 +1,32 @@
+/** Two of five hosts are cut off from their etcd cluster, but still reach the pad. One charges, and the other is next in line. */
+import { HOST_NEEDS, startHosts } from '../../support/hosts.ts';
+import { defineStory, withoutGuard } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'robots-in-a-partition',
+  about: 'robots and one charging pad in a partition: one at a time, or two at once',
+  needs: HOST_NEEDS,
+  hasHosts: true,
+  expected: { 'robots that charge at once': 1, 'the minority gets the pad': false },
+  controls: [withoutGuard('pad.ts', 'stream', { 'robots that charge at once': 2 })],
+  async drive(app, context) {
+    const { network, url } = await startHosts(context, 5);
+    Object.assign(app.env, { HOLDFAST_URL: url, PAD_HOST: network.hub });
+    await app.assignPort('PAD_PORT');
+    const pad = await app.serve('pad', 'pad.ts');
+    const start = (n: number) =>
+      app.start(`robot-${n}`, `robot.ts robot-${n}`, { within: network.locations[n - 1]!.within });
+    start(1);
+    await pad.printed(/robot-1/);
+    const neighbor = start(2);
+    await neighbor.printed(/waits/);
+    await start(3).printed(/waits/);
+    network.partition([0, 1]);
+    app.say('Robots 1 and 2 are cut off from the other three hosts.');
+    const [commands] = await pad.printed(/(robot-3.*?){4}/s);
+    return {
+      'robots that charge at once': new Set(commands.match(/robot-\d/g)).size,
+      'the minority gets the pad': neighbor.output.includes('has the pad'),
+    };
+  },
+});

@@ -1,0 +1,27 @@
+/** A leader is paused between reading and writing the list of orders, and another one is elected. */
+import { ObjectServer } from '../../../support/servers/object-server.ts';
+import { countStale } from './support/application.ts';
+import { defineStory, withoutGuard } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'single-leader-writes',
+  about: 'a former leader writes once more: refused, or a confirmed order is lost',
+  expected: { 'confirmed orders lost': 0, 'late writes refused': 1 },
+  controls: [withoutGuard('accept.ts', 'object', { 'confirmed orders lost': 1 })],
+  async drive(app, { cleanup }) {
+    const store = await ObjectServer.start();
+    cleanup(() => store.close());
+    app.env.BUCKET_URL = store.url;
+    const outputs = await app.overtake(
+      { request: 'order-1' },
+      ['red', 'accept.ts order-1'],
+      ['blue', 'accept.ts order-2'],
+    );
+    const stored = await app.run('green', 'accept.ts');
+    const confirmed = outputs.flatMap((output) => /confirms (\S+)/.exec(output)?.[1] ?? []);
+    return {
+      'confirmed orders lost': confirmed.filter((order) => !stored.includes(order)).length,
+      'late writes refused': countStale(outputs[0]),
+    };
+  },
+});

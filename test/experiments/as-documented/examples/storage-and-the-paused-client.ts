@@ -1,0 +1,31 @@
+/** The classic picture of fencing: token 33 arrives at the storage after token 34. */
+import { systemClock } from '../../../../packages/holdfast/src/base/node/system.ts';
+import { connect } from '../../../../packages/holdfast/src/index.ts';
+import { countStale } from './support/application.ts';
+import { defineStory, withoutGuard } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'storage-and-the-paused-client',
+  about: 'token 33 reaches a storage after token 34: refused, or it overwrites an update',
+  expected: { tokens: '33, 34', 'confirmed updates lost': 0, 'late writes refused': 1 },
+  controls: [withoutGuard('storage.ts', 'http', { tokens: '33, 34', 'confirmed updates lost': 1 })],
+  async drive(app) {
+    app.env.STORAGE_URL = await app.assignPort('PORT');
+    await app.serve('storage', 'storage.ts');
+    // A new directory counts from the time since 2020, so this one is opened with the date set back.
+    const clock = { ...systemClock, wall: () => Date.UTC(2020, 0, 1) };
+    await using hf = await connect(app.path('locks'), { engine: { clock } });
+    for (let last = 0; last < 32; ) last = await hf.lock('list').run(({ token }) => token);
+    const outputs = await app.overtake(
+      { request: 'PUT /list' },
+      ['client-1', 'client.ts milk'],
+      ['client-2', 'client.ts bread'],
+    );
+    const added = outputs.flatMap((output) => /has added (\w+)/.exec(output)?.[1] ?? []);
+    return {
+      tokens: outputs.map((output) => /has token (\d+)/.exec(output)?.[1]).join(', '),
+      'confirmed updates lost': added.filter((item) => !app.read('list.txt').includes(item)).length,
+      'late writes refused': countStale(outputs[0]),
+    };
+  },
+});

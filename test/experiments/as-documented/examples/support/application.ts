@@ -1,0 +1,93 @@
+/** Starts the programs of one copy of an example, as a user would in several terminals. */
+import { spawn } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { delimiter, join } from 'node:path';
+import type { Context } from '../../../../../scripts/experiment.ts';
+import { freePort } from '../../../../support/servers/daemon.ts';
+import { endProcess } from '../../../support/hosts.ts';
+import type { PausePoint } from './pause.ts';
+import { Program } from './program.ts';
+
+interface StartOptions {
+  readonly env?: Readonly<Record<string, string>>;
+  readonly pauseAt?: PausePoint;
+  /** A prefix of the command, which runs it on another host. */
+  readonly within?: readonly string[];
+  readonly isQuiet?: boolean;
+}
+
+/** The name in the story, and the command. A text is split at its spaces. */
+type Role = readonly [name: string, command: string | readonly string[], options?: StartOptions];
+
+export class Application {
+  /** For all programs. They inherit no address of the user's own databases. */
+  readonly env: Record<string, string>;
+  readonly #context: Context;
+  readonly #node: string;
+
+  constructor(context: Context, commands: string, node: string = process.execPath) {
+    this.#node = node;
+    this.#context = context;
+    this.env = { PATH: `${commands}${delimiter}${process.env.PATH}`, HOME: context.scratch };
+  }
+
+  path(file: string): string {
+    return join(this.#context.scratch, file);
+  }
+
+  read(file: string): string {
+    return readFileSync(this.path(file), 'utf8').trim();
+  }
+
+  say(line: string, name = ''): void {
+    this.#context.log(`  ${name.padEnd(9)} ${line}`);
+  }
+
+  /** Puts a free port into this variable, and returns its URL. */
+  async assignPort(variable: string): Promise<string> {
+    this.env[variable] = String(await freePort());
+    return `http://127.0.0.1:${this.env[variable]}`;
+  }
+
+  start(...[name, command, { env, pauseAt, within = [], isQuiet } = {}]: Role): Program {
+    const [file = '', ...rest] = typeof command === 'string' ? command.split(' ') : command;
+    const node = [this.#node, ...(pauseAt ? ['--import', './pause.js'] : [])];
+    const main = file.endsWith('.ts') ? [...node, file.replace(/ts$/, 'js')] : [file];
+    const [program = '', ...args] = [...within, ...main, ...rest];
+    const child = spawn(program, args, {
+      cwd: this.#context.scratch,
+      env: { ...this.env, ...env, PAUSE_AT: JSON.stringify(pauseAt) },
+    });
+    this.#context.cleanup(() => endProcess(child));
+    return new Program(name, child, (line) => isQuiet || this.say(line, name));
+  }
+
+  /** Runs a program that must succeed, and returns its output. */
+  run(...role: Role): Promise<string> {
+    return this.start(...role).succeeded();
+  }
+
+  async serve(...role: Role): Promise<Program> {
+    const program = this.start(...role);
+    await program.printed(/listens on/);
+    return program;
+  }
+
+  /** Pauses the first program, runs the second one, and resumes the first. Returns the output of both. */
+  async overtake(
+    pauseAt: PausePoint,
+    [name, command]: Role,
+    second: Role,
+  ): Promise<[string, string]> {
+    const first = this.start(name, command, { pauseAt });
+    await first.paused();
+    const output = await this.run(...second);
+    await first.resume();
+    return [await first.ended(), output];
+  }
+}
+
+/** Counts the refusals that came from a comparison at the resource, and not from the holder's own clock. */
+export function countStale(output: string): number {
+  return output.match(/token \d+ < mark \d+/g)?.length ?? 0;
+}

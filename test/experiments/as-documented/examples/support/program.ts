@@ -1,0 +1,78 @@
+/** A running program of an example, of which a story sees only the output. */
+import type { ChildProcessWithoutNullStreams } from 'node:child_process';
+import { createInterface } from 'node:readline';
+import { eventually } from '../../../../support/waiting.ts';
+
+export const PATIENCE_MS = 60_000;
+
+export class Program {
+  readonly child: ChildProcessWithoutNullStreams;
+  /** Standard output, and the message of an uncaught error. */
+  output = '';
+  readonly #name: string;
+  readonly #say: (line: string) => void;
+  #errors = '';
+  #hasEnded = false;
+
+  constructor(name: string, child: ChildProcessWithoutNullStreams, say: (line: string) => void) {
+    this.child = child;
+    this.#name = name;
+    this.#say = say;
+    createInterface({ input: child.stdout }).on('line', (line) => this.#record(line));
+    const addError = (text: unknown): void => {
+      this.#errors += text;
+    };
+    child.stderr.on('data', addError);
+    child.stdin.on('error', addError);
+    child.on('error', addError).once('close', (code) => {
+      const message = /^\w*Error(?: \[\w+\])?: (.*)/m.exec(this.#errors)?.[1];
+      if (code && message) this.#record(`fails: ${message}`);
+      this.#hasEnded = true;
+    });
+  }
+
+  /** Waits for a match on either stream. */
+  async printed(pattern: RegExp): Promise<RegExpExecArray> {
+    const find = () => pattern.exec(this.output + this.#errors);
+    await this.#until(() => this.#hasEnded || find() !== null, `print ${pattern}`);
+    return find() ?? this.#fail(`print ${pattern}`);
+  }
+
+  /** Resolves with the id of the paused process, which may be a child of this one. */
+  async paused(): Promise<number> {
+    return Number((await this.printed(/paused process (\d+)\n/))[1]);
+  }
+
+  async resume(): Promise<void> {
+    this.#say('resumes');
+    process.kill(await this.paused(), 'SIGCONT');
+  }
+
+  async ended(): Promise<string> {
+    await this.#until(() => this.#hasEnded, 'end');
+    return this.output;
+  }
+
+  async succeeded(): Promise<string> {
+    await this.ended();
+    return this.child.exitCode === 0 ? this.output : this.#fail('succeed');
+  }
+
+  async stop(): Promise<void> {
+    this.child.kill('SIGTERM');
+    await this.ended();
+  }
+
+  #record(line: string): void {
+    if (!this.output.endsWith(`${line}\n`)) this.#say(line.replace(/ \(raised .*/, ''));
+    this.output += `${line}\n`;
+  }
+
+  #until(condition: () => boolean, action: string): Promise<void> {
+    return eventually(condition, action, PATIENCE_MS).catch(() => this.#fail(action));
+  }
+
+  #fail(action: string): never {
+    throw new Error(`${this.#name} did not ${action}:\n${this.output}${this.#errors}`);
+  }
+}

@@ -1,0 +1,36 @@
+/** The servers that several stories need. Those of Holdfast come from the packed package. */
+import type { Context } from '../../../../../scripts/experiment.ts';
+import { freePort } from '../../../../support/servers/daemon.ts';
+import { type Postgres, startPostgres } from '../../../../support/servers/postgres.ts';
+import type { Application } from './application.ts';
+import type { Program } from './program.ts';
+
+export const POSTGRES_NEEDS = { initdb: 'postgresql-15' } as const;
+
+export async function startDatabase(app: Application, { cleanup }: Context): Promise<Postgres> {
+  const database = await startPostgres();
+  cleanup(() => database.stop());
+  app.env.DATABASE_URL = database.url;
+  return database;
+}
+
+export async function startServer(
+  app: Application,
+  store = 'memory:',
+): Promise<{ program: Program; port: number }> {
+  const program = app.start('server', `holdfast serve --listen 0 --store ${store}`, {
+    isQuiet: true,
+  });
+  const [, port] = await program.printed(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
+  return { program, port: Number(port) };
+}
+
+/** `setup` makes the folder `trial`, whose four witnesses have consecutive ports. */
+export async function startWitnesses(app: Application, setup: string): Promise<void> {
+  let ports: number[];
+  do ports = await Promise.all(Array.from({ length: 4 }, freePort));
+  while (ports.some((port, i) => port !== ports[0]! + i));
+  await app.run('setup', `${setup} --port ${ports[0]}`, { isQuiet: true });
+  const { witnesses } = JSON.parse(app.read('package.json')).scripts;
+  await app.start('witnesses', witnesses, { isQuiet: true }).printed(/w4 listens/);
+}

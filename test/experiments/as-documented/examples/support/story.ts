@@ -1,0 +1,89 @@
+/** A story drives an example through a fault: first as it is, and then with the change of each control. */
+import { join } from 'node:path';
+import type { Context, Report, Results, Story } from '../../../../../scripts/experiment.ts';
+import { within } from '../../../../support/waiting.ts';
+import { isolated } from '../../../support/hosts.ts';
+import { Application } from './application.ts';
+import { buildExample, type Edit, installFor } from './folders.ts';
+import { findNewNode, installStandalone } from './standalone.ts';
+
+const RUN_MS_MAX = 150_000;
+
+interface Control {
+  /** The one thing that differs, for the reader. */
+  readonly change: string;
+  readonly edits: readonly Edit[];
+  readonly harm: Results;
+}
+
+interface Plot extends Omit<Story, 'run'> {
+  readonly name: string;
+  /** It creates network namespaces, which needs root. */
+  readonly hasHosts?: boolean;
+  /** It installs a real application from npm. `prove applications` runs it, and `prove examples` does not. */
+  readonly isStandalone?: boolean;
+  /** For a fault that cannot come from outside the process. All copies get it. */
+  readonly fault?: Edit;
+  readonly expected: Results;
+  readonly controls: readonly Control[];
+  /** It is not told which copy it drives. */
+  drive(app: Application, context: Context): Promise<Results>;
+}
+
+export interface ExampleStory extends Story, Plot {
+  /** Like `run`, where the packages are already installed in `scratch`. */
+  tell(context: Context): Promise<Report>;
+}
+
+export function defineStory(plot: Plot): ExampleStory {
+  return {
+    ...plot,
+    tell: (context) => tell(plot, context),
+    async run(context) {
+      context.log(`Installing the package beside a copy of examples/${plot.name} …\n`);
+      if (plot.isStandalone) await installStandalone(context.scratch, plot.name);
+      else await installFor(context.scratch, [plot.name]);
+      return await tell(plot, context);
+    },
+  };
+}
+
+/** The usual control: the same locks, but the guard of one file comes from `unguarded.ts`. */
+export function withoutGuard(file: string, guard: string, harm: Results): Control {
+  return {
+    change: `${file} has no guard; the locks are the same`,
+    edits: [[file, `'holdfast/guard/${guard}'`, "'./unguarded.ts'"]],
+    harm,
+  };
+}
+
+async function tell(plot: Plot, context: Context): Promise<Report> {
+  context.log('The example as it is:');
+  const results = await runCopy(plot, context, []);
+  let ok = matches(results, plot.expected, context);
+  const control: Record<string, Results[string]> = {};
+  for (const { change, edits, harm } of plot.controls) {
+    context.log(`\nWith one change: ${change}.`);
+    const seen = await runCopy(plot, context, edits);
+    ok = matches(seen, harm, context) && ok;
+    for (const [name, value] of Object.entries(seen)) {
+      if (name in harm || !(name in control)) control[name] = value;
+    }
+  }
+  return { ok, results, control };
+}
+
+function runCopy(plot: Plot, context: Context, edits: readonly Edit[]): Promise<Results> {
+  return isolated(context, async (own) => {
+    await buildExample(plot.name, own.scratch, plot.fault ? [plot.fault, ...edits] : edits);
+    const node = plot.isStandalone ? findNewNode() : undefined;
+    const app = new Application(own, join(context.scratch, 'node_modules', '.bin'), node);
+    return await within(plot.drive(app, own), `the end of ${plot.name}`, RUN_MS_MAX);
+  });
+}
+
+function matches(seen: Results, wanted: Results, { log }: Context): boolean {
+  const wrong = Object.keys(wanted).filter((name) => seen[name] !== wanted[name]);
+  for (const name of wrong) log(`UNEXPECTED: ${name}: ${seen[name]} instead of ${wanted[name]}`);
+  return wrong.length === 0;
+}

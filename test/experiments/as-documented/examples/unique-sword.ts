@@ -1,0 +1,28 @@
+/** A game server is paused before it hands out the sword. The control still writes with MULTI. */
+import { startRedis } from '../../../support/servers/redis.ts';
+import { countStale } from './support/application.ts';
+import { defineStory, withoutGuard } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'unique-sword',
+  about: 'two servers of one game zone: one sword, or two of a sword that is unique',
+  needs: { 'redis-server': 'redis-server' },
+  expected: { swords: 1, 'late writes refused': 1 },
+  controls: [withoutGuard('strike.ts', 'redis', { swords: 2 })],
+  async drive(app, { cleanup }) {
+    const redis = await startRedis({ appendFsync: 'always' });
+    cleanup(() => redis.stop());
+    app.env.REDIS_URL = redis.url;
+    const [late] = await app.overtake(
+      { bytes: 'the sword' },
+      ['server-1', 'strike.ts alice'],
+      ['server-2', 'strike.ts bob'],
+    );
+    const count = async (player: string) =>
+      Number(await redis.command('LLEN', `{cave}:bag:${player}`));
+    return {
+      swords: (await count('alice')) + (await count('bob')),
+      'late writes refused': countStale(late),
+    };
+  },
+});

@@ -1,0 +1,44 @@
+/** People ask two servers for the same name, while one of the servers is cut off from the engine. */
+import { startCuttableProxy } from '../../support/partition.ts';
+import { startServer } from './support/services.ts';
+import { defineStory } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'unique-user-name',
+  about: 'sign-up in a network partition: a name has one owner, or two',
+  columns: ['waiting', 'confirming'],
+  expected: { 'owners of "ada"': 1, 'owners of "dora"': 1 },
+  controls: [
+    {
+      change: 'a server that is cut off confirms the name, and does not make its visitor wait',
+      edits: [['server.ts', "c.text('has to wait', 503)", "c.text('is yours')"]],
+      harm: { 'owners of "ada"': 2 },
+    },
+  ],
+  async drive(app, context) {
+    const { port } = await startServer(app);
+    const network = await startCuttableProxy(context, port);
+    const owners = { ada: new Set<string>(), dora: new Set<string>() };
+    const open = async (city: string, enginePort: number) => {
+      const url = await app.assignPort('PORT');
+      await app.serve(city, 'server.ts', {
+        env: { HOLDFAST_URL: `etcd://127.0.0.1:${enginePort}` },
+      });
+      return async (name: keyof typeof owners): Promise<void> => {
+        const answer = await fetch(`${url}/accounts/${name}-of-${city}/name/${name}`, {
+          method: 'PUT',
+        });
+        app.say(`"${name}" ${await answer.text()}`, city);
+        if (answer.ok) owners[name].add(city);
+      };
+    };
+    const [berlin, rome] = [await open('berlin', network.port), await open('rome', port)];
+    network.cut();
+    app.say('is cut off', 'berlin');
+    await Promise.all([berlin('ada'), berlin('dora'), rome('ada')]);
+    network.heal();
+    app.say('is connected again', 'berlin');
+    await Promise.all([berlin('ada'), berlin('dora')]);
+    return { 'owners of "ada"': owners.ada.size, 'owners of "dora"': owners.dora.size };
+  },
+});

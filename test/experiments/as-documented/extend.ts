@@ -1,0 +1,181 @@
+/**
+ * Builds the guards of "Write your own" and a small engine outside the repository, with only the packed library, and runs
+ * the shipped suites on them. Each control takes one protection out of the database guard, which must then fail a test.
+ */
+import { execFile } from 'node:child_process';
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import type { Experiment } from '../../../scripts/experiment.ts';
+import { findBlocks } from '../../../scripts/markdown.ts';
+import { installPacked } from '../../../scripts/packed.mjs';
+import { tool } from '../../../scripts/tool.mjs';
+import { startPostgres } from '../../support/servers/postgres.ts';
+import { replaceOnce } from './tutorials/reader.ts';
+
+const SUITES = {
+  'database guard': 'guard.test.js',
+  'database connection': 'connection.test.js',
+  'document guard': 'documents.test.js',
+  engine: 'small-engine-suite.js',
+};
+const SUITE_MS_MAX = 120_000;
+
+const compilerOptions = {
+  strict: true,
+  target: 'es2022',
+  lib: ['es2023', 'esnext.disposable'],
+  types: ['node'],
+  module: 'nodenext',
+  rewriteRelativeImportExtensions: true,
+};
+
+/** The page leaves this test to its reader. */
+const DOCUMENTS_TEST = `import { test } from 'node:test';
+import { guardSuite } from 'holdfast/testing';
+import { guardDocuments } from './documents.js';
+
+async function create() {
+  const docs = new Map();
+  const update = async (id, change) => docs.set(id, change(docs.get(id) ?? {})).get(id);
+  return {
+    open: async (options) => guardDocuments(update, options),
+    read: (handle, name) => handle.get(name),
+    write: (handle, name, value) => handle.set(name, value),
+  };
+}
+const lacks = { rollback: 'the store has no transactions' };
+for (const { name, run } of guardSuite({ create, lacks })) test(name, run);
+`;
+
+/** What the database guard must do with its connection, beyond the suite. */
+const CONNECTION_TEST = `import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import { setTimeout as pause } from 'node:timers/promises';
+import pg from 'pg';
+import { guardSql } from './guard.js';
+
+const pool = new pg.Pool({ connectionString: process.env.TEST_DATABASE_URL });
+const guard = await guardSql(pool, { idleTimeout: '1s' });
+const held = (lock) => ({ lock, token: 1, ensureHeld() {} });
+await pool.query('truncate marks');
+after(() => pool.end());
+
+test('an abort stops a statement', async () => {
+  const signal = AbortSignal.timeout(500);
+  await assert.rejects(guard.enter(held('a'), (sql) => sql('select pg_sleep(4)'), { signal }));
+  await guard.enter(held('a'), () => {}, { wait: '2s' });
+});
+
+test('a certain rollback is rejected', async () => {
+  const twice = 'create table u (i int unique initially deferred); insert into u values (1), (1)';
+  for (const work of [(sql) => sql('select 1/0').catch(() => {}), (sql) => sql(twice)])
+    await assert.rejects(guard.enter(held('b'), work), { code: 'invalid-argument', outcome: 'rejected' });
+});
+
+test('hung work returns its connection', async () => {
+  let inUse;
+  const work = () => pause(2000).then(() => (inUse = pool.totalCount - pool.idleCount));
+  await assert.rejects(guard.enter({ lock: 'c', token: 1 }, work, { lock: 'c' }));
+  assert.equal(inUse, 0, 'the connection is kept');
+});
+
+test('statements take turns', async (t) => {
+  const { query } = pg.Client.prototype;
+  let [running, most] = [0, 0];
+  t.mock.method(pg.Client.prototype, 'query', function (...args) {
+    most = Math.max(most, ++running);
+    return query.apply(this, args).finally(() => running--);
+  });
+  await guard.enter(held('d'), (sql) => sql('select pg_sleep(0.6)'));
+  assert.equal(most, 1, 'statements overlap');
+});
+`;
+
+/** The faults for each suite: a text of the guard, its replacement, the test that must fail, and how. */
+const FAULTS = {
+  [SUITES['database guard']]: [
+    ['sql(LOCK,', 'sql(READ,', 'holder pauses', /the update \d is lost/],
+    ['refuseTransactionControl(text);', '', 'tries to commit', /the update \d is lost/],
+  ],
+  [SUITES['database connection']]: [
+    ['.catch(rolledBack)', '', 'certain rollback', /outcome: 'unknown'/],
+    [', lost]', ', lost.catch(() => new Promise(() => {}))]', 'hung work', /connection is kept/],
+    ['previous.then(', 'Promise.resolve().then(', 'take turns', /statements overlap/],
+    [
+      'check_interval = 100',
+      'check_interval = 0',
+      'abort stops',
+      /did not begin in time|lock timeout/,
+    ],
+  ],
+} as const;
+
+export const experiment: Experiment = {
+  about:
+    'guards and an engine that use only the packed library compile, and pass the shipped suites',
+  needs: { initdb: 'postgresql-15' },
+  async run({ cleanup, log, seed }) {
+    const project = mkdtempSync(join(tmpdir(), 'holdfast-extend-'));
+    cleanup(() => rmSync(project, { recursive: true, force: true }));
+    await writeProject(project);
+    const errors = await tool('tsc', '-p', project);
+    if (errors !== undefined) throw new Error(errors);
+
+    await using postgres = await startPostgres();
+    const env = { TEST_DATABASE_URL: postgres.url, HOLDFAST_TEST_SEED: `${seed}` };
+    const results: Record<string, string> = {};
+    let haveAllPassed = true;
+    for (const [name, file] of Object.entries(SUITES)) {
+      const { ok, summary, output } = await runSuite(join(project, file), env);
+      if (!ok) log(output);
+      results[name] = summary;
+      haveAllPassed &&= ok;
+    }
+
+    const guard = join(project, 'guard.js');
+    const good = readFileSync(guard, 'utf8');
+    const controls: Record<string, string> = {};
+    let broke = true;
+    for (const [file, faults] of Object.entries(FAULTS)) {
+      for (const [text, replacement, test, harm] of faults) {
+        writeFileSync(guard, replaceOnce(good, text, replacement));
+        const { ok, summary, output } = await runSuite(join(project, file), env, test);
+        const isCaught = !ok && harm.test(output);
+        if (!isCaught) log(output);
+        controls[test] = summary;
+        broke &&= isCaught;
+      }
+    }
+    return { ok: haveAllPassed && broke, results, control: { broke, ...controls } };
+  },
+};
+
+async function writeProject(project: string): Promise<void> {
+  const write = (file: string, text: string) => writeFileSync(join(project, file), text);
+  await installPacked(project, ['pg', '@types/pg']);
+  write('package.json', '{ "type": "module" }');
+  write('tsconfig.json', JSON.stringify({ compilerOptions }));
+  write(SUITES['document guard'], DOCUMENTS_TEST);
+  write(SUITES['database connection'], CONNECTION_TEST);
+  cpSync('test/experiments/as-documented/extend', project, { recursive: true });
+  for (const { file, code } of findBlocks(readFileSync('docs/guides/write-your-own.md', 'utf8'))) {
+    if (file) write(file, code);
+  }
+}
+
+function runSuite(
+  file: string,
+  env: NodeJS.ProcessEnv,
+  pattern = '.',
+): Promise<{ ok: boolean; summary: string; output: string }> {
+  return new Promise((resolve) => {
+    const args = ['--test-reporter=tap', `--test-name-pattern=${pattern}`, file];
+    execFile(process.execPath, args, { env, timeout: SUITE_MS_MAX }, (error, stdout, stderr) => {
+      const count = (word: string) =>
+        Number(new RegExp(`^# ${word} (\\d+)`, 'm').exec(stdout)?.[1]);
+      const summary = `${count('pass')} passed, ${count('fail')} failed`;
+      resolve({ ok: !error && count('pass') > 0, summary, output: stdout + stderr });
+    });
+  });
+}

@@ -1,0 +1,139 @@
+import type { Page } from 'playwright-core';
+import type { Context, Experiment } from '../../../scripts/experiment.ts';
+import { BUILT, buildSite, serveSite } from '../../../scripts/site/build.ts';
+import { findDeadLinks, readBuiltFiles } from '../../../scripts/site/dead-links.ts';
+import { DESKTOP, openBrowser } from './console/browser.ts';
+
+const PHONE = { width: 390, height: 844 };
+const VIEWED = [
+  'start/postgres',
+  'guides/why-fencing',
+  'reference/commands',
+  'benchmarks',
+  'examples/seats/index',
+];
+
+interface Visit extends Context {
+  readonly page: Page;
+  readonly origin: string;
+  readonly faults: string[];
+}
+
+export const experiment: Experiment = {
+  about: 'the site has no dead link, and its search, late write and laboratory work in Chromium',
+  needs: { chromium: 'chromium' },
+  async run(context) {
+    if (!context.options.built) await buildSite(context.log);
+    const files = readBuiltFiles(BUILT);
+    const dead = findDeadLinks(files);
+    for (const link of dead) context.log(`dead link: ${link}`);
+
+    const visit = await beginVisit(context);
+    const works = {
+      'late write': await playLateWrite(visit),
+      'search and reference': await search(visit),
+      laboratory: await runLaboratory(visit),
+    };
+    for (const route of VIEWED) {
+      await visit.page.goto(`${visit.origin}/${route}.html`);
+      await inspectLayout(visit, route.replaceAll('/', '-'));
+    }
+    const faults = visit.faults.splice(0);
+    for (const fault of faults) context.log(fault);
+
+    const planted = new Map(files).set('/planted.html', '<a href="gone.html"><a href="/#gone">');
+    await visit.page.evaluate(
+      `fetch('${visit.origin.replace('127.0.0.1', 'localhost')}', { mode: 'no-cors' }).catch(() => {})`,
+    );
+    const control = {
+      'dead links': findDeadLinks(planted).length - dead.length,
+      'requests to other origins': visit.faults.filter((fault) =>
+        fault.startsWith('another origin'),
+      ).length,
+    };
+    const broke = control['dead links'] === 2 && control['requests to other origins'] === 1;
+    const pages = [...files.keys()].filter((path) => path.endsWith('.html')).length;
+    return {
+      ok: broke && dead.length + faults.length === 0 && Object.values(works).every(Boolean),
+      results: {
+        pages,
+        'dead links': dead.length,
+        'faults in the browser': faults.length,
+        ...works,
+      },
+      control: { broke, ...control },
+    };
+  },
+};
+
+async function beginVisit(context: Context): Promise<Visit> {
+  const { origin, close } = await serveSite(0);
+  context.cleanup(close);
+  const page = await openBrowser(context);
+  await page.emulateMedia({ reducedMotion: 'reduce' });
+  const faults: string[] = [];
+  page.on('pageerror', ({ message }) => faults.push(`${page.url()}: ${message}`));
+  page.on('console', (message) => {
+    if (message.type() === 'error') faults.push(`${message.location().url}: ${message.text()}`);
+  });
+  page.on('request', (request) => {
+    if (new URL(request.url()).origin !== origin) faults.push(`another origin: ${request.url()}`);
+  });
+  return { ...context, page, origin, faults };
+}
+
+async function playLateWrite(visit: Visit): Promise<boolean> {
+  const { page, origin } = visit;
+  const readAccounts = async (): Promise<string> =>
+    String(await page.locator('.balance, .verdict, li.refused').allInnerTexts());
+  await page.goto(origin, { waitUntil: 'networkidle' });
+  for (let step = 0; step < 5; step++) await page.locator('button.suggested').click();
+  const guided = await readAccounts();
+  await inspectLayout(visit, 'front');
+
+  // This time the late write comes between the read and the write of B.
+  for (const name of ['Start again', 'A: Lock', 'A: Freeze', 'B: Lock', 'A: Wake', 'B: Write']) {
+    await page.getByRole('button', { name }).click();
+  }
+  const guarded = '150,nothing lost,stale: token 33 < mark 34';
+  return guided === `110,50 lost,${guarded}` && (await readAccounts()) === `150,10 lost,${guarded}`;
+}
+
+async function search(visit: Visit): Promise<boolean> {
+  const { page } = visit;
+  for (const [words, route] of [
+    ['redlock', '/from/redlock'],
+    ['idleTimeout', '/reference/api/guard-postgres'],
+  ] as const) {
+    await page.getByRole('button', { name: 'Search' }).click();
+    await page.locator('#localsearch-input').fill(words);
+    await page.locator(`a.result[href^="${route}"]`).first().click();
+    await page.locator(`.vp-doc.${route.replaceAll('/', '_')}`).waitFor();
+  }
+  await inspectLayout(visit, 'api');
+  return await page.getByRole('row', { name: /^idleTimeout.*Default: the TTL/ }).isVisible();
+}
+
+async function runLaboratory({ page }: Visit): Promise<boolean> {
+  await page.getByRole('link', { name: 'Laboratory', exact: true }).first().click();
+  await page.getByRole('link', { name: 'Compare', exact: true }).click();
+  // A worker simulates the algorithm to draw these dots.
+  await page.locator('main circle').first().waitFor();
+  return await page.getByRole('img', { name: /\d+ members: [\d.]+ messages/ }).isVisible();
+}
+
+async function inspectLayout({ page, options, faults }: Visit, name: string): Promise<void> {
+  for (const size of [PHONE, DESKTOP]) {
+    await page.setViewportSize(size);
+    if (await page.evaluate('document.documentElement.scrollWidth > innerWidth')) {
+      faults.push(`${name} is wider than ${size.width} pixels`);
+    }
+    if (!options.screenshots) continue;
+    for (const colorScheme of ['dark', 'light'] as const) {
+      await page.emulateMedia({ colorScheme });
+      await page.evaluate('scrollTo(0, 0)');
+      const path = `${options.screenshots}/${name}-${size.width}-${colorScheme}.png`;
+      await page.screenshot({ path, fullPage: true, clip: { x: 0, y: 0, ...size, height: 2_000 } });
+    }
+  }
+}

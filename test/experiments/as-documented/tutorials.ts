@@ -1,0 +1,94 @@
+/**
+ * Executes the blocks of each tutorial against the packed package, on real servers, and compares the output with the page.
+ * The control is the same page with one change, which must cause the harm that the page warns of.
+ *
+ * `--only redis,redlock` selects pages. `--long` really runs their `npm install`.
+ */
+import { mkdtempSync, readFileSync } from 'node:fs';
+import { basename, delimiter, dirname, join } from 'node:path';
+import type { Context, Experiment } from '../../../scripts/experiment.ts';
+import { locate } from '../../../scripts/packages.mjs';
+import { pack } from '../../../scripts/packed.mjs';
+import { startKubernetes } from '../../support/servers/kubernetes.ts';
+import { startPostgres } from '../../support/servers/postgres.ts';
+import { startRedis } from '../../support/servers/redis.ts';
+import { followTutorial, replaceOnce } from './tutorials/reader.ts';
+
+const UNGUARDED_WRITE = "await (await import('node:fs/promises')).writeFile('data/";
+
+export const CONTROLS = {
+  'start/one-machine': {
+    from: "});\n    await dir.write('",
+    to: `});\n    ${UNGUARDED_WRITE}`,
+    harm: /^balance 40.*\n31$/s,
+  },
+  'start/postgres': {
+    from: 'await guardPostgres(orm)',
+    to: `await (await import('holdfast')).connect(pool).then((hf) => ({
+      withLock: async (name, work) => { await hf.lock(name).acquire(); return work(orm); },
+      close: () => hf.close(),
+    }))`,
+    harm: /^seat 8: booked\nseat 8: booked$/,
+  },
+  'start/redis': {
+    from: "redis.run([['SET', 'tutorial:balance', balance]])",
+    to: "client.set('tutorial:balance', balance)",
+    harm: /^balance 40.*\n31$/s,
+  },
+  'start/kubernetes': {
+    from: "await dir.write('",
+    to: UNGUARDED_WRITE,
+    harm: /wrote invoice 3\nwrote invoice 3/,
+  },
+  'from/redlock': { from: 'changeOver: true', to: 'changeOver: false', harm: /^\d\d$/ },
+};
+
+export const experiment: Experiment = {
+  about: 'the tutorials work as written, with the packed package and real servers',
+  needs: {
+    initdb: 'postgresql-15',
+    'redis-server': 'redis-server',
+    'kube-apiserver': 'conda-forge:kubernetes-server',
+    kubectl: 'conda-forge:kubernetes-client',
+  },
+  async run(context) {
+    const { only } = context.options;
+    await pack();
+    const results: Record<string, boolean> = {};
+    const control: Record<string, boolean> = {};
+    for (const [name, { from, to, harm }] of Object.entries(CONTROLS)) {
+      if (only && !String(only).split(',').includes(basename(name))) continue;
+      const page = readFileSync(`docs/${name}.md`, 'utf8');
+      const [difference, damage = ''] = await Promise.all(
+        [page, replaceOnce(page, from, to)].map((text) => follow(context, text).catch(String)),
+      );
+      context.log(`${name}: ${difference === undefined ? 'as written' : `FAILED\n${difference}`}`);
+      context.log(`  control: ${damage.replaceAll('\n', '; ')}`);
+      results[name] = difference === undefined;
+      control[name] = harm.test(damage);
+    }
+    const broke = Object.keys(control).length > 0 && Object.values(control).every(Boolean);
+    const ok = broke && Object.values(results).every(Boolean);
+    return { ok, results, control: { broke, ...control } };
+  },
+};
+
+/** In a new folder, with new servers. */
+async function follow({ scratch, long }: Context, page: string): Promise<string | undefined> {
+  await using postgres = page.includes('export DATABASE_URL') ? await startPostgres() : undefined;
+  await using redis = page.includes('export REDIS_URL') ? await startRedis() : undefined;
+  const cluster = page.includes('kubectl') ? await startKubernetes() : undefined;
+  const env = {
+    ...process.env,
+    PATH: `${process.env.PATH}${delimiter}${dirname(locate('kubectl')!)}`,
+    // Most URLs have a password, which the command refuses in an argument. This server ignores it.
+    DATABASE_URL: postgres?.url.replace('@', ':secret@'),
+    REDIS_URL: redis?.url,
+    KUBECONFIG: cluster?.writeAdminConfig(),
+    KUBECACHEDIR: join(scratch, 'kubectl'),
+  };
+  const folder = mkdtempSync(join(scratch, 'tutorial-'));
+  return await followTutorial(page, { folder, env, usesRegistry: long }).finally(() =>
+    cluster?.stop(),
+  );
+}

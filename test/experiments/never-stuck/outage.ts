@@ -1,0 +1,161 @@
+/**
+ * Makes the engine unavailable for five minutes during calls of every kind. Each call must end
+ * within 100 ms after its `wait` or signal, `close` must take at most 2 s, and everything must work
+ * again afterwards without a restart.
+ *
+ * One part simulates an engine that refuses connections and one that does not answer. The other
+ * part stops and kills a real server. The control calls the engine directly, without limits.
+ */
+
+import { once } from 'node:events';
+import { join } from 'node:path';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { ManualClock, sleep } from '../../../packages/holdfast/src/base/clock.ts';
+import { systemClock } from '../../../packages/holdfast/src/base/node/system.ts';
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { Client, connect } from '../../../packages/holdfast/src/client/client.ts';
+import { openMemoryEngine } from '../../../packages/holdfast/src/engine/memory.ts';
+import { faultyEngine } from '../../../packages/holdfast/src/testing/faults.ts';
+import { dropRequest, failWith } from '../../../packages/holdfast/src/testing/verdicts.ts';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+import { keepSession } from '../../suites/recipes/world.ts';
+import { freePort } from '../../support/servers/daemon.ts';
+import { serving } from '../../support/servers/holdfast.ts';
+import { checkRecovery, measureClose, measureLimits, type Outage } from './outage/measure.ts';
+
+const OUTAGE_MS = 300_000;
+const STOPPED_MS = 15_000;
+
+const VERDICTS = { refuses: failWith('unavailable'), silent: dropRequest(OUTAGE_MS + 1) };
+
+export const experiment: Experiment = {
+  about: 'the engine gone for 5 minutes: calls end within their limits, and work again afterwards',
+  async run(context: Context): Promise<Report> {
+    let violations = 0;
+    const violate = (what: string): void => {
+      violations++;
+      context.log(what);
+    };
+    const results: Record<string, number> = {};
+    let hanging = 0;
+    for (const mode of ['refuses', 'silent'] as const) {
+      const { lateMs, closeMs, pending } = await simulate(context.seed, mode, violate);
+      results[`engine ${mode}: latest end after its limit, ms`] = Math.round(lateMs);
+      results[`engine ${mode}: close, ms`] = Math.round(closeMs);
+      hanging += pending;
+    }
+    for (const how of ['SIGSTOP', 'SIGKILL'] as const) {
+      const { lateMs, closeMs } = await interruptServer(context, how, violate);
+      results[`server after ${how}: latest end after its limit, ms`] = Math.round(lateMs);
+      results[`server after ${how}: close, ms`] = Math.round(closeMs);
+    }
+    return {
+      ok: violations === 0 && hanging > 0,
+      results: { ...results, violations },
+      control: { broke: hanging > 0, 'engine calls that hang after five minutes': hanging },
+    };
+  },
+};
+
+async function simulate(
+  seed: number,
+  mode: keyof typeof VERDICTS,
+  violate: (what: string) => void,
+) {
+  const clock = new ManualClock();
+  const engine = openMemoryEngine({ clock, random: seededRandom(seed) });
+  const interruptible = faultyEngine(engine, { clock });
+  let clients = 0;
+  const outage: Outage = {
+    clock,
+    toleranceMs: 100,
+    violate: (what) => violate(`engine ${mode}: ${what}`),
+    connect: (holder, ttl = '10s') => {
+      const random = seededRandom(seed + ++clients);
+      return new Client(interruptible, { clock, random, holder, ttl, log: () => {} });
+    },
+  };
+  const finish = async <T>(work: Promise<T>): Promise<T> => {
+    let settled = false;
+    const done = (): void => {
+      settled = true;
+    };
+    work.then(done, done);
+    for (await nextTurn(); !settled; await nextTurn()) {
+      // A closing client yields for a turn.
+      await nextTurn();
+      if (settled) break;
+      const next = clock.nextAlarmAt();
+      if (next === undefined) throw new Error('the work waits, and no timer is set');
+      clock.advanceTo(next);
+    }
+    return await work;
+  };
+  const [warm, cold, closing, opening] = ['warm', 'cold', 'closing', 'opening'].map((name) =>
+    outage.connect(name),
+  );
+  await finish(Promise.all([keepSession(warm!), keepSession(closing!)]));
+  const holder = await finish(outage.connect('holder', '1h').lock('queue').acquire());
+  const waiter = warm!.lock('queue').acquire();
+  await finish(sleep(clock, 1_000));
+  const fault = interruptible.inject(() => VERDICTS[mode]);
+  if (mode === 'refuses') interruptible.cutStreams();
+  let unanswered = 1;
+  void Promise.allSettled([interruptible.status()]).then(() => unanswered--);
+  const begunMs = clock.now();
+  const lateMs = await finish(measureLimits(outage, [warm!, cold!]));
+  const closeMs = await finish(measureClose(outage, [closing!, opening!]));
+  // A call without a limit lasts as long as the outage.
+  const patient = cold!.lock('free').acquire();
+  await finish(sleep(clock, begunMs + OUTAGE_MS - clock.now()));
+  const pending = unanswered;
+  fault.uninstall();
+  if (fault.hits <= 1) outage.violate('no request of a client met the outage');
+  await finish(patient.then((grant) => grant.release()));
+  await finish(checkRecovery(outage, [warm!, cold!]));
+  await finish(holder.release());
+  // The waiter lost its session during the outage and joined the queue again.
+  await finish(waiter.then((grant) => grant.release()));
+  await finish(Promise.all([warm!.close(), cold!.close()]));
+  await engine.close();
+  return { lateMs, closeMs, pending };
+}
+
+/** Stops a real server for longer than a TTL, or kills and restarts it. */
+async function interruptServer(
+  { scratch, cleanup }: Context,
+  how: 'SIGSTOP' | 'SIGKILL',
+  violate: (what: string) => void,
+) {
+  const port = await freePort();
+  const args = ['--store', `file:${join(scratch, how)}`, '--listen', String(port)];
+  let server = await serving(args);
+  cleanup(() => server.child.kill('SIGKILL'));
+  const opened = async (holder: string): Promise<Client> => {
+    const client = await connect(`etcd://127.0.0.1:${port}`, { holder });
+    cleanup(() => client.close());
+    return client;
+  };
+  const clients = await Promise.all(['warm', 'cold', 'closing', 'opening'].map(opened));
+  const [warm, cold, closing, opening] = clients as [Client, Client, Client, Client];
+  await Promise.all([keepSession(warm), keepSession(closing)]);
+  const outage: Outage = {
+    clock: systemClock,
+    // Other load on the machine delays both processes.
+    toleranceMs: 400,
+    violate: (what) => violate(`server after ${how}: ${what}`),
+    connect: () => warm,
+  };
+  server.child.kill(how);
+  if (how === 'SIGKILL') await once(server.child, 'close');
+  const begunMs = systemClock.now();
+  const lateMs = await measureLimits(outage, [warm, cold]);
+  const closeMs = await measureClose(outage, [closing, opening]);
+  if (how === 'SIGKILL') server = await serving(args);
+  else {
+    await sleep(systemClock, begunMs + STOPPED_MS - systemClock.now());
+    server.child.kill('SIGCONT');
+  }
+  await checkRecovery(outage, [warm, cold]);
+  return { lateMs, closeMs };
+}

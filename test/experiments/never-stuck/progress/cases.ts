@@ -1,0 +1,217 @@
+/** The faults. A case returns the time until the next waiter worked, and throws if it was stuck or its fault did not fire. */
+import assert from 'node:assert/strict';
+import type { ChildProcess } from 'node:child_process';
+import { once } from 'node:events';
+import { setTimeout as pause } from 'node:timers/promises';
+import { Redis } from 'ioredis';
+import pg from 'pg';
+import type { Client } from '../../../../packages/holdfast/src/client/client.ts';
+import { grantsSql } from '../../../../packages/holdfast/src/engine/postgres/schema.ts';
+import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
+import { eventually, within } from '../../../support/waiting.ts';
+import { poolWithoutListen } from '../../../support/without-listen.ts';
+import { ask, nextMessage } from '../../support/child.ts';
+import { BOUND_MS, DEFAULT_TTL_MS, measure, type Scene, TTL_MS } from './scene.ts';
+
+export interface Case {
+  readonly name: string;
+  /** Default: all. */
+  readonly engines?: readonly string[];
+  run(scene: Scene): Promise<number | string>;
+}
+
+const REDIS = ['redis', 'valkey'];
+const TWO_CONNECTIONS = ['postgres', ...REDIS];
+/** Longer than any engine trusts a silent connection. */
+const FROZEN_MS = 14_000;
+const STEPS = ['after open', 'after claim', 'after renew', 'before release', 'after release'];
+const WAITERS = 100_000;
+
+/** The cases of a group run at the same time. */
+export const GROUPS: readonly (readonly Case[])[] = [
+  [
+    { name: 'no second connection', engines: TWO_CONNECTIONS, run: denySecondConnection },
+    { name: 'one connection from the start', engines: ['postgres'], run: limitRole },
+    { name: 'no right to notifications', engines: ['postgres'], run: refuseListen },
+    { name: 'no right to notifications', engines: REDIS, run: refuseChannels },
+    {
+      name: 'first connection silently dropped',
+      engines: [...TWO_CONNECTIONS, 'etcd', 'server'],
+      run: (scene) => dropConnection(scene, 0),
+    },
+    {
+      name: 'second connection silently dropped',
+      engines: TWO_CONNECTIONS,
+      run: (scene) => dropConnection(scene, 1),
+    },
+    { name: 'frozen and thawed', run: freeze },
+    ...STEPS.map((step) => ({ name: `killed ${step}`, run: (scene: Scene) => kill(scene, step) })),
+    { name: 'killed in the queue', run: killWaiter },
+  ],
+  [{ name: 'restart while idle', run: restart }],
+  [{ name: 'a long queue in one process', run: crowd }],
+];
+
+/** `waiter` queues behind a healthy holder, and a healthy client behind it. Both must work after the release. */
+async function handOver(scene: Scene, waiter: Client, fault?: () => unknown): Promise<number> {
+  const release = await scene.hold();
+  const first = await scene.enqueue(waiter);
+  const second = await scene.enqueue(await scene.connect());
+  await pause(500);
+  await fault?.();
+  await release();
+  return await measure(Promise.all([first.work, second.work]));
+}
+
+export async function isStuckWithoutNotices(scene: Scene): Promise<boolean> {
+  const waiter = await scene.connect();
+  waiter.engine.notices = async function* (_, signal) {
+    await once(signal, 'abort');
+    yield [];
+  };
+  const release = await scene.hold();
+  await scene.enqueue(waiter);
+  await release();
+  const next = (await scene.connect()).lock(scene.name).acquire({ wait: BOUND_MS });
+  return HoldfastError.is(await next.catch((error) => error), 'not-acquired');
+}
+
+async function denySecondConnection(scene: Scene): Promise<number> {
+  const { proxy, url } = await scene.startProxy();
+  const waiter = await scene.connect(url);
+  await waiter.lock(`${scene.name}-kept`).acquire();
+  await eventually(() => proxy.connections === 2, 'both connections');
+  await pause(300);
+  proxy.target = undefined;
+  proxy.cut(1);
+  const ms = await handOver(scene, waiter);
+  assert(proxy.refused > 0 && proxy.connections === 1, 'no connection was refused');
+  return ms;
+}
+
+/** The waiter gets a pool of one connection, for a role that may have only one. */
+async function limitRole(scene: Scene): Promise<number> {
+  const url = new URL(scene.engine.url);
+  const admin = new pg.Pool({ connectionString: url.href });
+  scene.context.cleanup(() => admin.end());
+  // The first client creates the schema.
+  await scene.connect();
+  await admin.query(
+    `create role scarce login connection limit 1; ${grantsSql('holdfast', 'scarce')}`,
+  );
+  url.username = 'scarce';
+  const pool = new pg.Pool({ connectionString: url.href, max: 1 });
+  const ms = await handOver(scene, await scene.connect(pool));
+  await assert.rejects(
+    pool.query('select 1'),
+    { code: '53300' },
+    'a second connection was allowed',
+  );
+  return ms;
+}
+
+async function refuseListen(scene: Scene): Promise<number> {
+  const { pool, hits } = poolWithoutListen(scene.engine.url, 'refused');
+  const ms = await handOver(scene, await scene.connect(pool));
+  assert(hits() > 0, 'the client did not try to listen');
+  return ms;
+}
+
+/** The right is missing at `connect` for one client, and is taken from another one later. */
+async function refuseChannels(scene: Scene): Promise<string> {
+  const admin = new Redis(scene.engine.url);
+  scene.context.cleanup(() => admin.disconnect());
+  const setChannels = (rule: string) =>
+    admin.call('ACL', 'SETUSER', 'app', 'on', '>pw', '~*', '+@all', rule);
+  const url = scene.engine.url.replace('//', '//app:pw@');
+  await setChannels('resetchannels');
+  await assert.rejects(scene.connect(url), {
+    code: 'permission-denied',
+    message: /needs: .*&holdfast/,
+  });
+  await setChannels('allchannels');
+  const waiter = await scene.connect(url);
+  await setChannels('resetchannels');
+  await admin.call('ACL', 'LOG', 'RESET');
+  const ms = await handOver(scene, waiter);
+  assert.match(String(await admin.call('ACL', 'LOG')), /channel/, 'no subscription was refused');
+  return `refused at connect; taken later: ${ms} ms`;
+}
+
+async function dropConnection(scene: Scene, at: number): Promise<number> {
+  const { proxy, url } = await scene.startProxy();
+  const ms = await handOver(scene, await scene.connect(url), async () => {
+    await eventually(() => proxy.connections > at, 'the connection');
+    proxy.silence(at);
+  });
+  assert(proxy.swallowedBytes > 0, 'nothing was sent into the dropped connection');
+  return ms;
+}
+
+async function freeze(scene: Scene): Promise<number> {
+  const waiter = await scene.connect();
+  const { proxy, url } =
+    scene.kind === 'directory' ? { ...scene.engine, proxy: undefined } : await scene.startProxy();
+  const child = await scene.startWorker('frozen', url, `${TTL_MS}`);
+  const { work } = await scene.enqueue(waiter);
+  child.kill('SIGSTOP');
+  const thawing = pause(FROZEN_MS);
+  assert(proxy?.connections !== 0, 'no connection was dropped');
+  proxy?.silence();
+  const ms = await measure(work);
+  await thawing;
+  const answer = ask(child, 'try');
+  child.kill('SIGCONT');
+  const got = await within(answer, 'the thawed process');
+  assert(got === 'lost true true', `after the thaw, the grant and two tries: ${got}`);
+  return ms;
+}
+
+async function killProcess(child: ChildProcess): Promise<void> {
+  child.kill('SIGKILL');
+  assert.deepEqual(await once(child, 'exit'), [null, 'SIGKILL']);
+}
+
+async function kill(scene: Scene, step: string): Promise<number> {
+  const waiter = await scene.connect();
+  const child = await scene.startWorker('killed', scene.engine.url, `${TTL_MS}`, step);
+  const { work } = await scene.enqueue(waiter);
+  await killProcess(child);
+  return await measure(work);
+}
+
+async function killWaiter(scene: Scene): Promise<number> {
+  const release = await scene.hold();
+  const child = await scene.startWorker('killed', scene.engine.url, `${TTL_MS}`, 'after claim');
+  const { work } = await scene.enqueue(await scene.connect());
+  await killProcess(child);
+  await release();
+  return await measure(work);
+}
+
+/** A directory has no server. The process that has opened it first serves the others, so that one is killed. */
+async function restart(scene: Scene): Promise<number> {
+  const { url, faults } = scene.engine;
+  const owner =
+    scene.kind === 'directory' &&
+    (await scene.startWorker('killed', url, `${TTL_MS}`, 'after release'));
+  const client = await scene.connect();
+  await client.lock(scene.name).run(() => {});
+  await eventually(() => client.stats().sessions === 0, 'the end of the idle session');
+  if (owner) await killProcess(owner);
+  else await (faults['engine restart'] ?? faults['restart without persistence'])!();
+  return await measure(client.lock(scene.name).run(() => {}));
+}
+
+async function crowd(scene: Scene): Promise<string> {
+  const holder = await scene.connect();
+  const grant = await holder.lock(scene.name).acquire({ ttl: DEFAULT_TTL_MS });
+  const { url } = scene.engine;
+  const child = await scene.startWorker('crowd', url, `${DEFAULT_TTL_MS}`, `${WAITERS}`);
+  assert(grant.held, 'the holder has lost its lock');
+  const answer = nextMessage(child);
+  void grant.release();
+  const ms = await measure(answer, DEFAULT_TTL_MS + 2_000);
+  assert((await answer) === 'held', 'the process with the waiters has lost another lock');
+  return `${ms} ms with ${WAITERS.toLocaleString('en-US')} waiters`;
+}

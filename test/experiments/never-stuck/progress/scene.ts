@@ -1,0 +1,100 @@
+/** The clients, proxies and processes of one case. They end with it. */
+import type { ChildProcess } from 'node:child_process';
+import { randomUUID } from 'node:crypto';
+import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
+import { type Client, connect } from '../../../../packages/holdfast/src/client/client.ts';
+import type { EngineTarget } from '../../../../packages/holdfast/src/engine/open.ts';
+import type { Context } from '../../../../scripts/experiment.ts';
+import { startProxy, type TcpProxy } from '../../../support/servers/proxy.ts';
+import { eventually, within } from '../../../support/waiting.ts';
+import { startChild } from '../../support/child.ts';
+import type { RunningEngine } from '../../support/engines.ts';
+
+export const DEFAULT_TTL_MS = 10_000;
+export const TTL_MS = 4_000;
+export const BOUND_MS = TTL_MS + 2_000;
+/** On etcd, each waiter of a crowd needs a transaction of its own, because its token is the revision. */
+const START_MS_MAX = 600_000;
+const ADDRESSES = /127\.0\.0\.1:(\d+)[\d.:,]*/;
+
+export class Scene implements AsyncDisposable {
+  /** Of the lock. */
+  readonly name: string = randomUUID();
+  readonly engine: RunningEngine;
+  readonly kind: string;
+  readonly context: Context;
+  readonly #steps: (() => unknown)[] = [];
+
+  constructor(context: Context, engine: RunningEngine, kind: string) {
+    this.context = { ...context, cleanup: (step) => this.#steps.push(step) };
+    this.engine = engine;
+    this.kind = kind;
+    context.cleanup(() => this[Symbol.asyncDispose]());
+  }
+
+  async connect(target: EngineTarget = this.engine.url): Promise<Client> {
+    const client = await connect(target, {
+      ttl: TTL_MS,
+      log: () => {},
+      ...releaseOption(this.context),
+    });
+    this.context.cleanup(() => client.close());
+    return client;
+  }
+
+  /** A proxy that only this case uses, and the URL that leads through it. */
+  async startProxy(): Promise<{ readonly proxy: TcpProxy; readonly url: string }> {
+    const proxy = await startProxy(Number(ADDRESSES.exec(this.engine.url)![1]));
+    this.context.cleanup(() => proxy.close());
+    return { proxy, url: this.engine.url.replace(ADDRESSES, `127.0.0.1:${proxy.port}`) };
+  }
+
+  /** Resolves when the worker has reached the point that its role names. */
+  async startWorker(role: string, url = this.engine.url, ...rest: string[]): Promise<ChildProcess> {
+    const program = new URL('./worker.ts', import.meta.url);
+    const args = [role, url, this.name, JSON.stringify(releaseOption(this.context)), ...rest];
+    const [child] = await within(startChild(this.context, program, args), role, START_MS_MAX);
+    return child.removeAllListeners('exit');
+  }
+
+  /** Takes the lock with `run` on a new client. The result ends the work, and resolves when `run` has. */
+  async hold(): Promise<() => Promise<void>> {
+    const [begun, ended] = [deferred<void>(), deferred<void>()];
+    const running = (await this.connect()).lock(this.name).run(() => {
+      begun.resolve();
+      return ended.promise;
+    });
+    await Promise.race([begun.promise, running]);
+    return () => {
+      ended.resolve();
+      return running;
+    };
+  }
+
+  /** Resolves when the client is in the queue. `work` resolves when it has had the lock. */
+  async enqueue(client: Client): Promise<{ readonly work: Promise<void> }> {
+    let hasJoined = false;
+    const join = (): void => {
+      hasJoined = true;
+    };
+    const work = client.lock(this.name).run(join, { onWait: join });
+    work.catch(join);
+    await eventually(() => hasJoined, 'the place in the queue');
+    return { work };
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    while (this.#steps.length > 0) await this.#steps.pop()!();
+  }
+}
+
+export function releaseOption({ options }: Context): { readonly releaseInBackground: boolean } {
+  return { releaseInBackground: Boolean(options.background) };
+}
+
+/** Returns the time until `work` has ended. Throws if it takes longer than the bound. */
+export async function measure(work: Promise<unknown>, boundMs = BOUND_MS): Promise<number> {
+  const beganMs = performance.now();
+  await within(work, 'the next waiter', boundMs);
+  return Math.round(performance.now() - beganMs);
+}

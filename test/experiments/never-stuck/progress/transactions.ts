@@ -1,0 +1,132 @@
+/**
+ * Holders that are killed or frozen inside a transaction, with the default settings of the guard. The control has the
+ * same lease around a transaction without the guard: its successor gets the lease, and is stuck behind the holder's row.
+ */
+import assert from 'node:assert/strict';
+import type { ChildProcess } from 'node:child_process';
+import { randomUUID } from 'node:crypto';
+import { setTimeout as pause } from 'node:timers/promises';
+import { connect } from '../../../../packages/holdfast/src/client/client.ts';
+import type { Context } from '../../../../scripts/experiment.ts';
+import { STORES } from '../../../support/stores/index.ts';
+import type { Notes } from '../../../support/stores/notes.ts';
+import { eventually, within } from '../../../support/waiting.ts';
+import { ask, startChild } from '../../support/child.ts';
+import type { RunningDatabase } from './databases.ts';
+import type { HolderPlan } from './holder.ts';
+import { DEFAULT_TTL_MS, measure, releaseOption } from './scene.ts';
+
+/** The default of `idleTimeout` is the TTL, so this bound serves for both. */
+const BOUND_MS = DEFAULT_TTL_MS + 2_000;
+const LONG_STATEMENT_SECONDS = 50;
+const SHORT_STATEMENT_SECONDS = 4;
+const START_MS_MAX = 120_000;
+const log = (): void => {};
+
+export interface TransactionCase {
+  readonly name: string;
+  readonly lock: 'lease' | 'transaction lock';
+  readonly fault: 'killed' | 'frozen';
+  readonly isInStatement: boolean;
+}
+
+export interface Setup {
+  readonly context: Context;
+  readonly database: RunningDatabase;
+  /** The URL of the locks, unless the guard keeps them in its database. */
+  readonly locks: string | undefined;
+}
+
+export function listCases({ store }: RunningDatabase): TransactionCase[] {
+  const locks: TransactionCase['lock'][] =
+    store === 'postgres' ? ['transaction lock', 'lease'] : ['lease'];
+  return locks.flatMap((lock) =>
+    (['killed', 'frozen'] as const).flatMap((fault) =>
+      [false, true].map((isInStatement) => {
+        const name = `${fault} ${isInStatement ? 'within a statement' : 'between statements'}, under a ${lock}`;
+        return { name, lock, fault, isInStatement };
+      }),
+    ),
+  );
+}
+
+/** Starts the holder's process. The result runs the case, and returns the time until the successor has committed. */
+export async function prepareCase(
+  setup: Setup,
+  { lock, fault, isInStatement }: TransactionCase,
+): Promise<() => Promise<number>> {
+  const { context, database, locks } = setup;
+  const notes = await openNotes(setup);
+  const db = await notes.guard({ locks, log, ...releaseOption(context) });
+  context.cleanup(() => db.close());
+  // A transaction lock has no lease that could expire, so the server cannot tell a frozen holder from a slow statement.
+  const awaitsStatement = lock === 'transaction lock' && fault === 'frozen' && isInStatement;
+  const seconds = awaitsStatement ? SHORT_STATEMENT_SECONDS : LONG_STATEMENT_SECONDS;
+  const options = lock === 'lease' && !locks ? { ttl: DEFAULT_TTL_MS } : {};
+  const { name, child } = await startHolder(setup, {
+    options,
+    seconds: isInStatement ? seconds : 0,
+    isGuarded: true,
+  });
+  return async () => {
+    await begin(child);
+    if (isInStatement) await eventually(() => database.isRunning(name), 'the slow statement');
+    child.kill(fault === 'killed' ? 'SIGKILL' : 'SIGSTOP');
+    const succeeding = db.withLock(name, (tx) => notes.write(tx, name, 'successor'), options);
+    succeeding.catch(() => {});
+    if (awaitsStatement)
+      await eventually(async () => !(await database.isRunning(name)), 'the end of the statement');
+    const ms = await measure(succeeding, BOUND_MS);
+    if (fault === 'frozen') assert.match(await wake(child), /^failed/);
+    else await eventually(() => child.signalCode === 'SIGKILL', 'the death of the holder');
+    const stored = await notes.readAll();
+    assert.deepEqual([stored[name], stored[`${name} trace`]], ['successor', undefined]);
+    return ms;
+  };
+}
+
+/** The result runs the control. It returns whether the successor was stuck until the holder woke and committed. */
+export async function prepareControl(setup: Setup): Promise<() => Promise<boolean>> {
+  const notes = await openNotes(setup);
+  const hf = await connect(setup.locks ?? setup.database.url, { log });
+  setup.context.cleanup(() => hf.close());
+  const { name, child } = await startHolder(setup, { options: {}, seconds: 0, isGuarded: false });
+  return async () => {
+    await begin(child);
+    child.kill('SIGSTOP');
+    await hf.lock(name).acquire({ wait: 2 * BOUND_MS });
+    const writing = notes.transaction(async (tx) => await notes.write(tx, name, 'successor'));
+    const isStuck = await Promise.race([writing.then(() => false), pause(BOUND_MS / 2, true)]);
+    await wake(child);
+    await within(writing, 'the successor of the control');
+    return isStuck && (await notes.readAll())[`${name} trace`] === 'holder';
+  };
+}
+
+async function openNotes({ context, database }: Setup): Promise<Notes> {
+  const notes = await (await STORES[database.store]()).open(database.url);
+  context.cleanup(() => notes.close());
+  return notes;
+}
+
+async function startHolder(
+  { context, database: { store, url }, locks }: Setup,
+  rest: Pick<HolderPlan, 'options' | 'seconds' | 'isGuarded'>,
+) {
+  const plan: HolderPlan = { store, url, locks, name: randomUUID(), ...rest };
+  const starting = startChild(context, new URL('./holder.ts', import.meta.url), [
+    JSON.stringify(plan),
+  ]);
+  const [child] = await within(starting, 'the holder', START_MS_MAX);
+  return { name: plan.name, child: child.removeAllListeners('exit') };
+}
+
+async function begin(child: ChildProcess): Promise<void> {
+  assert.equal(await within(ask(child, 'begin'), 'the transaction', START_MS_MAX), 'holding');
+}
+
+function wake(child: ChildProcess): Promise<string> {
+  const answer = ask<string>(child, 'commit');
+  child.kill('SIGCONT');
+  return within(answer, 'the thawed holder');
+}

@@ -1,0 +1,65 @@
+/** A process that is frozen, killed or crowded. Its first message says that it is ready for that. */
+import { once } from 'node:events';
+import { setTimeout as pause } from 'node:timers/promises';
+import { type Client, connect } from '../../../../packages/holdfast/src/client/client.ts';
+import type { Batch } from '../../../../packages/holdfast/src/engine/contract.ts';
+
+const [role = '', url, name = '', options = '', ...rest] = process.argv.slice(2);
+const open = (ttl: string): Promise<Client> =>
+  connect(url, { ttl: Number(ttl), log: () => {}, ...JSON.parse(options) });
+const send = (message: string): unknown => process.send!(message);
+process.on('disconnect', () => process.exit());
+
+const ROLES: Readonly<Record<string, (...args: string[]) => Promise<unknown>>> = {
+  /** One client holds the lock, and one is idle. After the thaw, each tries a free lock once. */
+  async frozen(ttl) {
+    const clients = [await open(ttl), await open(ttl)] as const;
+    const grant = await clients[0].lock(name).acquire();
+    await clients[1].lock(`${name}-idle`).run(() => pause(300));
+    send('ready');
+    await once(process, 'message');
+    const tries = clients.map((client, at) => client.lock(`${name}-${at}`).tryRun(() => {}));
+    const ran = await Promise.all(tries.map((one) => one.then(({ ran }) => ran, String)));
+    send(`${grant.held ? 'held' : 'lost'} ${ran.join(' ')}`);
+  },
+
+  /** Stops at a step such as `after claim`, and waits there to be killed. */
+  async killed(ttl, step) {
+    const client = await open(ttl);
+    const reach = async (point: string): Promise<void> => {
+      if (point === step) await new Promise(() => send(point));
+    };
+    for (const method of ['open', 'apply', 'renew'] as const) {
+      const call = client.engine[method].bind(client.engine) as (...args: unknown[]) => unknown;
+      const stopping = async (...args: unknown[]): Promise<unknown> => {
+        const what = method === 'apply' ? (args[0] as Batch).operations[0]!.type : method;
+        await reach(`before ${what}`);
+        const answer = await call(...args);
+        await reach(`after ${what}`);
+        return answer;
+      };
+      Object.assign(client.engine, { [method]: stopping });
+    }
+    await client.lock(name).run(() => pause(step.endsWith('renew') ? Number(ttl) : 0));
+  },
+
+  /** Queues many calls, and holds another lock meanwhile. */
+  async crowd(ttl, count) {
+    const client = await open(ttl);
+    const other = await client.lock(`${name}-other`).acquire();
+    const lock = client.lock(name);
+    const calls: Promise<unknown>[] = [];
+    while (calls.length < Number(count)) {
+      for (let i = 0; i < 1_000; i++) calls.push(lock.acquire());
+      // Operations keep their order, so all earlier calls are in the queue after this one.
+      await client.lock(`${name}-last`).run(() => {});
+    }
+    // The last waiters report their long wait.
+    await pause(2_500);
+    send('ready');
+    await Promise.race(calls);
+    send(other.held ? 'held' : 'lost');
+  },
+};
+
+await ROLES[role]!(...rest);

@@ -1,0 +1,37 @@
+/** A replica whose work appends to two lists in Redis for each of its names: through the guard, and past it. */
+import { setTimeout as pause } from 'node:timers/promises';
+import { Redis } from 'ioredis';
+import { guardRedis } from '../../../../packages/holdfast/src/guard/redis/index.ts';
+import { connect, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
+import { NAMES, WRITE_EVERY_MS, type Write } from './writes.ts';
+
+const [engineUrl, resourceUrl] = process.argv.slice(2);
+const hf = await connect(engineUrl, { log: () => {} });
+const redis = new Redis(resourceUrl!);
+const guard = await guardRedis(redis);
+
+hf.spread(
+  'pollers',
+  NAMES,
+  async (name, grant) => {
+    // The text of a grant has no deadline, so only the resource can refuse it.
+    const text = String(grant);
+    while (!grant.signal.aborted) {
+      await pause(WRITE_EVERY_MS);
+      const write: Write = { name, token: grant.token, pid: process.pid, atMs: Date.now() };
+      const line = JSON.stringify(write);
+      await redis.rpush('unguarded', line);
+      try {
+        await guard.enter(text, (data) => data.run([['RPUSH', 'guarded', line]]), {
+          lock: `pollers/${name}`,
+        });
+      } catch (error) {
+        if (!HoldfastError.is(error, 'stale')) throw error;
+        await redis.incr('refused');
+      }
+    }
+  },
+  { guards: [guard] },
+);
+process.on('disconnect', () => process.exit());
+process.send!('started');

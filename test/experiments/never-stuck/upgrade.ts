@@ -1,0 +1,173 @@
+/**
+ * Upgrades the PostgreSQL schemas of engine and guard under running processes, directly and through PgBouncer.
+ *
+ * Old processes keep a lock, contend for two others, write through the guard and run a schedule. New processes open with
+ * one more step in each schema. No call may fail, no token may fall, and an old process must still open. Then a breaking
+ * step changes the unit of tokens. All processes must stop writing and say what to do, also those that start later.
+ *
+ * The control is the same last step without its line "Breaking": the processes go on, and their tokens fall.
+ */
+import { execFile, fork } from 'node:child_process';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
+import pg from 'pg';
+import type { Context, Experiment } from '../../../scripts/experiment.ts';
+import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
+import { startPgBouncer, startPostgres } from '../../support/servers/postgres.ts';
+import { eventually } from '../../support/waiting.ts';
+import type { Release } from './upgrade/release.ts';
+import type { Outcome } from './upgrade/worker.ts';
+
+const pathOf = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url));
+const FLAGS = [...SOURCE_FLAGS, '--import', pathOf('upgrade/release.ts')];
+/** A grant is lost with this advice when its renewal is refused. */
+const ADVICE = /^(unsupported|grant-lost): .*upgrade the package holdfast/;
+const LOOPS = ['lease', 'withLock', 'held'] as const;
+const PATIENCE_MS = 40_000;
+
+const FALLEN_TOKENS = `select count(*) from (select token <= lag(token) over (order by id) as fell from seen) s where fell`;
+const LOST_UPDATES = 'select count(*) - count(distinct (name, number)) from entry';
+const WRITES = 'select (select count(*) from entry) + (select count(*) from tick)';
+const WRONG_TICKS = `select count(*) from (select due - lag(due) over (order by due) as gap from tick) t where gap <> '1 s'`;
+const NEW_COLUMNS = `select count(*) from information_schema.columns
+  where table_schema like 'holdfast%' and column_name in ('region', 'priority', 'created')`;
+
+/** All that one process has reported. */
+type Worker = Outcome[];
+type World = Awaited<ReturnType<typeof startWorld>>;
+
+export const experiment: Experiment = {
+  about: 'the PostgreSQL schemas are upgraded while old processes hold locks and run a schedule',
+  needs: { postgres: 'postgresql-15', psql: 'postgresql-15', pgbouncer: 'pgbouncer' },
+  async run(context) {
+    const world = await startWorld(context);
+    const compatible = await upgradeCompatibly(world);
+    const breaking = await upgradeBreaking(world);
+    await world.stop();
+    const control = await upgradeUnmarked(await startWorld(context));
+    const ok = compatible.ok && breaking.ok && control.broke;
+    return { ok, results: { ...compatible.results, ...breaking.results }, control };
+  },
+};
+
+async function startWorld(context: Context) {
+  const server = await startPostgres();
+  context.cleanup(() => server.stop());
+  const bouncer = await startPgBouncer(server, { poolSize: 8 });
+  context.cleanup(() => bouncer.stop());
+  const admin = new pg.Client(server.url);
+  await admin.connect();
+  await admin.query(`create table entry (name text, number int); create index on entry (name);
+    create table seen (id serial, token bigint); create table tick (due timestamptz)`);
+  const ends: (() => unknown)[] = [() => admin.end()];
+  const stop = () => Promise.all(ends.splice(0).map((end) => end()));
+  context.cleanup(stop);
+  const running: Worker[] = [];
+
+  /** One process on each route. */
+  const start = (release: Release): Worker[] =>
+    [server.url, bouncer.url].map((url) => {
+      const env = { ...process.env, RELEASE: release };
+      const child = fork(pathOf('upgrade/worker.ts'), [url], { execArgv: FLAGS, env });
+      ends.push(() => child.kill('SIGKILL'));
+      const worker: Worker = [];
+      child.on('message', (outcome: Outcome) => worker.push(outcome));
+      running.push(worker);
+      return worker;
+    });
+
+  /** Runs the output of a release's `holdfast sql`. */
+  async function migrate(release: Release): Promise<void> {
+    const args = [...FLAGS, pathOf('../../../packages/holdfast/src/cli/main.ts'), 'sql'];
+    const env = { ...process.env, RELEASE: release };
+    await admin.query((await promisify(execFile)(process.execPath, args, { env })).stdout);
+  }
+
+  const count = async (text: string): Promise<number> =>
+    Number((await admin.query({ text, rowMode: 'array' })).rows[0]![0]);
+  return { context, running, start, migrate, count, stop };
+}
+
+async function upgradeCompatibly(world: World) {
+  const old = world.start('present');
+  await waitForProgress(world);
+  world.start('compatible');
+  await waitForProgress(world);
+  world.start('present');
+  await waitForProgress(world);
+  const errors = errorsOf(world.running);
+  for (const error of new Set(errors)) world.context.log(error);
+  const calls = old.flat().filter(({ task, ms }) => ms !== undefined && task !== 'open');
+  const faults = {
+    'failed calls': errors.length,
+    'fallen tokens': await world.count(FALLEN_TOKENS),
+    'lost updates': await world.count(LOST_UPDATES),
+    'missed or repeated ticks': await world.count(WRONG_TICKS),
+  };
+  const columns = await world.count(NEW_COLUMNS);
+  return {
+    ok: columns === 3 && Object.values(faults).every((count) => count === 0),
+    results: {
+      'new columns': columns,
+      'calls of the old processes': calls.length,
+      'their longest call, ms': Math.round(calls.reduce((max, { ms }) => Math.max(max, ms!), 0)),
+      ...faults,
+    },
+  };
+}
+
+async function upgradeBreaking(world: World) {
+  const running = [...world.running];
+  await world.migrate('breaking');
+  const writes = await world.count(WRITES);
+  const late = world.start('compatible');
+  const isAdvised = (worker: Worker, task: Outcome['task']): boolean =>
+    worker.some((one) => one.task === task && ADVICE.test(one.error ?? ''));
+  const countAdvised = (): number =>
+    running.filter((worker) => LOOPS.every((task) => isAdvised(worker, task))).length;
+  const isOver = () => countAdvised() === running.length && late.every((one) => one.length >= 2);
+  // The results below tell what is missing.
+  await eventually(isOver, 'the refusals', PATIENCE_MS).catch(() => {});
+  const others = errorsOf(world.running).filter((error) => !error.includes('upgrade the package'));
+  for (const error of [...new Set(others)].slice(0, 5)) world.context.log(error);
+  const faults = {
+    'breaking: running processes without advice': running.length - countAdvised(),
+    'breaking: openings without advice':
+      2 * late.length - errorsOf(late).filter((error) => ADVICE.test(error)).length,
+    'breaking: later writes': (await world.count(WRITES)) - writes,
+    'breaking: fallen tokens': await world.count(FALLEN_TOKENS),
+  };
+  return { ok: Object.values(faults).every((count) => count === 0), results: faults };
+}
+
+async function upgradeUnmarked(world: World) {
+  world.start('compatible');
+  await waitForProgress(world);
+  await world.migrate('unmarked');
+  const grants = await world.count('select count(*) from seen');
+  const hasGoneOn = async () => (await world.count('select count(*) from seen')) > grants + 10;
+  await eventually(hasGoneOn, 'more grants', PATIENCE_MS);
+  const fallen = await world.count(FALLEN_TOKENS);
+  return { 'fallen tokens': fallen, broke: fallen > 0 };
+}
+
+/** Waits until each process has made more calls of each kind, and the schedule more ticks. Errors end the wait, too. */
+async function waitForProgress({ running, context }: World): Promise<void> {
+  const starts = running.map((worker) => worker.length);
+  const [calls, ticks] = context.long ? [200, 20] : [10, 2];
+  const hasProgressed = (): boolean => {
+    const news = running.map((worker, at) => worker.slice(starts[at]));
+    const count = (outcomes: Worker, task: Outcome['task']): number =>
+      outcomes.filter((one) => one.task === task).length;
+    return (
+      errorsOf(news).length > 0 ||
+      (count(news.flat(), 'tick') >= ticks &&
+        news.every((worker) => LOOPS.every((task) => count(worker, task) >= calls)))
+    );
+  };
+  await eventually(hasProgressed, 'progress', context.long ? 5 * PATIENCE_MS : PATIENCE_MS);
+}
+
+function errorsOf(workers: readonly Worker[]): string[] {
+  return workers.flat().flatMap(({ error }) => error ?? []);
+}

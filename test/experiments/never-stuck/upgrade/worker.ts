@@ -1,0 +1,69 @@
+/** A process of `upgrade`. It uses locks, the guard and a schedule without a pause, and reports the result of each call. */
+import { setTimeout as pause } from 'node:timers/promises';
+import pg from 'pg';
+import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { connect } from '../../../../packages/holdfast/src/index.ts';
+
+export interface Outcome {
+  readonly task: 'open' | 'lease' | 'withLock' | 'held' | 'tick' | 'log';
+  readonly ms?: number;
+  readonly error?: string;
+}
+
+const url = process.argv[2]!;
+const report = (outcome: Outcome): void => void process.send!(outcome);
+
+async function attempt<T>(task: Outcome['task'], work: () => Promise<T>): Promise<T | undefined> {
+  const startMs = performance.now();
+  try {
+    const result = await work();
+    report({ task, ms: performance.now() - startMs });
+    return result;
+  } catch (error) {
+    report({ task, error: `${(error as { code?: string }).code}: ${(error as Error).message}` });
+    await pause(200);
+    return undefined;
+  }
+}
+
+async function repeat(task: Outcome['task'], work: () => Promise<unknown>): Promise<never> {
+  for (;;) {
+    await attempt(task, work);
+    await pause(10);
+  }
+}
+
+/** Loses an update unless the lock of this name excludes all other holders. */
+async function add(tx: Pick<pg.Pool, 'query'>, name: string): Promise<void> {
+  const { rows } = await tx.query('select count(*) as n from entry where name = $1', [name]);
+  await tx.query('insert into entry values ($1, $2)', [name, rows[0].n]);
+}
+
+process.on('disconnect', () => process.exit());
+const pool = new pg.Pool({ connectionString: url });
+const log = (level: string, message: string, fields: Record<string, unknown>): void => {
+  // Each process behind the pooler is warned of that when it connects.
+  if (fields.isAboutSetup) return;
+  if (level === 'warn' || level === 'error') report({ task: 'log', error: message });
+};
+const hf = await attempt('open', () => connect(url, { log }));
+const db = await attempt('open', () => guardPostgres(pool, { hf }));
+if (hf && db) {
+  const own = `own/${process.pid}`;
+  const kept = await hf.lock(own).acquire();
+  db.schedule('ticks', { every: '1s' }, async (tx, tick) => {
+    await tx.query('insert into tick values ($1)', [tick.scheduledAt]);
+    report({ task: 'tick' });
+  });
+  await Promise.all([
+    repeat('held', () => db.enter(kept, (tx) => add(tx, own))),
+    repeat('withLock', () => db.withLock('short', (tx) => add(tx, 'short'))),
+    repeat('lease', () =>
+      hf.lock('lease').run(async (grant) => {
+        // Outside the guard, which would hide a token that has fallen.
+        await pool.query('insert into seen (token) values ($1)', [grant.token]);
+        await db.enter(grant, (tx) => add(tx, 'lease'));
+      }),
+    ),
+  ]);
+}

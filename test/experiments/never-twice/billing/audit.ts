@@ -1,0 +1,74 @@
+/** Compares the invoices, the console and the command with the provider's ledger, while no job runs. */
+import assert from 'node:assert/strict';
+import type { EffectDetails, JobDetails } from '../../../../packages/holdfast/src/model/work.ts';
+import type { Counts } from '../jobs/stage.ts';
+import type { Shop } from './shop.ts';
+
+const TOOLS = ['console', 'command'] as const;
+
+/** Each charge is stored, or both tools show it to a person. Returns the number of those that are only shown. */
+export async function auditOpenCharges(shop: Shop): Promise<number> {
+  const { scene, tools } = shop;
+  assert.deepEqual(shop.listCharged(2), [], 'customers were charged twice');
+  for (const tool of TOOLS) {
+    const charged = shop.listCharged();
+    const effects = await tools.list(tool, 'effects');
+    const rows = await scene.readRows();
+    for (const id of charged.filter((one) => rows(one).length === 0)) {
+      const effect = effects.find((one) => one.id === id);
+      assert(
+        effect?.needsPerson || effect?.state === 'abandoned',
+        `the ${tool} hides the charge of ${id}: ${JSON.stringify(effect)}`,
+      );
+      assert(shop.mode === 'key' || effect.state !== 'call-again', `${id} would be charged again`);
+      if (!shop.answered.has(id)) continue;
+      const { answers } = await tools.read<EffectDetails>(tool, { api: 'effect-data', id }, [
+        'effects',
+        'show',
+        id,
+      ]);
+      assert.deepEqual([...new Set(answers)], shop.account(id).receipts);
+    }
+  }
+  const rows = await scene.readRows();
+  return shop.listCharged().filter((id) => rows(id).length === 0).length;
+}
+
+/** Only the declined customers are left. All others have one charge, and one invoice with its receipt. */
+export async function auditEnd(shop: Shop): Promise<Counts> {
+  const { scene, tools, customers, declined } = shop;
+  const { name } = scene;
+  const charged = shop.listCharged();
+  const rows = await scene.readRows();
+  assert.deepEqual(shop.listCharged(2), [], 'customers were charged twice');
+  assert.deepEqual(
+    customers.filter((id) => !charged.includes(id)),
+    declined,
+  );
+  for (const id of customers) assert.deepEqual([id, rows(id)], [id, shop.account(id).receipts]);
+  for (const tool of TOOLS) {
+    const shown = (await tools.list(tool, 'jobs', { name })).map(
+      ({ id, state }) => `${id} ${state}`,
+    );
+    assert.deepEqual(
+      shown.sort(),
+      customers.map((id) => `${id} ${declined.includes(id) ? 'failed' : 'done'}`).sort(),
+    );
+    // A refusal of the provider says nothing about an earlier call whose worker has died, so that effect stays open.
+    assert.deepEqual(
+      (await tools.list(tool, 'effects')).filter(({ id }) => !declined.includes(id)),
+      [],
+    );
+    // Each command starts a process, so it reads only one receipt.
+    for (const id of tool === 'console' ? charged : [shop.overlooked]) {
+      const { result } = await tools.read<JobDetails>(tool, { api: 'job-data', name, id }, [
+        'jobs',
+        'show',
+        name,
+        id,
+      ]);
+      assert.deepEqual([result], shop.account(id).receipts);
+    }
+  }
+  return { 'billed once': charged.length, 'charged twice': shop.listCharged(2).length };
+}

@@ -1,0 +1,49 @@
+/** Kills, freezes and deploys the workers of a shop. The faults follow its progress, so each meets running work. */
+import { setTimeout as pause } from 'node:timers/promises';
+import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
+import { TTL_MS } from '../jobs/messages.ts';
+import type { Replica } from '../jobs/replica.ts';
+import { until } from '../jobs/waiting.ts';
+import type { Shop } from './shop.ts';
+
+/** A long freeze outlasts the time limit of a call, and a short one only the lease. */
+export type Fault = 'kill' | 'short freeze' | 'long freeze' | 'deployment';
+
+const STEPS = ['intent: start', 'call: start', 'answer: start', 'answer: insert'];
+const FREEZE_MS = { 'short freeze': 1.3 * TTL_MS, 'long freeze': 4 * TTL_MS };
+/** The last fault begins when so many customers have been charged. */
+const CHARGES = 350;
+
+export async function strikeWorkers(
+  shop: Shop,
+  faults: readonly Fault[],
+  random: Random,
+): Promise<void> {
+  const struck = new Set<Replica>();
+  const strikes: Promise<unknown>[] = [];
+  const listFree = () => shop.fleet.workers.filter((one) => !struck.has(one));
+  for (const [at, fault] of faults.entries()) {
+    const isDue = () => shop.listCharged().length >= (CHARGES * (at + 1)) / faults.length;
+    await until(() => isDue() && listFree().length > 0, 'further charges');
+    const victim = random.pick(listFree());
+    // The worst place for a long freeze is between the intent and its call.
+    const step = fault === 'long freeze' ? 'call: start' : random.pick(STEPS);
+    struck.add(victim);
+    strikes.push(strike(shop, victim, { fault, step }).finally(() => struck.delete(victim)));
+    strikes.at(-1)!.catch(() => {});
+  }
+  await Promise.all(strikes);
+}
+
+async function strike(
+  { fleet }: Shop,
+  victim: Replica,
+  { fault, step }: { fault: Fault; step: string },
+): Promise<void> {
+  if (fault === 'deployment') return await fleet.replace(victim);
+  void victim.try('stopAtNext', step);
+  await victim.waitForBreakpoint();
+  if (fault === 'kill') return await victim.kill().then(() => fleet.replace(victim));
+  await pause(FREEZE_MS[fault]);
+  victim.signal('SIGCONT');
+}

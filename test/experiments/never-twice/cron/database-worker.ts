@@ -1,0 +1,28 @@
+/**
+ * A process with `db.schedule` and no engine. Each tick writes two bills: one in its transaction, and one into a file (the
+ * control). A tick that finds a file with the name of a signal removes it, and sends that signal to its process.
+ */
+import { randomUUID } from 'node:crypto';
+import { appendFileSync, existsSync, rmSync } from 'node:fs';
+import { STORES, type StoreName } from '../../../support/stores/index.ts';
+
+const [store, address = '', file = ''] = process.argv.slice(2);
+
+const notes = await (await STORES[store as StoreName]()).open(address);
+const db = await notes.guard({ ttl: '3s', log: () => {} });
+db.schedule(
+  'billing',
+  '* * * * * *',
+  (tx, { id }) => {
+    appendFileSync(file, `${id}\n`);
+    for (const signal of ['SIGKILL', 'SIGSTOP']) {
+      if (!existsSync(`${file}.${signal}`)) continue;
+      rmSync(`${file}.${signal}`);
+      process.kill(process.pid, signal);
+    }
+    return notes.write(tx, randomUUID(), id);
+  },
+  { missed: 'all', historyMax: 1_000 },
+);
+process.on('disconnect', () => process.exit());
+process.send?.('running');

@@ -1,0 +1,34 @@
+/** Asks hosts with different time zones for the ticks of a year in eight zones. */
+import { fork } from 'node:child_process';
+import type { Context } from '../../../../scripts/experiment.ts';
+import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
+import { nextMessage } from '../../support/child.ts';
+import type { Part } from './part.ts';
+
+const HOSTS = ['UTC', 'Europe/Berlin', 'America/New_York', 'Asia/Tokyo', 'Australia/Lord_Howe'];
+
+interface Moments {
+  readonly ticks: number;
+  readonly contradictions: number;
+  readonly hash: string;
+}
+
+export async function compareHosts({ cleanup }: Context): Promise<Part> {
+  const program = new URL('./moments.ts', import.meta.url).pathname;
+  const answers: Moments[] = [];
+  for (const TZ of HOSTS) {
+    const child = fork(program, { execArgv: SOURCE_FLAGS, env: { ...process.env, TZ } });
+    cleanup(() => child.kill('SIGKILL'));
+    answers.push(await nextMessage<Moments>(child));
+  }
+  const lists = new Set(answers.map(({ hash }) => hash)).size;
+  const contradictions = answers.reduce((sum, one) => sum + one.contradictions, 0);
+  return {
+    ok: lists === 1 && contradictions === 0,
+    results: {
+      'ticks of a year in eight zones': answers[0]!.ticks,
+      [`lists of them from ${HOSTS.length} hosts`]: lists,
+      'contradictory answers': contradictions,
+    },
+  };
+}

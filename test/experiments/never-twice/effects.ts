@@ -1,0 +1,164 @@
+/**
+ * A process charges a customer at an HTTP provider, with default settings and no engine. It is killed and paused at each
+ * step, while another process takes over. Fleets meet the faults of `jobs/charge-cases.ts`. No customer may be charged
+ * twice. Only an answer that no living process or database has may be in doubt, and with a key or `recover` none may.
+ * The control is the same job without `job.effect`. Two further controls show the faults against which only a key helps.
+ */
+import assert from 'node:assert/strict';
+import type { Experiment } from '../../../scripts/experiment.ts';
+import { STORE_PACKAGES } from '../../support/stores/index.ts';
+import type { Charge } from './jobs/application.ts';
+import * as cases from './jobs/charge-cases.ts';
+import { checkInDoubt, checkStored } from './jobs/charges.ts';
+import { type Fault, findSteps, listFaults, startVictim, strike } from './jobs/faults.ts';
+import type { Outcome } from './jobs/messages.ts';
+import type { Replica } from './jobs/replica.ts';
+import type { Scene } from './jobs/scene.ts';
+import { type Counts, proveOnDatabases, type Stage } from './jobs/stage.ts';
+import { unlessStuck, until } from './jobs/waiting.ts';
+
+interface Form {
+  readonly call: 'db.effect' | 'job.effect';
+  readonly mode: Charge['mode'];
+}
+
+/** The short form strikes this mode at each step, and the others only around the provider's call. */
+const THOROUGH = { 'db.effect': 'no key', 'job.effect': 'key' } as const;
+
+export const experiment: Experiment = {
+  about:
+    'an effect is never repeated blindly, under faults at each step: --database NAME --case PATTERN',
+  needs: { ...STORE_PACKAGES, initdb: 'postgresql-15' },
+  run: (context) => proveOnDatabases(context, prove),
+};
+
+async function prove(stage: Stage): Promise<void> {
+  await Promise.all([
+    strikeAtSteps(stage, 'db.effect'),
+    strikeAtSteps(stage, 'job.effect'),
+    stage.prove('a restore', cases.restore, { isAlone: true }),
+    stage.prove('an outage of the database', cases.stopDatabase, { isAlone: true }),
+    stage.prove('a call that kills its workers', (scene) =>
+      cases.poisonWorkers(scene, { mode: 'key', killsWorkerIn: 'call' }),
+    ),
+    stage.prove('a store that kills its workers', (scene) =>
+      cases.poisonWorkers(scene, { mode: 'no key', killsWorkerIn: 'store' }),
+    ),
+    stage.prove('rolling deployments', cases.deploy),
+    stage.prove('a pool of two', cases.usePoolOfTwo),
+    stage.prove('lost messages of the provider', cases.loseMessages),
+    stage.prove('the control', (scene) => runControl(stage, scene)),
+  ]);
+}
+
+async function strikeAtSteps(stage: Stage, call: Form['call']): Promise<void> {
+  const steps = await findSteps(stage, async (scene, replica) => {
+    assert.equal(
+      (await unlessStuck(begin(scene, replica, { call, mode: 'key' }), 'an effect')).error,
+      undefined,
+    );
+  });
+  const unsaved = listUnsaved(stage, steps);
+  const aroundCall = listFaults(stage, ['call: start', 'answer: start']).filter(
+    ({ kind }) => kind === 'SIGKILL' || kind === 'SIGSTOP',
+  );
+  const proofs = (['no key', 'recover', 'key'] as const).flatMap((mode) =>
+    (stage.context.long || THOROUGH[call] === mode ? listFaults(stage, steps) : aroundCall).map(
+      (fault) =>
+        stage.prove(`${call}, ${mode}: ${fault.kind} at "${fault.step}"`, (scene) =>
+          runCase(stage, scene, { call, mode, ...fault, isUnsaved: unsaved.includes(fault.step) }),
+        ),
+    ),
+  );
+  await Promise.all(proofs);
+}
+
+/** The steps at which the intent has committed, and the answer has not. On a server, each is a single write. */
+function listUnsaved({ store }: Stage, steps: readonly string[]): string[] {
+  const commits = store === 'sqlite' ? 'commit' : '(insert|update)';
+  const find = (phase: string) =>
+    steps.findIndex((step) => new RegExp(`^${phase}: ${commits}`).test(step));
+  assert(find('intent') > 0 && find('answer') > 0, 'a write is not among the steps');
+  return steps.slice(find('intent') + 1, find('answer') + 1);
+}
+
+/** The process starts the job itself, so each kill is also the death of its starter. */
+async function begin({ name }: Scene, replica: Replica, { call, mode }: Form): Promise<Outcome> {
+  if (call === 'db.effect') return await replica.try('charge', name, { mode });
+  await replica.call('defineCharge', name, { worker: false });
+  return await replica.try('run', name, name, { mode });
+}
+
+async function runCase(
+  stage: Stage,
+  scene: Scene,
+  plan: Form & Fault & { isUnsaved: boolean },
+): Promise<Counts> {
+  const { name, place } = scene;
+  const { call, mode, kind, isUnsaved } = plan;
+  const successor = await stage.findSuccessor(scene);
+  const victim = await startVictim(scene, plan);
+  const first = begin(scene, victim, plan);
+  const outcomes: Outcome[] = [];
+  const ask = async (): Promise<Outcome> => {
+    const asking =
+      call === 'db.effect'
+        ? successor.try('charge', name, { mode })
+        : successor.try('run', name, name, { mode });
+    outcomes.push(await unlessStuck(asking, 'the successor'));
+    return outcomes.at(-1)!;
+  };
+  const takeoverMs = await strike(scene, { ...plan, victim }, async () => {
+    if (call === 'db.effect') return await ask();
+    await successor.call('defineCharge', name);
+    // On MongoDB, the request that stores the job is a step too. Before it, there is no job, and the client must ask again.
+    if (plan.step === 'take: update' && kind !== 'lost answer')
+      assert(await place.db.job<Charge>(name).start(name, { mode }));
+    return await scene.waitForJob(name, 'done', 'parked');
+  });
+  // Without a key, the successor must leave a begun call its whole time limit.
+  if (mode === 'key' || !isUnsaved) stage.addTakeover(takeoverMs, plan);
+  const mayDoubt = mode === 'no key' && isUnsaved && /SIGKILL|SIGSTOP/.test(kind);
+  if (mayDoubt && kind === 'SIGKILL') {
+    assert.equal((await ask()).code, 'in-doubt');
+    return { ...(await checkInDoubt(scene, [name])), [kind]: 1 };
+  }
+  if (victim.isAlive) outcomes.push(await unlessStuck(first, 'the first caller'));
+  if (mode === 'recover' && kind.endsWith('SIGSTOP') && plan.step === 'call: start')
+    return await checkLateCall(scene);
+  await until(async () => (await ask()).code !== 'in-doubt', 'the late answer');
+  if (victim.isAlive) await victim.terminate();
+  const [receipt] = place.provider.account(name).receipts;
+  for (const { value, code, error } of outcomes)
+    assert(value === receipt || (mayDoubt && code === 'in-doubt'), error);
+  return { ...(await checkStored(scene, [name])), [kind]: 1 };
+}
+
+/** `recover` cannot see a call that a paused process is about to send. The second charge must then reach a person. */
+async function checkLateCall(scene: Scene): Promise<Counts> {
+  const { name, place } = scene;
+  await until(async () => (await place.db.effects.get(name))!.needsPerson, 'the late answer');
+  const { answers } = (await place.db.effects.get(name))!;
+  assert.deepEqual(
+    [...(await scene.readRows())(name), ...answers],
+    place.provider.account(name).receipts,
+  );
+  return { 'control: with recover in place of a key, charged again and reported': 1 };
+}
+
+async function runControl(stage: Stage, scene: Scene): Promise<Counts> {
+  const fault = { kind: 'SIGKILL', step: 'answer: start' } as const;
+  const successor = await stage.findSuccessor(scene);
+  const victim = await startVictim(scene, fault);
+  await Promise.all([
+    begin(scene, victim, { call: 'job.effect', mode: 'no effect' }),
+    strike(scene, { ...fault, victim }, () => successor.call('defineCharge', scene.name)),
+  ]);
+  await scene.waitForJob(scene.name, 'done');
+  assert.equal(
+    scene.place.provider.account(scene.name).receipts.length,
+    2,
+    'the control has done no harm',
+  );
+  return { 'control: without an effect, charged twice': 1 };
+}

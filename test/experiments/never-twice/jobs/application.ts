@@ -1,0 +1,193 @@
+/** The code that a user would write: an import in pages, and charges at a provider. It runs in the worker processes. */
+import { randomUUID } from 'node:crypto';
+import { existsSync } from 'node:fs';
+import { type IncomingMessage, request } from 'node:http';
+import { text } from 'node:stream/consumers';
+import { setTimeout as pause } from 'node:timers/promises';
+import type {
+  EffectOptions,
+  Job,
+  JobOptions,
+} from '../../../../packages/holdfast/src/jobs/calls.ts';
+import { andThen } from '../../../../packages/holdfast/src/testing/guard/and-then.ts';
+import type { Notes } from '../../../support/stores/notes.ts';
+import { tell } from './messages.ts';
+import type { Steps } from './steps.ts';
+
+export type Guard = Awaited<ReturnType<Notes['guard']>>;
+
+interface Application {
+  readonly db: Guard;
+  readonly notes: Notes;
+  readonly steps: Steps;
+  readonly provider: string;
+}
+
+export interface Import {
+  /** Further pages come until this file exists. So an import outlasts its faults on a machine of any speed. */
+  readonly until: string;
+  readonly killsWorker?: boolean;
+  /** Its first transaction takes this long. */
+  readonly transactionMs?: number;
+  /** It ends by returning its result, and not with `job.finish`. */
+  readonly returns?: boolean;
+  /** The control stores a page beside `job.commit`, in a transaction of its own. */
+  readonly isUnfenced?: boolean;
+}
+
+export interface Charge {
+  /** With `no effect`, the control calls the provider directly, and stores the answer with `job.finish`. */
+  readonly mode: 'key' | 'no key' | 'recover' | 'no effect';
+  readonly killsWorkerIn?: 'call' | 'store';
+}
+
+export type Calls = ReturnType<typeof createCalls>;
+
+const PAGES_MIN = 3;
+const DOWNLOAD_MS = 250;
+
+/** What a proof can ask of a process. */
+export function createCalls(app: Application) {
+  const { db, notes, steps } = app;
+  const upload = (tx: unknown, name: string, input: Import) =>
+    andThen(db.job<Import>(name).start(name, input, { tx }), () =>
+      insert(app, tx, [`${name}/upload`, '']),
+    );
+  return {
+    listSteps: () => steps.reached,
+    stopAtNext: (step: string) => steps.stopAtNext(step),
+    defineBilling: (name: string, ids: readonly string[], input: Charge) =>
+      defineBilling(app, { name, ids, input }),
+    defineReminders: () => db.schedule('reminders', '0 3 1 1 *', () => {}).stop(),
+    defineImport: (name: string, options?: JobOptions) =>
+      void db.job(name, (job, input: Import) => importPages(app, job, input), options),
+    defineCharge: (name: string, options?: JobOptions) =>
+      void db.job(name, (job, input: Charge) => chargeInJob(app, job, input), options),
+    scheduleImport: (name: string, input: Import) =>
+      void db.job(name, (job) => importPages(app, job, input), { cron: { every: '2s' } }),
+    run: (name: string, id: string, input: Import | Charge) => db.job<unknown>(name).run(id, input),
+    upload: (name: string, input: Import) =>
+      steps.run('upload', () => db.once(name, (tx) => upload(tx, name, input))),
+    uploadInOwnTransaction: (name: string, input: Import) =>
+      steps.run('upload', () => notes.transaction(async (tx) => upload(tx, name, input))),
+    charge: (id: string, input: Charge) =>
+      steps.run('intent', () => db.effect(id, describeCharge(app, id, input))),
+  };
+}
+
+/** Each write makes a new row, so that no key hides a repeated one. */
+function insert({ notes }: Application, tx: unknown, [id, value]: [string, string]) {
+  return andThen(notes.write(tx, `${id}#${randomUUID()}`, value), () => value);
+}
+
+/** The result begins with the number of pages. Its rest differs in each attempt, so callers agree only on the stored one. */
+async function importPages(app: Application, job: Job<unknown>, input: Import): Promise<string> {
+  const { steps, notes } = app;
+  if (input.killsWorker) die();
+  let page = job.checkpoint ?? 0;
+  for (; page < PAGES_MIN || !existsSync(input.until); page++) {
+    const store = (tx: unknown) =>
+      andThen(insert(app, tx, [job.id, String(page)]), () =>
+        page === 0 && input.transactionMs ? pause(input.transactionMs) : undefined,
+      );
+    await steps.run(`page ${page}`, async () => {
+      if (input.isUnfenced) await notes.transaction(async (tx) => store(tx));
+      await job.commit(page + 1, input.isUnfenced ? undefined : store);
+    });
+    tell({ type: 'committed', id: job.id });
+    await pause(DOWNLOAD_MS);
+  }
+  const result = `${page} ${randomUUID()}`;
+  if (input.returns) return await steps.run('return', async () => result);
+  await steps.run('finish', () =>
+    job.finish((tx) => insert(app, tx, [`${job.id}/result`, result])),
+  );
+  tell({ type: 'committed', id: job.id });
+  return result;
+}
+
+/** All ticks fall into one period of billing, so they name the same ids. The newsletter always fails after it was sent. */
+function defineBilling(
+  app: Application,
+  { name, ids, input }: { name: string; ids: readonly string[]; input: Charge },
+): void {
+  const { db } = app;
+  const invoices = db.job(name, (job, due: Charge) => chargeInJob(app, job, due));
+  db.schedule('billing', { every: '15s' }, (tx) =>
+    invoices.startMany(
+      ids.map((id) => [id, input]),
+      { tx },
+    ),
+  );
+  const sendNewsletter = async ({ id }: Job<unknown>) => {
+    await callProvider(app, id, undefined);
+    throw new Error('the mail server has not confirmed it');
+  };
+  db.job('newsletter', sendNewsletter, { atMostOnce: true });
+}
+
+function chargeInJob(app: Application, job: Job<unknown>, input: Charge): Promise<string> {
+  return app.steps.run('intent', async () => {
+    if (input.mode !== 'no effect')
+      return await job.effect(job.id, describeCharge(app, job.id, input));
+    const receipt = await callProvider(app, job.id, undefined);
+    return await job.finish((tx) => insert(app, tx, [job.id, receipt]));
+  });
+}
+
+function describeCharge(
+  app: Application,
+  id: string,
+  input: Charge,
+): EffectOptions<unknown, string, string, Charge> {
+  const { mode, killsWorkerIn } = input;
+  const recover = async () => {
+    const answer = await ask(`${app.provider}/${id}`, { method: 'GET' });
+    return answer ? { answer } : ('call-again' as const);
+  };
+  return {
+    input,
+    async call({ key }) {
+      const receipt = await callProvider(app, id, mode === 'key' ? key : undefined);
+      if (killsWorkerIn === 'call') die();
+      return receipt;
+    },
+    store(tx, receipt) {
+      tell({ type: 'committed', id });
+      if (killsWorkerIn === 'store') die();
+      return insert(app, tx, [id, receipt]);
+    },
+    hadNoEffect: (error) => Object(error).status === 402,
+    ...(mode === 'key' && { idempotentFor: '23h' }),
+    ...(mode === 'recover' && { recover }),
+  };
+}
+
+/** It ignores the signal, which is the worst case: a paused process still calls after its deadline. */
+async function callProvider(
+  { steps, provider }: Application,
+  id: string,
+  key: string | undefined,
+): Promise<string> {
+  steps.begin('call');
+  const headers = key ? { 'idempotency-key': key } : {};
+  const receipt = await ask(`${provider}/${id}`, { method: 'POST', headers });
+  steps.begin('answer');
+  return receipt;
+}
+
+/** A kept connection could expire during a pause, which would add a fault that is not planned. */
+async function ask(url: string, options: object): Promise<string> {
+  const response = await new Promise<IncomingMessage>((resolve, reject) => {
+    request(url, { ...options, agent: false }, resolve)
+      .on('error', reject)
+      .end();
+  });
+  const body = await text(response);
+  if (response.statusCode === 200) return body;
+  throw Object.assign(new Error(body), { status: response.statusCode });
+}
+
+function die(): void {
+  process.kill(process.pid, 'SIGKILL');
+}

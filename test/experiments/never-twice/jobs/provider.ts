@@ -1,0 +1,64 @@
+/** An HTTP provider of payments. Each POST charges a customer, unless it repeats an idempotency key. A GET finds a charge. */
+import { randomUUID } from 'node:crypto';
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
+import type { Context } from '../../../../scripts/experiment.ts';
+import { listen } from '../../../support/listening.ts';
+
+interface Account {
+  calls: number;
+  /** One for each charge. */
+  readonly receipts: string[];
+  isDeclined?: boolean;
+  /** The next calls break off, before or after their charge. */
+  losses: ('request' | 'response')[];
+  /** Awaited between a charge and its response. */
+  delay?: () => Promise<unknown>;
+}
+
+export class Provider {
+  url = '';
+  readonly #accounts = new Map<string, Account>();
+  readonly #receiptsByKey = new Map<unknown, string>();
+
+  async listen(context: Context): Promise<void> {
+    // A process that is paused between connecting and sending must still get its call through.
+    const options = { headersTimeout: 0, requestTimeout: 0 };
+    this.url = await listen(
+      context,
+      createServer(options, (request, response) => this.#serve(request, response)),
+    );
+  }
+
+  account(id: string): Account {
+    if (!this.#accounts.has(id)) this.#accounts.set(id, { calls: 0, receipts: [], losses: [] });
+    return this.#accounts.get(id)!;
+  }
+
+  /** Holds back the responses for these customers, until the returned function is called. */
+  hold(ids: readonly string[]): () => void {
+    const { promise, resolve } = deferred<void>();
+    for (const id of ids) this.account(id).delay = () => promise;
+    return resolve;
+  }
+
+  async #serve(
+    { url, method, headers }: IncomingMessage,
+    response: ServerResponse,
+  ): Promise<unknown> {
+    const account = this.account(url!.slice(1));
+    if (method === 'GET') return response.end(account.receipts[0]);
+    account.calls++;
+    if (account.isDeclined) return response.writeHead(402).end('the card was declined');
+    const loss = account.losses.shift();
+    if (loss === 'request') return response.destroy();
+    const key = headers['idempotency-key'] ?? randomUUID();
+    if (!this.#receiptsByKey.has(key)) {
+      this.#receiptsByKey.set(key, randomUUID());
+      account.receipts.push(this.#receiptsByKey.get(key)!);
+    }
+    if (loss) return response.destroy();
+    await account.delay?.();
+    return response.end(this.#receiptsByKey.get(key));
+  }
+}

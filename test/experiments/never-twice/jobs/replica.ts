@@ -1,0 +1,106 @@
+/** Controls one worker process. */
+import assert from 'node:assert/strict';
+import { type ChildProcess, fork } from 'node:child_process';
+import { once } from 'node:events';
+import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
+import { bundled } from '../../../../scripts/bundled.ts';
+import { isStopped } from '../../../support/servers/daemon.ts';
+import type { TcpProxy } from '../../../support/servers/proxy.ts';
+import { trySetPriority } from '../../support/priority.ts';
+import type { Calls } from './application.ts';
+import type { Message, Outcome, Request, Settings } from './messages.ts';
+import { unlessStuck, until } from './waiting.ts';
+
+export class Replica {
+  /** The way to the database, if the process was started with one. */
+  readonly proxy: TcpProxy | undefined;
+  /** The times of the commits that this process has had confirmed, by the id of their import or answer. */
+  readonly commits = new Map<string, number[]>();
+  /** Resolves to the signal or the exit code. */
+  readonly exited: Promise<string | number>;
+  /** The library's warnings, and the error that has ended the process. */
+  output = '';
+  readonly #child: ChildProcess;
+  readonly #ready = deferred<void>();
+  #stopped = deferred<{ atMs: number; isInTransaction: boolean }>();
+  readonly #callers: ((outcome: Outcome) => void)[] = [];
+
+  constructor(settings: Settings, proxy: TcpProxy | undefined) {
+    this.proxy = proxy;
+    this.#child = fork(
+      bundled('test/experiments/never-twice/jobs/worker.ts'),
+      [JSON.stringify(settings)],
+      {
+        execArgv: [],
+        // No variable may name an engine. Extra certificates would also slow each start.
+        env: {},
+        stdio: ['ignore', 'inherit', 'pipe', 'ipc'],
+      },
+    );
+    trySetPriority(this.pid, 0);
+    this.exited = once(this.#child, 'close').then(([code, signal]) => signal ?? code);
+    this.#child.stderr!.on('data', (chunk) => (this.output += chunk));
+    this.#child.on('message', (message: Message) => this.#receive(message));
+  }
+
+  get pid(): number {
+    return this.#child.pid!;
+  }
+
+  get isAlive(): boolean {
+    return this.#child.exitCode === null && this.#child.signalCode === null;
+  }
+
+  async waitUntilReady(): Promise<void> {
+    await unlessStuck(Promise.race([this.#ready.promise, this.exited]), 'a new process');
+    assert(this.isAlive, 'a process has not started');
+  }
+
+  /** `isInTransaction` is known only on SQLite, where a process has one transaction at a time. */
+  async waitForBreakpoint(): Promise<{ atMs: number; isInTransaction: boolean }> {
+    const stop = await unlessStuck(this.#stopped.promise, 'the breakpoint');
+    this.#stopped = deferred();
+    await until(() => isStopped(this.pid), 'SIGSTOP');
+    return stop;
+  }
+
+  /** Never rejects: the end of the process is an outcome too. */
+  try<C extends keyof Calls>(call: C, ...args: Parameters<Calls[C]>): Promise<Outcome> {
+    const { promise, resolve } = deferred<Outcome>();
+    const request: Request = { number: this.#callers.push(resolve) - 1, call, args };
+    this.#child.send(request, () => {});
+    void this.exited.then((end) => resolve({ error: `the process has ended with ${end}` }));
+    return promise;
+  }
+
+  async call<C extends keyof Calls>(
+    call: C,
+    ...args: Parameters<Calls[C]>
+  ): Promise<Awaited<ReturnType<Calls[C]>>> {
+    const { value, error } = await unlessStuck(this.try(call, ...args), call);
+    if (error) throw new Error(error);
+    return value as never;
+  }
+
+  signal(name: NodeJS.Signals): void {
+    this.#child.kill(name);
+  }
+
+  async kill(): Promise<void> {
+    this.signal('SIGKILL');
+    await this.exited;
+  }
+
+  async terminate(): Promise<void> {
+    this.signal('SIGTERM');
+    assert.equal(await unlessStuck(this.exited, 'a shutdown'), 0, 'a shutdown has failed');
+  }
+
+  #receive(message: Message): void {
+    const atMs = performance.now();
+    if (message.type === 'ready') this.#ready.resolve();
+    else if (message.type === 'stopped') this.#stopped.resolve({ ...message, atMs });
+    else if (message.type === 'outcome') this.#callers[message.number]!(message.outcome);
+    else this.commits.set(message.id, [...(this.commits.get(message.id) ?? []), atMs]);
+  }
+}

@@ -1,0 +1,107 @@
+/** What one case works with: a database, the provider, and processes that end with the case. */
+import assert from 'node:assert/strict';
+import { ConcurrencyLimit } from '../../../../packages/holdfast/src/model/concurrency-limit.ts';
+import type { JobDetails, JobState } from '../../../../packages/holdfast/src/model/work.ts';
+import type { Context } from '../../../../scripts/experiment.ts';
+import { startProxy } from '../../../support/servers/proxy.ts';
+import type { StoreName } from '../../../support/stores/index.ts';
+import type { Guard } from './application.ts';
+import type { Database } from './database.ts';
+import type { Settings } from './messages.ts';
+import type { Provider } from './provider.ts';
+import { Replica } from './replica.ts';
+import { until } from './waiting.ts';
+
+export type ReplicaOptions = Pick<Settings, 'poolSize' | 'breakpoint'> & {
+  readonly hasProxy?: boolean;
+};
+
+export interface Place {
+  readonly context: Context;
+  readonly store: StoreName;
+  readonly database: Database;
+  readonly provider: Provider;
+  readonly namespace: string | undefined;
+  /** The guard of an operator, which works on no job. */
+  readonly db: Guard;
+}
+
+/** Many starts at once would stall the running processes, which would be a fault that is not planned. */
+const starts = new ConcurrencyLimit(2);
+/** A fleet replaces its workers one after the other, so it must not queue behind all other cases each time. */
+const replacements = new ConcurrencyLimit(2);
+let scenes = 0;
+
+export class Scene {
+  /** The name of this case's jobs, and the beginning of its ids. */
+  readonly name: string = `case${scenes++}`;
+  readonly place: Place;
+  readonly replicas: Replica[] = [];
+  #isClosed = false;
+
+  constructor(place: Place) {
+    this.place = place;
+  }
+
+  /** Without a server, no answer can get lost, and nothing ends the transaction of a paused process. */
+  get hasServer(): boolean {
+    return this.place.store !== 'sqlite';
+  }
+
+  listIds(count: number, group = 'id'): string[] {
+    return Array.from({ length: count }, (_, at) => `${this.name}/${group}/${at}`);
+  }
+
+  start({ hasProxy, ...options }: ReplicaOptions = {}): Promise<Replica> {
+    const { store, database, provider, namespace, context } = this.place;
+    return (this.replicas.length < 2 ? starts : replacements).run(async () => {
+      assert(!this.#isClosed, 'the case has ended');
+      const proxy = hasProxy ? await startProxy(Number(new URL(database.address).port)) : undefined;
+      const address = proxy ? database.address.replace(/:\d+/, `:${proxy.port}`) : database.address;
+      // The notes in MySQL would otherwise get a larger pool than the driver's default.
+      const poolSize = store === 'mysql' ? 10 : undefined;
+      const replica = new Replica(
+        { store, address, namespace, provider: provider.url, poolSize, ...options },
+        proxy,
+      );
+      this.replicas.push(replica);
+      context.cleanup(() => replica.kill());
+      await replica.waitUntilReady();
+      return replica;
+    });
+  }
+
+  /** Returns the values that the workers have inserted, by the id of their job or effect. */
+  async readRows(): Promise<(id: string) => string[]> {
+    const rows = new Map<string, string[]>();
+    for (const [name, value] of Object.entries(await this.place.database.notes.readAll())) {
+      const [id = ''] = name.split('#');
+      rows.set(id, [...(rows.get(id) ?? []), value]);
+    }
+    return (id) => rows.get(id) ?? [];
+  }
+
+  /** Fails as soon as the job has ended in another state. */
+  waitForJob(id: string, ...states: JobState[]): Promise<JobDetails> {
+    return until(
+      async () => {
+        const job = await this.place.db.jobs.get(this.name, id);
+        if (!job || states.includes(job.state)) return job;
+        assert(
+          job.state !== 'failed' && job.state !== 'done',
+          `${id} is ${job.state}: ${job.errorDetail ?? job.error}`,
+        );
+        return undefined;
+      },
+      `${id} to be ${states.join(' or ')}`,
+    );
+  }
+
+  /** Fails if an uncaught error has ended a process. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await Promise.all(this.replicas.flatMap((one) => [one.kill(), one.proxy?.close()]));
+    for (const { exited } of this.replicas)
+      assert([0, 'SIGKILL'].includes(await exited), `a process has ended with ${await exited}`);
+  }
+}

@@ -1,0 +1,25 @@
+/** Waits for work that takes several TTLs. Many cases wait at once, so they poll rarely. */
+import { setTimeout as pause } from 'node:timers/promises';
+import { within } from '../../../support/waiting.ts';
+
+const STUCK_MS = 120_000;
+const POLL_MS_MAX = 300;
+
+export function unlessStuck<T>(work: Promise<T>, what: string): Promise<T> {
+  return within(work, what, STUCK_MS);
+}
+
+/** Returns the first value of `find` that is truthy. */
+export async function until<T>(
+  find: () => T | false | undefined | Promise<T | false | undefined>,
+  what: string,
+  patienceMs = STUCK_MS,
+): Promise<T> {
+  const untilMs = performance.now() + patienceMs;
+  for (let pollMs = 10; performance.now() < untilMs; pollMs = Math.min(2 * pollMs, POLL_MS_MAX)) {
+    const found = await find();
+    if (found) return found;
+    await pause(pollMs);
+  }
+  throw new Error(`waited ${patienceMs} ms for ${what}`);
+}

@@ -1,0 +1,333 @@
+/**
+ * Runs three clients that use every recipe concurrently on a connection that delivers every request
+ * twice. After all duplicates have arrived, nothing that was released or given up may remain in the
+ * store.
+ */
+import { randomUUID } from 'node:crypto';
+import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
+import { ManualClock, sleep } from '../../../../packages/holdfast/src/base/clock.ts';
+import { refProcess, unrefProcess } from '../../../../packages/holdfast/src/base/node/system.ts';
+import { type Random, seededRandom } from '../../../../packages/holdfast/src/base/random.ts';
+import { Client } from '../../../../packages/holdfast/src/client/client.ts';
+import type { ShareRecord } from '../../../../packages/holdfast/src/client/recipes/stock.ts';
+import type { Engine, StoredRecord } from '../../../../packages/holdfast/src/engine/contract.ts';
+import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
+import { LATE_MS_MAX, type Store, Traffic } from './stores.ts';
+
+export interface LateResult {
+  readonly violations: readonly string[];
+  readonly calls: number;
+  readonly refused: number;
+  readonly lateCopies: number;
+}
+
+const CLIENTS = 3;
+const CALLS = 10;
+const PERMITS = 2;
+const SEATS = 20;
+/** The other sessions outlive the run, so that nothing is cleaned up by an expiry. */
+const TTL_MS = 3_600_000;
+/** The most simulated time that passes in one real millisecond beside a server. */
+const SERVER_STEP_MS = 1_000;
+/** A summary lives for six seconds. One that is still there after this time is a violation. */
+const EXPIRY_MS_MAX = 15_000;
+
+/** Keys that may remain in the store. */
+const KEPT = /^\.holdfast\/(counter|unique|barrier|stock|farewell)\/|^cell$/;
+
+interface Held {
+  readonly held: boolean;
+  release(): Promise<void>;
+}
+
+interface Limits {
+  readonly wait?: number;
+  readonly signal?: AbortSignal;
+}
+
+export async function runLate(
+  seed: number,
+  { open, isRealTime }: Store,
+  releaseInBackground = false,
+): Promise<LateResult> {
+  const clock = new ManualClock();
+  const random = seededRandom(seed);
+  const traffic = new Traffic(clock, random.fork());
+  const { engine, connect } = await open(traffic);
+  const namespace = `late-${randomUUID()}/`;
+  const options = { clock, namespace, ttl: TTL_MS, log: () => {}, releaseInBackground };
+  const clients = Array.from(
+    { length: CLIENTS },
+    (_, i) => new Client(connect(), { ...options, random: random.fork(), holder: `p${i}` }),
+  );
+  const run = new Run(seed, clock, random.fork());
+  await new Client(engine, options).stock('seats').add(SEATS);
+  /**
+   * Advances the clock until `done`. The engine answers pending requests before the next timer
+   * fires.
+   */
+  const advance = async (done: () => boolean, untilMs: number): Promise<void> => {
+    for (;;) {
+      do await nextTurn();
+      while (traffic.pending > 0);
+      await (isRealTime ? pause(1) : nextTurn());
+      const next = clock.nextAlarmAt();
+      if (done() || next === undefined || next > untilMs) return;
+      clock.advanceTo(isRealTime ? Math.min(next, clock.now() + SERVER_STEP_MS) : next);
+    }
+  };
+  const over = { tasks: 0 };
+  for (const client of clients) void run.work(client).finally(() => over.tasks++);
+  await advance(() => over.tasks === CLIENTS, clock.now() + 3_000_000);
+  if (over.tasks < CLIENTS) run.violate(`${CLIENTS - over.tasks} clients still wait`);
+  await advance(() => false, clock.now() + 2 * LATE_MS_MAX);
+  refProcess();
+  if (isRealTime) await letSummariesExpire(engine, namespace);
+  await run
+    .checkStore(engine, namespace)
+    .finally(() => engine.close())
+    .finally(unrefProcess);
+  return {
+    violations: run.violations,
+    calls: run.calls,
+    refused: run.refused,
+    lateCopies: traffic.lateCopies,
+  };
+}
+
+/** A server ends the summaries of clients by its own clock, which the simulated time has outrun. */
+async function letSummariesExpire(engine: Engine, namespace: string): Promise<void> {
+  const query = { prefix: `${namespace}.holdfast/summary/`, limit: 1 };
+  const untilMs = performance.now() + EXPIRY_MS_MAX;
+  while ((await engine.records(query)).items.length > 0 && performance.now() < untilMs)
+    await pause(200);
+}
+
+class Run {
+  readonly violations: string[] = [];
+  readonly #seed: number;
+  readonly #clock: ManualClock;
+  readonly #random: Random;
+  /**
+   * Every fourth run is a quick succession of leaders, because two leaders at once occur only then.
+   */
+  readonly #isElection: boolean;
+  readonly #holders = new Map<string, Set<Held>>();
+  /** The current owner of the name, by its confirmed claim. */
+  #owner: string | undefined;
+  #counted = 0;
+  #possiblyCounted = 0;
+  readonly #refusedValues = new Set<string>();
+  /** Claimants whose call failed with an unknown outcome. */
+  readonly #possibleOwners = new Set<string>();
+  #seatsSold = 0;
+  /** The clients that have closed, possibly before they could return the units of a failed call. */
+  readonly #closed = new Set<string>();
+  calls = 0;
+  refused = 0;
+
+  constructor(seed: number, clock: ManualClock, random: Random) {
+    this.#seed = seed;
+    this.#clock = clock;
+    this.#random = random;
+    this.#isElection = seed % 4 === 0;
+  }
+
+  /** The time between two calls, and for which a grant is held. */
+  #pauseMs(random: Random): number {
+    return random.next() * (this.#isElection ? 60 : 2_500);
+  }
+
+  violate(what: string): void {
+    this.violations.push(`seed ${this.#seed}, ${Math.round(this.#clock.now())} ms: ${what}`);
+  }
+
+  async work(client: Client): Promise<void> {
+    const random = this.#random.fork();
+    // A short session ends before the copies of its first requests arrive.
+    const calls = random.chance(0.3) ? 1 : CALLS;
+    for (let i = 0; i < calls; i++) {
+      await sleep(this.#clock, this.#pauseMs(random));
+      this.calls++;
+      try {
+        await this.#call(client, random, `${client.identity.holder}-${i}`);
+      } catch (error) {
+        this.refused++;
+        if (!HoldfastError.is(error) || error.code === 'internal') this.violate(String(error));
+      }
+    }
+    // Copies of the requests of this session arrive after its end.
+    if (random.chance(0.5)) {
+      this.#closed.add(client.identity.holder);
+      await client.close();
+    }
+  }
+
+  #call(client: Client, random: Random, id: string): Promise<unknown> {
+    const election = client.election('election');
+    if (this.#isElection) return this.#hold('leader', 1, election.campaign(), random);
+    const limits = this.#limits(random);
+    const hold = (name: string, max: number, asking: Promise<Held | undefined>) =>
+      this.#hold(name, max, asking, random);
+    const calls: (() => Promise<unknown>)[] = [
+      () => hold('lock', 1, client.lock('lock').acquire(limits)),
+      // Claims of one turn share a batch.
+      () =>
+        Promise.all([
+          client.lock(id).run(() => {}),
+          hold('lock', 1, client.lock('lock').acquire(limits)),
+        ]),
+      () => hold('lock', 1, client.lock('lock').tryAcquire()),
+      // A release in the background shares its batch with the next claim.
+      async () => {
+        for (let turn = 0; turn < 2; turn++)
+          await client
+            .lock('lock')
+            .run((grant) => this.#keep({ name: 'lock', max: 1, grant }, random), limits);
+      },
+      async () => {
+        await client.lock(id).run(() => {});
+        if (!(await client.lock(id).tryRun(() => {})).ran)
+          this.violate(`"${id}" was taken after its release`);
+      },
+      () => hold('lock', 1, client.locks(['lock', 'other']).acquire(limits)),
+      () => hold('write', 1, client.readWriteLock('rw').acquire('write', limits)),
+      () => hold('permit', PERMITS, client.semaphore('s', PERMITS).acquire(limits)),
+      () => hold('permit', PERMITS, client.semaphore('s', PERMITS).tryAcquire()),
+      () => hold('leader', 1, election.campaign(limits)),
+      () => hold('leader', 1, election.campaign()),
+      () => hold('member', CLIENTS, client.group('group').join(limits)),
+      () => this.#once(client, id, limits),
+      () => this.#count(client, limits),
+      () => this.#set(client, id, limits),
+      () => this.#sell(client, random, limits),
+      () => client.barrier('gate').hold(limits),
+      () => client.barrier('gate').release(limits),
+    ];
+    return random.pick(calls)();
+  }
+
+  /**
+   * Limits half of the calls in time, most of them so that they end while a request is under way.
+   */
+  #limits(random: Random): Limits {
+    if (random.chance(0.5)) return {};
+    const ms = random.next() * random.pick([15, 60, 3_000]);
+    if (random.chance(0.5)) return { wait: ms };
+    const controller = new AbortController();
+    this.#clock.wakeAt(this.#clock.now() + ms, () => controller.abort());
+    return { signal: controller.signal };
+  }
+
+  async #hold(
+    name: string,
+    max: number,
+    asking: Promise<Held | undefined>,
+    random: Random,
+  ): Promise<void> {
+    const grant = await asking;
+    if (!grant) return;
+    await this.#keep({ name, max, grant }, random);
+    await grant.release();
+  }
+
+  /** Keeps a grant for a while, and checks that its name has at most `max` holders. */
+  async #keep(
+    { name, max, grant }: { name: string; max: number; grant: Held },
+    random: Random,
+  ): Promise<void> {
+    const holders = this.#holders.get(name) ?? new Set<Held>();
+    this.#holders.set(name, holders);
+    holders.add(grant);
+    if (holders.size > max) this.violate(`${holders.size} holders of "${name}"`);
+    await sleep(this.#clock, this.#pauseMs(random));
+    if (!grant.held) this.violate(`a grant on "${name}" was lost`);
+    holders.delete(grant);
+  }
+
+  async #once(client: Client, id: string, limits: Limits): Promise<void> {
+    const name = client.unique('name');
+    await name.claim(id, limits).catch((error: HoldfastError) => {
+      if (error.outcome === 'unknown') this.#possibleOwners.add(id);
+      throw error;
+    });
+    if (this.#owner) this.violate(`"${id}" claimed what "${this.#owner}" still owns`);
+    this.#owner = id;
+    await sleep(this.#clock, 500);
+    const owner = await name.owner();
+    if (owner?.by !== id) this.violate(`"${owner?.by}" owns what "${id}" claimed`);
+    this.#owner = undefined;
+    if (!(await name.release(id))) this.violate(`"${id}" could not give up what it owns`);
+  }
+
+  async #count(client: Client, limits: Limits): Promise<void> {
+    try {
+      await client.counter('count').add(1, limits);
+      this.#counted++;
+    } catch (error) {
+      if ((error as HoldfastError).outcome === 'unknown') this.#possiblyCounted++;
+      throw error;
+    }
+  }
+
+  async #sell(client: Client, random: Random, limits: Limits): Promise<void> {
+    const seats = client.stock('seats');
+    const share = await seats.share(random.integer(0, 9), limits);
+    try {
+      if (share.take()) this.#seatsSold++;
+      await seats.refill(share, 3, limits);
+      if (share.take()) this.#seatsSold++;
+    } finally {
+      await seats.release(share);
+    }
+  }
+
+  async #set(client: Client, id: string, limits: Limits): Promise<void> {
+    const cell = client.cell('cell');
+    const version = this.#random.chance(0.5) ? 0 : ((await cell.get())?.version ?? 0);
+    const set = await cell.compareAndSet(version, id, limits);
+    if (set === undefined) this.#refusedValues.add(id);
+    else if (this.#random.chance(0.5)) {
+      await client.transact((transaction) => transaction.delete('cell'));
+    }
+  }
+
+  /** Checks that no claim remains in the store, because every one was released or given up. */
+  async checkStore(engine: Engine, prefix: string): Promise<void> {
+    const query = { prefix, limit: 1_000 };
+    for (const { name, holders, waiters } of (await engine.queues(query)).items) {
+      for (const { holder } of [...holders, ...waiters])
+        this.violate(`${holder} still claims ${name}`);
+    }
+    const { items } = await engine.records(query);
+    this.#checkStock(items);
+    for (const { key, value } of items) {
+      const name = key.slice(prefix.length);
+      if (!KEPT.test(name)) this.violate(`${name} is still there`);
+      if (name.includes('/unique/') && !this.#possibleOwners.has(JSON.parse(value).by)) {
+        this.violate(`the name still belongs to ${value}`);
+      }
+      if (name === 'cell' && this.#refusedValues.has(value)) {
+        this.violate(`${value} was set after it was refused`);
+      }
+      if (!name.includes('/counter/')) continue;
+      const count = Number(value);
+      if (count < this.#counted || count > this.#counted + this.#possiblyCounted) {
+        this.violate(`${count} after ${this.#counted} additions, ${this.#possiblyCounted} unknown`);
+      }
+    }
+  }
+
+  /** All seats are sold or free, except for those of clients that have closed. */
+  #checkStock(records: readonly StoredRecord[]): void {
+    let seats = this.#seatsSold;
+    for (const { key, value } of records) {
+      if (!key.includes('.holdfast/stock/')) continue;
+      const stored: number | ShareRecord = JSON.parse(value);
+      seats += typeof stored === 'number' ? stored : stored.size;
+      if (typeof stored === 'number' || this.#closed.has(stored.holder)) continue;
+      this.violate(`a share with ${stored.size} units is still there`);
+    }
+    if (seats !== SEATS) this.violate(`there are ${seats} seats instead of ${SEATS}`);
+  }
+}

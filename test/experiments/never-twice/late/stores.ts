@@ -1,0 +1,116 @@
+/** The engines on which the runs take place, behind connections that deliver each request twice. */
+
+import { etcdEngine } from '../../../../packages/etcd/src/engine/engine.ts';
+import type { Kv } from '../../../../packages/etcd/src/kv/contract.ts';
+import { openKv } from '../../../../packages/etcd/src/kv/open.ts';
+import { faultyKv } from '../../../../packages/etcd/test/kv/faults.ts';
+import type { ManualClock } from '../../../../packages/holdfast/src/base/clock.ts';
+import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
+import type { Engine } from '../../../../packages/holdfast/src/engine/contract.ts';
+import { openEngine } from '../../../../packages/holdfast/src/engine/open.ts';
+import { faultyEngine } from '../../../../packages/holdfast/src/testing/faults.ts';
+import {
+  delay,
+  dropAnswer,
+  dropRequest,
+  pass,
+  type Verdict,
+} from '../../../../packages/holdfast/src/testing/verdicts.ts';
+import { ignoreNumbers } from '../../../suites/overrides.ts';
+import { ignoreSequence } from '../../../suites/simulation/planted-bugs.ts';
+import { RoutedEngine, RoutedKv } from '../../../suites/simulation/routes.ts';
+import { OwnLeaseIds } from './own-lease-ids.ts';
+
+export const LATE_MS_MAX = 60_000;
+const DELAY_MS_MAX = 20;
+const GIVE_UP_MS = 1_000;
+/** The share of requests that arrive only late, and of answers that are lost. */
+const LOSS_RATE = 0.1;
+const WRITES = ['open', 'apply', 'end', 'txn', 'grantLease', 'revokeLease'];
+
+export interface Store {
+  /** Its events come in real time, so the simulated time must not run away from it. */
+  readonly isRealTime: boolean;
+  /** The same store with a bug, by its description. */
+  readonly controls: Readonly<Record<string, Store['open']>>;
+  /** `engine` has no faults. `connect` makes the engine of a client. */
+  open(traffic: Traffic): Promise<{ readonly engine: Engine; connect(): Engine }>;
+}
+
+/** The messages of one run. */
+export class Traffic {
+  readonly time: { readonly clock: ManualClock; readonly random: Random };
+  /** Requests that the store has received and not answered yet. */
+  pending = 0;
+  lateCopies = 0;
+
+  constructor(clock: ManualClock, random: Random) {
+    this.time = { clock, random };
+  }
+
+  readonly rule = ({ method }: { readonly method: string }, random: Random): Verdict => {
+    if (!WRITES.includes(method)) return pass;
+    this.lateCopies++;
+    const arrival = delay(
+      random.next() * DELAY_MS_MAX,
+      random.chance(LOSS_RATE) ? dropAnswer(GIVE_UP_MS) : pass,
+    );
+    const ms = random.next() * (random.chance(0.2) ? 2 * GIVE_UP_MS : LATE_MS_MAX);
+    return {
+      kind: 'late-copy',
+      ms,
+      next: random.chance(LOSS_RATE) ? dropRequest(GIVE_UP_MS) : arrival,
+    };
+  };
+
+  send<T>(request: () => Promise<T>): Promise<T> {
+    this.pending++;
+    return request().finally(() => this.pending--);
+  }
+
+  async receive(): Promise<void> {}
+}
+
+export function engineStore(url: string): Store {
+  const isRealTime = url !== 'memory:';
+  const opening =
+    (plant: (engine: Engine) => Engine): Store['open'] =>
+    async (traffic) => {
+      const { time, rule } = traffic;
+      // Redis refuses stocks and counters by default.
+      const options = url.startsWith('redis') ? { acceptLoss: true } : {};
+      const engine = await openEngine(url, isRealTime ? options : time);
+      return {
+        engine,
+        connect: () =>
+          faultyEngine(new RoutedEngine(plant(engine), traffic), { ...time, rules: [rule] }),
+      };
+    };
+  return {
+    isRealTime,
+    open: opening((engine) => engine),
+    controls: { 'a late batch is applied': opening(ignoreNumbers) },
+  };
+}
+
+/** The etcd adapter runs in the client, so the copies are those of its own requests. */
+export function kvStore(url: string): Store {
+  const isRealTime = url !== 'memory:';
+  const opening =
+    (plant: (kv: Kv) => Kv): Store['open'] =>
+    async (traffic) => {
+      const { time, rule } = traffic;
+      const kv = await openKv(url, isRealTime ? {} : time);
+      return {
+        engine: etcdEngine(kv, time),
+        connect: () =>
+          etcdEngine(plant(faultyKv(new RoutedKv(kv, traffic), { ...time, rules: [rule] })), time),
+      };
+    };
+  const controls = {
+    'a late transaction is applied': opening(ignoreSequence),
+    // A late copy recreates a lease that has ended, and late copies of writes are applied.
+    'the client chooses the ids of its leases': opening((kv) => new OwnLeaseIds(kv)),
+  };
+  return { isRealTime, open: opening((kv) => kv), controls };
+}

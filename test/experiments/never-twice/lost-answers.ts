@@ -1,0 +1,228 @@
+/**
+ * Breaks the connection at each request of a sequence in turn, after the commit and before the
+ * answer. Every recipe must give the same result as without the fault: tokens that rise, the same values, and the
+ * same records and claims left behind. It runs on the memory engine, and beneath the etcd adapter.
+ *
+ * The control retries like a naive client.
+ */
+
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { etcdEngine } from '../../../packages/etcd/src/engine/engine.ts';
+import { openMemoryKv } from '../../../packages/etcd/src/kv/memory/kv.ts';
+import { faultyKv } from '../../../packages/etcd/test/kv/faults.ts';
+import { ManualClock, sleep } from '../../../packages/holdfast/src/base/clock.ts';
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { Client } from '../../../packages/holdfast/src/client/client.ts';
+import type { Engine } from '../../../packages/holdfast/src/engine/contract.ts';
+import { openMemoryEngine } from '../../../packages/holdfast/src/engine/memory.ts';
+import type { Token } from '../../../packages/holdfast/src/model/token.ts';
+import { faultyEngine } from '../../../packages/holdfast/src/testing/faults.ts';
+import {
+  type CallNumbers,
+  dropAnswer,
+  dropRequest,
+  pass,
+} from '../../../packages/holdfast/src/testing/verdicts.ts';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+import { repeatLostWrites } from '../../suites/simulation/planted-bugs.ts';
+
+const GIVE_UP_MS = 3_600_000;
+/** Until then a claim has joined its queue, also if its first requests were lost. */
+const WAIT_MS = 60_000;
+
+/** Selects the requests that fail, by index, and whether they reach the engine. */
+interface Loss {
+  readonly from: number;
+  readonly count: number;
+  readonly arrives: boolean;
+}
+
+const NO_LOSS: Loss = { from: 0, count: 0, arrives: true };
+
+/** `engine` has no faults. Clients `connect` through `faulty`. */
+const STORES = {
+  async memory(clock: ManualClock) {
+    const engine = openMemoryEngine({ clock, random: seededRandom(1) });
+    const faulty = faultyEngine(engine, { clock });
+    return { engine, faulty, connect: (): Engine => faulty };
+  },
+  async etcd(clock: ManualClock) {
+    const time = { clock, random: seededRandom(1) };
+    const kv = await openMemoryKv(time);
+    const faulty = faultyKv(kv, { clock });
+    return { engine: etcdEngine(kv, time), faulty, connect: () => etcdEngine(faulty, time) };
+  },
+};
+
+type Outcome = Readonly<Record<string, string>>;
+
+/** Describes tokens by their order. */
+class Tokens {
+  #newest: Token = 0;
+
+  describe(token: Token | undefined): string {
+    if (token === undefined) return 'none';
+    if (token === this.#newest) return 'the same token';
+    const isHigher = token > this.#newest;
+    this.#newest = token;
+    return isHigher ? 'a higher token' : 'a lower token';
+  }
+}
+
+/**
+ * Runs the sequence and returns everything that a user can observe: the result of each call, and
+ * the keys left in the store.
+ */
+async function outcome(
+  store: keyof typeof STORES,
+  { from, count, arrives }: Loss,
+  plant = (engine: Engine) => engine,
+): Promise<{ readonly seen: Outcome; readonly requests: number; readonly hits: number }> {
+  const clock = new ManualClock();
+  const { engine, faulty, connect } = await STORES[store](clock);
+  const verdict = arrives ? dropAnswer() : dropRequest();
+  const fault = faulty.inject(({ number }: CallNumbers) =>
+    number > from && number <= from + count ? verdict : pass,
+  );
+  const clients = ['a', 'b'].map((holder, i) => {
+    return new Client(plant(connect()), {
+      clock,
+      random: seededRandom(i + 7),
+      ttl: 600_000,
+      holder,
+      log: () => {},
+    });
+  });
+  let done = false;
+  const seen: Record<string, string> = {};
+  const work = sequence(clock, clients[0]!, clients[1]!, seen)
+    .catch((error: unknown) => {
+      seen.failed = String(error);
+    })
+    .finally(() => {
+      done = true;
+    });
+  await settle();
+  while (!done && clock.now() < GIVE_UP_MS) {
+    clock.advanceTo(clock.nextAlarmAt() ?? GIVE_UP_MS);
+    await settle();
+  }
+  if (done) await work;
+  else seen.failed = 'the sequence did not finish';
+  const all = { prefix: '', limit: 1_000 };
+  seen.keys = (await engine.records(all)).items.map(({ key }) => key).join(' ');
+  seen.queues = (await engine.queues(all)).items.map(({ name }) => name).join(' ');
+  // Each claim and each write draws one token. On etcd, other transactions do too.
+  if (store === 'memory') seen['claims and writes'] = String((await engine.status()).lastToken);
+  await engine.close();
+  return { seen, requests: faulty.calls(), hits: fault.hits };
+}
+
+/** An engine may yield for a turn before it answers. */
+async function settle(): Promise<void> {
+  for (let turns = 0; turns < 3; turns++) await nextTurn();
+}
+
+async function sequence(
+  clock: ManualClock,
+  a: Client,
+  b: Client,
+  seen: Record<string, string>,
+): Promise<void> {
+  const tokens = new Tokens();
+  const first = await a.lock('lock').acquire();
+  seen['lock, first'] = tokens.describe(first.token);
+  const waiting = b.lock('lock').acquire();
+  await sleep(clock, WAIT_MS);
+  await first.release();
+  const second = await waiting;
+  seen['lock, second'] = tokens.describe(second.token);
+  await second.release();
+  const leader = await a.election('chair').campaign({ value: '1' });
+  seen.leader = tokens.describe(leader.token);
+  await leader.proclaim('2');
+  seen.proclaimed = tokens.describe((await b.election('chair').leader())?.token);
+  await leader.resign();
+  seen.counted = String(await a.counter('count').add(5));
+  seen['counted again'] = String(await a.counter('count').add(5));
+  const stock = a.stock('seats');
+  await stock.add(10);
+  const share = await stock.share(4);
+  seen.refilled = `${tokens.describe(share.token)}, ${await stock.refill(share, 2)} units`;
+  await stock.release(share);
+  const lost = await stock.share(4);
+  seen.reclaimed = `${await stock.reclaim(lost.id, () => 1)}`;
+  seen.free = `${(await stock.inspect()).free}`;
+  for (let i = 0; i < 2; i++) {
+    await a.transact(async (transaction) => {
+      const record = await transaction.get('account');
+      transaction.put('account', String(Number(record?.value ?? 0) + 7));
+    });
+  }
+  seen.account = await a.transact(async (transaction) => (await transaction.get('account'))!.value);
+  const many = await b.locks(['x', 'y']).acquire();
+  seen['multi-lock'] = tokens.describe(many.token);
+  await many.release();
+  const reader = await a.readWriteLock('rw').acquire('read');
+  seen.reader = tokens.describe(reader.token);
+  await reader.release();
+  const permit = await b.semaphore('permits', 2).acquire();
+  seen.permit = tokens.describe(permit.token);
+  await permit.release();
+  const member = await b.group('group').join({ value: 'b' });
+  seen.member = tokens.describe(member.token);
+  await member.leave();
+  seen.unique = tokens.describe((await a.unique('name').claim('ada')).token);
+  const cell = a.cell('cell');
+  seen.cell = (await cell.compareAndSet(0, 'x')) === undefined ? 'conflict' : 'set';
+  const last = await a.lock('lock').acquire();
+  seen['lock, last'] = tokens.describe(last.token);
+  await last.release();
+  // Releases continue in the background if the engine does not answer.
+  await sleep(clock, 2 * WAIT_MS);
+}
+
+function differences(wanted: Outcome, seen: Outcome): string[] {
+  const names = new Set([...Object.keys(wanted), ...Object.keys(seen)]);
+  return [...names]
+    .filter((name) => wanted[name] !== seen[name])
+    .map((name) => `${name}: ${seen[name]} instead of ${wanted[name]}`);
+}
+
+export const experiment: Experiment = {
+  about: 'an answer lost at every request: same tokens, same values, nothing done twice',
+  async run({ log }: Context): Promise<Report> {
+    const results = { runs: 0, 'runs without their fault': 0, 'runs that differ': 0 };
+    let wrongControls = 0;
+    for (const store of ['memory', 'etcd'] as const) {
+      const { seen: wanted, requests } = await outcome(store, NO_LOSS);
+      if (wanted.failed) throw new Error(`without a fault: ${wanted.failed}`);
+      log(`${store}, ${requests} messages: ${JSON.stringify(wanted)}`);
+      for (const loss of allLosses(requests)) {
+        const { seen, hits } = await outcome(store, loss);
+        const found = differences(wanted, seen);
+        results.runs++;
+        if (hits === 0) results['runs without their fault']++;
+        if (found.length > 0 && results['runs that differ']++ < 10)
+          log(`${store}, ${JSON.stringify(loss)}: ${found.join('; ')}`);
+        if (store !== 'memory' || loss.count > 1 || !loss.arrives) continue;
+        if (differences(wanted, (await outcome(store, loss, repeatLostWrites)).seen).length > 0)
+          wrongControls++;
+      }
+    }
+    const broke = wrongControls > 0;
+    return {
+      ok: results['runs that differ'] === 0 && results['runs without their fault'] === 0 && broke,
+      results,
+      control: { broke, 'runs that differ': wrongControls },
+    };
+  },
+};
+
+function* allLosses(requests: number): Iterable<Loss> {
+  for (const arrives of [true, false]) {
+    for (const count of [1, 2, 3]) {
+      for (let from = 0; from < requests; from++) yield { from, count, arrives };
+    }
+  }
+}

@@ -1,0 +1,180 @@
+/** Two replicas raise counters. The second takes each lock by force, between the read and the write of the first. */
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { inspect } from 'node:util';
+import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
+import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
+import { breakHold } from '../../../../packages/holdfast/src/client/break-hold.ts';
+import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { ORMS, type Orm } from '../../../support/orms/clients.ts';
+import { IMPLICIT_ORMS } from '../../../support/orms/implicit.ts';
+import type { Sale } from '../../../support/orms/libraries.ts';
+
+export interface Setting {
+  readonly name: string;
+  readonly url: string;
+  readonly locks: string;
+}
+
+interface Plan extends Setting {
+  readonly client: string;
+  readonly follow: boolean;
+  readonly random: Random;
+}
+
+export interface Tally {
+  takeovers: number;
+  acknowledged: number;
+  lost: number;
+  refused: number;
+  requests: number;
+  /** The errors and wrong results of the other requests. */
+  readonly faults: string[];
+}
+
+export const CLIENTS = Object.fromEntries(
+  Object.entries({ ...ORMS, ...IMPLICIT_ORMS }).filter(([name]) => !name.includes('postgres.js')),
+);
+export const TAKEOVERS = 200;
+const COUNTERS = 20;
+const REQUESTS = 50;
+const POOL_SIZE = 4;
+
+type Replica = Awaited<ReturnType<typeof openReplica>>;
+type World = Plan & { readonly old: Replica; readonly next: Replica; readonly tally: Tally };
+
+export async function runTakeovers(plan: Plan): Promise<Tally> {
+  const tally: Tally = {
+    takeovers: 0,
+    acknowledged: 0,
+    lost: 0,
+    refused: 0,
+    requests: 0,
+    faults: [],
+  };
+  const world = { ...plan, tally, old: await openReplica(plan), next: await openReplica(plan) };
+  const crowd = Array.from({ length: REQUESTS }, async () => {
+    while (tally.takeovers < TAKEOVERS)
+      await serveRequest(world.old.orm, tally.requests++).catch((error) =>
+        tally.faults.push(String(error)),
+      );
+  });
+  await Promise.all([
+    ...crowd,
+    ...Array.from({ length: COUNTERS }, (_, at) => fightOverCounter(world, at)),
+  ]);
+  for (const { db, orm } of [world.old, world.next]) await db.close().then(orm.close);
+  return tally;
+}
+
+async function openReplica({ client, url, locks, follow }: Plan) {
+  const orm: Orm & { options?: object } = await CLIENTS[client]!(url, POOL_SIZE);
+  const db = await guardPostgres(orm.client, {
+    ...orm.options,
+    locks,
+    follow,
+    poolSize: POOL_SIZE,
+    log() {},
+  });
+  return { orm, db };
+}
+
+/** The service. It reads, awaits something, and writes: in a transaction of its own, or with two lone statements. */
+async function raise(
+  orm: Orm,
+  seat: string,
+  { isAtomic, meanwhile }: { isAtomic: boolean; meanwhile?: () => unknown },
+): Promise<void> {
+  const work = async (tx: unknown): Promise<void> => {
+    const value = await readValue(orm, seat, tx);
+    await meanwhile?.();
+    await orm.raw(tx, `update sales set customer = '${value + 1}' where seat = '${seat}'`);
+  };
+  await (isAtomic ? orm.transact(work) : work(orm.client));
+}
+
+async function readValue(orm: Orm, seat: string, tx: unknown = orm.client): Promise<number> {
+  return Number(((await orm.find(tx, seat))[0] as Sale).customer);
+}
+
+/** A request that has nothing to do with any lock. */
+async function serveRequest(orm: Orm, number: number): Promise<void> {
+  const seat = randomUUID();
+  const sell = async (tx: unknown) => void (await orm.sell(tx, { seat, customer: String(number) }));
+  await (number % 4 === 0 ? orm.transact(sell) : sell(orm.client));
+  assert.equal(await readValue(orm, seat), number);
+}
+
+async function fightOverCounter(world: World, counter: number): Promise<void> {
+  const { next, tally } = world;
+  const seat = randomUUID();
+  await next.orm.sell(next.orm.client, { seat, customer: '0' });
+  let acknowledged = 0;
+  for (let round = 0; round < TAKEOVERS / COUNTERS; round++) {
+    const isAtomic = round % 3 === 0;
+    // A holder that sleeps in a transaction keeps one of the four connections, so only one counter has such holders.
+    const sleepsThrough = isAtomic ? counter === 0 : round % 3 === 1;
+    acknowledged += await takeOver(world, seat, {
+      isAtomic,
+      sleepsThrough,
+      isUnaware: (counter + round) % 4 > 0,
+    });
+    tally.takeovers++;
+  }
+  const value = await readValue(next.orm, seat);
+  tally.acknowledged += acknowledged;
+  tally.lost += Math.max(0, acknowledged - value);
+}
+
+/**
+ * Returns how many updates the services have acknowledged. The old holder sleeps until its successor has finished, or
+ * races it. An unaware one has only the text of its grant, so that, as after a pause, only the database can refuse it.
+ */
+async function takeOver(
+  { old, next, follow, random, tally }: World,
+  seat: string,
+  {
+    isAtomic,
+    sleepsThrough,
+    isUnaware,
+  }: Record<'isAtomic' | 'sleepsThrough' | 'isUnaware', boolean>,
+): Promise<number> {
+  const grant = await old.db.client.lock(seat).acquire();
+  const hasRead = deferred<void>();
+  const succession = hasRead.promise.then(async () => {
+    const hold = { name: seat, token: grant.token, generation: 0, reason: 'a takeover' };
+    assert(await breakHold(next.db.client.context, hold, AbortSignal.timeout(60_000)));
+    const work = () => repeatConflicts(() => raise(next.orm, seat, { isAtomic }));
+    await (follow ? next.db.follow(seat, work) : next.db.client.lock(seat).run(work));
+  });
+  let isInside = false;
+  let acknowledged = 1;
+  const meanwhile = () => {
+    isInside = true;
+    hasRead.resolve();
+    return sleepsThrough ? succession : sleep(random.integer(0, 30));
+  };
+  const work = () =>
+    repeatConflicts(() => raise(old.orm, seat, { isAtomic, meanwhile })).then(() => acknowledged++);
+  const subject = isUnaware ? { grant: String(grant) } : grant;
+  await (follow ? old.db.follow(subject, work, { lock: seat }) : work()).catch((error) => {
+    // Until its read, the old holder was the rightful one.
+    if (!isInside) throw error;
+    if (acknowledged === 1) tally.refused++;
+  });
+  await succession;
+  await grant.release();
+  return acknowledged;
+}
+
+/** Above `read committed`, every application repeats what PostgreSQL could not serialize. */
+async function repeatConflicts(work: () => Promise<void>): Promise<void> {
+  for (;;) {
+    try {
+      return await work();
+    } catch (error) {
+      if (!/could not serialize|write ?conflict/i.test(inspect(error, { depth: 5 }))) throw error;
+    }
+  }
+}

@@ -1,0 +1,260 @@
+/**
+ * Crashes during a write through guards that keep their marks on a server. PostgreSQL and Redis are
+ * killed; the client of an object store dies before or after each of its requests.
+ */
+
+import { setTimeout as pause } from 'node:timers/promises';
+import { Redis } from 'ioredis';
+import pg from 'pg';
+import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import {
+  guardObjects,
+  type ObjectGuard,
+} from '../../../../packages/holdfast/src/guard/object/index.ts';
+import {
+  guardRedis,
+  type RedisGuard,
+} from '../../../../packages/holdfast/src/guard/redis/index.ts';
+import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
+import { markOf } from '../../../support/marks.ts';
+import { ObjectServer } from '../../../support/servers/object-server.ts';
+import { startPostgres } from '../../../support/servers/postgres.ts';
+import { startRedis } from '../../../support/servers/redis.ts';
+
+const held = (token: number) => ({ lock: 'r', token });
+
+/**
+ * The state after a crash: the newest effect, the mark, and whether an older token was accepted.
+ */
+export interface Aftermath {
+  readonly step: string;
+  readonly data: number;
+  readonly mark: number;
+  readonly stalePassed: boolean;
+}
+
+type Crashes = (guarded: boolean, rounds: number) => Promise<readonly Aftermath[]>;
+
+export const REMOTE: Readonly<Record<string, Crashes>> = {
+  postgres: async (guarded) => {
+    let server = await startPostgres();
+    const aftermath: Aftermath[] = [];
+    try {
+      await withClient(server.url, async (client) => {
+        await guardPostgres(client);
+        await client.query('create table data (token bigint)');
+        await client.query('insert into data values (0)');
+      });
+      const steps = guarded ? ['admitted', 'written', 'committed'] : ['written', 'committed'];
+      let token = 10;
+      for (const step of steps) {
+        token += 2;
+        await withClient(server.url, (client) => writeRow(client, token - 1, guarded, () => {}));
+        await withClient(server.url, async (client) => {
+          await writeRow(client, token, guarded, async (name) => {
+            if (name === step) await server.kill();
+          }).catch(() => {});
+        });
+        server = await server.restart();
+        const { data, mark } = await withClient(server.url, rowState);
+        const stalePassed = await passes(() =>
+          withClient(server.url, (client) => writeRow(client, data - 1, guarded, () => {})),
+        );
+        aftermath.push({ step, data, mark, stalePassed });
+      }
+    } finally {
+      await server.stop();
+    }
+    return aftermath;
+  },
+
+  redis: async (guarded, rounds) => {
+    let server = await startRedis({ appendFsync: 'always' });
+    const aftermath: Aftermath[] = [];
+    try {
+      let token = 10;
+      // In the control few kills hit between the effect and the mark, so it continues until one
+      // has.
+      const isOver = (): boolean => guarded || aftermath.some(({ stalePassed }) => stalePassed);
+      for (let round = 0; round < rounds || (!isOver() && round < 10 * rounds); round++) {
+        const client = new Redis(server.url, { retryStrategy: () => null, lazyConnect: true });
+        client.on('error', () => {});
+        await client.connect();
+        const guard = await guardRedis(client);
+        // Kills the server at a random moment during a stream of writes.
+        const killing = pause(5 + Math.random() * 60).then(() => server.kill());
+        try {
+          for (;;) {
+            token += 1;
+            await writeKey(client, guard, token, guarded);
+          }
+        } catch {
+          // The server is gone.
+        }
+        await killing;
+        client.disconnect();
+        server = await server.restart();
+        const after = new Redis(server.url);
+        const data = Number((await after.get('{r}')) ?? '0');
+        const reopened = await guardRedis(after);
+        const mark = await markOf(reopened.fence);
+        const stalePassed =
+          data > 1 && (await passes(() => writeKey(after, reopened, data - 1, guarded)));
+        after.disconnect();
+        aftermath.push({ step: `kill ${round + 1}`, data, mark, stalePassed });
+      }
+    } finally {
+      await server.stop();
+    }
+    return aftermath;
+  },
+
+  object: async (guarded) => {
+    await using server = await ObjectServer.start();
+    const aftermath: Aftermath[] = [];
+    let token = 10;
+    for (let at = 1; at <= (guarded ? 6 : 3); at++) {
+      for (const when of ['before', 'after'] as const) {
+        token += 2;
+        await writeObject(server.url, token - 1, guarded);
+        await Promise.race([
+          writeObject(server.url, token, guarded, fetchUntilDeath(at, when)).catch(() => {}),
+          pause(300),
+        ]);
+        const { data, mark } = await objectState(server.url, guarded);
+        const stalePassed = await passes(() => writeObject(server.url, data - 1, guarded));
+        aftermath.push({ step: `${when} request ${at}`, data, mark, stalePassed });
+      }
+    }
+    return aftermath;
+  },
+};
+
+async function passes(write: () => Promise<unknown>): Promise<boolean> {
+  try {
+    await write();
+    return true;
+  } catch (error) {
+    if (HoldfastError.is(error, 'stale')) return false;
+    throw error;
+  }
+}
+
+async function withClient<T>(url: string, body: (client: pg.Pool) => Promise<T>): Promise<T> {
+  const pool = new pg.Pool({ connectionString: url, max: 1 }).on('error', () => {});
+  return await body(pool).finally(() => pool.end());
+}
+
+async function writeRow(
+  pool: pg.Pool,
+  token: number,
+  guarded: boolean,
+  step: (name: string) => unknown,
+): Promise<void> {
+  const guard = await guardPostgres(pool, { lock: 'r' });
+  const update = async (tx: pg.Pool | pg.PoolClient): Promise<void> => {
+    await step('admitted');
+    await tx.query('update data set token = $1', [token]);
+    await step('written');
+  };
+  if (guarded) await guard.enter(held(token), update);
+  else {
+    // The control: mark and effect in two transactions, the effect first.
+    const { mark } = await rowState(pool);
+    if (token < mark) throw new HoldfastError('stale', `stale: token ${token} < mark ${mark}`);
+    await update(pool);
+    await guard.fence(held(token));
+  }
+  await step('committed');
+}
+
+async function rowState(pool: pg.Pool): Promise<{ data: number; mark: number }> {
+  const text = `select token::int as data, holdfast_guard.mark_of('r')::int as mark from data`;
+  return (await pool.query(text)).rows[0];
+}
+
+async function writeKey(
+  client: Redis,
+  guard: RedisGuard,
+  token: number,
+  guarded: boolean,
+): Promise<void> {
+  if (guarded) {
+    const commands = [['SET', '{r}', String(token)]];
+    await guard.enter(held(token), (redis) => redis.run(commands), { lock: 'r' });
+    return;
+  }
+  const mark = Number(await client.hget('holdfast:mark:{r}', 'token'));
+  if (token < mark) throw new HoldfastError('stale', `stale: token ${token} < mark ${mark}`);
+  await client.set('{r}', String(token));
+  await client.hset('holdfast:mark:{r}', 'token', String(token));
+}
+
+type Fetch = (request: Request) => Promise<Response>;
+
+/**
+ * Simulates a process that dies at its n-th request. From then on nothing is sent and nothing is
+ * answered.
+ */
+function fetchUntilDeath(at: number, when: 'before' | 'after'): Fetch {
+  let count = 0;
+  return async (request) => {
+    count++;
+    const dead = count > at || (count === at && when === 'before');
+    if (!dead) {
+      const response = await fetch(request);
+      if (count < at) return response;
+    }
+    return await new Promise(() => {});
+  };
+}
+
+async function writeObject(
+  url: string,
+  token: number,
+  guarded: boolean,
+  through: Fetch = fetch,
+): Promise<void> {
+  if (guarded) {
+    const guard = await guardObjects({ url }, { lock: 'r' });
+    if (through === fetch)
+      await guard.enter(held(token), (objects) => objects.write('r', String(token)));
+    // The simulated death must occur during the write, not while the guard opens.
+    else
+      await (await openBeforeDeath(url, through)).enter(held(token), (objects) =>
+        objects.write('r', String(token)),
+      );
+    return;
+  }
+  const marked = await through(new Request(`${url}/mark`));
+  const mark = marked.ok ? Number(await marked.text()) : 0;
+  if (token < mark) throw new HoldfastError('stale', `stale: token ${token} < mark ${mark}`);
+  await through(new Request(`${url}/data`, { method: 'PUT', body: String(token) }));
+  await through(new Request(`${url}/mark`, { method: 'PUT', body: String(token) }));
+}
+
+async function openBeforeDeath(url: string, through: Fetch): Promise<ObjectGuard> {
+  let open = false;
+  const guard = await guardObjects(
+    { url, fetch: (request) => (open ? through(request) : fetch(request)) },
+    { lock: 'r' },
+  );
+  open = true;
+  return guard;
+}
+
+async function objectState(url: string, guarded: boolean): Promise<{ data: number; mark: number }> {
+  if (guarded) {
+    const guard = await guardObjects({ url }, { lock: 'r' });
+    const found = await guard.peek('r');
+    return {
+      data: Number(String(found ?? '0')),
+      mark: await markOf((grant) => guard.enter(grant, (objects) => objects.read('r'))),
+    };
+  }
+  const value = async (name: string): Promise<number> => {
+    const response = await fetch(`${url}/${name}`);
+    return response.ok ? Number(await response.text()) : 0;
+  };
+  return { data: await value('data'), mark: await value('mark') };
+}

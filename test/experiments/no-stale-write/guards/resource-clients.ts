@@ -1,0 +1,258 @@
+/**
+ * Clients for the resources of the paused-holder experiment. Each worker reads a state, waits, and
+ * writes it back, with the guard or, in the control, without it. The state counts its writes, and
+ * every resource records the order in which writes took effect, so that the experiment can verify
+ * it.
+ */
+import { appendFile, readFile, writeFile } from 'node:fs/promises';
+import { createConnection, type Socket } from 'node:net';
+import { createInterface } from 'node:readline';
+import { Redis } from 'ioredis';
+import pg from 'pg';
+import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { guardFiles } from '../../../../packages/holdfast/src/guard/file/index.ts';
+import { refusalOf } from '../../../../packages/holdfast/src/guard/http/problems.ts';
+import { guardObjects } from '../../../../packages/holdfast/src/guard/object/index.ts';
+import { guardRedis } from '../../../../packages/holdfast/src/guard/redis/index.ts';
+import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
+
+export const GUARDS = ['postgres', 'redis', 'file', 'http', 'object', 'stream', 'cache'] as const;
+export type GuardName = (typeof GUARDS)[number];
+
+/** One write: its number as the writer sees it, the operation, and the token. */
+export interface Entry {
+  readonly n: number;
+  readonly operation: string;
+  readonly token: string;
+}
+
+export interface ResourceAddress {
+  readonly guard: GuardName;
+  readonly guarded: boolean;
+  /** The location of the resource: a URL, a directory, or a port. */
+  readonly at: string;
+  /** The URL for purges. */
+  readonly control?: string;
+}
+
+export interface ResourceClient {
+  read(): Promise<Entry>;
+  /** Rejects with `stale` when the guard refuses. */
+  write(entry: Entry): Promise<void>;
+  close(): Promise<unknown>;
+}
+
+export const INITIAL_STATE: Entry = { n: 0, operation: '', token: '0' };
+
+export function openResourceClient(address: ResourceAddress): Promise<ResourceClient> {
+  return OPENERS[address.guard](address);
+}
+
+const OPENERS: Readonly<Record<GuardName, (address: ResourceAddress) => Promise<ResourceClient>>> =
+  {
+    postgres: async ({ at, guarded }) => {
+      const pool = new pg.Pool({ connectionString: at, max: 2 });
+      const guard = await guardPostgres(pool, { lock: lockOf('postgres') });
+      const select = 'select n, operation, token from state';
+      return {
+        read: async () => {
+          if (!guarded) return (await pool.query(select)).rows[0];
+          const { rows } = await guard.enter(current.grant, (tx) => tx.query(select));
+          return rows[0];
+        },
+        write: async ({ n, operation, token }) => {
+          const row = [n, operation, token];
+          const change = async (tx: pg.PoolClient | pg.Pool): Promise<void> => {
+            await tx.query('update state set n = $1, operation = $2, token = $3', row);
+            await tx.query('insert into history (n, operation, token) values ($1, $2, $3)', row);
+          };
+          if (guarded) await guard.enter(current.grant, change);
+          else await change(pool);
+        },
+        close: () => pool.end(),
+      };
+    },
+
+    redis: async ({ at, guarded }) => {
+      const client = new Redis(at);
+      const guard = await guardRedis(client, { lock: lockOf('redis') });
+      return {
+        read: async () => {
+          const text = guarded
+            ? (await guard.enter(current.grant, (redis) => redis.run([['GET', '{s}:state']])))[0]
+            : await client.get('{s}:state');
+          return text ? JSON.parse(String(text)) : INITIAL_STATE;
+        },
+        write: async (entry) => {
+          const text = JSON.stringify(entry);
+          const commands = [
+            ['SET', '{s}:state', text],
+            ['RPUSH', '{s}:history', text],
+          ];
+          if (guarded) await guard.enter(current.grant, (redis) => redis.run(commands));
+          else await client.multi().set('{s}:state', text).rpush('{s}:history', text).exec();
+        },
+        close: async () => client.disconnect(),
+      };
+    },
+
+    file: async ({ at, guarded }) => {
+      const directory = await guardFiles(at, { lock: lockOf('file') });
+      return {
+        read: async () => {
+          if (!guarded) return JSON.parse(await readFile(`${at}/state`, 'utf8'));
+          return JSON.parse(
+            String(await directory.enter(current.grant, (dir) => dir.read('state'))),
+          );
+        },
+        write: async (entry) => {
+          const data = JSON.stringify(entry);
+          if (guarded) {
+            await directory.enter(current.grant, (dir) =>
+              dir.commit([
+                { type: 'write', path: 'state', data },
+                { type: 'append', path: 'history', data: `${data}\n` },
+              ]),
+            );
+          } else {
+            await writeFile(`${at}/state`, data);
+            await appendFile(`${at}/history`, `${data}\n`);
+          }
+        },
+        close: () => directory.close(),
+      };
+    },
+
+    http: async ({ at }) => ({
+      read: async () => {
+        const response = await fetch(at, { headers: { 'holdfast-token': current.grant } });
+        if (response.ok) return (await response.json()) as Entry;
+        const body = await response.text();
+        throw refusalOf(response.status, body) ?? new Error(body);
+      },
+      write: (entry) => put(at, entry),
+      close: async () => {},
+    }),
+
+    object: async ({ at, guarded }) => {
+      const guard = guarded
+        ? await guardObjects({ url: at }, { lock: lockOf('object') })
+        : undefined;
+      return {
+        read: async () => {
+          if (guard) {
+            const data = await guard.enter(current.grant, (objects) => objects.read('state'));
+            return data ? JSON.parse(String(data)) : INITIAL_STATE;
+          }
+          const response = await fetch(`${at}/state`);
+          return response.ok ? ((await response.json()) as Entry) : INITIAL_STATE;
+        },
+        write: async (entry) => {
+          const body = JSON.stringify(entry);
+          if (guard) await guard.enter(current.grant, (objects) => objects.write('state', body));
+          else await fetch(`${at}/state`, { method: 'PUT', body });
+        },
+        close: async () => {},
+      };
+    },
+
+    stream: async ({ at, guarded }) => {
+      let line: DeviceConnection | undefined;
+      const ask = async (token: string, words: string): Promise<string> => {
+        if (!line || line.token !== token || line.socket.destroyed) {
+          line?.socket.destroy();
+          line = await connectDevice(Number(at), token, guarded);
+        }
+        return await line.ask(words);
+      };
+      return {
+        // Reading uses the same connection, and so the token of the following write.
+        read: async () => JSON.parse(await ask(current.token, 'get')),
+        write: async (entry) => {
+          const answer = await ask(entry.token, `set ${JSON.stringify(entry)}`);
+          if (answer !== `done ${entry.operation}`) throw toError(answer);
+        },
+        close: async () => line?.socket.destroy(),
+      };
+    },
+
+    cache: async ({ at, control, guarded }) => ({
+      read: async () => {
+        const headers = guarded ? { 'holdfast-token': current.grant } : {};
+        const response = await fetch(`${at}/now`, { headers });
+        if (response.ok) return (await response.json()) as Entry;
+        const body = await response.text();
+        throw refusalOf(response.status, body) ?? new Error(body);
+      },
+      write: async (entry) => {
+        await put(`${at}/page`, entry);
+        const headers = { 'holdfast-token': current.grant };
+        const method = guarded ? 'POST' : 'PURGE';
+        const response = await fetch(`${control}/page`, { method, headers });
+        const body = await response.text();
+        if (!response.ok) throw refusalOf(response.status, body) ?? new Error(body);
+      },
+      close: async () => {},
+    }),
+  };
+
+/**
+ * The current grant of this worker, as text. A `Grant` object would refuse by itself after its
+ * expiry, and the mark would not be tested. Guarded reads raise the mark first: a state that is
+ * read earlier may still be changed by an older holder.
+ */
+export const current = { grant: '', token: '0' };
+
+/** Returns the lock name of the guarded phase, whose workers use a separate namespace. */
+export function lockOf(guard: GuardName): string {
+  return `guarded/${guard}`;
+}
+
+async function put(url: string, entry: Entry): Promise<void> {
+  const response = await fetch(url, {
+    method: 'PUT',
+    body: JSON.stringify(entry),
+    headers: { 'holdfast-token': current.grant },
+  });
+  const body = await response.text();
+  if (!response.ok) throw refusalOf(response.status, body) ?? new Error(body);
+}
+
+interface DeviceConnection {
+  readonly token: string;
+  readonly socket: Socket;
+  ask(words: string): Promise<string>;
+}
+
+async function connectDevice(
+  port: number,
+  token: string,
+  guarded: boolean,
+): Promise<DeviceConnection> {
+  const socket = createConnection({ port, host: '127.0.0.1' });
+  const waiting: ((answer: string) => void)[] = [];
+  socket.on('error', () => {});
+  socket.on('close', () => {
+    for (const wake of waiting.splice(0)) wake('connection closed');
+  });
+  createInterface({ input: socket }).on('line', (text) => {
+    if (text) waiting.shift()?.(text);
+  });
+  const ask = (words: string): Promise<string> =>
+    new Promise((resolve) => {
+      waiting.push(resolve);
+      if (words) socket.write(`${words}\n`);
+      if (socket.destroyed) resolve('connection closed');
+    });
+  if (guarded) {
+    const answer = await ask(`holdfast ${current.grant}`);
+    if (!answer.startsWith('ok ')) throw toError(answer);
+  }
+  return { token, socket, ask };
+}
+
+function toError(answer: string): Error {
+  return answer.startsWith('stale:')
+    ? new HoldfastError('stale', answer)
+    : new HoldfastError('unavailable', answer, { outcome: 'unknown' });
+}

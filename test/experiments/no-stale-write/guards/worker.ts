@@ -1,0 +1,79 @@
+/**
+ * A worker process of the paused-holder experiment. It acquires the lock on the real authority,
+ * reads, waits and writes, in a loop. Like a careful program, it checks that it holds the lock
+ * before it reads. The guard protects against an expiry between that check and the write.
+ */
+import { setTimeout as pause } from 'node:timers/promises';
+import { connect } from '../../../../packages/holdfast/src/client/client.ts';
+import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
+import { current, openResourceClient, type ResourceAddress } from './resource-clients.ts';
+
+export interface Task {
+  readonly address: ResourceAddress;
+  readonly authority: string;
+  readonly name: string;
+  readonly ttlMs: number;
+}
+
+export type WorkerMessage =
+  | { readonly type: 'working'; readonly token: string }
+  | {
+      readonly type: 'done';
+      readonly n: number;
+      readonly operation: string;
+      readonly token: string;
+    }
+  | { readonly type: 'refused' }
+  | { readonly type: 'failed'; readonly message: string };
+
+const OPERATIONS_PER_GRANT = 3;
+const WORK_MS = 40;
+
+const task = JSON.parse(process.argv[2]!) as Task;
+const report = (message: WorkerMessage): void => void process.send?.(message);
+const stopping = new AbortController();
+let running = true;
+process.on('message', () => {
+  running = false;
+  stopping.abort();
+});
+process.on('disconnect', () => process.exit());
+
+const client = await connect(task.authority, {
+  ttl: task.ttlMs,
+  holder: task.name,
+  // Each phase has its own locks, so that no worker waits for holders of the previous phase.
+  namespace: task.address.guarded ? 'guarded/' : 'control/',
+});
+const resource = await openResourceClient(task.address);
+for (let i = 0; running; i++) {
+  try {
+    await holdAndWrite(i);
+  } catch (error) {
+    if (HoldfastError.is(error, 'stale')) report({ type: 'refused' });
+    else if (running) report({ type: 'failed', message: String(error) });
+    await pause(20);
+  }
+}
+await resource.close();
+await client.close();
+process.exit();
+
+async function holdAndWrite(i: number): Promise<void> {
+  const grant = await client.lock(task.address.guard).acquire({ signal: stopping.signal });
+  try {
+    const token = String(grant.token);
+    for (let k = 0; k < OPERATIONS_PER_GRANT && running; k++) {
+      Object.assign(current, { token, grant: String(grant) });
+      grant.ensureHeld();
+      const { n } = await resource.read();
+      report({ type: 'working', token });
+      await pause(WORK_MS);
+      const entry = { n: n + 1, operation: `${task.name}-${i}-${k}`, token };
+      await resource.write(entry);
+      report({ type: 'done', ...entry });
+    }
+  } finally {
+    await grant.release().catch(() => {});
+  }
+}

@@ -1,0 +1,167 @@
+/**
+ * Two processes each read, change and write one text through `withLock`. The old holder is stopped at each of its
+ * steps, loses the lock, and is resumed at each step of its successor. It never notices the loss, so the resource must
+ * refuse it. No acknowledged update may be lost, and no rejected one applied. The control reads before it fences.
+ */
+import { setTimeout as pause } from 'node:timers/promises';
+import { type Client, connect } from '../../../packages/holdfast/src/index.ts';
+import type { Context, Experiment } from '../../../scripts/experiment.ts';
+import { STORE_PACKAGES } from '../../support/stores/index.ts';
+import { FORMS, LOCK } from './interleavings/forms.ts';
+import { type Details, openAuthority, type TaskRun, Worker } from './interleavings/worker.ts';
+
+/** After this time a holder is taken to wait for the stopped one, which is then resumed. */
+const BLOCKED_MS = 250;
+
+interface Stage {
+  readonly hf: Client;
+  readonly old: Worker;
+  readonly successor: Worker;
+  readonly canBlock: boolean;
+}
+
+interface Interleaving {
+  readonly stopAt: number;
+  /** A step of the successor, or while it waits for the old holder. */
+  readonly resumeAt: number | 'waiting';
+  readonly readsFirst: boolean;
+}
+
+interface Result {
+  readonly old: Details;
+  readonly successor: Details;
+  readonly lost: number;
+  readonly appliedRejections: number;
+  /** The successor gave up before its step. */
+  readonly hasTimedOut: boolean;
+}
+
+export const experiment: Experiment = {
+  about:
+    'withLock, with the old holder stopped at each step and resumed at each of the new one: --guard NAME',
+  needs: {
+    ...STORE_PACKAGES,
+    initdb: 'postgresql-15',
+    'redis-server': 'redis-server',
+    weed: 'conda-forge:seaweedfs',
+  },
+  async run(context) {
+    const forms = Object.entries(FORMS).filter(
+      ([name]) => (context.options.guard ?? name) === name,
+    );
+    if (forms.length === 0) throw new Error(`--guard is one of ${Object.keys(FORMS).join(', ')}`);
+    const authority = await openAuthority(context);
+    await using hf = await connect(authority);
+    const program = new URL('./interleavings/holder.ts', import.meta.url).href;
+    const workers = await Worker.startAll(context, program, authority, 'old', 'successor');
+    const addresses = forms.map(([, form]) => form.start(context));
+    const started = Promise.allSettled(addresses);
+    const report = { ok: true, results: {}, control: {} };
+    try {
+      for (const [i, [form, { canBlock }]] of forms.entries()) {
+        const address = await addresses[i]!;
+        await Promise.all(Object.values(workers).map((one) => one.run('open', { form, address })));
+        const { ok, results, control } = await proveForm(context, form, {
+          hf,
+          ...workers,
+          canBlock,
+        });
+        report.ok &&= ok;
+        Object.assign(report.results, results);
+        Object.assign(report.control, control);
+      }
+    } finally {
+      // Only a server that has started can be stopped.
+      await started;
+    }
+    return report;
+  },
+};
+
+async function proveForm(context: Context, form: string, stage: Stage) {
+  const steps = await findSteps(stage);
+  context.log(`${form}: ${steps.join(', ')}`);
+  const results = await runAll(stage, steps.length, false);
+  const control = await runAll(stage, steps.length, true);
+  const count = (test: (result: Result) => unknown): number => results.filter(test).length;
+  const lost = count((one) => one.lost);
+  const applied = count((one) => one.appliedRejections);
+  const stale = count(({ old }) => old.code === 'stale');
+  const served = count(({ successor }) => successor.outcome === 'acknowledged');
+  const noticed = count(({ old }) => old.code === 'grant-lost');
+  const lostInControl = control.filter((one) => one.lost).length;
+  const isServed = stage.canBlock ? served > results.length / 2 : served === results.length;
+  return {
+    ok: lost + applied + noticed === 0 && stale > 0 && isServed && lostInControl > 0,
+    results: {
+      [`${form}: interleavings`]: results.length,
+      [`${form}: old holder refused as stale`]: stale,
+      [`${form}: old holder noticed the loss`]: noticed,
+      [`${form}: successor acknowledged`]: served,
+      [`${form}: successor timed out`]: count((one) => one.hasTimedOut),
+      [`${form}: rejected updates applied`]: applied,
+      [`${form}: updates lost`]: lost,
+    },
+    control: { [`${form}: updates lost`]: lostInControl },
+  };
+}
+
+async function findSteps({ old, successor }: Stage): Promise<readonly string[]> {
+  // The first update of a process has more steps, such as pinning the authority.
+  for (const worker of [old, successor]) await worker.run('add', { word: 'first' });
+  const { steps, message } = await old.run('add', { word: 'alone' });
+  if (!steps) throw new Error(`an undisturbed update failed: ${message}`);
+  return String(steps).split(', ');
+}
+
+/** The control ends at its first lost update. */
+async function runAll(stage: Stage, steps: number, readsFirst: boolean): Promise<Result[]> {
+  const results: Result[] = [];
+  for (let stopAt = 0; stopAt < steps; stopAt++) {
+    for (let resumeAt = 0; resumeAt < steps; resumeAt++) {
+      const result = await interleave(stage, { stopAt, resumeAt, readsFirst });
+      results.push(result);
+      if (readsFirst && result.lost > 0) return results;
+      // The successor cannot reach its later steps either.
+      if (result.hasTimedOut) break;
+    }
+    if (stage.canBlock)
+      results.push(await interleave(stage, { stopAt, resumeAt: 'waiting', readsFirst }));
+  }
+  return results;
+}
+
+async function interleave(
+  { hf, old, successor, canBlock }: Stage,
+  { stopAt, resumeAt, readsFirst }: Interleaving,
+): Promise<Result> {
+  const words = ['old', 'new'].map((name) => [name, stopAt, resumeAt, readsFirst].join('-'));
+  const first = old.start('add', { word: words[0]!, stopAt, readsFirst });
+  if (!(await reachesStop(first)))
+    throw new Error(`the old holder ended before step ${stopAt}: ${(await first.done).message}`);
+  old.suspend();
+  await hf.lock(LOCK).forceRelease({ reason: 'its holder is stopped' });
+  const second = successor.start('add', { word: words[1]!, stopAt: resumeAt, readsFirst });
+  const hasTimedOut = resumeAt !== 'waiting' && !(await reachesStop(second));
+  if (resumeAt === 'waiting') await Promise.race([second.done, pause(BLOCKED_MS)]);
+  old.resume();
+  await (canBlock ? Promise.race([first.done, pause(BLOCKED_MS)]) : first.done);
+  successor.resume();
+  const ends = await Promise.all([first.done, second.done]);
+  const stored = String((await successor.run('peek', {})).text).split(' ');
+  // The work has only one write, so `stale` must mean that it was not applied.
+  const outcomes = ends.map(({ code, outcome }) => (code === 'stale' ? 'rejected' : outcome));
+  const count = (outcome: string, isStored: boolean): number =>
+    outcomes.filter((one, i) => one === outcome && stored.includes(words[i]!) === isStored).length;
+  return {
+    old: ends[0],
+    successor: ends[1],
+    lost: count('acknowledged', false),
+    appliedRejections: count('rejected', true),
+    hasTimedOut,
+  };
+}
+
+function reachesStop({ paused, done }: TaskRun): Promise<boolean> {
+  return Promise.race([paused.then(() => true), done.then(() => false)]);
+}

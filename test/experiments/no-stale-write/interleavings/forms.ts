@@ -1,0 +1,186 @@
+/**
+ * The forms of `withLock`, each with a text that can be read and written. On databases it is a lease around `enter`,
+ * because their own `withLock` reports every loss as `unknown`, and the claim `rejected` would go unchecked.
+ */
+
+import { readFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { Redis } from 'ioredis';
+import pg from 'pg';
+import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { guardFiles } from '../../../../packages/holdfast/src/guard/file/index.ts';
+import { withLockOf } from '../../../../packages/holdfast/src/guard/guard.ts';
+import { guardObjects } from '../../../../packages/holdfast/src/guard/object/index.ts';
+import { guardRedis } from '../../../../packages/holdfast/src/guard/redis/index.ts';
+import type { Client } from '../../../../packages/holdfast/src/index.ts';
+import { andThen } from '../../../../packages/holdfast/src/testing/guard/and-then.ts';
+import type { Context } from '../../../../scripts/experiment.ts';
+import { startPostgres } from '../../../support/servers/postgres.ts';
+import { startRedis } from '../../../support/servers/redis.ts';
+import { startSeaweedFS } from '../../../support/servers/seaweedfs.ts';
+import { STORES, type StoreName } from '../../../support/stores/index.ts';
+
+export const LOCK = 'text';
+
+export interface Text {
+  /** Reads and writes within `withLock`. */
+  update(change: (text: string) => string): Promise<unknown>;
+  /** Reads without a fence. */
+  peek(): Promise<string>;
+}
+
+export interface Form {
+  /** Whether a stopped holder can make another one wait. */
+  readonly canBlock: boolean;
+  /** Starts the resource, and returns its address. */
+  start(context: Context): Promise<string>;
+  /** Calls `step` before each request to the resource, or between the steps of a commit. */
+  open(address: string, hf: Client, step: (name: string) => void): Promise<Text>;
+}
+
+export const FORMS: Readonly<Record<string, Form>> = {
+  redis: {
+    canBlock: false,
+    async start(context) {
+      const server = await startRedis({ appendFsync: 'always' });
+      context.cleanup(() => server.stop());
+      return server.url;
+    },
+    async open(url, hf, step) {
+      const client = new Redis(url).on('error', () => {});
+      const guard = await guardRedis(
+        ([command, ...words]) => {
+          step(String(words.find((word) => word === 'GET' || word === 'SET') ?? 'fence'));
+          return client.call(String(command), words);
+        },
+        { hf },
+      );
+      return {
+        update: (change) =>
+          guard.withLock(LOCK, async (redis) => {
+            const [text] = await redis.run([['GET', 'text']]);
+            await redis.run([['SET', 'text', change(String(text))]]);
+          }),
+        peek: async () => String(await client.get('text')),
+      };
+    },
+  },
+
+  file: {
+    canBlock: true,
+    start: async ({ scratch }) => join(scratch, 'files'),
+    async open(path, hf, step) {
+      const guard = await guardFiles(path, { hf, lock: LOCK, onStep: step });
+      return {
+        update: (change) =>
+          guard.withLock(
+            LOCK,
+            async (dir) => {
+              step('fenced');
+              await dir.write('text', change(String(await dir.read('text'))));
+            },
+            { wait: '2s' },
+          ),
+        peek: () => readFile(join(path, 'text'), 'utf8'),
+      };
+    },
+  },
+
+  postgres: {
+    canBlock: true,
+    async start(context) {
+      const server = await startPostgres();
+      context.cleanup(() => server.stop());
+      const pool = new pg.Pool({ connectionString: server.url });
+      await pool.query(`create table page as select ''::text as text`).finally(() => pool.end());
+      return server.url;
+    },
+    async open(connectionString, hf, step) {
+      const pool = new pg.Pool({ connectionString }).on('error', () => {});
+      pool.on('connect', (client) => {
+        client.query = new Proxy(client.query, {
+          apply(query, self, args) {
+            // A keep-alive is a comment, and comes at no fixed step.
+            if (!String(args[0]).startsWith('--'))
+              step(/\b(begin|commit)\b/.exec(args[0])?.[0] ?? String(args[0]).split(' ')[0]!);
+            return Reflect.apply(query, self, args);
+          },
+        });
+      });
+      const guard = await guardPostgres(pool, { hf });
+      const read = async (from: Pick<pg.Pool, 'query'>): Promise<string> =>
+        (await from.query('select text from page')).rows[0].text;
+      return {
+        update: (change) =>
+          withLockOf({ hf }, guard.enter)(LOCK, async (tx) =>
+            tx.query('update page set text = $1', [change(await read(tx))]),
+          ),
+        peek: () => read(pool),
+      };
+    },
+  },
+
+  mysql: databaseForm('mysql', '10s'),
+  // Nothing ends the transaction of a stopped process, so its successor must give up.
+  sqlite: databaseForm('sqlite', '1s'),
+  mongodb: databaseForm('mongodb', '10s'),
+
+  object: {
+    canBlock: false,
+    async start(context) {
+      const server = await startSeaweedFS();
+      context.cleanup(() => server.stop());
+      const store = { url: server.url, ...server.credentials };
+      // The first conditional write is slow, and can overlap with the other forms.
+      await guardObjects(store, { lock: LOCK });
+      return JSON.stringify(store);
+    },
+    async open(store, hf, step) {
+      const send = (request: Request): Promise<Response> => {
+        step(`${request.method} ${request.url.endsWith('/text') ? 'pointer' : 'content'}`);
+        return fetch(request);
+      };
+      const guard = await guardObjects({ ...JSON.parse(store), fetch: send }, { hf, lock: LOCK });
+      return {
+        update: (change) =>
+          guard.withLock(LOCK, async (objects) =>
+            objects.write('text', change(String(await objects.read('text')))),
+          ),
+        peek: async () => String(await guard.peek('text')),
+      };
+    },
+  },
+};
+
+function databaseForm(name: StoreName, wait: string): Form {
+  return {
+    canBlock: true,
+    start: async (context) => (await (await STORES[name]()).start(context)).address,
+    async open(address, hf, step) {
+      const sent = new Set<string>();
+      const notes = await (await STORES[name]()).open(address, (text) => {
+        // A holder that waits repeats its statements. Those, and keep-alives, come at no fixed step.
+        if (sent.has(text) || /^(abortTransaction|do 0)/.test(text)) return;
+        sent.add(text);
+        step(
+          text
+            .trim()
+            .split(/[\s,]+/, 2)
+            .join(' '),
+        );
+      });
+      const guard = await notes.guard({ hf });
+      return {
+        update(change) {
+          sent.clear();
+          const work = (tx: unknown) =>
+            andThen(notes.read(tx, 'text'), (text) =>
+              notes.write(tx, 'text', change(String(text))),
+            );
+          return withLockOf({ hf }, guard.enter)(LOCK, work, { wait });
+        },
+        peek: async () => String((await notes.readAll()).text),
+      };
+    },
+  };
+}

@@ -1,0 +1,64 @@
+/** A process that adds a word to the text under the lock, and stops at a given step. It never notices a lost lock. */
+
+import { type Client, connect, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
+import { FORMS, LOCK, type Text } from './forms.ts';
+import { runWorker } from './worker.ts';
+
+/** Keeps the text short. A check looks only for the words of the last two updates. */
+const WORDS_KEPT = 5;
+
+const hf = await connect(process.env.AUTHORITY!, { ttl: '5m', log: () => {} });
+let text: Text;
+let step = (_name: string): void => {};
+/** That of the guard's `enter`. `withLock` calls a loss `unknown`, because work may have other effects. This has none. */
+let outcome: string | undefined;
+let beforeFence = async (): Promise<void> => {};
+
+/** Its grants always claim to be held, so that only the resource can refuse them. */
+const unaware = {
+  reportRefusal() {},
+  lock: () => ({
+    use: (work: (grant: object, begin: () => void) => Promise<unknown>) =>
+      hf.lock(LOCK).use(async (grant, begin) => {
+        const held = { ...grant.toJSON(), ensureHeld() {}, signal: new AbortController().signal };
+        await beforeFence();
+        step('acquired');
+        await work(held, begin).catch((error: HoldfastError) => {
+          outcome = error.outcome;
+          throw error;
+        });
+        step('finished');
+      }, {}),
+  }),
+} as unknown as Client;
+
+await runWorker({
+  open: async (_, { form, address }) => {
+    text = await FORMS[String(form)]!.open(String(address), unaware, (name) => step(name));
+    return {};
+  },
+  peek: async () => ({ text: await text.peek() }),
+  add: async ({ pause }, { word, stopAt, readsFirst }) => {
+    const steps: string[] = [];
+    let unfenced: string | undefined;
+    outcome = undefined;
+    beforeFence = async () => {
+      if (readsFirst) unfenced = await text.peek();
+      step = (name) => {
+        if (steps.push(name) - 1 === stopAt) pause();
+      };
+    };
+    try {
+      await text.update((fenced) => {
+        step('read');
+        return [...(unfenced ?? fenced).split(' ').slice(-WORDS_KEPT), word].join(' ');
+      });
+      return { outcome: 'acknowledged', steps: steps.join(', ') };
+    } catch (error) {
+      if (!HoldfastError.is(error)) throw error;
+      return { outcome: outcome ?? error.outcome, code: error.code, message: error.message };
+    } finally {
+      step = () => {};
+    }
+  },
+});

@@ -1,0 +1,178 @@
+/**
+ * Worker processes that can be paused right before they write.
+ *
+ * All share one authority, an embedded store that the runner's process
+ * owns. A paused worker renews nothing, so its lease expires.
+ */
+import { type ChildProcess, fork } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { type Deferred, deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
+import { type Client, connect, openEngine } from '../../../../packages/holdfast/src/index.ts';
+import type { Context } from '../../../../scripts/experiment.ts';
+
+const TTL_MS = 2_000;
+
+/** Arguments and results of tasks: plain values, because they travel between processes. */
+export type Details = Readonly<Record<string, string | number | boolean>>;
+
+/** What a task can use. */
+interface TaskContext {
+  readonly hf: Client;
+  readonly name: string;
+  /** Blocks the whole process until `Worker.resume` is called. */
+  pause(details?: Details): void;
+}
+
+export type Task = (context: TaskContext, details: Details) => Promise<Details>;
+
+interface Request {
+  readonly id: number;
+  readonly task: string;
+  readonly details: Details;
+}
+
+interface Message {
+  readonly id: number;
+  readonly type: 'ready' | 'paused' | 'done' | 'failed';
+  readonly details: Details;
+}
+
+/** A running task. */
+export interface TaskRun {
+  readonly paused: Promise<Details>;
+  readonly done: Promise<Details>;
+}
+
+/** Opens the store that grants the locks, and returns its URL for the workers. */
+export async function openAuthority(context: Context): Promise<string> {
+  const url = `file:${join(context.scratch, 'authority')}`;
+  const engine = await openEngine(url);
+  context.cleanup(() => engine.close());
+  return url;
+}
+
+export class Worker {
+  readonly name: string;
+  readonly #child: ChildProcess;
+  readonly #resumeFile: string;
+  readonly #runs = new Map<number, { paused: Deferred<Details>; done: Deferred<Details> }>();
+  readonly #ready = deferred<void>();
+  #lastId = 0;
+
+  private constructor(context: Context, file: string, name: string, authority: string) {
+    this.name = name;
+    this.#resumeFile = join(context.scratch, `${name}-resumed`);
+    this.#ready.promise.catch(() => {});
+    const env = { ...process.env, NAME: name, AUTHORITY: authority, RESUME_FILE: this.#resumeFile };
+    this.#child = fork(fileURLToPath(file), { env });
+    this.#child.on('message', (message: Message) => this.#receive(message));
+    this.#child.once('exit', () => this.#rejectAll());
+    context.cleanup(() => this.#end());
+  }
+
+  /** Starts one process for each name. `file` is the URL of a program that calls `runWorker`. */
+  static async startAll<N extends string>(
+    context: Context,
+    file: string,
+    authority: string,
+    ...names: readonly N[]
+  ): Promise<Readonly<Record<N, Worker>>> {
+    const workers = names.map((name) => new Worker(context, file, name, authority));
+    await Promise.all(workers.map((worker) => worker.#ready.promise));
+    return Object.fromEntries(workers.map((worker) => [worker.name, worker])) as Record<N, Worker>;
+  }
+
+  /** Starts a task that pauses. */
+  start(task: string, details: Details): TaskRun {
+    rmSync(this.#resumeFile, { force: true });
+    const id = ++this.#lastId;
+    const run = { paused: deferred<Details>(), done: deferred<Details>() };
+    for (const { promise } of [run.paused, run.done]) promise.catch(() => {});
+    this.#runs.set(id, run);
+    this.#child.send({ id, task, details } satisfies Request);
+    return { paused: run.paused.promise, done: run.done.promise };
+  }
+
+  /** Runs a task to its end. */
+  async run(task: string, details: Details): Promise<Details> {
+    const run = this.start(task, details);
+    // A task that pauses all the same is resumed at once.
+    void run.paused.then(
+      () => this.resume(),
+      () => {},
+    );
+    return await run.done;
+  }
+
+  /** Stops the process (`SIGSTOP`). */
+  suspend(): void {
+    this.#child.kill('SIGSTOP');
+  }
+
+  resume(): void {
+    writeFileSync(this.#resumeFile, '');
+    this.#child.kill('SIGCONT');
+  }
+
+  #receive({ id, type, details }: Message): void {
+    const run = this.#runs.get(id);
+    if (type === 'ready') this.#ready.resolve();
+    else if (type === 'paused') run?.paused.resolve(details);
+    else if (type === 'done') run?.done.resolve(details);
+    else {
+      const error = new Error(`${this.name}: ${details.message}`);
+      run?.paused.reject(error);
+      run?.done.reject(error);
+    }
+  }
+
+  #rejectAll(): void {
+    const error = new Error(
+      `${this.name} has ended with ${this.#child.signalCode ?? this.#child.exitCode}`,
+    );
+    this.#ready.reject(error);
+    for (const { paused, done } of this.#runs.values()) {
+      paused.reject(error);
+      done.reject(error);
+    }
+  }
+
+  async #end(): Promise<void> {
+    if (this.#child.exitCode !== null || this.#child.signalCode !== null) return;
+    const ended = once(this.#child, 'exit');
+    this.#child.kill('SIGKILL');
+    await ended;
+  }
+}
+
+/** The main function of a worker process: runs the requested tasks until the parent ends. */
+export async function runWorker(tasks: Readonly<Record<string, Task>>): Promise<void> {
+  const { NAME: name = '', AUTHORITY: authority = '', RESUME_FILE: resumeFile = '' } = process.env;
+  const send = (message: Message): void => void process.send?.(message);
+  // Without a log, it would warn of its waits.
+  const hf = await connect(authority, { ttl: TTL_MS, holder: name, log: () => {} });
+  const parent = process.ppid;
+  process.on('message', (request: Request) => {
+    const { id, task, details } = request;
+    const pause = (shown: Details = {}): void => {
+      send({ id, type: 'paused', details: shown });
+      const clock = new Int32Array(new SharedArrayBuffer(4));
+      while (!existsSync(resumeFile)) {
+        // Without its parent nothing can resume this process.
+        if (process.ppid !== parent) process.exit();
+        Atomics.wait(clock, 0, 0, 5);
+      }
+    };
+    Promise.resolve({ hf, name, pause })
+      .then((context) => tasks[task]!(context, details))
+      .then(
+        (answer) => send({ id, type: 'done', details: answer }),
+        (error: Error) => send({ id, type: 'failed', details: { message: String(error.stack) } }),
+      );
+  });
+  process.once('disconnect', () => process.exit());
+  send({ id: 0, type: 'ready', details: {} });
+}

@@ -1,0 +1,332 @@
+/**
+ * Runs the same faults and the guard suite with each client of each database. On PostgreSQL, the clients also go through
+ * PgBouncer, the schema comes from `holdfast sql`, no role is a superuser, and the locks are in the same database. On MySQL
+ * and MariaDB, the locks are in Redis.
+ *
+ * `--installed` leaves out Prisma 6 and MikroORM 7. `--clients Knex,Prisma` runs only these. `--long` adds the tests of the drivers,
+ * for the clients that `--tests` names.
+ */
+import { execFileSync, spawnSync } from 'node:child_process';
+import { setTimeout as pause } from 'node:timers/promises';
+import { createPool, type RowDataPacket } from 'mysql2/promise';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import { type Client, connect, HoldfastError } from '../../../packages/holdfast/src/index.ts';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
+import { asRole, customersOf, prepareShop } from '../../support/orms/database.ts';
+import { CREATE_SALES } from '../../support/orms/mysql-clients.ts';
+import { startMysql } from '../../support/servers/mysql.ts';
+import { startPgBouncer, startPostgres } from '../../support/servers/postgres.ts';
+import { startRedis } from '../../support/servers/redis.ts';
+import { STORE_PACKAGES } from '../../support/stores/index.ts';
+import { eventually } from '../../support/waiting.ts';
+import { nextMessage, startChild } from '../support/child.ts';
+import { proveOtherMajors } from './orms/other-majors.ts';
+import { checkPrismaTypes } from './orms/prisma-types.ts';
+import { book, clientsOf, describeFailure, openGuard, openShops, type Shop } from './orms/shop.ts';
+import { proveStores } from './orms/stores.ts';
+import { runGuardSuite } from './orms/suite.ts';
+
+interface Database {
+  readonly adminUrl: string;
+  /** For the locks, and for the data directly and through PgBouncer. */
+  readonly urls: readonly [string, string, ...string[]];
+  customersOf(seat: string): Promise<string[]>;
+  restart(): Promise<void>;
+}
+
+interface World extends Database {
+  readonly context: Context;
+  readonly hf: Client;
+  readonly clients: readonly string[];
+  readonly shops: readonly Shop[];
+}
+
+/** The default would be the minute of the client's TTL, which slow work would have to outlast. */
+const IDLE_MS = 4_000;
+
+/** What one shop has seen, with the guard and in the control. */
+type Seen = readonly [guarded: string, control: string];
+
+const PARTS: Readonly<Record<string, { run(world: World): Promise<Seen[]>; expected: Seen }>> = {
+  booking: {
+    run: bookTogether,
+    expected: ['sold,taken,taken: ann', 'sold,sold,sold: ann,ann,ann'],
+  },
+  'stale holder, after a lease': {
+    run: (world) => writeLate(world, 'lease'),
+    expected: ['stale, rejected by the mark: new', 'sold: new,old'],
+  },
+  'stale holder, after a transaction lock': {
+    run: (world) => writeLate(world, 'transaction'),
+    expected: ['stale, rejected by the queue: new', 'sold: new,old'],
+  },
+  'paused holder': {
+    run: pauseHolder,
+    expected: ['deadline-exceeded, unknown; then taken: new', 'sold: new,old'],
+  },
+  'scheduled transaction': { run: restartDuringTick, expected: ['done: ann', 'failed: no sale'] },
+};
+
+/** MySQL has no transaction locks, so the paused holder has lost a lease. */
+const MYSQL_PARTS: typeof PARTS = {
+  booking: PARTS.booking!,
+  'stale holder': PARTS['stale holder, after a lease']!,
+  'paused holder': {
+    run: pauseHolder,
+    expected: ['grant-lost, unknown; then taken: new', 'sold: new,old'],
+  },
+  'scheduled transaction': PARTS['scheduled transaction']!,
+};
+
+export const experiment: Experiment = {
+  about:
+    'no client of PostgreSQL, MySQL, MariaDB, SQLite or MongoDB loses an update under its guard',
+  needs: {
+    initdb: 'postgresql-15',
+    pgbouncer: 'pgbouncer',
+    mariadbd: 'mariadb-server',
+    'redis-server': 'redis-server',
+    ...STORE_PACKAGES,
+  },
+  async run(context) {
+    const { clients, installed } = context.options;
+    const types = checkPrismaTypes();
+    const total = { ok: types === 'ok', results: { 'types of Prisma': types }, control: {} };
+    const add = (prefix: string, report: Report): void => {
+      total.ok &&= report.ok;
+      for (const side of ['results', 'control'] as const)
+        for (const [key, value] of Object.entries(report[side]))
+          Object.assign(total[side], { [prefix + key]: value });
+    };
+    // Loading a client blocks the event loop, so all are opened before any is tried.
+    const worlds = {
+      PostgreSQL: await openWorld(context, await openPostgres(context)),
+      MariaDB: await openWorld(context, await openMysql(context, 'MariaDB')),
+      MySQL: await openWorld(context, await openMysql(context, 'MySQL')),
+    };
+    await Promise.all(
+      Object.entries(worlds).map(async ([name, world]) =>
+        add(`${name}: `, await prove(world, name === 'PostgreSQL' ? PARTS : MYSQL_PARTS)),
+      ),
+    );
+    if (context.long) add('tests: ', runTests(context));
+    if (!clients) add('', await proveStores(context));
+    if (!clients && !installed)
+      add('Prisma 6, MikroORM 7, TypeORM 0.3: ', await proveOtherMajors(context));
+    return total;
+  },
+};
+
+async function prove(world: World, parts: typeof PARTS): Promise<Report> {
+  const { context, clients } = world;
+  const failures = await Promise.all(
+    clients.map((client) => runGuardSuite(world.adminUrl, client)),
+  );
+  for (const failure of failures.flat()) context.log(failure);
+  const passed = failures.filter((list) => list.length === 0).length;
+  const results: Record<string, string> = {
+    'guard suite': `${passed} of ${clients.length} clients pass`,
+  };
+  const control: Record<string, string> = {};
+  let ok = passed === clients.length;
+  for (const [part, { run, expected }] of Object.entries(parts)) {
+    const seen = await run(world);
+    for (const [side, report] of [results, control].entries()) {
+      const wrong = [...seen.entries()].filter(([, one]) => one[side] !== expected[side]);
+      for (const [i, one] of wrong) context.log(`${part}, ${world.shops[i]!.name}: ${one[side]}`);
+      report[part] = `${seen.length - wrong.length} of ${seen.length} × ${expected[side]}`;
+      ok &&= wrong.length === 0;
+    }
+  }
+  return { ok, results, control };
+}
+
+function runTests({ options, log }: Context): Report {
+  const pattern = String(options.tests ?? options.clients ?? '.').replaceAll(',', '|');
+  const run = (HOLDFAST_TEST_MYSQL: string, ...files: string[]): boolean => {
+    const env = { ...process.env, HOLDFAST_TEST_MYSQL };
+    const ran = spawnSync('node_modules/.bin/vitest', ['run', ...files, '-t', pattern], {
+      env,
+      timeout: 900_000,
+    });
+    if (ran.status !== 0) log(`${ran.stdout}${ran.stderr}`);
+    return ran.status === 0;
+  };
+  const results = {
+    PostgreSQL: run(
+      '',
+      'database/orms',
+      'implicit-transactions',
+      'follow/clients',
+      'suites/database/postgres',
+      'database/postgres/transaction.test',
+      'database/postgres/with-lock.test',
+    ),
+    MariaDB: run('MariaDB', 'database/mysql'),
+    MySQL: run(
+      'MySQL',
+      'database/mysql',
+      'jobs/mysql',
+      'jobs/store',
+      'database/implicit',
+      'implicit-transactions',
+    ),
+  };
+  return { ok: Object.values(results).every(Boolean), results, control: {} };
+}
+
+async function openWorld(context: Context, database: Database): Promise<World> {
+  const [locks, ...urls] = database.urls;
+  const wanted = context.options.clients?.toString().split(',');
+  const clients = Object.keys(clientsOf(urls[0])).filter((name) => wanted?.includes(name) ?? true);
+  if (clients.length === 0)
+    throw new Error('--clients: name one that serves both PostgreSQL and MySQL');
+  // The lease outlasts the restart. Otherwise the schedule itself would run the tick again.
+  const hf = await connect(locks, { ttl: '60s', log: () => {} });
+  const shops = await openShops(hf, clients, urls);
+  context.cleanup(() => Promise.all([hf.close(), ...shops.map(({ orm }) => orm.close())]));
+  return { ...database, context, hf, clients, shops };
+}
+
+async function openMysql(context: Context, product: 'MariaDB' | 'MySQL'): Promise<Database> {
+  let server = await startMysql(product);
+  context.cleanup(() => server.stop());
+  const redis = await startRedis();
+  context.cleanup(() => redis.stop());
+  const admin = createPool(server.url);
+  context.cleanup(() => admin.end());
+  await admin.query(CREATE_SALES);
+  const select = 'select customer from sales where seat = ? order by id';
+  return {
+    adminUrl: server.url,
+    urls: [redis.url, server.url],
+    customersOf: async (seat) =>
+      (await admin.query<RowDataPacket[]>(select, [seat]))[0].map((row) => row.customer),
+    async restart() {
+      await server.kill();
+      server = await server.restart();
+    },
+  };
+}
+
+async function openPostgres(context: Context): Promise<Database> {
+  let server = await startPostgres();
+  context.cleanup(() => server.stop());
+  const command = [
+    'packages/holdfast/src/cli/main.ts',
+    'sql',
+    '--owner',
+    'migrator',
+    '--app',
+    'app',
+  ];
+  const migration = execFileSync(process.execPath, [...SOURCE_FLAGS, ...command]);
+  const owner = await prepareShop(server, String(migration));
+  context.cleanup(() => owner.end());
+  const pooler = await startPgBouncer(server, { role: 'app', poolSize: 40 });
+  context.cleanup(() => pooler.stop());
+  const urls = [asRole(server.url, 'app'), asRole(server.url, 'app'), pooler.url] as const;
+  const restart = async (): Promise<void> => {
+    await server.kill();
+    server = await server.restart();
+  };
+  return { adminUrl: server.url, urls, restart, customersOf: (seat) => customersOf(owner, seat) };
+}
+
+type Action = (shop: Shop, seat: string, isGuarded: boolean) => Promise<unknown>;
+
+/** Runs an action with and without the guard in all shops at once. Adds the customers of its seat to each result. */
+function compare(world: World, part: string, action: Action): Promise<Seen[]> {
+  const observe = async (shop: Shop, isGuarded: boolean): Promise<string> => {
+    const seat = `${part}${isGuarded ? '' : ', control'}/${shop.name}`;
+    const result = await action(shop, seat, isGuarded).catch(describeFailure);
+    return `${result}: ${(await world.customersOf(seat)).join() || 'no sale'}`;
+  };
+  return Promise.all(
+    world.shops.map((shop) => Promise.all([observe(shop, true), observe(shop, false)])),
+  );
+}
+
+/** Three requests want one seat. The first keeps its lock while it awaits for longer than `idleTimeout`. The control has no lock. */
+function bookTogether(world: World): Promise<Seen[]> {
+  return compare(world, 'booking', async ({ orm }, seat, isGuarded) => {
+    const db = await openGuard(world.adminUrl, orm, { hf: world.hf, idleTimeout: IDLE_MS });
+    const booking = { seat, customer: 'ann', meanwhile: () => pause(1.25 * IDLE_MS) };
+    const work = (tx: unknown) => book(orm, tx, booking);
+    // Plain statements that postgres.js 4 sends at the same moment through PgBouncer can hang.
+    const unguarded = (i: number) => pause(i * 300).then(() => work(orm.client));
+    const requests = [1, 2, 3].map((i) => (isGuarded ? db.withLock(seat, work) : unguarded(i)));
+    return (await Promise.all(requests)).sort();
+  });
+}
+
+/** The old holder shows its grant as text, so that only the database can refuse it. */
+function writeLate(world: World, successor: 'lease' | 'transaction'): Promise<Seen[]> {
+  return compare(world, `stale after a ${successor}`, async ({ orm, db }, seat, isGuarded) => {
+    const lock = world.hf.lock(seat);
+    const old = await lock.run(String);
+    const bookFirst = (tx: unknown) => book(orm, tx, { seat, customer: 'new' });
+    if (successor === 'lease') await lock.run((grant) => db.enter(grant, bookFirst));
+    else await db.withLock(seat, bookFirst);
+    const work = (tx: unknown) => orm.sell(tx, { seat, customer: 'old' });
+    try {
+      await (isGuarded ? db.enter(old, work, { lock: seat }) : work(orm.client));
+      return 'sold';
+    } catch (error) {
+      if (!HoldfastError.is(error)) throw error;
+      // A transaction lock raises no mark.
+      return `${describeFailure(error)} by the ${error.details.mark ? 'mark' : 'queue'}`;
+    }
+  });
+}
+
+/** Another process is stopped between its read and its write. It resumes only when all successors have committed. */
+async function pauseHolder(world: World): Promise<Seen[]> {
+  const { context, shops, urls } = world;
+  const [child] = await startChild(context, new URL('orms/paused-holder.ts', import.meta.url), [
+    world.clients.join(),
+    ...urls,
+  ]);
+  const outcomes = nextMessage<string[]>(child);
+  let successors = 0;
+  return await compare(world, 'paused', async (shop, seat, isGuarded) => {
+    const work = (tx: unknown) => book(shop.orm, tx, { seat, customer: 'new' });
+    const result = await shop.db.withLock(seat, work, { wait: '20s' }).catch(describeFailure);
+    if (++successors === 2 * shops.length) child.kill('SIGCONT');
+    const late = (await outcomes)[shops.indexOf(shop)];
+    return isGuarded && result === 'sold' ? late : result;
+  });
+}
+
+/** The database is killed while each job is in its transaction. The control has a fenced transaction in `hf.schedule`. */
+async function restartDuringTick(world: World): Promise<Seen[]> {
+  const { hf, shops } = world;
+  const restarted = deferred<void>();
+  const working = new Set<string>();
+  const seen = compare(world, 'tick', async ({ orm }, seat, isGuarded) => {
+    const db = await openGuard(world.adminUrl, orm, { hf });
+    const job = async (tx: unknown): Promise<void> => {
+      await orm.sell(tx, { seat, customer: 'ann' });
+      working.add(seat);
+      await restarted.promise;
+    };
+    const [name, when] = [seat.replace(/\W+/g, '-'), '0 0 1 1 *'];
+    if (isGuarded) {
+      await db
+        .schedule(name, when, job)
+        .run({ extra: true })
+        .catch(() => {});
+      return (await db.schedules.history(name)).items.map(({ state }) => state);
+    }
+    await hf
+      .schedule(name, when, (tick) => db.enter(tick, job))
+      .run()
+      .catch(() => {});
+    return (await hf.schedules.history(name)).map(({ state }) => state);
+  });
+  await eventually(() => working.size === 2 * shops.length, 'all jobs', 30_000);
+  await world.restart();
+  restarted.resolve();
+  return await seen;
+}

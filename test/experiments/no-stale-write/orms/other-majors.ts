@@ -1,0 +1,74 @@
+/**
+ * Runs the experiment with Prisma 6, MikroORM 7 and TypeORM 0.3, on Node.js 24. They cannot be installed beside the
+ * pinned majors, so they get a copy of the sources below `.cache`, where Node.js still finds all other packages.
+ */
+import { execFile } from 'node:child_process';
+import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { delimiter, dirname, join, resolve } from 'node:path';
+import { promisify } from 'node:util';
+import type { Context, Report } from '../../../../scripts/experiment.ts';
+import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
+import { installProgram } from '../../support/conda.ts';
+
+const [PRISMA, MIKRO_ORM, TYPEORM] = ['6.19.3', '7.2.16', '0.3.31'];
+const PACKAGES = [
+  ...['prisma', '@prisma/client', '@prisma/adapter-pg', '@prisma/adapter-mariadb'].map(
+    (name) => `${name}@${PRISMA}`,
+  ),
+  ...['core', 'postgresql', 'mysql'].map((name) => `@mikro-orm/${name}@${MIKRO_ORM}`),
+  `typeorm@${TYPEORM}`,
+  // This library patches the TypeORM that is installed beside it.
+  'typeorm-transactional@0.5.0',
+];
+const STEP_MS_MAX = 600_000;
+
+export async function proveOtherMajors({ log, long }: Context): Promise<Report> {
+  const cwd = resolve(`.cache/orms-${PRISMA}-${MIKRO_ORM}-${TYPEORM}`);
+  const node = installProgram(resolve('.cache/runtimes'), 'nodejs=24', 'node');
+  const env = { ...process.env, PATH: [dirname(node), process.env.PATH].join(delimiter) };
+  const run = (program: string, args: string[]) =>
+    promisify(execFile)(program, args, { cwd, env, timeout: STEP_MS_MAX });
+  if (!existsSync(join(cwd, '.cache'))) {
+    mkdirSync(cwd, { recursive: true });
+    writeFileSync(join(cwd, 'package.json'), '{ "type": "module" }');
+    await run('npm', [
+      'install',
+      '--ignore-scripts',
+      '--no-audit',
+      '--prefer-offline',
+      ...PACKAGES,
+    ]);
+    mkdirSync(join(cwd, '.cache'));
+    for (const path of ['.cache/runtimes', '.cache/conda-forge'])
+      symlinkSync(resolve(path), join(cwd, path));
+    for (const tool of ['tsc', 'vitest'])
+      symlinkSync(resolve('node_modules/.bin', tool), join(cwd, 'node_modules/.bin', tool));
+  }
+  for (const path of [
+    'packages',
+    'scripts',
+    'test',
+    'bench',
+    'examples',
+    'tsconfig.json',
+    'vitest.config.ts',
+  ]) {
+    rmSync(join(cwd, path), { recursive: true, force: true });
+    cpSync(path, join(cwd, path), { recursive: true });
+  }
+  const args = [
+    'scripts/catalog.ts',
+    'prove',
+    'orms',
+    '--clients',
+    'Prisma,MikroORM,TypeORM',
+    '--json',
+    // The tests of the drivers break connections in a pool of one, which Prisma 6 never replaces.
+    ...(long ? ['--long', '--tests', 'MikroORM,TypeORM'] : []),
+  ];
+  const { stdout, stderr } = await run(node, [...SOURCE_FLAGS, ...args]).catch((error) => error);
+  const line = String(stdout).match(/^\{"name".*/m)?.[0];
+  const report: Report = line ? JSON.parse(line) : { ok: false, results: {}, control: {} };
+  if (!report.ok) log(stdout + stderr);
+  return report;
+}

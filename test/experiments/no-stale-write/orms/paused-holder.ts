@@ -1,0 +1,37 @@
+/** Begins a booking with each client, with and without the guard, and stops itself when all have found their seat free. */
+import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
+import { connect } from '../../../../packages/holdfast/src/index.ts';
+import { book, describeFailure, openShops } from './shop.ts';
+
+const [clients = '', locks = '', ...urls] = process.argv.slice(2);
+process.on('disconnect', () => process.exit());
+const hf = await connect(locks, { ttl: '5s', log: () => {} });
+const shops = await openShops(hf, clients.split(','), urls);
+const resumed = deferred<void>();
+let readers = 0;
+
+function stop(): void {
+  process.kill(process.pid, 'SIGSTOP');
+  resumed.resolve();
+}
+
+function meanwhile(): Promise<void> {
+  if (++readers === 2 * shops.length) process.send?.('stopping', stop);
+  return resumed.promise;
+}
+
+const outcomes = shops.map(async ({ name, orm, db }) => {
+  const [seat, plain] = [`paused/${name}`, `paused, control/${name}`];
+  const late = { customer: 'old', meanwhile };
+  const [outcome] = await Promise.all([
+    db.withLock(seat, (tx) => book(orm, tx, { ...late, seat })).catch(describeFailure),
+    hf
+      .lock(plain)
+      .run(() => book(orm, orm.client, { ...late, seat: plain }))
+      .catch(() => {}),
+  ]);
+  // The client must still work.
+  const again = db.withLock(seat, (tx) => book(orm, tx, { seat, customer: 'old' }));
+  return `${outcome}; then ${await again.catch(describeFailure)}`;
+});
+process.send?.(await Promise.all(outcomes));

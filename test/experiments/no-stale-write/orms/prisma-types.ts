@@ -1,0 +1,34 @@
+/** Compiles a user's program against a generated client of Prisma. */
+import { spawnSync } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
+import { generatePrisma } from '../../../support/orms/prisma.ts';
+
+const PROGRAM = `
+import { guardPostgres } from 'holdfast/guard/postgres';
+import type { Prisma, PrismaClient } from './client.ts';
+
+declare const prisma: PrismaClient;
+declare const book: (tx: Prisma.TransactionClient) => Promise<void>;
+const db = await guardPostgres(prisma);
+await db.withLock('a', book);
+(await db.withLock('a', (tx) => tx.sale.findMany()))[0]!.seat satisfies string;
+// @ts-expect-error
+await db.withLock('a', (tx) => tx.sale.findMany({ where: { row: 1 } }));
+// @ts-expect-error
+await db.withLock('a', (tx) => guardPostgres(tx));
+
+const extended = await guardPostgres(prisma.$extends({ result: { sale: { price: { compute: () => 5 } } } }));
+(await extended.withLock('a', (tx) => tx.sale.findMany()))[0]!.price satisfies number;
+// @ts-expect-error
+await extended.withLock('a', (tx) => tx.$disconnect());
+`;
+
+/** Returns `ok`, or the compiler's messages. */
+export function checkPrismaTypes(): string {
+  const folder = generatePrisma();
+  const project = { extends: '../../tsconfig.json', include: [], files: ['program.ts'] };
+  writeFileSync(`${folder}/program.ts`, PROGRAM);
+  writeFileSync(`${folder}/types.json`, JSON.stringify(project));
+  const { status, stdout } = spawnSync('node_modules/.bin/tsc', ['-p', `${folder}/types.json`]);
+  return status === 0 ? 'ok' : String(stdout);
+}

@@ -1,0 +1,71 @@
+/** What both processes of the experiment `orms` have: each client with its guard. */
+
+import { guardMysql } from '../../../../packages/holdfast/src/database/mysql/index.ts';
+import {
+  type DatabaseGuard,
+  guardPostgres,
+} from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import type { DatabaseGuardOptions } from '../../../../packages/holdfast/src/guard/index.ts';
+import { type Client, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
+import { ORMS, type Orm } from '../../../support/orms/clients.ts';
+import { MYSQL_ORMS } from '../../../support/orms/mysql-clients.ts';
+
+export interface Shop {
+  readonly name: string;
+  readonly orm: Orm;
+  readonly db: DatabaseGuard<unknown>;
+}
+
+/** The experiment uses only what the clients and guards of both databases have in common. */
+export function clientsOf(url: string): typeof ORMS {
+  return url.startsWith('mysql:') ? (MYSQL_ORMS as typeof ORMS) : ORMS;
+}
+
+export function openGuard(
+  url: string,
+  { client }: Orm,
+  options: DatabaseGuardOptions,
+): Promise<DatabaseGuard<unknown>> {
+  return (
+    url.startsWith('mysql:') ? (guardMysql as unknown as typeof guardPostgres) : guardPostgres
+  )(client, options);
+}
+
+/** A second URL is that of PgBouncer. */
+export async function openShops(
+  hf: Client,
+  clients: readonly string[],
+  urls: readonly string[],
+): Promise<Shop[]> {
+  const shops: Shop[] = [];
+  for (const client of clients) {
+    for (const url of urls) {
+      const orm = await clientsOf(url)[client]!(url, 3);
+      const db = await openGuard(url, orm, { hf });
+      shops.push({ name: url === urls[0] ? client : `${client}, PgBouncer`, orm, db });
+    }
+  }
+  return shops;
+}
+
+export interface Booking {
+  readonly seat: string;
+  readonly customer: string;
+  /** Runs between the read and the write. */
+  readonly meanwhile?: () => unknown;
+}
+
+export async function book(
+  orm: Orm,
+  tx: unknown,
+  { meanwhile, ...sale }: Booking,
+): Promise<string> {
+  if ((await orm.find(tx, sale.seat)).length > 0) return 'taken';
+  await meanwhile?.();
+  await orm.sell(tx, sale);
+  return 'sold';
+}
+
+export function describeFailure(error: unknown): string {
+  return HoldfastError.is(error) ? `${error.code}, ${error.outcome}` : String(error);
+}

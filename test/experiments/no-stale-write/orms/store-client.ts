@@ -1,0 +1,43 @@
+/** Runs all cases of one client of SQLite or MongoDB, and a late write with and without the guard. Prints JSON. */
+import assert from 'node:assert/strict';
+import type { SuiteCase } from '../../../../packages/holdfast/src/testing/index.ts';
+import { type Fixture, storeSuite, withScene } from '../../../support/stores/cases.ts';
+import {
+  createMongoFixture,
+  createMongooseFixture,
+  MONGO_CASES,
+  MONGOOSE_CASES,
+} from '../../../support/stores/mongodb-cases.ts';
+import { createSqliteFixture, sqliteSuite } from '../../../support/stores/sqlite-cases.ts';
+
+const [client, url = ''] = process.argv.slice(2);
+if (client === 'better-sqlite3' || client === 'node:sqlite')
+  await prove(() => createSqliteFixture(client), sqliteSuite(client));
+else if (client === 'mongodb') {
+  const create = () => createMongoFixture(url);
+  await prove(create, storeSuite(create, MONGO_CASES));
+} else {
+  const create = () => createMongooseFixture(url);
+  await prove(create, storeSuite(create, MONGOOSE_CASES));
+}
+
+async function prove(create: () => Promise<Fixture<unknown>>, cases: SuiteCase[]): Promise<void> {
+  const failures: string[] = [];
+  for (const { name, run } of cases)
+    await run().catch((error) => failures.push(`${name}: ${error}`));
+  const lost = await countLost(await create(), true);
+  const lostInControl = await countLost(await create(), false);
+  console.log(JSON.stringify({ cases: cases.length, failures, lost, lostInControl }));
+}
+
+/** The old holder shows its grant as text, so that only the database can refuse it. */
+function countLost(fixture: Fixture<unknown>, isGuarded: boolean): Promise<number> {
+  return withScene(fixture, async ({ db, hf, transaction, write, readAll }) => {
+    const old = await hf.lock('a').run(String);
+    await db.withLock('a', (tx) => write(tx, 'a', 'new'));
+    const writeLate = (tx: unknown) => write(tx, 'a', 'old');
+    if (isGuarded) await assert.rejects(db.enter(old, writeLate, { lock: 'a' }), { code: 'stale' });
+    else await transaction(async (tx) => writeLate(tx));
+    return (await readAll()).a === 'new' ? 0 : 1;
+  });
+}

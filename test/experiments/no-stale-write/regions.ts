@@ -1,0 +1,90 @@
+/**
+ * A content network with three regions. Each has an authority of its own, which elects its purge leader, and two caches: nginx and Varnish.
+ * One global authority, an etcd cluster, numbers the changes of each page. In each round two regions change a page at the same time while the
+ * third one is cut off. When it is back, it gets their purges in the wrong order. Then the leader of the global authority and a purge leader
+ * are killed. At last, a purge leader is killed while it sends a purge.
+ * Requirements: no cache shows older content after newer, each purge ends with the names of the caches that have not confirmed it, and
+ * the next leader repeats the purge of a killed one.
+ *
+ * The control is a copy of the page in the same caches, whose purges and contents pass without a look at their numbers.
+ */
+import type { Context, Experiment, Report, Results } from '../../../scripts/experiment.ts';
+import { quantile } from '../support/child.ts';
+import { CACHE_NEEDS, ContentNetwork } from './regions/content-network.ts';
+
+const LONG_ROUNDS = 30;
+const MANY_CACHES = 10_000;
+/** A round trip between distant regions. A change needs one each for its number, write, release, purge and the new content. */
+const DISTANCE_MS = 150;
+const ROUND_TRIPS = 5;
+
+export const experiment: Experiment = {
+  about: 'purges in three regions: no cache goes back, and the silent ones are named',
+  needs: CACHE_NEEDS,
+  run: (context) =>
+    purge(context, Number(context.options.rounds ?? (context.long ? LONG_ROUNDS : 1))),
+};
+
+async function purge(context: Context, rounds: number): Promise<Report> {
+  const network = await ContentNetwork.start(context);
+  const costs = await measure(network, context.long ? 100 : 5);
+  network.read();
+  for (let i = 0; i < rounds; i++) {
+    context.log(`round ${i + 1}:`);
+    await network.round(i);
+  }
+  const { returns, falseConfirmations, wrongNames, lostPurges } = network;
+  const { numberingMs, takeoversMs } = network;
+  return {
+    ok:
+      returns.checked + falseConfirmations + wrongNames + lostPurges === 0 && returns.unchecked > 0,
+    results: {
+      rounds,
+      'times that a cache went back to older content': returns.checked,
+      'caches that confirmed a purge and had older content': falseConfirmations,
+      'purges that named the wrong caches': wrongNames,
+      'purges that nobody repeated after their sender was killed': lostPurges,
+      ...costs,
+      'ms to a number after the global leader failed, median': quantile(numberingMs, 0.5),
+      'ms to a number after the global leader failed, at most': Math.max(...numberingMs),
+      'ms to the next purge leader, median': quantile(takeoversMs, 0.5),
+      'ms to the next purge leader, at most': Math.max(...takeoversMs),
+    },
+    control: {
+      broke: returns.unchecked > 0,
+      'times that a cache went back to older content': returns.unchecked,
+    },
+  };
+}
+
+/** The costs of a change with its purge, without faults, and what they would be for many caches at real distances. */
+async function measure(network: ContentNetwork, changes: number): Promise<Results> {
+  // The first changes take longer.
+  for (let i = 0; i < changes; i++) await network.publish();
+  const before = await network.usage();
+  const durationsMs: number[] = [];
+  for (let i = 0; i < changes; i++) {
+    const startMs = performance.now();
+    await network.publish();
+    durationsMs.push(performance.now() - startMs);
+  }
+  const after = await network.usage();
+  const perChange = (of: keyof typeof after): number => (after[of] - before[of]) / changes;
+  const { regions, caches } = network;
+  // The sender writes to the origin and asks each agent. All other messages of the leaders are for caches.
+  const own = 2 * (1 + regions.length);
+  const perCache = (perChange('messages') - own) / caches.length;
+  const fixed = perChange('authorityMessages') + own;
+  const delayMs = quantile(durationsMs, 0.5);
+  const receivers = regions.slice(1).flatMap(({ address }) => address.caches);
+  const processorMs = perChange('processorMs') / receivers.length;
+  const manyMs = delayMs + ROUND_TRIPS * DISTANCE_MS + (processorMs * MANY_CACHES) / regions.length;
+  return {
+    [`messages of a change, ${caches.length} caches`]: Math.round(fixed + perCache * caches.length),
+    [`messages of a change, ${MANY_CACHES} caches, calculated`]: Math.round(
+      fixed + perCache * MANY_CACHES,
+    ),
+    [`ms of a change, ${caches.length} caches, median`]: Math.round(delayMs),
+    [`ms of a change, ${MANY_CACHES} caches, calculated`]: Math.round(manyMs),
+  };
+}

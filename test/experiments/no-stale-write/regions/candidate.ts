@@ -1,0 +1,198 @@
+/**
+ * A candidate for the purge leader of one region. The leader runs the cache agent of the region. It also changes pages for the editors
+ * of the region, and purges them in all regions.
+ *
+ * Each page has a copy below `/unchecked/`, whose purges and contents pass without a look at their numbers.
+ */
+
+import { subscribe } from 'node:diagnostics_channel';
+import { once } from 'node:events';
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
+import { setTimeout as pause } from 'node:timers/promises';
+import { CONFIRMED_HEADER } from '../../../../packages/holdfast/src/guard/cache/agent.ts';
+import {
+  type CacheRegion,
+  type CacheTarget,
+  guardCache,
+  type NginxCacheOptions,
+  nginxCache,
+  openPurgeOutbox,
+  type PurgeOutbox,
+  varnishCache,
+} from '../../../../packages/holdfast/src/guard/cache/index.ts';
+import {
+  type Client,
+  connect,
+  HoldfastError,
+  type Leadership,
+} from '../../../../packages/holdfast/src/index.ts';
+import { UNCHECKED } from './pages.ts';
+
+/** The arguments of the program, as JSON. */
+export interface CandidateOptions {
+  readonly region: string;
+  /** The authority of the region, for the election. */
+  readonly authority: string;
+  /** The authority of all regions, which numbers the changes of each page. */
+  readonly globalAuthority: string;
+  readonly ttlMs: number;
+  readonly origin: string;
+  readonly nginx: NginxCacheOptions;
+  readonly varnish: string;
+  /** The ports of the agent. They belong to the leader. */
+  readonly backendPort: number;
+  readonly controlPort: number;
+  /** The directory for the marks of the agent, which all candidates of the region share. */
+  readonly marks: string;
+  /** The directory for purges that are not confirmed, which they share as well. */
+  readonly purges: string;
+  readonly regions: readonly CacheRegion[];
+}
+
+export type Order =
+  | { readonly type: 'change'; readonly page: string }
+  | {
+      readonly type: 'purge';
+      readonly pages: readonly string[];
+      readonly grant: string;
+      readonly withinMs: number;
+    }
+  | { readonly type: 'report' };
+
+export type Message =
+  | { readonly type: 'ready' | 'leading' }
+  | { readonly type: 'changed'; readonly token: number; readonly grant: string }
+  /** The URLs of the caches that have not confirmed the purge of the first page. */
+  | { readonly type: 'purged'; readonly unconfirmed: readonly string[] }
+  /** What this process has done so far. */
+  | { readonly type: 'report'; readonly requests: number; readonly processorMs: number };
+
+const tell = (message: Message): void => void process.send?.(message);
+
+let requests = 0;
+const count = (): void => void requests++;
+subscribe('undici:request:create', count);
+subscribe('http.client.request.start', count);
+
+async function run(options: CandidateOptions): Promise<void> {
+  const { region: holder, ttlMs, authority, globalAuthority } = options;
+  const own = { holder, wait: '1m', log: () => {} } as const;
+  const hf = await connect(authority, { ...own, ttl: ttlMs });
+  const outbox = await openPurgeOutbox(options.purges, options.regions);
+  let global: Promise<Client> | undefined;
+  process.on('message', async (order: Order) => {
+    if (order.type === 'change') {
+      global ??= connect(globalAuthority, { ...own, ttl: '10s' });
+      tell(await change(await global, options.origin, order.page));
+    } else if (order.type === 'purge') tell(await purge(outbox, order));
+    else {
+      const { user, system } = process.cpuUsage();
+      tell({ type: 'report', requests, processorMs: (user + system) / 1_000 });
+    }
+  });
+  process.once('disconnect', () => process.exit());
+  tell({ type: 'ready' });
+  await hf.election('purges').lead(async (leadership) => {
+    // The former leader may have failed before its purges were confirmed.
+    void outbox.repeat();
+    await runAgent(leadership, options);
+  });
+}
+
+/** Begins again if the lock is lost, as in a long failover of the global authority. */
+async function change(hf: Client, origin: string, page: string): Promise<Message> {
+  for (;;) {
+    try {
+      return await hf.lock(`edit${page}`).run(async (grant) => {
+        const headers = { 'holdfast-token': String(grant.token) };
+        await (await fetch(origin + page, { method: 'PUT', headers })).text();
+        return { type: 'changed', token: grant.token, grant: String(grant) };
+      });
+    } catch (error) {
+      if (!HoldfastError.is(error, 'grant-lost')) throw error;
+    }
+  }
+}
+
+async function purge(
+  outbox: PurgeOutbox,
+  { pages, grant, withinMs }: Order & { readonly type: 'purge' },
+): Promise<Message> {
+  const [unconfirmed = []] = await Promise.all(
+    pages.map((page) => outbox.purge(grant, page, { wait: withinMs })),
+  );
+  return { type: 'purged', unconfirmed: unconfirmed.map(({ cache }) => cache) };
+}
+
+async function runAgent(leadership: Leadership, options: CandidateOptions): Promise<void> {
+  const { origin, marks, backendPort, controlPort } = options;
+  const caches = [nginxCache(options.nginx), varnishCache(options.varnish)];
+  const agent = await guardCache(origin, {
+    marks,
+    lock: 'edit/{name}',
+    caches,
+    purgeTimeout: '1s',
+  });
+  const isUnchecked = ({ url }: IncomingMessage): boolean => url!.startsWith(UNCHECKED);
+  const backend = createServer((request, response) => {
+    count();
+    if (isUnchecked(request)) void forward(origin, request, response);
+    else void agent.serve(request, response);
+  });
+  const control = createServer((request, response) => {
+    if (isUnchecked(request)) void purgeUnchecked(caches, request, response);
+    else void agent.control(request, response);
+  });
+  await listen(backend, backendPort);
+  await listen(control, controlPort);
+  tell({ type: 'leading' });
+  if (!leadership.signal.aborted) await once(leadership.signal, 'abort');
+  for (const server of [backend, control]) {
+    server.close();
+    server.closeAllConnections();
+  }
+  await agent.close();
+}
+
+/** The former leader may still have the port for a moment. */
+async function listen(server: Server, port: number): Promise<void> {
+  for (;;) {
+    server.listen(port, '127.0.0.1');
+    try {
+      await once(server, 'listening');
+      return;
+    } catch {
+      await pause(20);
+    }
+  }
+}
+
+async function forward(
+  origin: string,
+  { url }: IncomingMessage,
+  response: ServerResponse,
+): Promise<void> {
+  try {
+    const answer = await fetch(origin + url);
+    const body = await answer.text();
+    response.writeHead(answer.status, {
+      'holdfast-token': answer.headers.get('holdfast-token') ?? '',
+      'cache-control': answer.headers.get('cache-control') ?? 'no-store',
+    });
+    response.end(body);
+  } catch {
+    response.destroy();
+  }
+}
+
+async function purgeUnchecked(
+  caches: readonly CacheTarget[],
+  { url }: IncomingMessage,
+  response: ServerResponse,
+): Promise<void> {
+  const purges = await Promise.allSettled(caches.map((cache) => cache.purge(url!)));
+  const isDone = purges.every(({ status }) => status === 'fulfilled');
+  response.writeHead(isDone ? 204 : 503, { [CONFIRMED_HEADER]: '1' }).end();
+}
+
+await run(JSON.parse(process.argv[2]!) as CandidateOptions);

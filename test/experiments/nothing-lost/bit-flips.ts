@@ -1,0 +1,210 @@
+/**
+ * Flips one random bit of a checkpoint, of the journal or of the progress file, then reads the whole
+ * store by scan and by key. The store must either answer correctly or refuse. A wrong answer or a
+ * crashed process is a failure. The files are those of a store in use, as a crash leaves them.
+ *
+ * The control skips the checksums and must read something wrong.
+ */
+import { type ChildProcess, spawn } from 'node:child_process';
+import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { createInterface, type Interface } from 'node:readline';
+import {
+  type FileKv,
+  type InternalFileOptions,
+  openFileKv,
+} from '../../../packages/etcd/src/kv/file/kv.ts';
+import { utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { bundled } from '../../../scripts/bundled.ts';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+
+/** The kinds of files, by the start of their names, and the share of the flips that each gets. */
+const KINDS = { checkpoint: 0.5, journal: 1, era: 0.1 } as const;
+type Kind = keyof typeof KINDS;
+type Mode = 'checked' | 'careless';
+
+const SECTOR_BYTES = 512;
+const BATCH_HEAD_BYTES = 48;
+const SIZES: InternalFileOptions = {
+  requestBytesMax: 2 ** 16,
+  segmentBytes: 1_228_800,
+  checkpointEveryBytes: 2 ** 16,
+};
+
+export const experiment: Experiment = {
+  about: 'flip bits over all files of a store; no wrong answer',
+  run,
+};
+
+interface Tally {
+  flips: number;
+  right: number;
+  refused: number;
+  wrong: number;
+  ended: number;
+}
+
+async function run(context: Context): Promise<Report> {
+  const random = seededRandom(context.seed);
+  const path = join(context.scratch, 'crashed');
+  await makeStore(join(context.scratch, 'store'), path, random.fork());
+  const reader = new Reader(bundled('test/experiments/nothing-lost/durability/reader.ts'));
+  context.cleanup(() => reader.stop());
+  const count = Number(context.options.flips ?? (context.long ? 4_000 : 200));
+  const flipper = new Flipper(path, reader, context);
+  const results: Record<string, number> = {};
+  const sums = newTally();
+  for (const [kind, share] of Object.entries(KINDS) as [Kind, number][]) {
+    const flips = { count: count * share, random: random.fork() };
+    const tally = await flipper.flip(kind, 'checked', flips);
+    results[`${kind}: flips`] = tally.flips;
+    results[`${kind}: right answers`] = tally.right;
+    results[`${kind}: refused`] = tally.refused;
+    for (const name of ['refused', 'wrong', 'ended'] as const) sums[name] += tally[name];
+  }
+  const control = await flipper.flip('checkpoint', 'careless', { count: 50, random });
+  return {
+    ok: sums.wrong + sums.ended === 0 && sums.refused > 0 && control.wrong > 0,
+    results: { ...results, 'wrong answers': sums.wrong, 'processes ended': sums.ended },
+    control: { what: 'a reader that skips the checksums', ...control, broke: control.wrong > 0 },
+  };
+}
+
+function newTally(): Tally {
+  return { flips: 0, right: 0, refused: 0, wrong: 0, ended: 0 };
+}
+
+class Flipper {
+  readonly #path: string;
+  readonly #reader: Reader;
+  readonly #context: Context;
+
+  constructor(path: string, reader: Reader, context: Context) {
+    this.#path = path;
+    this.#reader = reader;
+    this.#context = context;
+  }
+
+  async flip(
+    kind: Kind,
+    mode: Mode,
+    { count, random }: { readonly count: number; readonly random: Random },
+  ): Promise<Tally> {
+    const expected = await this.#reader.ask(mode, this.#path);
+    if (!expected.startsWith('read')) throw new Error(`the sound store: ${expected}`);
+    const names = readdirSync(this.#path).filter((name) => name.startsWith(kind));
+    const tally = newTally();
+    for (let i = 0; i < count; i++) {
+      const name = random.pick(names);
+      const file = join(this.#path, name);
+      const sound = readFileSync(file);
+      const bit = pickBit(random, sound);
+      const damaged = Buffer.from(sound);
+      damaged[bit >>> 3]! ^= 1 << (bit & 7);
+      writeFileSync(file, damaged);
+      const answer = await this.#reader.ask(mode, this.#path);
+      writeFileSync(file, sound);
+      note(tally, answer, expected);
+      const isFine = answer === expected || answer.startsWith('refused') || mode === 'careless';
+      if (!isFine) this.#context.log(`  ${name}, bit ${bit}: ${answer}`);
+    }
+    return tally;
+  }
+}
+
+function note(tally: Tally, answer: string, expected: string): void {
+  tally.flips++;
+  if (answer === expected) tally.right++;
+  else if (answer.startsWith('read')) tally.wrong++;
+  else if (answer.startsWith('refused')) tally.refused++;
+  else tally.ended++;
+}
+
+/** Prefers written areas and the offsets where the header of a batch may be. */
+function pickBit(random: Random, file: Buffer): number {
+  let written = file.length;
+  while (written > 0 && file[written - 1] === 0) written--;
+  const end = random.chance(0.9) ? written : file.length;
+  const byte = random.integer(0, Math.max(1, end));
+  const inHead = byte - (byte % SECTOR_BYTES) + random.integer(0, BATCH_HEAD_BYTES);
+  const chosen = random.chance(0.5) && inHead < file.length ? inHead : byte;
+  return chosen * 8 + random.integer(0, 8);
+}
+
+/**
+ * Makes the files of a store in use: history, leases, deletions, large and blank values, a
+ * checkpoint, and the journals of two successive owners. They are copied before the store closes,
+ * so nothing is flushed.
+ */
+async function makeStore(path: string, copy: string, random: Random): Promise<void> {
+  const first = await openFileKv(path, SIZES);
+  const lease = await first.grantLease({ ttlMs: 3_600_000 });
+  for (let i = 0; i < 600 || !hasCheckpoint(path); i++) await change(first, lease.id, random);
+  await first.close();
+  const second = await openFileKv(path, SIZES);
+  for (let i = 0; i < 20; i++) await change(second, lease.id, random);
+  const zeros = new Uint8Array(5_000);
+  await second.txn({ success: [{ type: 'put', key: utf8('zeros'), value: zeros }] });
+  mkdirSync(copy, { mode: 0o700 });
+  for (const name of readdirSync(path).filter((one) => /^(journal|checkpoint|era)/.test(one))) {
+    copyFileSync(join(path, name), join(copy, name));
+  }
+  await second.close();
+}
+
+function hasCheckpoint(path: string): boolean {
+  return readdirSync(path).some((name) => name.startsWith('checkpoint'));
+}
+
+async function change(kv: FileKv, lease: bigint, random: Random): Promise<void> {
+  const key = utf8(`key/${random.integer(0, 80)}`);
+  const value = random.bytes(random.chance(0.03) ? 12_000 : random.integer(0, 200));
+  const attached = random.chance(0.2) ? { lease } : {};
+  const isDeleted = random.chance(0.15);
+  await kv.txn({
+    success: [isDeleted ? { type: 'delete', key } : { type: 'put', key, value, ...attached }],
+  });
+}
+
+/** Runs one reader process at a time and replaces it when it has crashed. */
+class Reader {
+  readonly #program: string;
+  #child: ChildProcess | undefined;
+  #lines: Interface | undefined;
+
+  constructor(program: string) {
+    this.#program = program;
+  }
+
+  ask(mode: Mode, path: string): Promise<string> {
+    const child = this.#alive();
+    return new Promise((resolve) => {
+      const answer = (line: string): void => {
+        child.off('exit', ended);
+        this.#lines?.off('line', answer);
+        resolve(line);
+      };
+      const ended = (): void => {
+        this.#child = undefined;
+        answer('ended');
+      };
+      child.once('exit', ended);
+      this.#lines!.once('line', answer);
+      child.stdin!.write(`${mode} ${path}\n`);
+    });
+  }
+
+  stop(): void {
+    this.#child?.kill('SIGKILL');
+  }
+
+  #alive(): ChildProcess {
+    if (this.#child) return this.#child;
+    const child = spawn(process.execPath, [this.#program], { stdio: ['pipe', 'pipe', 'ignore'] });
+    child.stdin!.on('error', () => {});
+    this.#lines = createInterface({ input: child.stdout! });
+    this.#child = child;
+    return child;
+  }
+}

@@ -1,0 +1,81 @@
+/**
+ * The process under test: runs a scripted workload on an embedded store and reports every answer in
+ * a line on stdout.
+ *
+ * - `open`: the store is open
+ *
+ * - `a INDEX REVISION`: a put was acknowledged
+ *
+ * - `e CODE`: a put was refused or lost; no acknowledgement may follow
+ *
+ * - `end`: the script is complete and the engine closed
+ *
+ * `ack` says when a put counts as acknowledged: `after` its answer. The controls use `early`, right
+ * after sending, and `swallow`, which takes an error for a success.
+ */
+
+import { writeSync } from 'node:fs';
+import type { InternalFileOptions } from '../../../../packages/etcd/src/kv/file/kv.ts';
+import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
+import type { FormatName } from '../../../../packages/holdfast/src/storage/file/format.ts';
+import { Journal } from '../../../../packages/holdfast/src/storage/file/journal/journal.ts';
+import { Ownership } from '../../../../packages/holdfast/src/storage/file/owner.ts';
+import { openSubject } from './formats.ts';
+
+export interface Script {
+  readonly format: FormatName;
+  readonly path: string;
+  readonly from: number;
+  readonly count: number;
+  readonly outstanding: number;
+  readonly ack: 'after' | 'early' | 'swallow';
+  readonly valueBytes: number;
+  /** Options for opening the store: sizes, the thread that syncs, the owner to take over from. */
+  readonly options?: InternalFileOptions;
+  /** For a control: the process ignores that another one has taken over the store. */
+  readonly ignoresTakeover?: boolean;
+}
+
+const script = JSON.parse(process.argv[2] ?? '{}') as Script;
+
+/** Writes synchronously, so that the report is out before the process can be killed. */
+function report(line: string): void {
+  writeSync(1, `${line}\n`);
+}
+
+async function run(): Promise<void> {
+  if (script.ignoresTakeover) {
+    Ownership.prototype.ensureOwned = () => {};
+    // An owner also notices a takeover when its successor has removed its journal.
+    Object.defineProperty(Journal.prototype, 'isDeleted', { value: false });
+  }
+  const engine = await openSubject(script.format, script.path, script.options);
+  report('open');
+  const padding = 'x'.repeat(script.valueBytes);
+  const last = script.from + script.count;
+  let next = script.from;
+  let hasFailed = false;
+  const worker = async (): Promise<void> => {
+    while (next < last && !(hasFailed && script.ack === 'after')) {
+      const index = next++;
+      if (script.ack === 'early') report(`a ${index} 0`);
+      try {
+        const revision = await engine.put(index, padding);
+        if (script.ack !== 'early') report(`a ${index} ${revision}`);
+      } catch (error) {
+        hasFailed = true;
+        report(`e ${HoldfastError.from(error).code}`);
+        if (script.ack === 'swallow') report(`a ${index} 0`);
+      }
+    }
+  };
+  await Promise.all(Array.from({ length: script.outstanding }, worker));
+  await engine.close();
+  report('end');
+}
+
+run().catch((error: unknown) => {
+  report(`e ${HoldfastError.from(error).code}`);
+  console.error(error);
+  process.exit(9);
+});

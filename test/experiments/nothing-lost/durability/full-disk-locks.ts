@@ -1,0 +1,118 @@
+/** Uses a shared directory on a full disk. Commands and reports are those of `full-disk-load.ts`. */
+import { writeSync } from 'node:fs';
+import { createInterface } from 'node:readline';
+import { setTimeout as pause } from 'node:timers/promises';
+import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
+import { segmentsIn } from '../../../../packages/holdfast/src/storage/file/files.ts';
+import type { Command, Counts, Work } from './full-disk-load.ts';
+import { LocksWriter, SESSION } from './locks-writer.ts';
+
+const [, , directory = '', unresponsiveSocket] = process.argv;
+const VALUE = 'x'.repeat(2_000);
+const LARGE = 'x'.repeat(1_000_000);
+const RECOVERY_MS = 10_000;
+
+function report(line: string): void {
+  writeSync(1, `${line}\n`);
+}
+
+/** Returns false if the store refuses the put for lack of space. */
+async function put(writer: LocksWriter, key: string, value = VALUE): Promise<boolean> {
+  try {
+    await writer.write(key, value);
+    return true;
+  } catch (error) {
+    if (HoldfastError.is(error, 'no-space')) return false;
+    throw error;
+  }
+}
+
+async function fill(writer: LocksWriter, from: number): Promise<Counts> {
+  for (let i = 0; i < 100; i++) {
+    // The renewals of the second kind are written to the disk.
+    const { id: session } = await writer.owner.call('open', {
+      ...SESSION,
+      life: i % 2 ? 'process' : 'ttl',
+    });
+    const operations = [
+      { type: 'claim', id: 1, names: ['queue'], mode: 'exclusive', wait: true },
+    ] as const;
+    await writer.owner.call('apply', { session, number: 1, operations });
+  }
+  let next = from;
+  const worker = async (): Promise<void> => {
+    for (let index = next++; await put(writer, `key/${index}`); index = next++)
+      report(`p ${index}`);
+  };
+  await Promise.all(Array.from({ length: 8 }, worker));
+  return { next };
+}
+
+async function work(writer: LocksWriter, { from, to, forMs, goal }: Work): Promise<Counts> {
+  const { owner } = writer;
+  const counts = { deletes: 0, renewals: 0, refusals: 0 };
+  const endMs = performance.now() + forMs;
+  const readQueue = async () => (await owner.call('queues', { exactly: ['queue'] })).items[0]!;
+  const { holders, waiters } = await readQueue();
+  await owner.call('end', holders[0]!.session);
+  if ((await readQueue()).holders[0]?.token !== waiters[0]!.token)
+    throw new Error('the lock was not handed over');
+  for (let index = from; performance.now() < endMs; index++) {
+    if (index < to) {
+      await writer.write(`key/${index}`, null);
+      report(`d ${index}`);
+      counts.deletes++;
+    }
+    await owner.call('renew', waiters[counts.renewals++ % waiters.length]!.session);
+    // Takes more room than the deletion has made, so that the store stays full.
+    if (!(await put(writer, `filler/${from}/${index}`, VALUE + VALUE))) counts.refusals++;
+    const isEnough = goal && counts.refusals > 0 && counts.deletes >= goal.deletes;
+    if (isEnough && segmentsIn(directory).at(-1)!.number >= goal.segment) break;
+  }
+  return counts;
+}
+
+async function putLarge(writer: LocksWriter): Promise<Counts> {
+  let [next, accepted] = [0, 0];
+  const worker = async (): Promise<void> => {
+    while (await put(writer, `large/${next++}`, LARGE)) accepted++;
+  };
+  await Promise.all(Array.from({ length: 8 }, worker));
+  for (let index = 0; index < next; index++) await writer.write(`large/${index}`, null);
+  return { accepted };
+}
+
+async function recover(writer: LocksWriter, from: number, count: number): Promise<Counts> {
+  // A file system may release the space of removed files with a delay.
+  const endMs = performance.now() + RECOVERY_MS;
+  while (!(await put(writer, 'large/again', LARGE)) && performance.now() < endMs) await pause(50);
+  let accepted = 0;
+  for (let index = from; index < from + count; index++) {
+    if (!(await put(writer, `key/${index}`))) continue;
+    report(`p ${index}`);
+    accepted++;
+  }
+  return { accepted };
+}
+
+async function execute(writer: LocksWriter, command: Command): Promise<Counts> {
+  if (command.do === 'fill') return fill(writer, command.from);
+  if (command.do === 'work') return work(writer, command);
+  if (command.do === 'put-large') return putLarge(writer);
+  if (command.do === 'recover') return recover(writer, command.from, command.count);
+  await writer.close();
+  return {};
+}
+
+async function run(): Promise<void> {
+  const writer = await LocksWriter.open(directory, { unresponsiveSocket });
+  report('done {}');
+  for await (const line of createInterface({ input: process.stdin })) {
+    report(`done ${JSON.stringify(await execute(writer, JSON.parse(line) as Command))}`);
+  }
+}
+
+run().catch((error: unknown) => {
+  report(`e ${String(error).split('\n')[0]}`);
+  process.exit(9);
+});

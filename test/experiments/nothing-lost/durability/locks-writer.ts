@@ -1,0 +1,64 @@
+/** Owns a shared directory and writes records. Each write also gives up a lock and takes it again, as clients do. */
+import type {
+  Operation,
+  SessionId,
+  SessionRequest,
+} from '../../../../packages/holdfast/src/engine/contract.ts';
+import { parseOptions } from '../../../../packages/holdfast/src/engine/directory/options.ts';
+import { becomeOwner } from '../../../../packages/holdfast/src/engine/directory/owner.ts';
+import type { Membership } from '../../../../packages/holdfast/src/engine/directory/protocol.ts';
+import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
+
+type Options = Parameters<typeof parseOptions>[0] & {
+  readonly unresponsiveSocket?: string | undefined;
+};
+
+export const SESSION: SessionRequest = {
+  ttlMs: 3_600_000,
+  life: 'process',
+  by: { holder: 'writer', host: 'here', pid: process.pid },
+  namespace: '',
+};
+
+export class LocksWriter {
+  readonly owner: Membership;
+  /** The sessions without a batch in flight, with their next number. */
+  readonly #idle: { readonly session: SessionId; readonly number: number }[] = [];
+
+  static async open(path: string, options: Options = {}): Promise<LocksWriter> {
+    const settings = parseOptions({ quotaBytes: 0, ...options });
+    return new LocksWriter(await becomeOwner(path, settings, options.unresponsiveSocket));
+  }
+
+  private constructor(owner: Membership) {
+    this.owner = owner;
+  }
+
+  /** Returns the version. Throws a refusal. */
+  async write(key: string, value: string | null): Promise<number> {
+    const { session, number } = this.#idle.pop() ?? {
+      session: (await this.owner.call('open', SESSION)).id,
+      number: 1,
+    };
+    const operations: Operation[] = [
+      { type: 'write', expect: [], holds: [], changes: [{ key, value }] },
+      { type: 'release', id: number - 1 },
+      { type: 'claim', id: number, names: [session], mode: 'exclusive', wait: false },
+    ];
+    const [result] = await this.owner.call('apply', { session, number, operations });
+    this.#idle.push({ session, number: number + 1 });
+    if (result?.type === 'refused') throw new HoldfastError(result.code, result.message);
+    if (result?.type !== 'written') throw new Error(`a write was answered with ${result?.type}`);
+    return result.version;
+  }
+
+  /** The versions of the records, by the number after the prefix. */
+  async versions(prefix: string): Promise<Map<number, number>> {
+    const { items } = await this.owner.call('records', { prefix, limit: Number.POSITIVE_INFINITY });
+    return new Map(items.map(({ key, version }) => [Number(key.slice(prefix.length)), version]));
+  }
+
+  close(): Promise<void> {
+    return this.owner.close();
+  }
+}

@@ -1,0 +1,80 @@
+/**
+ * Reads stores that may be damaged and reports a digest of their contents. It is a separate
+ * process, because a damaged file can crash a reader without checks.
+ *
+ * Mode `checked` reads like the engine; `careless` skips every checksum.
+ */
+import { createHash } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { SERVER_FORMAT } from '../../../../packages/etcd/src/kv/file/format.ts';
+import { type Bytes, getUint32, getUint48 } from '../../../../packages/holdfast/src/base/bytes.ts';
+import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
+import {
+  checkpointFile,
+  checkpointsIn,
+  segmentFile,
+  segmentsIn,
+} from '../../../../packages/holdfast/src/storage/file/files.ts';
+import { applyChanges } from '../../../../packages/holdfast/src/storage/file/journal/changes.ts';
+import {
+  BATCH_HEAD,
+  roundToSectors,
+} from '../../../../packages/holdfast/src/storage/file/journal/format.ts';
+import { loadStore } from '../../../../packages/holdfast/src/storage/file/load.ts';
+import { OrderedTable } from '../../../../packages/holdfast/src/storage/table/ordered-table.ts';
+
+const CHECKPOINT_HEAD = 43;
+
+/** A digest over every key and value of the table, read by scan and by key. */
+function digest(table: OrderedTable): string {
+  const hash = createHash('sha256');
+  const keys: Bytes[] = [];
+  table.scan(new Uint8Array(0), undefined, (key, value) => {
+    hash.update(`${key.length} ${value.length} `).update(key).update(value);
+    keys.push(key);
+    return true;
+  });
+  for (const key of keys) hash.update(table.get(key) ?? 'nothing');
+  return hash.digest('hex');
+}
+
+function readCareless(path: string): OrderedTable {
+  const table = new OrderedTable();
+  let sequence = 0;
+  const newest = checkpointsIn(path).at(-1);
+  if (newest) {
+    const file = new Uint8Array(readFileSync(join(path, checkpointFile(newest))));
+    sequence = getUint48(file, 10);
+    for (let at = CHECKPOINT_HEAD; ; ) {
+      const length = getUint32(file, at);
+      if (length === 0) break;
+      table.appendChunk(file.slice(at + 8, at + 8 + length));
+      at += 8 + length;
+    }
+  }
+  for (const name of segmentsIn(path)) {
+    const file = new Uint8Array(readFileSync(join(path, segmentFile(name))));
+    for (let at = 0; at < file.length && getUint32(file, at + 4) !== 0; ) {
+      const length = getUint32(file, at + 8);
+      const changes = file.subarray(at + BATCH_HEAD, at + BATCH_HEAD + length);
+      if (getUint48(file, at + 18) > sequence) applyChanges(table, changes, SERVER_FORMAT.log);
+      at += roundToSectors(BATCH_HEAD + length);
+    }
+  }
+  return table;
+}
+
+for await (const line of createInterface({ input: process.stdin })) {
+  const [mode, path] = line.split(' ');
+  let answer: string;
+  try {
+    const table =
+      mode === 'careless' ? readCareless(path!) : (await loadStore(path!, SERVER_FORMAT)).table;
+    answer = `read ${digest(table)}`;
+  } catch (error) {
+    answer = HoldfastError.is(error) ? `refused ${error.code}` : `failed ${String(error)}`;
+  }
+  process.stdout.write(`${answer.split('\n')[0]}\n`);
+}

@@ -1,0 +1,162 @@
+/**
+ * Makes the kernel lose a write. The disk below the file system is full, the sync fails, and the
+ * pages stay in memory, marked as clean. The next sync succeeds and writes nothing. Whatever the
+ * store shows after it was reopened must be on the disk nevertheless, as a simulated power cut
+ * verifies.
+ *
+ * The control syncs the same file again without writing. There the shown data must be lost.
+ */
+import { spawnSync } from 'node:child_process';
+import { closeSync, fdatasyncSync, mkdirSync, openSync, rmSync, writeSync } from 'node:fs';
+import { join } from 'node:path';
+import { SERVER_FORMAT } from '../../../packages/etcd/src/kv/file/format.ts';
+import { type FileKv, openFileKv } from '../../../packages/etcd/src/kv/file/kv.ts';
+import { liveKey, valueOfRecord } from '../../../packages/etcd/src/kv/mvcc/layout.ts';
+import { text, utf8 } from '../../../packages/holdfast/src/base/bytes.ts';
+import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
+import { segmentFile, segmentsIn } from '../../../packages/holdfast/src/storage/file/files.ts';
+import type { SyncThread } from '../../../packages/holdfast/src/storage/file/journal/sync-policy.ts';
+import { loadStore } from '../../../packages/holdfast/src/storage/file/load.ts';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+
+const KEY = utf8('k');
+/**
+ * Large enough for several requests to the loop device, which reports success for a request if its
+ * first block had space.
+ */
+const LARGE_BYTES = 1_400_000;
+const SYNC_THREADS: readonly SyncThread[] = ['main', 'pool'];
+
+export const experiment: Experiment = {
+  about: 'a failed sync leaves pages that look clean; what is shown later is durable (needs root)',
+  needs: { 'mkfs.ext4': 'e2fsprogs', losetup: 'mount' },
+  run,
+};
+
+async function run(context: Context): Promise<Report> {
+  if (process.getuid?.() !== 0) throw new Error('a loop device needs root');
+  const results = { 'syncs that failed': 0, 'shown and on the disk': 0, 'shown and lost': 0 };
+  const control = { what: 'syncs again without writing', 'shown and lost': 0 };
+  for (const syncThread of SYNC_THREADS) {
+    const disk = new ThinDisk(context);
+    const path = join(disk.mounted, 'store');
+    const store = await openFileKv(path, { syncThread });
+    await put(store, 'before');
+    disk.exhaust();
+    const failure = await put(store, 'after', LARGE_BYTES).catch(HoldfastError.from);
+    if (HoldfastError.is(failure, 'storage-failed')) results['syncs that failed']++;
+    disk.relieve();
+    await store.close();
+
+    syncNewestSegment(path);
+    const shown = await readKey(path);
+    const afterSync = await disk.cutPower((copy) => readKey(join(copy, 'store')));
+    if (shown !== afterSync) control['shown and lost']++;
+
+    const again = await openFileKv(path, { syncThread });
+    const [kv] = (await again.range({ key: KEY })).kvs;
+    const afterCut = await disk.cutPower((copy) => readKey(join(copy, 'store')));
+    results[wordOf(kv!.value) === afterCut ? 'shown and on the disk' : 'shown and lost']++;
+    await again.close();
+  }
+  const isRight = results['syncs that failed'] === 2 && results['shown and lost'] === 0;
+  const broke = control['shown and lost'] > 0;
+  return { ok: isRight && broke, results, control: { ...control, broke } };
+}
+
+async function put(kv: FileKv, word: string, bytes = 100): Promise<void> {
+  const value = utf8(word.padEnd(bytes, '.'));
+  await kv.txn({ success: [{ type: 'put', key: KEY, value }] });
+}
+
+function wordOf(value: Uint8Array): string {
+  return text(value).replaceAll('.', '');
+}
+
+async function readKey(path: string): Promise<string> {
+  const { table } = await loadStore(path, SERVER_FORMAT);
+  return wordOf(valueOfRecord(table.get(liveKey(KEY))!));
+}
+
+function newestSegment(path: string): string {
+  return join(path, segmentFile(segmentsIn(path).at(-1)!));
+}
+
+function syncNewestSegment(path: string): void {
+  const fd = openSync(newestSegment(path), 'r+');
+  fdatasyncSync(fd);
+  closeSync(fd);
+}
+
+function must(command: string, ...args: string[]): void {
+  const ran = spawnSync(command, args, { encoding: 'utf8' });
+  if (ran.status !== 0) throw new Error(`${command} ${args.join(' ')}: ${ran.stderr}`);
+}
+
+let disks = 0;
+
+/**
+ * A file system in a sparse file on a small disk, which can run out of space below the file system.
+ */
+class ThinDisk {
+  readonly mounted: string;
+  readonly #below: string;
+  readonly #image: string;
+  readonly #ballast: string;
+  readonly #copy: string;
+
+  constructor(context: Context) {
+    this.#below = join(context.scratch, `disk-${disks++}`);
+    this.#image = join(this.#below, 'image');
+    this.#ballast = join(this.#below, 'ballast');
+    this.mounted = join(this.#below, 'mounted');
+    this.#copy = `${this.#below}-copy`;
+    mkdirSync(this.#below);
+    mkdirSync(this.#copy);
+    must('mount', '-t', 'tmpfs', '-o', 'size=100m,mode=700', 'holdfast', this.#below);
+    context.cleanup(() => must('umount', this.#below));
+    must('truncate', '-s', '64M', this.#image);
+    // Without a journal, because a failed journal write would shut the file system down.
+    must('mkfs.ext4', '-q', '-F', '-O', '^has_journal', this.#image);
+    mkdirSync(this.mounted);
+    must('mount', '-o', 'loop', this.#image, this.mounted);
+    context.cleanup(() => must('umount', this.mounted));
+  }
+
+  /**
+   * Releases the space of blank blocks and fills the disk below, so that new blocks cannot be
+   * written.
+   */
+  exhaust(): void {
+    must('sync', '-f', this.mounted);
+    must('fallocate', '--dig-holes', this.#image);
+    const fd = openSync(this.#ballast, 'w');
+    try {
+      while (writeSync(fd, new Uint8Array(4_096)) === 4_096);
+    } catch {
+      // The disk is full, as intended.
+    } finally {
+      closeSync(fd);
+    }
+  }
+
+  relieve(): void {
+    rmSync(this.#ballast);
+    // This sync reports the failure once more; then the kernel clears it.
+    spawnSync('sync', ['-f', this.mounted]);
+  }
+
+  /** Reads a copy of the image, which holds only the data that has reached the disk. */
+  async cutPower<T>(read: (copy: string) => Promise<T>): Promise<T> {
+    must('sync', '-f', this.mounted);
+    const image = `${this.#copy}.image`;
+    must('cp', '--sparse=always', this.#image, image);
+    must('mount', '-o', 'loop', image, this.#copy);
+    try {
+      return await read(this.#copy);
+    } finally {
+      must('umount', this.#copy);
+      rmSync(image);
+    }
+  }
+}

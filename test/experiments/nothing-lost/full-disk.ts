@@ -1,0 +1,359 @@
+/**
+ * Fills a small disk while another program takes the last free bytes. Puts are refused; deletions,
+ * revocations, renewals and compaction keep working. Meanwhile the process is killed and restarted
+ * many times, or stopped, so that another one takes over before it continues. When space is available again, puts work without a restart, and nothing is lost.
+ *
+ * The control removes the disk space that the store has reserved. There the store must stop
+ * working.
+ */
+import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
+import {
+  closeSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  rmSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { setTimeout as pause } from 'node:timers/promises';
+import { openFileKv } from '../../../packages/etcd/src/kv/file/kv.ts';
+import { binaryString } from '../../../packages/holdfast/src/base/bytes.ts';
+import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { isNoSpace } from '../../../packages/holdfast/src/storage/file/errors.ts';
+import { segmentsIn } from '../../../packages/holdfast/src/storage/file/files.ts';
+import { ownerOf } from '../../../packages/holdfast/src/storage/file/owner.ts';
+import { bundled } from '../../../scripts/bundled.ts';
+import type { Experiment, Report } from '../../../scripts/experiment.ts';
+import { type FormatContext, inEachFormat, openSubject } from './durability/formats.ts';
+import type { Command, Counts, Work } from './durability/full-disk-load.ts';
+
+const LOADS = {
+  server: 'test/experiments/nothing-lost/durability/full-disk-load.ts',
+  locks: 'test/experiments/nothing-lost/durability/full-disk-locks.ts',
+};
+const DISK_MIB = 64;
+const KINDS = ['tmpfs', 'ext4'] as const;
+type Kind = (typeof KINDS)[number];
+/** A command that takes longer counts as hanging. */
+const COMMAND_MS_MAX = 90_000;
+/** The process is killed at a random time within a round. */
+const ROUND_MS = 1_500;
+/** A process that was replaced goes on for this long before it is killed. */
+const CONTINUED_MS = 200;
+const DELETES_MIN = 500;
+
+export const experiment: Experiment = {
+  about: 'a full disk: puts are refused, all else goes on, nothing is lost (needs root)',
+  needs: { 'mkfs.ext4': 'e2fsprogs', losetup: 'mount' },
+  run: inEachFormat(run),
+};
+
+async function run(context: FormatContext): Promise<Report> {
+  if (process.getuid?.() !== 0) throw new Error('mounting a small disk needs root');
+  const program = bundled(LOADS[context.format]);
+  const results: Record<string, number> = {};
+  let isRight = true;
+  for (const kind of KINDS) {
+    const disk = mountDisk(context, kind);
+    const counts = await new Trial(context, program, { disk, kind }).run();
+    isRight &&=
+      counts.lost === 0 && counts.deletes! >= DELETES_MIN && counts['puts afterwards'] === 100;
+    isRight &&=
+      counts['takeovers on the full disk']! > 0 && counts['times that the disk was full']! > 0;
+    isRight &&= kind === 'ext4' || counts['segments of the journal used']! > 1;
+    for (const [name, count] of Object.entries(counts)) results[`${kind}: ${name}`] = count;
+  }
+  const control = await withoutReserve(context, program);
+  return { ok: isRight && control.broke === true, results, control };
+}
+
+function must(command: string, ...args: string[]): void {
+  const ran = spawnSync(command, args, { encoding: 'utf8' });
+  if (ran.status !== 0) throw new Error(`${command} ${args.join(' ')}: ${ran.stderr}`);
+}
+
+let disks = 0;
+
+function mountDisk(context: FormatContext, kind: Kind): string {
+  const disk = join(context.scratch, `disk-${disks++}`);
+  mkdirSync(disk);
+  const size = kind === 'tmpfs' ? DISK_MIB : 2 * DISK_MIB;
+  must('mount', '-t', 'tmpfs', '-o', `size=${size}m,mode=700`, 'holdfast', disk);
+  // Lazily, because a mount namespace that was made meanwhile may still use the image.
+  context.cleanup(() => must('umount', '--lazy', disk));
+  if (kind === 'tmpfs') return disk;
+  const image = join(disk, 'image');
+  const mounted = join(disk, 'mounted');
+  mkdirSync(mounted);
+  must('truncate', '-s', `${DISK_MIB}M`, image);
+  must('mkfs.ext4', '-q', '-F', '-m', '0', image);
+  must('mount', '-o', 'loop', image, mounted);
+  context.cleanup(() => must('umount', mounted));
+  return mounted;
+}
+
+/** One store on one disk, with the acknowledged puts and deletions of its keys. */
+class Trial {
+  readonly #context: FormatContext;
+  readonly #program: string;
+  readonly #kind: Kind;
+  readonly #random: Random;
+  readonly #path: string;
+  readonly #hog: DiskHog;
+  readonly #put = new Set<number>();
+  readonly #deleted = new Set<number>();
+  /** Deletions of keys below this index were requested, but not necessarily acknowledged. */
+  #deletionsEnd = 0;
+  #takeovers = 0;
+  #waits = 0;
+
+  constructor(
+    context: FormatContext,
+    program: string,
+    { disk, kind }: { readonly disk: string; readonly kind: Kind },
+  ) {
+    this.#kind = kind;
+    this.#context = context;
+    this.#program = program;
+    this.#random = seededRandom(context.seed);
+    this.#path = join(disk, 'store');
+    this.#hog = new DiskHog(join(disk, 'hog'));
+  }
+
+  async run(): Promise<Counts> {
+    const kills = Number(this.#context.options.kills ?? (this.#context.long ? 60 : 6));
+    const sums: Record<string, number> = {};
+    let load = await this.#open();
+    const { accepted: large } = await load.ask({ do: 'put-large' });
+    const { next } = await load.ask({ do: 'fill', from: 0 });
+    this.#hog.start();
+    try {
+      for (let i = 0; i <= kills; i++) {
+        const from = this.#deletionsEnd;
+        this.#deletionsEnd = Math.floor(((i + 1) * next!) / (kills + 2));
+        const range = { from, to: this.#deletionsEnd };
+        if (i === kills) add(sums, await load.ask({ do: 'work', ...range, ...this.#lastRound() }));
+        else {
+          void load.ask({ do: 'work', ...range, forMs: ROUND_MS });
+          await pause(this.#random.integer(0, ROUND_MS));
+          load = await this.#replace(load, i % 2 === 0);
+        }
+      }
+      const segments = segmentsIn(this.#path).at(-1)!.number;
+      this.#hog.stop();
+      const { accepted } = await load.ask({ do: 'recover', from: next! + 1_000, count: 100 });
+      await load.ask({ do: 'close' });
+      return {
+        'large puts until it was full': large!,
+        'small puts until it was full': next!,
+        'kills on the full disk': Math.floor(kills / 2),
+        'takeovers on the full disk': this.#takeovers,
+        'takeovers that had to wait': this.#waits,
+        'times that the disk was full': this.#hog.fills,
+        ...sums,
+        deletes: this.#deleted.size,
+        'segments of the journal used': segments,
+        'puts afterwards': accepted!,
+        lost: await this.#countLost(),
+      };
+    } finally {
+      this.#hog.stop();
+      await load.kill();
+    }
+  }
+
+  /** Long enough to use up the first segment of the journal and to continue in its space. */
+  #lastRound(): Pick<Work, 'forMs' | 'goal'> {
+    if (this.#context.long) return { forMs: 30_000 };
+    const segment = this.#kind === 'ext4' ? 1 : 2;
+    return { forMs: COMMAND_MS_MAX / 2, goal: { deletes: DELETES_MIN, segment } };
+  }
+
+  async #replace(former: Load, isOnlyStopped: boolean): Promise<Load> {
+    if (!isOnlyStopped) {
+      await former.kill();
+      return await this.#open();
+    }
+    former.signal('SIGSTOP');
+    const next = await this.#open(ownerOf(this.#path)?.socket).catch((error: unknown) => {
+      // The first takeover uses the reserve. Others may need the space of a process that is stopped.
+      if (this.#takeovers === 0) throw error;
+      this.#waits++;
+    });
+    this.#takeovers++;
+    former.signal('SIGCONT');
+    await pause(CONTINUED_MS);
+    await former.kill();
+    return next ?? (await this.#open());
+  }
+
+  async #open(unresponsiveSocket?: string): Promise<Load> {
+    const args = [this.#path, unresponsiveSocket ?? ''];
+    return await Load.open(this.#program, args, (kind, index) => {
+      (kind === 'p' ? this.#put : this.#deleted).add(index);
+    });
+  }
+
+  async #readIndexes(): Promise<Set<number>> {
+    if (this.#context.format === 'locks') {
+      const store = await openSubject('locks', this.#path);
+      return new Set((await store.history().finally(store.close)).keys());
+    }
+    const kv = await openFileKv(this.#path, { quotaBytes: 0 });
+    const end = Uint8Array.of(0);
+    const { kvs } = await kv.range({ key: Uint8Array.of(0), end, keysOnly: true });
+    await kv.close();
+    const names = kvs.map(({ key }) => binaryString(key)).filter((name) => name.startsWith('key/'));
+    return new Set(names.map((name) => Number(name.slice('key/'.length))));
+  }
+
+  async #countLost(): Promise<number> {
+    const there = await this.#readIndexes();
+    const isKept = (index: number): boolean => index >= this.#deletionsEnd;
+    const gone = [...this.#put].filter((index) => isKept(index) && !there.has(index));
+    const back = [...this.#deleted].filter((index) => there.has(index));
+    return gone.length + back.length;
+  }
+}
+
+function add(sums: Record<string, number>, counts: Counts): void {
+  for (const [name, count] of Object.entries(counts)) sums[name] = (sums[name] ?? 0) + count;
+}
+
+/** The process that has the store open. */
+class Load {
+  readonly #child: ChildProcess;
+  #answer: ((counts: Counts | Error) => void) | undefined;
+
+  private constructor(
+    program: string,
+    args: readonly string[],
+    onAck: (kind: string, index: number) => void,
+  ) {
+    this.#child = spawn(process.execPath, [program, ...args], {
+      stdio: ['pipe', 'pipe', 'inherit'],
+    });
+    this.#child.stdin!.on('error', () => {});
+    createInterface({ input: this.#child.stdout! }).on('line', (line) => {
+      const [kind, rest = ''] = [line.split(' ', 1)[0]!, line.slice(line.indexOf(' ') + 1)];
+      if (kind === 'done') this.#answer?.(JSON.parse(rest) as Counts);
+      else if (kind === 'e') this.#answer?.(new Error(rest));
+      else onAck(kind, Number(rest));
+    });
+  }
+
+  /** Rejects when the store cannot be opened. */
+  static async open(
+    program: string,
+    args: readonly string[],
+    onAck: (kind: string, index: number) => void,
+  ): Promise<Load> {
+    const load = new Load(program, args, onAck);
+    await load.#next();
+    return load;
+  }
+
+  ask(command: Command): Promise<Counts> {
+    this.#child.stdin!.write(`${JSON.stringify(command)}\n`);
+    const answer = this.#next();
+    // The process may be killed before it answers.
+    answer.catch(() => {});
+    return answer;
+  }
+
+  signal(name: 'SIGSTOP' | 'SIGCONT'): void {
+    this.#child.kill(name);
+  }
+
+  async kill(): Promise<void> {
+    this.#answer = undefined;
+    if (this.#child.exitCode !== null || this.#child.signalCode !== null) return;
+    const closed = new Promise((resolve) => this.#child.once('close', resolve));
+    this.#child.kill('SIGKILL');
+    await closed;
+  }
+
+  #next(): Promise<Counts> {
+    return new Promise((resolve, reject) => {
+      const alarm = setTimeout(
+        () => reject(new Error(`the process did not answer within ${COMMAND_MS_MAX / 1_000} s`)),
+        COMMAND_MS_MAX,
+      );
+      this.#answer = (answer) => {
+        clearTimeout(alarm);
+        if (answer instanceof Error) reject(answer);
+        else resolve(answer);
+      };
+    });
+  }
+}
+
+/**
+ * Simulates another program. It occupies a quarter of the disk from the start, then takes every
+ * free byte, and now and then releases those for a moment.
+ */
+class DiskHog {
+  fills = 0;
+  readonly #path: string;
+  readonly #share: string;
+  #timer: NodeJS.Timeout | undefined;
+  #turns = 0;
+
+  constructor(path: string) {
+    this.#path = path;
+    this.#share = `${path}-share`;
+    writeFileSync(this.#share, new Uint8Array((DISK_MIB / 4) * 2 ** 20));
+  }
+
+  start(givesBack = true): void {
+    this.#take();
+    this.#timer = setInterval(() => {
+      if (givesBack && ++this.#turns % 40 === 0) rmSync(this.#path, { force: true });
+      else this.#take();
+    }, 20);
+  }
+
+  stop(): void {
+    clearInterval(this.#timer);
+    rmSync(this.#path, { force: true });
+    rmSync(this.#share, { force: true });
+  }
+
+  #take(): void {
+    const fd = openSync(this.#path, 'a');
+    try {
+      for (const bytes of [2 ** 20, 4_096, 1]) {
+        const chunk = new Uint8Array(bytes);
+        while (writeSync(fd, chunk) === bytes);
+      }
+    } catch (error) {
+      if (isNoSpace(error)) this.fills++;
+    } finally {
+      closeSync(fd);
+    }
+  }
+}
+
+async function withoutReserve(context: FormatContext, program: string): Promise<Report['control']> {
+  const disk = mountDisk(context, 'tmpfs');
+  const path = join(disk, 'store');
+  const hog = new DiskHog(join(disk, 'hog'));
+  const load = await Load.open(program, [path], () => {});
+  await load.ask({ do: 'fill', from: 0 });
+  await load.kill();
+  for (const name of readdirSync(path)) if (name.startsWith('spare')) rmSync(join(path, name));
+  hog.start(false);
+  const what = 'the reserved space is removed';
+  try {
+    const again = await Load.open(program, [path], () => {});
+    await again.kill();
+    return { what, broke: false };
+  } catch (error) {
+    return { what, error: (error as Error).message.slice(0, 80), broke: true };
+  } finally {
+    hog.stop();
+  }
+}

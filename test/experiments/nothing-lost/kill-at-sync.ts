@@ -1,0 +1,252 @@
+/**
+ * Kills the process at every write, sync, rename, link and removal of a scripted workload. Then
+ * reopens the store and checks that every acknowledged write is there.
+ *
+ * The workload takes over from an owner that still runs, writes checkpoints and changes segments.
+ * The previous owner writes once more after each kill. The long form repeats this with syncs on the
+ * main thread and on another thread.
+ *
+ * The control acknowledges before the write and must lose data.
+ */
+import { mkdirSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import type { InternalFileOptions } from '../../../packages/etcd/src/kv/file/kv.ts';
+import type { SyncThread } from '../../../packages/holdfast/src/storage/file/journal/sync-policy.ts';
+import { ownerOf } from '../../../packages/holdfast/src/storage/file/owner.ts';
+import { bundled } from '../../../scripts/bundled.ts';
+import type { Experiment, Report } from '../../../scripts/experiment.ts';
+import type { Script } from './durability/child.ts';
+import { type FormatContext, inEachFormat, openSubject } from './durability/formats.ts';
+import { inParallel } from './durability/in-parallel.ts';
+import { type RunResult, start, strace, verify } from './durability/supervisor.ts';
+
+const CALLS = [
+  'pwrite64',
+  'fdatasync',
+  'fsync',
+  'rename',
+  'symlink',
+  'unlink',
+  'ftruncate',
+  'mkdir',
+] as const;
+const SYNC_THREADS: readonly SyncThread[] = ['pool', 'main'];
+/**
+ * The thread pool makes its calls on these files late, after as many calls of the main thread. They
+ * need their own counts.
+ */
+const POOL_CALLS = ['pwrite64', 'fdatasync'] as const;
+const POOL_FILES = [
+  'draft-checkpoint-2',
+  'draft-journal-2-0',
+  'draft-journal-2-2',
+  'draft-journal-2-3',
+];
+/** Puts of the previous owner, before the script and after it. */
+const FORMER_PUTS = 5;
+const LATE_PUT = 1_000_000;
+
+/**
+ * Small enough that a few hundred transactions change segments and write checkpoints many times.
+ */
+const SIZES: InternalFileOptions = {
+  requestBytesMax: 2 ** 16,
+  segmentBytes: 1_228_800,
+  checkpointEveryBytes: 2 ** 14,
+};
+
+interface Point {
+  readonly call: string;
+  readonly index: number;
+  readonly syncThread: SyncThread;
+  /** Counts only calls on this file. */
+  readonly file?: string;
+}
+
+interface Tally {
+  kills: number;
+  acknowledged: number;
+  lost: number;
+  reused: number;
+  refused: number;
+}
+
+function newTally(): Tally {
+  return { kills: 0, acknowledged: 0, lost: 0, reused: 0, refused: 0 };
+}
+
+export const experiment: Experiment = {
+  about: 'kill the process at every write and sync; nothing acknowledged is lost',
+  needs: { strace: 'strace' },
+  run: inEachFormat(run),
+};
+
+async function run(context: FormatContext): Promise<Report> {
+  const transactions = Number(context.options.transactions ?? (context.long ? 500 : 8));
+  const killTest = new KillTest(context, transactions);
+  const takeovers = newTally();
+  const everywhere = SYNC_THREADS.flatMap((syncThread) => [
+    ...CALLS.map((call) => ({ call, syncThread })),
+    ...POOL_FILES.flatMap((file) => POOL_CALLS.map((call) => ({ call, syncThread, file }))),
+  ]);
+  const once = CALLS.map((call, i) => ({ call, syncThread: SYNC_THREADS[i % 2]! }));
+  const series = context.long ? everywhere : once;
+  await inParallel(series, async (one) => {
+    const kills = await killTest.killAtEach(one, (point) =>
+      killTest.takeOver(point, 'after', takeovers),
+    );
+    context.log(`${one.call} ${'file' in one ? one.file : ''} ${one.syncThread}: ${kills} kills`);
+  });
+  const creation = newTally();
+  const calls = context.long ? CALLS : (['pwrite64', 'fsync', 'rename'] as const);
+  await inParallel(calls, async (call) => {
+    await killTest.killAtEach({ call, syncThread: 'main' }, (point) =>
+      killTest.create(point, creation),
+    );
+  });
+  const control = newTally();
+  for (const index of [2, 3]) {
+    const point: Point = { call: 'pwrite64', index, syncThread: 'main', file: 'journal-2-1' };
+    await killTest.takeOver(point, 'early', control);
+  }
+  const all = [takeovers, creation];
+  const sum = (name: keyof Tally): number => all.reduce((total, one) => total + one[name], 0);
+  const isRight = sum('lost') + sum('reused') + sum('refused') === 0;
+  return {
+    ok: isRight && takeovers.kills > 10 && creation.kills > 5 && control.lost > 0,
+    results: {
+      transactions,
+      'kills of an owner': takeovers.kills,
+      'kills during the creation of a store': creation.kills,
+      'acknowledged writes checked': sum('acknowledged'),
+      'acknowledged writes lost': sum('lost'),
+      'revisions reused': sum('reused'),
+      'stores refused': sum('refused'),
+    },
+    control: {
+      what: 'acknowledges before the write',
+      kills: control.kills,
+      acknowledged: control.acknowledged,
+      lost: control.lost,
+      broke: control.lost > 0,
+    },
+  };
+}
+
+class KillTest {
+  readonly #context: FormatContext;
+  readonly #transactions: number;
+  readonly #program: string;
+  #runs = 0;
+
+  constructor(context: FormatContext, transactions: number) {
+    this.#context = context;
+    this.#transactions = transactions;
+    this.#program = bundled('test/experiments/nothing-lost/durability/child.ts');
+  }
+
+  /**
+   * Kills at the first call, then at the second, and so on, until the script completes without a kill. Returns the number
+   * of kills. After the tenth, the short form leaves calls out: those of a new store mostly write zeros.
+   */
+  async killAtEach(
+    one: Omit<Point, 'index'>,
+    attempt: (point: Point) => Promise<boolean>,
+  ): Promise<number> {
+    const step = this.#context.long ? 1 : 7;
+    let kills = 0;
+    for (let index = 1; ; index += index < 10 ? 1 : step) {
+      if (!(await attempt({ ...one, index }))) return kills;
+      if (++kills % 50 === 0) this.#context.log(`  ${one.call} ${one.syncThread}: ${kills} kills`);
+    }
+  }
+
+  /**
+   * Lets a process take over the store from this one and kills it at `point`. Returns false if the
+   * script completed.
+   */
+  async takeOver(point: Point, ack: Script['ack'], tally: Tally): Promise<boolean> {
+    const path = this.#directory();
+    const former = await openSubject(this.#context.format, path, {
+      ...SIZES,
+      quotaBytes: 0,
+      role: 'shared',
+    });
+    const acknowledged = new Map<number, number>();
+    for (let i = 0; i < FORMER_PUTS; i++) acknowledged.set(i, await former.put(i));
+    const ran = await this.#run(path, point, { ack, unresponsiveSocket: ownerOf(path)!.socket });
+    for (const [index, revision] of ran.acknowledged) acknowledged.set(index, revision);
+    // This engine still owns the store if the other process was killed before its claim.
+    const late = await former.put(LATE_PUT).catch(() => undefined);
+    if (late !== undefined) acknowledged.set(LATE_PUT, late);
+    await former.close();
+    await this.#verify(path, point, acknowledged, tally);
+    return countKill(ran, tally);
+  }
+
+  /** Kills a process while it creates a store. Returns false if the script completed. */
+  async create(point: Point, tally: Tally): Promise<boolean> {
+    const path = this.#directory();
+    const ran = await this.#run(path, point, { ack: 'after' });
+    // The next process to open the store completes the creation.
+    const opened = await openSubject(this.#context.format, path).catch((error: Error) => error);
+    if (opened instanceof Error) this.#context.log(opened.message);
+    else await opened.close();
+    await this.#verify(path, point, ran.acknowledged, tally);
+    return countKill(ran, tally);
+  }
+
+  #run(
+    path: string,
+    { call, index, syncThread, file }: Point,
+    { ack, unresponsiveSocket }: { ack: Script['ack']; unresponsiveSocket?: string },
+  ): Promise<RunResult> {
+    const script: Script = {
+      format: this.#context.format,
+      path,
+      from: FORMER_PUTS,
+      count: unresponsiveSocket ? this.#transactions : 2,
+      outstanding: 4,
+      ack,
+      valueBytes: 60,
+      options: { ...SIZES, syncThread, ...(unresponsiveSocket ? { unresponsiveSocket } : {}) },
+    };
+    const only = file && join(path, file);
+    const prefix = strace(call, `signal=KILL:when=${index}`, only);
+    return start(this.#program, script, prefix).finished;
+  }
+
+  async #verify(
+    path: string,
+    { call, index, syncThread, file = '' }: Point,
+    acknowledged: ReadonlyMap<number, number>,
+    tally: Tally,
+  ): Promise<void> {
+    const verdict = await verify(this.#context.format, path, acknowledged);
+    tally.acknowledged += acknowledged.size;
+    tally.lost += verdict.lost;
+    tally.reused += verdict.reused;
+    if (verdict.refused !== undefined) tally.refused++;
+    if (verdict.refused !== undefined || verdict.lost + verdict.reused > 0) {
+      const { lost, reused, refused = '' } = verdict;
+      this.#context.log(
+        `  ${call} ${file} ${index} ${syncThread}: ${lost} lost, ${reused} reused ${refused}`,
+      );
+    }
+    rmSync(path, { recursive: true, force: true });
+  }
+
+  #directory(): string {
+    const path = join(this.#context.scratch, `store-${this.#runs++}`);
+    mkdirSync(path, { mode: 0o700 });
+    return path;
+  }
+}
+
+/** Returns whether the process was killed. Throws if it has failed by itself. */
+function countKill({ ended, signal, stderr }: RunResult, tally: Tally): boolean {
+  if (ended) return false;
+  if (signal !== 'SIGKILL') throw new Error(`the process ended without a kill: ${stderr}`);
+  tally.kills++;
+  return true;
+}

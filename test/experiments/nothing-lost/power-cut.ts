@@ -1,0 +1,250 @@
+/**
+ * Simulates power cuts. The store is on an ext4 image on a loop device. The process is stopped
+ * under load, and a copy of the image, which holds what reached the "disk", is mounted and opened.
+ * Everything that was acknowledged before the copy began must be there.
+ *
+ * There are two controls. Of two files written just before the cut, only the synced one may be in
+ * the copy, which shows that the cut is real. And if `fdatasync` does nothing, the same load must
+ * lose data.
+ */
+import { type SpawnSyncReturns, spawnSync } from 'node:child_process';
+import {
+  closeSync,
+  existsSync,
+  fsyncSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeSync,
+} from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { bundled } from '../../../scripts/bundled.ts';
+import type { Experiment, Report } from '../../../scripts/experiment.ts';
+import type { Script } from './durability/child.ts';
+import { type FormatContext, inEachFormat } from './durability/formats.ts';
+import { start, strace, verify } from './durability/supervisor.ts';
+
+const IMAGE_BYTES = 96 * 2 ** 20;
+
+export const experiment: Experiment = {
+  about: 'cut the power under load; nothing acknowledged is lost (needs root)',
+  needs: { 'mkfs.ext4': 'e2fsprogs', losetup: 'mount', strace: 'strace' },
+  run: inEachFormat(run),
+};
+
+interface Tally {
+  cuts: number;
+  acknowledged: number;
+  lost: number;
+  reused: number;
+  refused: number;
+  syncedFound: number;
+  unsyncedFound: number;
+}
+
+function newTally(): Tally {
+  return {
+    cuts: 0,
+    acknowledged: 0,
+    lost: 0,
+    reused: 0,
+    refused: 0,
+    syncedFound: 0,
+    unsyncedFound: 0,
+  };
+}
+
+async function run(context: FormatContext): Promise<Report> {
+  if (process.getuid?.() !== 0) throw new Error('a loop device needs root');
+  const random = seededRandom(context.seed);
+  const cuts = Number(context.options.cuts ?? (context.long ? 200 : 4));
+  const program = bundled('test/experiments/nothing-lost/durability/child.ts');
+  const tally = newTally();
+  for (let i = 0; i < cuts; i++) {
+    await cut(context, { program, prefix: [], afterMs: random.integer(150, 900) }, tally);
+    if (i % 10 === 9) context.log(`  ${i + 1} cuts, ${tally.lost} lost`);
+  }
+  const control = newTally();
+  for (let i = 0; i < (context.long ? 8 : 3); i++) {
+    const prefix = strace('fdatasync', 'retval=0');
+    await cut(context, { program, prefix, afterMs: random.integer(300, 900) }, control);
+  }
+  const controlHolds = tally.syncedFound === cuts && tally.unsyncedFound < cuts;
+  const ok =
+    tally.lost === 0 &&
+    tally.reused === 0 &&
+    tally.refused === 0 &&
+    controlHolds &&
+    control.lost > 0;
+  return {
+    ok,
+    results: {
+      cuts: tally.cuts,
+      'acknowledged writes': tally.acknowledged,
+      'acknowledged writes lost': tally.lost,
+      'revisions reused': tally.reused,
+      'stores refused': tally.refused,
+      'synced files in the copy': tally.syncedFound,
+      'files written without sync in the copy': tally.unsyncedFound,
+    },
+    control: {
+      what: 'fdatasync does nothing',
+      cuts: control.cuts,
+      acknowledged: control.acknowledged,
+      lost: control.lost,
+      'stores refused': control.refused,
+      broke: control.lost > 0,
+    },
+  };
+}
+
+function must(command: string, ...args: string[]): SpawnSyncReturns<string> {
+  const ran = spawnSync(command, args, { encoding: 'utf8' });
+  if (ran.status !== 0) throw new Error(`${command} ${args.join(' ')}: ${ran.stderr}`);
+  return ran;
+}
+
+interface Load {
+  /** The process under test, and the command that wraps it. */
+  readonly program: string;
+  readonly prefix: readonly string[];
+  /** The time from the first acknowledgement to the power cut. */
+  readonly afterMs: number;
+}
+
+/** Runs one load on a new image, cuts the power, and verifies the copy. */
+async function cut(context: FormatContext, load: Load, tally: Tally): Promise<void> {
+  const image = join(context.scratch, 'disk.img');
+  const copy = join(context.scratch, 'crash.img');
+  const disk = join(context.scratch, 'disk');
+  const crash = join(context.scratch, 'crash');
+  mkdirSync(disk, { recursive: true });
+  mkdirSync(crash, { recursive: true });
+  must('truncate', '-s', String(IMAGE_BYTES), image);
+  must('mkfs.ext4', '-q', '-F', image);
+  // Disables periodic commits of the file system's journal, because one could happen during the
+  // copy.
+  must('mount', '-o', 'loop,commit=300', image, disk);
+  try {
+    const acknowledged = await runLoad(disk, { ...load, format: context.format }, () =>
+      must('cp', '--sparse=always', image, copy),
+    );
+    must('mount', '-o', 'loop', copy, crash);
+    try {
+      if (isComplete(join(crash, 'synced'))) tally.syncedFound++;
+      if (isComplete(join(crash, 'unsynced'))) tally.unsyncedFound++;
+      const verdict = await verify(context.format, join(crash, 'store'), acknowledged);
+      tally.cuts++;
+      tally.acknowledged += acknowledged.size;
+      tally.lost += verdict.lost;
+      tally.reused += verdict.reused;
+      if (verdict.refused !== undefined) {
+        tally.refused++;
+        context.log(`  ${verdict.refused.slice(0, 100)}`);
+      }
+    } finally {
+      must('umount', crash);
+    }
+  } finally {
+    must('umount', disk);
+    rmSync(image, { force: true });
+    rmSync(copy, { force: true });
+  }
+}
+
+/**
+ * Runs the load, stops it, and takes the copy. Returns the writes that were acknowledged before.
+ */
+async function runLoad(
+  disk: string,
+  { program, prefix, afterMs, format }: Load & Pick<Script, 'format'>,
+  copy: () => void,
+): Promise<ReadonlyMap<number, number>> {
+  const script: Script = {
+    format,
+    path: join(disk, 'store'),
+    from: 0,
+    count: 1_000_000,
+    outstanding: 16,
+    ack: 'after',
+    valueBytes: 100,
+    // Small enough for several checkpoints in each run.
+    options: { checkpointEveryBytes: 2 ** 18 },
+  };
+  const running = start(program, script, prefix);
+  try {
+    while (running.acknowledged.size === 0 && running.child.exitCode === null) await pause(5);
+    // This file is synced early, because its sync makes other data durable, too.
+    touch(join(disk, 'synced'), true);
+    await pause(afterMs);
+    touch(join(disk, 'unsynced'), false);
+    running.signal('SIGSTOP');
+    await waitUntilStopped(running.child.pid!);
+    const before = new Map(running.acknowledged);
+    copy();
+    if (before.size === 0) throw new Error('the load acknowledged nothing');
+    return before;
+  } finally {
+    running.signal('SIGKILL');
+    await running.finished;
+  }
+}
+
+/**
+ * Waits until no thread of the process group runs or waits for the disk. A thread inside a write or
+ * sync stops only at the end of the call. A copy taken before would mix two moments, which a power
+ * cut cannot do. (Under a stopped strace, idle threads stay asleep instead of stopping.)
+ */
+async function waitUntilStopped(group: number): Promise<void> {
+  const giveUpAt = performance.now() + STOP_MS_MAX;
+  while (threadStates(group).some((state) => state === 'R' || state === 'D')) {
+    if (performance.now() > giveUpAt)
+      throw new Error(`the load did not stop within ${STOP_MS_MAX / 1_000} s`);
+    await pause(2);
+  }
+}
+
+function threadStates(group: number): string[] {
+  const states: string[] = [];
+  for (const pid of readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
+    try {
+      if (fieldsOf(`/proc/${pid}/stat`)[2] !== String(group)) continue;
+      for (const task of readdirSync(`/proc/${pid}/task`)) {
+        states.push(fieldsOf(`/proc/${pid}/task/${task}/stat`)[0]!);
+      }
+    } catch {
+      // The thread has ended.
+    }
+  }
+  return states;
+}
+
+/**
+ * Returns the fields after the program name, which may contain any character: state, parent, group,
+ * and so on.
+ */
+function fieldsOf(path: string): string[] {
+  const line = readFileSync(path, 'utf8');
+  return line.slice(line.lastIndexOf(')') + 2).split(' ');
+}
+
+const TOUCHED_BYTES = 100;
+
+/** Checks the contents, because a sync of another file may have stored the name alone. */
+function isComplete(path: string): boolean {
+  return existsSync(path) && statSync(path).size === TOUCHED_BYTES;
+}
+
+function touch(path: string, sync: boolean): void {
+  const fd = openSync(path, 'w');
+  writeSync(fd, 'x'.repeat(TOUCHED_BYTES));
+  if (sync) fsyncSync(fd);
+  closeSync(fd);
+}
+
+const STOP_MS_MAX = 10_000;

@@ -1,0 +1,191 @@
+/**
+ * Four processes share one directory without a server. They take locks and write while the owner of
+ * the directory is killed, or stopped until another process has taken over, and then continued. The
+ * store writes checkpoints all the time, so many stops hit one.
+ *
+ * No write may be lost that the present or a former owner has acknowledged. Tokens may only rise, no
+ * late holder may write, and every takeover should complete within a second.
+ *
+ * Control: the same writes, in the same order, on a register without a guard. There a holder that
+ * was stopped past its lease overwrites newer values.
+ */
+import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { openEngine } from '../../../packages/holdfast/src/engine/open.ts';
+import { ownerOf } from '../../../packages/holdfast/src/storage/file/owner.ts';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+import { type Acknowledged, nowMs, WorkerPool } from './shared/worker-pool.ts';
+
+const PROCESSES = 4;
+const TTL_MS = 1_500;
+const TAKEOVER_MS_MAX = 1_000;
+/** A takeover that takes longer counts as missing. */
+const TIMEOUT_MS = 20_000;
+/** The pause between two faults, in which all processes work again. */
+const PAUSE_MS = 400;
+
+export const experiment: Experiment = {
+  about: 'processes on one directory lose nothing while its owner is killed and stopped',
+  run,
+};
+
+async function run(context: Context): Promise<Report> {
+  const faults = Number(context.options.times ?? (context.long ? 200 : 6));
+  const holders = context.long ? 10 : 2;
+  const directory = join(context.scratch, 'data');
+  const workers = new WorkerPool(directory, TTL_MS);
+  context.cleanup(() => workers.killAll());
+  await Promise.all(Array.from({ length: PROCESSES }, () => workers.start()));
+  const random = seededRandom(context.seed);
+  const killed: number[] = [];
+  const stopped: number[] = [];
+  for (let at = 0; at < faults; at++) {
+    await pause(PAUSE_MS + random.integer(0, 200));
+    const owner = ownerPid(directory);
+    if (at % 2 === 0) {
+      killed.push(await kill(workers, owner));
+      context.log(`owner ${owner} killed: ${killed.at(-1)!.toFixed(0)} ms to the next write`);
+      await workers.start();
+    } else {
+      stopped.push(await stopOwner(workers, owner));
+      context.log(`owner ${owner} stopped: ${stopped.at(-1)!.toFixed(0)} ms to the next write`);
+      await within(workers.acknowledgedSince(nowMs()), 'write after a stop');
+    }
+  }
+  for (let at = 0; at < holders; at++) await stopHolder(workers, directory);
+  await pause(PAUSE_MS);
+  await workers.finish();
+  return report(context, workers, { directory, killed, stopped, holders });
+}
+
+function ownerPid(directory: string): number {
+  const owner = ownerOf(directory);
+  if (!owner) throw new Error('the directory has no owner');
+  return owner.pid;
+}
+
+async function kill(workers: WorkerPool, pid: number): Promise<number> {
+  const killedAtMs = nowMs();
+  const next = workers.acknowledgedSince(killedAtMs);
+  process.kill(pid, 'SIGKILL');
+  return (await within(next, 'takeover')) - killedAtMs;
+}
+
+/** Stops the owner until another process's write is acknowledged. */
+async function stopOwner(workers: WorkerPool, pid: number): Promise<number> {
+  process.kill(pid, 'SIGSTOP');
+  const stoppedAtMs = nowMs();
+  try {
+    const next = workers.acknowledgedSince(stoppedAtMs);
+    return (await within(next, 'takeover')) - stoppedAtMs;
+  } finally {
+    process.kill(pid, 'SIGCONT');
+  }
+}
+
+/**
+ * Stops a holder past its lease, between its last check and its write. The holder is not the owner
+ * of the directory.
+ */
+async function stopHolder(workers: WorkerPool, directory: string): Promise<void> {
+  const stopped = new Promise<number>((resolve) => {
+    workers.onHolder = (pid) => {
+      if (pid === ownerPid(directory)) return;
+      workers.onHolder = undefined;
+      process.kill(pid, 'SIGSTOP');
+      resolve(pid);
+    };
+  });
+  const pid = await within(stopped, 'lock holder');
+  await pause(TTL_MS * 2);
+  process.kill(pid, 'SIGCONT');
+}
+
+async function within<T>(promise: Promise<T>, what: string): Promise<T> {
+  const over = new AbortController();
+  const late = pause(TIMEOUT_MS, undefined, { signal: over.signal }).then(
+    () => Promise.reject(new Error(`no ${what} within ${TIMEOUT_MS / 1_000} s`)),
+    () => new Promise<never>(() => {}),
+  );
+  try {
+    return await Promise.race([promise, late]);
+  } finally {
+    over.abort();
+  }
+}
+
+interface Faults {
+  readonly directory: string;
+  readonly killed: readonly number[];
+  readonly stopped: readonly number[];
+  readonly holders: number;
+}
+
+async function report(context: Context, workers: WorkerPool, injected: Faults): Promise<Report> {
+  const takeovers = ownerOf(injected.directory)!.term - 1;
+  const missing = await lostWrites(injected.directory, workers.acknowledged);
+  for (const line of [...missing.slice(0, 5), ...workers.errors.slice(0, 5)]) context.log(line);
+  const killed = summarize(injected.killed);
+  const stopped = summarize(injected.stopped);
+  const results = {
+    'owners killed': injected.killed.length,
+    'takeover ms from a killed owner, median': killed.median,
+    'takeover ms from a killed owner, max': killed.max,
+    'owners stopped': injected.stopped.length,
+    'takeover ms from a stopped owner, median': stopped.median,
+    'takeover ms from a stopped owner, max': stopped.max,
+    'holders stopped past their lease': injected.holders,
+    takeovers,
+    grants: workers.grants,
+    'tokens that did not rise': workers.nonIncreasingTokens,
+    'writes acknowledged': workers.acknowledged.length,
+    'writes with an unknown outcome': workers.unknown,
+    'acknowledged writes lost': missing.length,
+    'register updates accepted': workers.accepted,
+    'late writes refused': workers.refused,
+    'register updates lost': workers.lost.guarded,
+    'two-holder moments': workers.twoHolders,
+    'unexpected errors': workers.errors.length,
+  };
+  const control = { 'register updates lost without a guard': workers.lost.open };
+  const ok =
+    takeovers >= injected.killed.length + injected.stopped.length &&
+    missing.length === 0 &&
+    workers.nonIncreasingTokens === 0 &&
+    workers.lost.guarded === 0 &&
+    workers.twoHolders === 0 &&
+    workers.refused > 0 &&
+    workers.errors.length === 0 &&
+    workers.lost.open > 0;
+  const meetsTargets = Math.max(killed.max, stopped.max) <= TAKEOVER_MS_MAX;
+  return { ok, meetsTargets, results, control };
+}
+
+function summarize(takeovers: readonly number[]): {
+  readonly median: number;
+  readonly max: number;
+} {
+  const sorted = [...takeovers].sort((a, b) => a - b);
+  const at = (index: number): number => Math.round(sorted[index] ?? Number.POSITIVE_INFINITY);
+  return { median: at(Math.floor(sorted.length / 2)), max: at(sorted.length - 1) };
+}
+
+/** Returns the acknowledged keys that are missing or have another revision. */
+async function lostWrites(
+  directory: string,
+  acknowledged: readonly Acknowledged[],
+): Promise<string[]> {
+  const engine = await openEngine(`file:${directory}`);
+  const missing: string[] = [];
+  try {
+    for (const { key, revision } of acknowledged) {
+      const { items } = await engine.records({ exactly: [key] });
+      if (items[0]?.version === revision) continue;
+      missing.push(`${key} of revision ${revision}: ${items[0]?.version ?? 'gone'}`);
+    }
+  } finally {
+    await engine.close();
+  }
+  return missing;
+}

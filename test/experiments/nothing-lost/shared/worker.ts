@@ -1,0 +1,92 @@
+/**
+ * A worker process on the shared directory. It runs two loops concurrently. One takes the lock,
+ * reads the registers and writes them without another check of the lock. The other puts new keys
+ * and reports the answers of the store.
+ */
+import { setTimeout as pause } from 'node:timers/promises';
+import { type Client, connect } from '../../../../packages/holdfast/src/client/client.ts';
+import { isTransient } from '../../../../packages/holdfast/src/engine/contract.ts';
+import { DirectoryEngine } from '../../../../packages/holdfast/src/engine/directory/engine.ts';
+import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
+import { SESSION } from '../durability/locks-writer.ts';
+import type { FromWorker, ToWorker } from './messages.ts';
+
+const [directory = '', name = '', ttl = '1500'] = process.argv.slice(2);
+const WRITE_EVERY_MS = 2;
+/** Small enough for several checkpoints a second. */
+const CHECKPOINT_BYTES = 100_000;
+let stopping = false;
+let inbox: ((message: ToWorker) => void) | undefined;
+
+const nowMs = (): number => Number(process.hrtime.bigint()) / 1e6;
+const send = (message: FromWorker): void => void process.send?.(message);
+
+function request(question: FromWorker): Promise<ToWorker> {
+  return new Promise((resolve) => {
+    inbox = resolve;
+    send(question);
+  });
+}
+
+async function lockAndWrite(client: Client): Promise<void> {
+  const askedAtMs = nowMs();
+  const grant = await client.lock('register').acquire({ wait: 5_000 });
+  const token = String(grant.token);
+  const values = await request({ type: 'read', token, askedAtMs });
+  if (values.type === 'values') {
+    const { guarded, open } = values;
+    await request({ type: 'write', token, guarded: guarded + 1, open: open + 1 });
+  }
+  await grant.release();
+}
+
+/** Repeats the batch until it is answered. It creates its key, so a second application would be a conflict. */
+async function putOne(session: string, round: number): Promise<void> {
+  const key = `acked/${name}/${round}`;
+  const operations = [
+    { type: 'write', expect: [{ key, version: 0 }], holds: [], changes: [{ key, value: name }] },
+  ] as const;
+  const startedAtMs = nowMs();
+  for (;;) {
+    try {
+      const [result] = await engine.apply({ session, number: round + 1, operations });
+      if (result?.type !== 'written') throw new Error(`the answer is ${result?.type}`);
+      send({ type: 'outcome', key, revision: result.version, startedAtMs });
+      break;
+    } catch (error) {
+      if (!isTransient(error)) throw new Error(`${key}: ${error}`);
+      send({ type: 'outcome', key, startedAtMs });
+    }
+  }
+  await pause(WRITE_EVERY_MS);
+}
+
+/**
+ * Repeats `work` until the worker stops. Reports every error that the engine contract does not
+ * allow.
+ */
+async function repeat(work: (round: number) => Promise<void>): Promise<void> {
+  for (let round = 0; !stopping; round++) {
+    try {
+      await work(round);
+    } catch (error) {
+      if (!HoldfastError.is(error)) send({ type: 'error', message: String(error) });
+    }
+  }
+}
+
+process.on('message', (message: ToWorker) => {
+  if (message.type === 'stop') stopping = true;
+  else inbox?.(message);
+});
+process.on('disconnect', () => process.exit());
+process.on('unhandledRejection', (error) => send({ type: 'error', message: `lost: ${error}` }));
+
+const engine = await DirectoryEngine.open(directory, { checkpointEveryBytes: CHECKPOINT_BYTES });
+const client = await connect(engine, { ttl: Number(ttl), holder: name });
+const { id } = await engine.open(SESSION);
+send({ type: 'running' });
+await Promise.all([repeat(() => lockAndWrite(client)), repeat((round) => putOne(id, round))]);
+await client.close();
+await engine.close();
+process.disconnect();

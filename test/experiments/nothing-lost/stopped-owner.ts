@@ -1,0 +1,220 @@
+/**
+ * Stops an owner of a store at each of its system calls. Another process takes over and writes.
+ * Then the stopped process continues with whatever it was about to do. No write acknowledged by
+ * either may be lost. The stopped process has itself taken over the store, so it is also stopped
+ * before its first batch.
+ *
+ * The control never checks whether it still owns the store. It must lose acknowledged writes.
+ */
+import { readdirSync, readFileSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
+import type { InternalFileOptions } from '../../../packages/etcd/src/kv/file/kv.ts';
+import { ownerOf } from '../../../packages/holdfast/src/storage/file/owner.ts';
+import { bundled } from '../../../scripts/bundled.ts';
+import type { Experiment, Report } from '../../../scripts/experiment.ts';
+import type { Script } from './durability/child.ts';
+import {
+  type FormatContext,
+  inEachFormat,
+  openSubject,
+  type Subject,
+} from './durability/formats.ts';
+import { inParallel } from './durability/in-parallel.ts';
+import { type Running, start, strace, verify } from './durability/supervisor.ts';
+
+const CALLS = ['pwrite64', 'fdatasync', 'fsync', 'rename', 'unlink', 'symlink'] as const;
+/** For these files, strace counts every call, and not only those of the busiest thread. */
+const FILES = ['draft-checkpoint-2', 'draft-journal-2-0', 'journal-2-1', 'journal-2-2'];
+const PUTS = 5;
+const CHECKS = 4;
+/** Node.js starts more threads than this. With fewer, the program has not started. */
+const THREADS_MIN = 5;
+const SIZES: InternalFileOptions = {
+  requestBytesMax: 2 ** 16,
+  segmentBytes: 1_228_800,
+  checkpointEveryBytes: 2 ** 13,
+};
+
+export const experiment: Experiment = {
+  about: 'stop an owner anywhere, take over, let it go on; nothing acknowledged is lost',
+  needs: { strace: 'strace' },
+  run: inEachFormat(run),
+};
+
+interface Point {
+  readonly call: string;
+  readonly index: number;
+  readonly file?: string;
+}
+
+interface Tally {
+  stops: number;
+  acknowledged: number;
+  late: number;
+  lost: number;
+  reused: number;
+  refused: number;
+}
+
+function newTally(): Tally {
+  return { stops: 0, acknowledged: 0, late: 0, lost: 0, reused: 0, refused: 0 };
+}
+
+async function run(context: FormatContext): Promise<Report> {
+  const takeoverTest = new TakeoverTest(context);
+  const tally = newTally();
+  const series: Omit<Point, 'index'>[] = CALLS.map((call) => ({ call }));
+  if (context.long) {
+    for (const file of FILES) series.push({ call: 'pwrite64', file }, { call: 'fdatasync', file });
+  }
+  await inParallel(series, async (one) => {
+    const stride = context.long ? 1 : 3;
+    for (let index = 1; await takeoverTest.stop({ ...one, index }, false, tally); index += stride);
+    context.log(`${one.call} ${one.file ?? ''}: ${tally.stops} stops so far, ${tally.lost} lost`);
+  });
+  const control = newTally();
+  for (const index of [4, 6]) {
+    await takeoverTest.stop({ call: 'pwrite64', file: 'journal-2-1', index }, true, control);
+  }
+  return {
+    ok: tally.stops > 10 && tally.lost + tally.reused + tally.refused === 0 && control.lost > 0,
+    results: {
+      'stops of an owner': tally.stops,
+      'acknowledged writes': tally.acknowledged,
+      'acknowledged by the stopped owner after the takeover': tally.late,
+      'acknowledged writes lost': tally.lost,
+      'revisions reused': tally.reused,
+      'stores refused': tally.refused,
+    },
+    control: {
+      what: 'an owner that never checks whether it was replaced',
+      lost: control.lost,
+      broke: control.lost > 0,
+    },
+  };
+}
+
+class TakeoverTest {
+  readonly #context: FormatContext;
+  readonly #program: string;
+  #runs = 0;
+
+  constructor(context: FormatContext) {
+    this.#context = context;
+    this.#program = bundled('test/experiments/nothing-lost/durability/child.ts');
+  }
+
+  /** Runs three owners in succession and stops the second. Returns false if it completed before. */
+  async stop(point: Point, ignoresTakeover: boolean, tally: Tally): Promise<boolean> {
+    const path = join(this.#context.scratch, `store-${this.#runs++}`);
+    const acknowledged = new Map<number, number>();
+    const first = await openSubject(this.#context.format, path, {
+      ...SIZES,
+      quotaBytes: 0,
+      role: 'shared',
+    });
+    await putAll(first, 0, acknowledged);
+    const second = this.#start(path, point, ownerOf(path)!.socket, ignoresTakeover);
+    const isStopped = await hasStopped(second);
+    const unresponsiveSocket = ownerOf(path)!.socket;
+    const third = await openSubject(this.#context.format, path, {
+      ...SIZES,
+      quotaBytes: 0,
+      role: 'shared',
+      unresponsiveSocket,
+    });
+    await putAll(third, 10_000, acknowledged);
+    const before = second.acknowledged.size;
+    // strace may miss a signal that arrives while it stops the other threads, so it is sent
+    // repeatedly.
+    const waking = setInterval(() => second.signal('SIGCONT'), 20);
+    // The successor continues at the same time and writes checkpoints.
+    await putAll(third, 20_000, acknowledged, 40);
+    await second.finished;
+    clearInterval(waking);
+    for (const [index, revision] of second.acknowledged) acknowledged.set(index, revision);
+    await first.close();
+    await third.close();
+    const verdict = await verify(this.#context.format, path, acknowledged);
+    tally.stops += isStopped ? 1 : 0;
+    tally.acknowledged += acknowledged.size;
+    tally.late += second.acknowledged.size - before;
+    tally.lost += verdict.lost;
+    tally.reused += verdict.reused;
+    if (verdict.refused !== undefined) tally.refused++;
+    if (!ignoresTakeover && (verdict.refused !== undefined || verdict.lost + verdict.reused > 0)) {
+      this.#context.log(`  ${Object.values(point).join(' ')}: ${JSON.stringify(verdict)}`);
+    }
+    rmSync(path, { recursive: true, force: true });
+    return isStopped;
+  }
+
+  #start(
+    path: string,
+    { call, index, file }: Point,
+    unresponsiveSocket: string,
+    ignoresTakeover: boolean,
+  ): Running {
+    const script: Script = {
+      format: this.#context.format,
+      path,
+      from: 100,
+      count: this.#context.long ? 100 : 30,
+      outstanding: 2,
+      ack: 'after',
+      valueBytes: 200,
+      ignoresTakeover,
+      options: {
+        ...SIZES,
+        role: 'shared',
+        unresponsiveSocket,
+        syncThread: index % 2 === 0 ? 'main' : 'pool',
+      },
+    };
+    const only = file && join(path, file);
+    return start(this.#program, script, strace(call, `signal=STOP:when=${index}`, only));
+  }
+}
+
+async function putAll(
+  engine: Subject,
+  from: number,
+  acknowledged: Map<number, number>,
+  count = PUTS,
+): Promise<void> {
+  for (let index = from; index < from + count; index++) {
+    acknowledged.set(index, await engine.put(index, 'x'.repeat(200)));
+  }
+}
+
+/** Waits until the process is stopped or has exited. */
+async function hasStopped({ child }: Running): Promise<boolean> {
+  // strace stops each thread briefly at every call. Only several checks in a row prove that the
+  // signal has stopped all.
+  for (let checks = 0; child.exitCode === null && child.signalCode === null; ) {
+    checks = isStopped(child.pid!) ? checks + 1 : 0;
+    if (checks === CHECKS) return true;
+    await pause(3);
+  }
+  return false;
+}
+
+/** Returns whether a signal has stopped the process that strace started. */
+function isStopped(strace: number): boolean {
+  try {
+    const children = readFileSync(`/proc/${strace}/task/${strace}/children`, 'utf8').split(' ');
+    const [child = ''] = children;
+    const threads = readdirSync(`/proc/${child}/task`);
+    const states = threads.map((thread) => stateOf(`/proc/${child}/task/${thread}/stat`));
+    return states.length >= THREADS_MIN && states.every((state) => state === 'T' || state === 't');
+  } catch {
+    // The process has not started, or has exited.
+    return false;
+  }
+}
+
+function stateOf(path: string): string {
+  const line = readFileSync(path, 'utf8');
+  return line.charAt(line.lastIndexOf(')') + 2);
+}

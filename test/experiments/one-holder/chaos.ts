@@ -1,0 +1,166 @@
+/**
+ * Real processes move money under locks and guards and share a schedule, through the public interface only. They are paused,
+ * killed and deployed anew, and their engine restarts and fails over. No money may be lost or doubled, and work must go on
+ * after each fault. The money is in a database of its own. No tick may be doubled. A tick may be
+ * missing only if it was due while a Redis recovered from the loss of all its data.
+ *
+ * `--engine` names an engine to start (`support/engines.ts`). With a URL instead, only the processes have faults. The short
+ * form makes each fault once. The long one goes on for five minutes on each engine, or for `--seconds`. `--bank` names the
+ * database. Without `--engine` and `--bank`, the money is in PostgreSQL, and then in MySQL and in MongoDB with the locks in Redis.
+ * Only the bank `mongodb-cluster` has faults itself: it has three members, whose primary steps down.
+ * With `--background`, the clients release in the background.
+ *
+ * Control: the same processes and locks, without the guard. A paused holder then overwrites newer balances.
+ */
+import { setTimeout as pause } from 'node:timers/promises';
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { withoutCredentials } from '../../../packages/holdfast/src/base/url.ts';
+import type { Context, Experiment } from '../../../scripts/experiment.ts';
+import { startMongoCluster } from '../../support/servers/mongodb-cluster.ts';
+import { STORE_PACKAGES, type StoreName } from '../../support/stores/index.ts';
+import {
+  chooseEngines,
+  ENGINE_PACKAGES,
+  type Faults,
+  REDIS_PACKAGES,
+  type RunningEngine,
+  withEngine,
+} from '../support/engines.ts';
+import { type Audit, type Bank, openBank } from './chaos/bank.ts';
+import { Fleet } from './chaos/fleet.ts';
+
+const BANKS = ['postgres', 'mysql', 'mongodb', 'mongodb-cluster'] as const;
+type BankName = (typeof BANKS)[number];
+/** So many follow each other that some meet an open transaction. */
+const STEP_DOWNS = 4;
+const LONG_SECONDS = 300;
+/** A late write does no harm if the balances happen to be the same again. */
+const CONTROL_PAUSES_MAX = 3;
+
+export const experiment: Experiment = {
+  about: 'processes move money under pauses, kills, deployments and failovers: none is lost',
+  needs: { ...ENGINE_PACKAGES, ...REDIS_PACKAGES, mongod: STORE_PACKAGES.mongod },
+  async run(context) {
+    const results: Record<string, number> = {};
+    const control: Record<string, number> = {};
+    let ok = true;
+    let broke = true;
+    for (const [target, store] of chooseRuns(context)) {
+      const name = `${withoutCredentials(target)}, money in ${store}`;
+      context.log(`on ${name}`);
+      await withEngine(context, target, async (engine, own) => {
+        const { events, audit, skipped } = await runGuarded(own, engine, store);
+        const harm = await runUnguarded(own, engine, store);
+        for (const [what, count] of Object.entries({ ...events, ...audit }))
+          results[`${name}: ${what}`] = count;
+        if (engine.totalLosses) results[`${name}: ticks skipped after a total loss`] = skipped;
+        for (const [what, count] of Object.entries(harm)) control[`${name}: ${what}`] = count;
+        ok &&=
+          Object.values(events).every((count) => count > 0) &&
+          Object.values(audit).every((count) => count === 0);
+        broke &&= harm['money lost or made'] > 0;
+      });
+    }
+    return { ok: ok && broke, results, control: { broke, ...control } };
+  },
+};
+
+function chooseRuns(context: Context): (readonly [engine: string, bank: BankName])[] {
+  const { bank, engine } = context.options;
+  const store = BANKS.find((name) => name === (bank ?? 'postgres'));
+  if (!store) throw new Error(`--bank is one of ${BANKS.join(', ')}`);
+  const runs = chooseEngines(context, ['redis', 'valkey']).map((name) => [name, store] as const);
+  return bank || engine
+    ? runs
+    : [...runs, ...BANKS.slice(1).map((name) => ['redis', name] as const)];
+}
+
+async function startBank(
+  context: Context,
+  name: BankName,
+): Promise<Bank & { store: StoreName; faults?: Faults }> {
+  if (name !== 'mongodb-cluster') return { ...(await openBank(context, name)), store: name };
+  const cluster = await startMongoCluster(context);
+  const stepDowns = async (): Promise<void> => {
+    for (let count = 0; count < STEP_DOWNS; count++) {
+      await cluster.stepDown();
+      await pause(1_000);
+    }
+  };
+  const faults = { [`${STEP_DOWNS} step-downs of the bank`]: stepDowns };
+  return { ...(await openBank(context, 'mongodb', cluster.url)), store: 'mongodb', faults };
+}
+
+/** Each of `events` must have occurred. Throws if the work does not go on after a fault. */
+async function runGuarded(
+  context: Context,
+  engine: RunningEngine,
+  name: BankName,
+): Promise<{
+  readonly events: Record<string, number>;
+  readonly audit: Audit;
+  readonly skipped: number;
+}> {
+  const { long, options, seed, log } = context;
+  const random = seededRandom(seed);
+  const bank = await startBank(context, name);
+  const fleet = await Fleet.start(context, {
+    engineUrl: engine.url,
+    store: bank.store,
+    bankUrl: bank.url,
+    isGuarded: true,
+    // A tick can take seconds during an election, and by default the schedule would skip the next ones.
+    ...(bank.faults && { overlap: 'allow' }),
+  });
+  const faults = { ...fleet.faults, ...engine.faults, ...bank.faults };
+  const counts: Record<string, number> = {};
+  const untilMs = performance.now() + 1_000 * Number(options.seconds ?? (long ? LONG_SECONDS : 0));
+  const notMade = Object.keys(faults);
+  let recoveryMs = 0;
+  while (notMade.length > 0 || performance.now() < untilMs) {
+    const fault = notMade.shift() ?? random.pick(Object.keys(faults));
+    await pause(random.integer(0, 500));
+    const lastTick = await bank.lastTick();
+    await faults[fault]!();
+    const tookMs = await fleet.waitForProgress(`after the fault "${fault}"`);
+    if (engine.totalLosses?.includes(fault)) await bank.excuseTicksAfter(lastTick);
+    log(`${fault}: work goes on after ${tookMs} ms`);
+    recoveryMs = Math.max(recoveryMs, tookMs);
+    counts[fault] = (counts[fault] ?? 0) + 1;
+  }
+  await bank.waitForMissedTicks();
+  await fleet.stop();
+  const events = {
+    ...counts,
+    transfers: fleet.transfers.length,
+    ticks: fleet.ticks,
+    'late writes refused': fleet.refusals,
+    'longest recovery, ms': recoveryMs,
+  };
+  return {
+    events,
+    audit: await bank.audit(fleet.transfers),
+    skipped: await bank.countSkippedTicks(),
+  };
+}
+
+async function runUnguarded(
+  context: Context,
+  engine: RunningEngine,
+  name: BankName,
+): Promise<Audit> {
+  const bank = await startBank(context, name);
+  const fleet = await Fleet.start(context, {
+    engineUrl: engine.url,
+    store: bank.store,
+    bankUrl: bank.url,
+    isGuarded: false,
+  });
+  for (let pauses = 0; pauses < CONTROL_PAUSES_MAX; pauses++) {
+    await fleet.pauseIn('transfer');
+    await fleet.waitForProgress('in the control');
+    if ((await bank.audit([]))['money lost or made'] > 0) break;
+  }
+  await fleet.stop();
+  return await bank.audit(fleet.transfers);
+}

@@ -1,0 +1,188 @@
+/** The processes of the experiments `chaos` and `soak`, their faults, and what they report. */
+import { type ChildProcess, fork } from 'node:child_process';
+import { randomUUID } from 'node:crypto';
+import { setTimeout as pause } from 'node:timers/promises';
+import { type Random, seededRandom } from '../../../../packages/holdfast/src/base/random.ts';
+import { bundled } from '../../../../scripts/bundled.ts';
+import type { Context } from '../../../../scripts/experiment.ts';
+import { isStopped, stopProcess } from '../../../support/servers/daemon.ts';
+import { eventually } from '../../../support/waiting.ts';
+import type { Faults } from '../../support/engines.ts';
+import { type Command, type Event, type Settings, TTL_MS, type Work } from './messages.ts';
+
+const PROCESSES = 3;
+const RECOVERY_MS_MAX = 30_000;
+/** So many follow during a pause that some touch the accounts of the paused process. */
+const TRANSFERS_IN_PAUSE = 10;
+const LOG_LINES_SHOWN = 12;
+
+export interface FleetOptions {
+  /** The path of the program of each process. */
+  readonly program: string;
+  /** Adds a process that is paused like the others, but never killed or replaced. It can collect its garbage with `gc()`. */
+  readonly hasVeteran?: boolean;
+  readonly onEvent?: (event: Event) => void;
+}
+
+export class Fleet {
+  /** The ids of the confirmed transfers. */
+  readonly transfers: string[] = [];
+  ticks = 0;
+  refusals = 0;
+  readonly #context: Context;
+  readonly #settings: Settings;
+  readonly #options: FleetOptions;
+  readonly #random: Random;
+  /** With the time of their last transfer, the oldest process first. */
+  readonly #workers = new Map<ChildProcess, number>();
+  readonly #veteran: ChildProcess | undefined;
+  readonly #log: string[] = [];
+
+  static async start(
+    context: Context,
+    settings: Omit<Settings, 'namespace' | 'releaseInBackground'>,
+    options: FleetOptions = { program: 'test/experiments/one-holder/chaos/worker.ts' },
+  ): Promise<Fleet> {
+    const own = {
+      namespace: `chaos-${randomUUID()}/`,
+      releaseInBackground: Boolean(context.options.background),
+    };
+    const fleet = new Fleet(context, { ...settings, ...own }, options);
+    fleet.#replenish();
+    await fleet.waitForProgress('at the start');
+    return fleet;
+  }
+
+  private constructor(context: Context, settings: Settings, options: FleetOptions) {
+    this.#context = context;
+    this.#settings = settings;
+    this.#options = options;
+    this.#random = seededRandom(context.seed);
+    this.#veteran = options.hasVeteran ? this.#launch(['--expose-gc']) : undefined;
+  }
+
+  /** The faults of the processes. */
+  get faults(): Faults {
+    return {
+      'pause in a transfer': () => this.pauseIn('transfer'),
+      'pause in a tick': () => this.pauseIn('tick'),
+      'pause at any moment': () => this.#pauseOne(),
+      kill: () => this.#killOne(),
+      'kill of all processes': () => this.#killAll(),
+      'rolling deployment': () => this.#deploy(),
+    };
+  }
+
+  /** Waits for a tick, and for a transfer of every process. Returns the time that this took. */
+  async waitForProgress(when: string): Promise<number> {
+    const sinceMs = performance.now();
+    const { ticks } = this;
+    await this.#until(() => Math.min(...this.#workers.values()) > sinceMs, `transfers ${when}`);
+    await this.#until(() => this.ticks > ticks, `a tick ${when}`);
+    return Math.ceil(performance.now() - sinceMs);
+  }
+
+  /** Stops a process just before it writes, until the others have gone on without it. */
+  async pauseIn(work: Work): Promise<void> {
+    // Any process may run the next tick.
+    const asked = work === 'tick' ? this.#all : [this.#random.pick(this.#all)];
+    for (const worker of asked) worker.send({ pauseIn: work } satisfies Command);
+    await this.#until(() => asked.some(({ pid }) => isStopped(pid!)), `a pause in a ${work}`);
+    for (const worker of asked) worker.send({} satisfies Command);
+    await pause(TTL_MS);
+    const {
+      ticks,
+      transfers: { length },
+    } = this;
+    await this.#until(
+      () => this.transfers.length > length + TRANSFERS_IN_PAUSE,
+      'transfers during a pause',
+    );
+    await this.#until(() => this.ticks > ticks, 'a tick during a pause');
+    for (const worker of asked) worker.kill('SIGCONT');
+  }
+
+  async #pauseOne(): Promise<void> {
+    const worker = this.#random.pick(this.#all);
+    await stopProcess(worker.pid!);
+    await pause(this.#random.next() * 2 * TTL_MS);
+    worker.kill('SIGCONT');
+  }
+
+  async #killOne(): Promise<void> {
+    await this.#end(this.#random.pick(this.#mortals), 'SIGKILL');
+    this.#replenish();
+  }
+
+  /** For a directory, this is also the restart of the engine. */
+  async #killAll(): Promise<void> {
+    await Promise.all(this.#mortals.map((worker) => this.#end(worker, 'SIGKILL')));
+    this.#replenish();
+  }
+
+  /** Replaces the processes one by one. Each drains its work. */
+  async #deploy(): Promise<void> {
+    for (const worker of this.#mortals) {
+      await this.#end(worker, 'SIGTERM');
+      this.#replenish();
+      await this.waitForProgress('during a deployment');
+    }
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all(this.#all.map((worker) => this.#end(worker, 'SIGTERM')));
+  }
+
+  get #all(): ChildProcess[] {
+    return [...this.#workers.keys()];
+  }
+
+  get #mortals(): ChildProcess[] {
+    return this.#all.filter((worker) => worker !== this.#veteran);
+  }
+
+  #replenish(): void {
+    while (this.#mortals.length < PROCESSES) this.#launch([]);
+  }
+
+  #launch(execArgv: string[]): ChildProcess {
+    // Not an argument, because the URL may contain a password.
+    const env = { ...process.env, CHAOS_SETTINGS: JSON.stringify(this.#settings) };
+    const worker = fork(bundled(this.#options.program), { env, execArgv });
+    this.#context.cleanup(() => worker.kill('SIGKILL'));
+    this.#workers.set(worker, 0);
+    return worker.on('message', (event: Event) => this.#record(worker, event));
+  }
+
+  #record(worker: ChildProcess, event: Event): void {
+    if (event.type === 'transfer') {
+      this.transfers.push(event.id);
+      if (this.#workers.has(worker)) this.#workers.set(worker, performance.now());
+    } else if (event.type === 'log') this.#log.push(`${worker.pid}: ${event.message}`);
+    else if (event.type === 'tick') this.ticks++;
+    else if (event.type === 'refused') this.refusals++;
+    this.#options.onEvent?.(event);
+  }
+
+  async #end(worker: ChildProcess, signal: 'SIGTERM' | 'SIGKILL'): Promise<void> {
+    this.#workers.delete(worker);
+    worker.kill(signal);
+    await this.#until(() => hasEnded(worker), `a process to end after ${signal}`);
+    if (worker.exitCode) throw new Error(`a process has failed with ${worker.exitCode}`);
+  }
+
+  async #until(condition: () => boolean, what: string): Promise<void> {
+    const check = (): boolean => {
+      if (this.#all.some(hasEnded)) throw new Error('a process has ended by itself');
+      return condition();
+    };
+    await eventually(check, what, RECOVERY_MS_MAX).catch((error) => {
+      this.#context.log(this.#log.slice(-LOG_LINES_SHOWN).join('\n'));
+      throw error;
+    });
+  }
+}
+
+function hasEnded({ exitCode, signalCode }: ChildProcess): boolean {
+  return exitCode !== null || signalCode !== null;
+}

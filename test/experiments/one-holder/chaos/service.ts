@@ -1,0 +1,143 @@
+/**
+ * A service that moves money between accounts, and records a tick each second. A transfer reads and writes in separate
+ * transactions, so only its locks and the guard keep the balances right. Any unexpected error ends the process.
+ */
+import { randomInt, randomUUID } from 'node:crypto';
+import { setTimeout as pause } from 'node:timers/promises';
+import {
+  connect,
+  type Grant,
+  HoldfastError,
+  type Tick,
+} from '../../../../packages/holdfast/src/index.ts';
+import { STORES } from '../../../support/stores/index.ts';
+import {
+  ACCOUNTS,
+  type Command,
+  type Entry,
+  type Event,
+  type Settings,
+  type Transfer,
+  TTL_MS,
+  type Work,
+} from './messages.ts';
+
+/** What a holder must expect after a pause or an outage. */
+const EXPECTED_CODES: readonly string[] = [
+  'stale',
+  'grant-lost',
+  'deadline-exceeded',
+  'unavailable',
+];
+
+export const settings: Settings = JSON.parse(process.env.CHAOS_SETTINGS!);
+const { engineUrl, store, bankUrl, namespace, isGuarded, guardOptions } = settings;
+let command: Command = {};
+const stopping = new AbortController();
+export const stopSignal = stopping.signal;
+process.on('message', (next: Command) => {
+  command = next;
+});
+process.on('SIGTERM', () => stopping.abort());
+process.on('disconnect', () => process.exit());
+
+export const bank = await (await STORES[store]()).open(bankUrl);
+export const hf = await connect(engineUrl, {
+  namespace,
+  ttl: TTL_MS,
+  wait: '1m',
+  releaseInBackground: settings.releaseInBackground,
+  log: (_level, message) => report({ type: 'log', message }),
+});
+export const db = isGuarded ? await bank.guard({ hf, ...guardOptions }) : undefined;
+const everyTick = { missed: 'all', retries: 10, overlap: settings.overlap } as const;
+// The faults are those of the engine, which `db.schedule` does not use.
+hf.schedule(
+  'ticks',
+  '* * * * * *',
+  (tick) => {
+    const record = (tx: unknown) => recordTick(tx, tick);
+    return db ? db.once(tick.id, record, { grant: tick }) : bank.transaction(record);
+  },
+  everyTick,
+);
+
+/** Repeats transfers, and each of `otherTasks` beside them, until SIGTERM. */
+export async function serve(...otherTasks: (() => Promise<unknown>)[]): Promise<void> {
+  await Promise.all([transfer, ...otherTasks].map(repeat));
+  await hf.close({ drain: '10s' });
+  await db?.close();
+  await bank.close();
+}
+
+async function repeat(task: () => Promise<unknown>): Promise<void> {
+  while (!stopSignal.aborted) {
+    await task().catch(reportFailure);
+    await pause(randomInt(50));
+  }
+}
+
+async function transfer(): Promise<void> {
+  const source = randomInt(ACCOUNTS);
+  const target = (source + randomInt(1, ACCOUNTS)) % ACCOUNTS;
+  const [id, amount] = [randomUUID(), randomInt(1, 100)];
+  const work = async (grant: Grant): Promise<void> => {
+    // In this order, the transactions of the control cannot deadlock.
+    const accounts = [source, target].sort();
+    const balances = new Map<number, number>();
+    await bank.transaction(async (tx) => {
+      for (const account of accounts)
+        balances.set(account, Number((await bank.read(tx, `account/${account}`)) ?? 0));
+    });
+    const write = async (tx: unknown): Promise<void> => {
+      for (const [account, balance] of balances) {
+        await bank.write(
+          tx,
+          `account/${account}`,
+          `${balance + (account === source ? -amount : amount)}`,
+        );
+      }
+      await append(tx, 'transfer', { id, source, target, amount });
+    };
+    // The text does not know that its grant is lost, so the database alone must refuse it.
+    const text = String(grant);
+    grant.ensureHeld();
+    pauseIfAsked('transfer');
+    if (db)
+      await db.enter(text, write, {
+        lock: `${namespace}accounts/${source}`,
+      });
+    else await bank.transaction(write);
+    report({ type: 'transfer', id });
+  };
+  await hf
+    .locks([`accounts/${source}`, `accounts/${target}`])
+    .run(work, { guards: db ? [db] : [] });
+}
+
+async function recordTick(tx: unknown, { scheduledAt }: Tick): Promise<void> {
+  pauseIfAsked('tick');
+  await append(tx, 'tick', scheduledAt.getTime() / 1_000);
+  report({ type: 'tick' });
+}
+
+/** Each write gets a new name, so that a doubled one shows. */
+export async function append(tx: unknown, list: string, value: Transfer | Entry): Promise<void> {
+  await bank.write(tx, `${list}/${randomUUID()}`, JSON.stringify(value));
+}
+
+function pauseIfAsked(work: Work): void {
+  if (command.pauseIn !== work) return;
+  command = {};
+  process.kill(process.pid, 'SIGSTOP');
+}
+
+function reportFailure(error: unknown): void {
+  if (stopSignal.aborted && HoldfastError.is(error, 'cancelled')) return;
+  if (!HoldfastError.is(error) || !EXPECTED_CODES.includes(error.code)) throw error;
+  report(error.code === 'stale' ? { type: 'refused' } : { type: 'log', message: error.message });
+}
+
+export function report(event: Event): void {
+  process.send?.(event);
+}

@@ -1,0 +1,137 @@
+/**
+ * Compares engines with the machine: on random histories with lost, repeated and late messages, and on concurrent ones.
+ * `--engine` takes a name or a URL, and `--histories` their number. The named cases run in the tests of each engine.
+ *
+ * The control is a list of engines with one known bug each, all of which the suite must find.
+ */
+import { randomUUID } from 'node:crypto';
+import { createClient } from 'redis';
+import { etcdEngine } from '../../../packages/etcd/src/engine/engine.ts';
+import { openMemoryKv } from '../../../packages/etcd/src/kv/memory/kv.ts';
+import { faultyKv } from '../../../packages/etcd/test/kv/faults.ts';
+import type { Rule } from '../../../packages/etcd/test/kv/verdicts.ts';
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import { withoutCredentials } from '../../../packages/holdfast/src/base/url.ts';
+import { type EngineTarget, openEngine } from '../../../packages/holdfast/src/engine/open.ts';
+import { checkConcurrentHistories } from '../../../packages/holdfast/src/testing/engine/concurrent.ts';
+import type { OpenEngineFixture } from '../../../packages/holdfast/src/testing/engine/fixture.ts';
+import {
+  compareWithMachine,
+  FAULTS,
+} from '../../../packages/holdfast/src/testing/engine/histories.ts';
+import {
+  arriveLate,
+  dropAnswer,
+  dropRequest,
+  duplicate,
+  repeatLate,
+} from '../../../packages/holdfast/src/testing/verdicts.ts';
+import type { Context, Experiment } from '../../../scripts/experiment.ts';
+import { BROKEN_ENGINES, findBlindParts } from '../../suites/conformance/broken-engines.ts';
+import { openMemory } from '../../suites/conformance/memory.ts';
+import { chooseEngines, ENGINE_PACKAGES, REDIS_PACKAGES, withEngine } from '../support/engines.ts';
+
+export const experiment: Experiment = {
+  about: 'every engine agrees with the machine, on faulty and on concurrent histories',
+  needs: { ...ENGINE_PACKAGES, ...REDIS_PACKAGES },
+  async run(context) {
+    const { options, long, seed, log } = context;
+    const histories = Number(options.histories ?? (long ? 2_000 : 100));
+    const results: Record<string, number> = {};
+    let failures = 0;
+    const check = async (name: string, open: OpenEngineFixture): Promise<void> => {
+      try {
+        const counts = await compareWithMachine({ open, histories, seed, parallel: 8 });
+        log(`${name}: ${JSON.stringify(counts)}`);
+        results[`${name}: histories that agree`] = histories;
+        results[`${name}: times of the rarest fault`] = Math.min(
+          ...FAULTS.map((fault) => counts[fault] ?? 0),
+        );
+        const concurrent = Math.ceil(histories / 4);
+        results[`${name}: overlapping calls`] = await checkConcurrentHistories({
+          open,
+          histories: concurrent,
+          seed,
+        });
+        results[`${name}: linearizable histories`] = concurrent;
+      } catch (error) {
+        failures++;
+        log(`FAILED on ${name}: ${error}`);
+      }
+    };
+    if (!options.engine) {
+      await check('memory', openMemory);
+      const faults = { count: 0 };
+      await check('etcd adapter', openOverFaultyKv(seed, faults));
+      results['etcd adapter: faults beneath it'] = faults.count;
+    }
+    for (const target of chooseEngines(context, ['redis', 'valkey', 'redis-cluster'])) {
+      await withEngine(context, target, async ({ url }, own) => {
+        const name = withoutCredentials(target);
+        await check(name, await openShared(own, url));
+        // A URL has used ioredis. A client cannot take the options in a query.
+        if (/^rediss?:[^?]*$/.test(url))
+          await check(`${name}, node-redis`, await openShared(own, createClient({ url })));
+      });
+    }
+    const found = await countFoundBugs(context);
+    const broke = found === BROKEN_ENGINES.length;
+    return {
+      ok: failures === 0 && Object.values(results).every((count) => count > 0) && broke,
+      results: { ...results, 'engines that differ': failures },
+      control: { broke, 'known bugs': BROKEN_ENGINES.length, found },
+    };
+  },
+};
+
+async function openShared({ cleanup }: Context, target: EngineTarget): Promise<OpenEngineFixture> {
+  const [engine, other] = [await openEngine(target), await openEngine(target)];
+  // Engines do not keep the process running.
+  const timer = setInterval(() => {}, 1_000);
+  cleanup(() =>
+    other
+      .close()
+      .then(() => engine.close())
+      .finally(() => clearInterval(timer)),
+  );
+  return async () => ({
+    engine,
+    other,
+    namespace: `conformance-${randomUUID()}/`,
+    ttlMs: 2_000,
+    dispose: async () => {},
+  });
+}
+
+/** The adapter runs in the client, so its messages are those to etcd. */
+function openOverFaultyKv(seed: number, faults: { count: number }): OpenEngineFixture {
+  const random = seededRandom(seed);
+  const rule: Rule = () => {
+    if (!random.chance(0.05)) return undefined;
+    faults.count++;
+    return random.pick([
+      dropRequest(),
+      dropAnswer(),
+      duplicate(),
+      arriveLate(random.integer(0, 20)),
+      repeatLate(random.integer(0, 20)),
+    ]);
+  };
+  return async () => {
+    const kv = faultyKv(await openMemoryKv(), { rules: [rule] });
+    const [engine, other] = [etcdEngine(kv), etcdEngine(kv)];
+    const dispose = async (): Promise<void> =>
+      void (await Promise.all([engine.close(), other.close()]));
+    return { engine, other, namespace: 'suite/', ttlMs: 2_000, dispose };
+  };
+}
+
+async function countFoundBugs({ log }: Context): Promise<number> {
+  let found = 0;
+  for (const broken of BROKEN_ENGINES) {
+    const blind = await findBlindParts(broken);
+    if (blind.length === 0) found++;
+    else log(`MISSED by ${blind.join(' and ')}: ${broken.bug}`);
+  }
+  return found;
+}

@@ -1,0 +1,197 @@
+/**
+ * Two routers share a virtual IP address, and a third small machine decides with them which one has it. Each has a member of one
+ * etcd cluster. `holdfast lead --address` keeps the address with the leader. Each round injects a fault: the routers cannot reach
+ * each other, the leader is cut off, its process is stopped, or it crashes. Requirement: at no moment two routers have the
+ * address, and the clients of the network reach the other one after each fault.
+ *
+ * The control is keepalived with a second address on the same routers, under the same faults.
+ */
+import { setTimeout as pause } from 'node:timers/promises';
+import type { Context, Experiment } from '../../../scripts/experiment.ts';
+import { eventually } from '../../support/waiting.ts';
+import { quantile } from '../support/child.ts';
+import { HOST_NEEDS, type HostCluster, startHosts } from '../support/hosts.ts';
+import { AddressLog } from './gateway/address-log.ts';
+import { GatewayClient } from './gateway/client.ts';
+import {
+  type Gateway,
+  holdfastGateway,
+  keepalivedGateway,
+  ROUTERS,
+  signalAll,
+  TTL_MS,
+} from './gateway/routers.ts';
+
+const LONG_ROUNDS = 30;
+const PATIENCE_MS = 60_000;
+/** A master that sends no announcements is replaced after 3.6 s. */
+const MASTER_DOWN_MS = 5_000;
+
+export const NEEDS = { ...HOST_NEEDS, arping: 'iputils-arping', keepalived: 'keepalived' } as const;
+
+export const experiment: Experiment = {
+  about: 'a virtual address on one of two routers with a witness, beside keepalived',
+  needs: NEEDS,
+  async run(context) {
+    const setup = await startRouters(context);
+    const rounds = Number(context.options.rounds ?? (context.long ? LONG_ROUNDS : FAULTS.length));
+    const count = { holdfast: 0, keepalived: 0 };
+    for (let i = 0; i < rounds; i++) {
+      const shared = await runRound(setup, FAULTS[i % FAULTS.length]!);
+      if (shared.holdfast) count.holdfast++;
+      if (shared.keepalived) count.keepalived++;
+    }
+    const { log, holdfast, keepalived, takeovers } = setup;
+    const times = (of: Gateway): Record<string, number> => {
+      const sorted = takeovers.get(of)!;
+      return {
+        'takeovers seen by a client': sorted.length,
+        'ms to a takeover, median': quantile(sorted, 0.5),
+        'ms to a takeover, at most': Math.max(0, ...sorted),
+      };
+    };
+    return {
+      ok: log.shared(holdfast.address) === 0 && count.keepalived > 0,
+      results: {
+        'faults injected': rounds,
+        'faults with two gateways': count.holdfast,
+        'ms with two gateways': log.sharedMs(holdfast.address),
+        ...times(holdfast),
+      },
+      control: {
+        broke: count.keepalived > 0,
+        'faults with two gateways': count.keepalived,
+        'ms with two gateways': log.sharedMs(keepalived.address),
+        ...times(keepalived),
+      },
+    };
+  },
+};
+
+export interface Setup {
+  readonly context: Context;
+  readonly hosts: HostCluster;
+  readonly log: AddressLog;
+  readonly client: GatewayClient;
+  readonly holdfast: Gateway;
+  readonly keepalived: Gateway;
+  /** The times in ms from a fault until the packets of the client reach the other router. */
+  readonly takeovers: ReadonlyMap<Gateway, number[]>;
+}
+
+export async function startRouters(context: Context): Promise<Setup> {
+  const hosts = await startHosts(context, ROUTERS.length + 1);
+  const log = await AddressLog.start(hosts.network);
+  context.cleanup(() => log.close());
+  const [holdfast, keepalived] = [
+    holdfastGateway(context, hosts),
+    keepalivedGateway(context, hosts),
+  ];
+  const gateways = [holdfast, keepalived];
+  const client = await GatewayClient.start(
+    hosts.network,
+    gateways.map(({ address }) => address),
+  );
+  context.cleanup(() => client.close());
+  for (const gateway of gateways) for (const router of ROUTERS) gateway.start(router);
+  const takeovers = new Map(gateways.map((gateway) => [gateway, []]));
+  return { context, hosts, log, client, holdfast, keepalived, takeovers };
+}
+
+export interface Fault {
+  readonly name: string;
+  /** Cuts connections; `leader` is the router with the address of `holdfast`. */
+  readonly cut?: (hosts: HostCluster, leader: number) => void;
+  /** Goes to the processes that keep the address, on the router that has it. */
+  readonly signal?: 'SIGSTOP' | 'SIGKILL';
+  /** The leader still reaches the witness, so it goes on. */
+  readonly isHarmless?: boolean;
+}
+
+export const FAULTS: readonly Fault[] = [
+  {
+    name: 'the leader is cut off from the other two',
+    cut: ({ network }, leader) => network.partition([leader]),
+  },
+  { name: 'the process on the leader is stopped', signal: 'SIGSTOP' },
+  {
+    name: 'the two routers cannot reach each other',
+    cut: ({ network }) => network.partition([0], [1]),
+    isHarmless: true,
+  },
+  { name: 'the leader crashes', signal: 'SIGKILL' },
+];
+
+/** Returns for both gateways whether two routers had the address at the same time. */
+export async function runRound(
+  setup: Setup,
+  fault: Fault,
+): Promise<{ readonly holdfast: boolean; readonly keepalived: boolean }> {
+  const { context, hosts, log, holdfast, keepalived } = setup;
+  const [leader, master] = [await onlyHolder(setup, holdfast), await onlyHolder(setup, keepalived)];
+  const before = [log.shared(holdfast.address), log.shared(keepalived.address)] as const;
+  const faultAtMs = performance.now();
+  fault.cut?.(hosts, leader);
+  if (fault.signal) {
+    signalAll([...holdfast.pids(leader), ...keepalived.pids(master)], fault.signal);
+    if (fault.signal === 'SIGKILL') await hosts.members[leader]!.kill();
+  }
+  await Promise.all([
+    fault.isHarmless
+      ? pause(TTL_MS + 2_000)
+      : takeover(setup, holdfast, 1 - leader, faultAtMs, PATIENCE_MS),
+    takeover(setup, keepalived, 1 - master, faultAtMs, MASTER_DOWN_MS),
+  ]);
+  await repair(setup, fault, leader, master);
+  const shared = {
+    holdfast: log.shared(holdfast.address) > before[0],
+    keepalived: log.shared(keepalived.address) > before[1],
+  };
+  const say = (isShared: boolean): string => (isShared ? 'TWO GATEWAYS' : 'one gateway');
+  const outcome = `holdfast ${say(shared.holdfast)}, keepalived ${say(shared.keepalived)}`;
+  context.log(`${fault.name}: ${outcome}`);
+  return shared;
+}
+
+async function repair(
+  { hosts, holdfast, keepalived }: Setup,
+  { signal }: Fault,
+  leader: number,
+  master: number,
+): Promise<void> {
+  hosts.network.heal();
+  if (signal === 'SIGSTOP') {
+    signalAll([...holdfast.pids(leader), ...keepalived.pids(master)], 'SIGCONT');
+  } else if (signal === 'SIGKILL') {
+    hosts.members[leader] = await hosts.members[leader]!.restart();
+    holdfast.start(leader);
+    keepalived.start(master);
+  }
+}
+
+/** Resolves with the router that has the address, when only one has it and the client uses that one. */
+export async function onlyHolder({ log, client }: Setup, { address }: Gateway): Promise<number> {
+  const isSettled = async (): Promise<boolean> => {
+    const holders = log.holders(address);
+    return holders.length === 1 && (await client.gateway(address)) === holders[0];
+  };
+  await eventually(isSettled, `one router with ${address}`, PATIENCE_MS);
+  return log.holders(address)[0]!;
+}
+
+async function takeover(
+  { client, takeovers }: Setup,
+  gateway: Gateway,
+  router: number,
+  faultAtMs: number,
+  patienceMs: number,
+): Promise<void> {
+  const isDone = async (): Promise<boolean> => (await client.gateway(gateway.address)) === router;
+  try {
+    await eventually(isDone, `${gateway.address} on the other router`, patienceMs);
+    takeovers.get(gateway)!.push(Math.round(performance.now() - faultAtMs));
+  } catch (error) {
+    // keepalived may keep its master.
+    if (patienceMs === PATIENCE_MS) throw error;
+  }
+}

@@ -1,0 +1,222 @@
+/**
+ * Elections on a real kube-apiserver. Three candidates count in PostgreSQL. Each fault deposes the leader between its read
+ * and its write, which it sends after its successor has written. Three more candidates are the control: they suffer the
+ * same faults without the guard.
+ */
+import assert from 'node:assert/strict';
+import type { ChildProcess } from 'node:child_process';
+import { setTimeout as pause } from 'node:timers/promises';
+import pg from 'pg';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { connectKubernetes } from '../../../packages/holdfast/src/integrations/kubernetes/index.ts';
+import type { Context, Experiment, Results } from '../../../scripts/experiment.ts';
+import { accepts, stopProcess } from '../../support/servers/daemon.ts';
+import { startEtcd } from '../../support/servers/etcd.ts';
+import { type Cluster, LEASES, startKubernetes } from '../../support/servers/kubernetes.ts';
+import { startPostgres } from '../../support/servers/postgres.ts';
+import { eventually } from '../../support/waiting.ts';
+import { startChild } from '../support/child.ts';
+import type { CandidateEvent } from './kubernetes/candidate.ts';
+
+const CANDIDATE = new URL('./kubernetes/candidate.ts', import.meta.url);
+const PATIENCE_MS = 60_000;
+
+type Event = CandidateEvent & { readonly child: ChildProcess; readonly group: Group };
+
+interface Group {
+  readonly name: string;
+  readonly children: readonly ChildProcess[];
+  readonly events: Event[];
+  lateWritesRefused: number;
+}
+
+const FAULTS: Record<string, (cluster: Cluster, leaders: readonly Event[]) => Promise<void>> = {
+  async pause(_cluster, leaders) {
+    for (const { child } of leaders) await stopProcess(child.pid!);
+  },
+  async 'restart of the API server'(cluster, leaders) {
+    await cluster.apiServer!.kill();
+    assert(!(await accepts(cluster.apiServer!.port)), 'the API server is down');
+    for (const { group, token } of leaders)
+      await waitFor(
+        group,
+        'the leader to stop',
+        (event) => event.type === 'lost' && event.token === token,
+      );
+    await cluster.startApiServer();
+  },
+  async 'deleted Lease'(cluster, leaders) {
+    for (const { group } of leaders) {
+      const { status } = await cluster.call<{ status: string }>(
+        'DELETE',
+        `${LEASES}/${group.name}`,
+      );
+      assert.equal(status, 'Success');
+    }
+  },
+};
+
+export const experiment: Experiment = {
+  about: 'leaders on Kubernetes Leases under pauses, restarts and deletions, and beside client-go',
+  needs: {
+    'kube-apiserver': 'conda-forge:kubernetes-server',
+    etcd: 'etcd-server',
+    initdb: 'postgresql-15',
+  },
+  async run(context) {
+    const cluster = await startKubernetes();
+    context.cleanup(() => cluster.stop());
+    const postgres = await startPostgres();
+    context.cleanup(() => postgres.stop());
+    const pool = new pg.Pool({ connectionString: postgres.url }).on('error', () => {});
+    context.cleanup(() => pool.end());
+    await pool.query(
+      `create table counters as select unnest(array['guarded', 'control']) as name, 0 as value, 0 as writes`,
+    );
+    const groups = await Promise.all(
+      ['guarded', 'control'].map((name) =>
+        startGroup(context, name, [cluster.configPath, postgres.url]),
+      ),
+    );
+    const children = groups.flatMap((group) => group.children);
+    for (const child of children) child.send('start');
+    const faults = await injectFaults(context, cluster, groups);
+    for (const child of children)
+      assert(child.removeAllListeners('exit').kill('SIGKILL'), 'each candidate still runs');
+    const [guarded, control] = [
+      await summarize(groups[0]!, pool),
+      await summarize(groups[1]!, pool),
+    ];
+    context.log('beside kube-controller-manager');
+    const shared = await shareWithClientGo(cluster);
+    context.log('rebuilt cluster');
+    const rebuilt = await rebuild(context, cluster, pool);
+    const { gitVersion } = await cluster.call<{ gitVersion: string }>('GET', '/version');
+    const broke = control['lost updates'] >= faults;
+    return {
+      ok:
+        broke &&
+        guarded['tokens rise'] &&
+        guarded['late writes refused'] === faults &&
+        guarded['lost updates'] === 0,
+      results: { kubernetes: gitVersion, faults, ...guarded, ...shared, ...rebuilt },
+      control: { broke, ...control },
+    };
+  },
+};
+
+async function startGroup(context: Context, name: string, args: string[]): Promise<Group> {
+  const start = async () => (await startChild(context, CANDIDATE, [name, ...args]))[0];
+  const children = await Promise.all([start(), start(), start()]);
+  const group: Group = { name, children, events: [], lateWritesRefused: 0 };
+  for (const child of children)
+    child.on('message', (event: CandidateEvent) => group.events.push({ ...event, child, group }));
+  return group;
+}
+
+async function injectFaults(
+  { long, log }: Context,
+  cluster: Cluster,
+  groups: Group[],
+): Promise<number> {
+  const faults = Array.from({ length: long ? 8 : 1 }, () => Object.entries(FAULTS)).flat();
+  for (const [name, inject] of faults) {
+    const leaders = await Promise.all(groups.map(stallLeader));
+    await inject(cluster, leaders);
+    log(`${name}: ${(await Promise.all(leaders.map(writeLate))).join('; ')}`);
+  }
+  return faults.length;
+}
+
+async function stallLeader(group: Group): Promise<Event> {
+  const from = group.events.length;
+  for (const child of group.children) child.send('stall');
+  const leader = await waitFor(
+    group,
+    'a leader',
+    ({ type }, at) => at >= from && type === 'stalled',
+  );
+  for (const child of group.children) if (child !== leader.child) child.send('continue');
+  return leader;
+}
+
+async function writeLate({ group, child, token }: Event): Promise<string> {
+  const next = await waitFor(
+    group,
+    'a successor',
+    (event) => event.type === 'written' && event.token > token,
+  );
+  const from = group.events.length;
+  child.kill('SIGCONT');
+  child.send('continue');
+  const { type } = await waitFor(
+    group,
+    'the late write',
+    (event, at) => at >= from && event.token === token && event.type !== 'lost',
+  );
+  if (type === 'refused') group.lateWritesRefused++;
+  return `${group.name}, token ${token} after ${next.token}: ${type}`;
+}
+
+async function waitFor(
+  { name, events }: Group,
+  what: string,
+  matches: (event: Event, at: number) => boolean,
+): Promise<Event> {
+  await eventually(() => events.some(matches), `${what} (${name})`, PATIENCE_MS);
+  return events.find(matches)!;
+}
+
+async function summarize({ name, events, lateWritesRefused }: Group, pool: pg.Pool) {
+  const tokens = events.filter(({ type }) => type === 'elected').map(({ token }) => token);
+  const { value, writes } = (await pool.query('select * from counters where name = $1', [name]))
+    .rows[0];
+  return {
+    terms: tokens.length,
+    'tokens rise': tokens.every((token, at) => token > (tokens[at - 1] ?? 0)),
+    updates: writes as number,
+    'late writes refused': lateWritesRefused,
+    'lost updates': writes - value,
+  };
+}
+
+/** Each side waits for longer than the duration of the other, which is 4 s. */
+async function shareWithClientGo(cluster: Cluster): Promise<Results> {
+  await using hf = await connectKubernetes({
+    kubeConfig: cluster.loadConfig(),
+    ttl: '3s',
+    log: () => {},
+  });
+  const election = hf.election('shared');
+  const first = await election.campaign();
+  await using manager = await cluster.startControllerManager('shared');
+  const hasLed = () => /successfully acquired lease/i.test(manager.output());
+  await eventually(
+    () => /attempting to acquire/i.test(manager.output()),
+    'client-go to campaign',
+    PATIENCE_MS,
+  );
+  await pause(6_000);
+  assert(first.held && !hasLed(), 'client-go waits for our leader');
+  await first.resign();
+  await eventually(hasLed, 'client-go to lead');
+  await assert.rejects(election.campaign({ wait: '6s' }), { code: 'not-acquired' });
+  await manager.kill();
+  assert((await election.campaign({ wait: PATIENCE_MS })).token > first.token);
+  return { 'client-go and our candidate wait for each other': true };
+}
+
+/** The new cluster runs on etcd, which counts from 1. The revisions of `holdfast serve` would go on from the clock. */
+async function rebuild(context: Context, cluster: Cluster, pool: pg.Pool): Promise<Results> {
+  const enter = async (tokenOffset: number): Promise<number> => {
+    await using hf = await connectKubernetes({ kubeConfig: cluster.loadConfig(), tokenOffset });
+    await using db = await guardPostgres(pool, { hf });
+    return await hf.lock('rebuilt').run((grant) => db.enter(grant, () => grant.token));
+  };
+  const before = await enter(0);
+  const etcd = await startEtcd();
+  context.cleanup(() => cluster.stop().then(() => etcd.stop()));
+  await cluster.build(etcd.port);
+  await assert.rejects(enter(0), { code: 'stale' });
+  return { 'token before the rebuild': before, 'token with the offset': await enter(1e14) };
+}

@@ -1,0 +1,62 @@
+/**
+ * A candidate of `prove kubernetes`. While it leads, it reads a counter and writes the next value. After the message
+ * `stall` it waits between the two for another message, as slow work would.
+ */
+import { once } from 'node:events';
+import { setTimeout as pause } from 'node:timers/promises';
+import pg from 'pg';
+import type { Grant } from '../../../../packages/holdfast/src/client/grant.ts';
+import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { connectKubernetes } from '../../../../packages/holdfast/src/integrations/kubernetes/index.ts';
+import { HoldfastError } from '../../../../packages/holdfast/src/model/errors.ts';
+
+export interface CandidateEvent {
+  readonly type: 'elected' | 'lost' | 'stalled' | 'written' | 'refused';
+  readonly token: number;
+}
+
+const [name, configPath, connectionString] = process.argv.slice(2) as [string, string, string];
+process.env.KUBECONFIG = configPath;
+const hf = await connectKubernetes({ ttl: '3s', log: () => {} });
+const pool = new pg.Pool({ connectionString });
+const db = name === 'guarded' ? await guardPostgres(pool) : undefined;
+let isStalling = false;
+process.on('message', (message) => {
+  isStalling = message === 'stall';
+});
+process.on('disconnect', () => process.exit());
+process.send!('ready');
+await once(process, 'message');
+
+await hf.election(name).lead(async (leadership) => {
+  report('elected', leadership);
+  leadership.signal.addEventListener('abort', () => report('lost', leadership));
+  for (; leadership.held; await pause(100)) await increment(leadership);
+});
+
+async function increment(grant: Grant): Promise<void> {
+  // As text, so that the database decides, and not the deadline in this process.
+  const text = String(grant);
+  const query = (sql: string, ...values: unknown[]) =>
+    db ? db.enter(text, (tx) => tx.query(sql, values), { lock: name }) : pool.query(sql, values);
+  try {
+    const { rows } = await query('select value from counters where name = $1', name);
+    if (isStalling) {
+      report('stalled', grant);
+      await once(process, 'message');
+    }
+    await query(
+      'update counters set value = $2, writes = writes + 1 where name = $1',
+      name,
+      rows[0].value + 1,
+    );
+    report('written', grant);
+  } catch (error) {
+    if (!HoldfastError.is(error, 'stale')) throw error;
+    report('refused', grant);
+  }
+}
+
+function report(type: CandidateEvent['type'], { token }: Grant): void {
+  process.send!({ type, token });
+}

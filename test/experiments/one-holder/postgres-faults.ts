@@ -1,0 +1,186 @@
+/**
+ * Kills PostgreSQL while it serves as engine, directly and through PgBouncer, and fails over to standbys that lag.
+ *
+ * Eight client processes take one lock. Each holder writes a register that keeps the highest token, and puts a record
+ * into the engine. Holders are stopped past their TTL. Requirements: no token repeats, no update of the register is lost,
+ * work goes on after each fault, and a view ends with the records of the database. Each acknowledged record exists and
+ * was written once, except for those that a standby never received.
+ *
+ * The control is a second register on the same schedule that accepts every write.
+ */
+
+import { connect } from '../../../packages/holdfast/src/client/client.ts';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+import {
+  killServer,
+  type Postgres,
+  startPgBouncer,
+  startPostgres,
+  startStandby,
+  stopReplication,
+} from '../../support/servers/postgres.ts';
+import { startProxy, type TcpProxy } from '../../support/servers/proxy.ts';
+import { eventually } from '../../support/waiting.ts';
+import { WorkerPool } from './postgres/worker-pool.ts';
+
+const CLIENTS = 8;
+const TTL_MS = 1_500;
+const PAUSE_MS = 3_000;
+const PATIENCE_MS = 40_000;
+
+interface World {
+  readonly context: Context;
+  readonly workers: WorkerPool;
+  /** The address of the present primary. */
+  readonly proxy: TcpProxy;
+  /** Records that a promoted standby did not have. */
+  readonly lostInFailovers: Set<string>;
+  server: Postgres;
+}
+
+export const experiment: Experiment = {
+  about: 'PostgreSQL killed and failed over under 8 processes, directly and through PgBouncer',
+  needs: { postgres: 'postgresql-15', psql: 'postgresql-15', pgbouncer: 'pgbouncer' },
+  async run(context) {
+    const direct = await runRoute(context, 'direct');
+    const pooled = await runRoute(context, 'pooled');
+    const broke = direct.control.broke === true && pooled.control.broke === true;
+    return {
+      ok: direct.ok && pooled.ok && broke,
+      results: { ...direct.results, ...pooled.results },
+      control: { ...direct.control, ...pooled.control, broke },
+    };
+  },
+};
+
+async function runRoute(context: Context, route: 'direct' | 'pooled'): Promise<Report> {
+  const server = await startPostgres();
+  await using proxy = await startProxy(server.port);
+  const workers = new WorkerPool();
+  const world: World = { context, workers, proxy, server, lostInFailovers: new Set() };
+  context.cleanup(() => world.server.stop());
+  context.cleanup(() => workers.end());
+  const bouncer = route === 'pooled' ? await startPgBouncer(proxy, { poolSize: 4 }) : undefined;
+  context.cleanup(() => bouncer?.stop());
+  const url = bouncer?.url ?? `postgres://postgres@127.0.0.1:${proxy.port}/postgres`;
+  await using observer = await connect(url, { log: () => {} });
+  const view = observer.view('acked/');
+  await workers.start(route, CLIENTS);
+  await workers.phase(url, TTL_MS);
+  await waitForProgress(world);
+
+  const rounds = context.long ? 8 : 1;
+  let wrongHistories = 0;
+  for (let round = 0; round < rounds; round++) {
+    // Each fault throws unless it has had its effect.
+    for (const fault of [pauseHolder, killBackend, restartServer, failOver]) {
+      const history = await query(world, 'select history from holdfast.meta');
+      await fault(world);
+      await waitForProgress(world);
+      const isNew = history !== (await query(world, 'select history from holdfast.meta'));
+      if (isNew !== (fault === failOver)) wrongHistories++;
+      context.log(`${route}, ${fault.name}: ${workers.tally.acknowledged.length} records so far`);
+    }
+  }
+  await workers.stop();
+  workers.end();
+
+  const { tally, lost } = workers;
+  const keys = await readKeys(world);
+  await eventually(
+    () => view.size === keys.size && [...keys].every((key) => view.get(key)),
+    'the view to agree with the database',
+  );
+  const violations = {
+    'tokens repeated': tally.repeatedTokens,
+    'stale writes accepted': tally.staleAccepted,
+    'updates lost': lost.guarded,
+    'records lost otherwise': tally.acknowledged.filter(
+      (key) => !keys.has(key) && !world.lostInFailovers.has(key),
+    ).length,
+    'records written twice': view.entries().filter(({ value }) => value !== '1').length,
+    'new histories missed or needless': wrongHistories,
+    'unexpected errors': tally.errors.slice(0, 3).join(' | ') || 0,
+  };
+  const results = {
+    'faults of each kind': rounds,
+    'stale writes refused': tally.refused,
+    'outcomes left unknown': tally.unknown,
+    'records acknowledged': tally.acknowledged.length,
+    'records lost in failovers': world.lostInFailovers.size,
+    ...violations,
+  };
+  return {
+    ok: Object.values(violations).every((count) => count === 0),
+    results: Object.fromEntries(
+      Object.entries(results).map(([name, value]) => [`${route}: ${name}`, value]),
+    ),
+    control: { broke: lost.open > 0, [`${route}: updates lost without the guard`]: lost.open },
+  };
+}
+
+/** Waits for more records than can have been on their way. */
+function waitForProgress({ workers: { tally } }: World): Promise<void> {
+  const wanted = tally.acknowledged.length + 2 * CLIENTS;
+  return eventually(() => tally.acknowledged.length >= wanted, 'the work to go on', PATIENCE_MS);
+}
+
+async function query({ server }: World, sql: string): Promise<string> {
+  const { code, stdout, stderr } = await server.psql(sql);
+  if (code !== 0) throw new Error(stderr);
+  return stdout;
+}
+
+async function readKeys(world: World): Promise<Set<string>> {
+  const keys = await query(world, "select key from holdfast.record where key like 'acked/%'");
+  return new Set(keys.split('\n'));
+}
+
+async function pauseHolder({ workers }: World): Promise<void> {
+  const { refused } = workers.tally;
+  workers.pauseHolder(PAUSE_MS);
+  await eventually(() => workers.tally.refused > refused, 'a stale write', PATIENCE_MS);
+}
+
+/** The server then ends all other backends, and recovers. */
+async function killBackend(world: World): Promise<void> {
+  const checkpointer = "select pid from pg_stat_activity where backend_type = 'checkpointer'";
+  const before = await query(world, checkpointer);
+  const pid = Number(
+    await query(
+      world,
+      "select pid from pg_stat_activity where query like 'call%' order by query_start desc limit 1",
+    ),
+  );
+  if (!(pid > 0)) throw new Error('no backend serves a client');
+  process.kill(pid, 'SIGKILL');
+  await eventually(
+    async () => !['', before].includes((await world.server.psql(checkpointer)).stdout),
+    'the recovery',
+    PATIENCE_MS,
+  );
+}
+
+async function restartServer(world: World): Promise<void> {
+  await killServer(world.server);
+  world.server = await world.server.restart();
+}
+
+async function failOver(world: World): Promise<void> {
+  const { context, server: primary, proxy, workers } = world;
+  const replicated = workers.tally.acknowledged.length;
+  const standby = await startStandby(primary);
+  context.cleanup(() => standby.stop());
+  await stopReplication(standby);
+  await waitForProgress(world);
+  await killServer(primary);
+  await primary.stop();
+  world.server = standby;
+  await query(world, 'select pg_promote()');
+  const keys = await readKeys(world);
+  const lost = workers.tally.acknowledged.slice(replicated).filter((key) => !keys.has(key));
+  if (lost.length === 0) throw new Error('the standby did not lag');
+  for (const key of lost) world.lostInFailovers.add(key);
+  proxy.target = standby.port;
+  proxy.cut();
+}

@@ -1,0 +1,179 @@
+/**
+ * Redis loses a lock while the write of its holder is on the way to PostgreSQL. A rival then works, and the write
+ * arrives. The control is redlock on the same servers at the same time. Without a fault, the delay harms neither.
+ * Each fault happens twice: with and without the right to `INFO`.
+ */
+import assert from 'node:assert/strict';
+import { setTimeout as pause } from 'node:timers/promises';
+import pg from 'pg';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+import { startPostgres } from '../../support/servers/postgres.ts';
+import { startProxy } from '../../support/servers/proxy.ts';
+import {
+  type Redis,
+  startRedis,
+  startReplica,
+  startSentinel,
+} from '../../support/servers/redis.ts';
+import { eventually } from '../../support/waiting.ts';
+import { chooseRedis, REDIS_PACKAGES } from '../support/engines.ts';
+import { eviction, type Fault, failover, flush, restart, splitBrain } from './redis/faults.ts';
+import { Fleet, RECOVERY_MS_MAX, type Setup } from './redis/fleet.ts';
+import { type Event, LOGIN, SIDES, type Side, TABLES, TTL_MS } from './redis/messages.ts';
+
+const HOST = '127.0.0.1';
+/** So many writes show that a worker goes on. */
+const WRITES = 5;
+const HARM = `
+  select writes - value as "updates lost",
+    (select count(*) - count(distinct second) from ticks where side = $1)::int as "ticks twice"
+  from counters where side = $1`;
+
+export const experiment: Experiment = {
+  about:
+    'restart, flush, eviction, failover and split brain of Redis, also without INFO, with guarded data',
+  needs: { ...REDIS_PACKAGES, postgres: 'postgresql', psql: 'postgresql' },
+  async run(context) {
+    const database = await startPostgres();
+    context.cleanup(() => database.stop());
+    const pool = new pg.Pool({ connectionString: database.url });
+    context.cleanup(() => pool.end());
+    await pool.query(TABLES);
+    const trials = new Trials(context, pool);
+    for (let round = 0; round < (context.long ? 5 : 1); round++) {
+      for (const hasInfo of [true, false]) {
+        const setup = { databaseUrl: database.url, hasInfo };
+        trials.suffix = hasInfo ? '' : ' without INFO';
+        await runWithProxies(context, setup, trials);
+        await runWithSentinel(context, setup, trials);
+      }
+    }
+    return trials.report();
+  },
+};
+
+function startPrimary(context: Context, { hasInfo }: Setup): Promise<Redis> {
+  const user = `--user ${LOGIN.username} on >${LOGIN.password} ~* &* +@all ${hasInfo ? '+' : '-'}info`;
+  return startRedis({ ...chooseRedis(context), args: user.split(' ') });
+}
+
+async function runWithProxies(context: Context, setup: Setup, trials: Trials): Promise<void> {
+  await using primary = await startPrimary(context, setup);
+  await using holder = await startProxy(primary.port);
+  await using rival = await startProxy(primary.port);
+  using fleet = await Fleet.start(context, setup, {
+    holder: { host: HOST, port: holder.port },
+    rival: { host: HOST, port: rival.port },
+  });
+  await trials.runWithoutFault(fleet);
+  const stopLater = (server: Redis): void => context.cleanup(() => server.stop());
+  await trials.run(fleet, restart(primary, stopLater));
+  await trials.run(fleet, flush(primary));
+  await trials.run(fleet, eviction(primary));
+  await using replica = await startReplica(primary);
+  await trials.run(fleet, splitBrain(primary, replica, { holder, rival }));
+}
+
+async function runWithSentinel(context: Context, setup: Setup, trials: Trials): Promise<void> {
+  await using primary = await startPrimary(context, setup);
+  await using replica = await startReplica(primary);
+  await using sentinel = await startSentinel(primary);
+  const route = { name: sentinel.name, sentinels: [{ host: HOST, port: sentinel.port }] };
+  using fleet = await Fleet.start(context, setup, { holder: route, rival: route });
+  await fleet.waitFor('written', WRITES);
+  await trials.run(fleet, failover(primary, replica, sentinel));
+}
+
+class Trials {
+  /** Follows the names of the next faults in the report. */
+  suffix = '';
+  readonly #context: Context;
+  readonly #pool: pg.Pool;
+  /** In all, and for each fault. */
+  readonly #harm: Record<Side, Record<string, number>> = { holdfast: {}, redlock: {} };
+  readonly #authorities = new Set<string | undefined>();
+  #tokensFallen = 0;
+  #writesRefused = 0;
+
+  constructor(context: Context, pool: pg.Pool) {
+    this.#context = context;
+    this.#pool = pool;
+  }
+
+  async runWithoutFault(fleet: Fleet): Promise<void> {
+    await delayHolders(fleet);
+    await pause(TTL_MS * 1.5);
+    fleet.tellHolders('deliver');
+    await this.#finish(fleet, `no fault${this.suffix}`);
+  }
+
+  async run(fleet: Fleet, fault: Fault): Promise<void> {
+    fault.prepare?.();
+    await delayHolders(fleet);
+    await fault.primary.command('SET', 'acknowledged', 1);
+    const highest = Math.max(...this.#noteGrants(fleet.takeEvents()));
+    const survivor = await fault.cause();
+    assert.equal(await survivor.command('GET', 'acknowledged'), null, `${fault.name} lost nothing`);
+    await fleet.waitFor('written', WRITES, 'rival');
+    fleet.tellHolders('deliver');
+    await fault.heal?.();
+    await this.#finish(fleet, fault.name + this.suffix);
+    const events = fleet.takeEvents();
+    const refused = events.filter(({ type }) => type === 'refused').length;
+    assert(refused > 0, `${fault.name}: the guard did not refuse the delayed write`);
+    this.#writesRefused += refused;
+    this.#tokensFallen += this.#noteGrants(events).filter((token) => token <= highest).length;
+  }
+
+  report(): Report {
+    const { holdfast, redlock } = this.#harm;
+    const broke =
+      redlock['updates lost']! > 0 &&
+      redlock['ticks twice']! > 0 &&
+      redlock['no fault: updates lost'] === 0;
+    const isUnharmed = Object.values(holdfast).every((count) => count === 0);
+    return {
+      ok: isUnharmed && this.#tokensFallen === 0 && this.#authorities.size === 1 && broke,
+      results: {
+        ...holdfast,
+        'stale writes refused': this.#writesRefused,
+        'tokens that did not rise': this.#tokensFallen,
+        'names of the engine': [...this.#authorities].join(', '),
+      },
+      control: { ...redlock, broke },
+    };
+  }
+
+  /** Returns their tokens. */
+  #noteGrants(events: readonly Event[]): number[] {
+    const grants = events.filter((event) => event.type === 'granted');
+    for (const { authority } of grants) this.#authorities.add(authority);
+    return grants.map(({ token }) => token);
+  }
+
+  /** Waits until all workers and schedules go on, and counts the new harm. */
+  async #finish(fleet: Fleet, name: string): Promise<void> {
+    const second = Math.floor(Date.now() / 1_000);
+    await fleet.waitFor('written', WRITES);
+    for (const side of SIDES) {
+      const query = 'select from ticks where side = $1 and second > $2';
+      const hasTicked = async () => (await this.#pool.query(query, [side, second])).rowCount !== 0;
+      await eventually(hasTicked, `a tick with ${side} after ${name}`, RECOVERY_MS_MAX);
+      const harm = this.#harm[side];
+      const { rows } = await this.#pool.query(HARM, [side]);
+      for (const [kind, total] of Object.entries<number>(rows[0])) {
+        const added = total - (harm[kind] ?? 0);
+        harm[kind] = total;
+        harm[`${name}: ${kind}`] = (harm[`${name}: ${kind}`] ?? 0) + added;
+      }
+    }
+    this.#context.log(`${name}: work and schedules go on`);
+  }
+}
+
+async function delayHolders(fleet: Fleet): Promise<void> {
+  // Their grants are then newer than the start of a lag.
+  await fleet.waitFor('written', 1, 'holder');
+  fleet.tellHolders('delay');
+  await fleet.waitFor('delayed', 1, 'holder');
+}

@@ -1,0 +1,62 @@
+/** A process of `prove redlock`. It counts with `acquire`, `extend` and `using` in turn. */
+import { setTimeout as pause } from 'node:timers/promises';
+import { Redis } from 'ioredis';
+import Adapter from '../../../../packages/holdfast/src/integrations/redlock/index.ts';
+import { realRedlock } from '../../../support/real-redlock.ts';
+
+export interface Task {
+  readonly kind: 'redlock' | 'adapter';
+  readonly changeOver: boolean;
+  readonly steps: number;
+}
+
+export interface Count {
+  overlaps: number;
+  /** How often the previous holder was of the other kind. */
+  changesOfKind: number;
+  longestStepMs: number;
+}
+
+const DURATION_MS = 30_000;
+const redis = new Redis(process.argv[2]!);
+
+async function run({ kind, changeOver, steps }: Task): Promise<Count> {
+  const Redlock = kind === 'adapter' ? Adapter : realRedlock.default;
+  const redlock = new Redlock([redis], {
+    retryCount: 10_000,
+    retryDelay: 5,
+    retryJitter: 2,
+    changeOver,
+  });
+  const count = { overlaps: 0, changesOfKind: 0, longestStepMs: 0 };
+  const increment = async (): Promise<void> => {
+    const [inside, [value, last]] = await Promise.all([
+      redis.incr('inside'),
+      redis.mget('counter', 'last'),
+    ]);
+    if (inside > 1) count.overlaps++;
+    if (last && last !== kind) count.changesOfKind++;
+    await Promise.all([
+      redis.mset({ counter: Number(value) + 1, last: kind }),
+      redis.decr('inside'),
+    ]);
+  };
+  for (let step = 0; step < steps; step++) {
+    const startMs = Date.now();
+    if (step % 3 === 0) await redlock.using(['lock'], DURATION_MS, increment);
+    else {
+      let lock = await redlock.acquire(['lock'], DURATION_MS);
+      if (step % 3 === 1) lock = await lock.extend(DURATION_MS);
+      await increment();
+      await lock.release();
+    }
+    count.longestStepMs = Math.max(count.longestStepMs, Date.now() - startMs);
+    // Otherwise redlock takes the lock again before any other process.
+    await pause(2);
+  }
+  return count;
+}
+
+process.on('message', async (task: string) => process.send!(await run(JSON.parse(task))));
+process.on('disconnect', () => process.exit());
+process.send!('ready');

@@ -1,0 +1,99 @@
+/** The ways in which Redis loses acknowledged writes. */
+import assert from 'node:assert/strict';
+import { connect } from '../../../../packages/holdfast/src/index.ts';
+import type { TcpProxy } from '../../../support/servers/proxy.ts';
+import type { Redis, Replica, Sentinel } from '../../../support/servers/redis.ts';
+import { eventually } from '../../../support/waiting.ts';
+import { RECOVERY_MS_MAX } from './fleet.ts';
+import { LOGIN } from './messages.ts';
+
+export interface Fault {
+  readonly name: string;
+  readonly primary: Redis;
+  /** Runs before the holders take their locks. */
+  prepare?(): void;
+  /** Returns the server that the rivals use afterwards. */
+  cause(): Promise<Redis>;
+  /** Runs after the delayed writes have arrived. */
+  heal?(): Promise<void>;
+}
+
+export function restart(primary: Redis, onStart: (server: Redis) => void): Fault {
+  const cause = async (): Promise<Redis> => {
+    await primary.kill();
+    const server = await primary.restart();
+    onStart(server);
+    return server;
+  };
+  return { name: 'restart', primary, cause };
+}
+
+export function flush(primary: Redis): Fault {
+  return {
+    name: 'FLUSHALL',
+    primary,
+    cause: () => primary.command('FLUSHALL').then(() => primary),
+  };
+}
+
+export function eviction(primary: Redis): Fault {
+  const cause = async (): Promise<Redis> => {
+    await primary.command('CONFIG', 'SET', 'maxmemory-policy', 'allkeys-lru', 'maxmemory', 1);
+    await eventually(
+      async () => (await primary.command('DBSIZE')) === 0,
+      'the eviction of all keys',
+    );
+    await primary.command('CONFIG', 'SET', 'maxmemory', 0);
+    assert.match(String(await primary.command('INFO', 'stats')), /evicted_keys:[1-9]/);
+    return primary;
+  };
+  return { name: 'eviction', primary, cause };
+}
+
+export function failover(primary: Redis, replica: Replica, sentinel: Sentinel): Fault {
+  const cause = async (): Promise<Redis> => {
+    await primary.kill();
+    const isPromoted = async () => (await sentinel.primaryPort()) === replica.port;
+    await eventually(isPromoted, 'the failover', RECOVERY_MS_MAX);
+    return replica;
+  };
+  return { name: 'Sentinel failover', primary, prepare: () => replica.lag(), cause };
+}
+
+/** The holders stay with the old primary until both primaries have started the same tick. */
+export function splitBrain(
+  primary: Redis,
+  replica: Replica,
+  routes: Record<'holder' | 'rival', TcpProxy>,
+): Fault {
+  const redirect = (proxy: TcpProxy): void => {
+    proxy.target = replica.port;
+    proxy.cut();
+  };
+  return {
+    name: 'split brain',
+    primary,
+    prepare: () => replica.cutOff(),
+    async cause() {
+      await replica.promote();
+      redirect(routes.rival);
+      return replica;
+    },
+    async heal() {
+      const sinceMs = Date.now();
+      const hasRepeated = async (): Promise<boolean> => {
+        const [one, other] = await Promise.all([readTicks(primary), readTicks(replica)]);
+        return one.some((atMs) => atMs > sinceMs && other.includes(atMs));
+      };
+      await eventually(hasRepeated, 'a tick on both primaries', RECOVERY_MS_MAX);
+      redirect(routes.holder);
+    },
+  };
+}
+
+async function readTicks({ url }: Redis): Promise<number[]> {
+  // With more rights than the workers, this client would notice the failover for them.
+  await using hf = await connect(url.replace('//', `//${LOGIN.username}:${LOGIN.password}@`));
+  const reports = await hf.schedules.history('ticks');
+  return reports.filter(({ state }) => state !== 'skipped').map(({ atMs }) => atMs);
+}

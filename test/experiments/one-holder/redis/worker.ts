@@ -1,0 +1,107 @@
+/**
+ * A process of `prove redis-faults`. It increments a counter in PostgreSQL under a lock in Redis, and records a tick
+ * each second. Any unexpected error ends it.
+ */
+import assert from 'node:assert/strict';
+import { randomInt } from 'node:crypto';
+import { setTimeout as pause } from 'node:timers/promises';
+import { Redis } from 'ioredis';
+import pg from 'pg';
+import { type Deferred, deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
+import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { connect, type Grant, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
+import { realRedlock } from '../../../support/real-redlock.ts';
+import { type Command, type Event, LOGIN, type Settings, TTL_MS } from './messages.ts';
+
+const WRITE = 'update counters set value = $2, writes = writes + 1 where side = $1';
+const TICK = 'insert into ticks values ($1, $2)';
+const EXPECTED_CODES: readonly string[] = ['stale', 'grant-lost', 'unavailable', 'no-space'];
+
+const { side, redis, databaseUrl, hasInfo }: Settings = JSON.parse(process.argv[2]!);
+const pool = new pg.Pool({ connectionString: databaseUrl });
+// Without the right to INFO, the ready check of ioredis prints a warning at each connection.
+const client = new Redis({ ...redis, ...LOGIN, enableReadyCheck: hasInfo }).on('error', () => {});
+let delivery: Deferred<void> | undefined;
+process.on('message', (command: Command) => {
+  delivery?.resolve();
+  delivery = command === 'delay' ? deferred() : undefined;
+});
+process.on('disconnect', () => process.exit());
+
+const incrementLocked = side === 'holdfast' ? await startHoldfast() : startRedlock();
+report({ type: 'ready' });
+for (;;) {
+  await incrementLocked().catch(ignoreExpected);
+  await pause(randomInt(20, 60));
+}
+
+async function startHoldfast(): Promise<() => Promise<void>> {
+  const hf = await connect(client, { ttl: TTL_MS, log: () => {} });
+  assert.equal(hf.engine.properties.warning === undefined, hasInfo);
+  const db = await guardPostgres(pool, { hf });
+  // The faults are those of Redis, which `db.schedule` does not use.
+  hf.schedule('ticks', '* * * * * *', (tick) =>
+    db.once(
+      tick.id,
+      async (tx) => {
+        await tx.query(TICK, [side, tick.scheduledAt.getTime() / 1_000]);
+      },
+      { grant: tick },
+    ),
+  );
+  const work = async (grant: Grant): Promise<void> => {
+    report({ type: 'granted', token: grant.token, authority: grant.authorityName });
+    // The text does not know that its grant is lost, so the database alone must refuse it.
+    const text = String(grant);
+    await db.fence(grant);
+    await increment(grant.signal, (values) =>
+      db.enter(text, (tx) => tx.query(WRITE, values), { lock: 'counter' }),
+    );
+  };
+  return () => hf.lock('counter').run(work);
+}
+
+function startRedlock(): () => Promise<void> {
+  const settings = {
+    retryDelay: 20,
+    retryJitter: 10,
+    automaticExtensionThreshold: (TTL_MS * 2) / 3,
+  };
+  const redlock = new realRedlock.default([client], settings);
+  const tick = async (second: number): Promise<void> => {
+    // The lock is never released, so that a later process skips the tick.
+    await redlock.acquire([`tick:${second}`], 60_000, { retryCount: 0 });
+    await pool.query(TICK, [side, second]);
+  };
+  setInterval(() => tick(Math.floor(Date.now() / 1_000)).catch(ignoreExpected), 1_000);
+  return () =>
+    redlock.using(['counter'], TTL_MS, (signal) =>
+      increment(signal, (values) => pool.query(WRITE, values)),
+    );
+}
+
+async function increment(
+  lost: AbortSignal,
+  write: (values: unknown[]) => Promise<unknown>,
+): Promise<void> {
+  const { rows } = await pool.query('select value from counters where side = $1', [side]);
+  if (lost.aborted) return;
+  if (delivery) report({ type: 'delayed' });
+  await delivery?.promise;
+  try {
+    await write([side, rows[0].value + 1]);
+    report({ type: 'written' });
+  } catch (error) {
+    if (!HoldfastError.is(error, 'stale')) throw error;
+    report({ type: 'refused' });
+  }
+}
+
+function ignoreExpected(error: unknown): void {
+  if (error instanceof realRedlock.ExecutionError) return;
+  if (!HoldfastError.is(error) || !EXPECTED_CODES.includes(error.code)) throw error;
+}
+
+function report(event: Event): void {
+  process.send!(event);
+}

@@ -1,0 +1,57 @@
+/**
+ * A rolling deployment: processes with redlock and with the adapter count under one lock, by a read and a later write.
+ * The control leaves out `changeOver`.
+ */
+import { Redis } from 'ioredis';
+import type { Context, Experiment } from '../../../scripts/experiment.ts';
+import { countPaths, startRedis } from '../../support/servers/redis.ts';
+import { ask, startChild } from '../support/child.ts';
+import { chooseRedis, REDIS_PACKAGES } from '../support/engines.ts';
+import type { Count, Task } from './redis/counter.ts';
+
+const TOTAL = 10_000;
+const CONTROL_TOTAL = 1_000;
+const KINDS = ['redlock', 'adapter', 'redlock', 'adapter'] as const;
+
+export const experiment: Experiment = {
+  about: 'processes with redlock and with holdfast/redlock count to 10,000 under one lock',
+  needs: REDIS_PACKAGES,
+  async run(context) {
+    const results = await count(context, TOTAL, true);
+    context.log(`with changeOver: ${JSON.stringify(results)}`);
+    const control = await count(context, CONTROL_TOTAL, false);
+    const broke = control.overlaps > 0 && control.counter < CONTROL_TOTAL;
+    const haveMixed = results.changesOfKind >= TOTAL / 100;
+    return {
+      ok: results.counter === TOTAL && results.overlaps === 0 && haveMixed && broke,
+      results,
+      control: { ...control, broke },
+    };
+  },
+};
+
+async function count(context: Context, total: number, changeOver: boolean) {
+  const server = await startRedis(chooseRedis(context));
+  context.cleanup(() => server.stop());
+  const redis = new Redis(server.url);
+  context.cleanup(() => redis.disconnect());
+  const program = new URL('./redis/counter.ts', import.meta.url);
+  const children = await Promise.all(KINDS.map(() => startChild(context, program, [server.url])));
+  const counts = await Promise.all(
+    children.map(([child], at) => {
+      const task: Task = { kind: KINDS[at]!, changeOver, steps: total / KINDS.length };
+      return ask<Count>(child, JSON.stringify(task));
+    }),
+  );
+  const sum = (name: keyof Count): number => counts.reduce((all, one) => all + one[name], 0);
+  const { short, general } = await countPaths(server);
+  return {
+    increments: total,
+    counter: Number(await redis.get('counter')),
+    overlaps: sum('overlaps'),
+    changesOfKind: sum('changesOfKind'),
+    longestStepMs: Math.max(...counts.map((one) => one.longestStepMs)),
+    'calls on the short path': short,
+    'calls on the general path': general,
+  };
+}

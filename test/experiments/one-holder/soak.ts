@@ -1,0 +1,236 @@
+/**
+ * An application with locks, a leader, schedules and jobs runs under the faults of `chaos`, and always uses new names. Nothing
+ * may be lost or doubled, and nothing may keep growing: heap and engine may be at most 20 % larger in the last third of the
+ * run than in the second. The heap is that of a fourth process, which is paused like the others, but never killed.
+ *
+ * A loss of data would also remove what the engine has leaked. So those faults occur only in the first sixth. On PostgreSQL, a
+ * long transaction then stays open for the second sixth, which keeps `vacuum` from removing dead rows.
+ *
+ * PostgreSQL and Redis run side by side, unless `--engine` names one. The long form takes 30 minutes, or `--seconds`. The short
+ * form makes each fault once. It only reports the sizes, because histories and tables need minutes to reach their limits.
+ *
+ * Control: the same application without faults, but it never releases the locks of its orders. Heap and engine must grow.
+ */
+import { setTimeout as pause } from 'node:timers/promises';
+import { seededRandom } from '../../../packages/holdfast/src/base/random.ts';
+import type { Context, Experiment, Results } from '../../../scripts/experiment.ts';
+import { type RunningEngine, withEngine } from '../support/engines.ts';
+import { type Bank, openBank } from './chaos/bank.ts';
+import { Fleet } from './chaos/fleet.ts';
+import type { Entry, Event } from './chaos/messages.ts';
+import { type Figure, type Period, Recording, splitInThirds } from './soak/recording.ts';
+import { connectPostgres } from './soak/sizes.ts';
+
+const ENGINES = ['postgres', 'redis'];
+const LISTS = ['orders', 'relay', 'imports', 'reports'];
+const BOUNDED: readonly Figure[] = ['heap, kB', 'engine, kB', 'engine, entries'];
+const GROWTH_MAX = 1.2;
+const LONG_SECONDS = 1_800;
+/** The control ends when its heap has grown so much, which takes longer on a busy machine. */
+const CONTROL_FACTOR = 3;
+const CONTROL_MS_MAX = 180_000;
+/** Longer than any hold or pause, and short enough that the guard's tables reach their full size in the first third. */
+const KEEP_MS = 120_000;
+/** The longest quiet time between two faults in the long form. */
+const QUIET_MS_MAX = 20_000;
+
+export const experiment: Experiment = {
+  about: 'an application runs under faults with ever new names: nothing is lost, and nothing grows',
+  needs: { postgres: 'postgresql-15', 'redis-server': 'redis-server' },
+  async run(context) {
+    const targets = ENGINES.filter((name) => name === (context.options.engine ?? name));
+    if (targets.length === 0) throw new Error(`--engine is one of ${ENGINES.join(', ')}`);
+    const runs = await Promise.all(
+      targets.map(async (target) => {
+        const own = { ...context, log: (line: string) => context.log(`${target}: ${line}`) };
+        const soaked = await withEngine(own, target, soak);
+        return { target, ...soaked, growth: await withEngine(own, target, runControl) };
+      }),
+    );
+    const broke = runs.every(({ growth }) => Object.values(growth).every((x) => x > GROWTH_MAX));
+    return {
+      ok: broke && runs.every(({ ok }) => ok),
+      results: Object.assign({}, ...runs.map((run) => withPrefix(run.target, run.results))),
+      control: Object.assign({ broke }, ...runs.map((run) => withPrefix(run.target, run.growth))),
+    };
+  },
+};
+
+interface Application {
+  readonly bank: Bank;
+  readonly fleet: Fleet;
+  readonly recording: Recording;
+  /** By list, the entries of which a process was told that they are stored. */
+  readonly confirmed: ReadonlyMap<string, ReadonlySet<Entry>>;
+  /** Ends the recording, and returns its period. */
+  stopRecording(): Promise<Period>;
+}
+
+async function soak(
+  engine: RunningEngine,
+  context: Context,
+): Promise<{ readonly ok: boolean; readonly results: Results }> {
+  const application = await startApplication(context, engine, false);
+  const { bank, fleet, recording, confirmed } = application;
+  const { made, longTransaction } = await makeFaults(context, engine, application);
+  const period = await application.stopRecording();
+  await bank.waitForMissedTicks();
+  await fleet.stop();
+  const events = {
+    ...made,
+    transfers: fleet.transfers.length,
+    ticks: fleet.ticks,
+    ...Object.fromEntries([...confirmed].map(([list, { size }]) => [`${list}, entries`, size])),
+    'late writes refused': fleet.refusals,
+  };
+  const harm = { ...(await bank.audit(fleet.transfers)), ...(await auditLists(application)) };
+  const growth = measureGrowth(recording, period);
+  const ok =
+    Object.values(events).every((count) => count > 0) &&
+    Object.values(harm).every((count) => count === 0) &&
+    (!context.long || Object.values(growth).every((factor) => factor <= GROWTH_MAX));
+  const results: Record<string, number | string> = { ...events, ...harm, ...growth };
+  for (const figure of recording.figures) {
+    const means = splitInThirds(period).map((third) => Math.round(recording.mean(figure, third)));
+    results[`${figure}, by third`] = means.join(' → ');
+  }
+  if (longTransaction) {
+    const rate = recording.mean('transfers/s', longTransaction);
+    results['transfers/s beside the long transaction'] = Math.round(rate);
+  }
+  return { ok, results };
+}
+
+async function runControl(
+  engine: RunningEngine,
+  context: Context,
+): Promise<Record<string, number>> {
+  const { recording, stopRecording } = await startApplication(context, engine, true);
+  const untilMs = performance.now() + CONTROL_MS_MAX;
+  while (recording.factor('heap, kB') < CONTROL_FACTOR && performance.now() < untilMs)
+    await pause(500);
+  return measureGrowth(recording, await stopRecording());
+}
+
+async function startApplication(
+  context: Context,
+  engine: RunningEngine,
+  forgetsToRelease: boolean,
+): Promise<Application> {
+  const bank = await openBank(context, 'postgres');
+  const recording = new Recording();
+  const confirmed = new Map(LISTS.map((list) => [list, new Set<Entry>()]));
+  const onEvent = (event: Event): void => {
+    if (event.type === 'heap') recording.add('heap, kB', event.bytes / 1_000);
+    if (event.type === 'confirmed') confirmed.get(event.list)!.add(event.entry);
+  };
+  const urls = { engineUrl: engine.url, bankUrl: bank.url };
+  const guardOptions = { forgetAfter: KEEP_MS, rememberFor: KEEP_MS };
+  const fleet = await Fleet.start(
+    context,
+    {
+      ...urls,
+      store: 'postgres',
+      isGuarded: true,
+      overlap: 'allow',
+      guardOptions,
+      forgetsToRelease,
+    },
+    { program: 'test/experiments/one-holder/soak/worker.ts', hasVeteran: true, onEvent },
+  );
+  const fromMs = performance.now();
+  const stop = new AbortController();
+  context.cleanup(() => stop.abort());
+  const countTransfers = (): number => fleet.transfers.length;
+  const following = recording.follow({ ...urls, countTransfers }, stop.signal);
+  const stopRecording = async (): Promise<Period> => {
+    stop.abort();
+    await following;
+    return { fromMs, toMs: performance.now() };
+  };
+  return { bank, fleet, recording, confirmed, stopRecording };
+}
+
+/** Throws if the work does not go on after a fault. */
+async function makeFaults(
+  { long, options, seed, log }: Context,
+  engine: RunningEngine,
+  { bank, fleet }: Application,
+): Promise<{ readonly made: Record<string, number>; readonly longTransaction?: Period }> {
+  const random = seededRandom(seed);
+  const faults = { ...fleet.faults, ...engine.faults };
+  const made: Record<string, number> = {};
+  const beganMs = performance.now();
+  const sixthMs = long ? (1_000 * Number(options.seconds ?? LONG_SECONDS)) / 6 : 0;
+
+  async function make(fault: string): Promise<void> {
+    await pause(random.integer(0, long ? QUIET_MS_MAX : 500));
+    const lastTick = engine.totalLosses?.includes(fault) ? await bank.lastTick() : undefined;
+    await faults[fault]!();
+    const tookMs = await fleet.waitForProgress(`after the fault "${fault}"`);
+    if (lastTick !== undefined) await bank.excuseTicksAfter(lastTick);
+    log(`${fault}: work goes on after ${tookMs} ms`);
+    made[fault] = (made[fault] ?? 0) + 1;
+  }
+
+  async function makeUntil(sixths: number, choices: readonly string[]): Promise<void> {
+    while (performance.now() < beganMs + sixths * sixthMs) await make(random.pick(choices));
+  }
+
+  const all = Object.keys(faults);
+  for (const fault of all) await make(fault);
+  await makeUntil(1, all);
+  const longTransaction = engine.url.startsWith('postgres:')
+    ? await besideTransaction(engine.url, async () => {
+        // A restart of the engine would end the transaction.
+        await make('kill');
+        await makeUntil(2, Object.keys(fleet.faults));
+      })
+    : undefined;
+  await makeUntil(
+    6,
+    all.filter((fault) => !engine.losses?.includes(fault)),
+  );
+  return { made, ...(longTransaction && { longTransaction }) };
+}
+
+async function besideTransaction(url: string, work: () => Promise<void>): Promise<Period> {
+  const client = await connectPostgres(url);
+  try {
+    await client.query('begin isolation level repeatable read; select pg_current_xact_id()');
+    const fromMs = performance.now();
+    await work();
+    // Fails if the transaction has not lasted.
+    await client.query('commit');
+    return { fromMs, toMs: performance.now() };
+  } finally {
+    await client.end();
+  }
+}
+
+async function auditLists({ bank, confirmed }: Application): Promise<Record<string, number>> {
+  const harm: Record<string, number> = {};
+  for (const [list, entries] of confirmed) {
+    const stored = await bank.readList(list);
+    const distinct = new Set(stored);
+    harm[`${list}, lost`] = [...entries].filter((entry) => !distinct.has(entry)).length;
+    harm[`${list}, doubled`] = stored.length - distinct.size;
+  }
+  return harm;
+}
+
+function measureGrowth(recording: Recording, period: Period): Record<string, number> {
+  const [, second, last] = splitInThirds(period);
+  return Object.fromEntries(
+    BOUNDED.map((figure) => [
+      `${figure}: last third ÷ second`,
+      recording.mean(figure, last) / recording.mean(figure, second),
+    ]),
+  );
+}
+
+function withPrefix(prefix: string, results: Results): Results {
+  return Object.fromEntries(
+    Object.entries(results).map(([name, value]) => [`${prefix}: ${name}`, value]),
+  );
+}

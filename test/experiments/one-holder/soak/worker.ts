@@ -1,0 +1,120 @@
+/**
+ * A process of the experiment `soak`. Beside the transfers and ticks of `chaos`, it fulfils orders under ever new locks,
+ * campaigns to lead a relay, and works on one job after another. Each piece of work appends an entry to a list in the bank.
+ */
+import { randomUUID } from 'node:crypto';
+import { setTimeout as pause } from 'node:timers/promises';
+import pg from 'pg';
+import { guardPostgres } from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import type { Grant } from '../../../../packages/holdfast/src/index.ts';
+import type { Entry } from '../chaos/messages.ts';
+import { append, bank, db, hf, report, serve, settings, stopSignal } from '../chaos/service.ts';
+
+/** All processes find the same order within this time, and compete for it. */
+const ORDER_EVERY_MS = 100;
+/** A leader resigns after so many entries, because `forgetAfter` must be longer than any hold. */
+const ENTRIES_PER_TERM = 30;
+const PAGES = 10;
+const HEAP_EVERY_MS = 1_000;
+
+const guard = db!;
+const pool = settings.engineUrl.startsWith('postgres:')
+  ? new pg.Pool({ connectionString: settings.engineUrl }).on('error', () => {})
+  : undefined;
+const guardOfEngine = pool && (await guardPostgres(pool, { hf, ...settings.guardOptions }));
+
+if (globalThis.gc) setInterval(reportHeap, HEAP_EVERY_MS).unref();
+
+guard.job(
+  'reports',
+  async (job, { scheduledAt }) => {
+    for (let page = job.checkpoint ?? 0; page < PAGES; page++) {
+      const entry = `${scheduledAt.toISOString()}, page ${page}`;
+      await job.commit(page + 1, (tx) => append(tx, 'reports', entry));
+      confirm('reports', entry);
+    }
+  },
+  { cron: '*/5 * * * * *' },
+);
+
+const imports = guard.job('import', async (job, number: number) => {
+  for (let page = job.checkpoint ?? 0; page < PAGES; page++) {
+    await pause(100);
+    await job.commit(page + 1, (tx) => append(tx, 'imports', number * PAGES + page));
+  }
+});
+
+await serve(
+  settings.forgetsToRelease ? takeAndForget : fulfilOrder,
+  leadRelay,
+  runImport,
+  lockInTransaction,
+);
+await guardOfEngine?.close();
+await pool?.end();
+process.disconnect();
+
+async function fulfilOrder(): Promise<void> {
+  const order = Math.floor(Date.now() / ORDER_EVERY_MS);
+  await guard.withLock(`orders/${order}`, async (tx) => {
+    if (await bank.read(tx, `fulfilled/${order}`)) return;
+    await bank.write(tx, `fulfilled/${order}`, 'yes');
+    await append(tx, 'orders', order);
+  });
+  confirm('orders', order);
+}
+
+async function takeAndForget(): Promise<void> {
+  // With the usual TTL, a busy moment could free all these locks.
+  const take = () => hf.lock(`orders/${randomUUID()}`, { ttl: '1m' }).acquire();
+  await Promise.all(Array.from({ length: 100 }, take));
+}
+
+/** The leader reads the last number once, and counts on in memory. So two leaders would write a number twice. */
+async function leadRelay(): Promise<void> {
+  const lead = async (leadership: Grant): Promise<void> => {
+    const last = await readNumber('last relayed');
+    for (let number = last + 1; number <= last + ENTRIES_PER_TERM; number++) {
+      // The text does not know that its grant is lost, so the database alone must refuse it.
+      await guard.enter(
+        String(leadership),
+        async (tx) => {
+          await bank.write(tx, 'last relayed', `${number}`);
+          await append(tx, 'relay', number);
+        },
+        { lock: `${settings.namespace}relay` },
+      );
+      confirm('relay', number);
+      await pause(100, undefined, { signal: leadership.signal }).catch(() => {});
+      leadership.ensureHeld();
+    }
+  };
+  await hf.election('relay').lead(lead, { guards: [guard], signal: stopSignal });
+}
+
+async function runImport(): Promise<void> {
+  const number = (await readNumber('last imported')) + 1;
+  await imports.run(`${number}`, number, { signal: stopSignal });
+  // A job that is done has all its pages, whichever processes have worked on it.
+  for (let page = 0; page < PAGES; page++) confirm('imports', number * PAGES + page);
+  await bank.transaction(async (tx) => bank.write(tx, 'last imported', `${number}`));
+}
+
+/** The bank is another database than the engine, so only these calls take transaction locks. */
+async function lockInTransaction(): Promise<void> {
+  await guardOfEngine?.withLock(`carts/${randomUUID()}`, () => pause(1));
+}
+
+async function readNumber(name: string): Promise<number> {
+  return Number((await bank.transaction(async (tx) => bank.read(tx, name))) ?? 0);
+}
+
+function confirm(list: string, entry: Entry): void {
+  report({ type: 'confirmed', list, entry });
+}
+
+function reportHeap(): void {
+  globalThis.gc!();
+  const { heapUsed, arrayBuffers } = process.memoryUsage();
+  report({ type: 'heap', bytes: heapUsed + arrayBuffers });
+}

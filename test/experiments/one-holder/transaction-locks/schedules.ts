@@ -1,0 +1,146 @@
+/**
+ * Two arranged schedules, in which a lease meets a transaction lock. Each depends on one part of the SQL, so each runs
+ * with that part and without it. They run once for each route and isolation level of the lease, on names of their own.
+ */
+import { setTimeout as pause } from 'node:timers/promises';
+import { connect } from '../../../../packages/holdfast/src/index.ts';
+import { stopProcess } from '../../../support/servers/daemon.ts';
+import type { Run, Worker } from './fleet.ts';
+import { ISOLATIONS, type Job } from './messages.ts';
+import { query, type World } from './world.ts';
+
+interface Case {
+  readonly lease: Omit<Job, 'delay'>;
+  readonly leaseHolder: Worker;
+  readonly transactionHolder: Worker;
+}
+
+/** The replacement of a piece of an SQL function. */
+type Edit = readonly [routine: string, piece: string, replacement: string];
+
+export interface Schedule {
+  run(world: World, cases: readonly Case[]): Promise<void>;
+  /** Removes the part that prevents the harm. */
+  readonly edits: readonly Edit[];
+  readonly harm: 'holders that overlap' | 'updates lost';
+}
+
+export const SCHEDULES: Readonly<Record<string, Schedule>> = {
+  'claims wait for a transaction lock': {
+    run: claimDuringTransaction,
+    edits: [
+      [
+        'holdfast.exclude_transactions',
+        'pg_try_advisory_xact_lock_shared("holdfast".advisory_key(queue))',
+        'true',
+      ],
+      [
+        'holdfast.apply_plain',
+        'pg_try_advisory_xact_lock_shared("holdfast".advisory_key(queue))',
+        'true',
+      ],
+    ],
+    harm: 'holders that overlap',
+  },
+  'the guard requires the claim': {
+    run: writeAfterTransaction,
+    edits: [
+      [
+        'holdfast_guard.enter',
+        'holdfast_guard.require_claim(lock, name, token, generation, pinned)',
+        'true',
+      ],
+    ],
+    harm: 'updates lost',
+  },
+};
+
+/** Long enough for several polls of a waiting claim. */
+const POLLS_MS = 300;
+
+/** Returns the number of cases, and their runs. */
+export async function runSchedule(world: World, { run }: Schedule): Promise<[number, Run[]]> {
+  const { fleet, workers } = world;
+  const first = fleet.runs.length;
+  const cases = [0, 1].flatMap((i) =>
+    ISOLATIONS.map((isolation): Case => {
+      const names = [`${first}/${workers[i]!.route}/${isolation}`] as const;
+      const lease = { kind: 'lease', names, isolation, showsText: true } as const;
+      return { lease, leaseHolder: workers[i]!, transactionHolder: workers[3 - i]! };
+    }),
+  );
+  await run(world, cases);
+  return [cases.length, fleet.runs.slice(first)];
+}
+
+/** Runs `work` while the functions in the database are edited. */
+export async function withEdits<T>(
+  world: World,
+  edits: readonly Edit[],
+  work: () => Promise<T>,
+): Promise<T> {
+  const originals: string[] = [];
+  for (const [routine, piece, replacement] of edits) {
+    const [row] = await query<{ sql: string }>(
+      world,
+      `select pg_get_functiondef('${routine}'::regproc) as sql`,
+    );
+    if (!row!.sql.includes(piece)) throw new Error(`${routine} does not contain ${piece}`);
+    originals.push(row!.sql);
+    await query(world, row!.sql.replace(piece, replacement));
+  }
+  const result = await work();
+  for (const sql of originals) await query(world, sql);
+  return result;
+}
+
+/** A lease is requested while a healthy transaction holds the name. */
+async function claimDuringTransaction(world: World, cases: readonly Case[]): Promise<void> {
+  const { fleet } = world;
+  const transactions = await Promise.all(cases.map((one) => holdInTransaction(world, one)));
+  const leases = cases.map(({ lease, leaseHolder }) =>
+    fleet.start(leaseHolder, { ...lease, delay: 'gate' }),
+  );
+  const names = cases.map(({ lease }) => `'${lease.names[0]}'`);
+  // A claim waits in the queue. A holder, which has got its grant too early, waits in `enter`.
+  const waiters = `select from holdfast.claim where name in (${names}) and state = 'waiting'
+    union all select from pg_locks where locktype = 'advisory' and not granted`;
+  await fleet.until(async () => (await query(world, waiters)).length >= cases.length, 'the claims');
+  await pause(POLLS_MS);
+  await Promise.all(
+    [...transactions, ...leases].map((run) => finishAs(world, run, 'acknowledged')),
+  );
+}
+
+/** A lease holder reads, and is paused past its TTL. A transaction, which raises no mark, writes before it resumes. */
+async function writeAfterTransaction(world: World, cases: readonly Case[]): Promise<void> {
+  const { fleet, server } = world;
+  const leases = await Promise.all(
+    cases.map((one) => fleet.startUntilGate(one.leaseHolder, one.lease)),
+  );
+  const paused = new Set(cases.map(({ leaseHolder }) => leaseHolder.child));
+  for (const { pid } of paused) await stopProcess(pid!);
+  await using hf = await connect(server.url, { wait: '30s', log: () => {} });
+  // This waits for the expiry without entering the guard. A `withLock` would wait with a lease, and raise the mark.
+  await Promise.all(cases.map(({ lease }) => hf.lock(lease.names[0]).run(() => {})));
+  const transactions = await Promise.all(cases.map((one) => holdInTransaction(world, one)));
+  await Promise.all(transactions.map((run) => finishAs(world, run, 'acknowledged')));
+  for (const child of paused) child.kill('SIGCONT');
+  await Promise.all(leases.map((run) => finishAs(world, run, 'acknowledged', 'stale')));
+}
+
+async function holdInTransaction(
+  { fleet }: World,
+  { lease, transactionHolder }: Case,
+): Promise<Run> {
+  const job = { kind: 'withLock', names: lease.names, isolation: 'read committed' } as const;
+  const run = await fleet.startUntilGate(transactionHolder, job);
+  if (!run.gate?.isTransactionLock) throw new Error(`no transaction lock holds ${lease.names}`);
+  return run;
+}
+
+async function finishAs({ fleet }: World, run: Run, ...wanted: readonly string[]): Promise<void> {
+  const result = await fleet.finish(run);
+  if (wanted.includes(result.outcome === 'acknowledged' ? result.outcome : result.code)) return;
+  throw new Error(`the job on ${run.job.names} has failed: ${JSON.stringify(result)}`);
+}

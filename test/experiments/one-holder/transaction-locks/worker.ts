@@ -1,0 +1,117 @@
+/**
+ * A process that runs jobs. A writer reads the last number of a name, and appends the next one. No row is updated and
+ * no constraint applies, so only the lock keeps a number from being appended twice.
+ */
+import { setTimeout as pause } from 'node:timers/promises';
+import pg from 'pg';
+import { findServerError } from '../../../../packages/holdfast/src/database/postgres/errors.ts';
+import {
+  type DatabaseGuard,
+  guardPostgres,
+} from '../../../../packages/holdfast/src/database/postgres/index.ts';
+import { connect, HoldfastError } from '../../../../packages/holdfast/src/index.ts';
+import {
+  type Command,
+  type Event,
+  type Hold,
+  ISOLATIONS,
+  type Job,
+  type Result,
+  TTL_MS,
+} from './messages.ts';
+
+type Tx = pg.PoolClient;
+
+const READ = `select coalesce(max(number), 0) as number,
+  strpos(current_setting('holdfast.held', true), hashtextextended($1, 1214)::text) > 0 is true as "isTransactionLock"
+  from entry where name = $1`;
+const APPEND = 'insert into entry values ($1, $2, $3)';
+
+const [engineUrl = '', connectionString = ''] = process.argv.slice(2);
+process.on('disconnect', () => process.exit());
+const pool = new pg.Pool({ connectionString }).on('error', () => {});
+const hf = await connect(engineUrl, { ttl: TTL_MS, wait: '1m', log: () => {} });
+const guards = new Map<string, DatabaseGuard<Tx>>();
+const readerGuards = new Map<string, DatabaseGuard<Tx>>();
+for (const isolation of ISOLATIONS) {
+  const options = { hf, isolation };
+  guards.set(isolation, await guardPostgres(pool, options));
+  readerGuards.set(isolation, await guardPostgres(pool, { ...options, kind: 'read-write-lock' }));
+}
+const gates = new Map<number, () => void>();
+
+process.on('message', async (command: Command) => {
+  if (command.type === 'proceed') return gates.get(command.id)?.();
+  const { id, job } = command;
+  const running = job.kind === 'withLock' ? runWithLock(id, job) : runUnderLease(id, job);
+  report({ type: 'done', id, result: await running.catch(describeFailure) });
+});
+process.send?.('ready');
+
+async function runWithLock(id: number, job: Job): Promise<Result> {
+  const db = guards.get(job.isolation)!;
+  const append = async (tx: Tx, name: string, joined?: string): Promise<Omit<Hold, 'toMs'>[]> => {
+    const fromMs = nowMs();
+    const { number, isTransactionLock } = await read(tx, name);
+    const others = joined
+      ? await db.withLock(joined, (same) => append(same, joined), { tx })
+      : await delay(id, job, isTransactionLock).then(() => []);
+    await tx.query(APPEND, [name, number + 1, id]);
+    return [{ name, isTransactionLock, fromMs }, ...others];
+  };
+  const holds = await db.withLock(job.names[0], async (tx) => {
+    const begun = await append(tx, job.names[0], job.names[1]);
+    return begun.map((hold) => ({ ...hold, toMs: nowMs() }));
+  });
+  return { outcome: 'acknowledged', holds };
+}
+
+async function runUnderLease(id: number, job: Job): Promise<Result> {
+  const [[name], isReader] = [job.names, job.kind === 'reader'];
+  const db = (isReader ? readerGuards : guards).get(job.isolation)!;
+  const grant = await (isReader ? hf.readWriteLock(name).acquire('read') : hf.lock(name).acquire());
+  const fromMs = nowMs();
+  const shown = job.showsText ? String(grant) : grant;
+  const enter = <T>(work: (tx: Tx) => Promise<T>) => db.enter(shown, work, { lock: name });
+  try {
+    const { number } = await enter((tx) => read(tx, name));
+    await delay(id, job, false);
+    // If the database admits the grant once more, it has held the name until now.
+    const holds = [{ name, isTransactionLock: false, fromMs, toMs: nowMs() }];
+    if (isReader) {
+      const later = await enter((tx) => read(tx, name));
+      return { outcome: 'acknowledged', holds, hasSeenChange: later.number !== number };
+    }
+    await enter((tx) => tx.query(APPEND, [name, number + 1, id]));
+    return { outcome: 'acknowledged', holds };
+  } finally {
+    await grant.release();
+  }
+}
+
+async function read(tx: Tx, name: string): Promise<{ number: number; isTransactionLock: boolean }> {
+  return (await tx.query(READ, [name])).rows[0];
+}
+
+async function delay(id: number, job: Job, isTransactionLock: boolean): Promise<void> {
+  if (job.delay !== 'gate') return await pause(job.delay);
+  report({ type: 'gate', id, isTransactionLock });
+  await new Promise<void>((resolve) => gates.set(id, resolve));
+  gates.delete(id);
+}
+
+/** An error of the work's own statement is that of the driver. Its transaction is rolled back. */
+function describeFailure(error: Error & { readonly code?: string }): Result {
+  const { message } = error;
+  if (HoldfastError.is(error)) return { outcome: error.outcome, code: error.code, message };
+  const code = findServerError(error)?.state ?? error.code ?? message;
+  return { outcome: 'rejected', code, message };
+}
+
+function nowMs(): number {
+  return Number(process.hrtime.bigint()) / 1e6;
+}
+
+function report(event: Event): void {
+  process.send?.(event);
+}

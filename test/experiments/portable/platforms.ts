@@ -1,0 +1,106 @@
+/**
+ * Follows the tutorials on imitations of managed PostgreSQL and Redis. Each tutorial pauses a holder, whose write must be
+ * refused. On PostgreSQL it runs a second time with leases in place of transaction locks. A platform that cannot work must
+ * fail at the opening, with the remedy. The test with PGlite runs as its page shows it.
+ *
+ * Control: the tutorial without its guard, on the same platform. `--only TEXT` selects platforms by a part of their name.
+ */
+import { mkdtempSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Context, Experiment } from '../../../scripts/experiment.ts';
+import { pack } from '../../../scripts/packed.mjs';
+import { imitate, POSTGRES_PLATFORMS } from '../../support/servers/postgres-platforms.ts';
+import { REDIS_PLATFORMS } from '../../support/servers/redis-platforms.ts';
+import { followTutorial, replaceOnce } from '../as-documented/tutorials/reader.ts';
+import { CONTROLS } from '../as-documented/tutorials.ts';
+
+interface Platform {
+  readonly name: string;
+  readonly tutorial: 'start/postgres' | 'start/redis';
+  readonly refusal?: RegExp | undefined;
+  start(): Promise<{ readonly url: string } & AsyncDisposable>;
+}
+
+const PLATFORMS: readonly Platform[] = [
+  ...Object.entries(POSTGRES_PLATFORMS).map(
+    ([name, one]): Platform => ({
+      name,
+      tutorial: 'start/postgres',
+      refusal: one.refusal,
+      start: () => imitate(one),
+    }),
+  ),
+  ...REDIS_PLATFORMS.map((one): Platform => ({ ...one, tutorial: 'start/redis' })),
+];
+
+export const experiment: Experiment = {
+  about: 'on imitations of Neon, Supabase, RDS, Redis Cloud and others, a paused holder is refused',
+  needs: { initdb: 'postgresql-15', pgbouncer: 'pgbouncer', 'redis-server': 'redis-server' },
+  async run(context) {
+    await pack();
+    const isChosen = (name: string): boolean => name.includes(String(context.options.only ?? ''));
+    const results: Record<string, boolean> = {};
+    const control: Record<string, boolean> = {};
+    const record = (name: string, fault: string | undefined): void => {
+      results[name] = fault === undefined;
+      context.log(`${name}: ${fault === undefined ? 'yes' : `FAILED\n${fault}`}`);
+    };
+    for (const platform of PLATFORMS.filter(({ name }) => isChosen(name))) {
+      const { name, tutorial, refusal } = platform;
+      const page = readFileSync(`docs/${tutorial}.md`, 'utf8');
+      const run = (text: string) => follow(context, text, platform);
+      if (refusal) {
+        // The pipe would hide the exit code, and with it the error.
+        const error = (await run(page.replace(' | sort', '; wait'))) ?? 'it has worked';
+        record(`${name} is refused with the remedy`, refusal.test(error) ? undefined : error);
+        continue;
+      }
+      const { from, to, harm } = CONTROLS[tutorial];
+      await Promise.all([
+        run(page).then((fault) => record(`${name} runs the tutorial`, fault)),
+        tutorial === 'start/postgres' &&
+          run(withLeases(page)).then((fault) => record(`${name} runs it with leases`, fault)),
+        run(replaceOnce(page, from, to)).then((damage = '') => {
+          control[name] = harm.test(damage);
+          context.log(`${name}, control: ${damage.replaceAll('\n', '; ')}`);
+        }),
+      ]);
+    }
+    if (isChosen('PGlite')) {
+      const [, section] = readFileSync('docs/production/platforms.md', 'utf8').split(
+        '## Tests with PGlite',
+      );
+      record('PGlite runs the test of the page', await follow(context, section!));
+    }
+    const broke = Object.values(control).every(Boolean);
+    const held = Object.values(results);
+    return {
+      ok: broke && held.length > 0 && held.every(Boolean),
+      results,
+      control: { broke, ...control },
+    };
+  },
+};
+
+/** A `ttl` makes `withLock` take a lease. The idle limit is long, so that the successor has to end the paused transaction. */
+function withLeases(page: string): string {
+  const changes = [
+    ["return 'booked';\n  }", "return 'booked';\n  }, { ttl: '10s' }"],
+    ['guardPostgres(orm)', "guardPostgres(orm, { idleTimeout: '10m' })"],
+    ['refused: deadline-exceeded', 'refused: grant-lost'],
+  ] as const;
+  const [locking] = page.split('## Run a job once');
+  return changes.reduce((text, [from, to]) => replaceOnce(text, from, to), locking!);
+}
+
+/** Returns the first error, or output that differs from the page. Each run has a new folder and a new server. */
+async function follow(
+  { scratch }: Context,
+  page: string,
+  platform?: Platform,
+): Promise<string | undefined> {
+  await using server = await platform?.start();
+  const env = { ...process.env, DATABASE_URL: server?.url, REDIS_URL: server?.url };
+  const folder = mkdtempSync(join(scratch, 'platform-'));
+  return await followTutorial(page, { folder, env, usesRegistry: false }).catch(String);
+}
