@@ -67,7 +67,6 @@ export type { SealOptions } from './client/seals.ts';
 export type { HealthCheck } from './client/session/health.ts';
 export type { Renewal } from './client/session/session.ts';
 export type { SessionOptions } from './client/session/sessions.ts';
-export type { StaleOptions, StaleReport } from './client/stale.ts';
 export type { OnWait, WaitReport } from './client/waiting.ts';
 export type { Claim, Engine, Identity, Mode, Queue, StoredRecord } from './engine/contract.ts';
 export type { DirectoryOptions } from './engine/directory/options.ts';

@@ -204,7 +204,7 @@ describe('a grant at a guard', () => {
     });
   });
 
-  it('that is fresh and still refused advances the tokens, so that the next grant passes the mark', async () => {
+  it('that is fresh is refused after a restore, until the tokens are advanced above the mark', async () => {
     const marks: number[] = [];
     await using directory = await guardFiles(root, {
       lock: 'file',
@@ -219,7 +219,8 @@ describe('a grant at a guard', () => {
       code: 'stale',
     });
     expect(marks).toEqual([900_000]);
-    expect(await client.reportStale(marks[0]!, { trusted: true })).toMatchObject({ raised: true });
+    const { history } = await client.engine.status();
+    await client.engine.beginHistory({ after: history, above: marks[0]! });
     await grant.release();
     const next = await client.lock('file').acquire();
     await directory.enter(next, (dir) => dir.write('f', 'after'));

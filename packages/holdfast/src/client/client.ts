@@ -28,7 +28,6 @@ import { type Duration, parseDuration, parseDurationStrict } from '../model/dura
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { checkText } from '../model/names.ts';
 import { checkOptions, type OptionNames, refuseOptions } from '../model/options.ts';
-import type { Token } from '../model/token.ts';
 import { BackgroundReleases } from './background-releases.ts';
 import type { ClientContext } from './context.ts';
 import { Drain } from './drain.ts';
@@ -72,7 +71,6 @@ import {
   Sessions,
   TTL_MS_DEFAULT,
 } from './session/sessions.ts';
-import { reportStale, type StaleOptions, type StaleReport } from './stale.ts';
 
 export interface ClientOptions extends SessionOptions {
   /**
@@ -449,15 +447,7 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Call this with the guard's mark if a guard refuses a fresh grant. If the engine has lost a part of its history,
-   * and the mark is `trusted`, it raises its tokens. Acquire again afterwards. Errors: `history-regressed`.
-   */
-  reportStale(mark: Token, options?: StaleOptions): Promise<StaleReport> {
-    return reportStale(this.#context, mark, options);
-  }
-
-  /**
-   * A value for the option `onRefuse` of any guard. Records refused stale holders at the engine for a
+   * A guard calls this for each refusal. Records refused stale holders at the engine for a
    * day, so that the console can show them. The guard does not wait for it.
    */
   readonly reportRefusal = (refusal: Refusal): void => this.#refusals.report(refusal);

@@ -104,18 +104,6 @@ it.each([
   await hf.barrier('gate').wait({ wait: 0 });
 });
 
-it('a report of a stale token survives a lost answer, and is unknown if it is given up', async () => {
-  const { hf, link, finish } = await setUp();
-  const outage = link.inject(onMethod('beginHistory', NEVER_ARRIVES));
-  await expect(finish(hf.reportStale(1_000, { trusted: true, wait: 100 }))).rejects.toMatchObject({
-    outcome: 'unknown',
-  });
-  outage.uninstall();
-  link.inject(onMethod('beginHistory', dropAnswer(), 2));
-  expect(await finish(hf.reportStale(1_000, { trusted: true }))).toEqual({ raised: true });
-  expect((await finish(hf.lock('a').acquire())).token).toBeGreaterThan(1_000);
-});
-
 it('a unique name whose first attempt is refused reports that nothing has changed', async () => {
   const { hf, tables } = await setUp();
   tables.isFull = true;

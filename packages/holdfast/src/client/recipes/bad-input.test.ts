@@ -142,10 +142,6 @@ it('shows a claimant that is a number without quotation marks', async () => {
   await expect(hf.unique('x').claim(17 as never)).rejects.toThrow('as text, got 17');
 });
 
-it('refuses a mark that is no token', async () => {
-  await expect(hf.reportStale('high' as never)).rejects.toMatchObject({ code: 'token-invalid' });
-});
-
 it('shows a grant in one line', async () => {
   const grant = await hf.lock('x').acquire();
   expect(inspect(grant, { breakLength: Infinity })).toBe(

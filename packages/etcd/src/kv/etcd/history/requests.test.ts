@@ -95,8 +95,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     // A lock of another etcd client, which stores no history number.
     await kv.txn({ success: [{ type: 'put', key: utf8(`l/${leaseHex(id)}`), lease: id }] });
     const newest = await b!.lock('orders').acquire();
-    // An ordinary refusal: a newer holder has acted.
-    expect(await idle[0]!.reportStale(newest.token)).toEqual({ raised: false });
+    expect((await idle[0]!.engine.status()).lastToken).toBeGreaterThanOrEqual(newest.token);
     expect((await idle[1]!.unique('invoice').owner())?.token).toBe(claim.token);
     expect((await idle[2]!.lock('l').inspect()).holder!.token).toBeGreaterThan(claim.token);
     newest.ensureHeld();
