@@ -46,18 +46,20 @@ export async function checkConsumer() {
 function writeProject(folder, entries) {
   const file = (name, ...lines) => writeFileSync(join(folder, name), `${lines.join('\n')}\n`);
   const names = entries.map((entry, index) => [`m${index}`, entry]);
+  // `holdfast/guard` has only types.
+  const withValues = names.filter(([, entry]) => entry !== 'holdfast/guard');
   const check = ([name, entry]) =>
     `if (Object.keys(${name}).length === 0) throw new Error('${entry} exports nothing');`;
   file('package.json', '{ "type": "module" }');
   file(
     'import.mjs',
     ...names.map(([n, e]) => `import * as ${n} from '${e}';`),
-    ...names.map(check),
+    ...withValues.map(check),
   );
   file(
     'require.cjs',
     ...names.map(([n, e]) => `const ${n} = require('${e}');`),
-    ...names.map(check),
+    ...withValues.map(check),
   );
   file(
     'one-copy.cjs',

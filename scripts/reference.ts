@@ -2,7 +2,7 @@
 
 import { type Command, Help } from 'commander';
 import { loadProgram } from '../packages/holdfast/src/cli/program.ts';
-import { ERROR_CODES, KEY_VALUE_ERROR_CODES } from '../packages/holdfast/src/model/errors.ts';
+import { ERROR_CODES } from '../packages/holdfast/src/model/errors.ts';
 import { PUBLIC_ENTRY_POINTS } from './workspaces.mjs';
 
 const ENTRY_POINTS: Readonly<Record<string, string>> = {
@@ -102,11 +102,7 @@ function describeCommand(command: Command, parents: readonly string[]): string[]
 }
 
 export function describeErrors(): string {
-  const tabulate = (codes: object): string =>
-    toTable(
-      ['code', 'meaning'],
-      Object.entries(codes).map(([code, text]) => [`\`${code}\``, text]),
-    );
+  const rows = Object.entries(ERROR_CODES).map(([code, text]) => [`\`${code}\``, text]);
   return `# Errors
 
 Every failure of Holdfast is a \`HoldfastError\`. Its \`code\` stays the same across versions; its \`message\` is for people and
@@ -138,13 +134,7 @@ Unlike \`instanceof\`, \`HoldfastError.is\` also works when two copies of the pa
 
 ## Codes
 
-${tabulate(ERROR_CODES)}
-
-## Keys and leases
-
-These come from \`hf.engine\`, from a server, and from a key, transaction or TTL beyond the limits of the engine.
-
-${tabulate(KEY_VALUE_ERROR_CODES)}
+${toTable(['code', 'meaning'], rows)}
 `;
 }
 

@@ -45,6 +45,7 @@ export { removeDeadSocket } from './base/node/local-socket.ts';
 export { refProcess, unrefProcess } from './base/node/system.ts';
 export { SharedReads } from './base/shared-reads.ts';
 export { escapeControls, parseObject } from './base/text.ts';
+export type { Span } from './base/tracer.ts';
 export { withoutCredentials } from './base/url.ts';
 export { hostAndPort } from './cli/address.ts';
 export { Command } from './cli/command.ts';
@@ -60,6 +61,7 @@ export { CONSOLE_HEADER } from './http/console-protocol.ts';
 export { consoleSite } from './http/console-site.ts';
 export { toProblem } from './http/locks/problems.ts';
 export { ConcurrencyLimit, cancelledBy } from './model/concurrency-limit.ts';
+export type { PrivateErrorCodes } from './model/errors.ts';
 export { AUTHORITY_NAME_LENGTH_MAX } from './model/grant.ts';
 export {
   checkRaise,
@@ -70,7 +72,13 @@ export {
   revisionByClock,
 } from './model/new-history.ts';
 export { checkOptions, type OptionNames } from './model/options.ts';
-export { isKeyId, NAME_LENGTH_MAX, SEAL_LIFE_MS_MAX, writeSeal } from './model/seal.ts';
+export {
+  isKeyId,
+  NAME_LENGTH_MAX,
+  SEAL_LIFE_MS_MAX,
+  type SealClaims,
+  writeSeal,
+} from './model/seal.ts';
 export { SEAL_KEYS_PATH, writeSealKeys } from './model/seal-keys.ts';
 export { VERSION } from './model/version.ts';
 export { type BackupEntry, backupTooSlow, encodeBackup, readEntries } from './storage/backup.ts';

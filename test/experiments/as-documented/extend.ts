@@ -32,7 +32,7 @@ const compilerOptions = {
 
 /** The page leaves this test to its reader. */
 const DOCUMENTS_TEST = `import { test } from 'node:test';
-import { guardSuite } from 'holdfast/testing';
+import { guardSuite } from 'holdfast/testing/suites';
 import { guardDocuments } from './documents.js';
 
 async function create() {

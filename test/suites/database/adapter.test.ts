@@ -1,6 +1,6 @@
 import type pg from 'pg';
 import { describe } from 'vitest';
-import { guardDatabase } from '../../../packages/holdfast/src/guard/index.ts';
+import { guardDatabase } from '../../../packages/holdfast/src/database/adapter/guard.ts';
 import { pgAdapter, type Sql } from '../../support/guards/databases.ts';
 import { ORMS } from '../../support/orms/clients.ts';
 import { hasPostgres } from '../../support/postgres-engine.ts';

@@ -1,21 +1,22 @@
 /** The subjects of the guard suite that keep their data in PostgreSQL, and an adapter for it with every optional method. */
 import pg from 'pg';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import type { DatabaseAdapter } from '../../../packages/holdfast/src/database/adapter/contract.ts';
 import { adapterSource } from '../../../packages/holdfast/src/database/adapter/dialect.ts';
 import { Database } from '../../../packages/holdfast/src/database/database.ts';
 import { createGuard } from '../../../packages/holdfast/src/database/guard.ts';
-import {
-  guardPostgres,
-  refuseTransactionControl,
-} from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { refuseTransactionControl } from '../../../packages/holdfast/src/database/postgres/transaction-control.ts';
 import type {
-  DatabaseAdapter,
   DatabaseGuard,
   DatabaseGuardOptions,
 } from '../../../packages/holdfast/src/guard/index.ts';
 import { withConnection } from '../../../packages/holdfast/src/guard/migration/database.ts';
 import { admitBackend, takeOver } from '../../../packages/holdfast/src/guard/migration/mark.ts';
-import type { GuardFixture, GuardSubject } from '../../../packages/holdfast/src/testing/index.ts';
+import type {
+  GuardFixture,
+  GuardSubject,
+} from '../../../packages/holdfast/src/testing/guard/subject.ts';
 
 export interface Sql {
   query(text: string, values?: unknown[]): Promise<pg.QueryResult>;

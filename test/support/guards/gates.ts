@@ -8,19 +8,19 @@ import { Transform } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { type CacheAgent, guardCache } from '../../../packages/holdfast/src/guard/cache/index.ts';
+import { type GateHandle, openGate } from '../../../packages/holdfast/src/guard/gate/gate.ts';
 import {
   guardedService,
   guardHttp,
   guardProxy,
   problemOf,
 } from '../../../packages/holdfast/src/guard/http/index.ts';
-import { type GateHandle, openGate } from '../../../packages/holdfast/src/guard/index.ts';
 import { guardStream } from '../../../packages/holdfast/src/guard/stream/index.ts';
 import { HoldfastError } from '../../../packages/holdfast/src/model/errors.ts';
 import type {
   GuardSubject,
   GuardSuiteOptions,
-} from '../../../packages/holdfast/src/testing/index.ts';
+} from '../../../packages/holdfast/src/testing/guard/subject.ts';
 import { temporaryDirectory } from '../directory.ts';
 import { listening } from '../listening.ts';
 import { MAIN } from '../servers/holdfast.ts';

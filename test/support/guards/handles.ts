@@ -2,14 +2,14 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import { type Files, guardFiles } from '../../../packages/holdfast/src/guard/file/index.ts';
+import { guardObjects, type Objects } from '../../../packages/holdfast/src/guard/object/index.ts';
+import { guardRedis, type RedisHandle } from '../../../packages/holdfast/src/guard/redis/index.ts';
 import {
   guardResource,
   type MarkCheck,
   type ResourceScope,
-} from '../../../packages/holdfast/src/guard/index.ts';
-import { guardObjects, type Objects } from '../../../packages/holdfast/src/guard/object/index.ts';
-import { guardRedis, type RedisHandle } from '../../../packages/holdfast/src/guard/redis/index.ts';
-import type { GuardSubject } from '../../../packages/holdfast/src/testing/index.ts';
+} from '../../../packages/holdfast/src/guard/resource/guard.ts';
+import type { GuardSubject } from '../../../packages/holdfast/src/testing/guard/subject.ts';
 import {
   type CertifiedFiles,
   guardMetadata,

@@ -2,7 +2,7 @@
 import { guardMysql } from '../../../packages/holdfast/src/database/mysql/index.ts';
 import type { OrmClient } from '../../../packages/holdfast/src/database/orms/index.ts';
 import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
-import type { GuardSubject } from '../../../packages/holdfast/src/testing/index.ts';
+import type { GuardSubject } from '../../../packages/holdfast/src/testing/guard/subject.ts';
 import type { Library, Sale } from './libraries.ts';
 
 const MARKS = {

@@ -4,7 +4,8 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { ManualClock } from '../../../packages/holdfast/src/base/clock.ts';
 import { openMemoryEngine } from '../../../packages/holdfast/src/engine/memory.ts';
 import { type Client, connect } from '../../../packages/holdfast/src/index.ts';
-import { guardSuite, type SuiteCase } from '../../../packages/holdfast/src/testing/index.ts';
+import { guardSuite } from '../../../packages/holdfast/src/testing/guard/suite.ts';
+import type { SuiteCase } from '../../../packages/holdfast/src/testing/suite-case.ts';
 import { eventually } from '../waiting.ts';
 import type { Notes } from './notes.ts';
 

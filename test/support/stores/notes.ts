@@ -2,8 +2,8 @@
 import type {
   DatabaseGuard,
   DatabaseGuardOptions,
-  JobCalls,
 } from '../../../packages/holdfast/src/guard/index.ts';
+import type { JobCalls } from '../../../packages/holdfast/src/jobs/calls.ts';
 import type { Context } from '../../../scripts/experiment.ts';
 
 export interface Notes<Tx = unknown> {

@@ -1,12 +1,11 @@
 /** What `holdfast backup`, `copy`, `doctor` and their like do with the store of a server. The library's `cli/etcd-package.ts` describes each function. */
 
 import { type Engine, HoldfastError } from 'holdfast';
-import type { CopyOptions } from 'holdfast/copy';
 import { systemClock } from 'holdfast/engine';
 import { httpsGet, isDirectory, pathOf } from 'holdfast/internal';
 import { etcdEngine } from '../engine/engine.ts';
 import type { Kv } from '../kv/contract.ts';
-import { copy } from '../kv/copy.ts';
+import { type CopyOptions, copy } from '../kv/copy.ts';
 import { parseEtcdUrl } from '../kv/etcd/config.ts';
 import { EtcdKv } from '../kv/etcd/kv.ts';
 import { openFileKv } from '../kv/file/kv.ts';

@@ -1,14 +1,11 @@
 /** The conformance suite on the adapter: over a store in memory, a Holdfast server, and a real etcd. */
 
-import {
-  type EngineFixture,
-  engineSuite,
-  ManualClock,
-  type OpenEngineFixture,
-} from 'holdfast/testing';
+import { ManualClock } from 'holdfast/testing';
+import { type EngineFixture, engineSuite } from 'holdfast/testing/suites';
 import { afterAll, beforeAll, describe, it } from 'vitest';
 import { installed } from '../../../../test/support/servers/daemon.ts';
 import { type Etcd, startEtcd } from '../../../../test/support/servers/etcd.ts';
+import type { OpenEngineFixture } from '../../../holdfast/src/testing/engine/fixture.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
 import { serve } from '../server/serve.ts';
 import { MaintenanceService } from '../wire/messages/methods.ts';

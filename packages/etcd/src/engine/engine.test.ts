@@ -120,7 +120,7 @@ test('a refused operation spares the others of its transaction', async () => {
   faults.push('lose the request');
   expect(await apply(claim(1, 'a'), write('k'.repeat(100_000), 'x'), write('b', 'x'))).toEqual([
     'claimed',
-    'key-too-large',
+    'request-too-large',
     'written',
   ]);
   await expectLateCopiesToDoNothing();
@@ -239,5 +239,14 @@ describe('a crowd of waiters in one session', () => {
       expect(holders--).toBe(1);
       await grant.release();
     }
+  });
+});
+
+test('a TTL that the store refuses fails with a code of the library', async () => {
+  await using engine = etcdEngine(await openMemoryKv());
+  const by = { holder: 'a', host: 'a', pid: 1 };
+  await expect(engine.open({ by, life: 'ttl', namespace: '', ttlMs: 1e15 })).rejects.toMatchObject({
+    code: 'invalid-argument',
+    cause: { code: 'lease-ttl-too-large' },
   });
 });

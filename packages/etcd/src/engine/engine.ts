@@ -8,8 +8,6 @@ import {
   type Clock,
   type Engine,
   HoldfastError,
-  type Queue,
-  type Random,
   type SealedToken,
   type StoredRecord,
 } from 'holdfast';
@@ -24,6 +22,8 @@ import {
   type Page,
   type Properties,
   type Query,
+  type Queue,
+  type Random,
   type RecordUpdate,
   type Result,
   type SessionId,
@@ -37,6 +37,7 @@ import { inBackground, toHex } from 'holdfast/internal';
 import { advanceFrom } from '../kv/advance.ts';
 import { readOrCreateAuthorityName, writeAuthorityName } from '../kv/authority-name.ts';
 import type { Kv } from '../kv/contract.ts';
+import { toLibraryError } from '../kv/model/errors.ts';
 import { tokenAt } from '../kv/model/token.ts';
 import { formatSessionId, parseSessionId } from './data/keys.ts';
 import { readHolder } from './data/read-claims.ts';
@@ -85,7 +86,7 @@ class EtcdEngine implements Engine {
       store.kv.grantLease({ ttlMs: request.ttlMs }, { signal }).catch(ignore('no-space')),
       read(store.reader(signal)),
       this.#readAuthority(),
-    ]);
+    ]).catch(throwTranslated);
     const { id: lease = 0n, ttlMs = request.ttlMs } = grant ?? {};
     const id = grant
       ? formatSessionId(lease, header.historyNumber)
@@ -125,7 +126,7 @@ class EtcdEngine implements Engine {
 
   async apply(batch: Batch, signal?: AbortSignal): Promise<readonly Result[]> {
     if (signal?.aborted) throw abortError(signal, 'rejected');
-    return await this.#runner(batch.session).apply(batch, signal);
+    return await this.#runner(batch.session).apply(batch, signal).catch(throwTranslated);
   }
 
   async *notices(id: SessionId, signal: AbortSignal): AsyncIterable<readonly Notice[]> {
@@ -133,11 +134,11 @@ class EtcdEngine implements Engine {
   }
 
   queues(query: Query, signal?: AbortSignal): Promise<Page<Queue>> {
-    return readQueues(this.#store, query, signal);
+    return readQueues(this.#store, query, signal).catch(throwTranslated);
   }
 
   records(query: Query, signal?: AbortSignal): Promise<Page<StoredRecord>> {
-    return readRecords(this.#store, query, signal);
+    return readRecords(this.#store, query, signal).catch(throwTranslated);
   }
 
   followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]> {
@@ -225,6 +226,10 @@ async function* untilAborted<T>(stream: AsyncIterable<T>, signal: AbortSignal): 
   try {
     yield* stream;
   } catch (error) {
-    if (!signal.aborted) throw error;
+    if (!signal.aborted) throwTranslated(error);
   }
+}
+
+function throwTranslated(error: unknown): never {
+  throw toLibraryError(error);
 }

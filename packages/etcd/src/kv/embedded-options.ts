@@ -1,7 +1,8 @@
 /** The options of all embedded stores, and their defaults. */
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import type { Clock, Duration, Random } from 'holdfast';
+import type { Clock, Duration } from 'holdfast';
+import type { Random } from 'holdfast/engine';
 import { invalidArgument, parseDuration, systemClock, systemRandom } from 'holdfast/engine';
 import { type OptionNames, parseQuota, VERSION } from 'holdfast/internal';
 import type { LocalKvOptions } from './mvcc/local-kv.ts';

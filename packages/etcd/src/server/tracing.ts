@@ -2,7 +2,9 @@
  * Creates a span for each call, over gRPC and the JSON gateway. Its parent is the caller's span,
  * from the W3C trace context in the metadata or headers.
  */
-import type { Span, Tracer } from 'holdfast';
+
+import type { Tracer } from 'holdfast';
+import type { Span } from 'holdfast/internal';
 import type { Method } from '../wire/messages/descriptor.ts';
 import { statusOf } from '../wire/messages/status.ts';
 import type { Call } from './call.ts';

@@ -3,7 +3,6 @@
 import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
 import type { Message } from '../../../holdfast/src/testing/engine-wrapper.ts';
 import {
-  type FaultOptions,
   Injector,
   type InstalledFault,
   lost,
@@ -29,9 +28,9 @@ import { refusedWatch } from '../../src/kv/model/watch/queue.ts';
 import type { Watch, WatchRequest } from '../../src/kv/model/watch/watch.ts';
 import { FaultyWatch } from './faulty-watch.ts';
 import { KvWrapper } from './kv-wrapper.ts';
-import type { Call, KvMethod, Requests, Rule } from './verdicts.ts';
+import type { KvMethod, Requests, Rule } from './verdicts.ts';
 
-export function faultyKv(kv: Kv, options: FaultOptions<Call> = {}): FaultyKv {
+export function faultyKv(kv: Kv, options: Options = {}): FaultyKv {
   return new FaultyKv(kv, options);
 }
 
@@ -40,7 +39,7 @@ export class FaultyKv extends KvWrapper {
   readonly #watches = new Set<FaultyWatch>();
   readonly #leases = new Set<LeaseId>();
 
-  constructor(kv: Kv, options: FaultOptions<Call> = {}) {
+  constructor(kv: Kv, options: Options = {}) {
     super(kv);
     this.#injector = new Injector<Message<Requests>>(options);
   }

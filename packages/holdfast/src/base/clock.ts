@@ -134,12 +134,12 @@ export class ManualClock implements Clock {
     return () => this.#alarms.delete(alarm);
   }
 
-  /** The time of the next alarm, or `undefined` if none is set. */
+  /** The time of the next alarm, or `undefined` if none is set. @internal */
   nextAlarmAt(): number | undefined {
     return this.#next()?.atMs;
   }
 
-  /** The number of alarms that are set. Tests check with it that no timer is left behind. */
+  /** The number of alarms that are set. Tests check with it that no timer is left behind. @internal */
   get pending(): number {
     return this.#alarms.size;
   }
@@ -149,6 +149,7 @@ export class ManualClock implements Clock {
     this.advanceTo(this.#nowMs + ms);
   }
 
+  /** @internal */
   advanceTo(targetMs: number): void {
     for (let alarm = this.#next(); alarm && alarm.atMs <= targetMs; alarm = this.#next()) {
       this.#alarms.delete(alarm);
@@ -161,12 +162,13 @@ export class ManualClock implements Clock {
   /**
    * Moves time forward without firing alarms, as if the process had been stopped and continued: all its timers are
    * late. They fire at the next `advance`.
+   * @internal
    */
   skip(ms: number): void {
     this.#nowMs += ms;
   }
 
-  /** Sets the wall clock, as an operator or NTP would. No deadline may change. */
+  /** Sets the wall clock, as an operator or NTP would. No deadline may change. @internal */
   setWall(wallMs: number): void {
     this.#wallOffsetMs = wallMs - this.#nowMs;
   }

@@ -2,6 +2,7 @@
  * Random numbers that code gets as an argument, so that tests and simulations are repeatable (xoshiro128**,
  * seeded by splitmix32). Not for secrets: use `systemRandom` in `node/system.ts`.
  */
+/** @beta */
 export interface Random {
   /** A number in [0, 1). */
   next(): number;

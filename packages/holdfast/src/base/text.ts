@@ -1,6 +1,6 @@
 /** Text as engines store it. */
 
-/** Compares by UTF-8 bytes. The operator `<` compares UTF-16 units, which sorts emoji before U+FFFD. */
+/** Compares by UTF-8 bytes. The operator `<` compares UTF-16 units, which sorts emoji before U+FFFD. @beta */
 export function compareText(a: string, b: string): number {
   const length = Math.min(a.length, b.length);
   for (let at = 0; at < length; at++) {

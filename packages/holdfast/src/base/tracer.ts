@@ -5,8 +5,10 @@
  * The interface is small and our own, so that no other file depends on a tracing library.
  * `holdfast/opentelemetry` implements it with the OpenTelemetry API.
  */
+/** @beta */
 export type Attributes = Readonly<Record<string, string | number | boolean>>;
 
+/** @beta */
 export interface Span {
   set(attributes: Attributes): void;
   /** Records an event within the span. */
@@ -17,9 +19,10 @@ export interface Span {
   end(): void;
 }
 
-/** Reads a header of a request by its lower-case name. */
+/** Reads a header of a request by its lower-case name. @beta */
 export type ReadField = (name: string) => string | undefined;
 
+/** @beta */
 export interface SpanOptions {
   /** @default internal */
   readonly kind?: 'internal' | 'server';
@@ -29,10 +32,10 @@ export interface SpanOptions {
 }
 
 export interface Tracer {
-  /** Starts a span. Its parent is the one named in `from`, or else the active span. */
+  /** Starts a span. Its parent is the one named in `from`, or else the active span. @beta */
   start(name: string, options?: SpanOptions): Span;
-  /** Runs `work`, including its asynchronous parts, with this span as the active one. */
+  /** Runs `work`, including its asynchronous parts, with this span as the active one. @beta */
   within<T>(span: Span, work: () => T): T;
-  /** Headers for an outgoing request that carry the trace context of the active span. */
+  /** Headers for an outgoing request that carry the trace context of the active span. @beta */
   fields(): readonly (readonly [string, string])[];
 }

@@ -108,6 +108,7 @@ export interface ClientOptions extends SessionOptions {
   /** Options of the engine that the URL names; see the documentation of the engine. */
   readonly engine?: EngineOptions | undefined;
   readonly clock?: Clock | undefined;
+  /** @internal */
   readonly random?: Random | undefined;
 }
 
@@ -245,12 +246,12 @@ export interface ClientStats {
 
 /** A client of one engine, with a method for each recipe. `connect` creates it. */
 export class Client implements AsyncDisposable {
-  /** The engine that keeps the locks. Its names and keys include the namespace. */
+  /** The engine that keeps the locks. Its names and keys include the namespace. @beta */
   readonly engine: Engine;
   readonly identity: Identity;
   /** Shows and controls all schedules of the namespace. */
   readonly schedules: Schedules;
-  /** Locks by name and owner, which any process can renew or release. Provisional. */
+  /** Locks by name and owner, which any process can renew or release. @beta */
   readonly ownedLocks: OwnedLocks;
   readonly #scheduler: Scheduler;
   readonly #ownsEngine: boolean;
@@ -341,13 +342,13 @@ export class Client implements AsyncDisposable {
     return new MultiLock(names, this.#context, checkTtl(options));
   }
 
-  /** A barrier that one process closes and opens for all others. */
+  /** A barrier that one process closes and opens for all others. @beta */
   barrier(name: string, ...none: []): Barrier {
     refuseOptions('barrier', none);
     return new Barrier(name, this.#context);
   }
 
-  /** A shared counter. Each change is applied once, even if its answer is lost. */
+  /** A shared counter. Each change is applied once, even if its answer is lost. @beta */
   counter(name: string): Counter {
     ensureDurable(this.engine, 'counter');
     return new Counter(name, this.#context);
@@ -356,13 +357,14 @@ export class Client implements AsyncDisposable {
   /**
    * A counter that never falls below zero. It hands out shares. A process takes units from its share without asking the
    * engine, even offline.
+   * @beta
    */
   stock(name: string): Stock {
     ensureDurable(this.engine, 'stock');
     return new Stock(name, this.#context);
   }
 
-  /** The present members of a group, with events when members join, leave or fail. */
+  /** The present members of a group, with events when members join, leave or fail. @beta */
   group(name: string, options: TtlOptions = {}): Group {
     return new Group(name, this.#context, checkTtl(options));
   }
@@ -370,7 +372,8 @@ export class Client implements AsyncDisposable {
   /**
    * Shares `names` evenly among the replicas that call this with the same `name`. Each name runs on one replica that lists
    * it, under a lock. The work should run until the signal of its grant aborts, and starts again after a pause if it ends
-   * earlier. Provisional: it may change in a minor version.
+   * earlier.
+   * @beta
    */
   spread(
     name: string,
@@ -383,7 +386,7 @@ export class Client implements AsyncDisposable {
     return new Spread(name, this.#context, { names, work, options });
   }
 
-  /** A permanent unique claim, such as a user name. */
+  /** A permanent unique claim, such as a user name. @beta */
   unique(name: string): Unique {
     ensureDurable(this.engine, 'unique');
     return new Unique(name, this.#context);
@@ -403,18 +406,18 @@ export class Client implements AsyncDisposable {
     return this.#scheduler.add(name, when, work, options);
   }
 
-  /** A local copy of the keys below a prefix, kept up to date. It must be closed. */
+  /** A local copy of the keys below a prefix, kept up to date. It must be closed. @beta */
   view(prefix: string): View {
     return new View(prefix, this.#context);
   }
 
-  /** One key below the namespace, with compare-and-set. */
+  /** One key below the namespace, with compare-and-set. @beta */
   cell(key: string): Cell {
     ensureDurable(this.engine, 'cell');
     return new Cell(key, this.#context);
   }
 
-  /** Reads and writes keys below the namespace in one atomic transaction; see `Transaction`. */
+  /** Reads and writes keys below the namespace in one atomic transaction; see `Transaction`. @beta */
   async transact<T>(
     work: (transaction: Transaction) => T | Promise<T>,
     options: WaitOptions = {},
@@ -426,21 +429,23 @@ export class Client implements AsyncDisposable {
   /**
    * Resumes a grant from `grant.detach()` or `holdfast take`, with the same token. The text works only once. Errors:
    * `grant-lost` if the lock was released or lost, or was resumed with this text before; `token-invalid`, `wrong-lock`.
+   * @beta
    */
   resume(text: string, options?: ResumeOptions): Promise<Grant> {
     return resume(this.#context, text, options);
   }
 
-  /** Renews a detached grant for its whole TTL, and returns that TTL in ms. Errors: as with `resume`. */
+  /** Renews a detached grant for its whole TTL, and returns that TTL in ms. Errors: as with `resume`. @internal */
   renewDetached(text: string, options?: WaitOptions): Promise<number> {
     return renewDetached(this.#context, text, options);
   }
 
-  /** Releases a detached grant, even if the store is full or has begun a new history. Errors: as with `resume`. */
+  /** Releases a detached grant, even if the store is full or has begun a new history. Errors: as with `resume`. @beta */
   releaseDetached(text: string, options?: WaitOptions): Promise<void> {
     return releaseDetached(this.#context, text, options);
   }
 
+  /** @internal */
   stats(): ClientStats {
     const { live } = this.#context.sessions;
     return { sessions: live.length, grants: live.reduce((sum, { grants }) => sum + grants, 0) };
@@ -449,6 +454,7 @@ export class Client implements AsyncDisposable {
   /**
    * A guard calls this for each refusal. Records refused stale holders at the engine for a
    * day, so that the console can show them. The guard does not wait for it.
+   * @internal
    */
   readonly reportRefusal = (refusal: Refusal): void => this.#refusals.report(refusal);
 

@@ -42,6 +42,7 @@ export interface GrantInit {
   readonly beforeRelease?: () => Promise<void>;
 }
 
+/** @beta */
 export interface DetachOptions extends WaitOptions {
   /** For how long the lock stays taken if no process renews or resumes it. Default: the TTL of the session. */
   readonly ttl?: Duration | undefined;
@@ -257,6 +258,7 @@ export class Grant implements AsyncDisposable {
    * Returns the token with a signature of the authority, for guards that require it. Only for locks and
    * elections. Call it before each use, because seals are short-lived; a valid one is cached. Errors:
    * `unsupported` if the authority is not a Holdfast server, `grant-lost`.
+   * @beta
    */
   readonly sealedToken = (options?: SealOptions): Promise<SealedToken> => this.sealAt(0, options);
 
@@ -330,6 +332,7 @@ export class Grant implements AsyncDisposable {
    * work under the grant first. Errors: `unsupported` for elections, groups, several locks, and locks with
    * a lock-delay; `grant-lost`. After an error with an unknown outcome, the lock is released. Other
    * errors change nothing.
+   * @beta
    */
   async detach(options: DetachOptions = {}): Promise<string> {
     const { context, session } = this;

@@ -11,6 +11,7 @@ import type { ClientContext } from './context.ts';
 import { withLimits } from './limits.ts';
 import type { Session } from './session/session.ts';
 
+/** @beta */
 export interface SealOptions {
   /**
    * Request a new seal, even if the cached one is valid. For a guard that no longer knows the key that signed the

@@ -1,8 +1,8 @@
 /** Writes whose answers are lost: each is applied at most once, and its outcome is reported truly. */
 import { describe, expect, it, vi } from 'vitest';
 import { trackSettlement } from '../../../../test/suites/recipes/world.ts';
-import { NEVER_ARRIVES, setUp, TTL_MS } from '../../../../test/support/clients.ts';
-import { delayAnswer, dropAnswer, dropRequest, failWith, onMethod } from '../testing/verdicts.ts';
+import { setUp, TTL_MS } from '../../../../test/support/clients.ts';
+import { delayAnswer, dropAnswer, dropRequest, failWith } from '../testing/verdicts.ts';
 import type { Client } from './client.ts';
 
 /** The next batch is applied, but no answer arrives until the session has expired. */

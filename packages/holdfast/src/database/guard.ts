@@ -55,10 +55,11 @@ export interface DatabaseGuard<Tx> extends JobCalls<Tx>, Fenceable, AsyncDisposa
     options?: DatabaseEnterOptions,
   ): Promise<T>;
   /**
-   * Provisional; needs the option `follow`. Takes up to 1,000 locks, or uses a grant, a tick or a job, and runs code that
+   * Needs the option `follow`. Takes up to 1,000 locks, or uses a grant, a tick or a job, and runs code that
    * passes no `tx`. No awaited write of a replaced holder commits, as far as its async context reaches.
    * The work keeps its own transactions, so its earlier
    * writes stay. A string is always a name; pass the text of a grant as `{ grant: text }`.
+   * @beta
    */
   follow<T>(
     subject:
@@ -74,7 +75,7 @@ export interface DatabaseGuard<Tx> extends JobCalls<Tx>, Fenceable, AsyncDisposa
   fence(grant: PresentedGrant, options?: DatabaseFenceOptions<Tx>): Promise<void>;
   /** Runs `work` outside the enclosing `follow` or implicit transaction: nothing fences it, and no rollback undoes it. */
   outside<T>(work: () => T): T;
-  /** Returns a handler that serves the console for the locks, schedules, jobs and effects of this guard. */
+  /** Returns a handler that serves the console for the locks, schedules, jobs and effects of this guard. @beta */
   console(options: ConsoleOptions): Handler;
   /**
    * Begins no more jobs and effects, waits up to `drain` for running work, and rolls back the rest. A running `call` of an

@@ -47,8 +47,9 @@ export interface DatabaseGuardOptions
   /** Makes `tx` the current transaction of code that passes none. Sequelize, MikroORM and Mongoose need no option. */
   readonly context?: TransactionContext | undefined;
   /**
-   * Provisional. Hooks the package `pg`, which `db.follow` needs. A write that bypasses the `tx` of its work is then logged
+   * Hooks the package `pg`, which `db.follow` needs. A write that bypasses the `tx` of its work is then logged
    * with its stack. With `'strict'` it is refused, which suits tests.
+   * @beta
    */
   readonly follow?: boolean | 'strict' | undefined;
 }
@@ -61,13 +62,14 @@ export interface DatabaseLockOptions<Tx> extends RunOptions, RepeatOption {
   readonly tx?: Tx | undefined;
 }
 
+/** @beta */
 export interface DatabaseFollowOptions extends RunOptions {
   /** For a grant of another process: the lock that the work needs. */
   readonly lock?: string | undefined;
 }
 
 export interface DatabaseEnterOptions extends EnterOptions, RepeatOption {
-  /** With `single-use`, a token commits only one transaction. @default 'reusable' */
+  /** With `single-use`, a token commits only one transaction. @default 'reusable' @beta */
   readonly rule?: TokenRule | undefined;
 }
 

@@ -22,23 +22,27 @@ import type { SealedToken } from '../model/seal.ts';
 import type { Token } from '../model/token.ts';
 
 export interface Engine extends AsyncDisposable {
+  /** @beta */
   readonly properties: Properties;
 
   /**
    * Opens a session. The engine chooses the id and never reuses it, so a late copy of the request only makes an empty
    * session. A full store still opens sessions, so that an operator can free space. It may limit the number of empty
    * sessions, and may allow them only `break` and deletes that expect a version. Errors: `no-space`.
+   * @beta
    */
   open(request: SessionRequest, signal?: AbortSignal): Promise<OpenedSession>;
 
   /**
    * Restarts the TTL of a session. Any process may call it, and it must not wait behind batches. Errors:
    * `session-lost`, which is final.
+   * @beta
    */
   renew(session: SessionId, signal?: AbortSignal): Promise<void>;
 
   /**
    * Ends a session with its claims and ephemeral records, as its expiry does. Any process may call it, also repeatedly.
+   * @beta
    */
   end(session: SessionId, signal?: AbortSignal): Promise<void>;
 
@@ -50,6 +54,7 @@ export interface Engine extends AsyncDisposable {
    * Errors: `session-lost` if the session has ended, and for a batch with any other number, which changes nothing.
    * The outcome is `rejected` only if this call has applied nothing. An error that is not transient costs the client its
    * session, so the fault of one operation is a result: `refused`.
+   * @beta
    */
   apply(batch: Batch, signal?: AbortSignal): Promise<readonly Result[]>;
 
@@ -60,47 +65,54 @@ export interface Engine extends AsyncDisposable {
    *
    * An engine that must poll does so only while a claim waits. Otherwise it finds ended claims at the next renewal.
    * Errors: `session-lost`.
+   * @beta
    */
   notices(session: SessionId, signal: AbortSignal): AsyncIterable<readonly Notice[]>;
 
-  /** Reads the queues that match the query and are not empty. Each queue is one snapshot. Reads need no session. */
+  /** Reads the queues that match the query and are not empty. Each queue is one snapshot. Reads need no session. @beta */
   queues(query: Query, signal?: AbortSignal): Promise<Page<Queue>>;
 
-  /** Reads the records that match the query. Each page is one snapshot. */
+  /** Reads the records that match the query. Each page is one snapshot. @beta */
   records(query: Query, signal?: AbortSignal): Promise<Page<StoredRecord>>;
 
   /**
    * Streams the holders of a name, now and after changes. It also yields when a claim begins to wait in a queue that had
    * no waiters. The stream may skip and repeat states. All streams end when `signal` aborts.
+   * @beta
    */
   followHolders(name: string, signal: AbortSignal): AsyncIterable<readonly Claim[]>;
 
   /**
    * Streams all records with a prefix, and then their changes. The stream throws if it cannot go on, and the client
    * then opens it again.
+   * @beta
    */
   followRecords(prefix: string, signal: AbortSignal): AsyncIterable<RecordUpdate>;
 
+  /** @beta */
   status(signal?: AbortSignal): Promise<Status>;
 
   /**
    * Begins a new history after a restore, a copy or an adoption. It does nothing unless the present history is `after`,
    * so it is safe to repeat.
+   * @beta
    */
   beginHistory(request: HistoryRequest, signal?: AbortSignal): Promise<Status>;
 
-  /** Signs the token of an exclusive holder. Only on Holdfast servers. Errors: `grant-lost`, `unsupported`. */
+  /** Signs the token of an exclusive holder. Only on Holdfast servers. Errors: `grant-lost`, `unsupported`. @beta */
   seal?(session: SessionId, hold: Hold, signal?: AbortSignal): Promise<SealedToken>;
 
   /**
    * Tells in which PostgreSQL database the engine is. A guard of the same database can then take names with its
    * transactions.
+   * @beta
    */
   locate?(): Promise<EngineLocation | undefined>;
 
   /**
    * Closes the connections at once; the next request opens them again. A serverless client calls it when it has no
    * session, request or stream.
+   * @beta
    */
   disconnect?(): void;
 
@@ -108,6 +120,7 @@ export interface Engine extends AsyncDisposable {
   close(): Promise<void>;
 }
 
+/** @beta */
 export interface EngineLocation {
   readonly authority: string;
   readonly schema: string;
@@ -117,6 +130,7 @@ export interface EngineLocation {
   readonly server: string;
 }
 
+/** @beta */
 export interface Properties {
   /** The name of the engine in messages, such as `memory` or `postgres`. */
   readonly name: string;
@@ -151,6 +165,7 @@ export interface Properties {
 /**
  * The sizes that every engine must accept, so that a program that works on one engine works on all. The client checks
  * them.
+ * @beta
  */
 export const LIMITS = {
   /** The number of names in one claim. */
@@ -168,9 +183,9 @@ export const LIMITS = {
   batchBytes: 1_048_576,
 } as const;
 
-/** The engine chooses the id of a session. It has at most 64 characters. */
+/** The engine chooses the id of a session. It has at most 64 characters. @beta */
 export type SessionId = string;
-/** The client chooses the id of a claim, and never reuses it within a session. */
+/** The client chooses the id of a claim, and never reuses it within a session. @beta */
 export type ClaimId = number;
 
 /** Tells people who holds a lock. */
@@ -180,6 +195,7 @@ export interface Identity {
   readonly pid: number;
 }
 
+/** @beta */
 export interface SessionRequest {
   readonly ttlMs: number;
   /**
@@ -192,6 +208,7 @@ export interface SessionRequest {
   readonly namespace: string;
 }
 
+/** @beta */
 export interface Origin {
   /**
    * The name of the engine's data. Guards remember it, and refuse tokens of other authorities. Copies and backups keep
@@ -202,17 +219,20 @@ export interface Origin {
   readonly history: string;
 }
 
+/** @beta */
 export interface OpenedSession extends Origin {
   readonly id: SessionId;
   /** The TTL that the engine has granted. It may be longer than the requested one. */
   readonly ttlMs: number;
 }
 
+/** @beta */
 export interface Status extends Origin {
   /** An upper bound of all tokens and versions that the engine remembers, and of the `above` of each `beginHistory`. */
   readonly lastToken: Token;
 }
 
+/** @beta */
 export interface HistoryRequest {
   /** The history that the new one replaces. */
   readonly after: string;
@@ -231,13 +251,14 @@ export interface HistoryRequest {
  */
 export type Mode = 'exclusive' | 'shared' | { readonly permits: number };
 
-/** Identifies a claim that holds a name, from any process. The generation counts how often it was moved. */
+/** Identifies a claim that holds a name, from any process. The generation counts how often it was moved. @beta */
 export interface Hold {
   readonly name: string;
   readonly token: Token;
   readonly generation: number;
 }
 
+/** @beta */
 export interface Batch {
   readonly session: SessionId;
   /** The batches of a session are numbered from 1, without gaps. */
@@ -245,6 +266,7 @@ export interface Batch {
   readonly operations: readonly Operation[];
 }
 
+/** @beta */
 export type Operation =
   | ClaimOperation
   /** Releases a claim, or ends its wait. The result is `done`, also for an unknown id and on a full store. */
@@ -267,6 +289,7 @@ export type Operation =
  * Joins the queues of all names at once, with one token that is above all earlier tokens of these names. Two claims
  * thus have the same order in every queue, and cannot deadlock. Each queue grants on its own. The result is `claimed`
  * or `busy`.
+ * @beta
  */
 export interface ClaimOperation {
   readonly type: 'claim';
@@ -284,6 +307,7 @@ export interface ClaimOperation {
  * Applies all changes or none. The result is `not-held` if one of `holds` has ended, otherwise `conflict` if a version
  * differs from `expect`, and otherwise `written`. A full store must allow a write that only deletes, and may allow one
  * that shortens records.
+ * @beta
  */
 export interface WriteOperation {
   readonly type: 'write';
@@ -297,6 +321,7 @@ export interface WriteOperation {
   readonly changes: readonly Change[];
 }
 
+/** @beta */
 export interface Change {
   readonly key: string;
   /** `null` deletes the record. */
@@ -305,7 +330,7 @@ export interface Change {
   readonly isEphemeral?: boolean | undefined;
 }
 
-/** Results contain no data of other sessions, so an engine can rebuild them after a lost answer. */
+/** Results contain no data of other sessions, so an engine can rebuild them after a lost answer. @beta */
 export type Result =
   /** The claim waits for the names that have no notice. */
   | { readonly type: 'claimed'; readonly token: Token; readonly notices: readonly Notice[] }
@@ -324,6 +349,7 @@ export type Result =
  * Tells a session that one of its claims holds a name, or has ended. For each name, a claim goes from waiting to `held`
  * to `ended`, and never back. The engine remembers `ended` until the release. `held` extends no deadline, so the client
  * checks the deadline of its session before the work starts.
+ * @beta
  */
 export type Notice = {
   readonly id: ClaimId;
@@ -341,15 +367,18 @@ export type Notice = {
 /**
  * A query lists distinct names or keys, and gets them in that order. Or it asks for a page of those with a prefix,
  * beginning behind `after`.
+ * @beta
  */
 export type Query = ExactQuery | PrefixQuery;
 
+/** @beta */
 export interface ExactQuery {
   readonly exactly: readonly string[];
   /** If false, an engine may leave out the waiters of the queues, which can be thousands. */
   readonly needsWaiters?: boolean;
 }
 
+/** @beta */
 export interface PrefixQuery {
   readonly prefix: string;
   readonly after?: string | undefined;
@@ -357,12 +386,14 @@ export interface PrefixQuery {
   readonly limit: number;
 }
 
+/** @beta */
 export interface Page<T> {
   readonly history: string;
   readonly items: readonly T[];
   readonly hasMore: boolean;
 }
 
+/** @beta */
 export interface StoredRecord {
   readonly key: string;
   readonly value: string;
@@ -373,6 +404,7 @@ export interface StoredRecord {
 /**
  * The newest state of the records that have changed. Updates may skip states, but never split a write or go back within
  * a history.
+ * @beta
  */
 export interface RecordUpdate {
   readonly history: string;
@@ -382,6 +414,7 @@ export interface RecordUpdate {
   readonly deleted: readonly string[];
 }
 
+/** @beta */
 export interface Queue {
   readonly name: string;
   readonly holders: readonly Claim[];
@@ -395,7 +428,9 @@ export interface Claim extends Partial<Identity> {
    * ends it.
    */
   readonly token: Token;
+  /** @beta */
   readonly generation: number;
+  /** @beta */
   readonly session: SessionId;
   readonly mode: Mode;
   readonly slot?: number | undefined;
@@ -413,16 +448,17 @@ export interface Claim extends Partial<Identity> {
   readonly ttlLeftMs?: number | undefined;
 }
 
-/** Receives the error of each failed attempt to reach an engine, if the attempt will be repeated. */
+/** Receives the error of each failed attempt to reach an engine, if the attempt will be repeated. @beta */
 export type OnRetry = (error: HoldfastError) => void;
 
-/** Whether a request may succeed when it is sent again. */
+/** Whether a request may succeed when it is sent again. @beta */
 export function isTransient(error: unknown): boolean {
   if (!HoldfastError.is(error)) return false;
   const { code } = error;
   return code === 'unavailable' || code === 'deadline-exceeded' || code === 'resource-exhausted';
 }
 
+/** @beta */
 export function sessionEnded(session: SessionId): HoldfastError {
   return new HoldfastError('session-lost', `the session ${session} has ended at the engine`);
 }

@@ -6,34 +6,40 @@ import type { Tracer } from '../base/tracer.ts';
 import type { Duration } from '../model/duration.ts';
 
 export interface EtcdOptions {
+  /** @internal */
   readonly clock?: Clock | undefined;
+  /** @internal */
   readonly random?: Random | undefined;
-  /** Aborts the opening of the engine. */
+  /** Aborts the opening of the engine. @beta */
   readonly signal?: AbortSignal | undefined;
-  /** CA, client certificate and key. If set, all connections use TLS. */
+  /** CA, client certificate and key. If set, all connections use TLS. @beta */
   readonly tls?: TlsOptions | undefined;
+  /** @beta */
   readonly user?: string | undefined;
+  /** @beta */
   readonly password?: string | undefined;
-  /** How long one member may take to answer before the next one is tried. @default 2,000 */
+  /** How long one member may take to answer before the next one is tried. @default 2,000 @beta */
   readonly attemptTimeout?: Duration | undefined;
-  /** The time limit of a whole call. @default 8,000 */
+  /** The time limit of a whole call. @default 8,000 @beta */
   readonly callTimeout?: Duration | undefined;
-  /** Report the first failure of a member instead of trying another one. */
+  /** Report the first failure of a member instead of trying another one. @internal */
   readonly failFast?: boolean | undefined;
-  /** Adds the context of the active span to requests. A batch gets the context of its first request. */
+  /** Adds the context of the active span to requests. A batch gets the context of its first request. @internal */
   readonly tracer?: Tracer | undefined;
   /**
    * Called if the release of the cluster has known faults, and when its space will soon be used up.
    * @default Space warnings go to `process.emitWarning`; version warnings are dropped.
+   * @beta
    */
   readonly onWarning?: ((message: string) => void) | undefined;
   /**
    * Limit in bytes for undelivered events of all watches together. Above it, watches with slow readers pause.
    * @default 32 MiB
+   * @beta
    */
   readonly watchBytesMax?: number | undefined;
-  /** The limit of the server for operations in a transaction. @default 128 */
+  /** The limit of the server for operations in a transaction. @default 128 @beta */
   readonly operationsMax?: number | undefined;
-  /** The limit of the server for the size of a request. @default 1.5 MiB */
+  /** The limit of the server for the size of a request. @default 1.5 MiB @beta */
   readonly requestBytesMax?: number | undefined;
 }

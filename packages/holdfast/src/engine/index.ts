@@ -1,5 +1,6 @@
-/** `holdfast/engine`: the contract of an engine, and helpers to implement it. `engineSuite` of `holdfast/testing` checks it. */
+/** `holdfast/engine`: the contract of an engine, and helpers to implement it. `engineSuite` of `holdfast/testing/suites` checks it. */
 export { systemClock, systemRandom } from '../base/node/system.ts';
+export type { Random } from '../base/random.ts';
 export { compareText } from '../base/text.ts';
 export { parseDuration } from '../model/duration.ts';
 export { abortError, engineClosed, invalidArgument, withOutcome } from '../model/errors.ts';

@@ -5,6 +5,7 @@ import { HoldfastError } from '../model/errors.ts';
 /** A reader that is this far behind starts again. */
 const ITEMS_MAX = 100_000;
 
+/** @beta */
 export class Mailbox<T> {
   #items = new Set<T>();
   #failure: HoldfastError | undefined;

@@ -14,6 +14,7 @@ import type { LocalStore, RecordRow, Tables } from './local/tables.ts';
 
 export interface MemoryOptions {
   readonly clock?: Clock | undefined;
+  /** @internal */
   readonly random?: Random | undefined;
 }
 

@@ -1,7 +1,7 @@
 /** Reads all pages of a query. Together they are not one snapshot. */
 import type { Page, PrefixQuery, Queue, StoredRecord } from './contract.ts';
 
-/** Yields no empty page. */
+/** Yields no empty page. @beta */
 export async function* readPages<T extends Queue | StoredRecord>(
   read: (query: PrefixQuery) => Promise<Page<T>>,
   prefix: string,

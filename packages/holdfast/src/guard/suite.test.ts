@@ -51,8 +51,9 @@ import {
   MONGOOSE_CASES,
 } from '../../../../test/support/stores/mongodb-cases.ts';
 import { sqliteSuite } from '../../../../test/support/stores/sqlite-cases.ts';
-import { guardSuite, type SuiteCase } from '../testing/index.ts';
-import type { DatabaseAdapter } from './index.ts';
+import type { DatabaseAdapter } from '../database/adapter/contract.ts';
+import { guardSuite } from '../testing/guard/suite.ts';
+import type { SuiteCase } from '../testing/suite-case.ts';
 
 const hasPostgres = installed(...postgresCommands);
 const hasRedis = installed('redis-server');

@@ -10,6 +10,7 @@ import { CONSOLE_HEADER } from './console-protocol.ts';
 import { checkAccess, checkMount, MOUNT_OPTIONS, type MountOptions } from './mount.ts';
 import type { Handler } from './node-handler.ts';
 
+/** @beta */
 export interface ConsoleOptions extends MountOptions {
   /** Whether a request may break locks, control schedules and jobs, resolve effects, and see their inputs and answers. Default: false. */
   readonly allowActions?: boolean | ((request: Request) => boolean | Promise<boolean>) | undefined;
@@ -46,7 +47,7 @@ const STATUSES: Partial<Record<ErrorCode, number>> = {
   internal: 500,
 };
 
-/** Serves the console for the namespace of `hf`. All its requests go to `options.path`, so it needs one route. The handler never rejects. */
+/** Serves the console for the namespace of `hf`. All its requests go to `options.path`, so it needs one route. The handler never rejects. @beta */
 export function consoleHandler(hf: Client, options: ConsoleOptions): Handler {
   return serveConsole(findStores(hf), options);
 }

@@ -2,5 +2,4 @@
 
 export { type ConsoleOptions, consoleHandler } from './console.ts';
 export { type LockApiOptions, lockApiHandler } from './locks/handler.ts';
-export type { MountOptions } from './mount.ts';
 export { type Handler, type NodeHandler, toNodeHandler } from './node-handler.ts';

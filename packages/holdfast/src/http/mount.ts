@@ -3,7 +3,7 @@ import { createHash, timingSafeEqual } from 'node:crypto';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import type { OptionNames } from '../model/options.ts';
 
-/** One of `secret` and `authorize` is required. With both, a request must pass both. */
+/** One of `secret` and `authorize` is required. With both, a request must pass both. @beta */
 export interface MountOptions {
   /** The whole path at which the application mounts the handler, such as `/admin/locks`. Other paths get 404. */
   readonly path: string;

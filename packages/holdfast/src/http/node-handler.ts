@@ -6,15 +6,16 @@ import { pipeline } from 'node:stream/promises';
 import type { ReadableStream as NodeStream } from 'node:stream/web';
 import { isPlainPath } from './mount.ts';
 
+/** @beta */
 export type Handler = (request: Request) => Promise<Response>;
 
-/** `body` is set by a framework that has already read the stream. Express keeps the whole path in `originalUrl`. */
+/** `body` is set by a framework that has already read the stream. Express keeps the whole path in `originalUrl`. @beta */
 export type NodeHandler = (
   request: IncomingMessage & { body?: unknown; originalUrl?: string },
   response: ServerResponse,
 ) => Promise<void>;
 
-/** The result never rejects. The signal of a request aborts if its caller leaves before the answer is complete. */
+/** The result never rejects. The signal of a request aborts if its caller leaves before the answer is complete. @beta */
 export function toNodeHandler(handler: Handler): NodeHandler {
   return async (incoming, outgoing) => {
     const left = new AbortController();

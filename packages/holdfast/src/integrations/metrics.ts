@@ -15,18 +15,6 @@ import { invalidArgument } from '../model/errors.ts';
 import { checkPeer } from '../peer.ts';
 import { metricsObserver } from './lock-metrics.ts';
 
-export type {
-  AcquireResult,
-  HoldEnd,
-  Observer,
-  RecipeEvent,
-  RecipeKind,
-  SchedulerEvent,
-  SchedulerStatus,
-  TickEnd,
-  TickStart,
-} from '../client/report/instrumentation.ts';
-export type { Renewal } from '../client/session/session.ts';
 export type { GuardHooks } from '../guard/metrics.ts';
 export { findingMetrics } from './finding-metrics.ts';
 

@@ -29,7 +29,7 @@ export interface CronOptions extends ScheduleOptions {
   readonly name: string;
   /** If true, this instance does not run the schedule. */
   readonly disabled?: boolean | undefined;
-  /** Provisional. Runs the method in `db.follow`, which fences the services that it calls. The guard needs this option too. */
+  /** Runs the method in `db.follow`, which fences the services that it calls. The guard needs this option too. @beta */
   readonly follow?: boolean | undefined;
 }
 

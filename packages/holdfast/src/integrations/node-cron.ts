@@ -4,7 +4,7 @@ import { transact } from '../client/recipes/transact.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 import { reservedKey } from '../model/names.ts';
 
-/** The interface that `node-cron` expects. A key is `<name of the task>:<moment>`. */
+/** The interface that `node-cron` expects. A key is `<name of the task>:<moment>`. @beta */
 export interface NodeCronCoordinator {
   shouldRun(key: string, ttlMs: number): Promise<boolean>;
   onComplete(key: string): Promise<void>;
@@ -24,6 +24,7 @@ interface Run {
   grant?: Grant;
 }
 
+/** @beta */
 export function nodeCron(client: Client): NodeCronCoordinator {
   const runs = new Map<string, Run>();
   return {

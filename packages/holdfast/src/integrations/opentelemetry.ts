@@ -22,8 +22,6 @@ import type { Attributes, ReadField, Span, SpanOptions, Tracer } from '../base/t
 import { VERSION } from '../model/version.ts';
 import { checkPeer } from '../peer.ts';
 
-export type { Attributes, ReadField, Span, SpanOptions, Tracer } from '../base/tracer.ts';
-
 /** The name of the instrumentation scope. */
 const SCOPE = 'holdfast';
 

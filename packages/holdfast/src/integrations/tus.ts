@@ -7,15 +7,18 @@ import { checkOptions } from '../model/options.ts';
 import { checkClient } from './check-client.ts';
 import { escapeName } from './names.ts';
 
+/** @beta */
 export interface TusLockerOptions {
   /** How long a request waits for its upload. It should exceed the TTL and tus's `lockDrainTimeout`. Default 30 s. */
   readonly wait?: Duration | undefined;
 }
 
+/** @beta */
 export interface TusLocker {
   newLock(id: string): TusLock;
 }
 
+/** @beta */
 export interface TusLock {
   /** Calls `requestRelease` once, when another request waits for the upload or the lock is lost. */
   lock(signal: AbortSignal, requestRelease: () => unknown): Promise<void>;
@@ -25,7 +28,7 @@ export interface TusLock {
 /** tus answers a request with these fields of an error. Its clients try again after this status. */
 const FAILURE_RESPONSE = { status_code: 500, body: 'the upload could not be locked\n' };
 
-/** Returns a value for the option `locker` of a tus server. The lock of an upload is named `tus/<id>`. */
+/** Returns a value for the option `locker` of a tus server. The lock of an upload is named `tus/<id>`. @beta */
 export function holdfastLocker(hf: Client, options: TusLockerOptions = {}): TusLocker {
   checkClient(hf);
   checkOptions(options, { wait: true });

@@ -7,7 +7,7 @@ import { checkPeer } from '../peer.ts';
 import { checkClient } from './check-client.ts';
 import { escapeName } from './names.ts';
 
-/** The `LockStore` of verrou. */
+/** The `LockStore` of verrou. @beta */
 export interface VerrouStore {
   save(key: string, owner: string, ttlMs: number | null): Promise<boolean>;
   extend(key: string, owner: string, ttlMs: number): Promise<void>;
@@ -19,7 +19,7 @@ export interface VerrouStore {
 /** verrou cannot cancel a call, so each has a limit. */
 const LIMITS = { wait: '10s' } as const;
 
-/** Returns a value for the option `driver` of a store. A key names the same lock as in `hf.lock(key)`. */
+/** Returns a value for the option `driver` of a store. A key names the same lock as in `hf.lock(key)`. @beta */
 export function holdfastStore(hf: Client): { factory(): VerrouStore } {
   checkPeer('@verrou/core');
   checkClient(hf);

@@ -7,7 +7,7 @@ import type { Token } from './token.ts';
 export const SKEW_MS = 1_000;
 export const LEASE_MS_MAX = 60_000;
 
-/** The result of `openWitnesses`, for the option `witnesses` of locks, elections and guards. */
+/** The result of `openWitnesses`, for the option `witnesses` of locks, elections and guards. @beta */
 export interface Witnesses {
   /** The name that guards pin. */
   readonly authority: string;

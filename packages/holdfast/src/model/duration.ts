@@ -12,7 +12,7 @@ const UNITS_MS: Readonly<Record<string, number>> = {
   d: 86_400_000,
 };
 
-/** Converts a duration to milliseconds. `what` names the option in the error. */
+/** Converts a duration to milliseconds. `what` names the option in the error. @beta */
 export function parseDuration(duration: Duration, what: string): number {
   const isText = typeof duration === 'string';
   const ms = typeof duration === 'number' ? duration : parseText(String(duration));

@@ -9,8 +9,7 @@
 export const ERROR_CODES = {
   'invalid-argument': 'The request itself is wrong; it will fail again unless you change it.',
   'request-too-large': 'The request is larger than the limit.',
-  'no-space':
-    'The store is full. Delete keys. On etcd and PostgreSQL, also compact and disarm the alarm.',
+  'no-space': 'The store is full. Delete keys. On etcd, also compact and disarm the alarm.',
   unauthenticated: 'The credentials are missing, wrong or outdated.',
   'permission-denied': 'The caller may not do this.',
   'resource-exhausted': 'A limit or quota does not allow this request.',
@@ -46,37 +45,19 @@ export const ERROR_CODES = {
   internal: 'A fault in the software; please report it.',
 } as const;
 
-/** The errors of etcd's data model: for the server, and for programs that use keys and leases directly. */
-export const KEY_VALUE_ERROR_CODES = {
-  'key-empty': 'A key must have at least one byte.',
-  'key-too-large': 'The key is longer than this store allows.',
-  'value-provided': 'A put that keeps the present value must not have a value.',
-  'lease-provided': 'A put that keeps the present lease must not have a lease.',
-  'key-not-found': 'A put that keeps the value or lease needs a key that exists.',
-  'too-many-operations': 'The transaction has more operations than the limit.',
-  'duplicate-key': 'One branch of a transaction writes a key twice.',
-  compacted: 'The revision asked for has been compacted away.',
-  'future-revision': 'The revision asked for does not exist yet.',
-  'lease-not-found': 'The lease does not exist, has expired or was revoked.',
-  'lease-exists': 'A lease with this id already exists.',
-  'lease-ttl-too-large': 'The time to live is beyond the limit.',
-  'watch-overrun': 'The reader fell too far behind; resume from the revision in the error.',
-  'not-leader': 'The caller is not the leader.',
-  'no-leader': 'There is no leader.',
-} as const;
+/** The etcd package adds its private codes here. It translates them before they reach a client. */
+// biome-ignore lint/suspicious/noEmptyInterface: only an interface can be extended by another package.
+export interface PrivateErrorCodes {}
 
-export type ErrorCode = keyof typeof ERROR_CODES | keyof typeof KEY_VALUE_ERROR_CODES;
+/** A minor release may add codes. */
+export type ErrorCode = keyof typeof ERROR_CODES | keyof PrivateErrorCodes;
 export type Outcome = 'rejected' | 'unknown';
 
 export interface ErrorDetails {
-  /** With `compacted`: the oldest revision from which a watch can start again. */
-  readonly compactRevision?: number;
-  /** With `watch-overrun`: a watch from this revision misses no event. */
-  readonly resumeRevision?: number;
   /** With `stale`: the refused token and the mark that refused it. */
   readonly token?: number;
   readonly mark?: number;
-  /** With `unavailable` from a purge: the URLs of all caches that have not confirmed it. */
+  /** With `unavailable` from a purge: the URLs of all caches that have not confirmed it. @beta */
   readonly caches?: readonly string[];
   /** Why a grant or session ended. */
   readonly reason?: LossReason;
@@ -85,14 +66,15 @@ export interface ErrorDetails {
   /** With `not-acquired`: the current holder, and since when it has held the grant, in milliseconds since 1970. With `stale`: the holder that has raised the mark. */
   readonly holder?: string | undefined;
   readonly sinceMs?: number | undefined;
-  /** With `internal`: the fault has stopped the embedded store, which must be opened again. */
+  /** With `internal`: the fault has stopped the embedded store, which must be opened again. @internal */
   readonly isStopped?: boolean;
   /** With `store-in-use`: the process that owns the store. */
   readonly owner?: string;
-  /** With `token-unsealed`: what is wrong with the seal. */
+  /** With `token-unsealed`: what is wrong with the seal. @beta */
   readonly seal?: SealFault;
 }
 
+/** @beta */
 export type SealFault =
   | 'missing'
   | 'malformed'
@@ -151,6 +133,7 @@ export class HoldfastError extends Error {
   /**
    * Returns a HoldfastError unchanged. Converts any other value to one with this outcome: aborts become `cancelled`, and
    * the rest `internal`.
+   * @internal
    */
   static from(error: unknown, outcome: Outcome = 'unknown'): HoldfastError {
     return isHoldfastError(error) ? error : fromForeign(error, outcome);
@@ -186,7 +169,7 @@ function fromForeign(error: unknown, outcome: Outcome): HoldfastError {
   return new HoldfastError(aborted ? 'cancelled' : 'internal', message, { outcome, cause: error });
 }
 
-/** Returns the signal's reason if it is a HoldfastError; otherwise `deadline-exceeded` for a timeout, or `cancelled`. */
+/** Returns the signal's reason if it is a HoldfastError; otherwise `deadline-exceeded` for a timeout, or `cancelled`. @beta */
 export function abortError(signal: AbortSignal, outcome: Outcome): HoldfastError {
   const { reason } = signal;
   if (HoldfastError.is(reason)) return withOutcome(reason, outcome);
@@ -198,17 +181,19 @@ export function abortError(signal: AbortSignal, outcome: Outcome): HoldfastError
   );
 }
 
-/** Returns the error with another outcome. Values that are not HoldfastErrors are returned as they are. */
+/** Returns the error with another outcome. Values that are not HoldfastErrors are returned as they are. @beta */
 export function withOutcome<T>(error: T, outcome: Outcome): T | HoldfastError {
   if (!HoldfastError.is(error) || error.outcome === outcome) return error;
   const { code, message, details, cause } = error;
   return new HoldfastError(code, message, { ...details, outcome, cause });
 }
 
+/** @beta */
 export function invalidArgument(message: string): HoldfastError {
   return new HoldfastError('invalid-argument', message);
 }
 
+/** @beta */
 export function engineClosed(): HoldfastError {
   return new HoldfastError('closed', 'the engine has been closed');
 }

@@ -12,7 +12,7 @@ export const SEAL_KEYS_PATH = '/.well-known/holdfast-keys';
 const PUBLIC_KEY_BYTES = 32;
 const KEYS_MAX = 256;
 
-/** A public key; `public` is base64url, 32 bytes. */
+/** A public key; `public` is base64url, 32 bytes. @beta */
 export interface PublicSealKey {
   readonly id: string;
   readonly public: string;
@@ -30,7 +30,7 @@ export function writeSealKeys(keys: readonly PublicSealKey[]): string {
   return JSON.stringify({ keys: jwks });
 }
 
-/** Ignores keys of other types. Errors: `invalid-argument` if the document is not a key set. */
+/** Ignores keys of other types. Errors: `invalid-argument` if the document is not a key set. @beta */
 export function readSealKeys(document: string): PublicSealKey[] {
   const listed = keysIn(document);
   if (!Array.isArray(listed) || listed.length > KEYS_MAX) {

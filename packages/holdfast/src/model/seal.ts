@@ -40,13 +40,17 @@ export interface SealClaims {
 
 /** A token with its seal. Holders present it to guards as it is. */
 export interface SealedToken {
+  /** @beta */
   readonly token: Token;
+  /** @beta */
   readonly seal: string;
-  /** The name under which a guard admits it. */
+  /** The name under which a guard admits it. @beta */
   readonly resource: string;
+  /** @beta */
   readonly tenant: string;
+  /** @beta */
   readonly holder: string;
-  /** How long the seal is valid, counted from the request for it. */
+  /** How long the seal is valid, counted from the request for it. @beta */
   readonly validMs: number;
 }
 

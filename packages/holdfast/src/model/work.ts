@@ -78,7 +78,7 @@ export interface JobFilter {
   readonly parent?: JobId | undefined;
 }
 
-/** The unfinished jobs of one name. */
+/** The unfinished jobs of one name. @beta */
 export interface JobSummary {
   readonly name: string;
   readonly counts: JobCounts;
@@ -89,6 +89,7 @@ export interface JobSummary {
   readonly lacksWorker: boolean;
 }
 
+/** @beta */
 export interface JobsOverview {
   /** The database that was read, without credentials. */
   readonly store: string;
@@ -106,6 +107,7 @@ export interface RetryOptions extends DatabaseWaitOptions {
 
 /** A job always goes on from its checkpoint, and with the effects that it has had. Errors: `not-found`, `conflict`. */
 export interface Jobs {
+  /** @beta */
   overview(options?: DatabaseWaitOptions): Promise<JobsOverview>;
   /** Lists the states in the order of `JobState`. */
   list(

@@ -19,7 +19,7 @@ import type {
   StoredRecord,
 } from '../engine/contract.ts';
 
-/** The methods of an engine, and what each is called with. */
+/** The methods of an engine, and what each is called with. @beta */
 export interface Requests {
   readonly open: SessionRequest;
   readonly renew: SessionId;
@@ -35,9 +35,10 @@ export interface Requests {
   readonly seal: Hold;
 }
 
+/** @beta */
 export type EngineMethod = keyof Requests;
 
-/** A method with its request. */
+/** A method with its request. @beta */
 export type Message<R = Requests> = {
   readonly [M in keyof R]: { readonly method: M; readonly request: R[M] };
 }[keyof R];

@@ -1,22 +1,18 @@
 import { expect, it } from 'vitest';
 import { turn } from '../../../../test/support/waiting.ts';
 import {
-  arriveLate,
   delay,
-  delayAnswer,
   dropAnswer,
   dropRequest,
-  duplicate,
   failWith,
   faultyEngine,
   ManualClock,
   onMethod,
   openMemoryEngine,
   PausableClock,
-  pass,
-  repeatLate,
   type Verdict,
 } from './index.ts';
+import { arriveLate, delayAnswer, duplicate, pass, repeatLate } from './verdicts.ts';
 
 function setUp() {
   const clock = new ManualClock();

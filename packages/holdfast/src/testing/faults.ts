@@ -22,20 +22,25 @@ import {
 import type { Rule } from './verdicts.ts';
 
 export interface FaultyEngine extends Engine {
-  /** Installs a rule after the existing ones. */
+  /** Installs a rule after the existing ones. @beta */
   inject(rule: Rule): InstalledFault;
   /** Separates the caller from the engine until the fault is uninstalled. Running streams break. */
   partition(options?: PartitionOptions): InstalledFault;
-  /** Breaks all running streams, like a lost connection. */
+  /** Breaks all running streams, like a lost connection. @internal */
   cutStreams(error?: HoldfastError): void;
   /** Ends all sessions that were opened through this engine, as if they had expired. */
   expireSessions(): Promise<void>;
-  /** The number of calls so far, of one method or in total. */
+  /** The number of calls so far, of one method or in total. @internal */
   calls(method?: EngineMethod): number;
 }
 
+interface FaultyEngineOptions extends FaultOptions {
+  /** Rules that are installed from the start. @internal */
+  readonly rules?: readonly Rule[] | undefined;
+}
+
 /** Wraps `engine` for one client. Closing the result closes `engine`. */
-export function faultyEngine(engine: Engine, options: FaultOptions = {}): FaultyEngine {
+export function faultyEngine(engine: Engine, options: FaultyEngineOptions = {}): FaultyEngine {
   return new FaultyWrapper(engine, options);
 }
 
@@ -44,7 +49,7 @@ export class FaultyWrapper extends EngineWrapper implements FaultyEngine {
   readonly #streams = new Set<AbortController>();
   readonly #sessions = new Set<SessionId>();
 
-  constructor(engine: Engine, options: FaultOptions = {}) {
+  constructor(engine: Engine, options: FaultyEngineOptions) {
     super(engine);
     this.#injector = new Injector<Message>(options);
   }

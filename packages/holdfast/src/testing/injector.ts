@@ -10,7 +10,6 @@ import { abortError, HoldfastError, type Outcome } from '../model/errors.ts';
 import type { Send } from './engine-wrapper.ts';
 import type { PausableClock } from './pausable-clock.ts';
 import {
-  type Call,
   type CallNumbers,
   dropAnswer,
   dropRequest,
@@ -19,13 +18,11 @@ import {
   type Verdict,
 } from './verdicts.ts';
 
-export interface FaultOptions<C = Call> {
+export interface FaultOptions {
   /** The clock for delays. Default: the machine's. */
   readonly clock?: Clock | undefined;
-  /** For the rules. Pass a seeded generator to repeat a run. */
+  /** For the rules. Pass a seeded generator to repeat a run. @internal */
   readonly random?: Random | undefined;
-  /** Rules that are installed from the start. */
-  readonly rules?: readonly Rule<C>[] | undefined;
   /** The clock of the process that uses this engine. While it is paused, no message is delivered. */
   readonly holder?: PausableClock | undefined;
 }
@@ -60,7 +57,7 @@ export class Injector<M extends { readonly method: string }> {
     random = systemRandom,
     rules = [],
     holder,
-  }: FaultOptions<M & CallNumbers>) {
+  }: FaultOptions & { readonly rules?: readonly Rule<M & CallNumbers>[] | undefined }) {
     this.#clock = clock;
     this.#random = random;
     this.#holder = holder;

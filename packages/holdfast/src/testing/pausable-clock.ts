@@ -54,7 +54,7 @@ export class PausableClock implements Clock {
     return this.#pausedAtMs !== undefined;
   }
 
-  /** The number of pending timers. Tests use it to check that none was leaked. */
+  /** The number of pending timers. Tests use it to check that none was leaked. @internal */
   get pending(): number {
     return this.#timers.size;
   }
@@ -102,12 +102,12 @@ export class PausableClock implements Clock {
     running?.resolve();
   }
 
-  /** Resolves when the clock is not paused. */
+  /** Resolves when the clock is not paused. @internal */
   whenRunning(): Promise<void> {
     return this.#running?.promise ?? Promise.resolve();
   }
 
-  /** Changes the speed of the clock. Throws if the rate exceeds `driftMax`. */
+  /** Changes the speed of the clock. Throws if the rate exceeds `driftMax`. @internal */
   setRate(rate: number): void {
     if (!(Math.abs(rate - 1) <= this.#driftMax + ROUNDING)) {
       throw new RangeError(`the rate ${rate} exceeds the declared drift of ${this.#driftMax}`);

@@ -1,4 +1,5 @@
 /** One test of a shipped suite, for any test runner: `for (const { name, run } of suite) test(name, run)`. */
+/** @beta */
 export interface SuiteCase {
   readonly name: string;
   /** Rejects if the test fails. */

@@ -3,6 +3,7 @@ import type { Random } from '../base/random.ts';
 import { type ErrorCode, HoldfastError, type Outcome } from '../model/errors.ts';
 import type { EngineMethod, Message } from './engine-wrapper.ts';
 
+/** @beta */
 export interface CallNumbers {
   /** Counts all calls of the engine, from 1. */
   readonly number: number;
@@ -10,9 +11,10 @@ export interface CallNumbers {
   readonly nth: number;
 }
 
-/** The opening of a stream is a call, and so is each of its items. A lost item breaks the stream. */
+/** The opening of a stream is a call, and so is each of its items. A lost item breaks the stream. @beta */
 export type Call = Message & CallNumbers;
 
+/** @beta */
 export type Verdict =
   | { readonly kind: 'pass' }
   /** Delays the request. */
@@ -29,11 +31,12 @@ export type Verdict =
   | { readonly kind: 'late-copy'; readonly ms: number; readonly next: Verdict }
   | { readonly kind: 'fail'; readonly error: HoldfastError };
 
-/** Decides about a call. `undefined` means `pass`. */
+/** Decides about a call. `undefined` means `pass`. @beta */
 export type Rule<C = Call> = (call: C, random: Random) => Verdict | undefined;
 
 export const pass: Verdict = { kind: 'pass' };
 
+/** @beta */
 export function delay(ms: number, next: Verdict = pass): Verdict {
   return { kind: 'delay', ms, next };
 }
@@ -42,10 +45,12 @@ export function delayAnswer(ms: number): Verdict {
   return { kind: 'delay-answer', ms };
 }
 
+/** @beta */
 export function dropRequest(noticedAfterMs = 0): Verdict {
   return { kind: 'drop-request', noticedAfterMs };
 }
 
+/** @beta */
 export function dropAnswer(noticedAfterMs = 0): Verdict {
   return { kind: 'drop-answer', noticedAfterMs };
 }
@@ -68,11 +73,12 @@ export function arriveLate(ms: number): Verdict {
   return { kind: 'late-copy', ms, next: dropRequest() };
 }
 
+/** @beta */
 export function failWith(code: ErrorCode, outcome: Outcome = 'rejected'): Verdict {
   return { kind: 'fail', error: new HoldfastError(code, `injected: ${code}`, { outcome }) };
 }
 
-/** A rule for all calls of one method, or for the nth only. */
+/** A rule for all calls of one method, or for the nth only. @beta */
 export function onMethod(method: EngineMethod, verdict: Verdict, nth?: number): Rule {
   return (call) =>
     call.method === method && (nth === undefined || call.nth === nth) ? verdict : undefined;

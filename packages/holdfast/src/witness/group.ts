@@ -18,17 +18,19 @@ import { tokenAt } from './admission/rules.ts';
 import { parseSecretKey, type SignerKey } from './note.ts';
 import { findHolder, groupTime, type Policy, parsePolicy, requiredSigners } from './policy.ts';
 
+/** @beta */
 export interface WitnessesOptions {
   /** The file with the secret key of a listed holder. A process that only checks needs none. */
   readonly key?: string | URL | undefined;
   readonly fetch?: typeof globalThis.fetch | undefined;
+  /** @internal */
   readonly clock?: Clock | undefined;
 }
 
 const OPTIONS: OptionNames<WitnessesOptions> = { key: true, fetch: 'function', clock: true };
 const RETRY_MS_MAX = 500;
 
-/** Reads a policy file. It opens no connection, so there is nothing to close. Errors: `invalid-argument`. */
+/** Reads a policy file. It opens no connection, so there is nothing to close. Errors: `invalid-argument`. @beta */
 export async function openWitnesses(
   policy: string | URL,
   options: WitnessesOptions = {},

@@ -8,4 +8,3 @@ export {
   type MetadataGuard,
   type MetadataOptions,
 } from './metadata/guard.ts';
-export { type Keeper, type KeeperOptions, openKeeper } from './metadata/keeper.ts';

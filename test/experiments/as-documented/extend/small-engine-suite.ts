@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { connect } from 'holdfast';
-import { engineSuite, ManualClock } from 'holdfast/testing';
+import { ManualClock } from 'holdfast/testing';
+import { engineSuite } from 'holdfast/testing/suites';
 import { SmallEngine } from './small-engine.ts';
 
 const suite = engineSuite({

@@ -10,7 +10,8 @@ import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type Deferred, deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
-import { type Client, connect, openEngine } from '../../../../packages/holdfast/src/index.ts';
+import { openEngine } from '../../../../packages/holdfast/src/engine/open.ts';
+import { type Client, connect } from '../../../../packages/holdfast/src/index.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 
 const TTL_MS = 2_000;

@@ -1,6 +1,6 @@
 /** Runs all cases of one client of SQLite or MongoDB, and a late write with and without the guard. Prints JSON. */
 import assert from 'node:assert/strict';
-import type { SuiteCase } from '../../../../packages/holdfast/src/testing/index.ts';
+import type { SuiteCase } from '../../../../packages/holdfast/src/testing/suite-case.ts';
 import { type Fixture, storeSuite, withScene } from '../../../support/stores/cases.ts';
 import {
   createMongoFixture,

@@ -1,5 +1,5 @@
 /** Runs the guard suite with a client, in a database of its own. */
-import { guardSuite } from '../../../../packages/holdfast/src/testing/index.ts';
+import { guardSuite } from '../../../../packages/holdfast/src/testing/guard/suite.ts';
 import { CREATE_SALES } from '../../../support/orms/mysql-clients.ts';
 import { ormSubject } from '../../../support/orms/subject.ts';
 import { clientsOf } from './shop.ts';

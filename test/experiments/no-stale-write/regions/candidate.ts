@@ -14,12 +14,12 @@ import {
   type CacheRegion,
   type CacheTarget,
   guardCache,
-  type NginxCacheOptions,
   nginxCache,
   openPurgeOutbox,
   type PurgeOutbox,
   varnishCache,
 } from '../../../../packages/holdfast/src/guard/cache/index.ts';
+import type { NginxCacheOptions } from '../../../../packages/holdfast/src/guard/cache/targets.ts';
 import {
   type Client,
   connect,

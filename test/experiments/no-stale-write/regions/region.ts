@@ -1,13 +1,13 @@
 /** One region of a content network: its authority, two candidates for the purge leader, nginx and Varnish. */
 import { join } from 'node:path';
 import { type Deferred, deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
+import { openEngine } from '../../../../packages/holdfast/src/engine/open.ts';
 import {
   type CacheRegion,
-  type NginxCacheOptions,
   nginxLocation,
   varnishVcl,
 } from '../../../../packages/holdfast/src/guard/cache/index.ts';
-import { openEngine } from '../../../../packages/holdfast/src/index.ts';
+import type { NginxCacheOptions } from '../../../../packages/holdfast/src/guard/cache/targets.ts';
 import type { Context } from '../../../../scripts/experiment.ts';
 import { startNginx, startVarnish } from '../../../support/servers/cache.ts';
 import { freePort } from '../../../support/servers/daemon.ts';

@@ -1,6 +1,7 @@
 /** Turns keys into queues. The order of their creation decides which claims hold a name. All functions are pure. */
 
-import type { Mode, Queue } from 'holdfast';
+import type { Mode } from 'holdfast';
+import type { Queue } from 'holdfast/engine';
 import { compareText } from 'holdfast/engine';
 import { text } from 'holdfast/internal';
 import type { Header, KeyValue } from '../../kv/model/transaction.ts';

@@ -1,6 +1,7 @@
 /** The reads and streams of the contract that need no session. */
 import { isUtf8 } from 'node:buffer';
-import type { Claim, Queue, StoredRecord } from 'holdfast';
+import type { Claim, StoredRecord } from 'holdfast';
+import type { Queue } from 'holdfast/engine';
 import {
   compareText,
   type Page,

@@ -26,7 +26,7 @@ export interface Found {
 /** etcd accepts 128 operations in a transaction. */
 const KEYS_PER_TXN = 100;
 /** After these errors, a read or a watch succeeds if it starts again from the present. */
-const OUTDATED: ReadonlySet<ErrorCode> = new Set(['compacted', 'future-revision', 'watch-overrun']);
+const OUTDATED: ReadonlySet<ErrorCode> = new Set(['compacted', 'future-revision']);
 
 export class Store {
   readonly kv: Kv;

@@ -2,8 +2,10 @@
  * Applies the operations of a batch in as few transactions as their order allows. A transaction has one revision, and all
  * its comparisons see the state before it. So operations on the same name or key go into different ones.
  */
+
 import { HoldfastError } from 'holdfast';
 import type { Operation, Result } from 'holdfast/engine';
+import { toLibraryError } from '../../kv/model/errors.ts';
 import { planOperation } from './operations.ts';
 import { isFatal, type Outcome, type Plan, TxnSize } from './sequence.ts';
 import type { Session } from './session.ts';
@@ -112,7 +114,7 @@ async function commitPlans(session: Session, plans: readonly Plan[]): Promise<Re
 
 function toRefusal(error: unknown): Result {
   if (isFatal(error)) throw error;
-  const { code, message } = HoldfastError.from(error);
+  const { code, message } = HoldfastError.from(toLibraryError(error));
   return { type: 'refused', code, message };
 }
 

@@ -1,8 +1,9 @@
 /** A session in the process that opened it: a lease, the progress of its last batch, and its claims. */
 
-import { type Clock, HoldfastError, type Identity, type Mode, type Random } from 'holdfast';
+import { type Clock, HoldfastError, type Identity, type Mode } from 'holdfast';
 import {
   type Hold,
+  type Random,
   type SessionId,
   type SessionRequest,
   sessionEnded,

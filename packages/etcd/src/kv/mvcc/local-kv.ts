@@ -6,8 +6,8 @@
  * After a failed commit only ranges, read-only transactions, checksums and backups work.
  */
 
-import { type Clock, HoldfastError, type Random } from 'holdfast';
-import { abortError, engineClosed, withOutcome } from 'holdfast/engine';
+import { type Clock, HoldfastError } from 'holdfast';
+import { abortError, engineClosed, type Random, withOutcome } from 'holdfast/engine';
 import {
   backupTooSlow,
   checkRaise,

@@ -11,7 +11,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import type { PublicSealKey } from 'holdfast/guard';
+import type { PublicSealKey } from 'holdfast/guard/seals';
 import { type Bytes, isKeyId, SEAL_LIFE_MS_MAX, text, utf8 } from 'holdfast/internal';
 
 export interface KeyPair extends PublicSealKey {

@@ -7,7 +7,7 @@
  */
 import { createPrivateKey, type KeyObject, sign } from 'node:crypto';
 import { type Clock, HoldfastError } from 'holdfast';
-import type { PublicSealKey } from 'holdfast/guard';
+import type { PublicSealKey } from 'holdfast/guard/seals';
 import { type Bytes, equalBytes, generateEd25519 } from 'holdfast/internal';
 import type { Kv } from '../../kv/contract.ts';
 import { SEAL_KEYS_KEY } from '../../kv/model/own-keys.ts';

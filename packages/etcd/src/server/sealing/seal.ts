@@ -9,7 +9,7 @@
  */
 
 import { HoldfastError } from 'holdfast';
-import type { SealClaims } from 'holdfast/guard';
+import type { SealClaims } from 'holdfast/internal';
 import { SEAL_LIFE_MS_MAX, writeSeal } from 'holdfast/internal';
 import { leaseHex } from '../../kv/model/lease.ts';
 import type { Header, LeaseId } from '../../kv/model/transaction.ts';

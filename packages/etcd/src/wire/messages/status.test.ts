@@ -3,8 +3,8 @@ import {
   ERROR_CODES,
   type ErrorCode,
   HoldfastError,
-  KEY_VALUE_ERROR_CODES,
 } from '../../../../holdfast/src/model/errors.ts';
+import { KV_ERROR_CODES } from '../../kv/model/errors.ts';
 import {
   errorOf,
   httpStatusOf,
@@ -45,7 +45,7 @@ describe('the table of statuses', () => {
   });
 
   test('has a status with a text for every error code', () => {
-    for (const code of Object.keys({ ...ERROR_CODES, ...KEY_VALUE_ERROR_CODES }) as ErrorCode[]) {
+    for (const code of Object.keys({ ...ERROR_CODES, ...KV_ERROR_CODES }) as ErrorCode[]) {
       const status = statusOf(new HoldfastError(code, 'what happened'));
       expect(status.code).toBeGreaterThan(0);
       expect(status.message).not.toBe('');

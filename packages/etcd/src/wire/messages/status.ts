@@ -186,7 +186,6 @@ const BY_ERROR: Readonly<Record<ErrorCode, StatusName | number>> = {
   'lease-not-found': 'leaseNotFound',
   'lease-exists': 'leaseExists',
   'lease-ttl-too-large': 'leaseTtlTooLarge',
-  'watch-overrun': RESOURCE_EXHAUSTED,
   unauthenticated: UNAUTHENTICATED,
   'permission-denied': 'permissionDenied',
   'resource-exhausted': RESOURCE_EXHAUSTED,

@@ -20,7 +20,7 @@ const LARGE = new Uint8Array(512 * 1_024);
 
 const SLOW = [
   {
-    name: 'a reader that falls far behind gets all events in order, or an error with the revision to resume from',
+    name: 'a reader that falls far behind gets all events in order',
     run: async (store: TestStore) => {
       const base = await store.revision();
       const watch = store.kv.watch({ ...store.everything, startRevision: base + 1 });
@@ -28,21 +28,9 @@ const SLOW = [
       for (let i = 0; i < MANY; i++) await store.put('big', LARGE);
       const last = await store.put('last', '');
       const seen: Revision[] = [];
-      let resumeAt: Revision | undefined;
-      try {
-        for await (const batch of watch) {
-          seen.push(...batch.events.map(({ kv }) => kv.modRevision));
-          if (seen.at(-1) === last) break;
-        }
-      } catch (error) {
-        const { details } = expectHoldfastError(error, 'watch-overrun');
-        expectTrue(details.resumeRevision !== undefined, 'the error says where to go on');
-        resumeAt = details.resumeRevision;
-      }
-      if (resumeAt !== undefined) {
-        const rest = await store.watch({ startRevision: resumeAt });
-        const more = await rest.take(last - resumeAt + 1);
-        seen.push(...more.map(({ kv }) => kv.modRevision));
+      for await (const batch of watch) {
+        seen.push(...batch.events.map(({ kv }) => kv.modRevision));
+        if (seen.at(-1) === last) break;
       }
       expectEqual(
         seen,

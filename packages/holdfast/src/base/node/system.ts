@@ -43,7 +43,7 @@ function clockOn(source: Timers): Clock {
   return { ...clock, bootId };
 }
 
-/** The clock of the machine. It reads the globals at each use, so the fake timers of a test drive it. */
+/** The clock of the machine. It reads the globals at each use, so the fake timers of a test drive it. @beta */
 export const systemClock: Clock = clockOn(globalThis);
 
 /** Fake timers do not drive this clock. It limits waits for a database, which answers in real time. */
@@ -77,6 +77,7 @@ export function unrefProcess(): void {
   if (--refs === 0) pending.unref();
 }
 
+/** @beta */
 export const systemRandom: Random = {
   ...fromUint32(() => crypto.getRandomValues(new Uint32Array(1))[0]!),
   bytes: (length) => crypto.getRandomValues(new Uint8Array(length)),

@@ -4,6 +4,7 @@
  */
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 
+/** @beta */
 export class GrowOnlySet implements Iterable<string> {
   readonly #elements = new Set<string>();
 

@@ -1,4 +1,4 @@
 /** `holdfast/offline`: data that a process can update while it is offline. Two kinds of set, and a share of a stock. */
 export { GrowOnlySet } from './grow-only-set.ts';
-export { ObservedRemoveSet, type ObservedRemoveSetOptions } from './observed-remove-set.ts';
-export { Share, type ShareInit } from './share.ts';
+export { ObservedRemoveSet } from './observed-remove-set.ts';
+export { Share } from './share.ts';

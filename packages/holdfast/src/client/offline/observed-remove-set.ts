@@ -34,10 +34,12 @@ type VersionVector = Map<string, number>;
 /** The additions of one element that this copy does not know to be removed: actor and number. At most one for each actor. */
 type Additions = ReadonlyMap<string, number>;
 
+/** @beta */
 export interface ObservedRemoveSetOptions {
   readonly random?: Random | undefined;
 }
 
+/** @beta */
 export class ObservedRemoveSet implements Iterable<string> {
   #actor: string;
   readonly #random: Random;

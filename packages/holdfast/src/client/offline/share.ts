@@ -9,6 +9,7 @@ import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { formatGrant, parseGrant, validateGrant } from '../../model/grant.ts';
 import type { Token } from '../../model/token.ts';
 
+/** @beta */
 export interface ShareInit {
   /** The name of the stock with the namespace, a slash, and the id of the share. */
   readonly lock: string;
@@ -19,6 +20,7 @@ export interface ShareInit {
   readonly size: number;
 }
 
+/** @beta */
 export class Share {
   /** The name of the lock, for guards. */
   readonly lock: string;
@@ -105,7 +107,7 @@ export class Share {
     this.#used -= checkAmount(amount);
   }
 
-  /** For `Stock`: the authority has handed out this many units in total. */
+  /** For `Stock`: the authority has handed out this many units in total. @internal */
   confirmSize(size: number): void {
     // The answers to concurrent requests may arrive in any order.
     this.#size = Math.max(this.#size, size);

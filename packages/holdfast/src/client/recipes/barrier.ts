@@ -6,6 +6,7 @@ import { hasTimedOut, mayWait, type WaitOptions, withLimits } from '../limits.ts
 import { write } from '../write.ts';
 import { transact } from './transact.ts';
 
+/** @beta */
 export class Barrier {
   readonly #context: ClientContext;
   /** Relative to the namespace. It is the prefix of no other key. */

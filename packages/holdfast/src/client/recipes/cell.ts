@@ -9,6 +9,7 @@ import { type WaitOptions, withLimits } from '../limits.ts';
 import { write } from '../write.ts';
 import { checkKey, type Transaction, transact } from './transact.ts';
 
+/** @beta */
 export class Cell {
   readonly #key: string;
   readonly #context: ClientContext;
@@ -30,6 +31,7 @@ export class Cell {
   /**
    * Sets the value if the record still has `version`, or does not exist and `version` is 0. Returns the new version, or
    * `undefined` on a conflict. A restore may change versions, so prefer `update` to keeping one for long.
+   * @internal
    */
   async compareAndSet(
     version: Token,

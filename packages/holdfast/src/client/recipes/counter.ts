@@ -10,6 +10,7 @@ import { commit, type Transaction } from './transact.ts';
 /** The changes of one client to one counter run in sequence, so that they do not conflict with each other. */
 const TURNS = new WeakMap<ClientContext, Map<string, ConcurrencyLimit>>();
 
+/** @beta */
 export class Counter {
   readonly name: string;
   readonly #context: ClientContext;

@@ -249,7 +249,7 @@ function leaderOf([first]: readonly Claim[]): Leader | undefined {
 
 /** The grant of a leader, which can also proclaim a value. */
 export class Leadership extends Grant {
-  /** Changes the value that observers see. */
+  /** Changes the value that observers see. @beta */
   readonly proclaim = (value: string, options: WaitOptions = {}): Promise<void> =>
     this.setValue(value, options);
 

@@ -20,6 +20,7 @@ import {
 } from '../limits.ts';
 import type { TtlOptions } from './lockable.ts';
 
+/** @beta */
 export interface Member {
   /** Unique in the group's history. */
   readonly id: string;
@@ -29,12 +30,14 @@ export interface Member {
   readonly token: Token;
 }
 
+/** @beta */
 export interface GroupEvent {
   /** `failed`: the session of the member was lost, or the engine did not record its leaving within a second. */
   readonly type: 'joined' | 'changed' | 'left' | 'failed';
   readonly member: Member;
 }
 
+/** @beta */
 export interface JoinOptions extends WaitOptions {
   readonly value?: string | undefined;
 }
@@ -48,6 +51,7 @@ const JOIN_OPTIONS: OptionNames<JoinOptions> = { ...WAIT_OPTIONS, value: 'string
 const FAREWELL_TTL_MS = 60_000;
 const FAREWELL_WAIT_MS = 1_000;
 
+/** @beta */
 export class Group {
   readonly name: string;
   readonly #context: ClientContext;
@@ -116,7 +120,7 @@ export class Group {
   }
 }
 
-/** The grant of a member. It can be lost like any other grant. */
+/** The grant of a member. It can be lost like any other grant. @beta */
 export class Membership extends Grant {
   /** @internal */
   constructor(init: GrantInit) {

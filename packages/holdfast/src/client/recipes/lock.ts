@@ -76,6 +76,7 @@ export class Lock extends Lockable<Grant> {
    * Takes the lock for a time such as `'1h'`, even if the process ends earlier. Returns false if the lock is not free.
    * For work that may run at most once in this time. After an error the lock is released. Errors: `unsupported` if the
    * lock has a lock-delay.
+   * @beta
    */
   async cooldown(time: string, options: TryOptions = {}): Promise<boolean> {
     // The time must have a unit. A cooldown often lasts minutes or hours, so even a large number may be meant as

@@ -39,7 +39,7 @@ export interface TtlOptions {
 }
 
 export interface ExclusiveOptions extends TtlOptions {
-  /** Witnesses that certify each grant, so that the engine need not be trusted; see `holdfast/witness`. */
+  /** Witnesses that certify each grant, so that the engine need not be trusted; see `holdfast/witness`. @beta */
   readonly witnesses?: Witnesses | undefined;
 }
 

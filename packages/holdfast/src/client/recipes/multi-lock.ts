@@ -23,7 +23,7 @@ export class MultiGrant extends Grant {
     return this.claim.names;
   }
 
-  /** Like `sealedToken` of a single lock, for each name. A guard accepts only the seal of its own resource. */
+  /** Like `sealedToken` of a single lock, for each name. A guard accepts only the seal of its own resource. @beta */
   async sealedTokens(options?: SealOptions): Promise<ReadonlyMap<string, SealedToken>> {
     const sealed = [...this.tokens.keys()].map(
       async (name, at) => [name, await this.sealAt(at, options)] as const,

@@ -11,6 +11,7 @@ import type { Session } from '../session/session.ts';
 import { applyOnce, isUnsent } from '../write.ts';
 import { Permit } from './semaphore.ts';
 
+/** @beta */
 export interface ResumeOptions extends WaitOptions {
   /** The TTL of the session. Default: that of the client. */
   readonly ttl?: Duration | undefined;

@@ -9,15 +9,14 @@ import type { Engine } from '../../engine/contract.ts';
 import { openMemoryEngine } from '../../engine/memory.ts';
 import { type FileGuard, guardFiles } from '../../guard/file/index.ts';
 import {
-  type Call,
   dropAnswer,
   dropRequest,
   type FaultyEngine,
   faultyEngine,
   type InstalledFault,
-  onCall,
   onMethod,
 } from '../../testing/index.ts';
+import { type Call, onCall } from '../../testing/verdicts.ts';
 import { Client } from '../client.ts';
 import { Share } from '../offline/share.ts';
 import type { Stock } from './stock.ts';

@@ -18,7 +18,7 @@ import { hasTimedOut, type WaitOptions, withLimits } from '../limits.ts';
 import { checkAmount, Share } from '../offline/share.ts';
 import { type Commit, commit, type Transaction, transact } from './transact.ts';
 
-/** A share, as the engine stores it. */
+/** A share, as the engine stores it. @beta */
 export interface ShareRecord {
   readonly size: number;
   readonly holder: string;
@@ -29,12 +29,14 @@ export interface ShareRecord {
   readonly reclaimed?: boolean;
 }
 
+/** @beta */
 export interface StockReport {
   /** The units that are in no share. */
   readonly free: number;
   readonly shares: readonly (ShareRecord & { readonly id: string })[];
 }
 
+/** @beta */
 export class Stock {
   readonly name: string;
   readonly #context: ClientContext;

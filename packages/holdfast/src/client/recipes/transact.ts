@@ -16,7 +16,7 @@ import { hasTimedOut, type WaitOptions, withLimits } from '../limits.ts';
 import type { Session } from '../session/session.ts';
 import { write } from '../write.ts';
 
-/** Keys are relative to the namespace of the client. A transaction has at most 100 reads and writes. */
+/** Keys are relative to the namespace of the client. A transaction has at most 100 reads and writes. @beta */
 export interface Transaction {
   /** All reads of one run are from the same moment. */
   get(key: string): Promise<StoredRecord | undefined>;

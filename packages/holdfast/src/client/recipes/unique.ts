@@ -12,11 +12,13 @@ import type { ClientContext } from '../context.ts';
 import { type WaitOptions, withLimits } from '../limits.ts';
 import { commit, type Transaction, transact } from './transact.ts';
 
+/** @beta */
 export interface UniqueClaim {
   readonly by: string;
   readonly token: Token;
 }
 
+/** @beta */
 export class Unique {
   readonly name: string;
   readonly #context: ClientContext;

@@ -7,6 +7,7 @@ import { checkText } from '../../model/names.ts';
 import type { ClientContext } from '../context.ts';
 import { type FollowOptions, type WaitOptions, whileOpen, withLimits } from '../limits.ts';
 
+/** @beta */
 export class View implements AsyncDisposable {
   readonly #context: ClientContext;
   readonly #prefix: string;

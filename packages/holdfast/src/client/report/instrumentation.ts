@@ -9,14 +9,17 @@ import { type ErrorCode, HoldfastError, type LossReason } from '../../model/erro
 import type { Token } from '../../model/token.ts';
 import type { Renewal, Session } from '../session/session.ts';
 
+/** @beta */
 export type RecipeKind = 'lock' | 'read-write-lock' | 'semaphore' | 'multi-lock' | 'election';
 
+/** @beta */
 export interface RecipeEvent {
   readonly recipe: RecipeKind;
   /** The name of the lock. Do not use it as a metric label: the number of names is unbounded. */
   readonly name: string;
 }
 
+/** @beta */
 export interface AcquireResult extends RecipeEvent {
   /** `busy`: `tryAcquire` found the lock taken. */
   readonly result: 'acquired' | 'busy' | ErrorCode;
@@ -25,6 +28,7 @@ export interface AcquireResult extends RecipeEvent {
   readonly token?: Token;
 }
 
+/** @beta */
 export interface HoldEnd extends RecipeEvent {
   /** A transaction lock on PostgreSQL has none. */
   readonly token: Token | undefined;
@@ -33,7 +37,7 @@ export interface HoldEnd extends RecipeEvent {
   readonly heldMs: number;
 }
 
-/** An attempt of a tick begins. */
+/** An attempt of a tick begins. @beta */
 export interface TickStart {
   readonly schedule: string;
   /** 1 for the first one. */
@@ -44,6 +48,7 @@ export interface TickStart {
   readonly lateMs: number;
 }
 
+/** @beta */
 export interface TickEnd {
   readonly schedule: string;
   /**
@@ -53,7 +58,7 @@ export interface TickEnd {
   readonly result: 'done' | 'failed' | 'cancelled' | 'skipped' | 'missed' | 'refused';
 }
 
-/** What this process knows about its own schedules. */
+/** What this process knows about its own schedules. @beta */
 export interface SchedulerStatus {
   /** Whether this process can start ticks: it has a session, and follows its schedules. */
   readonly isUp: boolean;
@@ -65,6 +70,7 @@ export interface SchedulerStatus {
   }[];
 }
 
+/** @beta */
 export interface SchedulerEvent {
   /** Returns the present status. */
   readonly read: () => SchedulerStatus;
@@ -74,18 +80,19 @@ export interface SchedulerEvent {
 
 /** Hooks for metrics. They must not block. Errors that they throw are ignored. */
 export interface Observer {
-  /** An attempt to acquire begins. */
+  /** An attempt to acquire begins. @beta */
   onAcquireStart?(event: RecipeEvent): void;
-  /** An attempt to acquire has succeeded or failed. */
+  /** An attempt to acquire has succeeded or failed. @beta */
   onAcquireEnd?(event: AcquireResult): void;
-  /** A grant was released or lost. */
+  /** A grant was released or lost. @beta */
   onHoldEnd?(event: HoldEnd): void;
-  /** The session of a held grant was renewed. Called for each grant. */
+  /** The session of a held grant was renewed. Called for each grant. @beta */
   onRenewal?(event: RecipeEvent & Renewal): void;
-  /** The client has its first schedule. */
+  /** The client has its first schedule. @beta */
   onScheduler?(event: SchedulerEvent): void;
+  /** @beta */
   onTickStart?(event: TickStart): void;
-  /** This process has recorded the result of a tick. */
+  /** This process has recorded the result of a tick. @beta */
   onTickEnd?(event: TickEnd): void;
 }
 

@@ -46,7 +46,7 @@ export class Schedules {
     return await readReports(this.#context, name, { ...limits, limit });
   }
 
-  /** The processes that have schedules and are alive, the oldest first. */
+  /** The processes that have schedules and are alive, the oldest first. @internal */
   async processes(options?: WaitOptions): Promise<Member[]> {
     return await new Group(SCHEDULERS, this.#context).members(options);
   }

@@ -24,7 +24,7 @@ import { TRY_TIMEOUT_MS } from './requests.ts';
 import { SharedTimeout } from './shared-timeout.ts';
 import type { DeadlineGuard } from './watchdog.ts';
 
-/** A confirmed renewal. */
+/** A confirmed renewal. @beta */
 export interface Renewal {
   /** The time that was left until the deadline of the holder. */
   readonly leftMs: number;

@@ -3,6 +3,7 @@
  * table beside the data. The library decides what the texts mean. Jobs, effects and `once` need a built-in database.
  */
 
+/** @beta */
 export interface DatabaseAdapter<Tx> {
   /** The kind of guard, for errors, reports and metrics. */
   readonly name: string;
@@ -58,6 +59,7 @@ export interface DatabaseAdapter<Tx> {
   deleteMark?(tx: Tx, key: string): Promise<unknown>;
 }
 
+/** @beta */
 export interface TransactionScope {
   /**
    * Throws once `body` has settled. `Tx` must call it before each statement, because the work may go on after a rollback.

@@ -19,15 +19,11 @@ import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { connect } from '../../client/client.ts';
 import { openMemoryEngine } from '../../engine/memory.ts';
-import {
-  type DatabaseAdapter,
-  type DatabaseGuard,
-  type DatabaseGuardOptions,
-  guardDatabase,
-  type PresentedGrant,
-} from '../../guard/index.ts';
+import type { DatabaseGuard, DatabaseGuardOptions, PresentedGrant } from '../../guard/index.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { eventually } from '../../testing/waiting.ts';
+import type { DatabaseAdapter } from './contract.ts';
+import { guardDatabase } from './guard.ts';
 
 /** A grant whose holder never notices its loss. */
 const held = (token: number, lock: string | string[] = 'a') => ({

@@ -9,6 +9,7 @@ import { adapterSource } from './dialect.ts';
 /**
  * Makes a guard of an adapter, whose table must exist, and proves that the adapter commits and rolls back. Errors:
  * `invalid-argument`, `unsupported`, `unavailable`, `wrong-lock`.
+ * @beta
  */
 export async function guardDatabase<Tx>(
   adapter: DatabaseAdapter<Tx>,

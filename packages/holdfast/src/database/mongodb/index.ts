@@ -1,3 +1,3 @@
 /** The guard for MongoDB, with the official driver or Mongoose. */
-export type { MongoDatabase, MongooseConnection, SessionOf } from './clients.ts';
+export type { MongoDatabase, SessionOf } from './clients.ts';
 export { guardMongo } from './guard.ts';

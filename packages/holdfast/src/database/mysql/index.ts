@@ -1,3 +1,2 @@
-export type { OrmClient, OrmTransaction } from '../orms/index.ts';
 export type { MysqlClient, MysqlTransaction } from './clients/index.ts';
 export { guardMysql, type MysqlGuardOptions } from './guard.ts';

@@ -1,6 +1,4 @@
 export type { DatabaseGuard } from '../guard.ts';
-export type { OrmClient, OrmTransaction } from '../orms/index.ts';
 export type { PostgresClient, TransactionOf } from './clients/index.ts';
 export { guardPostgres, type PostgresGuardOptions } from './guard.ts';
 export { type ProtectOptions, protectTable, unprotectTable } from './setup.ts';
-export { refuseTransactionControl } from './transaction-control.ts';

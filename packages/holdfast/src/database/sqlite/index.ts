@@ -1,4 +1,3 @@
 /** The guard for SQLite, with better-sqlite3 or node:sqlite. */
 export type { SqliteDatabase } from './connection.ts';
 export { guardSqlite, type SqliteGuard } from './guard.ts';
-export type { Synchronous } from './synchronous.ts';

@@ -22,7 +22,9 @@ export interface DirectoryOptions {
    * a session would be lost. @default 1,000
    */
   readonly ownerTimeout?: Duration | undefined;
+  /** @internal */
   readonly clock?: Clock | undefined;
+  /** @internal */
   readonly random?: Random | undefined;
 }
 

@@ -25,7 +25,9 @@ export interface PostgresOptions {
   readonly allowUnsafe?: boolean | undefined;
   /** Aborts the opening of the engine. */
   readonly signal?: AbortSignal | undefined;
+  /** @internal */
   readonly clock?: Clock | undefined;
+  /** @internal */
   readonly random?: Random | undefined;
 }
 

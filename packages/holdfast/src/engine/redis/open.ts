@@ -26,7 +26,9 @@ export interface RedisOptions {
   readonly acceptLoss?: boolean | undefined;
   /** Aborts the opening of the engine. */
   readonly signal?: AbortSignal | undefined;
+  /** @internal */
   readonly clock?: Clock | undefined;
+  /** @internal */
   readonly random?: Random | undefined;
 }
 

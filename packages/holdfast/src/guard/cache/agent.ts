@@ -60,7 +60,7 @@ import { forwardBody, OWN_CONNECTION } from '../http/upload.ts';
 import { FileMarks, type MarkStore } from '../marks/mark-store.ts';
 import { Refills } from './refills.ts';
 
-/** A cache in front of the agent. */
+/** A cache in front of the agent. @beta */
 export interface CacheTarget {
   /** The address at which it serves: `http://127.0.0.1:6081`. */
   readonly url: string;
@@ -73,6 +73,7 @@ export interface CacheTarget {
   readonly purgesVariants?: boolean;
 }
 
+/** @beta */
 export interface CacheGuardOptions extends Omit<GuardOptions, 'forgetAfter'> {
   /** The directory of the marks. */
   readonly marks: string | URL;
@@ -101,6 +102,7 @@ const TIMEOUT_MS = 10_000;
 /**
  * `origin` is the site that the caches are filled from: `http://127.0.0.1:8080`. It receives this `Host` instead of that
  * of the client, because the caches keep one content for each path.
+ * @beta
  */
 export async function guardCache(origin: string, options: CacheGuardOptions): Promise<CacheAgent> {
   checkGuardOptions(options, { marks: true, caches: true, purgeTimeout: true });
@@ -113,6 +115,7 @@ export async function guardCache(origin: string, options: CacheGuardOptions): Pr
   return new CacheAgent(FileMarks.open(options.marks), { ...options, origin });
 }
 
+/** @beta */
 export class CacheAgent {
   readonly #verifier: GrantVerifier;
   readonly #marks: MarkStore;

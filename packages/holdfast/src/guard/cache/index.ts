@@ -1,14 +1,4 @@
 export { type CacheAgent, type CacheGuardOptions, type CacheTarget, guardCache } from './agent.ts';
-export { openPurgeOutbox, type PurgeOutbox, type RepeatPurgesOptions } from './outbox.ts';
-export type {
-  CacheRegion,
-  PurgeRegionsOptions,
-  UnconfirmedCache,
-} from './regions.ts';
-export {
-  type NginxCacheOptions,
-  nginxCache,
-  nginxLocation,
-  varnishCache,
-  varnishVcl,
-} from './targets.ts';
+export { openPurgeOutbox, type PurgeOutbox } from './outbox.ts';
+export type { CacheRegion, UnconfirmedCache } from './regions.ts';
+export { nginxCache, nginxLocation, varnishCache, varnishVcl } from './targets.ts';

@@ -14,6 +14,7 @@ import {
   type UnconfirmedCache,
 } from './regions.ts';
 
+/** @beta */
 export interface RepeatPurgesOptions extends Omit<PurgeRegionsOptions, 'floor'> {
   /**
    * Acquires the lock that protects a page, and returns the new grant as text. `page` is the `{name}` in its lock. Called when
@@ -37,7 +38,7 @@ interface Purge {
 const PREFIX = 'purge/';
 const REPEAT_CONCURRENCY = 50;
 
-/** The next sender needs the same directory. Errors: `unsupported`, `storage-failed`. */
+/** The next sender needs the same directory. Errors: `unsupported`, `storage-failed`. @beta */
 export async function openPurgeOutbox(
   directory: string | URL,
   regions: readonly CacheRegion[],
@@ -47,6 +48,7 @@ export async function openPurgeOutbox(
   return new PurgeOutbox(MarkTable.openStandalone(directory), regions);
 }
 
+/** @beta */
 export class PurgeOutbox {
   readonly #table: MarkTable;
   readonly #regions: readonly CacheRegion[];

@@ -11,7 +11,7 @@ import { serviceAddress } from '../http/target.ts';
 import { TOKEN_HEADER } from '../http/tokens.ts';
 import { CONFIRMED_HEADER, FLOOR_HEADER, purgeablePath } from './agent.ts';
 
-/** A region with its own cache agent. */
+/** A region with its own cache agent. @beta */
 export interface CacheRegion {
   readonly name: string;
   /** The address of the agent's listener for purges (`agent.control`): `http://10.0.1.5:6090`. */
@@ -20,6 +20,7 @@ export interface CacheRegion {
   readonly caches: readonly string[];
 }
 
+/** @beta */
 export interface UnconfirmedCache {
   readonly region: string;
   readonly cache: string;
@@ -30,11 +31,13 @@ export interface UnconfirmedCache {
   readonly error: HoldfastError;
 }
 
+/** @beta */
 export interface PurgeRegionsOptions {
   /** How long the purge is repeated in a region that has not confirmed it. @default '30s' */
   readonly wait?: Duration | undefined;
   /** The token of the original purge, when a later holder repeats it. @default the token of the grant */
   readonly floor?: Token | string | undefined;
+  /** @internal */
   readonly clock?: Clock | undefined;
 }
 

@@ -8,7 +8,7 @@ import type { CacheTarget } from './agent.ts';
 
 const TIMEOUT_MS = 10_000;
 
-/** A Varnish that is configured with `varnishVcl`. */
+/** A Varnish that is configured with `varnishVcl`. @beta */
 export function varnishCache(url: string): CacheTarget {
   return {
     url,
@@ -31,6 +31,7 @@ export function varnishCache(url: string): CacheTarget {
  * A complete configuration for Varnish. It accepts purges only from this machine, and not through a local proxy. It
  * disables the grace period, in which Varnish would serve old content. `Host` is not part of the hash, because a purge
  * names only one host of a site.
+ * @beta
  */
 export function varnishVcl(backend: { readonly host: string; readonly port: number }): string {
   return `vcl 4.1;
@@ -62,6 +63,7 @@ sub vcl_backend_response {
 `;
 }
 
+/** @beta */
 export interface NginxCacheOptions {
   readonly url: string;
   /** The directory of `proxy_cache_path`. */
@@ -75,6 +77,7 @@ export interface NginxCacheOptions {
 /**
  * nginx keeps each content in a file that is named after the hash of its key. A purge deletes the file.
  * `open_file_cache` must be off, as in `nginxLocation`, because it keeps deleted files.
+ * @beta
  */
 export function nginxCache(options: NginxCacheOptions): CacheTarget {
   checkOptions(options, {
@@ -105,6 +108,7 @@ export function nginxCache(options: NginxCacheOptions): CacheTarget {
  * timeout, its answer is not stored. Without the limit, pages that are never stored would be served one at a time, and
  * their visitors could keep the check of a purge waiting. nginx keeps intercepted errors in shared memory, where a purge
  * cannot reach them.
+ * @beta
  */
 export function nginxLocation(backend: string, zone: string): string {
   return `location / {

@@ -1,7 +1,7 @@
 /** What a gate does beyond the common cases of `../suite.test.ts`. */
 import { expect, test, vi } from 'vitest';
 import { temporaryDirectory } from '../../../../../test/support/directory.ts';
-import { type GateHandle, openGate } from '../index.ts';
+import { type GateHandle, openGate } from './gate.ts';
 
 const resource = 'door';
 const held = (token: number) => ({ lock: resource, token });

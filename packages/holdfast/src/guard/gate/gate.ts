@@ -15,11 +15,13 @@ import {
   type TurnstileOptions,
 } from './turnstile.ts';
 
+/** @beta */
 export interface GateOptions extends TurnstileOptions {
   /** The kind of guard, for reports and metrics. @default 'gate' */
   readonly name?: string | undefined;
 }
 
+/** @beta */
 export interface GateEnterOptions {
   /** What the work reads or changes. By default its lock has the same name. */
   readonly resource: string;
@@ -30,9 +32,11 @@ export interface GateEnterOptions {
 /**
  * Call `ensure` between two effects. There is no signal, because an aborted request may still take effect after the gate
  * has let the next holder in.
+ * @beta
  */
 export type GateHandle = Omit<Admission, 'cancel' | 'leave' | 'signal'>;
 
+/** @beta */
 export interface Gate extends AsyncDisposable {
   /**
    * Raises the mark durably, waits for the work of older holders, and runs this work. The work must await all its
@@ -50,6 +54,7 @@ export interface Gate extends AsyncDisposable {
 /**
  * `marks` is a directory, which processes of one machine may share. No other store would be safe, because a gate cannot
  * wait for work on another machine. Errors: `invalid-argument`, `unsupported`, `storage-failed`.
+ * @beta
  */
 export async function openGate(marks: string | URL, options: GateOptions = {}): Promise<Gate> {
   checkGuardOptions(options, { ...TURNSTILE_OPTIONS, name: 'string' });

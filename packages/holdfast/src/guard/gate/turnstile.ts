@@ -25,6 +25,7 @@ import {
 } from './operations.ts';
 import { olderRemoteOperations, publishOperation } from './other-processes.ts';
 
+/** @beta */
 export interface TurnstileOptions extends GuardOptions {
   /** How long older operations may continue after a newer token has come. Then their signals abort. @default '5s' */
   readonly drain?: Duration | undefined;
@@ -34,7 +35,7 @@ export interface TurnstileOptions extends GuardOptions {
 
 export const TURNSTILE_OPTIONS = { drain: true, abortTimeout: true } as const;
 
-/** An operation that was admitted and has not ended. */
+/** An operation that was admitted and has not ended. @beta */
 export interface Admission {
   readonly resource: string;
   readonly token: Token;

@@ -30,6 +30,7 @@ export interface RefusalEvent extends Omit<AdmissionEvent, 'token'> {
   readonly mark?: Token | undefined;
 }
 
+/** @beta */
 export interface SealRule {
   /** A fixed set of keys, or keys that are fetched from their authority (`fetchSealKeys`). */
   readonly keys: SealKeySet & { ready?(sealed: string): Promise<void> };
@@ -48,13 +49,16 @@ export interface SealRule {
 }
 
 export interface WitnessOption {
-  /** Admits only uses that a holder has signed with a certificate of these witnesses; see `holdfast/witness`. */
+  /** Admits only uses that a holder has signed with a certificate of these witnesses; see `holdfast/witness`. @beta */
   readonly witnesses?: Witnesses | undefined;
 }
 
 /** The result of `connect`, or that of `connectKubernetes`, which has only single locks. */
-export interface LockClient
-  extends Partial<Pick<Client, 'engine' | 'locks' | 'schedule' | 'reportRefusal'>> {
+export interface LockClient extends Partial<Pick<Client, 'locks' | 'schedule'>> {
+  /** @internal */
+  readonly engine?: Client['engine'];
+  /** @internal */
+  readonly reportRefusal?: Client['reportRefusal'];
   lock(name: string, options?: WitnessOption): Pick<Lock, 'run'>;
 }
 
@@ -77,7 +81,7 @@ export interface GuardOptions {
    * with `too-old` where it finds no mark. Choose much more than the longest life of a grant. Default: keep all marks.
    */
   readonly forgetAfter?: Duration | undefined;
-  /** Checks the signatures of sealed tokens, against clients that invent a token. */
+  /** Checks the signatures of sealed tokens, against clients that invent a token. @beta */
   readonly seal?: SealRule | undefined;
   readonly clock?: Clock | undefined;
   /** Records a span for each check, from the presented grant to the decision. */

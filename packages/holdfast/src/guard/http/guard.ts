@@ -19,17 +19,21 @@ import { checkResource, type Target } from './routes.ts';
 import { RequestVerifier, SIGNATURE_OPTIONS, type SignatureOptions } from './signatures.ts';
 import { FENCED_HEADER, presentedIn, TOKEN_HEADER } from './tokens.ts';
 
+/** @beta */
 export interface HttpGuardOptions extends TurnstileOptions, SignatureOptions {}
 
+/** @beta */
 export type SetHeader = (name: string, value: string) => unknown;
+/** @beta */
 export type AnyResponse = { setHeader: SetHeader } | { header: SetHeader } | Headers;
 
-/** What the work of an admitted request can use. */
+/** What the work of an admitted request can use. @beta */
 export interface RequestHandle extends Omit<Admission, 'cancel' | 'leave'> {
   /** Only with `witnesses`: the body that the holder has signed. */
   readonly body?: Buffer | undefined;
 }
 
+/** @beta */
 export interface HttpEnterOptions {
   /** What the request reads or changes. By default its lock has the same name. */
   readonly resource: string;
@@ -44,7 +48,7 @@ export interface HttpEnterOptions {
   readonly rule?: TokenRule | undefined;
 }
 
-/** Opens a guard for request handlers. `marks` is a directory, which processes of one machine may share. */
+/** Opens a guard for request handlers. `marks` is a directory, which processes of one machine may share. @beta */
 export async function guardHttp(
   marks: string | URL,
   options: HttpGuardOptions = {},
@@ -59,6 +63,7 @@ export async function guardHttp(
   return new HttpGuard(FileMarks.open(marks, options), options);
 }
 
+/** @beta */
 export class HttpGuard {
   readonly #turnstile: Turnstile;
   readonly #signatures: RequestVerifier | undefined;

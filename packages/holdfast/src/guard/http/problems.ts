@@ -6,6 +6,7 @@ import { TokenMissing } from './tokens.ts';
 /** The code and outcome of a refusal: `stale rejected`. Frameworks send the headers of an error, but not its document. */
 const REFUSED_HEADER = 'holdfast-refused';
 
+/** @beta */
 export interface Problem {
   readonly status: number;
   readonly headers: Readonly<Record<string, string>>;
@@ -72,6 +73,7 @@ const INTERNAL: Problem = {
 /**
  * Converts a refusal of `enter`, or `stale` from any guard, to an answer. Other errors become a bare `500`, because their
  * details may be secret.
+ * @beta
  */
 export function problemOf(error: unknown): Problem {
   if (!HoldfastError.is(error)) return INTERNAL;

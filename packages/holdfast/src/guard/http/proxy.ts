@@ -49,6 +49,7 @@ const HEADERS_MS = 60_000;
 /** Shorter than the time after which common servers close an idle connection. */
 const REUSED = { keepAlive: true, timeout: 1_000 };
 
+/** @beta */
 export interface GuardProxyOptions extends TurnstileOptions, ForwardOptions {
   /** The directory of the marks. */
   readonly marks: string | URL;
@@ -56,6 +57,7 @@ export interface GuardProxyOptions extends TurnstileOptions, ForwardOptions {
   readonly grace?: Duration | undefined;
 }
 
+/** @beta */
 export interface GuardProxy extends AsyncDisposable {
   /** Call its `listen`. */
   readonly server: Server;
@@ -63,6 +65,7 @@ export interface GuardProxy extends AsyncDisposable {
   close(): Promise<void>;
 }
 
+/** @beta */
 export interface ForwardOptions {
   /** The first route that matches decides. */
   readonly routes?: readonly HttpRoute[] | undefined;
@@ -96,6 +99,7 @@ const KEEP_ALIVE = { keepAlive: true, keepAliveInitialDelay: 60_000 };
 /**
  * `upstream` is the service itself, without a path: `http://127.0.0.1:4873`. A gateway between the proxy and the service
  * may answer while the service still works, and the next holder would be let in too early.
+ * @beta
  */
 export async function guardProxy(
   upstream: string,

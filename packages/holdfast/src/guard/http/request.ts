@@ -4,6 +4,7 @@ import { Readable } from 'node:stream';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { originForm } from './target.ts';
 
+/** @beta */
 export interface AnyRequest<H = IncomingHttpHeaders | Headers> {
   readonly method?: string | undefined;
   readonly headers: H;

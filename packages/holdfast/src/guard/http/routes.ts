@@ -11,6 +11,7 @@ import { checkRule, type TokenRule } from '../fence.ts';
 import { SAFE_METHODS } from './headers.ts';
 import { pathAsSent, pathReadings } from './target.ts';
 
+/** @beta */
 export interface HttpRoute {
   /** `GET` includes `HEAD`, which servers answer with the same handler. @default all methods */
   readonly methods?: readonly string[] | undefined;

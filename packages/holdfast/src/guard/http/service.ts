@@ -21,6 +21,7 @@ import { readRefusal } from './problems.ts';
 import { signRequest } from './signatures.ts';
 import { FENCED_HEADER, TOKEN_HEADER } from './tokens.ts';
 
+/** @beta */
 export interface GuardedServiceOptions
   extends Pick<GuardOptions, 'hf' | 'onRefuse'>,
     WitnessOption {
@@ -38,6 +39,7 @@ interface Service extends GuardedServiceOptions {
 /**
  * Opens a service that is behind `guardHttp` or `guardProxy`. The work gets a `fetch` whose paths are relative to `url`.
  * The service decides which lock a request needs, and how long it waits for an earlier holder.
+ * @beta
  */
 export async function guardedService(
   url: string | URL,

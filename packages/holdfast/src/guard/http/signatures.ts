@@ -13,6 +13,7 @@ import { type AnyRequest, headersOf, readContent, readPath } from './request.ts'
 import { serviceAddress } from './target.ts';
 import { TOKEN_HEADER } from './tokens.ts';
 
+/** @beta */
 export interface SignatureOptions extends WitnessOption {
   /** Required with `witnesses`: the address by which holders call this service, such as `https://shop.example`. */
   readonly origin?: string | undefined;

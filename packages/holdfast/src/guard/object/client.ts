@@ -11,6 +11,7 @@ import { type Duration, parseDurationStrict } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
 
+/** @beta */
 export interface ObjectStoreOptions {
   /** The address of the bucket: `https://s3.eu-central-1.amazonaws.com/bucket`. */
   readonly url: string;

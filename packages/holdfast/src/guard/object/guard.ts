@@ -15,6 +15,7 @@ import { createGuard, ruleOf, type WriteOptions } from '../handle.ts';
 import { GuardedBucket } from './bucket.ts';
 import { ObjectStore, type ObjectStoreOptions } from './client.ts';
 
+/** @beta */
 export interface ObjectGuardOptions extends GuardOptions {
   /**
    * The lock that protects an object: `reports/{name}`, where `{name}` is the object's name without its
@@ -25,6 +26,7 @@ export interface ObjectGuardOptions extends GuardOptions {
   readonly kind?: 'lock' | 'read-write-lock' | undefined;
   /** A store cannot delete a mark and raise a floor in one step. */
   readonly forgetAfter?: undefined;
+  /** @internal */
   readonly random?: Random | undefined;
   /** The prefix of the keys of contents. @default .holdfast/ */
   readonly prefix?: string | undefined;
@@ -33,6 +35,7 @@ export interface ObjectGuardOptions extends GuardOptions {
 /**
  * The objects that a grant protects. Errors: `stale`, `wrong-lock`, `grant-lost`, `unavailable`; `conflict` when other
  * writers were faster in every attempt.
+ * @beta
  */
 export interface Objects {
   /** Returns undefined if there is no such object. Afterwards no older holder can write it. */
@@ -41,6 +44,7 @@ export interface Objects {
   delete(name: string, options?: WriteOptions): Promise<void>;
 }
 
+/** @beta */
 export interface ObjectGuard extends Guard<Objects> {
   /** Reads without a grant, for viewers. Never compute a write from the result: an older holder may still change it. */
   peek(name: string): Promise<Buffer | undefined>;
@@ -49,6 +53,7 @@ export interface ObjectGuard extends Guard<Objects> {
 /**
  * Errors: `unsupported` when the store ignores the conditions of writes, as some do without an error;
  * `invalid-argument` when another lock was declared.
+ * @beta
  */
 export async function guardObjects(
   store: ObjectStoreOptions,

@@ -1,6 +1,7 @@
 /** The Redis guard with clients that give prepared answers, as unsuitable or failing servers do. */
 import { expect, it } from 'vitest';
-import { guardRedis, type RedisWord } from './index.ts';
+import type { RedisWord } from './client.ts';
+import { guardRedis } from './index.ts';
 
 /** The verdicts of a correct server for the five tokens of the probe: 1 admits, and 0 refuses. */
 const CORRECT = [1, 0, 0, 0, 1];

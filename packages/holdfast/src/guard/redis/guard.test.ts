@@ -10,7 +10,8 @@ import { ManualClock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import type { GrantData } from '../../model/grant.ts';
 import { generateSealKey, sealKeySet, sealToken } from '../seals/seal.ts';
-import type { RedisRunOptions, RedisWord } from './index.ts';
+import type { RedisWord } from './client.ts';
+import type { RedisRunOptions } from './guard.ts';
 import { guardRedis, type RedisGuard } from './index.ts';
 
 const held = (token: number) => ({ lock: 'r', token });

@@ -1,8 +1,2 @@
-export type { IoRedis, NodeRedis, RedisClient, RedisWord } from './client.ts';
-export {
-  guardRedis,
-  type RedisGuard,
-  type RedisGuardOptions,
-  type RedisHandle,
-  type RedisRunOptions,
-} from './guard.ts';
+export type { RedisClient } from './client.ts';
+export { guardRedis, type RedisGuard, type RedisGuardOptions, type RedisHandle } from './guard.ts';

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { temporaryDirectory } from '../../../../../test/support/directory.ts';
 import { connect } from '../../client/client.ts';
 import { openMemoryEngine } from '../../engine/memory.ts';
-import { guardResource, type MarkCheck } from '../index.ts';
+import { guardResource, type MarkCheck } from './guard.ts';
 
 const grant = { lock: 'a', token: 5, ensureHeld: () => {} };
 

@@ -21,6 +21,7 @@ import { createGuard } from '../handle.ts';
 import { type Access, ensureComparable, fenceAccess } from '../marks/mark.ts';
 import { markKey, parseMark, raiseMark } from '../marks/mark-text.ts';
 
+/** @beta */
 export interface Resource<Handle> {
   /** The kind of guard, for errors, reports and metrics. */
   readonly name: string;
@@ -31,7 +32,7 @@ export interface Resource<Handle> {
   close?(): Promise<void>;
 }
 
-/** The rule for the mark of one lock. A grant of several locks has several, in the same order in every process. */
+/** The rule for the mark of one lock. A grant of several locks has several, in the same order in every process. @beta */
 export interface MarkCheck {
   /** Where to store the mark: 64 hexadecimal digits. */
   readonly key: string;
@@ -44,6 +45,7 @@ export interface MarkCheck {
   raise(stored: string | null | undefined): string;
 }
 
+/** @beta */
 export interface MarkChecks extends ReadonlyArray<MarkCheck> {
   /**
    * Picks the check of the lock that protects a name. Without the option `lock`, that lock has the same name, in the
@@ -55,18 +57,20 @@ export interface MarkChecks extends ReadonlyArray<MarkCheck> {
 /**
  * Each `step` must raise its marks and touch the data in one atomic step, even if the marks stay the same. No step
  * begins after the work has ended, the caller has aborted, or the guard was closed.
+ * @beta
  */
 export interface ResourceScope {
   read<T>(step: (marks: MarkChecks) => Promise<T>): Promise<T>;
   write<T>(step: (marks: MarkChecks) => Promise<T>, rule?: TokenRule): Promise<T>;
 }
 
+/** @beta */
 export interface ResourceGuard<Handle> extends Guard<Handle>, Fenceable {}
 
 /** The name of the engine is stored like a mark, under a key that no lock has. */
 const AUTHORITY_KEY = '0'.repeat(64);
 
-/** Makes a guard of a resource. Errors: `invalid-argument`. */
+/** Makes a guard of a resource. Errors: `invalid-argument`. @beta */
 export function guardResource<Handle>(
   resource: Resource<Handle>,
   options: GuardOptions = {},

@@ -115,7 +115,9 @@ describe('fetched keys', () => {
   it('are fetched again when they are old, and a discarded key becomes invalid', async () => {
     const authority = new Authority();
     authority.keys = [one, two];
-    const keys = await authority.fetchKeys({ maxAge: 60_000 });
+    const headers = { 'cache-control': 'max-age=60' };
+    authority.respond = () => new Response(writeSealKeys(authority.keys), { headers });
+    const keys = await authority.fetchKeys();
     authority.keys = [two];
     authority.clock.advance(59_999);
     await keys.ready(sealBy(one));

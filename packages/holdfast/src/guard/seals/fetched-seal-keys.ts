@@ -20,13 +20,10 @@ import { keyIdOf } from '../../model/seal.ts';
 import { type PublicSealKey, readSealKeys, SEAL_KEYS_PATH } from '../../model/seal-keys.ts';
 import { type SealKeySet, sealKeySet } from './seal.ts';
 
+/** @beta */
 export interface FetchSealKeysOptions {
   /** A copy of the keys, to start without a connection. */
   readonly initial?: readonly PublicSealKey[] | undefined;
-  /** Keys older than this are fetched again before they are used. @default the `max-age` of the server */
-  readonly maxAge?: Duration | undefined;
-  /** The shortest time between two fetches. @default '5s' */
-  readonly retryAfter?: Duration | undefined;
   /** How long cached keys are valid while the authority does not answer. @default 1 day */
   readonly keepFor?: Duration | undefined;
   /** @default '2s' */
@@ -34,13 +31,12 @@ export interface FetchSealKeysOptions {
   /** Allow plain HTTP to another machine. An attacker in the network can then replace the keys. */
   readonly insecure?: boolean | undefined;
   readonly fetch?: typeof globalThis.fetch | undefined;
+  /** @internal */
   readonly clock?: Clock | undefined;
 }
 
 const FETCH_OPTIONS: OptionNames<FetchSealKeysOptions> = {
   initial: true,
-  maxAge: true,
-  retryAfter: true,
   keepFor: true,
   timeout: true,
   insecure: 'boolean',
@@ -49,6 +45,7 @@ const FETCH_OPTIONS: OptionNames<FetchSealKeysOptions> = {
 };
 const MAX_AGE_MS = 300_000;
 const MAX_AGE_MS_MAX = 3_600_000;
+/** The shortest time between two fetches. */
 const RETRY_MS = 5_000;
 const KEEP_MS = 86_400_000;
 const TIMEOUT_MS = 2_000;
@@ -58,6 +55,7 @@ const LOOPBACK = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/;
 /**
  * Fetches the keys of an authority. `url` is the address of its server, or the complete address of the keys. With
  * `https` it takes `?ca=FILE&cert=FILE&key=FILE`. Errors: `unavailable` when they cannot be fetched and `initial` is missing.
+ * @beta
  */
 export async function fetchSealKeys(
   url: string,
@@ -71,11 +69,9 @@ export async function fetchSealKeys(
 }
 
 function parseTimes(options: FetchSealKeysOptions) {
-  const parse = (name: 'maxAge' | 'retryAfter' | 'keepFor' | 'timeout'): number | undefined =>
+  const parse = (name: 'keepFor' | 'timeout'): number | undefined =>
     options[name] === undefined ? undefined : parseDuration(options[name], name);
   return {
-    maxAgeMs: parse('maxAge'),
-    retryMs: parse('retryAfter'),
     keepMs: parse('keepFor'),
     timeoutMs: parse('timeout'),
   };
@@ -95,6 +91,7 @@ function keysAddress(url: string, insecure: boolean): URL {
   return address;
 }
 
+/** @beta */
 export class FetchedSealKeys implements SealKeySet {
   readonly signer = undefined;
   readonly #address: URL;
@@ -108,6 +105,7 @@ export class FetchedSealKeys implements SealKeySet {
   #failure: HoldfastError | undefined;
   #refreshing: Promise<HoldfastError | undefined> | undefined;
 
+  /** @internal */
   constructor(address: URL, options: FetchSealKeysOptions) {
     this.#address = address;
     this.#options = options;
@@ -131,7 +129,7 @@ export class FetchedSealKeys implements SealKeySet {
     const ageMs = this.#clock.now() - this.#fetchedAtMs;
     if (this.#verifiers.has(keyId) && ageMs < this.#maxAgeMs) return;
     const sinceMs = this.#clock.now() - this.#triedAtMs;
-    const canRetry = sinceMs >= (this.#times.retryMs ?? RETRY_MS);
+    const canRetry = sinceMs >= RETRY_MS;
     const failure = canRetry || this.#refreshing ? await this.refresh() : this.#failure;
     if (!failure) return;
     const tooOld = ageMs >= (this.#times.keepMs ?? KEEP_MS);
@@ -152,7 +150,7 @@ export class FetchedSealKeys implements SealKeySet {
     try {
       const { verifiers, maxAgeMs } = await this.#fetch();
       this.#verifiers = verifiers;
-      this.#maxAgeMs = this.#times.maxAgeMs ?? maxAgeMs;
+      this.#maxAgeMs = maxAgeMs;
       this.#fetchedAtMs = startedAtMs;
       this.#failure = undefined;
     } catch (cause) {

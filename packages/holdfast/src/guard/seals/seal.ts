@@ -13,13 +13,14 @@ import {
   writeSeal,
 } from '../../model/seal.ts';
 
-/** A key pair. `public` and `secret` are 32 bytes each, in base64url. Only the authority has the secret. */
+/** A key pair. `public` and `secret` are 32 bytes each, in base64url. Only the authority has the secret. @beta */
 export interface SealKey {
   readonly id: string;
   readonly public: string;
   readonly secret?: string;
 }
 
+/** @beta */
 export interface SealKeySet {
   /** Undefined when no key of the set can sign. */
   readonly signer: { readonly id: string; readonly key: KeyObject } | undefined;
@@ -30,7 +31,7 @@ export function generateSealKey(id: string): Required<SealKey> {
   return { id, ...generateEd25519() };
 }
 
-/** The set signs with the first key that has a secret, so put the newest key first. It verifies with all keys. */
+/** The set signs with the first key that has a secret, so put the newest key first. It verifies with all keys. @beta */
 export function sealKeySet(keys: readonly SealKey[]): SealKeySet {
   const verifiers = new Map<string, KeyObject>();
   let signer: SealKeySet['signer'];

@@ -37,6 +37,7 @@ import { presentedFromText } from '../grants/presented-grant.ts';
 import { refuse, type VerifiedGrant } from '../grants/verified-grant.ts';
 import { FileMarks, type MarkStore } from '../marks/mark-store.ts';
 
+/** @beta */
 export interface StreamGuardOptions extends Omit<GuardOptions, 'forgetAfter'> {
   /** The directory of the marks. */
   readonly marks: string | URL;
@@ -99,7 +100,7 @@ interface DeviceClient {
   writes: Promise<void>;
 }
 
-/** The guard must have the only connection to the device. */
+/** The guard must have the only connection to the device. @beta */
 export async function guardStream(
   device: Duplex,
   options: StreamGuardOptions,
@@ -126,6 +127,7 @@ export async function guardStream(
   return new StreamGuard(device, FileMarks.open(options.marks), options);
 }
 
+/** @beta */
 export class StreamGuard {
   readonly #device: Duplex;
   readonly #marks: MarkStore;

@@ -22,6 +22,7 @@ import { release, renew } from './grants.ts';
 import { toProblem } from './problems.ts';
 import { formatHandle, type Handle, hash, parseHandle, readRecord } from './records.ts';
 
+/** @beta */
 export interface LockApiOptions extends MountOptions {
   /** The number of acquires that may wait at the same time. Default 1,000. */
   readonly waitsMax?: number | undefined;
@@ -43,7 +44,7 @@ const ACQUIRE_FIELDS: OptionNames<AcquireBody> = {
   waitMs: 'number',
 };
 
-/** Serves `/v1/locks` below `options.path`, with the namespace and the rights of `hf`. */
+/** Serves `/v1/locks` below `options.path`, with the namespace and the rights of `hf`. @beta */
 export function lockApiHandler(
   hf: Client,
   options: LockApiOptions,

@@ -14,7 +14,7 @@ import {
 } from '../../model/errors.ts';
 import type { Lease } from './lease.ts';
 
-/** The part of a `KubeConfig` of `@kubernetes/client-node` that Holdfast uses. */
+/** The part of a `KubeConfig` of `@kubernetes/client-node` that Holdfast uses. @beta */
 export interface KubeConfigLike {
   getCurrentCluster(): { readonly server: string; readonly proxyUrl?: string | undefined } | null;
   getCurrentContext(): string;

@@ -10,6 +10,7 @@ import { LeaseAdapter } from './adapter.ts';
 import { type KubeConfigLike, LeaseApi } from './api.ts';
 import { toObjectName } from './lease.ts';
 
+/** @beta */
 export interface ClusterOptions {
   /** Default: `KUBECONFIG`, `~/.kube/config`, or the service account of the pod. */
   readonly kubeConfig?: KubeConfigLike | undefined;

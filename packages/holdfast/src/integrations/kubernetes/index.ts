@@ -6,10 +6,12 @@ import { type ClusterOptions, connectCluster } from './connect.ts';
 export type { KubeConfigLike } from './api.ts';
 export type { ClusterOptions };
 
+/** @beta */
 export interface KubernetesOptions
   extends ClusterOptions,
     Omit<ClientOptions, 'namespace' | 'engine'> {}
 
+/** @beta */
 export interface KubernetesClient
   extends AsyncDisposable,
     Pick<Client, 'election' | 'identity' | 'close'> {
@@ -17,7 +19,7 @@ export interface KubernetesClient
   lock(name: string, options?: LockOptions): Omit<Lock, 'cooldown' | 'forceRelease'>;
 }
 
-/** Errors: `permission-denied` with the missing rights, `unauthenticated`, `unavailable`. */
+/** Errors: `permission-denied` with the missing rights, `unauthenticated`, `unavailable`. @beta */
 export async function connectKubernetes(
   options: KubernetesOptions = {},
 ): Promise<KubernetesClient> {

@@ -1,6 +1,7 @@
 /** Errors and results in the form of redlock. They have its messages, because programs compare them. */
 import type { RedlockClient } from './keys.ts';
 
+/** @beta */
 export interface ExecutionStats {
   readonly membershipSize: number;
   readonly quorumSize: number;
@@ -8,16 +9,17 @@ export interface ExecutionStats {
   readonly votesAgainst: Map<RedlockClient, Error>;
 }
 
+/** @beta */
 export interface ExecutionResult {
   readonly attempts: readonly Promise<ExecutionStats>[];
 }
 
-/** Another holder has the lock, or may have it by now. */
+/** Another holder has the lock, or may have it by now. @beta */
 export class ResourceLockedError extends Error {
   override name = 'ResourceLockedError';
 }
 
-/** A call has failed. Its `cause` says why: a `ResourceLockedError`, or the reason that Redis did not serve it. */
+/** A call has failed. Its `cause` says why: a `ResourceLockedError`, or the reason that Redis did not serve it. @beta */
 export class ExecutionError extends Error {
   override name = 'ExecutionError';
   readonly attempts: ExecutionResult['attempts'];

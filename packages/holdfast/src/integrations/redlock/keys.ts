@@ -5,7 +5,7 @@ import { toHoldfastError } from '../../engine/redis/faults.ts';
 import { ensureConnected, type RedisClient, senderOf } from '../../guard/redis/client.ts';
 import { readKeyPrefix } from '../../model/redis/client.ts';
 
-/** A client of ioredis or node-redis: of one server, of Sentinel or of a cluster. */
+/** A client of ioredis or node-redis: of one server, of Sentinel or of a cluster. @beta */
 export interface RedlockClient {
   duplicate(): unknown;
   /** ioredis. */

@@ -61,15 +61,17 @@ const SETUP_FAULTS: readonly ErrorCode[] = [
   'unsupported',
 ];
 
-/** Guards accept the signal itself, or its `grant`. */
+/** Guards accept the signal itself, or its `grant`. @beta */
 export interface RedlockAbortSignal extends AbortSignal {
   error?: Error;
   readonly token: Token;
   readonly grant: Lock;
 }
 
+/** @beta */
 export type Routine<T> = (signal: RedlockAbortSignal) => Promise<T>;
 
+/** @beta */
 export class Lock implements AsyncDisposable {
   readonly redlock: Redlock;
   readonly resources: string[];
@@ -126,6 +128,7 @@ export class Lock implements AsyncDisposable {
 /**
  * Calls fail with `ExecutionError`, and emit the vote against them as `error`. Wrong arguments, and a Redis that
  * cannot be used, give a `HoldfastError`.
+ * @beta
  */
 export class Redlock extends EventEmitter {
   readonly clients: Set<RedlockClient>;

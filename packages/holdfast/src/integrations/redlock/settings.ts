@@ -9,6 +9,7 @@ import { refuseHttpClient } from '../../model/redis/client.ts';
 import { NAME_LENGTH_MAX } from '../../model/seal.ts';
 import type { RedlockClient } from './keys.ts';
 
+/** @beta */
 export interface Settings {
   /** The holder stops earlier than Redis by this part of the duration. @default 0.01 */
   readonly driftFactor: number;
@@ -22,6 +23,7 @@ export interface Settings {
   readonly automaticExtensionThreshold: number;
 }
 
+/** @beta */
 export interface RedlockOptions extends Partial<Settings> {
   /** Also takes the keys of redlock. Required while any process still uses redlock itself. */
   readonly changeOver?: boolean | undefined;

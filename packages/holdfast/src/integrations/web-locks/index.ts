@@ -14,8 +14,10 @@ import { checkClient } from '../check-client.ts';
 import { unescapeName } from '../names.ts';
 import { type LockRequest, stolenError, take } from './take.ts';
 
+/** @beta */
 export type WebLockMode = 'exclusive' | 'shared';
 
+/** @beta */
 export interface WebLockOptions {
   readonly mode?: WebLockMode | undefined;
   /** The callback gets `null` if the lock is not free. */
@@ -26,6 +28,7 @@ export interface WebLockOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
+/** @beta */
 export interface WebLock {
   readonly name: string;
   readonly mode: WebLockMode;
@@ -36,6 +39,7 @@ export interface WebLock {
   readonly grant: Grant;
 }
 
+/** @beta */
 export interface WebLockInfo {
   readonly name: string;
   readonly mode: WebLockMode;
@@ -43,6 +47,7 @@ export interface WebLockInfo {
   readonly clientId: string;
 }
 
+/** @beta */
 export interface LockManager {
   request<T>(name: string, callback: (lock: WebLock) => T): Promise<Awaited<T>>;
   request<T>(
@@ -62,7 +67,7 @@ export interface LockManager {
 /** The standard gives `query` no signal, so it has a limit. */
 const QUERY_MS_MAX = 10_000;
 
-/** Returns a lock manager. A name means the same lock as in `hf.lock(name)` and `hf.readWriteLock(name)`. */
+/** Returns a lock manager. A name means the same lock as in `hf.lock(name)` and `hf.readWriteLock(name)`. @beta */
 export function webLocks(hf: Client): LockManager {
   checkClient(hf);
   // A query must show all earlier requests, so it waits for those that have not reached the engine.

@@ -2,6 +2,7 @@
 import type { ManualClock } from '../../base/clock.ts';
 import type { Engine } from '../../engine/contract.ts';
 
+/** @beta */
 export interface EngineFixture {
   readonly engine: Engine;
   /** The same store as another process sees it. Default: `engine`. */
@@ -19,5 +20,5 @@ export interface EngineFixture {
   dispose(): Promise<void>;
 }
 
-/** `isAlone`: the case needs a store and engines of its own, because it begins a history, fills the store, or closes. */
+/** `isAlone`: the case needs a store and engines of its own, because it begins a history, fills the store, or closes. @beta */
 export type OpenEngineFixture = (options: { readonly isAlone: boolean }) => Promise<EngineFixture>;

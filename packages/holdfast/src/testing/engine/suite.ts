@@ -12,6 +12,7 @@ import type { OpenEngineFixture } from './fixture.ts';
 import { compareWithMachine } from './histories.ts';
 import { type Cases, withStore } from './test-store.ts';
 
+/** @beta */
 export interface EngineSubject {
   /** Called for each case and each random history. */
   readonly open: OpenEngineFixture;
@@ -21,7 +22,7 @@ export interface EngineSubject {
   readonly seed?: number | undefined;
 }
 
-/** The tests that every engine must pass. Some wait for sessions to expire, so allow a minute for each. */
+/** The tests that every engine must pass. Some wait for sessions to expire, so allow a minute for each. @beta */
 export function engineSuite({
   open,
   histories = 20,

@@ -4,6 +4,7 @@ import type { GuardOptions } from '../../guard/grants/guard-options.ts';
 import type { PresentedGrant } from '../../guard/grants/presented-grant.ts';
 import type { Guard } from '../../guard/guard.ts';
 
+/** @beta */
 export interface GuardSubject<Handle> {
   /** Makes a resource without data and marks. Each case calls it once. */
   create(): Promise<GuardFixture<Handle>>;
@@ -11,7 +12,7 @@ export interface GuardSubject<Handle> {
   readonly lacks?: Readonly<Partial<Record<GuardFeature, string>>> | undefined;
 }
 
-/** One resource, with a text under each of the names `a` and `b`. The lock of `a` is `orders/a`. */
+/** One resource, with a text under each of the names `a` and `b`. The lock of `a` is `orders/a`. @beta */
 export interface GuardFixture<Handle> {
   /** Opens a guard as another process would: it should share nothing with the other guards but the resource. */
   open(options: GuardSuiteOptions): Promise<GuardUnderTest<Handle>>;
@@ -30,11 +31,13 @@ export interface GuardFixture<Handle> {
   close?(): Promise<unknown>;
 }
 
+/** @beta */
 export interface GuardSuiteOptions extends Pick<GuardOptions, 'onAdmit' | 'onRefuse'> {
   readonly hf: Client;
   readonly lock: string;
 }
 
+/** @beta */
 export interface GuardUnderTest<Handle> extends Pick<Guard<Handle>, 'enter' | 'close'> {
   withLock?<T>(
     name: string | readonly string[],
@@ -42,6 +45,7 @@ export interface GuardUnderTest<Handle> extends Pick<Guard<Handle>, 'enter' | 'c
   ): Promise<T>;
 }
 
+/** @beta */
 export type GuardFeature =
   /** The guard takes locks itself. */
   | 'withLock'

@@ -14,7 +14,7 @@ const CASES = [...FENCING_CASES, ...CALL_CASES];
 /** Not every test runner limits the time of a test. */
 const STEP_MS_MAX = 45_000;
 
-/** Returns the cases for a guard. Run them one after the other. Errors: `invalid-argument`. */
+/** Returns the cases for a guard. Run them one after the other. Errors: `invalid-argument`. @beta */
 export function guardSuite<Handle>(subject: GuardSubject<Handle>): SuiteCase[] {
   checkSubject(subject);
   const applicable = CASES.filter(

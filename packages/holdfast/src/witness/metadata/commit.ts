@@ -24,6 +24,7 @@ export const CHANGES_MAX = 32;
 const PATH_BYTES_MAX = 512;
 const FILE = 'file/';
 
+/** @beta */
 export interface FileMetadata {
   readonly path: string;
   readonly sizeBytes: number;

@@ -34,13 +34,14 @@ const WAIT_MS = 30_000;
 /** A list of all files comes in one answer. */
 const ANSWER_BYTES_MAX = 2 ** 27;
 
+/** @beta */
 export interface MetadataOptions extends Pick<GuardOptions, 'hf'> {
   readonly witnesses: Witnesses;
   /** The name of the log, if the policy has several. */
   readonly log?: string | undefined;
 }
 
-/** The files that a grant protects. After an error with an unknown outcome, all further calls fail with that error. */
+/** The files that a grant protects. After an error with an unknown outcome, all further calls fail with that error. @beta */
 export interface CertifiedFiles {
   stat(path: string): Promise<FileMetadata | undefined>;
   /** Throws `proof-invalid` unless this is the content. `undefined` stands for a file that does not exist. */
@@ -57,6 +58,7 @@ export interface CertifiedFiles {
 /**
  * Reads need no lock, and see every acknowledged commit. Each read or commit waits for 30 s, unless `wait` is given.
  * Errors: `proof-invalid` for a lie, `unavailable`.
+ * @beta
  */
 export interface MetadataGuard extends Guard<CertifiedFiles> {
   stat(path: string, options?: WaitOptions): Promise<FileMetadata | undefined>;
@@ -69,7 +71,7 @@ export interface MetadataGuard extends Guard<CertifiedFiles> {
 
 type RunCall = <T>(work: (call: Call) => Promise<T>) => Promise<T>;
 
-/** `keeper` is the URL of `holdfast keeper run`, or the result of `openKeeper`. Errors: `invalid-argument`. */
+/** `keeper` is the URL of `holdfast keeper run`, or the result of `openKeeper`. Errors: `invalid-argument`. @beta */
 export async function guardMetadata(
   keeper: string | URL | Keeper,
   options: MetadataOptions,

@@ -27,6 +27,7 @@ import { certifyCommit, exchangeHeads, type Proposal } from './witnessing.ts';
 
 const WAITING_MAX = 1_000;
 
+/** @beta */
 export interface Keeper {
   /** Answers a request of `guardMetadata`, over any transport. */
   answer(request: string): Promise<string>;

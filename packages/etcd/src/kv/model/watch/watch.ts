@@ -46,7 +46,7 @@ export interface WatchBatch {
 
 /**
  * A running watch. The iteration ends without an error only after `close()`. If the watch cannot continue, it
- * throws a HoldfastError (`compacted`, `watch-overrun`, `unavailable`, `closed`).
+ * throws a HoldfastError (`compacted`, `unavailable`, `closed`).
  */
 export interface Watch extends AsyncIterable<WatchBatch>, AsyncDisposable {
   /**

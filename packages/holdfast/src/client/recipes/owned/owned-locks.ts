@@ -14,6 +14,7 @@ import { acquireForOwner } from './acquire.ts';
 import { OwnerCall } from './call.ts';
 import { type MovedHold, type Ownership, ownerOf, releaseHold, renewHold } from './holds.ts';
 
+/** @beta */
 export interface OwnedLockOptions extends WaitOptions {
   /** Any process that names this owner can renew and release the lock. It is no secret: other clients can see it. */
   readonly owner: string;
@@ -27,7 +28,8 @@ const OWNER_LENGTH_MAX = 256;
 
 /**
  * Locks by name and owner, which outlive their process and are not renewed in the background. A name means the same lock
- * as in `hf.lock`. Provisional: this interface may change in a minor version.
+ * as in `hf.lock`.
+ * @beta
  */
 export class OwnedLocks {
   readonly #context: ClientContext;

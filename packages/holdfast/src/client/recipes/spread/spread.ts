@@ -20,6 +20,7 @@ import { assign, type NameId, toNameId } from './assignment.ts';
 import { Roster } from './roster.ts';
 import { runWorker, type WorkerSettings } from './worker.ts';
 
+/** @beta */
 export interface SpreadOptions extends TtlOptions, FenceOptions {
   /** The least time before work that has returned or thrown starts again. Default 5 s. */
   readonly pause?: Duration | undefined;
@@ -42,7 +43,7 @@ type List = ReadonlyMap<NameId, { readonly name: string; readonly lock: string }
 const NAMES_MAX = 10_000;
 const RETRY_MS = 1_000;
 
-/** This replica's part in `hf.spread`. Provisional: it may change in a minor version. */
+/** This replica's part in `hf.spread`. @beta */
 export class Spread implements AsyncDisposable {
   readonly name: string;
   readonly #context: ClientContext;

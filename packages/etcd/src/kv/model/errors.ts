@@ -1,0 +1,43 @@
+/**
+ * The error codes of etcd's data model. The server needs them to answer as etcd does. Users of the library never see them:
+ * the engine translates each into a code of the library.
+ */
+import { HoldfastError } from 'holdfast';
+
+/** Each code, with the code of the library that stands for it. */
+export const KV_ERROR_CODES = {
+  'key-empty': 'invalid-argument',
+  'key-too-large': 'request-too-large',
+  'value-provided': 'invalid-argument',
+  'lease-provided': 'invalid-argument',
+  'key-not-found': 'not-found',
+  'too-many-operations': 'request-too-large',
+  'duplicate-key': 'invalid-argument',
+  compacted: 'unavailable',
+  'future-revision': 'unavailable',
+  'lease-not-found': 'session-lost',
+  'lease-exists': 'conflict',
+  'lease-ttl-too-large': 'invalid-argument',
+  'not-leader': 'grant-lost',
+  'no-leader': 'not-found',
+} as const;
+
+type KvErrorCode = keyof typeof KV_ERROR_CODES;
+
+declare module 'holdfast/internal' {
+  interface PrivateErrorCodes extends Record<KvErrorCode, unknown> {}
+}
+
+declare module 'holdfast' {
+  interface ErrorDetails {
+    /** With `compacted`: the oldest revision from which a watch can start again. */
+    readonly compactRevision?: number;
+  }
+}
+
+/** Gives an error of etcd's data model the library's code, and returns any other value as it is. */
+export function toLibraryError(error: unknown): unknown {
+  if (!HoldfastError.is(error) || !Object.hasOwn(KV_ERROR_CODES, error.code)) return error;
+  const { code, message, outcome } = error;
+  return new HoldfastError(KV_ERROR_CODES[code as KvErrorCode], message, { outcome, cause: error });
+}
