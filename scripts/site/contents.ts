@@ -9,42 +9,40 @@ interface Section {
   readonly items: readonly { readonly text: string; readonly link: string }[];
 }
 
+/** The short path for a service. The sidebar shows these labels instead of the titles. */
+const SERVICE_PATH: Readonly<Record<string, string>> = {
+  'guides/database': '1. Locks',
+  'guides/jobs': '2. Jobs',
+  'guides/effects': '3. Effects',
+  'production/service': '4. Deployment',
+};
+
 /** `folder/` stands for the pages of a folder that are not named, so a new page appears by itself. */
 const SECTIONS: Readonly<Record<string, readonly string[]>> = {
-  'Get started': inFolder('start', 'one-machine postgres redis kubernetes'),
+  'Build a service': Object.keys(SERVICE_PATH),
+  Tutorials: inFolder('start', 'one-machine postgres redis kubernetes'),
   Understand: [
     'guides/why-fencing',
     'guides/do-you-need-this',
     'guarantees',
+    'stability',
     'benchmarks',
     'laboratory',
   ],
-  Coordinate: inFolder(
-    'guides',
-    'locks schedules jobs effects leader spread limits unique-names migrations',
-  ),
-  'Protect a resource': inFolder(
-    'guides',
-    'database follow mysql sqlite mongodb files redis object-stores http-services queues caches devices write-your-own',
-  ),
-  'More guides': [
-    ...inFolder(
-      'guides',
-      'frameworks web-locks verrou tus testing console command-line other-languages',
-    ),
-    'guides/',
-  ],
-  'Coming from': ['from/redlock', 'from/'],
+  Coordinate: inFolder('guides', 'locks schedules leader limits queues'),
+  'Other stores': inFolder('guides', 'mysql sqlite mongodb files redis'),
+  Tools: inFolder('guides', 'frameworks testing console command-line'),
   Production: [
-    ...inFolder('production', 'engines platforms permissions poolers shutdown monitoring deploy'),
+    ...inFolder('production', 'engines platforms permissions poolers shutdown monitoring'),
     'production/',
   ],
+  'Coming from': ['from/redlock', 'from/'],
+  Provisional: [...inFolder('guides', 'follow spread'), 'guides/'],
   Examples: ['examples/index', 'examples/'],
   Reference: ['reference/api/index', 'reference/commands', 'reference/errors', 'reference/'],
   API: ['reference/api/'],
   Project: [...inFolder('project', 'changelog security architecture contributing'), 'adr/index'],
 };
-const OPEN_SECTIONS = 2;
 
 function inFolder(folder: string, names: string): string[] {
   return names.split(' ').map((name) => `${folder}/${name}`);
@@ -61,11 +59,14 @@ export function listSections(pages: Pages): Section[] {
       : [`${name}.md`];
   return Object.entries(SECTIONS).map(([text, names], index) => ({
     text,
-    collapsed: index >= OPEN_SECTIONS,
+    collapsed: index > 0,
     items: names
       .flatMap(expand)
       .filter((route) => unlisted.delete(route))
-      .map((route) => ({ text: findTitle(pages.get(route)!), link: `/${route}` })),
+      .map((route) => ({
+        text: SERVICE_PATH[route.replace(/\.md$/, '')] ?? findTitle(pages.get(route)!),
+        link: `/${route}`,
+      })),
   }));
 }
 
@@ -84,7 +85,7 @@ export function makeLlmsFiles(pages: Pages, sections: readonly Section[]): Pages
   ];
   const guides = sections
     .flatMap(({ items }) => items.map(({ link }) => link.slice(1)))
-    .filter((route) => /^(start|guides|from|production|guarantees)\b/.test(route));
+    .filter((route) => /^(start|guides|from|production|guarantees|stability)\b/.test(route));
   return new Map([
     ...pages,
     ['llms.txt', `${index.join('\n\n')}\n`],

@@ -43,7 +43,11 @@ export default defineConfig({
   themeConfig: {
     logo: { src: '/icon.svg', alt: '' },
     nav: [
-      { text: 'Guides', link: '/guides/locks', activeMatch: '^/(start|guides|from|production)/' },
+      {
+        text: 'Guides',
+        link: '/guides/database',
+        activeMatch: '^/(start|guides|from|production)/',
+      },
       { text: 'Examples', link: '/examples/', activeMatch: '^/examples/' },
       { text: 'Reference', link: '/reference/api/', activeMatch: '^/reference/' },
       { text: 'Laboratory', link: '/lab/', target: '_self' },
