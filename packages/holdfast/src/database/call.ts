@@ -18,12 +18,13 @@ const RETAKES_MAX = 2;
 export class Call {
   readonly options: RunOptions;
   readonly sinceMs: number;
+  /** The option `timeLimit`. It counts from the start of the work. */
   readonly limit: TimeLimit | undefined;
   /** Tells the deadlock detection which turns and leases the call holds. */
   readonly running: RunningWork = new RunningWork();
   /** The last transaction in which the user's work has begun. */
-  worked: OpenTransaction | undefined;
-  /** Whether the user's work has begun. That of `follow` has no transaction. */
+  workTransaction: OpenTransaction | undefined;
+  /** Whether the user's work has begun. Under `db.follow`, it runs without a `workTransaction`. */
   hasWorked = false;
   readonly #database: Database;
   readonly #waitMs: number | undefined;
@@ -68,11 +69,11 @@ export class Call {
       } finally {
         this.end();
         // After the time limit, the work may never settle.
-        void this.worked?.joined?.release();
+        void this.workTransaction?.joined?.release();
         if (this.#leases) await this.#leases.release(this.options.signal);
       }
       // The hooks of a nested call are no part of the enclosing work.
-      const hooks = this.#database.contexts.outside(() => this.worked?.runAfterCommit());
+      const hooks = this.#database.contexts.outside(() => this.workTransaction?.runAfterCommit());
       if (hooks) await hooks;
       if (this.#database.isServerless) await this.#database.waitForSweep();
       return result;
@@ -85,6 +86,7 @@ export class Call {
     }
   }
 
+  /** Frees the timer and the listeners. `run` does this itself; a joined call, which has no `run`, must call it. */
   end(): void {
     this.limit?.cancel();
     this.running.end();
@@ -93,7 +95,7 @@ export class Call {
 
   /** Runs the user's work in one transaction of the call. */
   work<Tx, T>(open: OpenTransaction, work: Work<Tx, T>): Promise<T> {
-    this.worked = open;
+    this.workTransaction = open;
     this.hasWorked = true;
     return this.#database.contexts.enter(open, () => open.work(work));
   }

@@ -69,6 +69,7 @@ export class Database implements DialectHost {
   readonly #byTx = new WeakMap<object, OpenTransaction>();
   #sweeping: Promise<void> | undefined;
 
+  /** `own` is the client that the guard has opened itself, if the user has passed no `hf`. */
   constructor(source: DialectSource, options: DatabaseGuardOptions, own?: Client) {
     this.options = options;
     this.hf = options.hf ?? own;
@@ -148,33 +149,47 @@ export class Database implements DialectHost {
     const { clock } = this;
     const { grants = [], waitMs } = request;
     const untilMs = clock.now() + clampWait(waitMs ?? WAIT_MS);
-    const pinning = grants[0] && this.dialect.pinAuthority?.(grants[0], request);
+    const pinning = grants[0] ? this.dialect.pinAuthority?.(grants[0], request) : undefined;
     if (pinning) await pinning;
+    const needsPlace = !request.skipsQueue || this.dialect.poolSize <= 1;
     for (let attempt = 0; ; attempt++) {
-      const transaction = this.#create(request, waitMs && untilMs - clock.now());
+      // An absent wait and a wait of 0 do not count down.
+      const transaction = this.#create(request, waitMs ? untilMs - clock.now() : waitMs);
       const start = () => {
         this.#byTx.set(Object(transaction.tx), transaction);
         for (const grant of grants) this.verifier.reportAdmitted(grant);
         return body(transaction);
       };
       try {
-        const place =
-          !(request.skipsQueue && this.dialect.poolSize > 1) && this.#pool.enter(transaction);
+        const place = needsPlace ? this.#pool.enter(transaction) : undefined;
         if (place) await place;
         const result = await transaction.run(start, [this.#pool.key]);
         if (grants.length > 0) this.#sweepIfDue();
         return result;
       } catch (error) {
-        const { hasWorked, phase } = transaction;
-        const isConflict = HoldfastError.is(error, 'conflict') && error.outcome === 'rejected';
-        if (!isConflict || transaction.isWorkError(error)) throw error;
-        if (hasWorked && !(request.repeat ?? this.options.repeat)) throw notRepeatedError(error);
-        const pauseMs = Math.min(untilMs - clock.now(), hasWorked ? REPEAT_MS_MAX : POLL_MS_MAX);
-        if (pauseMs <= 0 || (hasWorked && waitMs === 0))
-          throw hasWorked || phase === 'committing' ? error : notBegunError();
+        const pauseMs = this.#choosePauseMs(error, transaction, { ...request, untilMs });
         await this.#backOff(attempt, pauseMs, request.signal);
       }
     }
+  }
+
+  /** Returns the longest pause before a failed transaction is repeated. Throws the caller's error if it must not be. */
+  #choosePauseMs(
+    error: unknown,
+    failed: OpenTransaction,
+    request: Request & { readonly untilMs: number },
+  ): number {
+    const isConflict = HoldfastError.is(error, 'conflict') && error.outcome === 'rejected';
+    if (!isConflict || failed.isWorkError(error)) throw error;
+    const leftMs = request.untilMs - this.clock.now();
+    if (!failed.hasWorked) {
+      if (leftMs <= 0) throw failed.phase === 'committing' ? error : notBegunError();
+      return Math.min(leftMs, POLL_MS_MAX);
+    }
+    const mayRepeat = request.repeat ?? this.options.repeat;
+    if (!mayRepeat) throw notRepeatedError(error);
+    if (leftMs <= 0 || request.waitMs === 0) throw error;
+    return Math.min(leftMs, REPEAT_MS_MAX);
   }
 
   /** Like `transact`, under a grant that other calls of this process may be using too. */
@@ -191,14 +206,14 @@ export class Database implements DialectHost {
       timeoutError: () => new HoldfastError('deadline-exceeded', text),
     };
     const sinceMs = this.clock.now();
-    const findRest = () =>
-      request.waitMs && Math.max(0, sinceMs + request.waitMs - this.clock.now());
-    return this.turns.run(turn, (endTurn) =>
-      this.transact({ ...request, waitMs: findRest() }, (open) => {
+    return this.turns.run(turn, (endTurn) => {
+      let { waitMs } = request;
+      if (waitMs) waitMs = Math.max(0, sinceMs + waitMs - this.clock.now());
+      return this.transact({ ...request, waitMs }, (open) => {
         open.onInterruption(endTurn);
         return body(open);
-      }),
-    );
+      });
+    });
   }
 
   runStatements<T>(statements: (texts: Texts) => Promise<T>, limits: Limits): Promise<T> {
@@ -235,7 +250,7 @@ export class Database implements DialectHost {
       ...toAdmission(request, waitMs),
     };
     const transaction = new Transaction(plan, (made) => this.dialect.createConnection(made));
-    transaction.follow(this.closed, (closed) => transaction.close(closed));
+    transaction.watchSignal(this.closed, (closed) => transaction.close(closed));
     if (request.grants) transaction.endWithGrants(request.grants);
     request.watch?.(transaction);
     transaction.stopWith(request.signal);

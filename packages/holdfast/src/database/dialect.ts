@@ -52,7 +52,7 @@ export interface Dialect {
 export interface Connection extends TransactionDriver {
   /** The marks of an adapter. */
   readonly texts?: Texts;
-  /** The results of the plan's `opening`. Those after a count of 0 may be missing. */
+  /** The results of the plan's `opening`. They may end after the first statement that has changed no row. */
   readonly openingResults: readonly unknown[];
   runOnTables(statements: readonly Statement[]): Promise<unknown[]>;
   /** Like `runOnTables`, but the statements may travel with the commit. */
@@ -67,7 +67,7 @@ export interface Connection extends TransactionDriver {
 
 /** Where the engine is in the guarded database, a transaction can hold names by itself: one commit, and no lease. */
 export interface TransactionLocks {
-  /** The authority of the engine, once `locate` has found that its names can be held so. */
+  /** The authority of the engine, once `locate` has found that transactions can hold its names. */
   readonly authority: string | undefined;
   locate(): Promise<unknown>;
 }

@@ -31,7 +31,7 @@ import type {
 import { probeTx } from './orms/probe.ts';
 import { createJobService } from './tables/host.ts';
 import { WAIT_MS, type WorkContext } from './transaction.ts';
-import { waitForTurn } from './turns.ts';
+import { limitWait } from './turns.ts';
 import { withLock } from './with-lock.ts';
 
 /** The work gets a transaction, which is committed when the work returns, and rolled back when it throws. */
@@ -95,9 +95,11 @@ export async function openGuard<Tx>(
   source: DialectSource,
   options: DatabaseGuardOptions,
 ): Promise<DatabaseGuard<Tx>> {
-  const own = options.hf
-    ? undefined
-    : await (await import('./own-client.ts')).openOwnClient(source, options);
+  let own: Client | undefined;
+  if (!options.hf) {
+    const { openOwnClient } = await import('./own-client.ts');
+    own = await openOwnClient(source, options);
+  }
   try {
     const database = new Database(source, options, own);
     const { following } = database.dialect;
@@ -168,6 +170,7 @@ export function createGuard<Tx>(
   return Object.defineProperty(guard, 'client', { enumerable: false });
 }
 
+/** What the console and `doctor` may read through this guard. */
 function toStores(database: Database, operations: JobOperations): Stores {
   const { clock, namespace, context, dialect, options } = database;
   // An engine that the user has not named is installed at its first use, which a diagnosis must not be.
@@ -180,7 +183,7 @@ function toStores(database: Database, operations: JobOperations): Stores {
       hasEngine ||= (await dialect.hasEngine?.(Object(options.engine).schema)) ?? false;
       return context && hasEngine ? database.requireClient() : undefined;
     },
-    findDatabase: async () => dialect.store && operations,
+    findDatabase: async () => (dialect.store ? operations : undefined),
   };
 }
 
@@ -201,14 +204,11 @@ async function fence(
       return await database.enter({ grants, rule: 'fence', waitMs, signal }, async () => {});
     const admission = toAdmission({ grants }, waitMs);
     const timeoutError = () => notFencedInTime('fence');
-    await waitForTurn(
-      clock,
-      { waitMs: admission.waitMs ?? WAIT_MS, signal, timeoutError },
-      (limit) => {
-        limit?.throwIfAborted();
-        return abortable(dialect.admitForeign(tx, admission), limit);
-      },
-    );
+    const limits = { waitMs: admission.waitMs ?? WAIT_MS, signal, timeoutError };
+    await limitWait(clock, limits, (limit) => {
+      limit?.throwIfAborted();
+      return abortable(dialect.admitForeign(tx, admission), limit);
+    });
     for (const grant of grants) verifier.reportAdmitted(grant);
   });
 }
@@ -222,8 +222,10 @@ interface Parts<Tx> {
 async function drain<Tx>({ database, own, jobs }: Parts<Tx>, drainMs: number): Promise<void> {
   jobs.drain();
   const idle = database.drain.begin(Promise.resolve());
+  if (drainMs === 0) return;
   // The drain of a client also waits for the calls of the guard.
-  if (drainMs > 0) await (own?.drain(drainMs) ?? waitAtMost(database.clock, drainMs, idle));
+  if (own) await own.drain(drainMs);
+  else await waitAtMost(database.clock, drainMs, idle);
 }
 
 async function close<Tx>(parts: Parts<Tx>, options: CloseOptions): Promise<void> {

@@ -28,12 +28,12 @@ export class JoinedCalls implements Joined {
   /** The names that the transaction holds exclusively from its beginning, with their namespace. */
   readonly #ownNames: ReadonlySet<string>;
   /** The names that calls have added, without the namespace. */
-  readonly #joined = new Set<string>();
-  /** The database cannot keep two calls in one transaction apart. */
+  readonly #joinedNames = new Set<string>();
+  /** Makes joined calls of one name wait for each other. To the database, they are all the same holder. */
   readonly #turns: Turns;
   readonly #leases: Leases[] = [];
-  #running = 0;
-  #waiting = 0;
+  #runningCount = 0;
+  #waitingCount = 0;
 
   private constructor(database: Database, outer: OpenTransaction) {
     const { hold, grants } = outer.plan;
@@ -61,7 +61,7 @@ export class JoinedCalls implements Joined {
   }
 
   get isWaiting(): boolean {
-    return this.#waiting > 0;
+    return this.#waitingCount > 0;
   }
 
   /** If a lock is not free in time, the transaction can still commit. If the work fails, it cannot. */
@@ -77,14 +77,16 @@ export class JoinedCalls implements Joined {
       await this.#hold(call, joining);
       outer.ensureUsable();
       call.limit?.start(joining.name);
-      return await this.#orStop(abortable(call.work(outer, joining.work), call.limit?.signal));
+      return await this.#stopOnFailure(
+        abortable(call.work(outer, joining.work), call.limit?.signal),
+      );
     };
     const unlink = outer.stopWith(call.options.signal);
-    this.#running++;
+    this.#runningCount++;
     try {
       return await call.running.run([], holdAndWork);
     } finally {
-      this.#running--;
+      this.#runningCount--;
       for (const turn of turns) turn.end();
       unlink();
       call.end();
@@ -101,25 +103,27 @@ export class JoinedCalls implements Joined {
     return this.#turns.take({ key: name, name, waitMs, signal, timeoutError }, running);
   }
 
+  /** Adds the names that the transaction lacks: as transaction locks if possible, and else as leases. */
   async #hold(call: Call, { names, name, needsLease }: Locks): Promise<void> {
     const { namespace } = this.#database;
     this.#outer.ensureUsable();
-    await this.#orStop(this.#ensureHeld(names.filter((one) => this.#joined.has(one))));
+    await this.#stopOnFailure(this.#ensureHeld(names.filter((one) => this.#joinedNames.has(one))));
     const added = names.filter(
-      (one) => !this.#joined.has(one) && !this.#ownNames.has(namespace + one),
+      (one) => !this.#joinedNames.has(one) && !this.#ownNames.has(namespace + one),
     );
     if (added.length === 0) return;
-    if (this.#ownNames.size + this.#joined.size + added.length > NAMES_MAX) throw tooManyNames();
-    for (const one of added) this.#joined.add(one);
-    this.#waiting++;
+    if (this.#ownNames.size + this.#joinedNames.size + added.length > NAMES_MAX)
+      throw tooManyNames();
+    for (const one of added) this.#joinedNames.add(one);
+    this.#waitingCount++;
     try {
-      const isHeld = !needsLease && (await this.#orStop(this.#tryHold(call, added, name)));
+      const isHeld = !needsLease && (await this.#stopOnFailure(this.#tryHold(call, added, name)));
       if (!isHeld) await this.#holdLeases(call, added);
     } catch (error) {
-      for (const one of added) this.#joined.delete(one);
+      for (const one of added) this.#joinedNames.delete(one);
       throw error;
     } finally {
-      this.#waiting--;
+      this.#waitingCount--;
     }
   }
 
@@ -130,9 +134,9 @@ export class JoinedCalls implements Joined {
     if (!authority || !driver.tryHold) return false;
     const names = added.map((one) => namespace + one);
     const keys = names.map((one) => lockKey(authority, one));
-    const isHeld = driver.tryHold(names, Math.min(waitMs ?? HOLD_WAIT_MS, HOLD_WAIT_MS));
-    await refuseDeadlock(clock, isHeld, { name, keys: () => keys });
-    if (!(await isHeld)) return false;
+    const holding = driver.tryHold(names, Math.min(waitMs ?? HOLD_WAIT_MS, HOLD_WAIT_MS));
+    await refuseDeadlock(clock, holding, { name, keys: () => keys });
+    if (!(await holding)) return false;
     this.#outer.ensureUsable();
     for (const key of keys) running.add(key);
     return true;
@@ -146,18 +150,18 @@ export class JoinedCalls implements Joined {
     if (outer.phase === 'working' && !outer.isInterrupted) this.#leases.push(leases);
     else await leases.release();
     outer.endWithGrants(grants);
-    await this.#orStop(outer.driver.admit(toAdmission({ grants }, call.waitMs)));
+    await this.#stopOnFailure(outer.driver.admit(toAdmission({ grants }, call.waitMs)));
     for (const grant of grants) this.#database.verifier.reportAdmitted(grant);
   }
 
   /** The transaction must not commit half of a call, nor work whose lock was released. Errors: `invalid-argument`. */
   async ensureComplete(): Promise<void> {
-    if (this.#running > 0) {
+    if (this.#runningCount > 0) {
       throw invalidArgument(
         'a call that has joined the transaction still runs: await it before the work returns',
       );
     }
-    await this.#ensureHeld([...this.#joined]);
+    await this.#ensureHeld([...this.#joinedNames]);
   }
 
   /** A rollback to an earlier savepoint releases a name. It is never taken again, so one that is held now was held all the time. */
@@ -172,7 +176,7 @@ export class JoinedCalls implements Joined {
   }
 
   /** If the step fails, the transaction cannot commit, even if the enclosing work catches the error. */
-  async #orStop<T>(step: Promise<T>): Promise<T> {
+  async #stopOnFailure<T>(step: Promise<T>): Promise<T> {
     const outer = this.#outer;
     try {
       return await step;

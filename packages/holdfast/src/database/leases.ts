@@ -20,7 +20,7 @@ import type { Database } from './database.ts';
 /** On PostgreSQL, each name takes places in a table of locks that all connections share. */
 export const NAMES_MAX = 1_000;
 
-interface Taker {
+interface CallLimits {
   readonly options: RunOptions;
   /** What remains of the wait. It is read again for each name. */
   readonly waitMs: number | undefined;
@@ -59,17 +59,21 @@ export class Leases {
   }
 
   /** Takes all of these sorted names or none, and fences the caller's other guards. */
-  async take(names: readonly string[], taker: Taker, signal: AbortSignal): Promise<LockGrant[]> {
-    const { guards } = taker.options;
+  async take(
+    names: readonly string[],
+    call: CallLimits,
+    signal: AbortSignal,
+  ): Promise<LockGrant[]> {
+    const { guards } = call.options;
     if (guards !== undefined) checkGuards(guards);
     try {
       for (let at = 0; at < names.length; at += LIMITS.names)
-        await this.#takeBatch(names.slice(at, at + LIMITS.names), taker, signal);
+        await this.#takeBatch(names.slice(at, at + LIMITS.names), call, signal);
       const verified: LockGrant[] = [];
       for (const grant of [...this.#grants]) {
-        const limits = { wait: taker.waitMs, signal };
+        const limits = { wait: call.waitMs, signal };
         if (guards)
-          await withLimits(grant.context, limits, (call) => fenceAll(guards, grant, call));
+          await withLimits(grant.context, limits, (limit) => fenceAll(guards, grant, limit));
         verified.push(...(await this.#database.verifier.verify(grant)));
       }
       return verified;
@@ -91,28 +95,32 @@ export class Leases {
     return Promise.all(this.#grants.splice(0).map((grant) => grant.releaseAfterWork(signal)));
   }
 
-  async #takeBatch(names: readonly string[], taker: Taker, signal: AbortSignal): Promise<void> {
-    if (names.length > 1 && (await this.#tryAtOnce(names, taker, signal))) return;
-    const { ttl, within, onWait } = taker.options;
+  async #takeBatch(names: readonly string[], call: CallLimits, signal: AbortSignal): Promise<void> {
+    if (names.length > 1 && (await this.#tryAtOnce(names, call, signal))) return;
+    const { ttl, within, onWait } = call.options;
     for (const name of names) {
       const lock = this.#database.requireLocks().lock(name) as Lockable<Grant>;
-      this.#keep(await lock.acquire({ wait: taker.waitMs, signal, ttl, within, onWait }));
+      this.#keep(await lock.acquire({ wait: call.waitMs, signal, ttl, within, onWait }));
     }
   }
 
   /** Takes free names with one request. It must not wait, because a waiting claim holds those of its names that are free. */
-  async #tryAtOnce(names: readonly string[], taker: Taker, signal: AbortSignal): Promise<boolean> {
+  async #tryAtOnce(
+    names: readonly string[],
+    call: CallLimits,
+    signal: AbortSignal,
+  ): Promise<boolean> {
     const { hf, options } = this.#database;
     // A seal and a pattern are checked for one name of a grant only.
     if (!hf?.locks || options.seal || options.lock) return false;
-    const { ttl, within } = taker.options;
+    const { ttl, within } = call.options;
     try {
       const grant = await hf.locks(names).tryAcquire({ signal, ttl, within });
       if (grant) this.#keep(grant);
       return grant !== undefined;
     } catch (error) {
       // A try gives a silent engine only a moment, but the caller may be more patient.
-      if (HoldfastError.is(error, 'unavailable') && taker.waitMs !== 0) return false;
+      if (HoldfastError.is(error, 'unavailable') && call.waitMs !== 0) return false;
       throw error;
     }
   }

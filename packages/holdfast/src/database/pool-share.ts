@@ -13,9 +13,7 @@ import {
   type RunningWork,
 } from '../model/nesting.ts';
 import { type Transaction, WAIT_MS } from './transaction.ts';
-import { takePlace } from './turns.ts';
-
-type Place = ReturnType<typeof takePlace>;
+import { type Place, takePlace } from './turns.ts';
 
 /** Several guards may use one pool. */
 const shares = new WeakMap<object, PoolShare>();
@@ -25,8 +23,9 @@ export class PoolShare {
   /** For the deadlock detection, running work holds this key while it has a connection. */
   readonly key: Key = `connection ${++count}`;
   readonly #size: number;
+  /** All connections but the last one. */
   readonly #places: ConcurrencyLimit;
-  /** For the calls without which the open transactions cannot end. */
+  /** The last connection. It is kept for the calls without which the open transactions cannot end. */
   readonly #last: ConcurrencyLimit;
   /** The calls that wait for the last connection, with the open transactions that wait for them. */
   readonly #nested = new Map<Transaction, readonly RunningWork[]>();
@@ -56,7 +55,7 @@ export class PoolShare {
       this.#entered.delete(transaction);
       place.leave();
     });
-    return place.turn && this.#waitOrStop(transaction, place);
+    return place.ready ? this.#waitOrStop(transaction, place) : undefined;
   }
 
   async #waitOrStop(transaction: Transaction, place: Place): Promise<void> {
@@ -71,21 +70,28 @@ export class PoolShare {
     }
   }
 
-  /** A stopped transaction leaves its places, which ends this wait. */
+  /**
+   * Waits for an ordinary place, and also for the last one once open transactions depend on this one. A stopped
+   * transaction leaves its places, which ends this wait.
+   */
   async #wait(transaction: Transaction, place: Place): Promise<void> {
     const { clock } = transaction.plan;
     const needsLast = () => this.#needsLast(transaction);
-    await checkWhileWaiting(clock, place.turn!, needsLast, { isUrgent: false });
+    await checkWhileWaiting(clock, place.ready!, needsLast, { isUrgent: false });
     if (!place.isWaiting()) return;
     const last = takePlace(this.#last);
     transaction.onEnd(last.leave);
     try {
-      const turn = last.turn && Promise.race([place.turn, last.turn]);
-      if (turn) await checkWhileWaiting(clock, turn, () => this.#checkForDeadlock(transaction));
+      if (last.ready) {
+        const either = Promise.race([place.ready, last.ready]);
+        await checkWhileWaiting(clock, either, () => this.#checkForDeadlock(transaction));
+      }
     } finally {
       this.#nested.delete(transaction);
     }
-    (place.isWaiting() ? place : last).leave();
+    // The transaction needs only one of its two places.
+    if (place.isWaiting()) place.leave();
+    else last.leave();
   }
 
   /** If all open transactions wait for locks, their holders may in turn be waiting for a lease of this process. */
@@ -98,6 +104,7 @@ export class PoolShare {
     return waiting.size >= this.#places.max;
   }
 
+  /** Throws if every connection belongs to work that awaits a nested call. `false` tells the wait to go on. */
   #checkForDeadlock(transaction: Transaction): false {
     const own = findStuck(this.key);
     this.#nested.set(transaction, own);

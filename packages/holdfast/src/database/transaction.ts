@@ -9,6 +9,13 @@
  *
  * Many clients offer a transaction only inside a callback. The body runs in `run`, while that callback only waits. So a
  * transaction can end at once when its lock is lost, and the call still outlasts its work.
+ *
+ * Four methods end a transaction early:
+ *
+ *     stop        refuses statements and the commit, but keeps the locks until the body settles (the caller's signal)
+ *     interrupt   gives up the connection at once (a lost lock or connection)
+ *     abandon     interrupts, and releases the joined leases, unless the commit is on its way (`timeLimit`)
+ *     close       abandons, and gives a commit that is on its way only a moment (`db.close`)
  */
 
 import { onAbort } from '../base/abort.ts';
@@ -22,6 +29,7 @@ import { type Key, RunningWork } from '../model/nesting.ts';
 import { endedError, lostCommitError, notBegunError } from './errors.ts';
 import { awaitEach, type WorkHooks } from './work-hooks.ts';
 
+/** The grants whose tokens a transaction compares with their marks. */
 export interface Admission {
   /** One entry for each lock, in the order of their names. */
   readonly grants: readonly LockGrant[];
@@ -32,6 +40,7 @@ export interface Admission {
   readonly graceMs: number;
 }
 
+/** What a transaction does before its body runs. */
 export interface Plan extends Admission {
   readonly clock: Clock;
   /** The names to hold as transaction locks, and how long to wait for them in the database. */
@@ -80,6 +89,8 @@ export interface WorkContext {
   readonly signal: AbortSignal;
 }
 
+type Phase = 'opening' | 'working' | 'committing' | 'rolling back';
+
 export type Work<Tx, T> = (tx: Tx, context: WorkContext) => T | PromiseLike<T>;
 
 /** How long a transaction waits for a connection and for earlier holders, if its caller has set no limit. */
@@ -102,7 +113,7 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
   joined: Joined | undefined;
   /** Called once if the work sends no statement for the idle limit. */
   onLongSilence: (() => void) | undefined;
-  #phase: 'opening' | 'working' | 'committing' | 'rolling back' = 'opening';
+  #phase: Phase = 'opening';
   /** How the connection was given up: by the driver, or without waiting for it. */
   #end: 'completed' | 'interrupted' | undefined;
   /** Why the transaction cannot commit. A provisional reason gives way to the error of the body. */
@@ -118,14 +129,15 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
   #wasPaused = false;
   /** When this process last sent a statement, or had the chance to. */
   #activeAtMs = 0;
+  /** When the work last sent a statement. */
   #statementAtMs = 0;
-  /** The result of `lend`. */
+  /** What the driver awaits in `lend`. It resolves for a commit, and rejects for a rollback. */
   readonly #decision = deferred<void>();
   readonly #grantChecks: (() => void)[] = [];
   readonly #endListeners: (() => void)[] = [];
   readonly #settleListeners: ((error: unknown) => void)[] = [];
   /** Continues `run` while it waits for the driver. */
-  #wake = (): void => {};
+  #resumeRun = (): void => {};
   #cancelTimer = (): void => {};
 
   constructor(plan: Plan, createDriver: (transaction: Transaction) => Driver) {
@@ -143,7 +155,7 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
     return Math.max(this.plan.waitMs ?? WAIT_MS, OPENING_MS_MIN);
   }
 
-  get phase(): 'opening' | 'working' | 'committing' | 'rolling back' {
+  get phase(): Phase {
     return this.#phase;
   }
 
@@ -212,7 +224,7 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
     }
     if (!this.#end) await this.#waitForDriver();
     if (this.joined) await this.joined.release();
-    const error = this.#failure && this.#explain(this.#failure.error);
+    const error = this.#failure ? this.#explain(this.#failure.error) : undefined;
     for (const listener of this.#settleListeners.splice(0)) listener(error);
     if (this.#failure) throw error;
     return result as T;
@@ -255,7 +267,7 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
     this.#activeAtMs = this.plan.clock.now();
     this.#statementAtMs = this.#activeAtMs;
     this.#keepAliveLater();
-    this.#wake();
+    this.#resumeRun();
     return this.#decision.promise;
   }
 
@@ -286,7 +298,9 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
   }
 
   onInterruption(listener: (error: unknown) => void): void {
-    this.onEnd(() => this.isInterrupted && listener(this.#failure!.error));
+    this.onEnd(() => {
+      if (this.isInterrupted) listener(this.#failure!.error);
+    });
   }
 
   /** Calls `listener` once, when the transaction has given up its connection, even if its work hangs. */
@@ -336,7 +350,7 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
   }
 
   /** Calls `act` if the signal aborts before the transaction has ended. Returns a function that undoes this call. */
-  follow(signal: AbortSignal | undefined, act: (signal: AbortSignal) => void): () => void {
+  watchSignal(signal: AbortSignal | undefined, act: (signal: AbortSignal) => void): () => void {
     if (signal?.aborted) act(signal);
     if (!signal || signal.aborted) return () => {};
     const unlink = onAbort(signal, () => act(signal));
@@ -345,17 +359,18 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
   }
 
   stopWith(signal: AbortSignal | undefined): () => void {
-    return this.follow(signal, (aborted) => this.stop(abortError(aborted, 'rejected')));
+    return this.watchSignal(signal, (aborted) => this.stop(abortError(aborted, 'rejected')));
   }
 
   abandonWith(signal: AbortSignal | undefined): void {
-    this.follow(signal, (aborted) => this.abandon(abortError(aborted, 'rejected')));
+    this.watchSignal(signal, (aborted) => this.abandon(abortError(aborted, 'rejected')));
   }
 
   /** Interrupts the transaction when one of these grants, which this process holds, is released or lost. */
   endWithGrants(grants: readonly LockGrant[]): void {
     // The locks of one grant share its `onEnd`, and need only one check.
-    for (const [onEnd, { ensureHeld }] of new Map(grants.map((grant) => [grant.onEnd, grant]))) {
+    const distinct = new Map(grants.map((grant) => [grant.onEnd, grant]));
+    for (const { onEnd, ensureHeld } of distinct.values()) {
       if (!ensureHeld) continue;
       // `ensureHeld` may itself end the grant, which calls `check` again. The loss must be reported only once.
       let isChecking = false;
@@ -370,10 +385,12 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
         }
       };
       this.#grantChecks.push(check);
-      if (onEnd) this.onEnd(onEnd(check));
+      const removeListener = onEnd?.(check);
+      if (removeListener) this.onEnd(removeListener);
     }
   }
 
+  /** Starts the driver. Resolves when it calls `lend`, or when the transaction ends before that. */
   #begin(): Promise<void> {
     const opened = this.#waitForDriver();
     this.#interruptAfter(this.openingMs, notBegunError);
@@ -386,7 +403,7 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
 
   #waitForDriver(): Promise<void> {
     return new Promise((resolve) => {
-      this.#wake = resolve;
+      this.#resumeRun = resolve;
     });
   }
 
@@ -427,9 +444,10 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
     this.#cancelTimer();
     this.running.end();
     for (const listener of this.#endListeners.splice(0)) listener();
-    this.#wake();
+    this.#resumeRun();
   }
 
+  /** Returns the reason why no statement may be sent now, after a fresh look at the deadlines of the grants. */
   #findRefusal(): Error | undefined {
     if (this.#phase === 'working') this.#noteActivity();
     for (const check of this.#grantChecks) check();

@@ -5,16 +5,16 @@ import { ConcurrencyLimit } from '../model/concurrency-limit.ts';
 import { abortError } from '../model/errors.ts';
 import { type Key, RunningWork, refuseDeadlock } from '../model/nesting.ts';
 
-export interface Patience {
+export interface WaitLimits {
   /** Default: no limit. */
   readonly waitMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
   timeoutError(): unknown;
 }
 
-export interface TurnRequest extends Patience {
+export interface TurnRequest extends WaitLimits {
   readonly key: Key;
-  /** For messages. */
+  /** The name of the lock or row, for messages. */
   readonly name: string;
   /** The lock that the call will ask for in its turn. Its holder may be waiting for this call, too. */
   readonly lock?: Key;
@@ -47,7 +47,7 @@ export class Turns {
     const queue = this.#queues.get(key) ?? { limit: new ConcurrencyLimit(1), calls: 0 };
     this.#queues.set(key, queue);
     const turnKey = `turn ${this.#id} ${key}`;
-    const { turn, leave } = takePlace(queue.limit);
+    const { ready, leave } = takePlace(queue.limit);
     let hasEnded = false;
     const end = (): void => {
       if (hasEnded) return;
@@ -58,13 +58,13 @@ export class Turns {
     };
     const wait = async (turn: Promise<void>): Promise<void> => {
       const keys = () => (lock ? [lock, turnKey] : [turnKey]);
-      await waitForTurn(this.#clock, request, (limit) =>
+      await limitWait(this.#clock, request, (limit) =>
         refuseDeadlock(this.#clock, abortable(turn, limit), { name, keys }),
       );
       holder.add(turnKey);
     };
-    if (!turn) holder.add(turnKey);
-    return { ready: turn && wait(turn), ahead: queue.calls++, end };
+    if (!ready) holder.add(turnKey);
+    return { ready: ready ? wait(ready) : undefined, ahead: queue.calls++, end };
   }
 
   /** Runs `work` in a turn, which ends when the work settles, or earlier with `endTurn`. */
@@ -82,15 +82,18 @@ export class Turns {
   }
 }
 
-/** `turn` is absent if a place was free. `leave` gives up the place or the wait for it, and can be called again. */
-export function takePlace(queue: ConcurrencyLimit): {
-  turn: Promise<void> | undefined;
+export interface Place {
+  /** Resolves when the place is taken. Absent if one was free at once. */
+  readonly ready: Promise<void> | undefined;
   isWaiting(): boolean;
+  /** Gives up the place or the wait for it, and can be called again. */
   leave(): void;
-} {
+}
+
+export function takePlace(queue: ConcurrencyLimit): Place {
   let stopWaiting: ((reason: unknown) => void) | undefined;
   let hasLeft = false;
-  const turn = queue.enter((fail) => {
+  const ready = queue.enter((fail) => {
     stopWaiting = fail;
     return () => {
       stopWaiting = undefined;
@@ -103,14 +106,14 @@ export function takePlace(queue: ConcurrencyLimit): {
     else queue.leave();
   };
   // A wait that is given up rejects, and may have no listener any more.
-  turn?.catch(() => {});
-  return { turn, isWaiting: () => stopWaiting !== undefined, leave };
+  ready?.catch(() => {});
+  return { ready, isWaiting: () => stopWaiting !== undefined, leave };
 }
 
-/** Gives `wait` a signal that aborts when the caller's patience ends. */
-export async function waitForTurn(
+/** Gives `wait` a signal that aborts at the caller's limits, and turns that abort into the caller's error. */
+export async function limitWait(
   clock: Clock,
-  { waitMs, signal, timeoutError }: Patience,
+  { waitMs, signal, timeoutError }: WaitLimits,
   wait: (limit: AbortSignal | undefined) => Promise<unknown>,
 ): Promise<void> {
   const limit = waitMs === undefined ? undefined : abortAfter(clock, waitMs, undefined, signal);

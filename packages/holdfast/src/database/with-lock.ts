@@ -14,7 +14,7 @@ import { JoinedCalls } from './joined-calls.ts';
 import { sortNames } from './leases.ts';
 import type { DatabaseLockOptions } from './options.ts';
 import type { Work } from './transaction.ts';
-import { type Turn, waitForTurn } from './turns.ts';
+import { limitWait, type Turn } from './turns.ts';
 
 type Options = DatabaseLockOptions<unknown>;
 
@@ -33,7 +33,9 @@ const OPTIONS: OptionNames<Options> = {
 const HOLD_WAIT_MS = 100;
 /** A database cannot see a cycle in which a lease takes part, so the wait of a joined call must end. */
 const JOINED_WAIT_MS = 10_000;
+/** The codes of a lock that was lost. */
 const LOSSES: readonly string[] = ['grant-lost', 'stale'];
+/** The codes with which the guard cuts work short. The work may also throw them itself. */
 const INTERRUPTIONS: readonly string[] = [
   'deadline-exceeded',
   'unavailable',
@@ -42,7 +44,7 @@ const INTERRUPTIONS: readonly string[] = [
   'not-acquired',
 ];
 
-const haveWarned = new WeakSet<Database>();
+const warnedOfUnusedTx = new WeakSet<Database>();
 
 export async function withLock<Tx, T>(
   database: Database,
@@ -61,16 +63,21 @@ export async function withLock<Tx, T>(
   try {
     if (tx !== undefined) return await locked.join(tx);
     const result = await call.run(() => locked.run());
-    if (sorted.length > 0 && !call.worked?.hasUsedTx) warnOfUnusedTx(database, sorted);
+    if (sorted.length > 0 && !call.workTransaction?.hasUsedTx) warnOfUnusedTx(database, sorted);
     return result;
   } catch (error) {
-    if (!HoldfastError.is(error)) throw error;
-    // A slow engine may not have confirmed the end of a claim yet, but the outcome is that of the work.
-    if (!call.worked) throw withOutcome(error, 'rejected');
-    // The transaction was rolled back, but its work may have had other effects, such as those of a nested call.
-    const isInterrupted = INTERRUPTIONS.includes(error.code) && !call.worked.isWorkError(error);
-    throw isInterrupted || LOSSES.includes(error.code) ? withOutcome(error, 'unknown') : error;
+    throw withOutcomeOfWork(error, call);
   }
+}
+
+/** Makes the `outcome` of an error say whether the work may have had an effect. */
+function withOutcomeOfWork(error: unknown, { workTransaction }: Call): unknown {
+  if (!HoldfastError.is(error)) return error;
+  // The work has not begun. That counts, even if a slow engine has not confirmed the end of a claim yet.
+  if (!workTransaction) return withOutcome(error, 'rejected');
+  // The transaction was rolled back, but its work may have had other effects, such as those of a nested call.
+  const isInterrupted = INTERRUPTIONS.includes(error.code) && !workTransaction.isWorkError(error);
+  return isInterrupted || LOSSES.includes(error.code) ? withOutcome(error, 'unknown') : error;
 }
 
 interface Task<Tx, T> {
@@ -95,6 +102,7 @@ class LockedWork<Tx, T> {
     this.#name = describeNames(task.names);
   }
 
+  /** Tries transaction locks where the engine is in the guarded database, and falls back to leases. */
   async run(): Promise<T> {
     const locks = this.#needsLease() ? undefined : this.#database.dialect.transactionLocks;
     if (locks && !locks.authority) await this.#waitForEngine(locks.locate());
@@ -132,7 +140,8 @@ class LockedWork<Tx, T> {
     const { names, options } = this.#task;
     const { context, namespace } = this.#database;
     const { seal, lock: pattern } = this.#database.options;
-    if ((options.ttl ?? options.within ?? options.guards) !== undefined) return true;
+    const hasLeaseOption = (options.ttl ?? options.within ?? options.guards) !== undefined;
+    if (hasLeaseOption) return true;
     if (names.length === 0 || seal?.required || context?.closing()) return true;
     return pattern !== undefined && !names.every((name) => matchesLock(pattern, namespace + name));
   }
@@ -141,11 +150,11 @@ class LockedWork<Tx, T> {
     const { waitMs, signal } = this.#call;
     const timeoutError = () =>
       new HoldfastError('unavailable', `"${this.#name}": no answer from the engine in time`);
-    const patience = { waitMs: waitMs === 0 ? TRY_TIMEOUT_MS : waitMs, signal, timeoutError };
-    return waitForTurn(this.#database.clock, patience, (limit) => abortable(answer, limit));
+    const limits = { waitMs: waitMs === 0 ? TRY_TIMEOUT_MS : waitMs, signal, timeoutError };
+    return limitWait(this.#database.clock, limits, (limit) => abortable(answer, limit));
   }
 
-  /** The turn is for the first name only. That of a later name would be held out of order. */
+  /** Queues behind this process's other calls for the first name. A turn for a later name would be held out of order. */
   #takeTurn(authority: string): Turn {
     const { turns, namespace } = this.#database;
     const { waitMs, signal, running } = this.#call;
@@ -168,7 +177,7 @@ class LockedWork<Tx, T> {
     const { closed, instrumentation } = context!;
     const hold = { names, waitMs: Math.min(this.#call.waitMs ?? HOLD_WAIT_MS, HOLD_WAIT_MS) };
     return this.#transact({ hold }, (open) => {
-      open.follow(closed, () => open.close(closed));
+      open.watchSignal(closed, () => open.close(closed));
       open.ensureUsable();
       for (const name of names) {
         open.running.add(lockKey(authority, name));
@@ -215,8 +224,8 @@ class LockedWork<Tx, T> {
 }
 
 function warnOfUnusedTx(database: Database, names: readonly string[]): void {
-  if (haveWarned.has(database)) return;
-  haveWarned.add(database);
+  if (warnedOfUnusedTx.has(database)) return;
+  warnedOfUnusedTx.add(database);
   const name = describeNames(names);
   const text = `the work of "${name}" has not used its tx. Only what it writes through tx is protected: pass tx on, set the option context, or use db.follow. For a lock without a transaction, use db.client.lock(name).run(work)`;
   database.log('warn', text, { name, isAboutUsage: true });

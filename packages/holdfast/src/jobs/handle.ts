@@ -32,16 +32,14 @@ export function createHandle(
     if (!options.tx) throw invalidArgument('tx: expected an open transaction');
     const transaction = host.findTransaction(options.tx);
     transaction?.onEnd(wake);
-    return storeJobsWithin(
-      tables,
-      prepareJobs(tables, { name, parent: transaction?.job }, jobs),
-      options.tx,
-    );
+    const rows = prepareJobs(tables, { name, parent: transaction?.job }, jobs);
+    return storeJobsWithin(tables, rows, options.tx);
   }
 
   async function startAlone(jobs: Jobs, options: StartOptions): Promise<number> {
     const limits = parseLimits(options, { tx: true });
-    host.refuseImplicitTransaction('any');
+    host.refuseImplicitTransaction();
+    host.refuseOwnImplicitTransaction();
     const endWork = host.beginWork();
     try {
       return await storeJobs(tables, prepareJobs(tables, { name }, jobs), limits);
@@ -53,9 +51,10 @@ export function createHandle(
 
   function start<T>(jobs: Jobs, options: StartOptions, toResult: (count: number) => T): Promise<T> {
     const isAlone = options?.tx === undefined;
-    // The types say that the result is no promise here.
+    // Within a transaction of SQLite, the result is no promise. The type `InTransaction` tells that to the user.
     if (!isAlone && isSynchronous) return toResult(startWithin(jobs, options) as number) as never;
-    const store = async () => toResult(await (isAlone ? startAlone : startWithin)(jobs, options));
+    const store = async () =>
+      toResult(await (isAlone ? startAlone(jobs, options) : startWithin(jobs, options)));
     return store();
   }
 

@@ -7,20 +7,21 @@ import type { Store } from './store/contract.ts';
 import type { Results, Statement } from './store/statements.ts';
 
 export interface Limits {
-  /** It may be `Infinity`. Default: a minute. */
+  /** How long the call may wait, up to `Infinity`. Default: a minute. */
   readonly waitMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 
 /** A transaction with work of the user. Its opening changes a row, so it cannot commit twice. */
 export interface Commit extends Limits, Pick<OnceOptions, 'lock' | 'grant' | 'repeat'> {
-  /** For messages. */
+  /** The id of the job, effect or `once`, for messages. */
   readonly name: string;
   /** Transactions of this process with the same tag wait for each other in memory. */
   readonly tag: string;
   /** If one of these statements changes no row, the work does not run. */
   readonly opening: readonly Statement[];
   readonly work: ((tx: never) => unknown) | undefined;
+  /** Turns the result of the work into the statements that precede the commit. */
   readonly closing?: (result: unknown) => readonly Statement[];
   /** The parent of the jobs that the work starts. */
   readonly job?: JobId;
@@ -53,8 +54,10 @@ export interface Host {
   detach<T>(work: () => T): T;
   /** Throws if a transaction would refuse this callback. */
   checkWork(work: unknown): void;
-  /** Throws within an implicit transaction of the application. With `any`, also within one of the guard. */
-  refuseImplicitTransaction(which?: 'any'): void;
+  /** Throws within an implicit transaction of the application. */
+  refuseImplicitTransaction(): void;
+  /** Throws within an implicit transaction of the guard. */
+  refuseOwnImplicitTransaction(): void;
   /** Whether an open transaction of the guard awaits the running code. That shows only after an `await`. */
   isInTransaction(): boolean;
   /** Describes `tx` if it is the guard's. Errors: `invalid-argument` if it is plainly no transaction. */

@@ -14,7 +14,7 @@ import { call, callByName } from './literal.ts';
  */
 export function admissionSql(admission: Admission, idleMs?: number): string {
   const calls = admission.grants.flatMap((grant) => listCalls(grant, admission, idleMs));
-  // A select list would hold only 1,664 calls.
+  // The array evaluates all calls, and its last element is the value. A select list would hold only 1,664 calls.
   return `(array[${calls.map((one) => `${one}::text`)}])[${calls.length}]`;
 }
 
@@ -23,6 +23,7 @@ export function markOf({ authority, resource }: LockGrant): string {
   return isTestAuthority(authority) ? `.holdfast/test//~${authority}/${resource}` : resource;
 }
 
+/** The calls for one grant: they end the transactions of older holders, and then compare the token with the mark. */
 function listCalls(
   grant: LockGrant,
   { rule, waitMs, graceMs }: Admission,
@@ -33,14 +34,14 @@ function listCalls(
   const namespace = isTest ? `~${authority}/` : (grant.namespace ?? '');
   const lock = markOf(grant);
   const position = { lock, token, generation, authority };
-  const shown = {
+  const presented = {
     ...position,
     rule: isReader ? 'read' : rule,
     holder,
     session,
     namespace,
     is_permanent: grant.isPermanent ?? false,
-    wait_ms: waitMs && waitMs - graceMs,
+    wait_ms: waitMs ? waitMs - graceMs : waitMs,
   };
   const isWriter = !isReader && rule !== 'fence';
   return [
@@ -48,8 +49,8 @@ function listCalls(
     callByName('evict_follower', { ...position, grace_ms: graceMs }),
     ...(isTest ? [call('begin_test', lock, grant.resource, isWriter, waitMs ?? WAIT_MS)] : []),
     idleMs === undefined
-      ? callByName('admit', shown)
-      : callByName('enter', { ...shown, idle_ms: idleMs }),
+      ? callByName('admit', presented)
+      : callByName('enter', { ...presented, idle_ms: idleMs }),
   ];
 }
 

@@ -21,7 +21,7 @@ export interface Server {
   readonly verifier: GrantVerifier;
   readonly transactionLocks: PostgresLocks | undefined;
   readonly following: PostgresFollowing | undefined;
-  /** The option of that name. */
+  /** The isolation level that the user has chosen for the guard's transactions. */
   readonly isolation: string | undefined;
   /** The setting `role` with which the client's transactions begin. */
   readonly role: string;
@@ -36,6 +36,8 @@ const SAVEPOINT = 'savepoint holdfast_work';
 const KEEP_JOINED = 'savepoint holdfast_joined';
 /** Work that was stopped gets this long to end by itself, before its running statement is cancelled. */
 const CANCEL_AFTER_MS = 100;
+const DEADLOCK_DETECTED = '40P01';
+const IN_FAILED_TRANSACTION = '25P02';
 const COMMIT_DURABLY = `select pg_catalog.set_config('synchronous_commit', 'on', true)
   where pg_catalog.current_setting('synchronous_commit') = 'off'`;
 
@@ -53,6 +55,7 @@ export class PostgresConnection extends StatementGate implements Connection {
     this.#server = server;
   }
 
+  /** Takes apart the answer to the statements of `writeOpening`. */
   override lend(connection: OpenConnection): Promise<void> {
     const { hold, opening } = this.transaction.plan;
     if (hold && !connection.answer) return Promise.reject(NEEDS_LEASE);
@@ -97,7 +100,7 @@ export class PostgresConnection extends StatementGate implements Connection {
       await this.#query(KEEP_JOINED);
       return true;
     } catch (cause) {
-      if (findServerError(cause)?.state !== '40P01') throw databaseError(cause);
+      if (findServerError(cause)?.state !== DEADLOCK_DETECTED) throw databaseError(cause);
       const text = `"${names[0]}" would never be free: its holder waits for this transaction. Take the locks in one call, or always in sorted order`;
       throw new HoldfastError('deadlock', text, { cycle: names, cause });
     }
@@ -109,7 +112,7 @@ export class PostgresConnection extends StatementGate implements Connection {
     );
   }
 
-  /** The server ends the backend of a silent connection at its idle limit. */
+  /** Gives up a statement whose backend is gone. The server ends the backend of a silent connection at its idle limit. */
   async checkConnection(): Promise<void> {
     const { isBusy, answer } = this.open;
     if (this.running.isEmpty && !isBusy?.()) return;
@@ -128,30 +131,34 @@ export class PostgresConnection extends StatementGate implements Connection {
     const { clock } = transaction.plan;
     const expression = call('cancel_statement', connection.answer);
     const cancel = () => evaluateUrgently(driver, clock, expression).catch(() => {});
-    const keepStatement = clock.wakeAt(clock.now() + CANCEL_AFTER_MS, cancel, true);
-    transaction.onEnd(() => transaction.isInterrupted || keepStatement());
+    const clearTimer = clock.wakeAt(clock.now() + CANCEL_AFTER_MS, cancel, true);
+    transaction.onEnd(() => {
+      // An interrupted transaction has given up its connection, on which the statement may still run.
+      if (!transaction.isInterrupted) clearTimer();
+    });
   }
 
   override explain(cause: unknown): unknown {
     if (cause === NEEDS_LEASE) return cause;
     const { phase, plan } = this.transaction;
+    if (phase === 'opening') return this.#explainOpening(cause);
     const state = findServerError(cause)?.state;
-    if (phase === 'opening') {
-      if (!plan.hold || state !== 'HF005')
-        return explainRefusal(
-          (plan.opening ? tablesError : databaseError)(cause),
-          plan.grants,
-          this.#server.verifier,
-        );
-      // The database no longer assigns a name to the pinned engine. The admission of a lease reports a wrong engine.
-      this.#server.transactionLocks?.forgetEngine();
-      return NEEDS_LEASE;
-    }
     const error = super.explain(cause);
     // A protected table has refused a write.
     if (state === 'HF002') plan.grants[0]?.onRefuse?.(error as HoldfastError);
     if (!error || error !== this.#ownError) return error;
-    return state === '25P02' ? commitError(error) : databaseError(error);
+    return state === IN_FAILED_TRANSACTION ? commitError(error) : databaseError(error);
+  }
+
+  #explainOpening(cause: unknown): unknown {
+    const { hold, opening, grants } = this.transaction.plan;
+    if (hold && findServerError(cause)?.state === 'HF005') {
+      // The database no longer assigns a name to the pinned engine. The admission of a lease reports a wrong engine.
+      this.#server.transactionLocks?.forgetEngine();
+      return NEEDS_LEASE;
+    }
+    const error = opening ? tablesError(cause) : databaseError(cause);
+    return explainRefusal(error, grants, this.#server.verifier);
   }
 
   /** The work may have set a role that lacks the rights of the guard, as is usual with row-level security. */

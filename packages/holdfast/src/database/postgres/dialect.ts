@@ -67,7 +67,8 @@ class PostgresDialect implements Dialect, Server {
     this.store = postgresStore(this);
     this.#use = settings;
     this.#namespace = context?.namespace ?? '';
-    this.#locks = context && new PostgresLocks(context, (expression) => this.#evaluate(expression));
+    if (context)
+      this.#locks = new PostgresLocks(context, (expression) => this.#evaluate(expression));
   }
 
   /** Above `read committed`, the snapshot of a transaction is older than the locks that it takes. */

@@ -72,6 +72,8 @@ export const KEEP_ALIVE = '-- holdfast keeps this transaction alive';
 /** A busy server gets at least this long to answer a keep-alive. */
 const KEEP_ALIVE_MS_MIN = 5_000;
 const EVALUATION_MS_MAX = 30_000;
+const IDLE_IN_TRANSACTION_TIMEOUT = '25P03';
+/** The idle limit of a transaction that runs only statements of the guard. */
 const OWN_IDLE_MS = 10_000;
 export const READ_COMMITTED = 'set transaction isolation level read committed';
 
@@ -147,8 +149,8 @@ export class StatementGate implements TransactionDriver {
   keepAlive(): void {
     const { query, isBusy } = this.open;
     const { clock, idleMs } = this.transaction.plan;
-    if (clock.now() > (this.#keepAliveDueMs ?? Infinity) && !this.transaction.wasPaused)
-      this.giveUpSilent();
+    const isOverdue = clock.now() > (this.#keepAliveDueMs ?? Infinity);
+    if (isOverdue && !this.transaction.wasPaused) this.giveUpSilent();
     if (this.#keepAliveDueMs !== undefined || isBusy?.()) return;
     const onAnswer = (): void => {
       this.#keepAliveDueMs = undefined;
@@ -178,13 +180,14 @@ export class StatementGate implements TransactionDriver {
     const state = findServerError(error)?.state ?? '';
     // These are the refusals of the guard's SQL, and conflicts.
     if (phase === 'opening' || /^(HF|40001|40P01)/.test(state)) return databaseError(error);
-    if (state === '25P03') return idleError(error);
+    if (state === IDLE_IN_TRANSACTION_TIMEOUT) return idleError(error);
     if (phase === 'committing') return commitError(error);
+    const isEndedByServer = state.startsWith('57P');
     // The last message of a backend can arrive long before the end of its connection. The rollback then has no answer.
-    const hasBackendEnded = isInterrupted && state.startsWith('57P');
+    const hasBackendEnded = isInterrupted && isEndedByServer;
     if (!this.#isLost && !hasBackendEnded) return error;
     // PgBouncer and some clients drop the reason for which the database has closed the connection.
-    return wasPaused && !state.startsWith('57P') ? idleError(error) : lostConnectionError(error);
+    return wasPaused && !isEndedByServer ? idleError(error) : lostConnectionError(error);
   }
 }
 

@@ -33,7 +33,7 @@ export function postgresStore(server: Server & { readonly poolSize: number }): S
     borrow,
     async connect(signal) {
       if (driver.reveal) return alone(await connectBesidePool(driver, signal));
-      return driver.borrow && (await holdConnection(borrow, server.poolSize, signal));
+      return driver.borrow ? await holdConnection(borrow, server.poolSize, signal) : undefined;
     },
     join(tx) {
       const send = chooseSender(tx);

@@ -13,9 +13,10 @@ import { notRepeatedError } from '../errors.ts';
 import { sortNames } from '../leases.ts';
 import { WAIT_MS } from '../transaction.ts';
 
+/** The job for which a transaction commits. It becomes the parent of the jobs that start in that transaction. */
 export const jobsOfTransactions: WeakMap<OpenTransaction, JobId> = new WeakMap();
 
-/** The work itself may be what ends its transaction each time. */
+/** How often the work runs at most. The work itself may be what ends its transaction each time. */
 const RUNS_MAX = 5;
 const PAUSE_MS_MAX = 500;
 const LOST_LOCK: readonly string[] = ['grant-lost', 'session-lost', 'stale'];
@@ -28,7 +29,9 @@ export class RowCommit {
   readonly #mayRepeat: boolean;
   /** Why the transactions of earlier runs of the work were lost. */
   readonly #losses: HoldfastError[] = [];
+  /** Set while the outcome of an earlier try is unknown. The next opening that succeeds proves its rollback. */
   #mayHaveCommitted = false;
+  /** The error with which `#ensureMayRun` has refused another run of the work. */
   #finalError: HoldfastError | undefined;
 
   constructor(database: Database, commit: Commit) {
@@ -37,16 +40,14 @@ export class RowCommit {
     this.#mayRepeat = commit.repeat ?? database.options.repeat ?? !database.dialect.tracksChanges;
   }
 
-  /** `waitMs` limits the time outside the work. Errors of the work are final. */
+  /** Returns false if the opening has changed no row. `waitMs` limits the time outside the work. Errors of the work are final. */
   async run(): Promise<boolean> {
     const { clock } = this.#database;
     const { waitMs = WAIT_MS, signal } = this.#commit;
     let untilMs = clock.now() + waitMs;
     for (let tries = 0; ; tries++) {
-      const call = new Call(this.#database, {
-        wait: Math.ceil(Math.min(Math.max(untilMs - clock.now(), 0), WAIT_MS)),
-        signal,
-      });
+      const leftMs = Math.max(untilMs - clock.now(), 0);
+      const call = new Call(this.#database, { wait: Math.ceil(Math.min(leftMs, WAIT_MS)), signal });
       try {
         await call.run(async () => {
           await this.#underLock(call);
@@ -55,35 +56,36 @@ export class RowCommit {
         return true;
       } catch (error) {
         if (error === REFUSED) return false;
-        if (
-          !HoldfastError.is(error) ||
-          call.worked?.isWorkError(error) ||
-          call.worked?.hasCommitted
-        )
-          throw error;
+        if (!HoldfastError.is(error) || call.workTransaction?.isWorkError(error)) throw error;
+        // After the commit, only a hook of the client can have failed.
+        if (call.workTransaction?.hasCommitted) throw error;
         this.#mayHaveCommitted ||= error.outcome === 'unknown';
-        if (call.worked) untilMs = clock.now() + waitMs;
+        if (call.hasWorked) untilMs = clock.now() + waitMs;
         if (!this.#isWorthAnotherTry(error, call) || clock.now() >= untilMs)
           throw this.#giveUp(error, call);
-        if (call.worked) this.#losses.push(withOutcome(error, 'rejected'));
+        if (call.hasWorked) this.#losses.push(withOutcome(error, 'rejected'));
       }
       // The next try reports an abort.
       await backOff({ clock, random: systemRandom }, tries, PAUSE_MS_MAX, signal).catch(() => {});
     }
   }
 
-  #isWorthAnotherTry(error: HoldfastError, { worked }: Call): boolean {
+  #isWorthAnotherTry(error: HoldfastError, { hasWorked }: Call): boolean {
     const { signal, grant } = this.#commit;
     if (signal?.aborted || error === this.#finalError) return false;
     // The guard has repeated a conflict of the work already, as far as that is allowed.
-    if (error.code === 'conflict') return !worked;
-    if (LOST_LOCK.includes(error.code))
-      return grant === undefined && (worked !== undefined || error.code !== 'stale');
+    if (error.code === 'conflict') return !hasWorked;
+    if (LOST_LOCK.includes(error.code)) {
+      // Only a lock that this call has taken itself can be taken again.
+      if (grant !== undefined) return false;
+      // If a new token is stale before the work, the next one would be stale too.
+      return hasWorked || error.code !== 'stale';
+    }
     return error.code === 'not-acquired' || isTemporary(error);
   }
 
-  #giveUp(error: HoldfastError, { worked }: Call): HoldfastError {
-    const isLost = error === this.#finalError || (worked && error.code === 'conflict');
+  #giveUp(error: HoldfastError, { hasWorked }: Call): HoldfastError {
+    const isLost = error === this.#finalError || (hasWorked && error.code === 'conflict');
     if (isLost || this.#mayHaveCommitted) this.#commit.onLoss?.(error);
     return this.#mayHaveCommitted ? withOutcome(error, 'unknown') : error;
   }
@@ -93,10 +95,8 @@ export class RowCommit {
     if (grant !== undefined) {
       if (typeof lock === 'object')
         throw invalidArgument('lock: beside grant, expected the one name that the grant is for');
-      return await this.#transact(
-        call,
-        await this.#database.verifier.verify(grant, { lock, mustKnowLock: true }),
-      );
+      const grants = await this.#database.verifier.verify(grant, { lock, mustKnowLock: true });
+      return await this.#transact(call, grants);
     }
     if (lock === undefined) return await this.#transact(call, []);
     return await call.withLeases(sortNames(this.#database, lock), (grants) =>
@@ -117,7 +117,7 @@ export class RowCommit {
     const watch = (open: OpenTransaction) => {
       open.abandonWith(signal);
       // A commit on its way gets only a moment more. The row tells the next caller what became of it.
-      open.follow(signal, (aborted) => open.close(aborted));
+      open.watchSignal(signal, (aborted) => open.close(aborted));
     };
     return this.#database.turns.run(turn, (endTurn) => {
       const request = {
@@ -137,21 +137,21 @@ export class RowCommit {
 
   async #work(call: Call, open: OpenTransaction): Promise<void> {
     const { work, closing, job, signal } = this.#commit;
-    if (open.driver.openingResults.includes(0)) throw REFUSED;
+    const hasMissedRow = open.driver.openingResults.includes(0);
+    if (hasMissedRow) throw REFUSED;
     this.#mayHaveCommitted = false;
     this.#ensureMayRun();
     if (job) jobsOfTransactions.set(open, job);
-    const result =
-      work &&
-      (await abortable(
-        call.work(open, (tx: never) => work(tx)),
-        signal,
-      ));
+    let result: unknown;
+    if (work) {
+      const working = call.work(open, (tx: never) => work(tx));
+      result = await abortable(working, signal);
+    }
     const statements = closing?.(result) ?? [];
     if (statements.length > 0) await open.driver.runBeforeCommit(statements);
   }
 
-  /** This comes after the opening, which tells whether the lost transaction has committed after all. */
+  /** Throws if work whose transaction was lost may not run again. Only the opening proves that loss, so it comes first. */
   #ensureMayRun(): void {
     const loss = this.#losses.at(-1);
     if (!loss) return;

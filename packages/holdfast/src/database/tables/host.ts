@@ -13,6 +13,7 @@ import type { Database } from '../database.ts';
 import { endedError } from '../errors.ts';
 import { jobsOfTransactions, RowCommit } from './commit.ts';
 
+/** The limits of a transaction without work of the user. */
 const OWN_IDLE_MS = 2_000;
 const OWN_WAIT_MS = 10_000;
 
@@ -57,18 +58,15 @@ function createHost(database: Database): Host {
     beginWork: () => database.beginWork(),
     detach: contexts.outside(captureContexts),
     checkWork: (work) => dialect.checkWork?.(work),
-    refuseImplicitTransaction(which) {
-      contexts.refuseEnclosingTransaction();
-      if (which === 'any') refuseExit(dialect.pool);
-    },
+    refuseImplicitTransaction: () => contexts.refuseEnclosingTransaction(),
+    refuseOwnImplicitTransaction: () => refuseExit(dialect.pool),
     isInTransaction: () => database.isInTransaction(),
     findTransaction(tx) {
       if (tx === dialect.pool || tx === database.sqlClient)
         throw invalidArgument('tx: expected an open transaction, and got the whole client');
       const open = database.find(tx);
-      return (
-        open && { job: jobsOfTransactions.get(open), onEnd: (listener) => open.onEnd(listener) }
-      );
+      if (!open) return undefined;
+      return { job: jobsOfTransactions.get(open), onEnd: (listener) => open.onEnd(listener) };
     },
     inTurn: (turn, work) => database.turns.run({ ...turn, timeoutError: endedError }, work),
     commit: (commit) => new RowCommit(database, commit).run(),

@@ -55,6 +55,7 @@ export class TableSql {
     return `where ${conditions.join(' and ')}${order ? ` order by ${order}` : ''}${limit ? ` limit ${limit}` : ''}`;
   }
 
+  /** The condition for the rows of the next page: `(a, b) > (1, 2)`, or else `a > 1 or a = 1 and b > 2`. */
   #after({ where, orderBy = [], isDescending, after = [] }: Selection): string {
     const beyond = isDescending ? '<' : '>';
     // With a column that `where` fixes, the search in the index would begin at the first page.

@@ -19,7 +19,7 @@ export function evaluateUrgently(
     return await query(`select (${expression})::text as answer`);
   };
   const inPool = () => evaluate(driver, clock, expression);
-  return askUrgently(clock, { inPool, besidePool: driver.reveal && besidePool });
+  return askUrgently(clock, { inPool, besidePool: driver.reveal ? besidePool : undefined });
 }
 
 /** Opens a connection with the settings that the driver reveals, and closes it when the signal aborts. */

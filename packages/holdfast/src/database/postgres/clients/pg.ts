@@ -163,9 +163,8 @@ function checkedClient(client: Foreign, gate: StatementGate): Foreign {
 function answer(args: readonly Foreign[], error: Error | undefined): unknown {
   const [query] = args;
   const isObject = typeof query?.submit === 'function';
-  const report =
-    [...args, query?.callback].find((one) => typeof one === 'function') ??
-    (isObject && (() => query.handleError(error)));
+  let report = [...args, query?.callback].find((one) => typeof one === 'function');
+  if (!report && isObject) report = () => query.handleError(error);
   if (!report) return error ? Promise.reject(error) : Promise.resolve({ rows: [] });
   process.nextTick(report, error, { rows: [] });
   return isObject ? query : undefined;
