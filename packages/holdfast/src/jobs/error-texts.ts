@@ -33,7 +33,8 @@ export function listCauses(error: unknown): unknown[] {
 export function nameError(error: unknown): string {
   const { name, constructor: type } = Object(error);
   const codes = listCauses(error).map((one) => Object(one).code ?? Object(one).status);
-  const words = [/^(error)?$/i.test(name ?? '') ? type?.name : name, codes.find(Boolean)];
+  const hasGenericName = /^(error)?$/i.test(name ?? '');
+  const words = [hasGenericName ? type?.name : name, codes.find(Boolean)];
   return toStorable(words.join(' ').trim() || 'Error', 100);
 }
 

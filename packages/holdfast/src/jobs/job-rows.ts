@@ -4,6 +4,8 @@
  *     waiting, suspect ── take ──▶ running ──▶ done
  *            ▲───── error, crash, hand-over ─┤
  *            ▲── retry ── failed, parked, cancelled
+ *
+ * A `suspect` is a waiting job that may have killed its workers. A `parked` job waits for an effect that is in doubt.
  */
 import { HoldfastError } from '../model/errors.ts';
 import type { JobId } from '../model/work.ts';
@@ -116,6 +118,7 @@ export function updateJob(
     key,
     state,
     attempt_id,
+    // A job is not done if the database has lost some of its commits.
     ...(change.state === 'done' && { commits: commits! }),
     // A job can return to a state without a new attempt, and a late copy of this statement must then do nothing.
     ...(state !== 'running' && updated_at && { updated_at }),
@@ -123,20 +126,21 @@ export function updateJob(
   return update('jobs', { where, set: { ...change, updated_at: tables.now() } });
 }
 
-/** Like `updateJob`. If a transaction of the attempt keeps the row locked, that is ended. */
+/** Sends `updateJob`, and returns whether it has changed the row. Ends a transaction of the attempt that keeps the row locked. */
 export function changeJob(
   tables: Tables,
   { row, change }: { readonly row: SeenJob; readonly change: JobChange },
   limits: Limits,
 ): Promise<boolean> {
-  return tables.repeat(limits, async (left, last) => {
-    const [mayEvict] = last ? await tables.send([evict(attemptTag(row))], left) : [true];
+  return tables.repeat(limits, async (left, lastError) => {
+    // Only a try that has failed suggests a locked row.
+    const [mayEvict] = lastError ? await tables.send([evict(attemptTag(row))], left) : [true];
     try {
-      return (await tables.send([updateJob(tables, row, change)], left))[0] === 1;
+      const [count] = await tables.send([updateJob(tables, row, change)], left);
+      return count === 1;
     } catch (cause) {
-      throw mayEvict
-        ? cause
-        : new HoldfastError('deadline-exceeded', CANNOT_EVICT, { cause, outcome: 'unknown' });
+      if (mayEvict) throw cause;
+      throw new HoldfastError('deadline-exceeded', CANNOT_EVICT, { cause, outcome: 'unknown' });
     }
   });
 }

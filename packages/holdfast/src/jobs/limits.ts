@@ -6,6 +6,7 @@ import type { DatabaseWaitOptions } from '../model/work.ts';
 import type { Limits } from './host.ts';
 
 export const WAIT_MS = 60_000;
+export const FOR_EVER: Limits = { waitMs: Infinity };
 /** With `wait: 0`, the database still needs time to answer. */
 const TRY_MS = 1_000;
 
@@ -18,9 +19,9 @@ export function parseLimits(
   const { wait, signal } = options;
   if (signal !== undefined && typeof signal?.aborted !== 'boolean')
     throw invalidArgument('signal: expected an AbortSignal');
-  const waitMs =
-    wait === undefined || wait === Infinity ? wait : parseDuration(wait, 'wait') || TRY_MS;
-  return { waitMs, signal };
+  if (wait === undefined || wait === Infinity) return { waitMs: wait, signal };
+  const waitMs = parseDuration(wait, 'wait');
+  return { waitMs: waitMs === 0 ? TRY_MS : waitMs, signal };
 }
 
 export function waitError(id: string): HoldfastError {

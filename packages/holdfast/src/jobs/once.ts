@@ -30,26 +30,28 @@ export async function runOnce<T>(
   };
   const tag = toKey('once', key);
   const opening = [hold(tag), insert('once', [row])];
-  let result: string | null | undefined;
+  // Both are set before the commit, because they are also needed if its answer is lost.
+  let hasWorkReturned = false;
+  let result: string | null = null;
   const closing = (value: unknown) => {
     result = encodeValue(value, `the result of "${id}"`);
+    hasWorkReturned = true;
     // An update would search for the row, and so conflict with the serializable transactions of other ids.
     return result === null ? [] : [put('once', { ...row, result })];
   };
   for (;;) {
     if (await host.commit({ ...options, ...limits, name: id, tag, opening, work, closing }))
-      return decodeValue(result!);
+      return decodeValue(result);
     // If the work has returned, the known row may be its own, whose commit was not confirmed.
     const known = await tables.read('once', key, limits).catch((error) => {
-      throw result === undefined ? error : withOutcome(error, 'unknown');
+      throw hasWorkReturned ? withOutcome(error, 'unknown') : error;
     });
-    if (known && (result !== undefined || !tables.hasExpired(known))) {
+    if (known && (hasWorkReturned || !tables.hasExpired(known))) {
       ensureSameInput(known, row);
       return decodeValue(known.result);
     }
-    await tables.run(
-      [remove('once', { where: { key, expires_at: { atMost: tables.now() } } })],
-      limits,
-    );
+    // The row has expired, so its id may run again.
+    const expired = { key, expires_at: { atMost: tables.now() } };
+    await tables.run([remove('once', { where: expired })], limits);
   }
 }

@@ -50,7 +50,7 @@ export class JobService<Tx> {
       effect: (id, options) => this.#call(() => this.#runEffect(id, options)),
       job: this.#defineJob.bind(this) as never,
       schedule: (name, when, work, options = {}) =>
-        this.#scheduler.addTransactions({ name, when, work }, options),
+        this.#scheduler.addSchedule({ name, when, work }, options),
       jobs: operateJobs(tables),
       effects: operateEffects(tables),
       schedules: operateSchedules(tables),
@@ -80,7 +80,7 @@ export class JobService<Tx> {
         shutdown.attempts.ended(),
         shutdown.sweeps.ended(),
       ]);
-      // Otherwise the row of this worker expires.
+      // If the row of this worker cannot be removed, it expires.
       await this.#worker.services.lease.close().catch(() => {});
     };
     await waitAtMost(tables.host.clock, CLOSE_MS_MAX, leave());
@@ -112,13 +112,12 @@ export class JobService<Tx> {
     try {
       return await new Effect(this.#services, request).run();
     } catch (error) {
+      if (!HoldfastError.is(error, 'closed')) throw error;
+      const isInJob = handOverCallers();
+      if (isInJob) throw error;
       // An uncaught error would end the process before the other calls have saved their answers.
-      if (HoldfastError.is(error, 'closed') && !handOverCallers())
-        await waitAtMost(
-          tables.host.clock,
-          waitMs,
-          abortable(shutdown.effects.ended(), signal),
-        ).catch(() => {});
+      const saved = abortable(shutdown.effects.ended(), signal);
+      await waitAtMost(tables.host.clock, waitMs, saved).catch(() => {});
       throw error;
     }
   }
@@ -133,7 +132,7 @@ export class JobService<Tx> {
       throw invalidArgument('the options of a job apply only where it has its work');
     if (work === undefined) return createHandle(this.#worker, name, undefined);
     if ('cron' in Object(options))
-      return this.#scheduler.add(name, work, options as CronJobOptions);
+      return this.#scheduler.addCronJob(name, work, options as CronJobOptions);
     const definition = parseDefinition(name, work, options ?? {});
     const isWorker = definition.isWorker && this.#canBeWorker(name, options as JobOptions);
     return createHandle(this.#worker, name, this.#worker.add({ ...definition, isWorker }));

@@ -42,7 +42,7 @@ export class Shutdown {
   readonly effects: Tasks;
   /** The attempts, from their taking until their end is recorded. */
   readonly attempts: Tasks;
-  /** A script that closes its guard at once must still remove some expired rows. */
+  /** The sweeps of expired rows. Even a script that closes its guard at once must remove some. */
   readonly sweeps: Tasks;
   readonly #draining = lastingController();
   readonly #closing = lastingController();
@@ -54,12 +54,12 @@ export class Shutdown {
     this.sweeps = new Tasks(host);
   }
 
-  /** From then on, no attempt or effect begins, and attempts hand over after their next commit. */
+  /** Aborts at the first stage: no attempt or effect begins any more, and attempts hand over after their next commit. */
   get draining(): AbortSignal {
     return this.#draining.signal;
   }
 
-  /** Then the remaining attempts end. Running calls still save their answers. */
+  /** Aborts at the second stage: the remaining attempts end. Running calls still save their answers. */
   get closing(): AbortSignal {
     return this.#closing.signal;
   }

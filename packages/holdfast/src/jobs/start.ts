@@ -18,6 +18,7 @@ type Known = Pick<JobRow, (typeof KNOWN)[number]>;
 /** A database limits the length of a statement. */
 const BATCH_INPUT_LENGTH = 500_000;
 const ROUNDS_MAX = 3;
+const EXPECTED_LIST = 'startMany: expected a list of [id, input]';
 
 /** Checks all jobs before any is stored. Errors: `invalid-argument`, `input-differs`. */
 export function prepareJobs(
@@ -25,15 +26,18 @@ export function prepareJobs(
   { name, parent }: { readonly name: string; readonly parent?: JobId | undefined },
   jobs: Iterable<readonly [string, unknown]>,
 ): NewJob[] {
-  const origin = parent && {
-    parent: tables.keyOfJob(parent.name, parent.id),
-    parent_name: parent.name,
-    parent_id: parent.id,
-  };
+  if (!(Symbol.iterator in Object(jobs))) throw invalidArgument(EXPECTED_LIST);
+  const origin = parent
+    ? {
+        parent: tables.keyOfJob(parent.name, parent.id),
+        parent_name: parent.name,
+        parent_id: parent.id,
+      }
+    : {};
   const common = { start_id: randomId(), due_at: tables.calendarNow(), ...origin };
   const rows = new Map<string, NewJob>();
-  for (const job of Symbol.iterator in Object(jobs) ? jobs : [undefined]) {
-    if (!Array.isArray(job)) throw invalidArgument('startMany: expected a list of [id, input]');
+  for (const job of jobs) {
+    if (!Array.isArray(job)) throw invalidArgument(EXPECTED_LIST);
     const [id, input] = job;
     const row = { ...newJob(tables, { name, id }), ...common, ...encodeInput(input, id) };
     ensureSameInput(rows.get(id) ?? row, row);
@@ -49,9 +53,11 @@ export async function storeJobs(
   rows: readonly NewJob[],
   limits: Limits,
 ): Promise<number> {
+  // If one of several jobs is known with another input, the read finds that before any of them is stored.
+  const steps = insertJobs(tables, rows, { readsFirst: rows.length > 1 });
   let hasStored = false;
   try {
-    return await runSteps(insertJobs(tables, rows, rows.length > 1), async (statement) => {
+    return await runSteps(steps, async (statement) => {
       const [result] = await tables.run([statement], limits);
       hasStored ||= statement.kind === 'insert';
       return result;
@@ -70,7 +76,7 @@ export function storeJobsWithin(
 ): number | Promise<number> {
   const store = tables.host.requireStore();
   const send = store.join(tx);
-  const steps = insertJobs(tables, rows, true);
+  const steps = insertJobs(tables, rows, { readsFirst: true });
   if (!store.isSynchronous) return runSteps(steps, send);
   let step = steps.next();
   while (!step.done) step = steps.next(send(step.value));
@@ -83,8 +89,13 @@ async function runSteps<T>(steps: Steps<T>, send: (statement: Statement) => unkn
   return step.value;
 }
 
-function* insertJobs(tables: Tables, rows: readonly NewJob[], readsFirst: boolean): Steps<number> {
-  let left = readsFirst ? (yield* compare(tables, rows, false)).missing : rows;
+/** Returns how many jobs were new. If an insert counts too few rows, a read tells which of them this call has stored. */
+function* insertJobs(
+  tables: Tables,
+  rows: readonly NewJob[],
+  { readsFirst }: { readonly readsFirst: boolean },
+): Steps<number> {
+  let left = readsFirst ? (yield* compare(tables, rows)).missing : rows;
   let started = 0;
   for (let round = 0; left.length > 0; round++) {
     if (round === ROUNDS_MAX)
@@ -94,10 +105,11 @@ function* insertJobs(tables: Tables, rows: readonly NewJob[], readsFirst: boolea
       );
     const unsure: NewJob[] = [];
     for (const batch of splitBySize(left)) {
-      if ((yield insert('jobs', batch)) === batch.length) started += batch.length;
+      const count = yield insert('jobs', batch);
+      if (count === batch.length) started += batch.length;
       else unsure.push(...batch);
     }
-    const { missing, own } = yield* compare(tables, unsure, true);
+    const { missing, own } = yield* compare(tables, unsure, { isNewest: true });
     left = missing;
     started += own;
   }
@@ -108,7 +120,7 @@ function* insertJobs(tables: Tables, rows: readonly NewJob[], readsFirst: boolea
 function* compare(
   tables: Tables,
   rows: readonly NewJob[],
-  isNewest: boolean,
+  { isNewest = false } = {},
 ): Steps<{ missing: NewJob[]; own: number }> {
   const missing: NewJob[] = [];
   let own = 0;

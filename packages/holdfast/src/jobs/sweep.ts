@@ -51,9 +51,11 @@ export class Sweeper {
       ...(['once', 'jobs', 'workers'] as const).map((table) => remove(table, expired)),
       ...(tables.host.test ? removeTestRows(tables.now() - TEST_ROWS_MS) : []),
     ]);
-    return [...counts, await this.#sweepEffects()].includes(BATCH_ROWS);
+    const effectCount = await this.#sweepEffects();
+    return counts.includes(BATCH_ROWS) || effectCount === BATCH_ROWS;
   }
 
+  /** Removes expired effects, but prolongs those that their jobs still need. Returns how many had expired. */
   async #sweepEffects(): Promise<number> {
     const tables = this.#tables;
     const expires_at = { atMost: tables.now() };
@@ -62,9 +64,8 @@ export class Sweeper {
       select('effects', { columns, where: { expires_at }, limit: BATCH_ROWS }),
     ]);
     const jobs = await findJobs(tables, effects, {});
-    const listKeys = (isNeeded: boolean) =>
-      effects.filter((_, at) => isNeededBy(jobs[at]) === isNeeded).map(({ key }) => key);
-    const [needed, unused] = [listKeys(true), listKeys(false)];
+    const needed = effects.filter((_, at) => isNeededBy(jobs[at])).map(({ key }) => key);
+    const unused = effects.filter((_, at) => !isNeededBy(jobs[at])).map(({ key }) => key);
     const set = { expires_at: tables.expiry() + SWEEP_EVERY_MS_MIN };
     if (needed.length > 0)
       await tables.send([update('effects', { where: { key: needed, expires_at }, set })]);

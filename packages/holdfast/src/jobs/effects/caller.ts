@@ -146,9 +146,9 @@ export class Caller {
       const text = `the timeLimit of "${this.#request.id}" keeps ending before its call can begin: raise it`;
       throw new HoldfastError('deadline-exceeded', text);
     }
-    const intent = this.#writeIntent(before);
+    const intent = this.#prepareIntent(before);
     // A `store` will need the pool. While that is full, it is better not to call.
-    const via = options.store && 'pool';
+    const via = options.store ? 'pool' : undefined;
     let mayBeWritten = false;
     try {
       // The attempt is checked after the intent is written. So a cancel either stops the call, or comes after its intent.
@@ -169,7 +169,7 @@ export class Caller {
     }
   }
 
-  #writeIntent(before: EffectRow | undefined): Write {
+  #prepareIntent(before: EffectRow | undefined): Write {
     const tables = this.#tables;
     const { key, id, input, limitMs, idempotentMs, options, attempt } = this.#request;
     const nowMs = tables.now();
@@ -306,7 +306,7 @@ export class Caller {
         const next: Write = row
           ? updateEffect(tables, row, change)
           : insertEffect(tables, { ...seen, ...change });
-        row = await this.#writePatiently(next);
+        row = await this.#writeUntilClosed(next);
         if (row?.version !== next.row.version) continue;
         // This or another attempt may have found the doubt meanwhile, and parked the job.
         const mayBeParked = !this.#request.attempt || !this.isAwaited;
@@ -316,7 +316,7 @@ export class Caller {
     });
   }
 
-  async #writePatiently(next: Write): Promise<EffectRow | undefined> {
+  async #writeUntilClosed(next: Write): Promise<EffectRow | undefined> {
     const { host, closed } = this.#tables;
     for (let tries = 0; ; tries++) {
       try {

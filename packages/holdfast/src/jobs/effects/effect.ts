@@ -75,10 +75,12 @@ export class Effect {
     if (!row) return undefined;
     const isOwnJob = row.job_name === attempt?.job.name && row.job_id === attempt.job.id;
     const hasExpired = !this.#hasBegun && this.#caller.calls === 0 && tables.hasExpired(row);
-    const isUnneeded =
-      !isOwnJob &&
-      (attempt || hasExpired) &&
-      !isNeededBy((await findJobs(tables, [row], limits))[0]);
+    // Before the row is removed or linked to this job, the job for which it is kept must be through with it.
+    let isUnneeded = false;
+    if (!isOwnJob && (attempt || hasExpired)) {
+      const [keptFor] = await findJobs(tables, [row], limits);
+      isUnneeded = !isNeededBy(keptFor);
+    }
     if (isUnneeded && hasExpired) {
       await tables.run(
         [remove('effects', { where: { key: row.key, version: row.version } })],
@@ -95,7 +97,7 @@ export class Effect {
     const link = {
       job_name: attempt.job.name,
       job_id: attempt.job.id,
-      expires_at: row.expires_at && tables.expiry(),
+      expires_at: row.expires_at === null ? null : tables.expiry(),
     };
     return await this.#accept(await write(tables, updateEffect(tables, row, link), limits));
   }
@@ -104,50 +106,54 @@ export class Effect {
   async #ensureCanStore(): Promise<void> {
     const { host } = this.#tables;
     const { id, key, options, limits } = this.#request;
+    // `isInTransaction` reads the async stack, which has the callers only after an `await`.
     await undefined;
     if (host.isInTransaction())
       throw invalidArgument(
         `the effect "${id}" was not called: its \`store\` needs a transaction of its own, and might never get one within another. Call it outside the transaction, and pass its lock as { lock }`,
       );
-    if ((options.lock ?? options.grant) !== undefined)
-      await host
-        .commit({
-          ...options,
-          ...limits,
-          name: id,
-          tag: key,
-          opening: [],
-          work: undefined,
-        })
-        // Whatever has become of the lock or of this empty transaction, the effect has not begun.
-        .catch((error) => Promise.reject(withOutcome(error, 'rejected')));
+    if ((options.lock ?? options.grant) === undefined) return;
+    try {
+      await host.commit({
+        ...options,
+        ...limits,
+        name: id,
+        tag: key,
+        opening: [],
+        work: undefined,
+      });
+    } catch (error) {
+      // Whatever has become of the lock or of this empty transaction, the effect has not begun.
+      throw withOutcome(error, 'rejected');
+    }
   }
 
   /** A call has begun, and no answer is saved. */
   async #settleDoubt(row: EffectRow): Step {
     const { options, idempotentMs, limitMs } = this.#request;
     const nowMs = this.#tables.now();
-    if (row.has_happened) throw this.#doubt(row, false);
+    if (row.has_happened) throw this.#doubt(row, { mayRetry: false });
     // An earlier release may have called without the key, so both the row and this code must allow a repeat.
     if (isRepeatable(row, nowMs) && nowMs + limitMs < row.first_called_at + idempotentMs)
       return await this.#repeatPromptly(row);
     // After an error, the provider may still be at work. So `recover` could not yet trust what it finds.
     const isWorthWaiting = options.recover || row.error === null;
     if (nowMs < row.deadline_at && isWorthWaiting) return await this.#wait(row.deadline_at - nowMs);
-    if (!options.recover) throw this.#doubt(row, false);
+    if (!options.recover) throw this.#doubt(row, { mayRetry: false });
     const recovery = await this.#caller.recover(row);
     if (typeof recovery === 'object') return recovery;
     if (recovery === 'call-again' && this.#caller.calls < CALLS_MAX)
       return await this.#caller.call(row);
     const newest = await this.#read();
-    if (newest?.version === row.version) throw this.#doubt(row, recovery !== 'unknown');
+    if (newest?.version === row.version)
+      throw this.#doubt(row, { mayRetry: recovery !== 'unknown' });
     return newest;
   }
 
   /** The provider recognizes a second call. A caller that may be alive still gets a TTL, so that a burst makes one call. */
   #repeatPromptly(row: EffectRow): Step {
     const { calls } = this.#caller;
-    if (calls >= CALLS_MAX) throw this.#doubt(row, true);
+    if (calls >= CALLS_MAX) throw this.#doubt(row, { mayRetry: true });
     const dueMs =
       row.error === null
         ? Math.min(row.deadline_at, row.called_at + this.#tables.host.ttlMs)
@@ -159,10 +165,10 @@ export class Effect {
   async #wait(ms: number): Step {
     const { clock } = this.#tables.host;
     const { id, limits, draining } = this.#request;
-    const patienceMs = this.#waitUntilMs - clock.now();
-    if (patienceMs <= 0) throw waitError(id);
+    const leftMs = this.#waitUntilMs - clock.now();
+    if (leftMs <= 0) throw waitError(id);
     const { signal, unlink } = linkAbort(limits.signal, draining);
-    await sleep(clock, Math.min(ms, this.#pollMs, patienceMs), signal).finally(unlink);
+    await sleep(clock, Math.min(ms, this.#pollMs, leftMs), signal).finally(unlink);
     this.#pollMs = Math.min(2 * this.#pollMs, POLL_MS_MAX);
     return await this.#read();
   }
@@ -197,7 +203,7 @@ export class Effect {
     return this.#tables.read('effects', this.#request.key, this.#request.limits);
   }
 
-  #doubt(effect: EffectRow, mayRetry: boolean): HoldfastError {
+  #doubt(effect: EffectRow, { mayRetry }: { readonly mayRetry: boolean }): HoldfastError {
     return doubtError({ effect, mayRetry }, this.#caller.cause);
   }
 }

@@ -23,19 +23,12 @@ export class SideConnection {
 
   /** Does not call `use` if the client has no such connection. `signal` ends the wait for it. */
   borrow<T>(use: (run: Run) => Promise<T>, signal: AbortSignal): Promise<T | undefined> {
-    const { clock } = this.#host;
     return this.#users.run(async () => {
       this.#cancelIdleTimer();
       try {
         this.#run ??= await abortable(this.#connect(), signal);
-        const result = this.#run && (await use(this.#run));
-        if (this.#idleMs === 0) this.close();
-        else
-          this.#cancelIdleTimer = clock.wakeAt(
-            clock.now() + this.#idleMs,
-            () => this.close(),
-            true,
-          );
+        const result = this.#run ? await use(this.#run) : undefined;
+        this.#closeWhenIdle();
         return result;
       } catch (error) {
         this.close();
@@ -49,6 +42,12 @@ export class SideConnection {
     this.#closing?.abort();
     this.#closing = undefined;
     this.#run = undefined;
+  }
+
+  #closeWhenIdle(): void {
+    const { clock } = this.#host;
+    if (this.#idleMs === 0) this.close();
+    else this.#cancelIdleTimer = clock.wakeAt(clock.now() + this.#idleMs, () => this.close(), true);
   }
 
   async #connect(): Promise<Run | undefined> {

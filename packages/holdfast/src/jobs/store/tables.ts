@@ -25,6 +25,7 @@ export const TEST_PREFIX = '.holdfast/test/';
 export const BATCH_ROWS = 500;
 /** After a failover, a connection may stay silent for ever. */
 const ANSWER_MS_MAX = 10_000;
+/** If the preferred source has lent no connection by then, the other one is asked too. */
 const SECOND_CHOICE_AFTER_MS = 250;
 const SPARE_IDLE_MS = 1_000;
 const PAUSE_MS_MAX = 250;
@@ -38,6 +39,7 @@ export class Tables {
   /** Each test has a namespace of its own, so that it takes no jobs of the application or of other tests. */
   readonly namespace: string;
   readonly #time: DatabaseTime;
+  /** Takes the statements for which the pool has no free connection. */
   readonly #spare: SideConnection;
   readonly #closing = lastingController();
 
@@ -126,13 +128,8 @@ export class Tables {
     statements: S,
     { waitMs = ANSWER_MS_MAX, signal: given, via }: SendOptions = {},
   ): Promise<Results<S>> {
-    const limit = abortAfter(
-      this.host.clock,
-      Math.min(waitMs, ANSWER_MS_MAX),
-      NO_ANSWER,
-      given,
-      this.closed,
-    );
+    const limitMs = Math.min(waitMs, ANSWER_MS_MAX);
+    const limit = abortAfter(this.host.clock, limitMs, NO_ANSWER, given, this.closed);
     const { signal } = limit;
     let isSent = false;
     const use = (run: Run) => {
@@ -161,6 +158,7 @@ export class Tables {
     checkLength(this.namespace);
   }
 
+  /** Runs the statements, and reads the database's clock in the same round trip if that is due. */
   async #runAndSample(run: Run, statements: readonly Statement[]): Promise<unknown[]> {
     if (!this.#time.needsSample) return await run(statements);
     const sentAtMs = this.host.clock.now();
@@ -179,6 +177,7 @@ export class Tables {
     const store = this.host.requireStore();
     const { promise, resolve, reject } = deferred<T>();
     let winner: SideConnection | 'pool' | undefined;
+    let cancelSecond: (() => void) | undefined;
     const ask = async (source: SideConnection | 'pool'): Promise<void> => {
       const claim = async (run: Run) => {
         if (winner || signal.aborted) return undefined;
@@ -197,13 +196,16 @@ export class Tables {
         if (winner === source) reject(error);
       }
     };
-    const hasChoice = via !== 'pool' && store.connect !== undefined;
+    if (via === 'pool' || !store.connect) {
+      void ask('pool');
+      return promise;
+    }
+    const first = via ?? 'pool';
+    const second = via ? 'pool' : this.#spare;
+    // A spare that is open already costs nothing, so the pool gets only a moment.
     const waitMs = !via && this.#spare.isOpen ? 1 : SECOND_CHOICE_AFTER_MS;
-    const askSecond = () => void ask(via ? 'pool' : this.#spare);
-    const cancelSecond = hasChoice
-      ? clock.wakeAt(clock.now() + waitMs, askSecond, true)
-      : undefined;
-    void ask(hasChoice && via ? via : 'pool');
+    cancelSecond = clock.wakeAt(clock.now() + waitMs, () => void ask(second), true);
+    void ask(first);
     return promise;
   }
 }

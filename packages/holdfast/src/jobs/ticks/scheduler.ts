@@ -18,6 +18,12 @@ import { startAndAwait } from '../worker/run.ts';
 import type { Worker } from '../worker/worker.ts';
 import { Timetable } from './timetable.ts';
 
+interface ScheduleArguments {
+  readonly name: string;
+  readonly when: Recurrence;
+  readonly work: (tx: never, tick: DatabaseTick) => unknown;
+}
+
 export class Scheduler {
   readonly #worker: Worker;
   readonly #tables: Tables;
@@ -31,14 +37,7 @@ export class Scheduler {
   }
 
   /** Defines a job with one commit, and with the defaults of `hf.schedule`. */
-  addTransactions(
-    {
-      name,
-      when,
-      work,
-    }: { name: string; when: Recurrence; work: (tx: never, tick: DatabaseTick) => unknown },
-    options: ScheduleOptions,
-  ): DatabaseSchedule {
+  addSchedule({ name, when, work }: ScheduleArguments, options: ScheduleOptions): DatabaseSchedule {
     this.#tables.checkJobName(name);
     if (typeof work !== 'function')
       throw invalidArgument('expected schedule(name, when, work, options)');
@@ -46,11 +45,11 @@ export class Scheduler {
     const { retries = 0, backOff = '10s' } = options;
     const commit = (job: Job<never, unknown>, tick: DatabaseTick) =>
       job.finish((tx) => work(tx, tick));
-    return this.add(name, commit, { ...options, cron: when, retries, backOff });
+    return this.addCronJob(name, commit, { ...options, cron: when, retries, backOff });
   }
 
   /** Errors: `invalid-argument`, `closed`. */
-  add(name: string, work: Definition['work'], options: CronJobOptions): DatabaseSchedule {
+  addCronJob(name: string, work: Definition['work'], options: CronJobOptions): DatabaseSchedule {
     const { host } = this.#tables;
     if (host.isServerless) throw serverlessScheduleError(name);
     const { cron, concurrency = OPEN_MAX, stalledAfter, ...rest } = options;
@@ -117,7 +116,7 @@ export class Scheduler {
     const live = workers.map(({ key, names }) => ({ key, names: new Set(JSON.parse(names)) }));
     for (const timetable of this.#timetables) {
       const definers = live.filter(({ names }) => names.has(timetable.name));
-      timetable.notice(byName.get(timetable.name), new Set(definers.map(({ key }) => key)));
+      timetable.onPoll(byName.get(timetable.name), new Set(definers.map(({ key }) => key)));
     }
     return tables.host.ttlMs;
   }

@@ -19,15 +19,20 @@ export function ticksOf(
 
 /** Keeps the newest ticks, and the last success. Failed ticks are counted apart, so that later successes do not hide them. */
 export async function trimHistory(tables: Tables, name: string, historyMax: number): Promise<void> {
-  for (const state of [['done', 'cancelled', 'skipped'], ['failed']] as const) {
+  const others = ['done', 'cancelled', 'skipped'] as const;
+  const histories = [
     // Open ticks count already, because nothing trims the history when they end.
-    const where = ticksOf(tables, name, state[0] === 'failed' ? state : [...state, ...ACTIVE]);
+    { counted: [...others, ...ACTIVE], removable: others },
+    { counted: ['failed'], removable: ['failed'] },
+  ] as const;
+  for (const { counted, removable } of histories) {
+    const where = ticksOf(tables, name, counted);
     const [ticks] = await tables.send([
       select('jobs', { columns: ['key', 'state'], where, orderBy: ['id'], isDescending: true }),
     ]);
     const lastDone = ticks.find((tick) => tick.state === 'done');
     const old = ticks.slice(historyMax).filter((tick) => tick !== lastDone);
     for (const key of inBatches(old.map((tick) => tick.key)))
-      await tables.send([remove('jobs', { where: { key, state } })]);
+      await tables.send([remove('jobs', { where: { key, state: removable } })]);
   }
 }

@@ -50,6 +50,7 @@ export class Timetable implements Selector {
   #definesFromMs: number | undefined;
   /** The worker of the stored pattern, if the last poll has found it gone. */
   #lostDefiner: string | undefined;
+  /** The `decided_at` for which a wrong clock was last logged. */
   #reportedMs: number | undefined;
   #isStopped = false;
   #cancelTimer = (): void => {};
@@ -71,20 +72,12 @@ export class Timetable implements Selector {
     return this.#loop.runOnce();
   }
 
-  /** The pattern of the newest process applies while that is alive. So a deployment changes it, and a rollback restores it. */
-  notice(row: ScheduleRow | undefined, liveWorkers: ReadonlySet<string>): void {
-    const { cron, timeZone } = this.#settings;
-    if (row) {
-      this.#reportWrongClock(row);
-      const isAlive = liveWorkers.has(row.defined_by);
-      const isOwnPattern = row.cron === cron && row.time_zone === timeZone;
-      // When the definer has gone, the replicas that share its pattern get one poll to take its place.
-      const mustWait = isAlive || (!isOwnPattern && this.#lostDefiner !== row.defined_by);
-      this.#lostDefiner = isAlive ? undefined : row.defined_by;
-      if (mustWait) {
-        this.#wakeWhenDue(row);
-        return;
-      }
+  /** Sets the timer by the stored row, or has the pattern of this process stored. */
+  onPoll(row: ScheduleRow | undefined, liveWorkers: ReadonlySet<string>): void {
+    if (row) this.#reportWrongClock(row);
+    if (row && this.#acceptDefiner(row, liveWorkers)) {
+      this.#wakeWhenDue(row);
+      return;
     }
     this.#definesFromMs ??= this.#tables.calendarNow();
     this.#loop.wake();
@@ -103,6 +96,24 @@ export class Timetable implements Selector {
     return ready.slice(0, this.isExclusive ? 1 : undefined).map(({ key }) => key);
   }
 
+  /**
+   * Returns false if this process should replace the definition. The pattern of the newest process applies while that is
+   * alive. So a deployment changes it, and a rollback restores it.
+   */
+  #acceptDefiner(row: ScheduleRow, liveWorkers: ReadonlySet<string>): boolean {
+    if (liveWorkers.has(row.defined_by)) {
+      this.#lostDefiner = undefined;
+      return true;
+    }
+    const isNewlyLost = this.#lostDefiner !== row.defined_by;
+    this.#lostDefiner = row.defined_by;
+    const isOwnPattern =
+      row.cron === this.#settings.cron && row.time_zone === this.#settings.timeZone;
+    // The replicas that share the pattern of a lost definer get one poll to take its place.
+    return isNewlyLost && !isOwnPattern;
+  }
+
+  /** One round of the loop. It needs a transaction only if a moment is due, or the pattern must be stored. */
   async #advance(): Promise<undefined> {
     const tables = this.#tables;
     if (this.#isStopped) return;
@@ -121,6 +132,7 @@ export class Timetable implements Selector {
     await trimHistory(tables, this.name, this.#settings.historyMax);
   }
 
+  /** Cancels the running ticks since whose start a newer tick was opened. */
   async #cancelOvertaken(): Promise<void> {
     const tables = this.#tables;
     const [open] = await tables.send([this.#selectOpen()]);
@@ -135,19 +147,16 @@ export class Timetable implements Selector {
     }
   }
 
-  /** The ticks that are due under an old pattern are decided first. A new pattern applies only from now on. */
-  async #decideAndDefine(send: Send): Promise<ScheduleRow> {
+  /** Locks the schedule's row, which it creates if need be, and reads it with its open ticks. */
+  async #lockAndRead(send: Send, nowMs: number) {
     const tables = this.#tables;
-    const [key, nowMs] = [this.#key, tables.calendarNow()];
-    const identity = {
+    const key = this.#key;
+    const first = {
       key,
       namespace: tables.namespace,
       name: this.name,
       paused_at: null,
       revision: 0,
-    };
-    const first = {
-      ...identity,
       ...this.#define(undefined, this.#definesFromMs ?? nowMs),
       updated_at: tables.now(),
     };
@@ -156,7 +165,7 @@ export class Timetable implements Selector {
       set: { updated_at: tables.now() },
       increment: 'revision',
     });
-    const [, , , [stored], open, live] = await send([
+    const [_held, _inserted, _locked, [stored], open, live] = await send([
       hold(toKey('schedule', key)),
       insert('schedules', [first]),
       lock,
@@ -167,10 +176,18 @@ export class Timetable implements Selector {
     const running = open.filter(
       (tick) => tick.state === 'running' && live.some((one) => one.key === tick.worker),
     );
-    const { moments, opened, skipped } = decideTicks(toMoments(stored!), this.#settings, {
-      dueMs: nowMs - stored!.delay_ms,
+    return { stored: stored!, open, running };
+  }
+
+  /** The ticks that are due under an old pattern are decided first. A new pattern applies only from now on. */
+  async #decideAndDefine(send: Send): Promise<ScheduleRow> {
+    const tables = this.#tables;
+    const nowMs = tables.calendarNow();
+    const { stored, open, running } = await this.#lockAndRead(send, nowMs);
+    const { moments, opened, skipped } = decideTicks(toMoments(stored), this.#settings, {
+      dueMs: nowMs - stored.delay_ms,
       openCount: open.length,
-      isOverlapping: this.isExclusive && running.some((tick) => !this.#isCatchingUp(stored!, tick)),
+      isOverlapping: this.isExclusive && running.some((tick) => !this.#isCatchingUp(stored, tick)),
     });
     const set =
       this.#definesFromMs === undefined
@@ -186,19 +203,21 @@ export class Timetable implements Selector {
       });
     }
     await send([
-      update('schedules', { where: { key }, set }),
+      update('schedules', { where: { key: this.#key }, set }),
       ...(ticks.length > 0 ? [insert('jobs', ticks)] : []),
       ...this.#skipReplaced(open, opened),
     ]);
-    return { ...stored!, ...set };
+    return { ...stored, ...set };
   }
 
+  /** The columns that store the pattern of this process. */
   #define(present: Moments | undefined, nowMs: number) {
     const { cron, timeZone, nextMs, decidedMs } = redefine(present, this.#settings, nowMs);
     const about = { delay_ms: this.#settings.delayMs, defined_by: this.#worker.services.lease.key };
     return { cron, time_zone: timeZone, next_at: nextMs ?? null, decided_at: decidedMs, ...about };
   }
 
+  /** Skips the waiting ticks that a newer one replaces, except those that a person has requested. */
   #skipReplaced(open: readonly OpenTick[], opened: readonly number[]): Statement[] {
     const ticks = [
       ...open.map((row) => ({ atMs: row.scheduled_at!, attempts: row.attempts, row })),

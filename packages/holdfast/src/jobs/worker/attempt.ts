@@ -15,6 +15,7 @@ import { Effect } from '../effects/effect.ts';
 import { type EffectServices, type FencedAttempt, parseEffect } from '../effects/request.ts';
 import type { Commit } from '../host.ts';
 import { attemptTag, changeJob, type JobChange } from '../job-rows.ts';
+import { FOR_EVER } from '../limits.ts';
 import { hold, type Statement, select, update } from '../store/statements.ts';
 import type { Tables } from '../store/tables.ts';
 import { decodeValue, encodeValue } from '../values.ts';
@@ -41,10 +42,10 @@ export interface RecordedEnd {
   readonly error?: unknown;
 }
 
+/** A job that makes progress gets all its retries back. */
 const PROGRESS = { failures: 0, crashes: 0 } as const;
-/** The time at which a job has ended may be recorded so much too early. */
+/** If the work of `finish` is quicker than this, the time of its start is recorded as the end of the job. */
 const QUICK_MS = 100;
-const FOR_EVER = { waitMs: Infinity } as const;
 const ENDED = new HoldfastError(
   'closed',
   'the attempt has ended: await each of its calls, and make none after `finish`',
@@ -66,7 +67,7 @@ export function findAttempt(handle: unknown): Attempt | undefined {
  */
 export function handOverCallers(): boolean {
   const works = findStuck(ATTEMPT_KEY);
-  for (const work of works) attemptsByWork.get(work)!.noticeRefusal();
+  for (const work of works) attemptsByWork.get(work)!.onRefusedCall();
   return works.length > 0;
 }
 
@@ -80,9 +81,9 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
   readonly #ending = deferred<Ending>();
   readonly #effects = new Set<Promise<unknown>>();
   #row: TakenJob;
-  #openCommits = 0;
+  #isCommitting = false;
   /** What `finish` writes, from the moment at which its commit may be on its way. */
-  #lastChange: JobChange | undefined;
+  #finishChange: JobChange | undefined;
 
   constructor(services: AttemptServices, definition: Definition, row: TakenJob) {
     this.job = { name: row.name, id: row.id };
@@ -116,7 +117,7 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
     limit?.cancel();
     unlink();
     const end = await this.#record(ending);
-    // The function may be frozen as soon as its caller learns of the end.
+    // A serverless function may be frozen as soon as its caller learns of the end.
     if (host.isServerless) await Promise.allSettled(this.#effects);
     return end;
   }
@@ -134,8 +135,8 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
     await Promise.allSettled(this.#effects);
   }
 
-  /** The refusal may come from another guard, whose drain is only an error for this attempt. */
-  noticeRefusal(): void {
+  /** Hands the job over if its own guard drains. A refusal by another guard is only an error for this attempt. */
+  onRefusedCall(): void {
     const { draining } = this.#services;
     if (draining.aborted) this.interrupt({ kind: 'hand-over', error: draining.reason });
   }
@@ -151,7 +152,7 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
   confirm(isCurrent: boolean): void {
     this.#services.lease.checkDeadline();
     // After `finish`, the row is rightly no longer that of a running job.
-    if (!isCurrent && !this.#lastChange) this.#giveWay();
+    if (!isCurrent && !this.#finishChange) this.#endAsReplaced();
   }
 
   /** Asks the database whether the job still belongs to this attempt, and ends the attempt if not. */
@@ -173,7 +174,7 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
       const handle = this.#createHandle();
       attemptsByHandle.set(handle, this);
       const value = await this.#definition.work(handle, decodeValue<never>(this.#row.input));
-      if (this.#openCommits > 0)
+      if (this.#isCommitting)
         throw invalidArgument(`a commit of "${this.job.id}" is still running: await it`);
       const result = this.#row.state === 'done' ? null : this.#encodeResult(value);
       this.#ending.resolve({ kind: 'done', result });
@@ -186,21 +187,25 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
     this.#stop.abort(ENDED);
   }
 
+  /** Writes the ending to the job's row, unless `finish` has done so. */
   async #record(ending: Ending): Promise<RecordedEnd | undefined> {
     const tables = this.#tables;
     const row = this.#row;
     if (row.state === 'done') {
       if (ending.kind === 'error') logEnding(tables, row, ending);
-      return { change: this.#lastChange! };
+      return { change: this.#finishChange! };
     }
     const change = applyEnding({ tables, definition: this.#definition, row }, ending);
     // After a failure, the lease or another worker finds the row without an attempt.
     const isRecorded = await changeJob(tables, { row, change }, FOR_EVER).catch(() => false);
-    if (ending.kind === 'done') return isRecorded ? { change } : undefined;
-    if (isRecorded || ending.kind === 'error')
-      logEnding(tables, { ...row, state: isRecorded ? change.state : undefined }, ending);
-    if (isRecorded && change.state === 'cancelled') await checkAbandoned(tables, change.effect_id!);
-    return isRecorded ? { change, error: ending.error } : undefined;
+    if (!isRecorded) {
+      if (ending.kind === 'error') logEnding(tables, { ...row, state: undefined }, ending);
+      return undefined;
+    }
+    if (ending.kind === 'done') return { change };
+    logEnding(tables, { ...row, state: change.state }, ending);
+    if (change.state === 'cancelled') await checkAbandoned(tables, change.effect_id!);
+    return { change, error: ending.error };
   }
 
   #createHandle(): Job<never, unknown> {
@@ -222,10 +227,8 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
     if (typeof value === 'function' || (work !== undefined && typeof work !== 'function'))
       throw invalidArgument('expected commit(checkpoint, work)');
     const checkpoint = encodeValue(value, `the checkpoint of "${this.job.id}"`);
-    await this.#commitAlone(
-      { work },
-      checkpoint === this.#row.checkpoint ? {} : { checkpoint, ...PROGRESS },
-    );
+    const isProgress = checkpoint !== this.#row.checkpoint;
+    await this.#commitAlone({ work }, isProgress ? { checkpoint, ...PROGRESS } : {});
     this.#handOverIfDraining();
   }
 
@@ -238,18 +241,18 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
     // The fence marks the job as done, so quick work without a result needs no second statement.
     const closing = (value: unknown) => {
       const result = this.#encodeResult(value);
-      this.#lastChange = applyEnding(subject, { kind: 'done', result });
+      this.#finishChange = applyEnding(subject, { kind: 'done', result });
       if (result === null && tables.now() < begunAtMs + QUICK_MS) return [];
-      const set = { ...this.#lastChange, updated_at: tables.now() };
+      const set = { ...this.#finishChange, updated_at: tables.now() };
       return [update('jobs', { where: { key: this.#row.key }, set })];
     };
     try {
       await this.#commitAlone({ work, closing }, done);
     } catch (error) {
-      if (this.#row.state !== 'done') this.#lastChange = undefined;
+      if (this.#row.state !== 'done') this.#finishChange = undefined;
       throw error;
     }
-    return decodeValue(this.#lastChange!.result!);
+    return decodeValue(this.#finishChange!.result!);
   }
 
   async #effect<T>(id: string, options: object): Promise<T> {
@@ -275,9 +278,9 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
   /** Checkpoints have an order, so two of them cannot be on their way at once. */
   async #commitAlone(steps: Pick<Commit, 'work' | 'closing'>, change: JobChange): Promise<void> {
     this.#ensureRunning();
-    if (this.#openCommits > 0)
+    if (this.#isCommitting)
       throw invalidArgument(`a commit of "${this.job.id}" is still running: await each one`);
-    this.#openCommits++;
+    this.#isCommitting = true;
     try {
       const commit = {
         ...steps,
@@ -287,9 +290,11 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
         opening: [],
         signal: this.#stop.signal,
       };
-      while (!(await this.#transact(commit, change)));
+      // A refused try returns false only while the row is still this attempt's, and unchanged. Otherwise it throws.
+      let hasCommitted = false;
+      while (!hasCommitted) hasCommitted = await this.#transact(commit, change);
     } finally {
-      this.#openCommits--;
+      this.#isCommitting = false;
     }
   }
 
@@ -335,7 +340,7 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
       if (stored.commit_id === commitId) return true;
       if (stored.commits === commits && stored.state === 'running') return false;
     }
-    this.#giveWay();
+    this.#endAsReplaced();
     throw this.#stop.signal.reason;
   }
 
@@ -351,7 +356,7 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
     throw this.#stop.signal.reason;
   }
 
-  #giveWay(): void {
+  #endAsReplaced(): void {
     const text = `the job "${this.job.id}" was cancelled, restarted or taken over, or the database has lost its last commits`;
     this.interrupt({ kind: 'hand-over', error: new HoldfastError('cancelled', text) });
   }

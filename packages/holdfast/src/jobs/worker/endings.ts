@@ -49,6 +49,7 @@ interface Subject {
 const CONFLICT_PAUSE_MS = 100;
 const CONFLICT_PAUSE_MS_MAX = 2_000;
 
+/** Returns the change to the job's row, and stores nothing. */
 export function applyEnding(subject: Subject, ending: Ending): JobChange {
   const { tables, row } = subject;
   switch (ending.kind) {
@@ -92,7 +93,8 @@ function afterError({ tables, definition, row }: Subject, error: unknown): JobCh
   const isMistake = (['invalid-argument', 'input-differs'] as const).some((code) =>
     HoldfastError.is(error, code),
   );
-  if (row.failures < definition.retries && (obstacle?.mayRetry ?? !isMistake)) {
+  const canRetryHelp = obstacle ? obstacle.mayRetry : !isMistake;
+  if (canRetryHelp && row.failures < definition.retries) {
     const pauseMs = findRetryPauseMs(definition.backOffMs, row.failures);
     return { ...toWaiting(row), due_at: tables.calendarNow() + Math.floor(pauseMs) };
   }
@@ -110,13 +112,14 @@ export function logEnding(
   { kind, error }: Interruption,
 ): void {
   const { name, id, attempts, state } = row;
-  const next =
-    state === 'waiting' || state === 'suspect'
-      ? 'will run again'
-      : state
-        ? `is now ${state}`
-        : 'has moved on without it';
+  const next = describeNextState(state);
   const text = `attempt ${attempts} of the job "${name}" "${id}" has ended, and the job ${next}: ${describeFailure(error).error}`;
   const level = kind === 'error' || kind === 'crash' || state === 'failed' ? 'error' : 'info';
   host.log(level, text, { job: name, id, attempt: attempts, error, worker: host.holder });
+}
+
+/** The state is absent if the attempt could not record its end. */
+function describeNextState(state: JobRow['state'] | undefined): string {
+  if (state === undefined) return 'has moved on without it';
+  return state === 'waiting' || state === 'suspect' ? 'will run again' : `is now ${state}`;
 }

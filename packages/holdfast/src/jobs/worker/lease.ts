@@ -13,6 +13,7 @@ import type { Interruption, TakenJob } from './endings.ts';
 
 export interface LeasedAttempt {
   readonly row: TakenJob;
+  /** Ends the attempt if the job's row no longer names it. */
   confirm(isCurrent: boolean): void;
   interrupt(interruption: Interruption): void;
 }
@@ -35,14 +36,16 @@ export class Lease {
   readonly attempts = new Set<LeasedAttempt>();
   readonly #tables: Tables;
   readonly #loop: Loop;
-  /** The work of the jobs may fill the pool. */
+  /** Carries the renewals, because the work of the jobs may fill the pool. */
   readonly #connection: SideConnection;
   /** The ids of the attempts that are being taken. */
   readonly #taking = new Set<string | null>();
+  /** The names of the jobs for which this process polls. `#storedNames` are those that its row lists. */
   #names: readonly string[] = [];
   #storedNames: readonly string[] = this.#names;
-  /** When the last confirmed renewal was sent, and the last one at all. */
+  /** When the last confirmed renewal was sent. */
   #renewedAtMs = -Infinity;
+  /** When the last renewal was sent, confirmed or not. */
   #triedAtMs = -Infinity;
   #cancelDeadline = (): void => {};
 
@@ -63,7 +66,7 @@ export class Lease {
   }
 
   /** Calls `take` with the id for new attempts, if the lease is valid. `take` adds them before it settles. */
-  async cover<T>(take: (attemptId: string) => Promise<T>): Promise<T | undefined> {
+  async takeIfValid<T>(take: (attemptId: string) => Promise<T>): Promise<T | undefined> {
     const { ttlMs } = this.#tables.host;
     const attemptId = randomId();
     this.#taking.add(attemptId);
@@ -81,7 +84,10 @@ export class Lease {
     if (!this.#isNeeded) this.#connection.close();
   }
 
-  /** An outage is no fault of the jobs. A process that has not even tried to renew was paused, perhaps by one of them. */
+  /**
+   * Ends all attempts if the lease has expired. An outage is no fault of the jobs. A process that has not even tried to
+   * renew was paused, perhaps by one of them.
+   */
   checkDeadline(): void {
     if (this.isValid) return;
     const { clock, ttlMs } = this.#tables.host;
@@ -113,9 +119,8 @@ export class Lease {
   }
 
   get #isNeeded(): boolean {
-    return (
-      this.#names.length + this.#storedNames.length + this.#taking.size + this.attempts.size > 0
-    );
+    const hasNames = this.#names.length > 0 || this.#storedNames.length > 0;
+    return hasNames || this.#taking.size > 0 || this.attempts.size > 0;
   }
 
   async #renew(): Promise<number | undefined> {
@@ -124,7 +129,8 @@ export class Lease {
     const { clock, ttlMs, holder } = host;
     if (!this.#isNeeded) return undefined;
     this.checkDeadline();
-    const [names, attempts] = [this.#names, [...this.attempts]];
+    const names = this.#names;
+    const attempts = [...this.attempts];
     this.#triedAtMs = clock.now();
     const row = {
       key: this.key,
@@ -134,14 +140,9 @@ export class Lease {
       expires_at: tables.now() + ttlMs,
     };
     const everyMs = ttlMs / RENEWALS_PER_TTL;
+    const where = { state: 'running', namespace, worker: this.key } as const;
     const [, rows] = await tables.send(
-      [
-        put('workers', row),
-        select('jobs', {
-          columns: COLUMNS,
-          where: { state: 'running', namespace, worker: this.key },
-        }),
-      ],
+      [put('workers', row), select('jobs', { columns: COLUMNS, where })],
       attempts.length > 0 ? { via: this.#connection, waitMs: everyMs } : {},
     );
     this.checkDeadline();
@@ -153,12 +154,12 @@ export class Lease {
       () => this.checkDeadline(),
       true,
     );
-    this.#compare(attempts, rows);
+    this.#reconcile(attempts, rows);
     return everyMs - this.#ageMs;
   }
 
   /** An attempt without its row was cancelled or replaced. A row without its attempt follows a lost message or a restore. */
-  #compare(
+  #reconcile(
     attempts: readonly LeasedAttempt[],
     rows: readonly Pick<TakenJob, (typeof COLUMNS)[number]>[],
   ): void {

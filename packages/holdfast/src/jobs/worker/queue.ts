@@ -8,6 +8,7 @@ import { HoldfastError } from '../../model/errors.ts';
 import type { Key } from '../../model/nesting.ts';
 import type { Limits } from '../host.ts';
 import { changeJob, isIsolated, type JobChange, toWaiting, type WAITING } from '../job-rows.ts';
+import { FOR_EVER } from '../limits.ts';
 import { Loop } from '../loop.ts';
 import { type NewJob, storeJobs } from '../start.ts';
 import { select, update } from '../store/statements.ts';
@@ -18,6 +19,9 @@ import { TAKEN_COLUMNS, type TakenJob } from './endings.ts';
 import type { Results } from './results.ts';
 
 export type WaitingState = (typeof WAITING)[number];
+
+/** How a try to take jobs has ended. They are given back if the queue has stopped or the lease has expired meanwhile. */
+type ClaimResult = 'begun' | 'given back' | 'none taken' | 'no lease';
 
 export interface QueueServices extends Omit<AttemptServices, 'draining'> {
   readonly results: Results;
@@ -32,7 +36,8 @@ export interface Selector {
   readonly isExclusive?: boolean;
 }
 
-const FOR_EVER = { waitMs: Infinity } as const;
+/** A retry that is due within this time gets a timer. Later ones are left to the poll, because there may be very many. */
+const TIMER_MS_MAX = 1_000;
 
 export class Queue {
   readonly definition: Definition;
@@ -47,7 +52,7 @@ export class Queue {
   readonly #backlog = new Set<WaitingState>();
   readonly #running = new Map<Attempt, Promise<void>>();
   /** The slots for jobs that are being taken. */
-  #reserved = 0;
+  #reservedSlots = 0;
   #isStopped = false;
 
   constructor(services: QueueServices, definition: Definition, selector?: Selector) {
@@ -61,7 +66,9 @@ export class Queue {
   }
 
   get freeSlots(): number {
-    return this.#isOpen ? this.definition.concurrency - this.#running.size - this.#reserved : 0;
+    return this.#isOpen
+      ? this.definition.concurrency - this.#running.size - this.#reservedSlots
+      : 0;
   }
 
   /** Tells the queue that jobs may be due. */
@@ -76,19 +83,17 @@ export class Queue {
     return this.#loop.runOnce();
   }
 
-  /** Stores a job as taken by this process, and begins it. Returns whether it was new, or `undefined` if it cannot run here now. */
-  async startHere(job: NewJob, limits: Limits): Promise<boolean | undefined> {
-    if (this.freeSlots <= 0) return undefined;
-    let isNew: boolean | undefined;
-    await this.#claim(1, async (taken) => {
-      const row = { ...job, ...taken, attempts: 1 };
-      isNew = (await storeJobs(this.#tables, [row], limits)) === 1;
-      return isNew
-        ? [{ checkpoint: null, error: null, scheduled_at: null, ...row } as TakenJob]
-        : [];
+  /** Stores a job as taken by this process, and begins it if it is new. Stores nothing if it cannot run here now. */
+  async startHere(job: NewJob, limits: Limits): Promise<'new' | 'known' | 'not stored'> {
+    if (this.freeSlots <= 0) return 'not stored';
+    const claim = await this.#claim(1, async (running) => {
+      const row = { ...job, ...running, attempts: 1 };
+      if ((await storeJobs(this.#tables, [row], limits)) !== 1) return [];
+      return [{ checkpoint: null, error: null, scheduled_at: null, ...row } as TakenJob];
     });
-    if (!isNew) this.#continue();
-    return isNew;
+    if (claim === 'begun' || claim === 'given back') return 'new';
+    this.#wakeIfBacklog();
+    return claim === 'none taken' ? 'known' : 'not stored';
   }
 
   /** Makes the running attempts end after their next commit, or before their next effect. */
@@ -101,7 +106,7 @@ export class Queue {
   async leave(key: string): Promise<void> {
     const { clock } = this.#tables.host;
     // The job may be taken at this very moment.
-    if (this.#reserved > 0) await waitAtMost(clock, CLEANUP_MS_MAX, this.#loop.runOnce());
+    if (this.#reservedSlots > 0) await waitAtMost(clock, CLEANUP_MS_MAX, this.#loop.runOnce());
     const found = [...this.#running].find(([{ row }]) => row.key === key);
     if (!found || this.#services.results.isAwaited(key)) return;
     const [attempt, running] = found;
@@ -123,6 +128,7 @@ export class Queue {
     return !this.#isStopped && !this.#draining.signal.aborted;
   }
 
+  /** One round of the loop: fills the free slots, with at most one suspect. */
   async #fill(): Promise<number | undefined> {
     const { suspects, lease } = this.#services;
     const hasSuspect = () => [...lease.attempts].some(({ row }) => isIsolated(this.#tables, row));
@@ -133,36 +139,42 @@ export class Queue {
   }
 
   async #take(state: WaitingState, countMax: number): Promise<void> {
-    const tables = this.#tables;
     const limit = Math.min(countMax, this.freeSlots);
-    if (limit <= 0 || !this.#backlog.delete(state)) return;
-    const begun = await this.#claim(limit, async (set) => {
-      const key = await this.#selector?.listKeys();
-      if (key?.length === 0) return [];
-      const where = {
-        state,
-        ...this.#ofName,
-        due_at: { atMost: tables.calendarNow() },
-        ...(key && { key }),
-      };
-      const take = update('jobs', {
-        where,
-        orderBy: ['due_at', 'id'],
-        limit,
-        set,
-        increment: 'attempts',
-      });
-      try {
-        return (await tables.send([take]))[0] === 0 ? [] : await this.#readTaken(set.attempt_id!);
-      } catch (error) {
-        // If only the answer was lost, the jobs are this worker's.
-        const rows =
-          Object(error).outcome === 'unknown' ? await this.#readTaken(set.attempt_id!) : [];
-        if (rows.length === 0) throw error;
-        return rows;
-      }
+    if (limit <= 0 || !this.#backlog.has(state)) return;
+    this.#backlog.delete(state);
+    const claim = await this.#claim(limit, (set) => this.#takeRows(state, limit, set));
+    // More jobs may be due.
+    if (claim === 'begun') this.#backlog.add(state);
+  }
+
+  /** Sets the oldest due jobs to `running` with one statement, and returns them. */
+  async #takeRows(state: WaitingState, limit: number, set: JobChange): Promise<TakenJob[]> {
+    const tables = this.#tables;
+    const key = await this.#selector?.listKeys();
+    if (key?.length === 0) return [];
+    const where = {
+      state,
+      ...this.#ofName,
+      due_at: { atMost: tables.calendarNow() },
+      ...(key && { key }),
+    };
+    const take = update('jobs', {
+      where,
+      orderBy: ['due_at', 'id'],
+      limit,
+      set,
+      increment: 'attempts',
     });
-    if (begun > 0) this.#backlog.add(state);
+    try {
+      const [count] = await tables.send([take]);
+      return count === 0 ? [] : await this.#readTaken(set.attempt_id!);
+    } catch (error) {
+      if (Object(error).outcome !== 'unknown') throw error;
+      // If only the answer was lost, the jobs are this worker's.
+      const rows = await this.#readTaken(set.attempt_id!);
+      if (rows.length === 0) throw error;
+      return rows;
+    }
   }
 
   /** The inputs are read after the taking has committed. A process that is paused while they arrive then locks no row. */
@@ -183,20 +195,24 @@ export class Queue {
     return [];
   }
 
-  /** Reserves slots, lets `take` set the columns of a running job, and begins the attempts. Returns their number. */
-  async #claim(slots: number, take: (set: JobChange) => Promise<TakenJob[]>): Promise<number> {
+  /** Reserves slots, lets `take` set the columns of a running job, and begins the attempts. */
+  async #claim(slots: number, take: (set: JobChange) => Promise<TakenJob[]>): Promise<ClaimResult> {
     const { lease, shutdown } = this.#services;
-    const takeAndBegin = async (attemptId: string): Promise<number> => {
+    const takeAndBegin = async (attemptId: string): Promise<ClaimResult> => {
       const rows = await take(this.#toRunning(attemptId));
-      if (!this.#isOpen || !lease.isValid) return await this.#giveBack(rows).then(() => 0);
+      if (rows.length === 0) return 'none taken';
+      if (!this.#isOpen || !lease.isValid) {
+        await this.#giveBack(rows);
+        return 'given back';
+      }
       for (const row of rows) this.#begin(row);
-      return rows.length;
+      return 'begun';
     };
-    this.#reserved += slots;
+    this.#reservedSlots += slots;
     try {
-      return (await shutdown.attempts.run(() => lease.cover(takeAndBegin))) ?? 0;
+      return (await shutdown.attempts.run(() => lease.takeIfValid(takeAndBegin))) ?? 'no lease';
     } finally {
-      this.#reserved -= slots;
+      this.#reservedSlots -= slots;
     }
   }
 
@@ -216,12 +232,10 @@ export class Queue {
 
   /** The work has not begun, so this is no attempt, even with `atMostOnce`. */
   async #giveBack(rows: readonly TakenJob[]): Promise<void> {
-    for (const row of rows)
-      await changeJob(
-        this.#tables,
-        { row, change: { ...toWaiting(row), attempts: row.attempts - 1 } },
-        FOR_EVER,
-      );
+    for (const row of rows) {
+      const change = { ...toWaiting(row), attempts: row.attempts - 1 };
+      await changeJob(this.#tables, { row, change }, FOR_EVER);
+    }
   }
 
   #begin(row: TakenJob): void {
@@ -234,7 +248,7 @@ export class Queue {
       this.#running.delete(attempt);
       if (end) results.report(row.key, { ...end.change, cause: end.error });
       if (end?.change.state === 'waiting') this.#wakeAt(end.change.due_at ?? 0);
-      this.#continue();
+      this.#wakeIfBacklog();
     };
     lease.attempts.add(attempt);
     refProcess();
@@ -242,15 +256,15 @@ export class Queue {
     this.#running.set(attempt, running);
   }
 
-  #continue(): void {
+  #wakeIfBacklog(): void {
     if (this.#backlog.size > 0) this.#loop.wake();
   }
 
-  /** The poll would be late for a short pause. Longer ones get no timer, because there may be very many of them. */
+  /** Wakes the queue for a retry after a short pause, for which the poll would be late. */
   #wakeAt(dueMs: number): void {
     const { clock } = this.#tables.host;
     const leftMs = dueMs - this.#tables.calendarNow();
-    if (leftMs <= 1_000) clock.wakeAt(clock.now() + leftMs, () => this.wake(), true);
+    if (leftMs <= TIMER_MS_MAX) clock.wakeAt(clock.now() + leftMs, () => this.wake(), true);
   }
 
   get #ofName(): { namespace: string; name: string } {

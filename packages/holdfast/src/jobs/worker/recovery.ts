@@ -1,6 +1,13 @@
 /** Makes jobs due again that cannot go on by themselves: those of dead workers, and parked ones whose effect is no longer in doubt. */
 import { resumeJobs } from '../effects/table.ts';
-import { afterCrash, attemptTag, CANNOT_EVICT, toResumed, updateJob } from '../job-rows.ts';
+import {
+  afterCrash,
+  attemptTag,
+  CANNOT_EVICT,
+  type JobChange,
+  toResumed,
+  updateJob,
+} from '../job-rows.ts';
 import { evict, select, update } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 import { logEnding, TAKEN_COLUMNS } from './endings.ts';
@@ -8,13 +15,16 @@ import { logEnding, TAKEN_COLUMNS } from './endings.ts';
 const LOST_COLUMNS = TAKEN_COLUMNS.filter((name) => name !== 'input' && name !== 'checkpoint');
 const CHECK_PARKED_EVERY_MS = 30_000;
 
-/** A frozen worker may keep a row locked, so its transaction is ended first. After a failure, the next poll tries again. */
+/**
+ * Counts a crash for the running jobs of dead workers, which makes them due again. A frozen worker may keep a row locked,
+ * so its transaction is ended first. After a failure, the next poll tries again.
+ */
 export async function takeOver(
   tables: Tables,
-  of: { name: readonly string[]; worker: readonly string[] },
+  { names, deadWorkers }: { names: readonly string[]; deadWorkers: readonly string[] },
 ): Promise<void> {
   const { namespace, host } = tables;
-  const where = { state: 'running', namespace, ...of } as const;
+  const where = { state: 'running', namespace, name: names, worker: deadWorkers } as const;
   const [rows] = await tables.send([
     select('jobs', { columns: LOST_COLUMNS, where, limit: BATCH_ROWS }),
   ]);
@@ -33,7 +43,7 @@ export async function takeOver(
   await Promise.allSettled(rows.map(release));
 }
 
-/** The process that ends a doubt resumes its job too, but it may die in between. */
+/** Resumes the parked jobs whose doubt has ended. The process that ends a doubt does so too, but may die before. */
 export async function checkParked(tables: Tables, name: string): Promise<void> {
   const due = {
     state: 'parked',
@@ -51,18 +61,15 @@ export async function checkParked(tables: Tables, name: string): Promise<void> {
     select('effects', { columns: ['id'], where: { key, state: 'called' } }),
   ]);
   const doubts = new Set(effects.map(({ id }) => id));
-  for (const isInDoubt of [false, true]) {
-    const key = jobs
-      .filter((job) => doubts.has(job.effect_id!) === isInDoubt)
-      .map((job) => job.key);
-    const set = isInDoubt
-      ? { due_at: tables.calendarNow() + CHECK_PARKED_EVERY_MS }
-      : toResumed(tables);
-    if (key.length > 0)
-      await tables.send([
-        update('jobs', { where: { key, state: 'parked', due_at: due.due_at }, set }),
-      ]);
-  }
+  const change = async (chosen: typeof jobs, set: JobChange): Promise<void> => {
+    if (chosen.length === 0) return;
+    const where = { key: chosen.map((job) => job.key), state: due.state, due_at: due.due_at };
+    await tables.send([update('jobs', { where, set })]);
+  };
+  const decided = jobs.filter((job) => !doubts.has(job.effect_id!));
+  const inDoubt = jobs.filter((job) => doubts.has(job.effect_id!));
+  await change(decided, toResumed(tables));
+  await change(inDoubt, { due_at: tables.calendarNow() + CHECK_PARKED_EVERY_MS });
 }
 
 /** An operator may have reopened the effect just before its job was cancelled, and so have found no job to resume. */

@@ -21,17 +21,20 @@ export interface Watch {
   end(): void;
 }
 
+interface WatchedJob {
+  readonly name: string;
+  readonly callers: Set<Deferred<JobOutcome | undefined>>;
+  isWaiting: boolean;
+}
+
 const POLL_MS = 200;
 
 export class Results {
   readonly #tables: Tables;
   readonly #lease: Lease;
   readonly #loop: Loop;
-  /** By the key of the job. */
-  readonly #watches = new Map<
-    string,
-    { name: string; isWaiting?: boolean; callers: Set<Deferred<JobOutcome | undefined>> }
-  >();
+  /** The awaited jobs, by their keys. */
+  readonly #watches = new Map<string, WatchedJob>();
 
   constructor(tables: Tables, lease: Lease) {
     this.#tables = tables;
@@ -40,9 +43,9 @@ export class Results {
   }
 
   /** The job must be stored already. A known one may have stopped long ago, so it is read at once. */
-  watch({ key, name }: { readonly key: string; readonly name: string }, isNew: boolean): Watch {
+  watch({ key, name, isNew }: { key: string; name: string; isNew: boolean }): Watch {
     const caller = deferred<JobOutcome | undefined>();
-    const watch = this.#watches.get(key) ?? { name, callers: new Set() };
+    const watch = this.#watches.get(key) ?? { name, callers: new Set(), isWaiting: false };
     this.#watches.set(key, watch);
     watch.callers.add(caller);
     this.#loop.wake(isNew ? POLL_MS : 0);
@@ -61,7 +64,7 @@ export class Results {
   listKeys(name?: string): string[] {
     const local = new Set([...this.#lease.attempts].map(({ row }) => row.key));
     const awaited = [...this.#watches].filter(
-      ([key, watch]) => !local.has(key) && watch.name === (name ?? watch.name),
+      ([key, watch]) => !local.has(key) && (name === undefined || watch.name === name),
     );
     return awaited.map(([key]) => key);
   }

@@ -18,11 +18,10 @@ const TIMEOUT = Symbol('timeout');
 
 export function runJob<T>(worker: Worker, job: NewJob, limits: Limits): Promise<T> {
   return startAndAwait(worker, limits, async () => {
-    const isNewHere = await worker.find(job.name)?.startHere(job, limits);
-    return {
-      ...job,
-      isNew: isNewHere ?? (await storeJobs(worker.services.tables, [job], limits)) === 1,
-    };
+    const here = (await worker.find(job.name)?.startHere(job, limits)) ?? 'not stored';
+    if (here !== 'not stored') return { ...job, isNew: here === 'new' };
+    const count = await storeJobs(worker.services.tables, [job], limits);
+    return { ...job, isNew: count === 1 };
   });
 }
 
@@ -35,6 +34,7 @@ export async function startAndAwait<T>(
   const { tables, shutdown } = worker.services;
   const { host } = tables;
   host.refuseImplicitTransaction();
+  // `isInTransaction` reads the async stack, which has the callers only after an `await`.
   await undefined;
   if (host.isInTransaction()) {
     const text =
@@ -66,6 +66,7 @@ export async function startAndAwait<T>(
   }
 }
 
+/** Returns `undefined` if the database has lost the job. Errors: `deadlock`, `closed`. */
 async function awaitOutcome(
   worker: Worker,
   job: AwaitedJob,
@@ -75,13 +76,14 @@ async function awaitOutcome(
   const { clock } = tables.host;
   const queue = worker.find(job.name);
   const runsHere = () => [...lease.attempts].some(({ row }) => row.key === job.key);
-  const { outcome, end } = results.watch(job, job.isNew);
+  const { outcome, end } = results.watch(job);
   try {
     worker.keepPolling();
     const wait = abortable(abortable(outcome, shutdown.draining), signal);
     if (!queue || (job.isNew && runsHere())) return await wait;
     queue.wake();
     const name = `${job.name}" "${job.id}`;
+    // The caller may be the job's own attempt, or all slots may belong to attempts that wait like this one.
     const needsSlot = () => !runsHere() && results.isWaiting(job.key);
     const slots = {
       name,
@@ -91,10 +93,13 @@ async function awaitOutcome(
     await refuseDeadlock(clock, wait, runsHere() ? { name, keys: () => [jobKey(job.key)] } : slots);
     return await wait;
   } catch (error) {
-    if (error !== shutdown.draining.reason || handOverCallers()) throw error;
+    if (error !== shutdown.draining.reason) throw error;
+    const isInJob = handOverCallers();
+    if (isInJob) throw error;
     // An uncaught error would end the process before its attempts have handed over, and its calls have saved their answers.
     const handOver = shutdown.attempts.ended().then(() => shutdown.effects.ended());
     await abortable(handOver, signal);
+    // If the job has ended during the hand-over, its outcome wins this race.
     return await Promise.race([outcome, Promise.reject(error)]);
   } finally {
     end();

@@ -33,7 +33,7 @@ export class Worker {
   readonly #pollMs: number;
   #polledAtMs: number | undefined;
   /** After an outage, the other workers could not renew either. They get until then, before their jobs are taken over. */
-  #patientUntilMs: number | undefined;
+  #graceUntilMs: number | undefined;
 
   constructor(services: EffectServices, sweeper: Sweeper) {
     const { tables } = services;
@@ -78,9 +78,11 @@ export class Worker {
 
   async remove(queue: Queue): Promise<void> {
     const { name, isWorker } = queue.definition;
-    const isPresent = this.#queues.get(name) === queue && this.#queues.delete(name);
-    if (isPresent && isWorker) unrefProcess();
-    await Promise.all([queue.stop(), isPresent && isWorker && this.announce()]);
+    const isPresent = this.#queues.get(name) === queue;
+    if (isPresent) this.#queues.delete(name);
+    if (!isPresent || !isWorker) return await queue.stop();
+    unrefProcess();
+    await Promise.all([queue.stop(), this.announce()]);
   }
 
   /** Takes no more jobs, and lets the process end. */
@@ -104,7 +106,7 @@ export class Worker {
   /** Ends what a call of a serverless function has begun: its sweep, and the attempt of its job if no call awaits that. */
   async prepareForFreeze(job?: { readonly name: string; readonly key: string }): Promise<void> {
     await Promise.all([
-      job && this.find(job.name)?.leave(job.key),
+      job ? this.find(job.name)?.leave(job.key) : undefined,
       waitAtMost(this.#tables.host.clock, CLEANUP_MS_MAX, this.services.shutdown.sweeps.ended()),
     ]);
   }
@@ -114,55 +116,61 @@ export class Worker {
     const { results, lease } = this.services;
     const isWanted = ({ definition }: Queue) =>
       definition.isWorker || results.listKeys(definition.name).length > 0;
-    const name = [...this.#queues.values()]
+    const names = [...this.#queues.values()]
       .filter(isWanted)
       .map(({ definition }) => definition.name);
-    if (name.length === 0) {
+    if (names.length === 0) {
       this.#polledAtMs = undefined;
       return lease.attempts.size > 0 ? this.#pollMs : undefined;
     }
     this.#polledAtMs ??= tables.host.clock.now();
-    const running = count('jobs', { state: 'running', namespace: tables.namespace, name }, [
-      'worker',
+    const running = { state: 'running', namespace: tables.namespace, name: names } as const;
+    const [due, counts] = await tables.send([
+      this.#selectDue(names, DUE_STATES),
+      count('jobs', running, ['worker']),
     ]);
-    const [due, workers] = await tables.send([this.#selectDue(name, DUE_STATES), running]);
-    const hasTakenOver = await this.#takeOverFromDead(
-      name,
-      workers.map(({ worker }) => worker!),
-    );
-    await this.#wakeQueues(name, hasTakenOver ? undefined : due);
+    const busyWorkers = counts.map(({ worker }) => worker!);
+    const hasTakenOver = await this.#takeOverFromDead(names, busyWorkers);
+    // A takeover makes jobs due that the sample lacks.
+    await this.#wakeQueues(names, hasTakenOver ? undefined : due);
     void this.#sweeper.sweepIfDue();
     return this.#pollMs;
   }
 
-  async #takeOverFromDead(name: readonly string[], busy: readonly string[]): Promise<boolean> {
-    const { lease } = this.services;
-    const others = busy.filter((key) => key !== lease.key || !lease.isValid);
-    const [live] =
-      others.length > 0 ? await this.#tables.send([selectLiveWorkers(this.#tables)]) : [[]];
-    const worker = others.filter((key) => !live.some((one) => one.key === key));
-    if (this.#mustBePatient() || worker.length === 0) return false;
-    await takeOver(this.#tables, { name, worker });
+  async #takeOverFromDead(names: readonly string[], busy: readonly string[]): Promise<boolean> {
+    const deadWorkers = await this.#findDead(busy);
+    this.#updateGracePeriod();
+    if (this.#graceUntilMs !== undefined || deadWorkers.length === 0) return false;
+    await takeOver(this.#tables, { names, deadWorkers });
     return true;
   }
 
-  /** A long gap between two answers reveals an outage. A slow database cannot prolong the patience for ever. */
-  #mustBePatient(): boolean {
-    const { clock, ttlMs } = this.#tables.host;
-    const nowMs = clock.now();
-    if (nowMs - this.#polledAtMs! > ttlMs / 2) this.#patientUntilMs ??= nowMs + ttlMs;
-    this.#polledAtMs = nowMs;
-    if (nowMs >= (this.#patientUntilMs ?? nowMs)) this.#patientUntilMs = undefined;
-    return this.#patientUntilMs !== undefined;
+  /** Returns the workers whose leases have expired. This process may be one of them. */
+  async #findDead(workers: readonly string[]): Promise<string[]> {
+    const { lease } = this.services;
+    const unsure = workers.filter((key) => key !== lease.key || !lease.isValid);
+    if (unsure.length === 0) return [];
+    const [live] = await this.#tables.send([selectLiveWorkers(this.#tables)]);
+    return unsure.filter((key) => !live.some((one) => one.key === key));
   }
 
-  /** If the sample is incomplete, a long backlog may hide the other names and states. */
+  /** A long gap between two answers reveals an outage, and begins the grace period. Further gaps do not prolong it. */
+  #updateGracePeriod(): void {
+    const { clock, ttlMs } = this.#tables.host;
+    const nowMs = clock.now();
+    if (nowMs - this.#polledAtMs! > ttlMs / 2) this.#graceUntilMs ??= nowMs + ttlMs;
+    this.#polledAtMs = nowMs;
+    if (this.#graceUntilMs !== undefined && nowMs >= this.#graceUntilMs)
+      this.#graceUntilMs = undefined;
+  }
+
+  /** Wakes the queues with due jobs. A full sample needs further reads, because one backlog may hide the others. */
   async #wakeQueues(
     names: readonly string[],
     sample: readonly DueJob[] | undefined,
   ): Promise<void> {
     for (const state of DUE_STATES) {
-      const isComplete = sample && sample.length < SAMPLE_ROWS;
+      const isComplete = sample !== undefined && sample.length < SAMPLE_ROWS;
       const due = isComplete
         ? sample.filter((job) => job.state === state)
         : await this.#findAllDue(names, state);
