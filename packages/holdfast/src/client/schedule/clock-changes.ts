@@ -49,8 +49,10 @@ function findChanges(timeZone: string, fromMs: number, untilMs: number): ClockCh
   const format = new Intl.DateTimeFormat('en', { timeZone, timeZoneName: 'longOffset' });
   const offsetAt = (atMs: number): number => {
     // `1/1/2027, GMT+01:00`, or only `GMT`.
-    const [, sign, hours, minutes] = /GMT(.)(\d+):(\d+)/.exec(format.format(atMs)) ?? [];
-    return Number(`${sign ?? ''}1`) * (Number(hours ?? 0) * 60 + Number(minutes ?? 0)) * MINUTE_MS;
+    const [, sign = '+', hours = 0, minutes = 0] =
+      /GMT(.)(\d+):(\d+)/.exec(format.format(atMs)) ?? [];
+    const offsetMs = (Number(hours) * 60 + Number(minutes)) * MINUTE_MS;
+    return sign === '+' ? offsetMs : -offsetMs;
   };
   const changes: ClockChange[] = [];
   for (let beginMs = fromMs; beginMs < untilMs; beginMs += STEP_MS) {

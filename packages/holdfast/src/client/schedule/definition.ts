@@ -5,7 +5,7 @@ import type { WaitOptions } from '../limits.ts';
 import type { Expression } from './expression.ts';
 import { LATE_MS_MAX, type Rules } from './rules.ts';
 import { define, type ScheduleState } from './state.ts';
-import { type Change, changeState } from './store.ts';
+import { changeState } from './store.ts';
 import { tickId } from './tick.ts';
 
 /** Includes the host and the pid, because several processes may have the same `holder`. */
@@ -36,46 +36,49 @@ export function wasClockSet(
   return Math.abs(clock.wall() - wallMs - (clock.now() - nowMs)) > LATE_MS_MAX;
 }
 
+interface StoreOptions extends WaitOptions {
+  /** Set if this process has stored its expression before. */
+  readonly earlier: Definition | undefined;
+  /** A process that has ended, so that its expression may be replaced. */
+  readonly endedProcess: string | undefined;
+  /** The last state before the engine lost data. It replaces a missing or older one. */
+  readonly lost: ScheduleState | undefined;
+}
+
 /**
- * Stores the expression. `earlier` is set if this process has stored it before. Then an existing state is replaced only
- * if it was stored before the clock was set, or was defined by `ended`, a process that has ended. `lost` is the last
- * state before the engine lost data. It replaces a missing or older one.
+ * Stores the expression. A process that has done so before replaces an existing state only if its clock was set since, or
+ * if `endedProcess` has defined that state.
  */
 export async function storeExpression(
   context: ClientContext,
-  name: string,
-  expression: Expression & Pick<Rules, 'delayMs'>,
-  {
-    earlier,
-    ended,
-    lost,
-    ...options
-  }: WaitOptions & { earlier?: Definition; ended?: string; lost?: ScheduleState | undefined },
-): Promise<{ readonly definition: Definition | undefined; readonly state?: ScheduleState }> {
+  expression: Expression & Pick<Rules, 'delayMs'> & { readonly name: string },
+  { earlier, endedProcess, lost, ...options }: StoreOptions,
+): Promise<{ readonly definition: Definition | undefined; readonly state: ScheduleState }> {
+  const { name, delayMs } = expression;
   const { clock } = context;
   let definition = earlier;
-  let droppedMs: number | undefined;
-  const step = (found: ScheduleState | undefined): Change => {
-    const stored = found && lost && found.version < lost.version ? undefined : found;
+  const step = (found: ScheduleState | undefined) => {
+    const isFromSnapshot = found && lost && found.version < lost.version;
+    const stored = isFromSnapshot ? undefined : found;
     const nowMs = clock.wall();
-    const isWrong = wasClockSet(earlier, stored, clock);
-    droppedMs = isWrong ? stored?.nextMs : undefined;
-    const isKept = earlier && !isWrong && stored?.definedBy !== ended;
-    if (stored && isKept) return { state: stored };
-    const present =
-      stored && earlier && isWrong
-        ? { ...stored, decidedMs: earlier.decidedMs, nextMs: undefined }
-        : (stored ?? lost);
+    let present = stored ?? lost;
+    let droppedMs: number | undefined;
+    if (stored && earlier) {
+      if (wasClockSet(earlier, stored, clock)) {
+        // The first tick was chosen by the wrong clock.
+        droppedMs = stored.nextMs;
+        present = { ...stored, decidedMs: earlier.decidedMs, nextMs: undefined };
+      } else if (stored.definedBy !== endedProcess) return { state: stored, droppedMs };
+    }
     definition = { wallMs: nowMs, nowMs: clock.now(), decidedMs: present?.decidedMs ?? 0 };
-    const [by, definedBy] = [context.identity.holder, processName(context)];
-    const state = define(present, expression, { nowMs, by, definedBy });
-    const { delayMs } = expression;
-    return { state: (state.delayMs ?? 0) === delayMs ? state : { ...state, delayMs } };
+    const by = context.identity.holder;
+    const state = define(present, expression, { nowMs, by, definedBy: processName(context) });
+    return { state: (state.delayMs ?? 0) === delayMs ? state : { ...state, delayMs }, droppedMs };
   };
-  const { state } = await changeState(context, name, step, options);
+  const { state, droppedMs } = await changeState(context, name, step, options);
   if (droppedMs !== undefined && droppedMs <= clock.wall()) {
     const text = `${tickId(name, droppedMs)} does not run, because the clock was set before this first tick; holdfast cron run --extra adds a tick`;
     context.log('warn', text, { schedule: name });
   }
-  return { definition, ...(state && { state }) };
+  return { definition, state };
 }

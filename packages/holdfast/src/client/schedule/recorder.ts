@@ -36,9 +36,10 @@ export class AttemptRecorder {
   /** Records the outcome under the lock. Rejects when the lock is no longer held. */
   async record(grant: Grant, attempt: Attempt, outcome: Outcome): Promise<void> {
     const { context, name, rules, turns, onChange } = this.#options;
-    const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
-      const isRecorded = !(await deleteRunning(at, name, attempt.tick.atMs, grant));
-      if (!present || isRecorded) return { state: present };
+    const step = async (present: ScheduleState | undefined, tx: Transaction): Promise<Change> => {
+      const wasRunning = await deleteRunning(tx, name, attempt.tick.atMs, grant);
+      // An earlier try may have recorded the outcome already.
+      if (!present || !wasRunning) return { state: present };
       return finish(present, rules, attempt, outcome);
     };
     const record = async (): Promise<void> => {
@@ -58,41 +59,40 @@ export class AttemptRecorder {
   async recordLate(grant: Grant, attempt: Attempt, outcome: Outcome): Promise<boolean> {
     const { context, name, rules, turns, stopSignal, isStopped, onChange } = this.#options;
     const { atMs, attempts } = attempt.tick;
-    const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
-      if (await isReported(at, name, attempt)) return { state: present };
+    const step = async (present: ScheduleState | undefined, tx: Transaction): Promise<Change> => {
+      if (await isReported(tx, name, attempt)) return { state: present };
       if (present?.open.find((tick) => tick.atMs === atMs)?.attempts !== attempts) return {};
-      await deleteRunning(at, name, atMs, grant);
+      await deleteRunning(tx, name, atMs, grant);
       return finish(present, rules, attempt, outcome);
     };
-    let change: Change | undefined;
-    const record = async (): Promise<void> => {
-      change = await changeState(context, name, step, { wait: 0, historyMax: rules.historyMax });
-    };
-    await this.#persist(
+    const record = () =>
+      changeState(context, name, step, { wait: 0, historyMax: rules.historyMax });
+    const change = await this.#persist(
       () => turns.run(record, stopSignal),
       () => !isStopped(),
-    ).catch(() => {});
+    ).catch(() => undefined);
     if (!change?.state) return false;
     onChange(change);
     return true;
   }
 
   /** Records that an attempt has ended, so that the tick runs again. Otherwise it counts as running until the session ends. */
-  async handOver(grant: Grant, atMs: number, isRefused = false): Promise<void> {
+  async handOver(grant: Grant, atMs: number, { isRefused = false } = {}): Promise<void> {
     const { context, name } = this.#options;
     const remove = (): Promise<unknown> =>
-      changeState(context, name, async (present, at) => {
-        const isOpen = await deleteRunning(at, name, atMs, grant);
-        if (isRefused) return await noteRefusal(at, name, { atMs, present });
-        return present && isOpen ? { state: handOver(present, atMs) } : {};
+      changeState(context, name, async (present, tx) => {
+        const wasRunning = await deleteRunning(tx, name, atMs, grant);
+        if (isRefused) return await noteRefusal(tx, name, { atMs, present });
+        return present && wasRunning ? { state: handOver(present, atMs) } : {};
       });
     // A full store still allows a delete.
-    const onlyDelete = () =>
-      changeState(context, name, (_, at) => deleteRunning(at, name, atMs, grant).then(() => ({})), {
-        wait: 0,
-      });
+    const onlyDelete = async (_: unknown, tx: Transaction): Promise<Change> => {
+      await deleteRunning(tx, name, atMs, grant);
+      return {};
+    };
     const removing = this.#persist(remove, () => grant.session.alive).catch(async (error) => {
-      if (HoldfastError.is(error, 'no-space')) await onlyDelete();
+      if (HoldfastError.is(error, 'no-space'))
+        await changeState(context, name, onlyDelete, { wait: 0 });
     });
     // The end of the session deletes the running key. Then only the refusal is left to record, and `stop` does not wait
     // for that during an outage.
@@ -100,12 +100,11 @@ export class AttemptRecorder {
   }
 
   /** Repeats a write while `isUseful`, for instance until a full store has space again. */
-  async #persist(write: () => Promise<unknown>, isUseful: () => boolean): Promise<void> {
+  async #persist<T>(write: () => Promise<T>, isUseful: () => boolean): Promise<T> {
     const { context, reporter, isStopped } = this.#options;
     for (;;) {
       try {
-        await write();
-        return;
+        return await write();
       } catch (error) {
         // A full store may stay so, and `stop` must not wait for that.
         if (!isUseful() || (isStopped() && HoldfastError.is(error, 'no-space'))) throw error;

@@ -22,7 +22,7 @@ export function isSchedulersGroup(queueName: string): boolean {
   return queueName.endsWith(reservedKey('group', SCHEDULERS));
 }
 
-/** Several times the length with `OPEN_MAX` ticks. */
+/** A longer record is corrupt. A state with `OPEN_MAX` ticks has a fraction of this length. */
 const STATE_LENGTH_MAX = 65_536;
 
 /** All states, and the keys of running ticks. */
@@ -50,8 +50,8 @@ export function parseScheduleKey(rest: string): { readonly name: string; readonl
 }
 
 export function parseState({ value, version }: StoredRecord): ScheduleState {
-  const state =
-    value.length <= STATE_LENGTH_MAX && (parseObject(value) as ScheduleState | undefined);
+  const isTooLong = value.length > STATE_LENGTH_MAX;
+  const state = isTooLong ? undefined : (parseObject(value) as ScheduleState | undefined);
   if (state && isWellFormed(state)) return { ...state, version };
   throw new HoldfastError('corrupt', `this is not the state of a schedule: ${value.slice(0, 80)}`);
 }
@@ -140,11 +140,11 @@ function stateOf(
 /** Such as `2 attempts; taken over; Error: no paper`. */
 export function describeAttempts(report: Omit<TickReport, 'state'>): string {
   const { attempts = 0, takenOver, refused, why } = report;
-  const notes = [
-    attempts > 1 && `${attempts} attempts`,
-    takenOver && `taken over${takenOver > 1 ? ` ${takenOver} times` : ''}`,
-    refused && `refused as stale${refused > 1 ? ` ${refused} times` : ''}`,
-    why,
-  ];
-  return notes.filter(Boolean).join('; ');
+  const times = (count: number) => (count > 1 ? ` ${count} times` : '');
+  const notes: string[] = [];
+  if (attempts > 1) notes.push(`${attempts} attempts`);
+  if (takenOver) notes.push(`taken over${times(takenOver)}`);
+  if (refused) notes.push(`refused as stale${times(refused)}`);
+  if (why) notes.push(why);
+  return notes.join('; ');
 }

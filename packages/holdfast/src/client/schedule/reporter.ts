@@ -70,7 +70,9 @@ export class ScheduleReporter {
    */
   onLockTry(lock: string, version: number, isAcquired: boolean): void {
     if (isAcquired || version !== this.#blocked.version) this.#blocked = { version, tries: 0 };
-    if (isAcquired || ++this.#blocked.tries !== BLOCKED_TRIES) return;
+    if (isAcquired) return;
+    this.#blocked.tries++;
+    if (this.#blocked.tries !== BLOCKED_TRIES) return;
     const advice = `a schedule needs no other lock or election of its name (holdfast who ${lock})`;
     this.log('error', `a tick cannot start, because "${lock}" is held: ${advice}`);
   }

@@ -39,6 +39,12 @@ export interface Situation {
   readonly isOverlapping: boolean;
 }
 
+/** A tick, and how long its attempt has run. */
+interface TickRun {
+  readonly tick: { atMs: number; failures: number; isRequested?: boolean | undefined };
+  readonly ranMs: number;
+}
+
 interface Decision<M> {
   readonly moments: M;
   readonly opened: readonly number[];
@@ -98,7 +104,8 @@ export function decideTicks<M extends Moments>(
   const opened = count === 0 ? [] : due.slice(-count);
   const lastSkippedMs = due.at(-count - 1);
   if (lastSkippedMs === undefined) return { moments, opened };
-  const why = paused ? 'paused' : isOverlapping ? OVERLAPPED : MISSED;
+  const unlessPaused = isOverlapping ? OVERLAPPED : MISSED;
+  const why = paused ? 'paused' : unlessPaused;
   return {
     moments,
     opened,
@@ -106,6 +113,7 @@ export function decideTicks<M extends Moments>(
   };
 }
 
+/** How many of the newest due moments may become ticks. */
 function countToRun(
   present: Moments,
   rules: Rules,
@@ -114,25 +122,20 @@ function countToRun(
   if (present.paused || openCount >= OPEN_MAX) return 0;
   if (isOverlapping) return rules.overlap === 'skip' ? 0 : 1;
   if (rules.missed === 'all') return Math.min(rules.missedMax, OPEN_MAX - openCount);
-  if (rules.missed === 'once' || present.nextMs! >= dueMs - LATE_MS_MAX) return 1;
-  return (newestMoments(present, dueMs, 1)[0] ?? 0) >= dueMs - LATE_MS_MAX ? 1 : 0;
+  if (rules.missed === 'once') return 1;
+  // With `skip`, the newest moment runs only if it is on time. Usually the first one is, which saves the search.
+  const isOnTime = (atMs = 0): boolean => atMs >= dueMs - LATE_MS_MAX;
+  return isOnTime(present.nextMs) || isOnTime(newestMoments(present, dueMs, 1)[0]) ? 1 : 0;
 }
 
 /** With `missed: 'all'`, a tick does not overlap the next one if it would have ended before that, had it started on time. */
-export function isCatchingUp(
-  present: Moments,
-  rules: Rules,
-  {
-    tick,
-    ranMs,
-  }: { tick: { atMs: number; failures: number; isRequested?: boolean | undefined }; ranMs: number },
-): boolean {
+export function isCatchingUp(present: Moments, rules: Rules, { tick, ranMs }: TickRun): boolean {
   if (rules.missed !== 'all' || present.paused || tick.failures > 0 || tick.isRequested)
     return false;
   return tick.atMs + ranMs < (nextMoment(present, tick.atMs) ?? Infinity);
 }
 
-/** Of the scheduled ticks that have not begun, only the newest runs, unless all have to. `open` has the oldest first. */
+/** Returns the waiting scheduled ticks that a newer one replaces. `open` has the oldest first. */
 export function findReplaced<T extends { readonly atMs: number; readonly attempts: number }>(
   open: readonly T[],
   { overlap, missed }: Rules,
@@ -148,9 +151,11 @@ export function findExtraMoment(nowMs: number, taken: readonly number[]): number
   return atMs;
 }
 
-/** `failures` counts the earlier ones. */
+/** The pause before a retry. It doubles with each of the earlier `failures`. */
 export function findRetryPauseMs(backOffMs: number, failures: number): number {
-  return backOffMs && Math.min(backOffMs * 2 ** failures, Math.max(backOffMs, BACK_OFF_MS_MAX));
+  // After very many failures the factor is infinite, and its product with 0 would be NaN.
+  if (backOffMs === 0) return 0;
+  return Math.min(backOffMs * 2 ** failures, Math.max(backOffMs, BACK_OFF_MS_MAX));
 }
 
 /** The moments of an expression are whole seconds, and those of extra ticks are not. */

@@ -38,9 +38,7 @@ export function runNow(
     const id = tickId(name, atMs);
     const warn = (): void => void warnUnlessStarted(context, name, atMs).catch(() => {});
     const cancelWarning = clock.wakeAt(clock.now() + START_MS, warn, true);
-    const report = await waitForReport(context, name, atMs, signal)
-      .catch((error) => Promise.reject(withOutcome(error, 'unknown')))
-      .finally(cancelWarning);
+    const report = await waitForReport(context, { name, atMs }, signal).finally(cancelWarning);
     if (report?.state === 'done') return report;
     if (report) {
       // A tick that has failed may have done a part of its work.
@@ -56,8 +54,7 @@ export function runNow(
 /** Returns `undefined` when `signal` aborts. */
 async function waitForReport(
   context: ClientContext,
-  name: string,
-  atMs: number,
+  { name, atMs }: { readonly name: string; readonly atMs: number },
   signal: AbortSignal,
 ): Promise<TickReport | undefined> {
   const { reader, namespace } = context;
@@ -65,17 +62,16 @@ async function waitForReport(
   try {
     for await (const { isWhole, records, deleted } of reader.followRecords(key, signal)) {
       const stored = records.find((record) => record.key === key);
-      const isOpen = stored
-        ? parseState(stored).open.some((tick) => tick.atMs === atMs)
-        : !isWhole && !deleted.includes(key);
-      if (isOpen) continue;
+      const isUnchanged = !stored && !isWhole && !deleted.includes(key);
+      if (isUnchanged) continue;
+      if (stored && parseState(stored).open.some((tick) => tick.atMs === atMs)) continue;
       const report = await reader.record(namespace + reportKey(name, { atMs }), signal);
       if (report) return parseReport(report);
       const text = `the schedule was removed, its historyMax is too small, or the engine has lost ${tickId(name, atMs)} in a failover or a restore; it may have run`;
       throw new HoldfastError('job-failed', text);
     }
   } catch (error) {
-    if (!signal.aborted) throw error;
+    if (!signal.aborted) throw withOutcome(error, 'unknown');
   }
   return undefined;
 }

@@ -13,22 +13,18 @@ export const STOP_MS = 10_000;
 /** The maximum length of a stored result or error. */
 const RESULT_LENGTH_MAX = 1_000;
 
-/**
- * Returns the result as JSON. Settles when the work ends, or `STOP_MS` after its signal aborts. `stop` aborts the signal
- * of the tick.
- */
+interface WorkLimits {
+  readonly clock: Clock;
+  /** Aborts the signal of the tick. */
+  readonly stop: AbortController;
+  readonly timeLimitMs: number | undefined;
+}
+
+/** Returns the result as JSON. Settles when the work ends, or `STOP_MS` after its signal aborts. */
 export async function runWork(
   work: ScheduleWork,
   tick: Tick,
-  {
-    clock,
-    stop,
-    timeLimitMs,
-  }: {
-    readonly clock: Clock;
-    readonly stop: AbortController;
-    readonly timeLimitMs: number | undefined;
-  },
+  { clock, stop, timeLimitMs }: WorkLimits,
 ): Promise<string | undefined> {
   const { id, signal } = tick;
   const limit = (): void =>

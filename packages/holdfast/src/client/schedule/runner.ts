@@ -43,6 +43,19 @@ export interface ScheduleSettings extends Rules, Expression {
   readonly timeLimitMs: number | undefined;
 }
 
+interface RunnerOptions {
+  readonly name: string;
+  readonly settings: ScheduleSettings;
+  readonly work: ScheduleWork;
+  /** Limits how many schedules of the client start a tick at a time. */
+  readonly starts: ConcurrencyLimit;
+}
+
+interface StoredStart extends Change {
+  /** Nothing was stored, because an earlier attempt of the tick still runs under another lock. */
+  readonly isRunningElsewhere?: boolean;
+}
+
 interface RunningAttempt {
   readonly grant: Grant;
   /** The version of the schedule's state when this attempt started. */
@@ -77,11 +90,12 @@ export class ScheduleRunner implements Schedule {
   /** The attempts of this process, by tick. */
   readonly #attempts = new Map<number, RunningAttempt>();
   /** The ticks that any process runs. */
-  readonly #running = new Set<number>();
+  readonly #runningAnywhere = new Set<number>();
   #state: ScheduleState | undefined;
   /** The last state, unless the schedule was removed. `isLost`: the engine has lost it with its history. */
   #remembered: { readonly state: ScheduleState; isLost: boolean } | undefined;
   readonly #requests = new Requests();
+  /** `stop` was called. Requested ticks still start, until `#stopped` aborts. */
   #isStopping = false;
   #isStarting = false;
   /** The last start of a tick has failed for lack of space. */
@@ -94,19 +108,14 @@ export class ScheduleRunner implements Schedule {
   /** The last call of `define`. It never rejects. */
   #defining: Promise<boolean> | undefined;
   /** No further start before this time, on the monotonic clock. */
-  #pausedUntilMs = 0;
+  #noStartBeforeMs = 0;
+  /** When the next step is or became due, on the monotonic clock. The standby delay counts from here. */
   #dueSinceMs = Number.POSITIVE_INFINITY;
+  /** The timer resolves this to wake `startWhenDue`. */
   #due = deferred<void>();
   #cancelTimer = (): void => {};
 
-  /** `starts` limits how many schedules of the client start a tick at a time. */
-  constructor(
-    name: string,
-    settings: ScheduleSettings,
-    work: ScheduleWork,
-    context: ClientContext,
-    starts: ConcurrencyLimit,
-  ) {
+  constructor(context: ClientContext, { name, settings, work, starts }: RunnerOptions) {
     this.#starts = starts;
     this.name = name;
     this.#settings = settings;
@@ -132,7 +141,7 @@ export class ScheduleRunner implements Schedule {
     return this.#stopped.signal.aborted || this.#context.closing() !== undefined;
   }
 
-  /** It was stopped, and none of its attempts runs any more. */
+  /** Whether the schedule was stopped, and none of its attempts runs any more. */
   get hasEnded(): boolean {
     return this.isStopped && !this.#isStarting && this.#attempts.size === 0;
   }
@@ -189,15 +198,15 @@ export class ScheduleRunner implements Schedule {
 
   /**
    * Stores the expression of this process. A later call does not replace the expression of another process, except that
-   * of `ended`, a process that has ended. Returns false if the expression could not be stored.
+   * of `endedProcess`. Returns false if the expression could not be stored.
    */
-  define(ended?: string): Promise<boolean> {
+  define(endedProcess?: string): Promise<boolean> {
     const onFailure = (error: unknown): boolean => {
       if (!this.isStopped) this.#reporter.onError(error, 'cannot store the schedule, trying again');
       return false;
     };
     const { signal } = this.#stopped;
-    this.#defining = this.#store({ signal }, ended).then(() => true, onFailure);
+    this.#defining = this.#store({ signal }, endedProcess).then(() => true, onFailure);
     return this.#defining;
   }
 
@@ -209,17 +218,15 @@ export class ScheduleRunner implements Schedule {
     if (this.mustBeStored) await this.#store(options);
   }
 
-  async #store(options: WaitOptions = {}, ended?: string): Promise<void> {
-    const earlier = this.#definition;
-    const about = {
-      ...options,
-      lost: this.#remembered?.isLost ? this.#remembered.state : undefined,
-      ...(earlier && { earlier }),
-      ...(ended !== undefined && { ended }),
-    };
-    const stored = await storeExpression(this.#context, this.name, this.#settings, about);
+  async #store(options: WaitOptions = {}, endedProcess?: string): Promise<void> {
+    const lost = this.#remembered?.isLost ? this.#remembered.state : undefined;
+    const stored = await storeExpression(
+      this.#context,
+      { ...this.#settings, name: this.name },
+      { ...options, earlier: this.#definition, endedProcess, lost },
+    );
     this.#definition = stored.definition;
-    if (about.lost && this.#remembered) this.#remembered.isLost = false;
+    if (lost && this.#remembered) this.#remembered.isLost = false;
     // The watch reports only changes, so it would not deliver a state that was stored already.
     this.update(stored.state);
   }
@@ -240,7 +247,7 @@ export class ScheduleRunner implements Schedule {
   get stored(): StoredSchedule | undefined {
     const state = this.#state;
     if (!state) return undefined;
-    return { name: this.name, state, runningMs: [...this.#running] };
+    return { name: this.name, state, runningMs: [...this.#runningAnywhere] };
   }
 
   /**
@@ -248,41 +255,45 @@ export class ScheduleRunner implements Schedule {
    * reports them.
    */
   update(state: ScheduleState | undefined): void {
-    if (state && this.#state && state.version < this.#state.version) return;
-    // The engine has gone back to a snapshot. That counts as a loss of the schedule.
-    if (state && this.#remembered?.isLost && state.version < this.#remembered.state.version) return;
-    if (state && state.decidedMs !== this.#state?.decidedMs) this.#reporter.onDecided(state);
+    if (state) {
+      if (this.#state && state.version < this.#state.version) return;
+      // The engine has gone back to a snapshot. That counts as a loss of the schedule.
+      if (this.#remembered?.isLost && state.version < this.#remembered.state.version) return;
+      if (state.decidedMs !== this.#state?.decidedMs) this.#reporter.onDecided(state);
+      this.#remembered = { state, isLost: false };
+    }
     this.#state = state;
-    if (state) this.#remembered = { state, isLost: false };
     this.#cancelRemoved();
     this.setTimer();
   }
 
-  /** The schedule may be defined again already. Then a state that is newer than an attempt lacks its tick. */
+  /** Cancels the attempts of a removed schedule. If it is defined again already, its state lacks their ticks. */
   #cancelRemoved(): void {
     const state = this.#state;
     for (const [atMs, attempt] of this.#attempts) {
-      const isKept =
-        state && (state.version < attempt.version || state.open.some((tick) => tick.atMs === atMs));
-      if (!isKept && attempt.grant.held) this.#cancel([attempt], 'the schedule was removed');
+      // A state from before the start of the attempt says nothing about it.
+      if (state && state.version < attempt.version) continue;
+      if (state?.open.some((tick) => tick.atMs === atMs)) continue;
+      if (attempt.grant.held) this.#cancel([attempt], 'the schedule was removed');
     }
   }
 
   /** The answer to a change of this process may arrive after the watch has reported the removal of the schedule. */
   #applyOwn(state: ScheduleState | undefined): void {
-    this.update(this.#state && state);
+    const wasRemoved = this.#state === undefined;
+    this.update(wasRemoved ? undefined : state);
   }
 
   setRunning(atMs: number, isRunning: boolean): void {
-    if (isRunning) this.#running.add(atMs);
-    else this.#running.delete(atMs);
+    if (isRunning) this.#runningAnywhere.add(atMs);
+    else this.#runningAnywhere.delete(atMs);
     this.setTimer();
   }
 
   /** Forgets what is known, before the engine reports everything again. */
   reset(isLoss: boolean): void {
     if (isLoss && this.#remembered) this.#remembered.isLost = true;
-    this.#running.clear();
+    this.#runningAnywhere.clear();
     this.#state = undefined;
   }
 
@@ -301,7 +312,7 @@ export class ScheduleRunner implements Schedule {
     this.#dueSinceMs = inMs > 0 ? clock.now() + inMs : Math.min(this.#dueSinceMs, clock.now());
     if (inMs > 2 * ROUND_MS) return;
     const isLeader = this.#state?.by === this.#context.identity.holder;
-    const atMs = Math.max(this.#dueSinceMs + (isLeader ? 0 : STANDBY_MS), this.#pausedUntilMs);
+    const atMs = Math.max(this.#dueSinceMs + (isLeader ? 0 : STANDBY_MS), this.#noStartBeforeMs);
     this.#cancelTimer = clock.wakeAt(atMs, () => this.#due.resolve(), true);
   }
 
@@ -323,7 +334,7 @@ export class ScheduleRunner implements Schedule {
     if (!this.#state) return Number.POSITIVE_INFINITY;
     const { nextMs = Number.POSITIVE_INFINITY, open } = this.#state;
     const { overlap, delayMs } = this.#settings;
-    if (overlap !== 'allow' && (this.#running.size > 0 || this.#attempts.size > 0)) {
+    if (overlap !== 'allow' && (this.#runningAnywhere.size > 0 || this.#attempts.size > 0)) {
       // This applies even after `stop`, because no other process can cancel the attempt.
       const canCancel = overlap === 'cancel' && !this.#state.paused && this.#cancellable.length > 0;
       return canCancel ? nextMs + delayMs : Number.POSITIVE_INFINITY;
@@ -361,7 +372,7 @@ export class ScheduleRunner implements Schedule {
     } catch (error) {
       if (this.#stopped.signal.aborted) return;
       this.#isStoreFull = HoldfastError.is(error, 'no-space');
-      this.#pause();
+      this.#delayStarts();
       this.#reporter.onError(error, 'cannot start a tick, trying again');
     } finally {
       this.#isStarting = false;
@@ -372,11 +383,11 @@ export class ScheduleRunner implements Schedule {
   /** Another process may have started the tick while this one waited for its turn. */
   async #startIfDue(): Promise<void> {
     if (this.isStopped || this.#dueMs() > this.#context.clock.wall()) return;
-    if (!(await this.#start())) this.#pause();
+    if (!(await this.#start())) this.#delayStarts();
   }
 
-  #pause(ms = RETRY_MS): void {
-    this.#pausedUntilMs = this.#context.clock.now() + ms;
+  #delayStarts(ms = RETRY_MS): void {
+    this.#noStartBeforeMs = this.#context.clock.now() + ms;
   }
 
   /** Returns false if another process runs the tick. */
@@ -388,41 +399,50 @@ export class ScheduleRunner implements Schedule {
     const grant = await new Lock(lock, context).tryAcquire();
     this.#reporter.onLockTry(lock, this.#state?.version ?? 0, grant !== undefined);
     if (!grant) return false;
-    let chosen: OpenTick | undefined;
     let started: OpenTick | undefined;
-    let isElsewhere = false;
     try {
-      const isMine = (tick: OpenTick): boolean =>
-        this.#lockOf(tick.atMs) === lock && this.#mayStart(tick);
-      const step = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
-        if (!present) return {};
-        const next = start(present, this.#settings, clock.wall(), isMine);
-        isElsewhere = next.started !== undefined && (await isRunning(at, this.name, next.started));
-        if (isElsewhere) return { state: present };
-        chosen = next.started;
-        if (chosen) storeRunning(at, this.name, chosen.atMs, grant);
-        if (next.state === present) return next;
-        const by = context.identity.holder;
-        return { ...next, state: { ...next.state, by, seenMs: clock.wall() } };
-      };
-      const options = { grant, historyMax: this.#settings.historyMax };
-      const store = () => changeState(context, this.name, step, options);
-      const change = await this.#turns.run(store, grant.session.signal).catch((error) => {
-        // The start may have been stored despite the error. Then every process would wait for the end of this attempt.
-        if (chosen) void this.#recorder.handOver(grant, chosen.atMs);
-        throw error;
-      });
+      const change = await this.#storeStart(grant, lock);
       this.#reporter.onChange(change);
       const lost = change.reports?.find(({ state }) => state === 'failed');
       if (lost) this.#reporter.log('error', `${tickId(this.name, lost.atMs)} failed: ${lost.why}`);
       started = change.started;
-      if (started) this.#run(grant, started, change.state!.version);
+      if (started) void this.#run(grant, started, change.state!.version);
       this.#cancelRemoved();
       this.#applyOwn(change.state);
+      return !change.isRunningElsewhere;
     } finally {
       if (!started) await grant.release();
     }
-    return !isElsewhere;
+  }
+
+  /** Decides the due ticks, and stores the start of one that belongs to this lock. */
+  async #storeStart(grant: Grant, lock: string): Promise<StoredStart> {
+    const { clock, identity } = this.#context;
+    const isMine = (tick: OpenTick): boolean =>
+      this.#lockOf(tick.atMs) === lock && this.#mayStart(tick);
+    let chosen: OpenTick | undefined;
+    const step = async (
+      present: ScheduleState | undefined,
+      tx: Transaction,
+    ): Promise<StoredStart> => {
+      if (!present) return {};
+      const next = start(present, this.#settings, clock.wall(), isMine);
+      if (next.started && (await isRunning(tx, this.name, next.started)))
+        return { state: present, isRunningElsewhere: true };
+      chosen = next.started;
+      if (chosen) storeRunning(tx, this.name, chosen.atMs, grant);
+      if (next.state === present) return next;
+      return { ...next, state: { ...next.state, by: identity.holder, seenMs: clock.wall() } };
+    };
+    const options = { grant, historyMax: this.#settings.historyMax };
+    const store = () => changeState(this.#context, this.name, step, options);
+    try {
+      return await this.#turns.run(store, grant.session.signal);
+    } catch (error) {
+      // The start may have been stored despite the error. Then every process would wait for the end of this attempt.
+      if (chosen) void this.#recorder.handOver(grant, chosen.atMs);
+      throw error;
+    }
   }
 
   /** The tick that is probably started next. */
@@ -434,7 +454,7 @@ export class ScheduleRunner implements Schedule {
   }
 
   #isRunning({ atMs }: OpenTick): boolean {
-    return this.#running.has(atMs) || this.#attempts.has(atMs);
+    return this.#runningAnywhere.has(atMs) || this.#attempts.has(atMs);
   }
 
   /** Ticks that may overlap have different locks. */
@@ -442,7 +462,8 @@ export class ScheduleRunner implements Schedule {
     return this.#settings.overlap === 'allow' ? tickId(this.name, atMs) : this.name;
   }
 
-  #run(grant: Grant, tick: OpenTick, version: number): void {
+  /** Runs an attempt, and releases its grant. Never rejects. */
+  async #run(grant: Grant, tick: OpenTick, version: number): Promise<void> {
     const stop = new AbortController();
     const { promise: ended, resolve } = deferred<void>();
     this.#attempts.set(tick.atMs, { grant, version, stop, ended });
@@ -453,16 +474,17 @@ export class ScheduleRunner implements Schedule {
       hasBegun = true;
       return this.#attempt(grant, tick, stop);
     };
-    // A failure after the work has begun means that the grant was lost, which `#attempt` has already reported.
-    const onFailure = (): unknown => hasBegun || this.#recorder.handOver(grant, tick.atMs);
-    const end = (): void => {
+    try {
+      await runWithGrant(grant, work);
+    } catch {
+      // A failure after the work has begun means that the grant was lost, which `#attempt` has already reported.
+      if (!hasBegun) await this.#recorder.handOver(grant, tick.atMs);
+    } finally {
       this.#attempts.delete(tick.atMs);
       letSessionEnd();
       resolve();
       this.setTimer();
-    };
-    const running = runWithGrant(grant, work);
-    running.catch(onFailure).then(end, end);
+    }
   }
 
   async #attempt(grant: Grant, tick: OpenTick, stop: AbortController): Promise<void> {
@@ -474,20 +496,22 @@ export class ScheduleRunner implements Schedule {
     const isComplete = outcome.state === 'done' && !grant.signal.aborted;
     const endedMs = Math.max(clock.wall(), startedMs);
     const by = grant.holder;
-    const about = { tick, startedMs, endedMs, by, token: grant.token };
+    const attempt = { tick, startedMs, endedMs, by, token: grant.token };
     try {
-      await this.#recorder.record(grant, about, outcome);
+      await this.#recorder.record(grant, attempt, outcome);
     } catch (error) {
-      const isRefused = !wasReleased(grant);
-      const id = tickId(this.name, atMs);
-      if (isRefused && isComplete && (await this.#recorder.recordLate(grant, about, outcome)))
-        return;
-      if (isRefused) this.#reporter.onRefused(tick, grant, error);
-      else this.#reporter.log('info', `its work has left ${id} to the next process`);
-      await this.#recorder.handOver(grant, atMs, isRefused);
-      // Pauses, so that another process starts the tick.
-      if (!isRefused) this.#pause(2 * STANDBY_MS);
+      if (wasReleased(grant)) return await this.#leaveToOthers(grant, atMs);
+      if (isComplete && (await this.#recorder.recordLate(grant, attempt, outcome))) return;
+      this.#reporter.onRefused(tick, grant, error);
+      await this.#recorder.handOver(grant, atMs, { isRefused: true });
     }
+  }
+
+  async #leaveToOthers(grant: Grant, atMs: number): Promise<void> {
+    this.#reporter.log('info', `its work has left ${tickId(this.name, atMs)} to the next process`);
+    await this.#recorder.handOver(grant, atMs);
+    // The others start the tick after `STANDBY_MS`.
+    this.#delayStarts(2 * STANDBY_MS);
   }
 
   async #runWork(grant: Grant, open: OpenTick, stop: AbortController): Promise<Outcome> {

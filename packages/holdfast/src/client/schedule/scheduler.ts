@@ -84,7 +84,7 @@ const OVERLAP: readonly string[] = [
 const DEFINED_AT_ONCE = 50;
 /** Thousands of ticks may be due at midnight. If all started at once, each try would time out in the queue. */
 const STARTED_AT_ONCE = 50;
-/** Each tick reads the history. */
+/** The upper limit of `historyMax`, because each tick reads the whole history. */
 const HISTORY_MAX = 1_000;
 
 export class Scheduler {
@@ -96,13 +96,14 @@ export class Scheduler {
   readonly #runningKeys = new Set<string>();
   /** The watch has delivered the initial state of the schedules. */
   #isFollowing = false;
+  /** The engine's history in the last event of the watch. Another one means that the engine has lost data. */
   #history: string | undefined;
   #member: Membership | undefined;
   /** Schedules that are not stored yet, or whose expression may have changed. */
   readonly #unstored = new Set<ScheduleRunner>();
   #isDefining = false;
   readonly #starts = new ConcurrencyLimit(STARTED_AT_ONCE);
-  #running: Promise<void> | undefined;
+  #hasStarted = false;
 
   constructor(context: ClientContext) {
     this.#context = context;
@@ -119,13 +120,18 @@ export class Scheduler {
         'expected schedule(name, when, work, options), with a function as the work',
       );
     const former = this.#schedules.get(name);
-    if (former?.isStopped === false) {
+    if (former && !former.isStopped) {
       throw invalidSchedule(`this client already has a schedule "${name}": stop it first`);
     }
     const settings = checkSchedule({ name, when, options }, clock.wall(), log);
     // Each of these ticks has its own lock, whose name is longer.
     if (settings.overlap === 'allow') checkName(tickId(name, 0), namespace);
-    const schedule = new ScheduleRunner(name, settings, work, this.#context, this.#starts);
+    const schedule = new ScheduleRunner(this.#context, {
+      name,
+      settings,
+      work,
+      starts: this.#starts,
+    });
     void schedule.startWhenDue();
     if (former && !former.hasEnded) this.#replaced.add(former);
     this.#schedules.set(name, schedule);
@@ -134,7 +140,7 @@ export class Scheduler {
       if (running === name) schedule.setRunning(atMs, true);
     }
     requests.inClientContext(() => {
-      this.#running ??= this.#run();
+      if (!this.#hasStarted) void this.#run();
       this.#define([schedule]);
     });
     return schedule;
@@ -163,7 +169,9 @@ export class Scheduler {
     return Promise.all([...this.#schedules.values()].map((schedule) => schedule.stop()));
   }
 
+  /** Runs the loops in the background, and keeps the process alive, until the client closes. */
   async #run(): Promise<void> {
+    this.#hasStarted = true;
     const signal = this.#context.closed;
     refProcess();
     const read = (): SchedulerStatus => this.#status();
@@ -204,7 +212,7 @@ export class Scheduler {
     const group = new Group(SCHEDULERS, this.#context, { isInternal: true });
     const member = await group.join({ value, signal });
     this.#member = member;
-    this.#define([]);
+    void this.#defineUnstored();
     await new Promise<void>((resolve) => member.onEnd(resolve));
   }
 
@@ -249,10 +257,8 @@ export class Scheduler {
   async #follow(): Promise<void> {
     const { reader, namespace, closed } = this.#context;
     const prefix = schedulesPrefix(namespace);
-    for await (const { history, isWhole, records, deleted } of reader.followRecords(
-      prefix,
-      closed,
-    )) {
+    const events = reader.followRecords(prefix, closed);
+    for await (const { history, isWhole, records, deleted } of events) {
       const isLoss = this.#history !== undefined && history !== this.#history;
       this.#history = history;
       if (isWhole) {
@@ -265,7 +271,7 @@ export class Scheduler {
       if (isWhole) this.#findMissing(isLoss);
       if (this.#isFollowing) continue;
       this.#isFollowing = true;
-      this.#define([]);
+      void this.#defineUnstored();
     }
   }
 
@@ -276,9 +282,13 @@ export class Scheduler {
     if (isLoss) this.#define(missing);
   }
 
-  /** Stores the schedules with limited concurrency, because thousands of simultaneous requests would time out. */
   #define(schedules: Iterable<ScheduleRunner>): void {
     for (const schedule of schedules) this.#unstored.add(schedule);
+    void this.#defineUnstored();
+  }
+
+  /** Stores the schedules with limited concurrency, because thousands of simultaneous requests would time out. */
+  async #defineUnstored(): Promise<void> {
     // Waits for the membership, because other processes replace the expression of a process that is not in the group.
     if (this.#isDefining || !this.#isFollowing || !this.#member) return;
     this.#isDefining = true;
@@ -293,14 +303,13 @@ export class Scheduler {
     const retry = (): void => {
       if (!closing()) this.#define(failed.filter(({ isStopped }) => !isStopped));
     };
-    void Promise.all(Array.from({ length: DEFINED_AT_ONCE }, defineNext)).then(() => {
-      this.#isDefining = false;
-      if (this.#unstored.size > 0) this.#define([]);
-      if (failed.length === 0) return;
-      clock.wakeAt(clock.now() + RETRY_MS, retry, true);
-    });
+    await Promise.all(Array.from({ length: DEFINED_AT_ONCE }, defineNext));
+    this.#isDefining = false;
+    if (this.#unstored.size > 0) void this.#defineUnstored();
+    if (failed.length > 0) clock.wakeAt(clock.now() + RETRY_MS, retry, true);
   }
 
+  /** Tells the runners of a schedule that its state or the key of a running tick was written or deleted. */
   #apply(key: string, record: StoredRecord | undefined): void {
     const isDeleted = record === undefined;
     const { name, atMs } = parseScheduleKey(key);
@@ -309,8 +318,11 @@ export class Scheduler {
     for (const schedule of [this.#schedules.get(name), ...this.#replaced]) {
       if (schedule?.name !== name) continue;
       if (atMs !== undefined) schedule.setRunning(atMs, !isDeleted);
-      else schedule.update(isDeleted ? undefined : parseState(record));
-      if (atMs === undefined && isDeleted) schedule.noteMissing();
+      else if (record) schedule.update(parseState(record));
+      else {
+        schedule.update(undefined);
+        schedule.noteMissing();
+      }
     }
   }
 }
@@ -355,7 +367,7 @@ export function parseSettings(
   if (!Number.isInteger(historyMax) || historyMax < 1 || historyMax > HISTORY_MAX) {
     throw invalidSchedule(`historyMax: expected a whole number from 1 to ${HISTORY_MAX}`);
   }
-  const part = crc32c(utf8(name)) / 2 ** 32;
+  const jitterFraction = crc32c(utf8(name)) / 2 ** 32;
   return {
     cron,
     timeZone,
@@ -367,7 +379,7 @@ export function parseSettings(
     historyMax,
     backOffMs: parseDurationStrict(backOff, 'backOff'),
     timeLimitMs: timeLimit === undefined ? undefined : parseTimeLimit(timeLimit),
-    delayMs: Math.round(parseDurationStrict(jitter, 'jitter') * part),
+    delayMs: Math.round(parseDurationStrict(jitter, 'jitter') * jitterFraction),
   };
 }
 

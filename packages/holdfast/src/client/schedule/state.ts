@@ -41,13 +41,14 @@ export interface OpenTick {
   readonly isAtMostOnce?: boolean | undefined;
   /** A caller has asked for this tick since the last `pause`, so it starts even while the schedule is paused. */
   readonly isRequested?: boolean | undefined;
+  /** How many attempts came back after the loss of their lock, and were refused. */
   readonly refused?: number | undefined;
   /** How many attempts were handed over to another process, as at a shutdown. */
   readonly left?: number | undefined;
 }
 
 export interface ScheduleState extends Moments {
-  /** That of its record, so it rises with each change. */
+  /** The version of the engine record that stores this state. It rises with each change. */
   readonly version: number;
   readonly open: readonly OpenTick[];
   /** The delay by `jitter`, so that other processes can tell whether a tick is late. */
@@ -95,7 +96,7 @@ export interface Step {
 
 /** An attempt that has ended. */
 export interface Attempt {
-  /** As it was when the attempt started. */
+  /** The tick as it was when the attempt started. */
   readonly tick: OpenTick;
   readonly startedMs: number;
   readonly endedMs: number;
@@ -193,6 +194,7 @@ export function start(
   return { state: { ...state, open: [started, ...others] }, reports, started };
 }
 
+/** Adds the outcome of an attempt to `recent` and `lastError`. */
 function withAttempt(present: ScheduleState, { state, why }: Outcome): ScheduleState {
   if (state === 'cancelled') return present;
   const recent = `${present.recent ?? ''}${state === 'failed' ? '-' : '+'}`.slice(-RECENT_MAX);
@@ -226,22 +228,9 @@ export function finish(
   outcome: Outcome,
 ): Step {
   const { endedMs } = attempt;
-  const { overlap, retries, backOffMs, delayMs } = rules;
+  const { retries, backOffMs } = rules;
   const tick = present.open.find(({ atMs }) => atMs === attempt.tick.atMs);
-  // If each retry opened one more tick, work that keeps failing would build a backlog without end.
-  const hasOneMore =
-    overlap === 'one-more' &&
-    (tick?.failures ?? 0) > 0 &&
-    present.open.some((one) => one.attempts === 0 && !one.isRequested);
-  // With `missed: 'all'`, ticks that were delayed by catching up stay undecided here, so that `start` opens them all.
-  const ranMs = endedMs - attempt.startedMs;
-  const decided =
-    overlap === 'allow' || isCatchingUp(present, rules, { tick: attempt.tick, ranMs })
-      ? { state: present, reports: [] }
-      : decide(present, hasOneMore ? { ...rules, overlap: 'skip' } : rules, {
-          dueMs: endedMs - delayMs,
-          isOverlapping: true,
-        });
+  const decided = decideOverlapped(present, rules, attempt);
   const { state, reports } = keepNewestWaiting(decided, rules);
   // The schedule was removed and defined again while the attempt ran.
   if (!tick) return { state, reports: [...reports, reportOf(attempt, outcome)] };
@@ -255,6 +244,21 @@ export function finish(
   const report = reportOf({ ...attempt, tick }, outcome);
   const doneMs = outcome.state === 'done' ? endedMs : state.doneMs;
   return { state: { ...counted, open: others, doneMs }, reports: [...reports, report] };
+}
+
+/** Decides the moments that became due while the attempt ran. */
+function decideOverlapped(present: ScheduleState, rules: Rules, attempt: Attempt): Step {
+  const { tick, startedMs, endedMs } = attempt;
+  const undecided = { state: present, reports: [] };
+  if (rules.overlap === 'allow') return undecided;
+  // With `missed: 'all'`, ticks that were delayed by catching up stay undecided here, so that `start` opens them all.
+  if (isCatchingUp(present, rules, { tick, ranMs: endedMs - startedMs })) return undecided;
+  // If each retry opened one more tick, work that keeps failing would build a backlog without end.
+  const isRetry = present.open.some((one) => one.atMs === tick.atMs && one.failures > 0);
+  const hasOneMore = present.open.some((one) => one.attempts === 0 && !one.isRequested);
+  const overlap = rules.overlap === 'one-more' && isRetry && hasOneMore ? 'skip' : rules.overlap;
+  const situation = { dueMs: endedMs - rules.delayMs, isOverlapping: true };
+  return decide(present, { ...rules, overlap }, situation);
 }
 
 /**
@@ -276,7 +280,8 @@ function keepNewestWaiting(step: Step, rules: Rules): Step {
 
 function reportOf({ tick, ...about }: Attempt, outcome: Outcome): TickReport {
   const { atMs, attempts, failures, refused } = tick;
-  const takenOver = attempts - failures - 1 || undefined;
+  const lostCount = attempts - failures - 1;
+  const takenOver = lostCount === 0 ? undefined : lostCount;
   return { atMs, ...outcome, attempts, takenOver, refused, ...about };
 }
 

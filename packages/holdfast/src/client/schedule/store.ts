@@ -40,9 +40,9 @@ export function reportKey(
   return reservedKey('tick', name, untilMs === undefined ? first : `${paddedMs(untilMs)}-${first}`);
 }
 
-async function readState(at: Transaction, name: string): Promise<ScheduleState | undefined> {
-  const stored = await at.get(stateKey('', name));
-  return stored && parseState(stored);
+async function readState(tx: Transaction, name: string): Promise<ScheduleState | undefined> {
+  const stored = await tx.get(stateKey('', name));
+  return stored ? parseState(stored) : undefined;
 }
 
 /** The result of a step. A state that is absent or the same is not written. */
@@ -63,36 +63,34 @@ interface ChangeOptions extends WaitOptions {
  * result with the stored state. With a grant, the error is `grant-lost` if it is no longer held. The loss of its session
  * ends the call, also while the engine does not answer.
  */
-export async function changeState(
+export async function changeState<C extends Change>(
   context: ClientContext,
   name: string,
-  step: (present: ScheduleState | undefined, at: Transaction) => Change | Promise<Change>,
+  step: (present: ScheduleState | undefined, tx: Transaction) => C | Promise<C>,
   { grant, historyMax, ...options }: ChangeOptions = {},
-): Promise<Change> {
+): Promise<C> {
   const limits = grant ? { ...options, signal: grant.session.signal } : options;
-  let written: ScheduleState | undefined;
-  const work = async (at: Transaction): Promise<Change> => {
-    written = undefined;
-    if (grant) at.require(grant);
-    const present = await readState(at, name);
-    const change = await step(present, at);
-    const { reports = [] } = change;
-    for (const report of reports) at.put(reportKey(name, report), JSON.stringify(report));
-    if (!change.state || (change.state === present && reports.length === 0)) return change;
+  const work = async (tx: Transaction): Promise<{ change: C; isWritten: boolean }> => {
+    if (grant) tx.require(grant);
+    const present = await readState(tx, name);
+    const change = await step(present, tx);
+    const { state, reports = [] } = change;
+    for (const report of reports) tx.put(reportKey(name, report), JSON.stringify(report));
+    if (!state || (state === present && reports.length === 0)) return { change, isWritten: false };
     if (historyMax && reports.length > 0) {
       const surplus = await findSurplus(context, name, { ...limits, reports, historyMax });
-      for (const key of surplus) at.delete(key);
+      for (const key of surplus) tx.delete(key);
     }
-    written = change.state;
     // `true` is shorter than `false`, so a pause shrinks the record, which a full directory allows.
-    const paused = written.paused === true;
-    at.put(stateKey('', name), JSON.stringify({ ...written, paused, version: undefined }));
-    return change;
+    const paused = state.paused === true;
+    tx.put(stateKey('', name), JSON.stringify({ ...state, paused, version: undefined }));
+    return { change, isWritten: true };
   };
   const { result, version } = await withLimits(context, limits, (signal) =>
     commit(context, work, signal),
   );
-  return written ? { ...result, state: { ...written, version } } : result;
+  const { change, isWritten } = result;
+  return isWritten ? { ...change, state: { ...change.state, version } } : change;
 }
 
 /**
@@ -134,51 +132,48 @@ export async function addTick(
   context: ClientContext,
   name: string,
   options?: WaitOptions,
-): Promise<{ readonly atMs: number; readonly state: ScheduleState | undefined }> {
-  let atMs = 0;
-  const add = async (present: ScheduleState | undefined, at: Transaction): Promise<Change> => {
+): Promise<{ readonly atMs: number; readonly state: ScheduleState }> {
+  const add = async (present: ScheduleState | undefined, tx: Transaction) => {
     const state = ensureExists(present, name);
     let added = openTickNow(state, context.clock.wall());
     // A tick that has ended may have this moment, if the clock is behind that of another process.
-    while (await at.get(reportKey(name, added))) added = openTickNow(state, added.atMs + 1);
-    atMs = added.atMs;
-    return { state: added.state };
+    while (await tx.get(reportKey(name, added))) added = openTickNow(state, added.atMs + 1);
+    return added;
   };
-  const { state } = await changeState(context, name, add, options);
-  return { atMs, state };
+  return await changeState(context, name, add, options);
 }
 
 /** Adds to the history that an attempt came back after the loss of its lock, and was refused. */
 export async function noteRefusal(
-  at: Transaction,
+  tx: Transaction,
   name: string,
   { atMs, present }: { readonly atMs: number; readonly present: ScheduleState | undefined },
 ): Promise<Change> {
-  const more = <T extends { readonly refused?: number | undefined }>(about: T): T => ({
+  const countRefusal = <T extends { readonly refused?: number | undefined }>(about: T): T => ({
     ...about,
     refused: (about.refused ?? 0) + 1,
   });
   if (present?.open.some((tick) => tick.atMs === atMs)) {
-    const open = present.open.map((tick) => (tick.atMs === atMs ? more(tick) : tick));
+    const open = present.open.map((tick) => (tick.atMs === atMs ? countRefusal(tick) : tick));
     return { state: { ...present, open } };
   }
-  const report = await at.get(reportKey(name, { atMs }));
-  return report ? { reports: [more(parseReport(report))] } : {};
+  const report = await tx.get(reportKey(name, { atMs }));
+  return report ? { reports: [countRefusal(parseReport(report))] } : {};
 }
 
 /** Whether the history has the outcome of this attempt. */
 export async function isReported(
-  at: Transaction,
+  tx: Transaction,
   name: string,
   { tick, token }: Attempt,
 ): Promise<boolean> {
-  const report = await at.get(reportKey(name, tick));
+  const report = await tx.get(reportKey(name, tick));
   return report !== undefined && parseReport(report).token === token;
 }
 
 /** Records that a tick runs, until the session of the grant ends or `deleteRunning` is called. */
-export function storeRunning(at: Transaction, name: string, atMs: number, grant: Grant): void {
-  at.putEphemeral(runningKey(name, atMs), String(grant.token), grant.session);
+export function storeRunning(tx: Transaction, name: string, atMs: number, grant: Grant): void {
+  tx.putEphemeral(runningKey(name, atMs), String(grant.token), grant.session);
 }
 
 /**
@@ -186,24 +181,24 @@ export function storeRunning(at: Transaction, name: string, atMs: number, grant:
  * use a different lock.
  */
 export async function isRunning(
-  at: Transaction,
+  tx: Transaction,
   name: string,
   { atMs, attempts }: OpenTick,
 ): Promise<boolean> {
-  return attempts > 1 && (await at.get(runningKey(name, atMs))) !== undefined;
+  return attempts > 1 && (await tx.get(runningKey(name, atMs))) !== undefined;
 }
 
 /** Returns false if the attempt is no longer recorded as running. Keeps the record of a newer attempt. */
 export async function deleteRunning(
-  at: Transaction,
+  tx: Transaction,
   name: string,
   atMs: number,
   grant: Grant,
 ): Promise<boolean> {
   const key = runningKey(name, atMs);
-  const present = await at.get(key);
+  const present = await tx.get(key);
   const isOwn = present !== undefined && present.value === String(grant.token);
-  if (isOwn) at.delete(key);
+  if (isOwn) tx.delete(key);
   return isOwn;
 }
 
@@ -219,9 +214,9 @@ export function deleteSchedule(
   return withLimits(context, options, async (signal) => {
     const deleteAll =
       (keys: readonly string[]) =>
-      async (at: Transaction): Promise<boolean> => {
-        const found = await Promise.all(keys.map((key) => at.get(key)));
-        for (const record of found) if (record) at.delete(record.key);
+      async (tx: Transaction): Promise<boolean> => {
+        const found = await Promise.all(keys.map((key) => tx.get(key)));
+        for (const record of found) if (record) tx.delete(record.key);
         return found.some(Boolean);
       };
     const { result: hadState } = await commit(context, deleteAll([stateKey('', name)]), signal);
@@ -243,8 +238,8 @@ export async function readReports(
 }
 
 export function parseReport({ value }: Pick<StoredRecord, 'value'>): TickReport {
-  const report = parseObject(value);
-  if (isFlatObject(report)) return report as unknown as TickReport;
+  const report: unknown = parseObject(value);
+  if (isFlatObject(report)) return report as TickReport;
   throw new HoldfastError('corrupt', `this is not the report on a tick: ${value.slice(0, 80)}`);
 }
 
