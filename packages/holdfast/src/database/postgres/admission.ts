@@ -5,7 +5,7 @@ import { ensureComparable } from '../../guard/marks/mark.ts';
 import type { HoldfastError } from '../../model/errors.ts';
 import { isTestAuthority } from '../../test-authority.ts';
 import { type Admission, WAIT_MS } from '../transaction.ts';
-import { findServerError } from './errors.ts';
+import { findServerError, STATES } from './errors.ts';
 import { call, callByName } from './literal.ts';
 
 /**
@@ -66,7 +66,11 @@ export function explainRefusal(
   const grant = grants.find((one) => one.resource === resource) ?? grants[0]!;
   ensureComparable({ authority }, grant);
   if (mark !== undefined)
-    return verifier.reportRefused(grant, { ...rest, token: mark, isFloor: state === 'HF008' });
+    return verifier.reportRefused(grant, {
+      ...rest,
+      token: mark,
+      isFloor: state === STATES.tooOld,
+    });
   // The engine in this database does not list the grant as a holder.
   grant.onRefuse?.(error);
   return error;

@@ -7,7 +7,7 @@ import { type Connection, NEEDS_LEASE } from '../dialect.ts';
 import type { Admission, Plan, Transaction } from '../transaction.ts';
 import { admissionSql, explainRefusal } from './admission.ts';
 import { evaluateUrgently } from './clients/beside-pool.ts';
-import { commitError, databaseError, findServerError, tablesError } from './errors.ts';
+import { commitError, databaseError, findServerError, STATES, tablesError } from './errors.ts';
 import type { PostgresFollowing } from './follow/following.ts';
 import type { Answer, Driver, OpenConnection } from './gate.ts';
 import { READ_COMMITTED, StatementGate } from './gate.ts';
@@ -36,8 +36,6 @@ const SAVEPOINT = 'savepoint holdfast_work';
 const KEEP_JOINED = 'savepoint holdfast_joined';
 /** Work that was stopped gets this long to end by itself, before its running statement is cancelled. */
 const CANCEL_AFTER_MS = 100;
-const DEADLOCK_DETECTED = '40P01';
-const IN_FAILED_TRANSACTION = '25P02';
 const COMMIT_DURABLY = `select pg_catalog.set_config('synchronous_commit', 'on', true)
   where pg_catalog.current_setting('synchronous_commit') = 'off'`;
 
@@ -100,7 +98,7 @@ export class PostgresConnection extends StatementGate implements Connection {
       await this.#query(KEEP_JOINED);
       return true;
     } catch (cause) {
-      if (findServerError(cause)?.state !== DEADLOCK_DETECTED) throw databaseError(cause);
+      if (findServerError(cause)?.state !== STATES.deadlock) throw databaseError(cause);
       const text = `"${names[0]}" would never be free: its holder waits for this transaction. Take the locks in one call, or always in sorted order`;
       throw new HoldfastError('deadlock', text, { cycle: names, cause });
     }
@@ -145,14 +143,14 @@ export class PostgresConnection extends StatementGate implements Connection {
     const state = findServerError(cause)?.state;
     const error = super.explain(cause);
     // A protected table has refused a write.
-    if (state === 'HF002') plan.grants[0]?.onRefuse?.(error as HoldfastError);
+    if (state === STATES.writeWithoutLock) plan.grants[0]?.onRefuse?.(error as HoldfastError);
     if (!error || error !== this.#ownError) return error;
-    return state === IN_FAILED_TRANSACTION ? commitError(error) : databaseError(error);
+    return state === STATES.inFailedTransaction ? commitError(error) : databaseError(error);
   }
 
   #explainOpening(cause: unknown): unknown {
     const { hold, opening, grants } = this.transaction.plan;
-    if (hold && findServerError(cause)?.state === 'HF005') {
+    if (hold && findServerError(cause)?.state === STATES.otherEngine) {
       // The database no longer assigns a name to the pinned engine. The admission of a lease reports a wrong engine.
       this.#server.transactionLocks?.forgetEngine();
       return NEEDS_LEASE;

@@ -21,7 +21,7 @@ interface Wrapper {
   readonly cause?: Wrapper;
   /** Sequelize keeps it here. */
   readonly original?: Wrapper;
-  /** The others are those of Prisma. */
+  /** Prisma uses this field and the next two. */
   readonly meta?: { readonly driverAdapterError?: Wrapper };
   readonly originalCode?: string;
   readonly originalMessage?: string;
@@ -39,26 +39,40 @@ export function findServerError(error: unknown): ServerError | undefined {
   return undefined;
 }
 
-/** By SQLSTATE, or by its first two characters. */
+/** The SQLSTATEs that the guard tells apart. Its own SQL raises those that begin with `HF`. */
+export const STATES = {
+  protocolViolation: '08P01',
+  readOnlyTransaction: '25006',
+  noTransaction: '25P01',
+  inFailedTransaction: '25P02',
+  idleTimeout: '25P03',
+  noSuchSavepoint: '3B001',
+  deadlock: '40P01',
+  outOfMemory: '53200',
+  writeWithoutLock: 'HF002',
+  otherEngine: 'HF005',
+  tooOld: 'HF008',
+} as const;
+
+/** Our error codes, by SQLSTATE or by its first two characters. */
 const CODES: Readonly<Record<string, ErrorCode>> = {
   HF001: 'stale',
-  HF002: 'wrong-lock',
+  [STATES.writeWithoutLock]: 'wrong-lock',
   HF003: 'token-invalid',
   HF004: 'invalid-argument',
-  HF005: 'wrong-lock',
+  [STATES.otherEngine]: 'wrong-lock',
   HF007: 'unsupported',
-  HF008: 'too-old',
+  [STATES.tooOld]: 'too-old',
   // A value cannot be stored, such as a text with a zero byte.
   '22': 'invalid-argument',
-  // The transaction is read-only.
-  '25006': 'invalid-argument',
+  [STATES.readOnlyTransaction]: 'invalid-argument',
   '28': 'unauthenticated',
   // There is no such schema or function.
   '3F000': 'unsupported',
   '42883': 'unsupported',
-  // A serialization failure, and a deadlock.
+  // A serialization failure.
   '40001': 'conflict',
-  '40P01': 'conflict',
+  [STATES.deadlock]: 'conflict',
   // There is no such table, column or role.
   '42': 'invalid-argument',
   '42501': 'permission-denied',
@@ -73,15 +87,16 @@ export function databaseError(cause: unknown): HoldfastError {
   const { state = '', message = describeCause(cause), detail } = findServerError(cause) ?? {};
   // Prisma keeps only the code and the message of a refusal by `db.follow`.
   if (Object(cause).code === 'stale') return new HoldfastError('stale', message, { cause });
-  if (state === '53200') {
+  if (state === STATES.outOfMemory) {
     const text = `PostgreSQL: ${message}. If calls take hundreds of names, run fewer of them at once, or raise max_locks_per_transaction`;
     return new HoldfastError('resource-exhausted', text, { cause });
   }
   // PgBouncer has one state for all its errors.
-  const isLogin = state === '08P01' && /authentication failed|no such user/i.test(message);
+  const isLogin =
+    state === STATES.protocolViolation && /authentication failed|no such user/i.test(message);
   const code = isLogin ? 'unauthenticated' : (CODES[state] ?? CODES[state.slice(0, 2)]);
   if (!code) return new HoldfastError('unavailable', `PostgreSQL: ${message}`, { cause });
-  const { token, mark, holder } = JSON.parse((code === 'stale' && detail) || '{}');
+  const { token, mark, holder } = JSON.parse(code === 'stale' && detail ? detail : '{}');
   const details = { ...(token && { token, mark }), ...(holder && { holder }) };
   return new HoldfastError(code, message, { cause, ...details });
 }
@@ -89,7 +104,7 @@ export function databaseError(cause: unknown): HoldfastError {
 /** Like `databaseError`, for the statements of jobs. They wait for a database that is read-only during a failover. */
 export function tablesError(cause: unknown): HoldfastError {
   const error = databaseError(cause);
-  return findServerError(cause)?.state === '25006'
+  return findServerError(cause)?.state === STATES.readOnlyTransaction
     ? new HoldfastError('unavailable', error.message, { cause })
     : error;
 }
@@ -97,11 +112,13 @@ export function tablesError(cause: unknown): HoldfastError {
 /** Converts the error of a commit. The database may have committed before it shut down or the connection failed. */
 export function commitError(cause: unknown): unknown {
   const state = findServerError(cause)?.state;
+  // These classes are failures of the connection or of the server itself.
   if (!state || /^(08|5[378]|XX)/.test(state)) return lostCommitError(cause);
+  // These are the refusals of the guard's SQL, and conflicts.
   if (/^(HF|40)/.test(state)) return databaseError(cause);
-  // The guard's savepoint is gone, or there is no transaction.
-  if (state === '3B001' || state === '25P01') return hiddenCommitError(cause);
-  if (state !== '25P02') return cause;
+  if (state === STATES.noSuchSavepoint || state === STATES.noTransaction)
+    return hiddenCommitError(cause);
+  if (state !== STATES.inFailedTransaction) return cause;
   const text = 'the database rolled the transaction back, because one of its statements had failed';
   return new HoldfastError('invalid-argument', text, { cause });
 }

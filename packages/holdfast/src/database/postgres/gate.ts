@@ -18,6 +18,7 @@ import {
   findServerError,
   idleError,
   lostConnectionError,
+  STATES,
 } from './errors.ts';
 import { runAsGuard, runOutside } from './follow/scope.ts';
 import { findTransactionControl } from './transaction-control.ts';
@@ -72,7 +73,6 @@ export const KEEP_ALIVE = '-- holdfast keeps this transaction alive';
 /** A busy server gets at least this long to answer a keep-alive. */
 const KEEP_ALIVE_MS_MIN = 5_000;
 const EVALUATION_MS_MAX = 30_000;
-const IDLE_IN_TRANSACTION_TIMEOUT = '25P03';
 /** The idle limit of a transaction that runs only statements of the guard. */
 const OWN_IDLE_MS = 10_000;
 export const READ_COMMITTED = 'set transaction isolation level read committed';
@@ -180,7 +180,7 @@ export class StatementGate implements TransactionDriver {
     const state = findServerError(error)?.state ?? '';
     // These are the refusals of the guard's SQL, and conflicts.
     if (phase === 'opening' || /^(HF|40001|40P01)/.test(state)) return databaseError(error);
-    if (state === IDLE_IN_TRANSACTION_TIMEOUT) return idleError(error);
+    if (state === STATES.idleTimeout) return idleError(error);
     if (phase === 'committing') return commitError(error);
     const isEndedByServer = state.startsWith('57P');
     // The last message of a backend can arrive long before the end of its connection. The rollback then has no answer.
