@@ -30,7 +30,7 @@ export async function runOnce<T>(
   };
   const tag = toKey('once', key);
   const opening = [hold(tag), insert('once', [row])];
-  // Both are set before the commit, because they are also needed if its answer is lost.
+  // `closing` sets these before the commit, whose answer may be lost.
   let hasWorkReturned = false;
   let result: string | null = null;
   const closing = (value: unknown) => {

@@ -31,7 +31,7 @@ class AdapterDialect<Tx> implements Dialect {
     this.poolSize = adapter.poolSize;
     // The guard knows nothing about the client of a user's adapter.
     this.tracksChanges = adapter.tracksChanges ?? true;
-    this.store = adapter.runOnTables && adapter.store;
+    this.store = adapter.runOnTables ? adapter.store : undefined;
     this.#adapter = adapter;
     this.#host = host;
     this.#marks = new Marks(adapter, host);

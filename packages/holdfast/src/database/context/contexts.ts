@@ -9,7 +9,7 @@ import { nestjsClsContext } from './nestjs-cls.ts';
 import { findTransaction, runInScope } from './scope.ts';
 import { typeormTransactionalContext } from './typeorm-transactional.ts';
 
-const closedPools = new WeakSet<object>();
+const poolsWithClosedExits = new WeakSet<object>();
 
 export class Contexts {
   readonly #pool: object;
@@ -43,8 +43,8 @@ export class Contexts {
   /** A joined call that is within its transaction already keeps its context, which may be that of a savepoint. */
   enter<T>(transaction: Transaction, work: () => T): T {
     if (!this.isInUse || findTransaction(this.#pool) === transaction) return work();
-    if (!closedPools.has(this.#pool)) this.#orm?.closeExits();
-    closedPools.add(this.#pool);
+    if (!poolsWithClosedExits.has(this.#pool)) this.#orm?.closeExits();
+    poolsWithClosedExits.add(this.#pool);
     return this.#run(transaction, work);
   }
 

@@ -1,6 +1,8 @@
 /**
  * Knows which work the running code belongs to, so that it cannot leave an implicit transaction by accident. The scope
  * admits nothing. Only a commit ends it, so the leftover tasks of failed work stay refused.
+ *
+ * An *exit* is a method of a library that would run a statement outside the transaction.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { captureContexts } from '../../base/node/async-context.ts';
@@ -8,7 +10,7 @@ import { invalidArgument } from '../../model/errors.ts';
 import type { Foreign } from '../orms/foreign.ts';
 import type { Transaction } from '../transaction.ts';
 
-/** By the owner of the exits: a pool, or a library. Work on one database leaves the others alone. */
+/** The current transaction of each owner, which is a pool or a library. Work on one database leaves the others alone. */
 type Scope = ReadonlyMap<object, Transaction | undefined>;
 
 /** Two copies of Holdfast share the storage. Otherwise one would refuse the connections of the other. */
@@ -63,5 +65,7 @@ export function setUntilCommit(
 ): void {
   set(transaction?.tx);
   const resume = captureContexts();
-  transaction?.onEnd(() => transaction.hasCommitted && resume(() => set(undefined)));
+  transaction?.onEnd(() => {
+    if (transaction.hasCommitted) resume(() => set(undefined));
+  });
 }

@@ -126,7 +126,7 @@ export class Transaction implements StatementGate {
     const ask = (query: Query) => selectValue(query, `is_free_lock(${literal(this.tag)})`);
     const isFree = await askUrgently(clock, {
       inPool: () => driver.borrow(({ query }) => ask(query)),
-      besidePool: connect && ((signal) => connect(signal).then(ask)),
+      besidePool: connect ? (signal) => connect(signal).then(ask) : undefined,
     });
     if (isFree !== '1' || !this.#isWorking || this.#running.isEmpty) return;
     this.lose(silentConnectionError());

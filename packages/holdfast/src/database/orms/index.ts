@@ -59,7 +59,7 @@ async function recognize(client: Foreign): Promise<Bridge | undefined> {
   if (client.connectionManager && client.getDialect) return sequelizeBridge(client);
   if ((client.em ?? client).transactional) return await mikroOrmBridge(client.em ?? client);
   if (client.getExecutor) return kyselyBridge(client);
-  return client.client?.driverName && knexBridge(client);
+  return client.client?.driverName ? knexBridge(client) : undefined;
 }
 
 /** The guard borrows connections within work, too: for a nested call, or to cancel a statement. */

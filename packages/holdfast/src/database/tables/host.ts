@@ -34,7 +34,7 @@ export function createJobService<Tx>(database: Database): JobService<Tx> {
 
 function createHost(database: Database): Host {
   const { dialect, context, contexts, options, namespace, clock, log } = database;
-  const test = context && testAuthorities.get(context.engine.properties);
+  const test = context ? testAuthorities.get(context.engine.properties) : undefined;
   const place = `${hostname()}:${process.pid}`;
   const holder = context?.identity.holder ?? options.holder ?? place;
   return {
@@ -54,7 +54,7 @@ function createHost(database: Database): Host {
     rememberMs: Math.ceil(parseDurationStrict(options.rememberFor ?? '30d', 'rememberFor')),
     log,
     clock,
-    test: test ? { name: test, clock: context.clock } : undefined,
+    test: context && test ? { name: test, clock: context.clock } : undefined,
     beginWork: () => database.beginWork(),
     detach: contexts.outside(captureContexts),
     checkWork: (work) => dialect.checkWork?.(work),

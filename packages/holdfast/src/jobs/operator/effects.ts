@@ -106,7 +106,7 @@ function reportEffect(row: EffectRow, job: LinkedJob | undefined, nowMs: number)
     calls,
     holder,
     error: row.error ?? undefined,
-    job: job && { name: job.name, id: job.id, state: reportState(job.state) },
+    job: job ? { name: job.name, id: job.id, state: reportState(job.state) } : undefined,
     firstCalledAtMs: row.first_called_at,
     updatedAtMs: row.updated_at,
   };

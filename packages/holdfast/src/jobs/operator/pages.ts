@@ -32,6 +32,6 @@ export function cutPage<Row>(
   const last = rows.length > limit ? rows[limit - 1] : undefined;
   return {
     rows: rows.slice(0, limit),
-    next: last && Buffer.from(toCursor(last).join('\0')).toString('base64url'),
+    next: last ? Buffer.from(toCursor(last).join('\0')).toString('base64url') : undefined,
   };
 }

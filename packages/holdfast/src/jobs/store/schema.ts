@@ -95,7 +95,7 @@ export interface ScheduleRow {
 }
 
 export interface EffectRow {
-  /** It is also the idempotency key for the provider. */
+  /** The key of the row is also the idempotency key for the provider. */
   readonly key: string;
   readonly namespace: string;
   readonly id: string;

@@ -92,17 +92,17 @@ export function insert<T extends Table>(
   table: T,
   rows: readonly NewRow<Rows[T]>[],
 ): Statement<number> {
-  return { kind: 'insert', table, rows: rows as unknown as AnyRow[] };
+  return { kind: 'insert', table, rows: rows.map(toAnyRow) };
 }
 
 /** Inserts or replaces a row. */
 export function put<T extends Table>(table: T, row: Rows[T]): Statement {
-  return { kind: 'put', table, row: row as unknown as AnyRow };
+  return { kind: 'put', table, row: toAnyRow(row) };
 }
 
 /** Returns the number of rows. A row that has the new values already may not count, and may not be locked. */
 export function update<T extends Table>(table: T, change: Change<Rows[T]>): Statement<number> {
-  return { kind: 'update', table, ...(change as unknown as Change) };
+  return { kind: 'update', table, ...(change as Target), set: toAnyRow(change.set) };
 }
 
 /** Returns the number of rows. */
@@ -126,3 +126,8 @@ export function evict(tag: string): Statement<boolean> {
 export const READ_TIME: Statement<number> = { kind: 'time' };
 /** Names the database for people, without credentials: `PostgreSQL database "shop" at 10.0.0.5:5432`. */
 export const READ_NAME: Statement<string> = { kind: 'name' };
+
+/** The compiler cannot see that each column of each table has the type `Value`. */
+function toAnyRow(row: object): AnyRow {
+  return row as AnyRow;
+}

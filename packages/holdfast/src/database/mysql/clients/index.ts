@@ -25,7 +25,7 @@ export type MysqlTransaction<C> = C extends { getConnection(): Promise<infer Tx>
 
 /** Errors: `unsupported`. */
 export async function chooseDriver(client: Foreign): Promise<Driver> {
-  const driver = client && (await recognize(client));
+  const driver = client ? await recognize(client) : undefined;
   if (driver) return driver;
   throw new HoldfastError(
     client ? 'unsupported' : 'invalid-argument',

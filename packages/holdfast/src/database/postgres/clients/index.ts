@@ -33,7 +33,7 @@ export type TransactionOf<C> = C extends {
 
 /** Errors: `unsupported`. */
 export async function chooseDriver(client: Foreign): Promise<Driver> {
-  const driver = client && (await recognize(client));
+  const driver = client ? await recognize(client) : undefined;
   if (driver) return driver;
   throw new HoldfastError(
     client ? 'unsupported' : 'invalid-argument',

@@ -42,7 +42,7 @@ export function postgresJsDriver(sql: Foreign, wrap: Wrap = (tx, work) => work(t
     transact,
     pool: sql,
     poolSize: Number(sql.options.max),
-    reveal: settings && (() => settings),
+    reveal: settings ? () => settings : undefined,
   };
 }
 

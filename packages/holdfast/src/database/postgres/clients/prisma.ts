@@ -43,7 +43,7 @@ export function prismaDriver(prisma: Foreign): Driver {
   // The adapter has the pool of `pg` that it was given, or the settings for its own.
   const adapter = prisma._engineConfig?.adapter;
   const { externalPool, config } = adapter ?? {};
-  const reveal = config && (() => externalPool ?? config);
+  const reveal = config ? () => externalPool ?? config : undefined;
   // `connect` only makes a pool, which has no connections and need not be ended.
   const findPg =
     config && (async () => classesOf(externalPool ?? (await adapter.connect()).underlyingDriver()));

@@ -53,7 +53,7 @@ export class Bypasses {
     const stack = trace?.stack?.replace(/^.*\n/, '') ?? '';
     if (this.#reported.has(stack) || this.#reported.size >= REPORTS_MAX) return;
     this.#reported.add(stack);
-    const place = trace && findCaller(trace);
+    const place = trace ? findCaller(trace) : undefined;
     this.#log('warn', place ? `at ${place}, ${PROBLEM}` : PROBLEM, { stack, isAboutUsage: true });
   }
 }

@@ -67,7 +67,7 @@ export class WatchedClient {
   #status: 'I' | 'T' | 'E';
   /** The present transaction, or the last one. A lone statement is a transaction too. */
   #transaction: OpenTransaction = { scope: undefined };
-  /** It is null if the server has not told it. The client then counts as one of every guarded database. */
+  /** The id is null if the server has not told it. The client then counts as one of every guarded database. */
   #databaseId: string | null | undefined;
 
   constructor(client: Foreign, Query: Foreign) {
