@@ -64,7 +64,7 @@ export interface JobReport extends JobId {
 }
 
 export interface JobDetails<Result = unknown, Checkpoint = unknown> extends JobReport {
-  /** It is removed when the job is done. */
+  /** The input is removed when the job is done. */
   readonly input: unknown;
   readonly checkpoint: Checkpoint | undefined;
   readonly result: Result | undefined;
@@ -160,7 +160,7 @@ export interface EffectReport {
 }
 
 export interface EffectDetails extends EffectReport {
-  /** It is removed when the effect is done. */
+  /** The input is removed when the effect is done. */
   readonly input: unknown;
   /** The saved answers that were not stored. */
   readonly answers: readonly unknown[];
@@ -183,7 +183,7 @@ export interface Effects {
   /** The effects that are unfinished, abandoned, or have a late answer; the oldest first. */
   list(options?: PageOptions): Promise<ReportPage<EffectReport>>;
   get(id: string, options?: DatabaseWaitOptions): Promise<EffectDetails | undefined>;
-  /** Its job goes on afterwards. Errors: `not-found`; `conflict` if the effect has changed, or the resolution does not apply. */
+  /** The effect's job goes on afterwards. Errors: `not-found`; `conflict` if the effect has changed, or the resolution does not apply. */
   resolve(
     id: string,
     resolution: EffectResolution,

@@ -56,7 +56,7 @@ export interface FilesLine {
   readonly lock: string;
   /** Rises with each successor of the log, see `nextGeneration`. */
   readonly generation: number;
-  /** Of the trie before the first commit. */
+  /** The root of the trie before the first commit. */
   readonly root: string;
   readonly id: string;
 }
@@ -74,7 +74,7 @@ export interface Policy {
 }
 
 const NONE = 'none';
-/** It becomes a part of the name that guards store. */
+/** The name of a group becomes a part of the name that guards store. */
 const GROUP_NAME_LENGTH_MAX = 50;
 
 /** Errors: `invalid-argument` with the number of the line. */

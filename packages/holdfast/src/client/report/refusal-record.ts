@@ -1,7 +1,7 @@
 /** What the client stores about a refusal, and the console reads. */
 import type { Token } from '../../model/token.ts';
 
-/** Its times are from the wall clock of the guard. */
+/** The times of a refusal are from the wall clock of the guard. */
 export interface RefusalRecord {
   readonly guard: string;
   readonly resource: string;

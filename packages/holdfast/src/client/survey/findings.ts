@@ -65,7 +65,7 @@ export interface Finding {
   readonly cycle?: readonly CycleStep[];
 }
 
-/** Of the grants that had to wait, in all clients. */
+/** The statistics of the grants that had to wait, in all clients. */
 export interface Contention {
   readonly name: string;
   readonly grantsPerSecond: number;

@@ -12,7 +12,7 @@ const PATIENCE_MS_MIN = 1_000;
 export interface SessionContext {
   readonly engine: Engine;
   readonly requests: Requests;
-  /** Its timers do not keep the process running. */
+  /** The timers of this clock do not keep the process running. */
   readonly clock: Clock;
   readonly identity: Identity;
 }
@@ -23,7 +23,7 @@ export class SharedSession {
   session: OpenedSession | undefined;
   /** When the request was sent that has opened the session. The TTL began later. */
   sentMs = 0;
-  /** It takes no more claims. */
+  /** A retired session takes no more claims. */
   isRetired = false;
   readonly #context: SessionContext;
   readonly #ended = new AbortController();

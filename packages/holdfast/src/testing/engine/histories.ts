@@ -23,7 +23,7 @@ import { Workload } from './workload.ts';
 export interface HistoryOptions {
   readonly open: OpenEngineFixture;
   readonly histories: number;
-  /** Of the first history. The error of a history names its own. */
+  /** The seed of the first history. The error of a history names its own. */
   readonly seed: number;
   /** How many histories run at a time. Default 4. */
   readonly parallel?: number | undefined;

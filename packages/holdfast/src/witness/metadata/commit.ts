@@ -28,7 +28,7 @@ const FILE = 'file/';
 export interface FileMetadata {
   readonly path: string;
   readonly sizeBytes: number;
-  /** Of the content, in hex. */
+  /** The hash of the content, in hex. */
   readonly sha256: string;
 }
 
