@@ -2,6 +2,8 @@
  * Parses command lines such as `NAME --long --guard redis` into words and options. The value of an
  * option is the next word.
  */
+import { parseArgs } from 'node:util';
+
 export interface Arguments {
   readonly words: readonly string[];
   readonly options: Readonly<Record<string, string | true>>;
@@ -11,21 +13,12 @@ export interface Arguments {
 const FLAGS = new Set(['long', 'quick', 'json', 'list', 'all', 'save']);
 
 export function parseArguments(args: readonly string[]): Arguments {
-  const words: string[] = [];
-  const options: Record<string, string | true> = {};
-  for (let i = 0; i < args.length; i++) {
-    const word = args[i]!;
-    if (!word.startsWith('--')) {
-      words.push(word);
-      continue;
-    }
-    const [, name = '', given] = /^--([^=]*)(?:=(.*))?$/s.exec(word)!;
-    const next = args[i + 1];
-    if (given !== undefined) options[name] = given;
-    else if (!FLAGS.has(name) && next !== undefined && !next.startsWith('--')) {
-      options[name] = next;
-      i++;
-    } else options[name] = true;
-  }
-  return { words, options };
+  // Each experiment has options of its own. So an option takes a value if a bare word follows it.
+  const takesValue = (arg: string, at: number): boolean =>
+    arg.startsWith('--') && !FLAGS.has(arg.slice(2)) && !(args[at + 1] ?? '--').startsWith('--');
+  const options = Object.fromEntries(
+    args.filter(takesValue).map((arg) => [arg.slice(2), { type: 'string' } as const]),
+  );
+  const { positionals, values } = parseArgs({ args: [...args], options, strict: false });
+  return { words: positionals, options: values as Arguments['options'] };
 }
