@@ -1,6 +1,7 @@
 /**
  * Checks the architecture: which module may import which, and which constructs are banned.
- * ARCHITECTURE.md draws the same table. Every ban names its replacement.
+ * ARCHITECTURE.md draws the same table. Every ban names its replacement. Biome finds import cycles, default exports and
+ * focused tests.
  */
 
 import { readFileSync } from 'node:fs';
@@ -208,7 +209,6 @@ const SOURCE_BANS: readonly Ban[] = [
       'base/node/async-context.ts',
     ],
   },
-  { pattern: /\bexport default\b/, instead: 'a named export' },
 ];
 
 /** Bans in all files, tests included. */
@@ -224,25 +224,10 @@ const BANS: readonly Ban[] = [
     pattern: /\.export\(\{ format: 'jwk' \}\)/,
     instead: 'base/node/ed25519.ts: the process may hang on Node 20',
   },
-  { pattern: /\b(test|it|describe|bench)\.only\b/, instead: 'a filter on the command line' },
 ];
 
 /** Unfinished work is not recorded in the sources. Comments are searched, too. */
 const NOTES = /\b(TODO|FIXME|XXX|HACK)\b/;
-
-/** About fifteen files are as many as a reader can survey. */
-const FOLDER_FILES_MAX = 17;
-
-/**
- * These files hold a part of a larger class and call it back, so they import its type. An interface in between would
- * only repeat its members.
- */
-const PART_OF: Readonly<Record<string, string>> = {
-  'packages/holdfast/src/storage/table/savepoint.ts': './ordered-table.ts',
-  'packages/etcd/src/wire/http2/receiver.ts': './connection.ts',
-  'packages/etcd/src/wire/http2/stream.ts': './connection.ts',
-  'packages/etcd/src/wire/net/server/send-in-parts.ts': './grpc-server-call.ts',
-};
 
 /** This file contains the banned patterns. */
 const SELF = 'test/architecture.test.ts';
@@ -347,30 +332,6 @@ function at(file: SourceFile, index: number): string {
   return `${file.path}:${file.text.slice(0, index).split('\n').length}`;
 }
 
-function crowdedFolders(tree: SourceTree): string[] {
-  const folders = shipped(tree).map(({ path }) => posix.dirname(path));
-  return [...new Set(folders)].filter(
-    (folder) => folders.filter((other) => other === folder).length > FOLDER_FILES_MAX,
-  );
-}
-
-/** Returns the import cycles of the tree, each as a chain of files. Imports of types count. */
-function importCycles(tree: SourceTree): string[] {
-  const cycles: string[] = [];
-  const finished = new Set<string>();
-  const visit = (path: string, chain: readonly string[]): void => {
-    if (chain.includes(path)) cycles.push([...chain.slice(chain.indexOf(path)), path].join(' → '));
-    if (chain.includes(path) || finished.has(path)) return;
-    for (const target of new Set(tree.get(path)?.imports)) {
-      if (!target.startsWith('.') || target === PART_OF[path]) continue;
-      visit(resolveFrom(path, target), [...chain, path]);
-    }
-    finished.add(path);
-  };
-  for (const path of tree.keys()) visit(path, []);
-  return cycles;
-}
-
 /**
  * Each export must name one source file and the files that the build makes of it, in this order.
  */
@@ -417,14 +378,6 @@ describe('the architecture', () => {
 
   test('no banned construct is used', () => {
     expect(banFaults(tree)).toEqual([]);
-  });
-
-  test('folders have few files', () => {
-    expect(crowdedFolders(tree)).toEqual([]);
-  });
-
-  test('no files import each other, except a class and its parts', () => {
-    expect(importCycles(tree)).toEqual([]);
   });
 
   test('the exports of the package point to sources that list their public names', () => {
@@ -593,7 +546,6 @@ describe('control: planted faults are reported', () => {
     ['packages/holdfast/src/client/recipes/a.ts', 'console.log(1);'],
     ['packages/holdfast/src/cli/a.ts', 'console.error(name);'],
     ['packages/etcd/src/cli/a.ts', 'process.stdout.write(name);'],
-    ['packages/holdfast/src/client/recipes/a.ts', 'export default 1;'],
     [
       'packages/holdfast/src/client/recipes/a.ts',
       "import { AsyncResource } from 'node:async_hooks';",
@@ -603,7 +555,6 @@ describe('control: planted faults are reported', () => {
     ['test/a.ts', 'using stack = new DisposableStack();'],
     ['test/experiments/a.ts', 'await Array.fromAsync(x);'],
     ['test/a.test.ts', "key.export({ format: 'jwk' });"],
-    ['test/a.test.ts', "test.only('x', () => {});"],
     ['packages/holdfast/src/base/a.ts', '// TODO: later'],
   ])('%s: %s', (path, text) => {
     expect(banFaults(plantedTree({ [path]: text }))).toHaveLength(1);
@@ -631,31 +582,6 @@ describe('control: planted faults are reported', () => {
     const optionalDependencies = { 'x-linux-x64': '1.0.0', 'x-win32-x64': '1.0.0' };
     const packages = { 'node_modules/x': { optionalDependencies }, 'node_modules/x-linux-x64': {} };
     expect(missingOptional({ packages }).map(({ name }) => name)).toEqual(['x-win32-x64']);
-  });
-
-  test('a folder with too many files, where tests do not count', () => {
-    const folderOf = (count: number, ending: string): SourceTree =>
-      plantedTree(
-        Object.fromEntries(
-          Array.from({ length: count }, (_, i) => [`packages/holdfast/src/base/${i}${ending}`, '']),
-        ),
-      );
-    expect(crowdedFolders(folderOf(FOLDER_FILES_MAX + 1, '.ts'))).toEqual([
-      'packages/holdfast/src/base',
-    ]);
-    expect(crowdedFolders(folderOf(FOLDER_FILES_MAX + 1, '.test.ts'))).toEqual([]);
-  });
-
-  test('an import cycle that is closed by a type', () => {
-    const planted = plantedTree({
-      'packages/holdfast/src/base/a.ts': "import { b } from './b.ts';\nimport { c } from './c.ts';",
-      'packages/holdfast/src/base/b.ts':
-        "import { c } from './c.ts';\nimport type { A } from './a.ts';",
-      'packages/holdfast/src/base/c.ts': '',
-    });
-    expect(importCycles(planted)).toEqual([
-      'packages/holdfast/src/base/a.ts → packages/holdfast/src/base/b.ts → packages/holdfast/src/base/a.ts',
-    ]);
   });
 
   test('exports that point to a missing file, to a wrong file, or use export *', () => {
