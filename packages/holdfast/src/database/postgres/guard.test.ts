@@ -777,6 +777,9 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
         await meanwhile();
       });
     await write('a', () => write('b', () => write('c')));
+    // Once the planner knows how small the guard's tables are, it prefers to scan them.
+    await pool.query('vacuum analyze');
+    await write('d', () => write('e', () => write('f')));
   });
 
   it('finds a newer reader that has ended after the snapshot of the writer', async () => {

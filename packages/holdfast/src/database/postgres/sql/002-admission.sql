@@ -321,7 +321,7 @@ create function holdfast_guard.admit(
   generation bigint default 0, session text default null, authority text default null,
   namespace text default null, is_permanent boolean default false, wait_ms integer default null
 ) returns bigint
-language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $body$
 declare
   stack text;
 begin
@@ -345,6 +345,7 @@ begin
       place tid;
     begin
       insert into holdfast_guard.alone values (statement_timestamp()) returning ctid into place;
+      -- After a vacuum, the planner would scan this tiny table, which conflicts with all other serializable callers.
       delete from holdfast_guard.alone where ctid = place;
     end;
   end if;
