@@ -5,16 +5,26 @@ import { loadProgram } from '../packages/holdfast/src/cli/program.ts';
 import { ERROR_CODES } from '../packages/holdfast/src/model/errors.ts';
 import { PUBLIC_ENTRY_POINTS } from './workspaces.mjs';
 
-const ENTRY_POINTS: Readonly<Record<string, string>> = {
+/** The entry points that follow semver (docs/stability.md), with their purpose. */
+const STABLE: Readonly<Record<string, string>> = {
   '.': '`connect`, and the client with its locks, elections, semaphores and schedules',
-  './guard':
-    'The contracts for guards of your own, the options that all guards share, and sealed tokens',
-  './guard/postgres': 'Guards transactions of Prisma, Drizzle, Kysely, Knex, `pg` and postgres.js',
-  './guard/mysql': 'Guards transactions of MySQL and MariaDB',
-  './guard/redis': 'Guards commands to Redis',
-  './guard/sqlite': 'Guards transactions of SQLite',
-  './guard/mongodb': 'Guards transactions of MongoDB',
+  './guard': 'The types of `db` with its jobs and effects, and the options that all guards share',
+  './guard/postgres': '`db` on PostgreSQL',
+  './guard/mysql': '`db` on MySQL and MariaDB',
+  './guard/sqlite': '`db` on SQLite',
+  './guard/mongodb': '`db` on MongoDB',
   './guard/file': 'Guards the files of a folder',
+  './guard/redis': 'Guards commands to Redis',
+  './testing': 'An engine in memory, faults and clocks for your tests',
+  './nestjs': 'A module and decorators for NestJS',
+  './metrics': 'Metrics for Prometheus',
+  './opentelemetry': 'Traces for OpenTelemetry',
+};
+
+const PROVISIONAL: Readonly<Record<string, string>> = {
+  './guard/seals': 'The keys with which a guard checks sealed tokens',
+  './guard/custom': 'The contracts for guards of your own',
+  './testing/suites': 'Tests for an engine or a guard of your own',
   './guard/http': 'Guards HTTP handlers and services',
   './guard/object': 'Guards objects in a store like S3',
   './guard/stream': 'Guards a device or socket',
@@ -23,37 +33,52 @@ const ENTRY_POINTS: Readonly<Record<string, string>> = {
   './witness': 'Grants that several witnesses sign',
   './offline': 'Coordination for machines that are often offline',
   './engine': 'The contract of an engine, to write your own',
-  './testing': 'An engine in memory, faults and clocks for your tests',
-  './copy': 'Copies the data of one engine to another',
   './node-cron': 'Runs tasks of node-cron once across processes',
   './redlock': 'The interface of redlock 5, with tokens',
   './web-locks': 'The Web Locks API across processes and machines, with tokens',
   './verrou': 'A store for verrou and AdonisJS',
   './tus': 'A locker for tus servers',
-  './nestjs': 'A module and a `Cron` decorator for NestJS',
   './kubernetes': 'Elections and locks on Kubernetes Leases',
-  './metrics': 'Metrics for Prometheus',
-  './opentelemetry': 'Traces for OpenTelemetry',
 };
 
-export function listEntryPoints(): { name: string; source: string; about: string }[] {
+interface EntryPoint {
+  readonly name: string;
+  readonly source: string;
+  readonly about: string;
+  readonly isStable: boolean;
+}
+
+export function listEntryPoints(): EntryPoint[] {
   return PUBLIC_ENTRY_POINTS.map(({ name, source }) => {
-    const about = ENTRY_POINTS[name.replace(/^holdfast/, '.')];
+    const path = name.replace(/^holdfast/, '.');
+    const about = STABLE[path] ?? PROVISIONAL[path];
     if (!about) throw new Error(`describe the entry point ${name} in scripts/reference.ts`);
-    return { name, source, about };
+    return { name, source, about, isStable: path in STABLE };
   });
 }
 
 export function describeEntryPoints(): string {
-  const rows = listEntryPoints().map(({ name, source, about }) => [
-    `[\`${name}\`](../../../${source})`,
-    about,
-  ]);
+  const tabulate = (entries: readonly EntryPoint[]): string =>
+    toTable(
+      ['import from', 'purpose'],
+      entries.map(({ name, source, about }) => [`[\`${name}\`](../../../${source})`, about]),
+    );
+  const entries = listEntryPoints();
   return `# Entry points
 
 On the site (\`npm run site\`), each entry point has a page that is generated from its types.
 
-${toTable(['import from', 'purpose'], rows)}
+## Stable
+
+These [follow semver](../../stability.md), except for the names, methods and options that are marked as provisional.
+
+${tabulate(entries.filter(({ isStable }) => isStable))}
+
+## Provisional
+
+These may change in a minor release.
+
+${tabulate(entries.filter(({ isStable }) => !isStable))}
 `;
 }
 

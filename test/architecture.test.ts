@@ -67,6 +67,7 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
   'index.ts': [...CLIENT, 'engine/etcd-options.ts', 'engine/open.ts'],
   guard: [...COMMON, 'client/schedule', 'postgres'],
   'guard/index.ts': ['model', 'guard', 'database', 'jobs'],
+  'guard/custom.ts': ['guard', 'database'],
   jobs: [...CLIENT, 'guard'],
   database: [...CLIENT, 'jobs', 'engine', 'engine/open.ts', 'guard', 'http', 'postgres'],
   witness: [...CLIENT, 'engine/pages.ts', 'engine/open.ts', 'guard'],
@@ -137,6 +138,35 @@ const PURE = [
   'etcd/wire',
   'lab',
 ];
+
+/**
+ * The code that only provisional features need (docs/stability.md), by the start of its path in the library. The rest is the
+ * core. `group.ts` and `transact.ts` belong to it although their methods are provisional, because the scheduler builds on them.
+ */
+const PROVISIONAL = [
+  /^client\/(offline|detach|seals)/,
+  /^client\/recipes\/(barrier|cell|certified|counter|durability|owned|resume|spread|stock|unique|view)/,
+  /^database\/(postgres\/)?follow/,
+  /^guard\/(cache|custom|gate|grants\/certified|http|migration|object|resource|seals|stream)/,
+  /^integrations\/(kubernetes|node-cron|redlock|tus|verrou|web-locks)/,
+  /^testing\/(engine\/|guard|suite)/,
+  /^(engine\/index|http|internal|witness)/,
+  /^cli\//,
+];
+
+/** The only files of the core that import provisional code, other than its types, each with what it attaches. */
+const ATTACHMENTS: Readonly<Record<string, string>> = {
+  'client/client.ts': 'the provisional recipes',
+  'client/grant.ts': '`detach` and `sealedToken`',
+  'client/recipes/lockable.ts': 'the option `witnesses`',
+  'guard/grants/grant-verifier.ts': 'the options `seal` and `witnesses`',
+  'database/guard.ts': '`db.console` and `db.follow`',
+  'database/database.ts': '`db.follow`: a successor awaits the transactions of earlier followers',
+  'database/postgres/dialect.ts': 'the option `follow`: installs its hook',
+  'database/postgres/gate.ts': "the option `follow`: exempts the guard's statements from its hook",
+  'database/postgres/store.ts':
+    'the option `follow`: exempts the statements for jobs from its hook',
+};
 
 interface Ban {
   readonly pattern: RegExp;
@@ -265,9 +295,9 @@ function importFaults(tree: SourceTree): string[] {
       if (!MODULES[module]!.some((allowed) => allowed === '*' || allowed === moduleOf(path)))
         faults.push(`${file.path}: ${module} may not import ${path}`);
     }
-    const withoutTypes = file.code.replace(/^(import|export) type [^;]*;/gm, '');
+    const loaded = importsWithValues(file);
     for (const target of file.imports.filter((name) => name.startsWith('.'))) {
-      const types = withoutTypes.includes(`'${target}'`) ? [] : (TYPES_ONLY[module] ?? []);
+      const types = loaded.includes(target) ? [] : (TYPES_ONLY[module] ?? []);
       const allowed = [...MODULES[module]!, ...types];
       const path = resolveFrom(file.path, target);
       const to = moduleOf(path);
@@ -282,6 +312,22 @@ function importFaults(tree: SourceTree): string[] {
     }
   }
   return faults;
+}
+
+function coreFilesWithProvisionalImports(tree: SourceTree): string[] {
+  const isProvisional = (path: string) => PROVISIONAL.some((start) => start.test(shortPath(path)));
+  return shipped(tree)
+    .filter(({ path }) => path.startsWith(`${LIBRARY.folder}/`) && !isProvisional(path))
+    .filter((file) =>
+      importsWithValues(file).some((to) => isProvisional(resolveFrom(file.path, to))),
+    )
+    .map(({ path }) => shortPath(path));
+}
+
+/** The relative imports of a file that load code. */
+function importsWithValues({ code, imports }: SourceFile): string[] {
+  const withoutTypes = code.replace(/^(import|export) type [^;]*;/gm, '');
+  return imports.filter((target) => target.startsWith('.') && withoutTypes.includes(`'${target}'`));
 }
 
 function packageFaults(tree: SourceTree): string[] {
@@ -370,6 +416,10 @@ const { manifest } = LIBRARY;
 describe('the architecture', () => {
   test('every import is allowed by the table of modules', () => {
     expect(importFaults(tree)).toEqual([]);
+  });
+
+  test('the core imports provisional code only where it attaches a provisional method or option', () => {
+    expect(coreFilesWithProvisionalImports(tree).sort()).toEqual(Object.keys(ATTACHMENTS).sort());
   });
 
   test('pure modules import no packages, other modules only declared ones', () => {

@@ -9,6 +9,9 @@ export interface ApiPage {
   readonly text: string;
 }
 
+const PROVISIONAL_NOTICE =
+  '\n\n> **Provisional:** this [may change](/stability.md) in a minor release.';
+
 /** These sections only repeat the signature above them. */
 const REPEATED =
   /(?:^#{4,6} (?:Type Parameters|Parameters|Returns)\n\n(?:(?:[|`[(\\]|readonly | \\\|).*\n(?:.+\n)*\n?)?)+/gm;
@@ -24,9 +27,11 @@ export function readApiPages(): ApiPage[] {
     route: `reference/api/${entry.name.replace('holdfast/', '').replaceAll('/', '-')}.md`,
   }));
   const toLink = (file: string): string => `/${modules.find(({ from }) => from === file)?.route}`;
-  return modules.map(({ name, about, source, from, route }) => {
+  return modules.map(({ name, about, isStable, source, from, route }) => {
+    const notice = isStable ? '' : PROVISIONAL_NOTICE;
     const text = shorten(readFileSync(`site/.cache/api/${from}`, 'utf8'))
-      .replace(/^# .*/, `# ${name} {:#entry-point:}\n\n${about}.`)
+      .replace(/^# .*/, `# ${name} {:#entry-point:}\n\n${about}.${notice}`)
+      .replaceAll('**`Beta`**', isStable ? '**Provisional.**' : '')
       .replace(/(?<=\]\()[\w.-]+\.md/g, toLink);
     return { source, route, text: markUnexported(text, readFileSync(source, 'utf8')) };
   });

@@ -3,6 +3,7 @@
 import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
 import type { Message } from '../../../holdfast/src/testing/engine-wrapper.ts';
 import {
+  type FaultOptions,
   Injector,
   type InstalledFault,
   lost,
@@ -29,6 +30,8 @@ import type { Watch, WatchRequest } from '../../src/kv/model/watch/watch.ts';
 import { FaultyWatch } from './faulty-watch.ts';
 import { KvWrapper } from './kv-wrapper.ts';
 import type { KvMethod, Requests, Rule } from './verdicts.ts';
+
+type Options = FaultOptions & { readonly rules?: readonly Rule[] };
 
 export function faultyKv(kv: Kv, options: Options = {}): FaultyKv {
   return new FaultyKv(kv, options);

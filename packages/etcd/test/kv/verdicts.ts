@@ -43,7 +43,7 @@ export interface Requests {
 
 export type KvMethod = keyof Requests;
 
-export type Call = Message<Requests> & CallNumbers;
+type Call = Message<Requests> & CallNumbers;
 export type Rule = RuleFor<Call>;
 
 /** A rule for all calls of one method, or for the nth only. */

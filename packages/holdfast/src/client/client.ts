@@ -107,6 +107,7 @@ export interface ClientOptions extends SessionOptions {
   readonly observer?: Observer | undefined;
   /** Options of the engine that the URL names; see the documentation of the engine. */
   readonly engine?: EngineOptions | undefined;
+  /** For tests; see `holdfast/testing`. Default: the machine's clock. */
   readonly clock?: Clock | undefined;
   /** @internal */
   readonly random?: Random | undefined;

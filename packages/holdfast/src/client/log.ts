@@ -4,7 +4,7 @@ import { escapeControls } from '../base/text.ts';
 import { HoldfastError, invalidArgument } from '../model/errors.ts';
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
-export type LogFields = Readonly<Record<string, unknown>>;
+type LogFields = Readonly<Record<string, unknown>>;
 
 /** A log function: `(level, message, fields) => …`. */
 export type Log = (level: LogLevel, message: string, fields: LogFields) => void;

@@ -71,7 +71,7 @@ export interface GrantData {
 }
 
 /** A grant that this process holds. */
-export interface HeldGrant extends GrantData {
+interface HeldGrant extends GrantData {
   readonly ensureHeld?: () => void;
 }
 

@@ -13,7 +13,7 @@ export const HISTORY_NUMBER_MAX: number = 2 ** 15 - 1;
 
 export const FIRST_MS: number = Date.UTC(2020, 0, 1);
 export const REVISIONS_PER_MS = 100;
-export const REVISIONS_PER_DAY: number = 86_400_000 * REVISIONS_PER_MS;
+const REVISIONS_PER_DAY: number = 86_400_000 * REVISIONS_PER_MS;
 /** If the clock is far ahead, half of all revisions and history numbers are still left for normal use. */
 const CLOCK_REVISION_MAX: number = (REVISION_MAX + 1) / 2;
 /** Tokens can be advanced this far, which leaves a quarter of all revisions. */

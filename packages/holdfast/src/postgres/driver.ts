@@ -10,7 +10,7 @@ export interface PgPool {
   on(event: 'error', listener: (error: Error) => void): unknown;
 }
 
-export interface PgPoolClient {
+interface PgPoolClient {
   query(sql: string): Promise<unknown>;
   release(destroy?: boolean | Error): void;
   on(event: 'error' | 'end', listener: () => void): unknown;

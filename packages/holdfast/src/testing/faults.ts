@@ -49,7 +49,7 @@ export class FaultyWrapper extends EngineWrapper implements FaultyEngine {
   readonly #streams = new Set<AbortController>();
   readonly #sessions = new Set<SessionId>();
 
-  constructor(engine: Engine, options: FaultyEngineOptions) {
+  constructor(engine: Engine, options: FaultyEngineOptions = {}) {
     super(engine);
     this.#injector = new Injector<Message>(options);
   }

@@ -43,6 +43,9 @@ export class PausableClock implements Clock {
   #pausedAtMs: number | undefined;
   #running: Deferred<void> | undefined;
 
+  constructor(base: Clock);
+  /** @internal */
+  constructor(base: Clock, options: PausableClockOptions);
   constructor(base: Clock, options: PausableClockOptions = {}) {
     this.#base = base;
     this.#driftMax = options.driftMax ?? 0.05;

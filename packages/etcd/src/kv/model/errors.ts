@@ -3,6 +3,7 @@
  * the engine translates each into a code of the library.
  */
 import { HoldfastError } from 'holdfast';
+import type { PrivateErrorCodes } from 'holdfast/internal';
 
 /** Each code, with the code of the library that stands for it. */
 export const KV_ERROR_CODES = {
@@ -22,10 +23,8 @@ export const KV_ERROR_CODES = {
   'no-leader': 'not-found',
 } as const;
 
-type KvErrorCode = keyof typeof KV_ERROR_CODES;
-
 declare module 'holdfast/internal' {
-  interface PrivateErrorCodes extends Record<KvErrorCode, unknown> {}
+  interface PrivateErrorCodes extends Record<keyof typeof KV_ERROR_CODES, unknown> {}
 }
 
 declare module 'holdfast' {
@@ -39,5 +38,8 @@ declare module 'holdfast' {
 export function toLibraryError(error: unknown): unknown {
   if (!HoldfastError.is(error) || !Object.hasOwn(KV_ERROR_CODES, error.code)) return error;
   const { code, message, outcome } = error;
-  return new HoldfastError(KV_ERROR_CODES[code as KvErrorCode], message, { outcome, cause: error });
+  return new HoldfastError(KV_ERROR_CODES[code as keyof PrivateErrorCodes], message, {
+    outcome,
+    cause: error,
+  });
 }

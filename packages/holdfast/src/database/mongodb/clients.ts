@@ -2,7 +2,7 @@
 import { HoldfastError } from '../../model/errors.ts';
 import { checkPeer } from '../../peer.ts';
 
-export interface MongooseConnection {
+interface MongooseConnection {
   asPromise(): Promise<unknown>;
   startSession(): Promise<unknown>;
 }

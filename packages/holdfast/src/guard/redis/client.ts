@@ -17,12 +17,12 @@ const READS: ReadonlySet<string> = new Set(
 export type RedisWord = string | Buffer;
 
 /** `ioredis`. */
-export interface IoRedis {
+interface IoRedis {
   call(command: string, words: RedisWord[]): Promise<unknown>;
   readonly options?: { readonly keyPrefix?: string | undefined };
 }
 /** `redis` (node-redis): a client of one server, of Sentinel or of a cluster. Their arguments differ. */
-export interface NodeRedis {
+interface NodeRedis {
   sendCommand(...args: never[]): Promise<unknown>;
   readonly options?: { readonly keyPrefix?: RedisWord | undefined } | undefined;
 }

@@ -1,0 +1,53 @@
+/** Checks that the stable interface stays small, and that types and pages mark all the rest (docs/stability.md). */
+import { readFileSync } from 'node:fs';
+import { expect, test } from 'vitest';
+import { findBlocks, listFiles } from '../../scripts/markdown.ts';
+import { listEntryPoints } from '../../scripts/reference.ts';
+
+const STABLE_NAMES_MAX = 200;
+const REPORT = readFileSync('test/holdfast.api.md', 'utf8');
+
+const stable = listEntryPoints().filter(({ isStable }) => isStable);
+const provisional = listEntryPoints().filter(({ isStable }) => !isStable);
+
+/** The declarations that an entry point exports, by their names in the report. */
+function listExports({ name }: { name: string }): string[] {
+  const namespace = new RegExp(`namespace ${name.replace(/\W/g, '_')} \\{\\s+export \\{([^}]*)`);
+  return namespace.exec(REPORT)![1]!.match(/(?<=^ +)\w+/gm)!;
+}
+
+/** The declarations without the tag `@beta`. They include those that only occur in a signature. */
+const untagged = new Set(REPORT.match(/(?<=^\/\/ @public.*\n(?:abstract )?\w+ )\w+/gm));
+
+test('the stable interface is small', () => {
+  expect(untagged).toContain('connect');
+  expect(untagged.size).toBeLessThanOrEqual(STABLE_NAMES_MAX);
+});
+
+test.each(provisional)('each name that only $name exports is tagged @beta', (entry) => {
+  const shared = stable.flatMap(listExports);
+  const own = listExports(entry).filter((name) => !shared.includes(name));
+  expect(own.filter((name) => untagged.has(name))).toEqual([]);
+});
+
+test('code that uses a provisional entry point or method is in a page or section that says so', () => {
+  const methods = ['Client', 'Grant', 'DatabaseGuard'].flatMap((type) => {
+    const [members] = new RegExp(`^\\w+ ${type}\\b.*?^\\}`, 'ms').exec(REPORT)!;
+    return members.match(/(?<=\/\/ @beta.*\n +(?:readonly )?)\w+(?=[(<:])/g)!;
+  });
+  const entries = provisional.map(({ name }) => name);
+  const use = new RegExp(
+    `from '(${entries.join('|')})'|(hf|db|client|grant)\\.(${methods.join('|')})\\b`,
+  );
+  const isMarked = (text: string): boolean => text.includes('> **Provisional:**');
+  const unmarked = listFiles('docs')
+    .filter((path) => path.endsWith('.md') && !path.includes('/adr/'))
+    .flatMap((path) => {
+      const sections = readFileSync(path, 'utf8').split(/^(?=## )/m);
+      if (isMarked(sections[0]!)) return [];
+      return sections
+        .filter((text) => !isMarked(text) && findBlocks(text).some(({ code }) => use.test(code)))
+        .map((text) => `${path}: ${text.split('\n')[0]}`);
+    });
+  expect(unmarked).toEqual([]);
+});
