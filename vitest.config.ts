@@ -1,14 +1,13 @@
 import type { ViteUserConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { SOURCE_FLAGS } from './scripts/source.mjs';
-import { readTree } from './test/support/source-tree.ts';
-import { integrationTests } from './test/support/unit-tests.ts';
 
 /** These take longest, mostly because they wait. A new clone would start some of them last, alone. */
 const FIRST = [
-  /(console|locks.run)\.test\.ts$/,
-  /(recipes|conformance|conformance-file|postgres.engine|examples|demo|fuzz)\.test\.ts$/,
-  /etcd.channel\.test\.ts$/,
+  /(console|locks.run)\.slow\.test\.ts$/,
+  /(recipes|conformance|conformance-file|postgres.engine|examples|demo|fuzz)(\.slow)?\.test\.ts$/,
+  /etcd.channel\.slow\.test\.ts$/,
+  /(postgres|postgres.(transaction|with-lock))\.test\.ts$/,
   /./,
 ];
 
@@ -26,15 +25,15 @@ class LongFirst extends BaseSequencer {
 
 /** These tests replace modules or measure their process, so each needs one of its own. */
 const ALONE = [
-  'packages/etcd/test/grpc/garbage.test.ts',
-  'packages/etcd/src/kv/mvcc/pauses.test.ts',
+  'packages/etcd/test/grpc/garbage.slow.test.ts',
+  'packages/etcd/src/kv/mvcc/pauses.slow.test.ts',
   'packages/etcd/src/kv/mvcc/write/committer.test.ts',
   // A process warns only of its first long wait.
   'packages/holdfast/src/client/log.test.ts',
-  'test/integration/production.test.ts',
+  'test/integration/production.slow.test.ts',
   // typeorm-transactional patches TypeORM for good.
-  'test/integration/implicit-transactions.test.ts',
-  'test/suites/database/implicit.test.ts',
+  'test/integration/implicit-transactions.slow.test.ts',
+  'test/suites/database/implicit.slow.test.ts',
   // The option `follow` patches `pg` for good.
   'test/integration/follow/*.test.ts',
   'packages/holdfast/src/storage/file/progress-file.test.ts',
@@ -43,11 +42,8 @@ const ALONE = [
   'packages/holdfast/src/guard/marks/{shared-file-system,unsynced}.test.ts',
 ];
 
-const PACKAGE = process.env.HOLDFAST_TEST_PACKAGE;
-const LEFT_OUT = [
-  ...(process.env.HOLDFAST_TESTS === 'unit' ? integrationTests(readTree()) : []),
-  ...(PACKAGE ? ['test/**', `packages/!(${PACKAGE})/**`] : []),
-];
+/** `npm test` leaves out the slow files, and `-w` the other packages. The option `--exclude` does not reach projects. */
+const LEFT_OUT = process.env.HOLDFAST_TEST_EXCLUDE?.split(',').filter(Boolean) ?? [];
 
 const config: ViteUserConfig = {
   resolve: { conditions: ['holdfast/source'] },
@@ -70,6 +66,8 @@ const config: ViteUserConfig = {
       NODE_EXTRA_CA_CERTS: '',
       HOLDFAST_TESTS_BEGAN_MS: String(Date.now()),
     },
+    // A busy machine misses the default of a second. This limit still ends before a lease with the default TTL can expire.
+    expect: { poll: { timeout: 8_000 } },
     testTimeout: 60_000,
     hookTimeout: 120_000,
     // Bundles of examples are plain JavaScript already.

@@ -23,7 +23,7 @@ const RATE_MIN = 0.95;
 
 export const experiment: Experiment = {
   about: 'the first screen of the console with 10,000 locks, and what an open console costs',
-  needs: { chromium: 'chromium', initdb: 'postgresql-15', 'redis-server': 'redis-server' },
+  needs: { chromium: 'chromium', initdb: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
     const engine = String(context.options.engine ?? 'postgres');
     // Without the proxy of the experiments, which would add to every cycle.

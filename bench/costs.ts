@@ -17,7 +17,7 @@ const INSTALLED_MB_MAX = 5;
 
 export const experiment: Experiment = {
   about: 'queries of an idle client, the delay of a tick, and the size of the package',
-  needs: { initdb: 'postgresql-15' },
+  needs: { initdb: 'postgresql' },
   async run({ scratch }) {
     const install = ['install', '--silent', '--ignore-scripts', '--prefix', scratch, await pack()];
     execFileSync('npm', install);

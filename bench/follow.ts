@@ -22,7 +22,7 @@ export interface Sample {
 
 export const experiment: Experiment = {
   about: 'the processor time that the hook of db.follow adds to a statement',
-  needs: { initdb: 'postgresql-15' },
+  needs: { initdb: 'postgresql' },
   async run(context) {
     await using server = await startPostgres();
     const node24 = installProgram(resolve('.cache/runtimes'), 'nodejs=24', 'node');

@@ -47,7 +47,7 @@ const GRANT = { lock: 'r', token: TOKEN };
 
 export const experiment: Experiment = {
   about: 'a guarded against a plain write, for each guard: --guard NAME',
-  needs: { ...STORE_PACKAGES, initdb: 'postgresql-15', 'redis-server': 'redis-server' },
+  needs: { ...STORE_PACKAGES, initdb: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
     const ms = context.options.quick ? 150 : 700;
     const results: Record<string, number | string> = {};

@@ -1,36 +1,55 @@
 /**
  * Installs packages on demand. `missing` returns the absent ones. `install` names and installs them if
  * this process may, and returns those that are still missing. Debian packages need root and apt-get,
- * those of conda-forge (`conda-forge:NAME`) need micromamba.
+ * those of conda-forge (`conda-forge:NAME`) need micromamba. Without root, PostgreSQL and Redis come from conda-forge.
  */
 import { spawnSync } from 'node:child_process';
-import { existsSync } from 'node:fs';
+import { existsSync, readdirSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 /** Benchmarks run this file from a compiled copy. */
 const ROOT = fileURLToPath(new URL('..', import.meta.url)).replace(/\.cache\/bench\/$/, '');
 const CONDA_PREFIX = join(ROOT, '.cache/conda-forge');
+/** These packages have the same name in Debian and in conda-forge. */
+const IN_BOTH = ['postgresql', 'redis-server'];
+/** The packages of `IN_BOTH` are searched first, so that `psql` and `pg_dump` have the version of their server. */
+const IN_BOTH_PREFIX = join(ROOT, '.cache/servers');
+const DEBIAN_POSTGRES = '/usr/lib/postgresql';
 /** The scripts of Debian packages start and enable their services through programs that this folder replaces. */
 const NO_SERVICES = fileURLToPath(new URL('no-services', import.meta.url));
 const CONDA = 'conda-forge:';
 
-/** Some daemons are installed outside of PATH. */
-const DIRECTORIES = [
-  ...(process.env.PATH ?? '').split(delimiter),
-  '/usr/sbin',
-  '/sbin',
-  '/usr/lib/postgresql/15/bin',
-  join(CONDA_PREFIX, 'bin'),
-];
+/** Returns the folders with programs. Some servers are installed outside of PATH. */
+function listDirectories() {
+  const versions = existsSync(DEBIAN_POSTGRES) ? readdirSync(DEBIAN_POSTGRES) : [];
+  return [
+    join(IN_BOTH_PREFIX, 'bin'),
+    ...(process.env.PATH ?? '').split(delimiter),
+    '/usr/sbin',
+    '/sbin',
+    ...versions.sort((a, b) => b - a).map((version) => join(DEBIAN_POSTGRES, version, 'bin')),
+    join(CONDA_PREFIX, 'bin'),
+  ];
+}
+
+/** Returns whether this is the quick run of the tests, and the command is one that only `--all` may use. */
+export function isWithheld(command) {
+  return process.env.HOLDFAST_TEST_WITHOUT?.split(',').includes(command) ?? false;
+}
 
 /**
  * Returns the full path of a command, or undefined. A name that begins with a slash is taken as a
- * path.
+ * path. Throws if the command is withheld.
  */
 export function locate(command) {
+  if (isWithheld(command)) {
+    throw new Error(`a quick test may not use ${command}: move it to a file named *.slow.test.ts`);
+  }
   if (command.startsWith('/')) return existsSync(command) ? command : undefined;
-  return DIRECTORIES.map((directory) => join(directory, command)).find((path) => existsSync(path));
+  return listDirectories()
+    .map((directory) => join(directory, command))
+    .find((path) => existsSync(path));
 }
 
 /** @param {Record<string, string>} needs command → package */
@@ -45,23 +64,31 @@ export function missing(needs) {
 export function install(needs) {
   const wanted = missing(needs);
   if (wanted.length === 0) return [];
-  installFromConda(wanted.filter((name) => name.startsWith(CONDA)));
-  installFromDebian(wanted.filter((name) => !name.startsWith(CONDA)));
+  const fromConda = wanted.filter((name) => name.startsWith(CONDA));
+  installFromConda(
+    fromConda.map((name) => name.slice(CONDA.length)),
+    CONDA_PREFIX,
+  );
+  if (process.getuid?.() === 0) installFromDebian(wanted.filter((name) => !name.startsWith(CONDA)));
+  else
+    installFromConda(
+      wanted.filter((name) => IN_BOTH.includes(name)),
+      IN_BOTH_PREFIX,
+    );
   return missing(needs);
 }
 
-function installFromConda(names) {
+function installFromConda(packages, prefix) {
   const micromamba = locate('micromamba');
-  if (names.length === 0 || !micromamba) return;
-  console.error(`installing ${names.join(', ')} into ${CONDA_PREFIX} …`);
-  const packages = names.map((name) => name.slice(CONDA.length));
-  const verb = existsSync(CONDA_PREFIX) ? 'install' : 'create';
-  const args = [verb, '--yes', '--quiet', '--prefix', CONDA_PREFIX, '--channel', 'conda-forge'];
-  spawnSync(micromamba, [...args, ...packages], { stdio: 'ignore' });
+  if (packages.length === 0 || !micromamba) return;
+  console.error(`installing ${packages.join(', ')} from conda-forge into ${prefix} …`);
+  const verb = existsSync(prefix) ? 'install' : 'create';
+  const args = [verb, '--yes', '--quiet', '--prefix', prefix, '--channel', 'conda-forge'];
+  spawnSync(micromamba, [...args, ...packages], { stdio: ['ignore', 'ignore', 'inherit'] });
 }
 
 function installFromDebian(wanted) {
-  if (wanted.length === 0 || process.getuid?.() !== 0 || !locate('apt-get')) return;
+  if (wanted.length === 0 || !locate('apt-get')) return;
   console.error(
     `installing Debian packages, without starting or enabling their services: ${wanted.join(', ')} …`,
   );

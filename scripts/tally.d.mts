@@ -9,4 +9,5 @@ export function tally(
   checks?: Pick<Count, 'passed' | 'failed'>,
 ): Count;
 export function closingLine(count: Count): string;
+export function skipLines(run: { skipped: number; isQuick: boolean; lacking: string[] }): string[];
 export function failureLines(report: object | null): string[];

@@ -13,27 +13,45 @@ export function tally(report, exitCode, checks = { passed: 0, failed: 0 }) {
   return { passed, failed: failed + checks.failed, skipped };
 }
 
-export function closingLine({ passed, failed, skipped }) {
-  return `${passed} passed, ${failed} failed${skipped > 0 ? `, ${skipped} skipped` : ''}`;
+export function closingLine({ passed, failed }) {
+  return `${passed} passed, ${failed} failed`;
 }
 
-/** Returns lines that repeat the failures and name the skipped groups. */
+/** Returns lines that say what has not run, and how to run it. `lacking` has the names of missing packages. */
+export function skipLines({ skipped, isQuick, lacking }) {
+  const lines = [];
+  if (isQuick) {
+    lines.push(
+      'Left out: the files *.slow.test.ts, the browser, and all servers but PostgreSQL and Redis. To run them: npm test -- --all',
+    );
+  }
+  if (skipped === 0) return lines;
+  lines.push(
+    `Skipped: ${skipped} of the tests, which need another program, system, user or setting. To name them, add --reporter=verbose`,
+  );
+  if (lacking.length > 0) {
+    lines.push(
+      `Not installed: ${lacking.join(', ')}. Install them yourself, or let npm test${isQuick ? '' : ' -- --all'} do it:`,
+      "  as root it installs Debian's packages, and with micromamba those of conda-forge, which has PostgreSQL and Redis, too.",
+    );
+  }
+  return lines;
+}
+
+/** Returns lines that repeat the failures. */
 export function failureLines(report) {
   const lines = filesNotLoaded(report).map(
     (file) => `failed to load ${name(file)}: ${file.message}`,
   );
-  const skipped = new Set();
   for (const file of report?.testResults ?? []) {
     for (const test of file.assertionResults) {
       if (test.status === 'failed') {
         lines.push(`failed: ${name(file)} › ${test.fullName}`);
         for (const message of test.failureMessages) lines.push(`  ${message.split('\n')[0]}`);
-      } else if (test.status !== 'passed') {
-        skipped.add(`skipped: ${name(file)} › ${test.ancestorTitles[0] ?? test.fullName}`);
       }
     }
   }
-  return [...skipped, ...lines];
+  return lines;
 }
 
 function name(file) {

@@ -1,74 +1,98 @@
 /**
- * `npm test [-- FILTER]`: installs missing packages, runs the tests, and ends with one line `N
- * passed, N failed`. `--checks` first runs format, lint, types, build and package checks, and
- * counts them, too.
+ * `npm test`: installs missing packages, runs the quick tests, and ends with one line `N passed, N failed`. `--all` runs
+ * every test, and a filter every file that matches it. `--checks` first runs format, lint, types, build and package
+ * checks, and counts them, too.
  */
 
 import { spawn } from 'node:child_process';
-import { existsSync, mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs';
+import {
+  chmodSync,
+  existsSync,
+  mkdtempSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  statSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { runChecks } from './checks.mjs';
 import { reportHang } from './hang-report.mjs';
-import { install } from './packages.mjs';
+import { install, missing } from './packages.mjs';
 import { pack } from './packed.mjs';
 import { ensureInstalled } from './setup.mjs';
-import { closingLine, failureLines, tally } from './tally.mjs';
+import { closingLine, failureLines, skipLines, tally } from './tally.mjs';
 
 /** If no test ends for this long, the run hangs. The whole run has no limit, so that a slow machine can finish it. */
 const HANG_MS = 300_000;
-const CHECK_EVERY_MS = 1_000;
+const CHECK_EVERY_MS = 5_000;
 
 const args = process.argv.slice(2);
-const filters = args.filter((arg) => !/^--(checks$|package=)/.test(arg));
-// `npm test -w PACKAGE` passes the folder of the package, which vitest.config.ts reads.
-process.env.HOLDFAST_TEST_PACKAGE =
-  args.find((arg) => arg.startsWith('--package='))?.split('=')[1] ?? '';
+const forVitest = args.filter((arg) => !/^--(all$|checks$|package=)/.test(arg));
+const isAll = args.includes('--all');
+const isQuick = !isAll && forVitest.every((arg) => arg.startsWith('-'));
+// `npm test -w PACKAGE` passes the folder of the package.
+const onlyPackage = args.find((arg) => arg.startsWith('--package='))?.split('=')[1];
+const { quick, slow } = JSON.parse(readFileSync('scripts/packages-needed.json', 'utf8'));
 
 ensureInstalled();
-const missing = install(JSON.parse(readFileSync('scripts/packages-needed.json', 'utf8')));
-if (missing.length > 0) {
-  console.log(
-    `not installed: ${missing.join(', ')} (Debian packages need root, and those of conda-forge micromamba)`,
-  );
-  console.log('tests that need these packages are skipped');
-}
-const failedChecks = args.includes('--checks') ? await runChecks() : { passed: 0, failed: 0 };
+install(isAll ? { ...quick, ...slow } : quick);
+const checks = args.includes('--checks') ? await runChecks() : { passed: 0, failed: 0 };
 // A build during the tests would remove `dist/` from under them. Tests that need the package report a failure.
-if (filters.length === 0) await pack().catch(() => {});
-const { report, ended } = await runTests(filters);
+if (isAll) await pack().catch(() => {});
+const { report, ended } = await runTests();
+const result = tally(report, ended, checks);
+const lacking = missing(isQuick ? quick : { ...quick, ...slow });
 for (const line of failureLines(report)) console.log(line);
-const result = tally(report, ended, failedChecks);
+for (const line of skipLines({ skipped: result.skipped, isQuick, lacking })) console.log(line);
 const isEmpty = report?.testResults.length === 0;
-console.log(isEmpty ? `no test file matches: ${filters.join(' ')}` : closingLine(result));
+console.log(isEmpty ? `no test file matches: ${forVitest.join(' ')}` : closingLine(result));
 process.exitCode = result.failed > 0 || result.passed === 0 ? 1 : 0;
 
-async function runTests(words) {
-  const folder = mkdtempSync(join(tmpdir(), 'holdfast-test-'));
+async function runTests() {
+  const folder = makeTemporaryFolder();
   const output = join(folder, 'report.json');
-  try {
-    const ended = await vitest(folder, [
-      'run',
-      '--reporter=default',
-      '--reporter=json',
-      '--reporter=./scripts/progress-reporter.mjs',
-      `--outputFile.json=${output}`,
-      ...words,
-    ]);
-    return { report: existsSync(output) ? JSON.parse(readFileSync(output, 'utf8')) : null, ended };
-  } finally {
-    rmSync(folder, { recursive: true, force: true });
-  }
+  // Many tests cause warnings on purpose, so the quick run shows its standard error only after a failure.
+  const errors = join(folder, 'stderr');
+  const ended = await vitest(folder, isQuick ? openSync(errors, 'a') : 'inherit', [
+    'run',
+    `--reporter=${isQuick ? 'minimal' : 'default'}`,
+    '--reporter=json',
+    '--reporter=./scripts/progress-reporter.mjs',
+    `--outputFile.json=${output}`,
+    ...forVitest,
+  ]);
+  if (isQuick && ended !== 0) console.log(readFileSync(errors, 'utf8'));
+  return { report: existsSync(output) ? JSON.parse(readFileSync(output, 'utf8')) : null, ended };
+}
+
+/** Makes the folder for all temporary files of this run. Its name is short, because the path of a socket must be. */
+function makeTemporaryFolder() {
+  const folder = mkdtempSync(join(tmpdir(), 'hf-'));
+  // Servers that run as other users write here, too.
+  chmodSync(folder, 0o1777);
+  process.once('exit', () => rmSync(folder, { recursive: true, force: true, maxRetries: 5 }));
+  return folder;
 }
 
 /** Returns the exit code, or undefined if the tests did not finish. */
-function vitest(folder, words) {
+function vitest(folder, stderr, words) {
   const progressFile = join(folder, 'under-way');
+  const excluded = [
+    ...(isQuick ? ['**/*.slow.test.ts'] : []),
+    ...(onlyPackage ? ['test/**', `packages/!(${onlyPackage})/**`] : []),
+  ];
   // The tests run in a separate process group, so that all workers can be killed together.
   const child = spawn(process.execPath, ['node_modules/vitest/vitest.mjs', ...words], {
-    stdio: ['ignore', 'inherit', 'inherit'],
+    stdio: ['ignore', 'inherit', stderr],
     detached: true,
-    env: { ...process.env, HOLDFAST_TEST_PROGRESS: progressFile },
+    env: {
+      ...process.env,
+      TMPDIR: folder,
+      HOLDFAST_TEST_PROGRESS: progressFile,
+      HOLDFAST_TEST_EXCLUDE: excluded.join(),
+      HOLDFAST_TEST_WITHOUT: isQuick ? Object.keys(slow).join() : '',
+    },
   });
   const killAll = () => {
     try {
@@ -86,6 +110,7 @@ function vitest(folder, words) {
     const began = Date.now();
     let reported;
     const timer = setInterval(() => {
+      if (isQuick) process.stdout.write('.');
       const changed = existsSync(progressFile) ? statSync(progressFile).mtimeMs : began;
       if (Date.now() - changed <= HANG_MS) return;
       clearInterval(timer);

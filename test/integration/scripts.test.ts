@@ -5,9 +5,8 @@ import { parseArguments } from '../../scripts/arguments.ts';
 import { findEntries, KINDS, type Kind, load, names } from '../../scripts/catalog.ts';
 import { install, locate, missing } from '../../scripts/packages.mjs';
 import { BELOW_TARGET, runAll } from '../../scripts/run-all.ts';
-import { closingLine, failureLines, tally } from '../../scripts/tally.mjs';
-import { plantedTree } from '../support/source-tree.ts';
-import { integrationTests } from '../support/unit-tests.ts';
+import { closingLine, failureLines, skipLines, tally } from '../../scripts/tally.mjs';
+import { installed } from '../support/servers/daemon.ts';
 
 describe('arguments', () => {
   test('bare words are words, an option takes the next bare word as its value', () => {
@@ -46,6 +45,14 @@ describe('packages', () => {
     expect(locate('/no/such/path')).toBeUndefined();
   });
 
+  test('a test that uses a withheld program fails, although the program is installed', () => {
+    expect(installed('node')).toBe(true);
+    vi.stubEnv('HOLDFAST_TEST_WITHOUT', 'etcd,node');
+    onTestFinished(() => void vi.unstubAllEnvs());
+    expect(installed('node')).toBe(false);
+    expect(() => locate('node')).toThrow('*.slow.test.ts');
+  });
+
   test('each missing package is named once', () => {
     const needs = { node: 'nodejs', 'no-such-a': 'brings-both', 'no-such-b': 'brings-both' };
     expect(missing(needs)).toEqual(['brings-both']);
@@ -66,11 +73,8 @@ describe('the closing line', () => {
     ...over,
   });
 
-  test('counts what passed and failed, and names skipped tests only if there are any', () => {
-    expect(closingLine(tally(report({}), 0))).toBe('3 passed, 0 failed');
-    expect(closingLine(tally(report({ numPendingTests: 2 }), 0))).toBe(
-      '3 passed, 0 failed, 2 skipped',
-    );
+  test('counts what passed and failed', () => {
+    expect(closingLine(tally(report({ numPendingTests: 2 }), 0))).toBe('3 passed, 0 failed');
   });
 
   test('a file that does not load counts as a failure and is named', () => {
@@ -93,12 +97,12 @@ describe('the closing line', () => {
     expect(failureLines(failed)).toEqual(['failed: a.test.ts › x holds', '  no']);
   });
 
-  test('a skipped group is named once', () => {
-    const test = { status: 'skipped', ancestorTitles: ['etcd (not installed)'], fullName: 'x' };
-    const file = { status: 'passed', name: 'a.test.ts', assertionResults: [test, test] };
-    expect(failureLines(report({ testResults: [file] }))).toEqual([
-      'skipped: a.test.ts › etcd (not installed)',
-    ]);
+  test('follows lines on what has not run, which name only packages that are missing', () => {
+    const run = { skipped: 0, isQuick: false, lacking: [] };
+    expect(skipLines(run)).toEqual([]);
+    expect(skipLines({ ...run, isQuick: true })).toEqual([expect.stringContaining('-- --all')]);
+    expect(skipLines({ ...run, skipped: 2 })).toEqual([expect.stringContaining('Skipped: 2')]);
+    expect(skipLines({ ...run, skipped: 2, lacking: ['nginx'] })[1]).toMatch('installed: nginx.');
   });
 
   test('an error outside every test, a stopped run and a missing report are failures', () => {
@@ -149,14 +153,4 @@ test('a missed target does not fail --all, but a failure, a crash and a hang do'
   expect(String(log.mock.lastCall)).toMatch(/^all +\d+ s {2}1 of 3 held$/);
   expect(await run({ hangs: 'setTimeout(() => {}, 30_000)' }, 100)).toBe(false);
   expect(log.mock.calls.join('\n')).toMatch(/^hangs .* FAILED: time limit$/m);
-});
-
-test('a test that starts programs, also through a helper, is no unit test', () => {
-  const tree = plantedTree({
-    'src/unit.test.ts': "import 'node:fs';",
-    'src/server.test.ts': "import '../test/etcd.ts';",
-    'test/etcd.ts': "import 'node:child_process';",
-    'test/whole.test.ts': '',
-  });
-  expect(integrationTests(tree)).toEqual(['src/server.test.ts', 'test/whole.test.ts']);
 });

@@ -21,15 +21,18 @@ import {
   startPostgres,
 } from './servers/postgres.ts';
 
-export const hasPostgres = installed(...postgresCommands, 'pgbouncer', 'pg_dump', 'pg_basebackup');
-export const ROUTES = ['direct', 'pooled'] as const;
+export const hasPostgres = installed(...postgresCommands, 'pg_dump', 'pg_basebackup');
+export const hasPooler = installed('pgbouncer');
+export const ROUTES: readonly ('direct' | 'pooled')[] = hasPooler
+  ? ['direct', 'pooled']
+  : ['direct'];
 
-/** Starts a server and a pooler for the tests of the enclosing suite. */
+/** Starts a server for the tests of the enclosing suite, and a pooler if `hasPooler`. */
 export function usePostgres() {
   const servers = {} as { direct: Postgres; pooled: PgBouncer };
   beforeAll(async () => {
     servers.direct = await startPostgres();
-    servers.pooled = await startPgBouncer(servers.direct, { poolSize: 4 });
+    if (hasPooler) servers.pooled = await startPgBouncer(servers.direct, { poolSize: 4 });
   });
   afterAll(async () => {
     await servers.pooled?.stop();

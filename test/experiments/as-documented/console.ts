@@ -77,7 +77,7 @@ const PARTS = [
 export const experiment: Experiment = {
   about:
     'the console names troubles within 10 s, repairs a billing run, is accessible, and can be read-only',
-  needs: { chromium: 'chromium', initdb: 'postgresql-15', 'redis-server': 'redis-server' },
+  needs: { chromium: 'chromium', initdb: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
     const { only } = context.options;
     // Express always runs, so that there is a control.

@@ -114,7 +114,7 @@ const FAULTS = {
 export const experiment: Experiment = {
   about:
     'guards and an engine that use only the packed library compile, and pass the shipped suites',
-  needs: { initdb: 'postgresql-15' },
+  needs: { initdb: 'postgresql' },
   async run({ cleanup, log, seed }) {
     const project = mkdtempSync(join(tmpdir(), 'holdfast-extend-'));
     cleanup(() => rmSync(project, { recursive: true, force: true }));

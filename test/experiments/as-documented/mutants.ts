@@ -19,7 +19,7 @@ import { changesCode, type Mutation, mutationsOf } from './mutants/mutations.ts'
 
 export const experiment: Experiment = {
   about: 'the tests notice small faults in the code',
-  needs: { git: 'git', unshare: 'util-linux', postgres: 'postgresql-15' },
+  needs: { git: 'git', unshare: 'util-linux', postgres: 'postgresql' },
   run,
 };
 

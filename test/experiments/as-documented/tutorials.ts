@@ -46,7 +46,7 @@ export const CONTROLS = {
 export const experiment: Experiment = {
   about: 'the tutorials work as written, with the packed package and real servers',
   needs: {
-    initdb: 'postgresql-15',
+    initdb: 'postgresql',
     'redis-server': 'redis-server',
     'kube-apiserver': 'conda-forge:kubernetes-server',
     kubectl: 'conda-forge:kubernetes-client',

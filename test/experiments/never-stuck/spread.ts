@@ -24,7 +24,7 @@ const QUIET_MS = 3 * WRITE_EVERY_MS;
 
 export const experiment: Experiment = {
   about: 'names that replicas share stay even, fenced and running under joins, kills and freezes',
-  needs: { initdb: 'postgresql-15', 'redis-server': 'redis-server', etcd: 'etcd-server' },
+  needs: { initdb: 'postgresql', 'redis-server': 'redis-server', etcd: 'etcd-server' },
   async run(context) {
     const { engine: chosen } = context.options;
     const results: Record<string, number> = {};

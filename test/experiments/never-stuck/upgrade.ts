@@ -38,7 +38,7 @@ type World = Awaited<ReturnType<typeof startWorld>>;
 
 export const experiment: Experiment = {
   about: 'the PostgreSQL schemas are upgraded while old processes hold locks and run a schedule',
-  needs: { postgres: 'postgresql-15', psql: 'postgresql-15', pgbouncer: 'pgbouncer' },
+  needs: { postgres: 'postgresql', psql: 'postgresql', pgbouncer: 'pgbouncer' },
   async run(context) {
     const world = await startWorld(context);
     const compatible = await upgradeCompatibly(world);

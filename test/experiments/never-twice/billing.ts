@@ -28,7 +28,7 @@ const CLICK_EVERY_MS = 100;
 export const experiment: Experiment = {
   about:
     '500 customers are billed once, under faults and an operator: --database NAME --case PATTERN',
-  needs: { ...STORE_PACKAGES, initdb: 'postgresql-15' },
+  needs: { ...STORE_PACKAGES, initdb: 'postgresql' },
   run: (context) => proveOnDatabases(context, prove, 'postgres'),
 };
 

@@ -28,7 +28,7 @@ const THOROUGH = { 'db.effect': 'no key', 'job.effect': 'key' } as const;
 export const experiment: Experiment = {
   about:
     'an effect is never repeated blindly, under faults at each step: --database NAME --case PATTERN',
-  needs: { ...STORE_PACKAGES, initdb: 'postgresql-15' },
+  needs: { ...STORE_PACKAGES, initdb: 'postgresql' },
   run: (context) => proveOnDatabases(context, prove),
 };
 

@@ -25,7 +25,7 @@ const STRUCK = /^(take: (update|commit|set|select|find)$|page 1:|finish:)/;
 
 export const experiment: Experiment = {
   about: 'jobs store every page once, under faults at each step: --database NAME --case PATTERN',
-  needs: { ...STORE_PACKAGES, initdb: 'postgresql-15' },
+  needs: { ...STORE_PACKAGES, initdb: 'postgresql' },
   run: (context) => proveOnDatabases(context, prove),
 };
 

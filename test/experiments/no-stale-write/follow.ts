@@ -28,7 +28,7 @@ export const experiment: Experiment = {
   about:
     'unchanged service code loses no update under db.follow, and other requests notice nothing',
   needs: {
-    initdb: 'postgresql-15',
+    initdb: 'postgresql',
     pgbouncer: 'pgbouncer',
     'redis-server': 'redis-server',
     etcd: 'etcd-server',

@@ -41,7 +41,7 @@ export const experiment: Experiment = {
     'withLock, with the old holder stopped at each step and resumed at each of the new one: --guard NAME',
   needs: {
     ...STORE_PACKAGES,
-    initdb: 'postgresql-15',
+    initdb: 'postgresql',
     'redis-server': 'redis-server',
     weed: 'conda-forge:seaweedfs',
   },

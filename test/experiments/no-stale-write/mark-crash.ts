@@ -18,7 +18,7 @@ import { type Aftermath, REMOTE } from './guards/crash-remote.ts';
 import { GUARDS, type GuardName } from './guards/resource-clients.ts';
 
 const PACKAGES: Readonly<Record<string, Readonly<Record<string, string>>>> = {
-  postgres: { initdb: 'postgresql-15' },
+  postgres: { initdb: 'postgresql' },
   redis: { 'redis-server': 'redis-server' },
 };
 

@@ -44,7 +44,7 @@ const LATE_STEP = ['alter table journal add late int', 'insert into journal (ste
 
 export const experiment: Experiment = {
   about: 'a paused Knex or Drizzle Kit changes neither schema nor data after a takeover',
-  needs: { initdb: 'postgresql-15', ps: 'procps' },
+  needs: { initdb: 'postgresql', ps: 'procps' },
   async run(context) {
     const server = await startPostgres();
     context.cleanup(() => server.stop());

@@ -83,7 +83,7 @@ export const experiment: Experiment = {
   about:
     'no client of PostgreSQL, MySQL, MariaDB, SQLite or MongoDB loses an update under its guard',
   needs: {
-    initdb: 'postgresql-15',
+    initdb: 'postgresql',
     pgbouncer: 'pgbouncer',
     mariadbd: 'mariadb-server',
     'redis-server': 'redis-server',

@@ -25,7 +25,7 @@ const STOPPED_MS = [TTL_MS + 400, TTL_MS + 1_200] as const;
 const BETWEEN_MS = 600;
 
 const PACKAGES: Readonly<Partial<Record<GuardName, Readonly<Record<string, string>>>>> = {
-  postgres: { initdb: 'postgresql-15' },
+  postgres: { initdb: 'postgresql' },
   redis: { 'redis-server': 'redis-server' },
   cache: { varnishd: 'varnish' },
 };

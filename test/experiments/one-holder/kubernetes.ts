@@ -61,7 +61,7 @@ export const experiment: Experiment = {
   needs: {
     'kube-apiserver': 'conda-forge:kubernetes-server',
     etcd: 'etcd-server',
-    initdb: 'postgresql-15',
+    initdb: 'postgresql',
   },
   async run(context) {
     const cluster = await startKubernetes();

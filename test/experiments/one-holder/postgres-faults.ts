@@ -40,7 +40,7 @@ interface World {
 
 export const experiment: Experiment = {
   about: 'PostgreSQL killed and failed over under 8 processes, directly and through PgBouncer',
-  needs: { postgres: 'postgresql-15', psql: 'postgresql-15', pgbouncer: 'pgbouncer' },
+  needs: { postgres: 'postgresql', psql: 'postgresql', pgbouncer: 'pgbouncer' },
   async run(context) {
     const direct = await runRoute(context, 'direct');
     const pooled = await runRoute(context, 'pooled');

@@ -36,7 +36,7 @@ const QUIET_MS_MAX = 20_000;
 
 export const experiment: Experiment = {
   about: 'an application runs under faults with ever new names: nothing is lost, and nothing grows',
-  needs: { postgres: 'postgresql-15', 'redis-server': 'redis-server' },
+  needs: { postgres: 'postgresql', 'redis-server': 'redis-server' },
   async run(context) {
     const targets = ENGINES.filter((name) => name === (context.options.engine ?? name));
     if (targets.length === 0) throw new Error(`--engine is one of ${ENGINES.join(', ')}`);

@@ -20,7 +20,7 @@ const LONG_ROUNDS = 8;
 export const experiment: Experiment = {
   about:
     'transaction locks, leases and readers on the same names: pauses, kills, a crash, a failover',
-  needs: { initdb: 'postgresql-15', pgbouncer: 'pgbouncer' },
+  needs: { initdb: 'postgresql', pgbouncer: 'pgbouncer' },
   async run(context) {
     const world = await openWorld(context);
     context.log(`PostgreSQL ${(await query(world, 'show server_version'))[0]!.server_version}`);

@@ -35,7 +35,7 @@ const PLATFORMS: readonly Platform[] = [
 
 export const experiment: Experiment = {
   about: 'on imitations of Neon, Supabase, RDS, Redis Cloud and others, a paused holder is refused',
-  needs: { initdb: 'postgresql-15', pgbouncer: 'pgbouncer', 'redis-server': 'redis-server' },
+  needs: { initdb: 'postgresql', pgbouncer: 'pgbouncer', 'redis-server': 'redis-server' },
   async run(context) {
     await pack();
     const isChosen = (name: string): boolean => name.includes(String(context.options.only ?? ''));

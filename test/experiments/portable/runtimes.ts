@@ -50,7 +50,7 @@ const RUNTIMES: Readonly<Record<string, Runtime>> = {
 
 export const experiment: Experiment = {
   about: 'the packed package fences writes on Node.js 20 to 26, Bun, Deno, esbuild and Next.js',
-  needs: { initdb: 'postgresql-15' },
+  needs: { initdb: 'postgresql' },
   run,
 };
 

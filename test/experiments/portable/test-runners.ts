@@ -51,7 +51,7 @@ const CONTROLS = {
 
 export const experiment: Experiment = {
   about: 'NestJS projects test a booking and a schedule under the fake timers of Jest and Vitest',
-  needs: { initdb: 'postgresql-15' },
+  needs: { initdb: 'postgresql' },
   run,
 };
 

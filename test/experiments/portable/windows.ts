@@ -27,7 +27,7 @@ export const experiment: Experiment = {
   needs: {
     wine: 'wine',
     [WINE]: 'wine64',
-    initdb: 'postgresql-15',
+    initdb: 'postgresql',
     'redis-server': 'redis-server',
   },
   async run(context) {

@@ -60,7 +60,7 @@ export function chooseRedis({ options }: Context): { readonly program: 'redis' |
 
 export const ENGINE_PACKAGES = {
   etcd: 'etcd-server',
-  postgres: 'postgresql-15',
+  postgres: 'postgresql',
   pgbouncer: 'pgbouncer',
 };
 

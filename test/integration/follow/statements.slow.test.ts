@@ -8,7 +8,7 @@ import { from as copyFrom, to as copyTo } from 'pg-copy-streams';
 import QueryStream from 'pg-query-stream';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
-import { connectPg, hasPostgres } from '../../support/postgres-engine.ts';
+import { connectPg, hasPooler, hasPostgres } from '../../support/postgres-engine.ts';
 import { startPgBouncer, startStandby } from '../../support/servers/postgres.ts';
 import { startProxy } from '../../support/servers/proxy.ts';
 import { eventually, within } from '../../support/waiting.ts';
@@ -92,7 +92,7 @@ const QUERIES: Readonly<Record<string, (client: pg.Client) => Promise<unknown>>>
 describe.skipIf(!hasPostgres)('follow', () => {
   const shop = useShop();
 
-  describe.each(['directly', 'through PgBouncer'])('%s', (route) => {
+  describe.each(hasPooler ? ['directly', 'through PgBouncer'] : ['directly'])('%s', (route) => {
     async function open() {
       const pooler =
         route === 'directly'

@@ -10,7 +10,7 @@ import { createConnection, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import { locate } from '../../../scripts/packages.mjs';
+import { isWithheld, locate } from '../../../scripts/packages.mjs';
 
 /** The limit for synchronous commands, during which the timeout of a test cannot fire. */
 export const COMMAND_MS_MAX = 60_000;
@@ -56,9 +56,9 @@ export interface DaemonOptions {
   readonly stopSignal?: NodeJS.Signals;
 }
 
-/** Returns whether all commands are installed, for `describe.skipIf(!installed(…))`. */
+/** Returns whether all commands are installed and this run may use them, for `describe.skipIf(!installed(…))`. */
 export function installed(...commands: readonly string[]): boolean {
-  return commands.every((command) => locate(command) !== undefined);
+  return commands.every((command) => !isWithheld(command) && locate(command) !== undefined);
 }
 
 /** Returns the account for daemons that refuse to run as root. */

@@ -67,9 +67,9 @@ test('every row names an advisory, and at least one test', () => {
 
 test('control: a missing test, a skipped test and a missing file are reported', () => {
   const page =
-    '| CVE-1-1 | x | `an absent test` in `packages/etcd/test/security/tls.test.ts`; `y` in `test/gone.ts` |';
+    '| CVE-1-1 | x | `an absent test` in `packages/etcd/test/security/tls.slow.test.ts`; `y` in `test/gone.ts` |';
   expect(missing(page)).toEqual([
-    'CVE-1-1: no "an absent test" in packages/etcd/test/security/tls.test.ts',
+    'CVE-1-1: no "an absent test" in packages/etcd/test/security/tls.slow.test.ts',
     'CVE-1-1: no "y" in test/gone.ts',
   ]);
   expect(titlesIn("test.skip('a', f); test.todo('b'); it('c', f); test.each(x)('d', f);")).toEqual([

@@ -24,7 +24,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       `${TESTS}/*`,
       'test/suites/simulation/*',
       'test/integration/observability.test.ts',
-      'test/integration/http-locks/handler.test.ts',
+      'test/integration/http-locks/handler.slow.test.ts',
     ],
   },
   rules: {

@@ -12,6 +12,7 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { bundled } from '../../../../../scripts/bundled.ts';
 import { locate } from '../../../../../scripts/packages.mjs';
+import { installed } from '../../../../../test/support/servers/daemon.ts';
 
 let directory: string;
 let target: string;
@@ -33,7 +34,7 @@ test('a file that is cut off by a full disk does not replace the former one', ()
   expect(readdirSync(directory)).toEqual(['backup']);
 });
 
-test.skipIf(!locate('strace'))(
+test.skipIf(!installed('strace'))(
   'a file is synced before its rename, and its directory after it',
   () => {
     const program = `import { saveFile } from ${JSON.stringify(bundled('packages/holdfast/src/cli/files/save-file.ts'))};

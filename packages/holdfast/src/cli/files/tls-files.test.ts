@@ -1,4 +1,4 @@
-/** Tests that options for certificates are not ignored. `packages/etcd/test/security/tls.test.ts` has the tests with certificates. */
+/** Tests that options for certificates are not ignored. `packages/etcd/test/security/tls.slow.test.ts` has the tests with certificates. */
 
 import { expect, test } from 'vitest';
 import { type CertificateFiles, tlsFrom } from './tls-files.ts';

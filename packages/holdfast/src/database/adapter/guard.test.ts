@@ -55,326 +55,323 @@ async function stayInside(
   };
 }
 
-describe.skipIf(!installed(...postgresCommands))(
-  'a database adapter (Debian postgresql-15)',
-  () => {
-    let server: Postgres;
-    beforeAll(async () => {
-      server = await startPostgres({ settings: { fsync: 'off' } });
+describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
+  let server: Postgres;
+  beforeAll(async () => {
+    server = await startPostgres();
+  });
+  afterAll(() => server?.stop());
+
+  async function start(poolSize?: number) {
+    const pool = await openEmptyDatabase(server.url, poolSize);
+    const engine = openMemoryEngine();
+    const hf = await connect(engine);
+    const guards: DatabaseGuard<Sql>[] = [];
+    onTestFinished(async () => {
+      for (const part of [...guards, hf, engine]) await part.close();
+      await pool.end();
     });
-    afterAll(() => server?.stop());
+    const good = pgAdapter(pool);
+    const open = (
+      options: DatabaseGuardOptions = {},
+      changes: Partial<DatabaseAdapter<Sql>> = {},
+    ) => {
+      guards.push(guardWithoutProbe({ ...good, ...changes }, { hf, ...options }));
+      return guards.at(-1)!;
+    };
+    const countRows = async () => (await pool.query('select from marks')).rowCount;
+    return { pool, hf, good, open, db: open(), value: () => readNote(pool, 'a'), countRows };
+  }
 
-    async function start(poolSize?: number) {
-      const pool = await openEmptyDatabase(server.url, poolSize);
-      const engine = openMemoryEngine();
-      const hf = await connect(engine);
-      const guards: DatabaseGuard<Sql>[] = [];
-      onTestFinished(async () => {
-        for (const part of [...guards, hf, engine]) await part.close();
-        await pool.end();
-      });
-      const good = pgAdapter(pool);
-      const open = (
-        options: DatabaseGuardOptions = {},
-        changes: Partial<DatabaseAdapter<Sql>> = {},
-      ) => {
-        guards.push(guardWithoutProbe({ ...good, ...changes }, { hf, ...options }));
-        return guards.at(-1)!;
-      };
-      const countRows = async () => (await pool.query('select from marks')).rowCount;
-      return { pool, hf, good, open, db: open(), value: () => readNote(pool, 'a'), countRows };
-    }
+  test('tests on `memory:` and the application use one database in turn, each with its fence', async () => {
+    const { hf, db, open } = await start();
+    const takeTurn = async (client: typeof hf) => {
+      const guard = open({ hf: client, lock: 'a' });
+      const stale = await client.lock('a').run(String);
+      await guard.withLock('a', write('new'));
+      await fails(guard.enter(stale, write('old')), 'stale');
+      return stale;
+    };
+    await using first = await connect('memory:');
+    await using second = await connect('memory:');
+    await takeTurn(first);
+    await takeTurn(first);
+    await takeTurn(hf);
+    const stale = await takeTurn(hf);
+    await takeTurn(second);
+    await fails(db.enter(stale, write('old'), { lock: 'a' }), 'stale');
+  });
 
-    test('tests on `memory:` and the application use one database in turn, each with its fence', async () => {
-      const { hf, db, open } = await start();
-      const takeTurn = async (client: typeof hf) => {
-        const guard = open({ hf: client, lock: 'a' });
-        const stale = await client.lock('a').run(String);
-        await guard.withLock('a', write('new'));
-        await fails(guard.enter(stale, write('old')), 'stale');
-        return stale;
-      };
-      await using first = await connect('memory:');
-      await using second = await connect('memory:');
-      await takeTurn(first);
-      await takeTurn(first);
-      await takeTurn(hf);
-      const stale = await takeTurn(hf);
-      await takeTurn(second);
-      await fails(db.enter(stale, write('old'), { lock: 'a' }), 'stale');
-    });
-
-    test('a wait that ends during the rollback of a conflict reports its own end', async () => {
-      const { open, good } = await start();
-      const db = open(
-        {},
-        {
-          lockMark: () => Promise.reject(new HoldfastError('conflict', 'busy')),
-          transaction: (body, scope) => good.transaction(body, scope).finally(() => pause(1_000)),
-        },
-      );
-      await fails(db.enter(held(1), nothing, { wait: '300ms' }), 'deadline-exceeded');
-    });
-
-    test('once, effects, jobs and schedules are refused, with the databases that have them', async () => {
-      const { db } = await start();
-      for (const call of [
-        () => db.once('a', never),
-        () => db.effect('a', { call: never }),
-        () => db.job('a', never),
-        () => db.schedule('a', '0 0 1 1 *', never),
-        () => db.jobs.list(),
-      ])
-        await expect(async () => call()).rejects.toMatchObject({
-          code: 'unsupported',
-          message: expect.stringContaining('PostgreSQL, MySQL'),
-        });
-    });
-
-    test('slow work outlasts the idle limit and its wait', async () => {
-      const { open, value } = await start();
-      const slow = (tx: Sql) => pause(2_500).then(() => writeNote(tx, 'a', 'slow'));
-      await open({ idleTimeout: '2s' }).withLock('a', slow, { wait: '2s' });
-      expect(await value()).toBe('slow');
-    });
-
-    test('a paused process blocks the next holder only for the idle limit, and writes nothing', async () => {
-      const { db, open, value } = await start();
-      const wake = await stayInside(open({ idleTimeout: '1s', clock: new ManualClock() }));
-      await db.enter(held(2), write('new'));
-      await expect(wake()).rejects.toThrow();
-      expect(await value()).toBe('new');
-    });
-
-    test('hung work under a received grant keeps its row and its connection only for the idle limit', async () => {
-      const { hf, open, value } = await start(1);
-      const db = open({ idleTimeout: '500ms', lock: 'a' });
-      const wake = await stayInside(db, await hf.lock('a').run(String));
-      await db.withLock('a', write('new'), { wait: '5s' });
-      await fails(wake(), 'unavailable');
-      expect(await value()).toBe('new');
-    });
-
-    test('two adapters on one pool together leave a connection free', async () => {
-      const { open, pool } = await start(2);
-      const work = () => pause(200).then(() => pool.totalCount - pool.idleCount);
-      const inUse = await Promise.all(['a', 'b'].map((lock) => open().enter(held(1, lock), work)));
-      expect(inUse).toEqual([1, 1]);
-    });
-
-    test('wait, signal and close end the wait for an earlier holder', async () => {
-      const { db, open, value } = await start();
-      const wake = await stayInside(open());
-      const controller = new AbortController();
-      const aborted = fails(
-        db.enter(held(2), write('x'), { signal: controller.signal }),
-        'cancelled',
-      );
-      const closed = fails(db.enter(held(3), write('x')), 'closed');
-      await fails(db.enter(held(4), write('x'), { wait: 0 }), 'deadline-exceeded');
-      controller.abort();
-      await aborted;
-      await db.close();
-      await closed;
-      await wake();
-      expect(await value()).toBe('slow');
-    });
-
-    test.each(['transaction', 'lockMark'])(
-      'no call hangs with a %s that never answers',
-      async (method) => {
-        const { open } = await start();
-        await fails(
-          open({}, { [method]: never }).withLock('a', nothing, { wait: 0 }),
-          'deadline-exceeded',
-        );
+  test('a wait that ends during the rollback of a conflict reports its own end', async () => {
+    const { open, good } = await start();
+    const db = open(
+      {},
+      {
+        lockMark: () => Promise.reject(new HoldfastError('conflict', 'busy')),
+        transaction: (body, scope) => good.transaction(body, scope).finally(() => pause(1_000)),
       },
     );
+    await fails(db.enter(held(1), nothing, { wait: '300ms' }), 'deadline-exceeded');
+  });
 
-    test('close rolls back running work at once', async () => {
-      const { db, open, value } = await start();
-      const wake = await stayInside(db);
-      await db.close();
-      await open().enter(held(2), write('new'), { wait: '5s' });
-      await fails(wake(), 'closed');
-      expect(await value()).toBe('new');
-    });
-
-    test('nested calls of more callers than connections all finish, also as the first calls', async () => {
-      const { db } = await start(3);
-      const calls = [1, 2, 3, 4, 5].map((id) =>
-        db.withLock(`outer/${id}`, async () => await db.withLock(`inner/${id}`, () => id)),
-      );
-      expect(await Promise.all(calls)).toEqual([1, 2, 3, 4, 5]);
-    });
-
-    test('a nested call that waits for the row or the only connection of its caller fails', async () => {
-      const { db, open } = await start();
-      await fails(
-        db.enter(held(1), async () => await db.enter(held(1), nothing)),
-        'deadlock',
-      );
-      const single = open({}, { poolSize: 1 });
-      await fails(
-        single.withLock('a', async () => await single.withLock('b', nothing)),
-        'deadlock',
-      );
-    });
-
-    test('a commit without an answer has an unknown outcome, and a failed begin does not', async () => {
-      const { good, open, value } = await start();
-      const reset = () => Promise.reject(new Error('connection reset'));
-      const afterCommit = (then: () => Promise<never>) =>
-        open({}, { transaction: (...args) => good.transaction(...args).then(then) });
-      await fails(open({}, { transaction: reset }).enter(held(1), write('x')), 'unavailable');
-      await fails(afterCommit(reset).enter(held(1), write('stored')), 'unavailable', 'unknown');
-      expect(await value()).toBe('stored');
-      const silent: DatabaseGuard<Sql> = afterCommit(() => silent.close().then(never));
-      await fails(silent.enter(held(1), write('x')), 'closed', 'unknown');
-    });
-
-    test('a commit counts although the grant ends while it is on its way', async () => {
-      const { good, hf, open, value } = await start();
-      const grant = await hf.lock('a').acquire();
-      let beforeCommit = async () => {};
-      const db = open(
-        {},
-        {
-          transaction: (body, scope) =>
-            good.transaction((tx) => body(tx).then(() => beforeCommit()), scope),
-        },
-      );
-      await db.fence(grant);
-      beforeCommit = () => grant.release();
-      await db.enter(grant, write('stored'));
-      expect(await value()).toBe('stored');
-    });
-
-    test('a conflict is repeated before the work, but the work never runs twice', async () => {
-      const { good, open } = await start();
-      const busy = new HoldfastError('conflict', 'busy');
-      let [attempts, runs] = [0, 0];
-      const db = open(
-        {},
-        { lockMark: (...args) => (++attempts < 3 ? Promise.reject(busy) : good.lockMark(...args)) },
-      );
-      await fails(
-        db.enter(held(1), () => ++runs && Promise.reject(busy)),
-        'conflict',
-      );
-      expect([attempts, runs]).toEqual([3, 1]);
-      const repeating = open(
-        {},
-        {
-          transaction: (...args) => good.transaction(...args).then(() => good.transaction(...args)),
-        },
-      );
-      await fails(
-        repeating.enter(held(1), () => runs++),
-        'unsupported',
-        'unknown',
-      );
-      expect(runs).toBe(2);
-    });
-
-    test('a refusal at one of several names raises no mark', async () => {
-      const { db } = await start();
-      await db.fence(held(9, 'b'));
-      await fails(db.enter(held(5, ['a', 'b', 'c']), nothing), 'stale');
-      await db.enter(held(1, ['c', 'a']), nothing);
-    });
-
-    test('the first authority is pinned for all names, and its row blocks no other holder', async () => {
-      const { db, open } = await start();
-      const of = (authorityName: string, lock: string) => ({ ...held(1, lock), authorityName });
-      const wake = await stayInside(db, of('first', 'a'));
-      const codes: string[] = [];
-      const other = open({ onRefuse: ({ error }) => codes.push(error.code) });
-      await fails(other.enter(of('second', 'b'), nothing, { wait: '5s' }), 'wrong-lock');
-      await other.enter(of('first', 'b'), nothing, { wait: '5s' });
-      expect(codes).toEqual(['wrong-lock']);
-      await wake();
-    });
-
-    test('a reader cannot write, and is refused if the adapter cannot ensure that', async () => {
-      const { db, open } = await start();
-      const reader = { ...held(2), kind: 'read-write-lock', mode: 'read' } as const;
-      await db.enter(reader, (tx) => readNote(tx, 'a'));
-      await fails(db.enter({ ...reader, token: 1, mode: 'write' }, nothing), 'stale');
-      await expect(db.enter(reader, write('x'))).rejects.toThrow('read-only');
-      await fails(
-        open({}, { refuseWrites: undefined as never }).enter(reader, nothing),
-        'unsupported',
-      );
-    });
-
-    test('unused marks are forgotten, and every guard still refuses their tokens', async () => {
-      const { db, open, countRows } = await start();
-      const clock = new ManualClock();
-      await open({ clock }).fence(
-        held(
-          7,
-          Array.from({ length: 250 }, (_, index) => `${index}`),
-        ),
-      );
-      await open({ clock }).fence(held(3, 'used'));
-      await clock.advance(7_200_000);
-      await open({ clock, forgetAfter: '1h' }).fence(held(3, 'used'));
-      await eventually(async () => (await countRows()) === 2, 'only the used mark and the floor');
-      await fails(db.fence(held(6, '0')), 'too-old');
-      await db.fence(held(8, '0'));
-      await db.fence(held(3, 'used'));
-    });
-
-    test('a sweep keeps a mark that was raised after it was listed', async () => {
-      const { db, good, open, countRows } = await start();
-      const clock = new ManualClock();
-      await open({ clock }).fence(held(1, ['a', 'b', 'c']));
-      await clock.advance(7_200_000);
-      const listMarks: typeof good.listMarks = (...args) =>
-        good.listMarks!(...args).finally(() => open({ clock }).fence(held(9)));
-      await open({ clock, forgetAfter: '1h' }, { listMarks }).fence(held(2, 'd'));
-      await eventually(async () => (await countRows())! < 4, 'the sweep');
-      await fails(db.fence(held(8)), 'stale');
-    });
-
-    test('opening refuses an adapter that does not commit, or does not roll back', async () => {
-      const { good, pool } = await start();
-      const faults: (typeof good.transaction)[] = [
-        (body) => body(pool),
-        (body, scope) =>
-          good.transaction((tx) => body(tx).then(() => Promise.reject()), scope).catch(nothing),
-      ];
-      for (const transaction of faults) {
-        await Promise.all([1, 2, 3].map(() => guardDatabase(good)));
-        await fails(guardDatabase({ ...good, transaction }), 'unsupported');
-      }
-    });
-
-    test('a transaction cannot commit after a savepoint has undone a joined mark', async () => {
-      const { db, value } = await start();
-      const call = db.withLock('a', async (tx) => {
-        await tx.query('savepoint s');
-        await db.withLock('b', nothing, { tx });
-        await tx.query('rollback to s');
-        await writeNote(tx, 'a', 'x');
+  test('once, effects, jobs and schedules are refused, with the databases that have them', async () => {
+    const { db } = await start();
+    for (const call of [
+      () => db.once('a', never),
+      () => db.effect('a', { call: never }),
+      () => db.job('a', never),
+      () => db.schedule('a', '0 0 1 1 *', never),
+      () => db.jobs.list(),
+    ])
+      await expect(async () => call()).rejects.toMatchObject({
+        code: 'unsupported',
+        message: expect.stringContaining('PostgreSQL, MySQL'),
       });
-      await expect(call).rejects.toThrow('has released "b"');
-      expect(await value()).toBeUndefined();
-    });
+  });
 
-    test('an incomplete adapter and a damaged mark are refused', async () => {
-      const { db, good, pool } = await start();
-      const missing = undefined as never;
-      await expect(guardDatabase({ ...good, lockMark: missing }, {})).rejects.toThrow('lockMark');
-      await expect(guardDatabase({ ...good, pool: missing }, {})).rejects.toThrow('pool:');
-      await expect(guardDatabase({ ...good, poolSize: missing }, {})).rejects.toThrow('poolSize');
-      await expect(
-        guardDatabase({ ...good, listMarks: missing }, { forgetAfter: '1h' }),
-      ).rejects.toThrow('lacks listMarks');
-      await db.fence(held(5));
-      await pool.query('update marks set mark = left(mark, 10)');
-      await fails(db.fence(held(1)), 'corrupt');
+  test('slow work outlasts the idle limit and its wait', async () => {
+    const { open, value } = await start();
+    const slow = (tx: Sql) => pause(2_500).then(() => writeNote(tx, 'a', 'slow'));
+    await open({ idleTimeout: '2s' }).withLock('a', slow, { wait: '2s' });
+    expect(await value()).toBe('slow');
+  });
+
+  test('a paused process blocks the next holder only for the idle limit, and writes nothing', async () => {
+    const { db, open, value } = await start();
+    const wake = await stayInside(open({ idleTimeout: '1s', clock: new ManualClock() }));
+    await db.enter(held(2), write('new'));
+    await expect(wake()).rejects.toThrow();
+    expect(await value()).toBe('new');
+  });
+
+  test('hung work under a received grant keeps its row and its connection only for the idle limit', async () => {
+    const { hf, open, value } = await start(1);
+    const db = open({ idleTimeout: '500ms', lock: 'a' });
+    const wake = await stayInside(db, await hf.lock('a').run(String));
+    await db.withLock('a', write('new'), { wait: '5s' });
+    await fails(wake(), 'unavailable');
+    expect(await value()).toBe('new');
+  });
+
+  test('two adapters on one pool together leave a connection free', async () => {
+    const { open, pool } = await start(2);
+    const work = () => pause(200).then(() => pool.totalCount - pool.idleCount);
+    const inUse = await Promise.all(['a', 'b'].map((lock) => open().enter(held(1, lock), work)));
+    expect(inUse).toEqual([1, 1]);
+  });
+
+  test('wait, signal and close end the wait for an earlier holder', async () => {
+    const { db, open, value } = await start();
+    const wake = await stayInside(open());
+    const controller = new AbortController();
+    const aborted = fails(
+      db.enter(held(2), write('x'), { signal: controller.signal }),
+      'cancelled',
+    );
+    const closed = fails(db.enter(held(3), write('x')), 'closed');
+    await fails(db.enter(held(4), write('x'), { wait: 0 }), 'deadline-exceeded');
+    controller.abort();
+    await aborted;
+    await db.close();
+    await closed;
+    await wake();
+    expect(await value()).toBe('slow');
+  });
+
+  test.each(['transaction', 'lockMark'])(
+    'no call hangs with a %s that never answers',
+    async (method) => {
+      const { open } = await start();
+      await fails(
+        open({}, { [method]: never }).withLock('a', nothing, { wait: 0 }),
+        'deadline-exceeded',
+      );
+    },
+  );
+
+  test('close rolls back running work at once', async () => {
+    const { db, open, value } = await start();
+    const wake = await stayInside(db);
+    await db.close();
+    await open().enter(held(2), write('new'), { wait: '5s' });
+    await fails(wake(), 'closed');
+    expect(await value()).toBe('new');
+  });
+
+  test('nested calls of more callers than connections all finish, also as the first calls', async () => {
+    const { db } = await start(3);
+    const calls = [1, 2, 3, 4, 5].map((id) =>
+      db.withLock(`outer/${id}`, async () => await db.withLock(`inner/${id}`, () => id)),
+    );
+    expect(await Promise.all(calls)).toEqual([1, 2, 3, 4, 5]);
+  });
+
+  test('a nested call that waits for the row or the only connection of its caller fails', async () => {
+    const { db, open } = await start();
+    await fails(
+      db.enter(held(1), async () => await db.enter(held(1), nothing)),
+      'deadlock',
+    );
+    const single = open({}, { poolSize: 1 });
+    await fails(
+      single.withLock('a', async () => await single.withLock('b', nothing)),
+      'deadlock',
+    );
+  });
+
+  test('a commit without an answer has an unknown outcome, and a failed begin does not', async () => {
+    const { good, open, value } = await start();
+    const reset = () => Promise.reject(new Error('connection reset'));
+    const afterCommit = (then: () => Promise<never>) =>
+      open({}, { transaction: (...args) => good.transaction(...args).then(then) });
+    await fails(open({}, { transaction: reset }).enter(held(1), write('x')), 'unavailable');
+    await fails(afterCommit(reset).enter(held(1), write('stored')), 'unavailable', 'unknown');
+    expect(await value()).toBe('stored');
+    const silent: DatabaseGuard<Sql> = afterCommit(() => silent.close().then(never));
+    await fails(silent.enter(held(1), write('x')), 'closed', 'unknown');
+  });
+
+  test('a commit counts although the grant ends while it is on its way', async () => {
+    const { good, hf, open, value } = await start();
+    const grant = await hf.lock('a').acquire();
+    let beforeCommit = async () => {};
+    const db = open(
+      {},
+      {
+        transaction: (body, scope) =>
+          good.transaction((tx) => body(tx).then(() => beforeCommit()), scope),
+      },
+    );
+    await db.fence(grant);
+    beforeCommit = () => grant.release();
+    await db.enter(grant, write('stored'));
+    expect(await value()).toBe('stored');
+  });
+
+  test('a conflict is repeated before the work, but the work never runs twice', async () => {
+    const { good, open } = await start();
+    const busy = new HoldfastError('conflict', 'busy');
+    let [attempts, runs] = [0, 0];
+    const db = open(
+      {},
+      { lockMark: (...args) => (++attempts < 3 ? Promise.reject(busy) : good.lockMark(...args)) },
+    );
+    await fails(
+      db.enter(held(1), () => ++runs && Promise.reject(busy)),
+      'conflict',
+    );
+    expect([attempts, runs]).toEqual([3, 1]);
+    const repeating = open(
+      {},
+      {
+        transaction: (...args) => good.transaction(...args).then(() => good.transaction(...args)),
+      },
+    );
+    await fails(
+      repeating.enter(held(1), () => runs++),
+      'unsupported',
+      'unknown',
+    );
+    expect(runs).toBe(2);
+  });
+
+  test('a refusal at one of several names raises no mark', async () => {
+    const { db } = await start();
+    await db.fence(held(9, 'b'));
+    await fails(db.enter(held(5, ['a', 'b', 'c']), nothing), 'stale');
+    await db.enter(held(1, ['c', 'a']), nothing);
+  });
+
+  test('the first authority is pinned for all names, and its row blocks no other holder', async () => {
+    const { db, open } = await start();
+    const of = (authorityName: string, lock: string) => ({ ...held(1, lock), authorityName });
+    const wake = await stayInside(db, of('first', 'a'));
+    const codes: string[] = [];
+    const other = open({ onRefuse: ({ error }) => codes.push(error.code) });
+    await fails(other.enter(of('second', 'b'), nothing, { wait: '5s' }), 'wrong-lock');
+    await other.enter(of('first', 'b'), nothing, { wait: '5s' });
+    expect(codes).toEqual(['wrong-lock']);
+    await wake();
+  });
+
+  test('a reader cannot write, and is refused if the adapter cannot ensure that', async () => {
+    const { db, open } = await start();
+    const reader = { ...held(2), kind: 'read-write-lock', mode: 'read' } as const;
+    await db.enter(reader, (tx) => readNote(tx, 'a'));
+    await fails(db.enter({ ...reader, token: 1, mode: 'write' }, nothing), 'stale');
+    await expect(db.enter(reader, write('x'))).rejects.toThrow('read-only');
+    await fails(
+      open({}, { refuseWrites: undefined as never }).enter(reader, nothing),
+      'unsupported',
+    );
+  });
+
+  test('unused marks are forgotten, and every guard still refuses their tokens', async () => {
+    const { db, open, countRows } = await start();
+    const clock = new ManualClock();
+    await open({ clock }).fence(
+      held(
+        7,
+        Array.from({ length: 250 }, (_, index) => `${index}`),
+      ),
+    );
+    await open({ clock }).fence(held(3, 'used'));
+    await clock.advance(7_200_000);
+    await open({ clock, forgetAfter: '1h' }).fence(held(3, 'used'));
+    await eventually(async () => (await countRows()) === 2, 'only the used mark and the floor');
+    await fails(db.fence(held(6, '0')), 'too-old');
+    await db.fence(held(8, '0'));
+    await db.fence(held(3, 'used'));
+  });
+
+  test('a sweep keeps a mark that was raised after it was listed', async () => {
+    const { db, good, open, countRows } = await start();
+    const clock = new ManualClock();
+    await open({ clock }).fence(held(1, ['a', 'b', 'c']));
+    await clock.advance(7_200_000);
+    const listMarks: typeof good.listMarks = (...args) =>
+      good.listMarks!(...args).finally(() => open({ clock }).fence(held(9)));
+    await open({ clock, forgetAfter: '1h' }, { listMarks }).fence(held(2, 'd'));
+    await eventually(async () => (await countRows())! < 4, 'the sweep');
+    await fails(db.fence(held(8)), 'stale');
+  });
+
+  test('opening refuses an adapter that does not commit, or does not roll back', async () => {
+    const { good, pool } = await start();
+    const faults: (typeof good.transaction)[] = [
+      (body) => body(pool),
+      (body, scope) =>
+        good.transaction((tx) => body(tx).then(() => Promise.reject()), scope).catch(nothing),
+    ];
+    for (const transaction of faults) {
+      await Promise.all([1, 2, 3].map(() => guardDatabase(good)));
+      await fails(guardDatabase({ ...good, transaction }), 'unsupported');
+    }
+  });
+
+  test('a transaction cannot commit after a savepoint has undone a joined mark', async () => {
+    const { db, value } = await start();
+    const call = db.withLock('a', async (tx) => {
+      await tx.query('savepoint s');
+      await db.withLock('b', nothing, { tx });
+      await tx.query('rollback to s');
+      await writeNote(tx, 'a', 'x');
     });
-  },
-);
+    await expect(call).rejects.toThrow('has released "b"');
+    expect(await value()).toBeUndefined();
+  });
+
+  test('an incomplete adapter and a damaged mark are refused', async () => {
+    const { db, good, pool } = await start();
+    const missing = undefined as never;
+    await expect(guardDatabase({ ...good, lockMark: missing }, {})).rejects.toThrow('lockMark');
+    await expect(guardDatabase({ ...good, pool: missing }, {})).rejects.toThrow('pool:');
+    await expect(guardDatabase({ ...good, poolSize: missing }, {})).rejects.toThrow('poolSize');
+    await expect(
+      guardDatabase({ ...good, listMarks: missing }, { forgetAfter: '1h' }),
+    ).rejects.toThrow('lacks listMarks');
+    await db.fence(held(5));
+    await pool.query('update marks set mark = left(mark, 10)');
+    await fails(db.fence(held(1)), 'corrupt');
+  });
+});

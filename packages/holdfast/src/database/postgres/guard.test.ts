@@ -41,9 +41,10 @@ async function markOf(pool: pg.Pool, lock: string): Promise<number> {
   );
 }
 
-const lacking = !installed(...postgresCommands, 'pgbouncer');
+const lacking = !installed(...postgresCommands);
+const hasPooler = installed('pgbouncer');
 
-describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgresql-15)', () => {
+describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
   let server: Postgres;
   let pooler: PgBouncer;
   let pool: pg.Pool;
@@ -51,7 +52,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
 
   beforeAll(async () => {
     server = await startPostgres();
-    pooler = await startPgBouncer(server);
+    if (hasPooler) pooler = await startPgBouncer(server);
     pool = new pg.Pool({ connectionString: server.url, max: 8 });
     guard = await guardPostgres(pool);
   });
@@ -227,7 +228,7 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     await expect(opening).rejects.toMatchObject({ code: 'unavailable', outcome: 'rejected' });
   });
 
-  it('reports a refused login, also behind PgBouncer', async () => {
+  it.skipIf(!hasPooler)('reports a refused login, also behind PgBouncer', async () => {
     for (const { url } of [server, pooler]) {
       const stranger = new pg.Pool({ connectionString: url.replace('postgres@', 'nobody@') });
       await expect(guardPostgres(stranger)).rejects.toMatchObject({ code: 'unauthenticated' });
@@ -644,29 +645,32 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server (Debian postgres
     expect(allowed.code).toBe(0);
   });
 
-  it('does not admit the next transaction of a pooled connection (PgBouncer)', async () => {
-    await protectTable(pool, 'seat', { lock: 'seats' });
-    const pooled = new pg.Pool({ connectionString: pooler.url, max: 10 });
-    try {
-      await Promise.all(
-        Array.from({ length: 30 }, async (_, i) => {
-          if (i % 2) {
-            await transaction(async (tx) => {
-              await admit(tx, held('seats', 7));
-              await tx.query('insert into seat values ($1, $2)', [`with-${i}`, 'a']);
-            }, pooled);
-          } else {
-            const bare = pooled.query('insert into seat values ($1, $2)', [`without-${i}`, 'a']);
-            await expect(bare).rejects.toMatchObject({ code: 'HF002' });
-          }
-        }),
-      );
-      const { rows } = await pool.query(`select count(*)::int as n from seat`);
-      expect(rows).toEqual([{ n: 15 }]);
-    } finally {
-      await pooled.end();
-    }
-  });
+  it.skipIf(!hasPooler)(
+    'does not admit the next transaction of a pooled connection (PgBouncer)',
+    async () => {
+      await protectTable(pool, 'seat', { lock: 'seats' });
+      const pooled = new pg.Pool({ connectionString: pooler.url, max: 10 });
+      try {
+        await Promise.all(
+          Array.from({ length: 30 }, async (_, i) => {
+            if (i % 2) {
+              await transaction(async (tx) => {
+                await admit(tx, held('seats', 7));
+                await tx.query('insert into seat values ($1, $2)', [`with-${i}`, 'a']);
+              }, pooled);
+            } else {
+              const bare = pooled.query('insert into seat values ($1, $2)', [`without-${i}`, 'a']);
+              await expect(bare).rejects.toMatchObject({ code: 'HF002' });
+            }
+          }),
+        );
+        const { rows } = await pool.query(`select count(*)::int as n from seat`);
+        expect(rows).toEqual([{ n: 15 }]);
+      } finally {
+        await pooled.end();
+      }
+    },
+  );
 
   it('has one mark for each lock, whatever options the guard has', async () => {
     const shared = { ...held('orders', 9), kind: 'read-write-lock', mode: 'write' } as const;

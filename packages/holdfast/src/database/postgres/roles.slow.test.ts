@@ -19,7 +19,7 @@ import { installSql } from './sql/schema.ts';
 
 const lacking = !installed(...postgresCommands);
 
-describe.skipIf(lacking)('roles and the PostgreSQL guard (Debian postgresql-15)', () => {
+describe.skipIf(lacking)('roles and the PostgreSQL guard', () => {
   let server: Postgres;
   let pool: pg.Pool;
   let migrator: pg.Pool;

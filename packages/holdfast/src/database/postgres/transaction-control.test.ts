@@ -36,7 +36,7 @@ const STATEMENTS = [
 it.skipIf(!installed(...postgresCommands))(
   'agrees with PostgreSQL on which pairs of statements end a transaction',
   async () => {
-    const server = await startPostgres({ settings: { fsync: 'off' } });
+    const server = await startPostgres();
     const client = new pg.Client(server.url);
     onTestFinished(() => client.end().finally(() => server.stop()));
     await client.connect();

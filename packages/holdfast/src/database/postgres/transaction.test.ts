@@ -57,7 +57,9 @@ interface Wired {
   };
 }
 
-const lacking = !installed(...postgresCommands, 'pgbouncer');
+const lacking = !installed(...postgresCommands);
+const hasPooler = installed('pgbouncer');
+const WAYS = hasPooler ? ['directly', 'through PgBouncer'] : ['directly'];
 let server: Postgres;
 let pooler: PgBouncer;
 let owner: pg.Pool;
@@ -69,7 +71,7 @@ beforeAll(async () => {
   if (lacking) return;
   server = await startPostgres();
   owner = await prepareShop(server);
-  pooler = await startPgBouncer(server, { role: 'app' });
+  if (hasPooler) pooler = await startPgBouncer(server, { role: 'app' });
   url = asRole(server.url, 'app');
   pool = openPool(url);
   guard = await guardPostgres(pool);
@@ -228,7 +230,7 @@ describe.skipIf(lacking).each(Object.entries(ORMS))('a transaction of %s', (_, o
     await expect(write).rejects.toMatchObject({ code: 'conflict', outcome: 'rejected' });
   });
 
-  it.each(['directly', 'through PgBouncer'])('explains a closed connection %s', async (way) => {
+  it.each(WAYS)('explains a closed connection %s', async (way) => {
     const hasty = await openAt(way === 'directly' ? url : pooler.url, { idleTimeout: '250ms' });
     const paused = hasty.enter(grant, async (tx) => {
       await sell(tx);
@@ -338,7 +340,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
     expect(rows).toEqual([{ id: 'kept' }]);
   });
 
-  it.each(['read committed', 'repeatable read', 'serializable'] as const)(
+  it.skipIf(!hasPooler).each(['read committed', 'repeatable read', 'serializable'] as const)(
     'is shared by two guards, of which one has a single connection through PgBouncer, at %s',
     async (isolation) => {
       await using hf = await connect('memory:', { log: () => {} });

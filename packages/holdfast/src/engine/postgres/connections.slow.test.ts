@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest';
 import {
   connectPg,
   countingPool,
+  hasPooler,
   hasPostgres,
   openSession,
   startClient,
@@ -96,21 +97,24 @@ describe.skipIf(!hasPostgres)('the connections of the PostgreSQL engine', () => 
     },
   );
 
-  test('when transactions fill a pooler, locks survive with the direct URL or a pool of their own', async () => {
-    await using pooler = await startPgBouncer(servers.direct, { poolSize: 2 });
-    const urls = [servers.direct.url, pooler.url.replace(/postgres$/, 'locks'), pooler.url];
-    const clients = await Promise.all(urls.map((url) => startClient(url, { ttl: '1500ms' })));
-    const grants = await Promise.all(clients.map((one, at) => one.lock(`full/${at}`).acquire()));
-    const application = [await connectPg(pooler.url), await connectPg(pooler.url)];
-    await Promise.all(application.map((client) => client.query('select pg_sleep(2.5)')));
-    expect(grants.map(({ held }) => held)).toEqual([true, true, false]);
-    await Promise.all([
-      ...clients.map((one) => one.close()),
-      ...application.map((one) => one.end()),
-    ]);
-  });
+  test.skipIf(!hasPooler)(
+    'when transactions fill a pooler, locks survive with the direct URL or a pool of their own',
+    async () => {
+      await using pooler = await startPgBouncer(servers.direct, { poolSize: 2 });
+      const urls = [servers.direct.url, pooler.url.replace(/postgres$/, 'locks'), pooler.url];
+      const clients = await Promise.all(urls.map((url) => startClient(url, { ttl: '1500ms' })));
+      const grants = await Promise.all(clients.map((one, at) => one.lock(`full/${at}`).acquire()));
+      const application = [await connectPg(pooler.url), await connectPg(pooler.url)];
+      await Promise.all(application.map((client) => client.query('select pg_sleep(2.5)')));
+      expect(grants.map(({ held }) => held)).toEqual([true, true, false]);
+      await Promise.all([
+        ...clients.map((one) => one.close()),
+        ...application.map((one) => one.end()),
+      ]);
+    },
+  );
 
-  test('connect warns once behind a pooler', async () => {
+  test.skipIf(!hasPooler)('connect warns once behind a pooler', async () => {
     const lines: string[] = [];
     for (const route of ['direct', 'pooled'] as const) {
       const log = (level: string, text: string) => void lines.push(`${route} ${level} ${text}`);

@@ -2,6 +2,7 @@
 import { describe, expect, test } from 'vitest';
 import {
   countingPool,
+  hasPooler,
   hasPostgres,
   ROUTES,
   startClient,
@@ -72,7 +73,7 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
     await eventually(async () => (await count()) === '0', 'the end of the connections');
   });
 
-  test('nothing stays on a connection of a pooler', async () => {
+  test.skipIf(!hasPooler)('nothing stays on a connection of a pooler', async () => {
     const client = await startClient(servers.pooled.url);
     await client.lock('a').run(() => client.view('a').ready());
     const { pool } = countingPool(servers.pooled.url);

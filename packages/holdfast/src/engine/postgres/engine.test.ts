@@ -2,6 +2,7 @@
 import pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import {
+  hasPooler,
   hasPostgres,
   openSession,
   put,
@@ -75,7 +76,7 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
     expect(results.map(({ type }) => type)).toEqual(['written', 'refused', 'written']);
   });
 
-  test('a follower gets a write that commits after a later one', async () => {
+  test.skipIf(!hasPooler)('a follower gets a write that commits after a later one', async () => {
     await using engine = await open(servers.pooled.url);
     const next = follow(engine, 'order/');
     await next();
@@ -205,9 +206,9 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
     async (route) => {
       const server = await startPostgres();
       onTestFinished(() => server.stop());
-      const pooler = await startPgBouncer(server);
-      onTestFinished(() => pooler.stop());
-      await using engine = await open((route === 'direct' ? server : pooler).url);
+      const pooler = route === 'pooled' ? await startPgBouncer(server) : undefined;
+      onTestFinished(() => pooler?.stop());
+      await using engine = await open((pooler ?? server).url);
       const session = await openSession(engine);
       await loseStandby(server);
       for (let copy = 0; copy < 2; copy++) {

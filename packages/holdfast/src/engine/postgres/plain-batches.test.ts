@@ -107,8 +107,8 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
     async (route) => {
       const settings = { synchronous_commit: 'off', client_min_messages: 'error' };
       await using server = await startPostgres({ settings });
-      await using pooler = await startPgBouncer(server);
-      await using engine = await open((route === 'direct' ? server : pooler).url);
+      await using pooler = route === 'pooled' ? await startPgBouncer(server) : undefined;
+      await using engine = await open((pooler ?? server).url);
       const [holder, other, trier] = [
         await openSession(engine),
         await openSession(engine),

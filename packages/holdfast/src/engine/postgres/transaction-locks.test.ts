@@ -5,6 +5,7 @@ import { runCommand } from '../../../../../test/support/commands.ts';
 import {
   claim,
   connectPg,
+  hasPooler,
   hasPostgres,
   openSession,
   ROUTES,
@@ -237,7 +238,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     await expect(tx.query('commit')).rejects.toThrow();
   });
 
-  test('is shown by who and ls, and break ends it', async () => {
+  test.skipIf(!hasPooler)('is shown by who and ls, and break ends it', async () => {
     const run = async (...args: string[]) =>
       await runCommand(await loadProgram(args[0]), [...args, '--url', servers.pooled.url]);
     const { name } = await hold('shown/a');

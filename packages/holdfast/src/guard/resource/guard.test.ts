@@ -1,4 +1,4 @@
-/** What `guardResource` does beyond the common cases of `../suite.test.ts`. */
+/** What `guardResource` does beyond the common cases of `../suite.slow.test.ts`. */
 
 import { expect, test } from 'vitest';
 import { temporaryDirectory } from '../../../../../test/support/directory.ts';

@@ -5,7 +5,7 @@ import { type Postgres, startPostgres } from '../../../../support/servers/postgr
 import type { Application } from './application.ts';
 import type { Program } from './program.ts';
 
-export const POSTGRES_NEEDS = { initdb: 'postgresql-15' } as const;
+export const POSTGRES_NEEDS = { initdb: 'postgresql' } as const;
 
 export async function startDatabase(app: Application, { cleanup }: Context): Promise<Postgres> {
   const database = await startPostgres();
