@@ -6,7 +6,8 @@ export { eventually, PATIENCE_MS, within } from '../../packages/holdfast/src/tes
 
 /**
  * Real time, but alarms of more than a second never fire. A server with this clock finishes a heavy load on a machine
- * of any speed, where it would otherwise answer that its time is up.
+ * of any speed, where it would otherwise answer that its time is up. A client with it gets no help from its slow
+ * fallbacks, such as a ping or a renewal, so a test of the fast way needs no stopwatch.
  */
 export const clockWithoutTimeouts: Clock = {
   ...systemClock,

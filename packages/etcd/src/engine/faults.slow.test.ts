@@ -55,7 +55,7 @@ describe.skipIf(!installed('etcd'))('with a real etcd', () => {
     await engine.status();
     proxy.silence();
     clock.skip(25_000);
-    await within(engine.status(), 'the answer', 2_000);
+    await within(engine.status(), 'the answer');
   });
 
   it(`locks exclude, tokens rise and nothing counts twice on a bad network (seed ${seed})`, async () => {

@@ -6,12 +6,13 @@ import { SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
 import { type ReadableSpan, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-base';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { registerSpans } from '../../../../test/support/spans.ts';
-import { eventually } from '../../../../test/support/waiting.ts';
+import { eventually, turn } from '../../../../test/support/waiting.ts';
 import { openMemoryKv } from '../../../etcd/src/kv/memory/kv.ts';
 import { type RunningServer, serve } from '../../../etcd/src/server/serve.ts';
 import { KVService, WatchService } from '../../../etcd/src/wire/messages/methods.ts';
 import { GrpcClient } from '../../../etcd/src/wire/net/client/grpc-client.ts';
 import { utf8 } from '../base/bytes.ts';
+import { ManualClock } from '../base/clock.ts';
 import { type Client, type ClientOptions, connect } from '../client/client.ts';
 import type { Engine } from '../engine/contract.ts';
 import { openMemoryEngine } from '../engine/memory.ts';
@@ -119,11 +120,16 @@ describe('a lock', () => {
   });
 
   test('tells renewals as events, and a loss as an error', async () => {
-    const hf = await clientOn(engine, { ttl: '400ms' });
+    const clock = new ManualClock();
+    const hf = await clientOn(engine, { clock });
     const grant = await hf.lock('a').acquire();
-    await pause(500);
+    for (let second = 0; second < 20; second++) {
+      clock.advance(1_000);
+      await turn();
+    }
     grant.ensureHeld();
     await engine.end(grant.session.id);
+    clock.advance(5_000);
     await eventually(() => spans.named('holdfast.hold').length === 1, 'the hold to end');
     const hold = only('holdfast.hold');
     const renewals = hold.events.filter((event) => event.name === 'holdfast.renew');

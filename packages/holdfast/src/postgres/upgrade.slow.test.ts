@@ -146,7 +146,7 @@ describe.skipIf(!hasPostgres)('upgrading a PostgreSQL schema', () => {
     const long = await begin('select from toy.b');
     const upgrade = pool.query(withRetriesSql(stepsSql(next)));
     await waitForLockWait();
-    await within(pool.query('select from toy.a, toy.b'), 'a statement behind the step', 2_000);
+    await within(pool.query('select from toy.a, toy.b'), 'a statement behind the step');
     await waitForLockWait();
     await long.query('select from toy.a; commit');
     await upgrade;

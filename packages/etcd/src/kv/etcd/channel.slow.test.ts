@@ -13,10 +13,20 @@ import {
   startEtcdCluster,
 } from '../../../../../test/support/servers/etcd.ts';
 import { startProxy } from '../../../../../test/support/servers/proxy.ts';
+import { within } from '../../../../../test/support/waiting.ts';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
+import { type Clock, ManualClock } from '../../../../holdfast/src/base/clock.ts';
+import { systemClock } from '../../../../holdfast/src/base/node/system.ts';
 import type { Kv } from '../contract.ts';
 import type { EtcdOptions } from './config.ts';
 import { open } from './open.ts';
+
+/** A connection checks every second whether it should ping. That alarm never fires here, so no ping can end a wait. */
+const clockWithoutPings: Clock = {
+  ...systemClock,
+  wakeAt: (atMs, ...rest) =>
+    atMs - systemClock.now() > 750 ? () => {} : systemClock.wakeAt(atMs, ...rest),
+};
 
 async function opened(url: string, options: EtcdOptions = {}): Promise<Kv> {
   const kv = await open(url, options);
@@ -45,26 +55,23 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     ).rejects.toMatchObject({ code: 'unavailable', message: expect.stringContaining('TLS') });
   });
 
-  it('calls and watches move away from a stalled member within a time limit', async () => {
+  it('calls and watches move away from a stalled member without waiting for a ping', async () => {
     const cluster = await startEtcdCluster();
     onTestFinished(() => cluster.stop());
     const [stalled] = cluster.members;
     const url = `etcd://${cluster.urls.map((one) => new URL(one).host).join(',')}`;
-    const kv = await opened(url, { attemptTimeout: 500 });
+    const kv = await opened(url, { attemptTimeout: 500, clock: clockWithoutPings });
     const watch = kv.watch({ key: utf8('seen') });
     await watch.created;
     await put(kv, 'x');
     onTestFinished(() => stalled!.signal('SIGCONT'));
     await stalled!.stopProcess();
-    const from = performance.now();
     // A read may be retried at another member, even if the stalled member was the leader.
     await kv.range({ key: utf8('x') });
     const other = await opened(`etcd://${new URL(cluster.urls[1]!).host}`);
     await put(other, 'seen');
     const step = await watch[Symbol.asyncIterator]().next();
     expect(step.done).toBe(false);
-    // One attempt and possibly an election, but not the timeout of a keepalive.
-    expect(performance.now() - from).toBeLessThan(6_500);
     await watch.close();
   });
 
@@ -73,20 +80,20 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     onTestFinished(() => server.stop());
     const proxy = await startProxy(server.port);
     onTestFinished(() => proxy.close());
-    const kv = await opened(`etcd://127.0.0.1:${proxy.port}`, { attemptTimeout: 500 });
+    const clock = { ...systemClock };
+    const kv = await opened(`etcd://127.0.0.1:${proxy.port}`, { attemptTimeout: 500, clock });
     const direct = await opened(`etcd://127.0.0.1:${server.port}`);
     const watch = kv.watch({ key: utf8('seen') });
     await watch.created;
     const { id } = await kv.grantLease({ ttlMs: 60_000 });
     proxy.silence();
     await expect(kv.keepAlive(id)).rejects.toMatchObject({ outcome: 'unknown' });
-    const from = performance.now();
+    // A ping has found the silence. No later call may need another one.
+    clock.wakeAt = clockWithoutPings.wakeAt;
     await kv.keepAlive(id);
     await put(kv, 'x');
     await put(direct, 'seen');
     expect((await watch[Symbol.asyncIterator]().next()).done).toBe(false);
-    // Shorter than the time after which a silent connection is pinged.
-    expect(performance.now() - from).toBeLessThan(4_500);
   });
 
   it('a renewal leaves a silent connection before its lease ends', async () => {
@@ -106,7 +113,9 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
     const proxy = await startProxy(server.port);
     onTestFinished(() => proxy.close());
     const at = `127.0.0.1:${proxy.port}`;
-    const kv = await opened(`etcd://${at}`);
+    // This clock stands still, so only the signal can end a call.
+    const clock = new ManualClock();
+    const kv = await opened(`etcd://${at}`, { clock });
     proxy.silence();
     const deaf = createServer(() => {}).listen(0, '127.0.0.1');
     onTestFinished(() => void deaf.close());
@@ -120,31 +129,33 @@ describe.skipIf(!installed('etcd', 'etcdctl', 'openssl'))('with a real etcd', ()
       kv.range({ key }, { signal }),
       kv.keepAlive(1n, { signal }),
       kv.raiseHistory(1, { signal }),
-      open(`etcd://127.0.0.1:${port}`, { signal }),
-      open(`etcd://user:secret@127.0.0.1:${port}`, { signal }),
+      open(`etcd://127.0.0.1:${port}`, { signal, clock }),
+      open(`etcd://user:secret@127.0.0.1:${port}`, { signal, clock }),
     ];
-    const from = performance.now();
     aborting.abort();
     const errors = await Promise.all(running.map((call) => call.catch((error: unknown) => error)));
     for (const error of errors) expect(error).toMatchObject({ code: 'cancelled' });
     await kv.close();
-    expect(performance.now() - from).toBeLessThan(500);
   });
 
   it('a write on a member that stalls is unknown, not repeated', async () => {
     const cluster = await startEtcdCluster();
     onTestFinished(() => cluster.stop());
     const url = `etcd://${cluster.urls.map((one) => new URL(one).host).join(',')}`;
-    const kv = await opened(url, { attemptTimeout: 300 });
+    const kv = await opened(url, {
+      attemptTimeout: 300,
+      callTimeout: '10m',
+      clock: clockWithoutPings,
+    });
     // All members are stalled, so a retry at another member would be visible in the final state.
     const goOn = (): void => {
       for (const member of cluster.members) member.signal('SIGCONT');
     };
     onTestFinished(goOn);
     await Promise.all(cluster.members.map((member) => member.stopProcess()));
-    const begun = performance.now();
-    await expect(put(kv, 'once')).rejects.toMatchObject({ outcome: 'unknown' });
-    expect(performance.now() - begun).toBeLessThan(5_000);
+    await expect(within(put(kv, 'once'), 'the failure')).rejects.toMatchObject({
+      outcome: 'unknown',
+    });
     goOn();
     for (const one of cluster.urls) await put(await opened(`etcd://${new URL(one).host}`), 'after');
     const found = await kv.range({ key: utf8('once') });

@@ -23,8 +23,6 @@ const KEYS = 300_000;
 const REVISIONS = 60_000;
 const LEASE = 7n;
 const ALL = { key: utf8('k'), end: utf8('l') };
-/** The aim is 5 ms; the rest allows for a garbage collection. */
-const PAUSE_MS_MAX = 25;
 
 const store = new MemoryStore();
 
@@ -109,13 +107,20 @@ const WORK: Readonly<Record<string, (kv: LocalKv) => Promise<unknown>>> = {
 };
 
 describe('the event loop has its turns during', () => {
+  /** A share of the time for reading all keys without a turn, so that the limit fits a machine of any speed. */
+  let pauseMsMax: number;
+  beforeAll(async () => {
+    const kv = await open(() => Promise.resolve());
+    pauseMsMax = (await longestPause(() => kv.hash())) / 6;
+  });
+
   test.each(Object.keys(WORK))('%s', async (name) => {
     const pauses: number[] = [];
-    for (let run = 0; run < 3 && !(Math.min(...pauses) < PAUSE_MS_MAX); run++) {
+    for (let run = 0; run < 3 && !(Math.min(...pauses) < pauseMsMax); run++) {
       const kv = await open();
       pauses.push(await longestPause(() => WORK[name]!(kv)));
     }
-    expect(Math.min(...pauses)).toBeLessThan(PAUSE_MS_MAX);
+    expect(Math.min(...pauses)).toBeLessThan(pauseMsMax);
   });
 
   test('a commit that matches many watches of long ranges', async () => {
@@ -137,7 +142,9 @@ describe('the event loop has its turns during', () => {
 
   test('none of it, if the store did not yield', async () => {
     const kv = await open(() => Promise.resolve());
-    expect(await longestPause(() => WORK['a checksum']!(kv))).toBeGreaterThan(PAUSE_MS_MAX);
+    expect(await longestPause(() => WORK['the first keys by value']!(kv))).toBeGreaterThan(
+      pauseMsMax,
+    );
   });
 });
 

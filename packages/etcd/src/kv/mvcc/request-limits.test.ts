@@ -1,6 +1,7 @@
 /** No single request can block the others for long. */
 
 import { describe, expect, it, vi } from 'vitest';
+import { measureCpuMs } from '../../../../../test/support/collisions.ts';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
 import { OrderedTable } from '../../../../holdfast/src/storage/table/ordered-table.ts';
@@ -86,16 +87,25 @@ describe('a transaction', () => {
     expect(check({ success: [remove('b'), remove('b'), branches] })).not.toThrow();
   });
 
-  it('is checked in a time that hardly depends on the depth of its lists', () => {
+  it('is checked with an effort that hardly depends on the depth of its lists', () => {
     let success: Operation[] = times(3_000, put);
     for (let depth = 0; depth < 1_500; depth++) {
       success = [put(), { type: 'txn', failure: success }];
     }
-    const before = process.cpuUsage();
-    checkTxn({ success }, { ...LIMITS, operationsMax: 6_000 });
-    const { user, system } = process.cpuUsage(before);
-    // Usually 0.07 s of processor time; about 3 s if each level copies the writes below it.
-    expect((user + system) / 1e6).toBeLessThan(1);
+    const { set } = Map.prototype;
+    let stored = 0;
+    Map.prototype.set = function (key, value) {
+      stored++;
+      return set.call(this, key, value);
+    };
+    try {
+      checkTxn({ success }, { ...LIMITS, operationsMax: 6_000 });
+    } finally {
+      Map.prototype.set = set;
+    }
+    // The check keeps the 4,500 keys in maps. It would store millions if each level copied the writes below it.
+    expect(stored).toBeGreaterThanOrEqual(4_500);
+    expect(stored).toBeLessThan(3 * 4_500);
   });
 
   it('is checked for duplicates in a time that hardly depends on the length of its keys', () => {
@@ -103,15 +113,14 @@ describe('a transaction', () => {
     const range = () => remove(`${beginning}/a${made++}`, `${beginning}/b`);
     const nestedTimes = (count: number, make: () => Operation) =>
       times(count, () => nested(60, make));
-    const success = [
-      ...nestedTimes(11, range),
-      ...nestedTimes(22, () => put(`${beginning}/c${made++}`)),
-    ];
-    const before = process.cpuUsage();
-    checkTxn({ success }, { ...LIMITS, keyBytesMax: 1_000, requestBytesMax: 10_000_000 });
-    const { user, system } = process.cpuUsage(before);
-    // Usually 0.03 s of processor time; about 2 s if each key is compared with each range.
-    expect((user + system) / 1e6).toBeLessThan(0.5);
+    const puts = (count: number) => nestedTimes(count, () => put(`${beginning}/c${made++}`));
+    const limits = { ...LIMITS, keyBytesMax: 1_000, requestBytesMax: 10_000_000 };
+    // The shortest of three runs leaves out compilation and garbage collection.
+    const checkMs = (success: Operation[]) =>
+      Math.min(...[1, 2, 3].map(() => measureCpuMs(() => checkTxn({ success }, limits))));
+    const oneRangeMs = checkMs([range(), ...puts(33)]);
+    // This fails if the bytes of each key are compared with those of each range.
+    expect(checkMs([...nestedTimes(11, range), ...puts(22)])).toBeLessThan(5 * oneRangeMs + 100);
   });
 
   it('compares ranges only until many keys have been looked at', () => {

@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
+import { measureCpuMs } from '../../../../../test/support/collisions.ts';
 import { globPattern } from './glob.ts';
 
 const textOf = (...characters: string[]): fc.Arbitrary<string> =>
@@ -16,7 +17,10 @@ test('a glob matches the same texts as its plain translation', () => {
 
 test('a long path that almost matches is refused without backtracking', () => {
   const pattern = globPattern('/repos/*/*/pulls/*/merge');
-  const { user } = process.cpuUsage();
-  expect(pattern.test(`/repos${'/pulls/x'.repeat(1_000)}`)).toBe(false);
-  expect(process.cpuUsage().user - user).toBeLessThan(1_000_000);
+  const refuse = (parts: number) =>
+    expect(pattern.test(`/repos${'/pulls/x'.repeat(parts)}`)).toBe(false);
+  const shortPathsMs = measureCpuMs(() => {
+    for (let i = 0; i < 100; i++) refuse(10);
+  });
+  expect(measureCpuMs(() => refuse(1_000))).toBeLessThan(10 * shortPathsMs + 100);
 });

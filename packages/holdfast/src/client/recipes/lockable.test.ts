@@ -49,7 +49,7 @@ test('the work starts when all guards have raised their marks', async () => {
   const guards = [{ fence: fenceMock() }, { fence: fenceMock().mockReturnValue(raised.promise) }];
   const work = vi.fn((grant: Grant) => grant);
   const running = hf.lock('a').run(work, { guards });
-  await vi.waitFor(() => expect(guards[1]!.fence).toHaveBeenCalled());
+  await expect.poll(() => guards[1]!.fence).toHaveBeenCalled();
   expect(work).not.toHaveBeenCalled();
   raised.resolve();
   for (const { fence } of guards) expect(fence.mock.calls[0]![0]).toBe(await running);

@@ -8,7 +8,7 @@ import {
   usePostgres,
 } from '../../../../../test/support/postgres-engine.ts';
 import { startProxy } from '../../../../../test/support/servers/proxy.ts';
-import { eventually, within } from '../../../../../test/support/waiting.ts';
+import { clockWithoutTimeouts, eventually, within } from '../../../../../test/support/waiting.ts';
 import { poolWithoutListen } from '../../../../../test/support/without-listen.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { open } from '../postgres/open.ts';
@@ -22,23 +22,29 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
     ['ignored', { wait: '600ms' }],
   ] as const)('a waiter learns of its grant if LISTEN is %s, with %o', async (fault, options) => {
     const { pool, hits } = poolWithoutListen(servers.direct.url, fault);
-    const [holder, waiter] = [await startClient(servers.direct.url), await startClient(pool)];
+    const [holder, waiter] = [
+      await startClient(servers.direct.url),
+      await startClient(pool, { clock: clockWithoutTimeouts }),
+    ];
     const grant = await holder.lock('a').acquire({ ttl: '1m' });
     const waiting = waiter.lock('a').run(() => {}, options);
     await eventually(() => hits() > 0, 'the attempt to listen');
     await pause(50);
     await grant.release();
-    await within(waiting, 'the hand-over', 2_000);
+    await within(waiting, 'the hand-over');
   });
 
   test('a view and a holder learn of changes if LISTEN is refused', async () => {
     const { pool, hits } = poolWithoutListen(servers.direct.url, 'refused');
-    const [other, client] = [await startClient(servers.direct.url), await startClient(pool)];
+    const [other, client] = [
+      await startClient(servers.direct.url),
+      await startClient(pool, { clock: clockWithoutTimeouts }),
+    ];
     const grant = await client.lock('b').acquire({ ttl: '1500ms' });
     const view = client.view('config/');
-    await within(view.ready(), 'the first read', 2_000);
+    await within(view.ready(), 'the first read');
     await other.cell('config/a').compareAndSet(0, 'x');
-    await eventually(() => view.size === 1, 'the change', 1_000);
+    await eventually(() => view.size === 1, 'the change');
     await other.lock('b').forceRelease({ reason: 'a test' });
     await eventually(() => grant.lossReason === 'broken', 'the loss', 1_500);
     expect(hits()).toBeLessThanOrEqual(3);
@@ -64,6 +70,6 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
     });
     proxy.silence();
     clock.skip(25_000);
-    await within(engine.status(), 'the answer', 2_000);
+    await within(engine.status(), 'the answer');
   });
 });

@@ -23,6 +23,7 @@ import { ownerOf } from '../../storage/file/owner.ts';
 import type { Engine } from '../contract.ts';
 import { Machine } from '../local/machine.ts';
 import { DirectoryEngine } from './engine.ts';
+import type { DirectoryOptions } from './options.ts';
 
 let directory: string;
 const opened: Engine[] = [];
@@ -38,8 +39,8 @@ afterEach(async () => {
   rmSync(directory, { recursive: true, force: true });
 });
 
-async function member(): Promise<DirectoryEngine> {
-  const engine = await DirectoryEngine.open(directory);
+async function member(options?: DirectoryOptions): Promise<DirectoryEngine> {
+  const engine = await DirectoryEngine.open(directory, options);
   opened.push(engine);
   return engine;
 }
@@ -186,14 +187,13 @@ describe('two engines on one directory', () => {
 describe('an owner in another process', () => {
   test('that is killed is replaced at once, and what it acknowledged is there', async () => {
     const child = await ownerElsewhere();
-    const guest = await member();
+    // With the default, a guest that merely waited for this timeout would pass, too.
+    const guest = await member({ ownerTimeout: '10m' });
     expect(guest.role).toBe('guest');
     expect(await keys(guest)).toEqual(['mine']);
     child.kill('SIGKILL');
     await once(child, 'exit');
-    const began = performance.now();
     expect(await keys(guest)).toEqual(['mine']);
-    expect(performance.now() - began).toBeLessThan(3_000);
     expect(guest.role).toBe('owner');
   });
 

@@ -8,7 +8,7 @@ import {
   startClient,
   usePostgres,
 } from '../../../../../test/support/postgres-engine.ts';
-import { eventually, within } from '../../../../../test/support/waiting.ts';
+import { clockWithoutTimeouts, eventually, within } from '../../../../../test/support/waiting.ts';
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 
@@ -42,7 +42,7 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
       const options = { ttl: '10m', namespace: `${route}/` } as const;
       const [holder, waiter] = [
         await startClient(servers[route].url, options),
-        await startClient(pool, options),
+        await startClient(pool, { ...options, clock: clockWithoutTimeouts }),
       ];
       const grant = await holder.lock('taken').acquire();
       const waiting = waiter.lock('taken').acquire();
@@ -55,9 +55,9 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
         route === 'pooled' ? ['changes', 'notices'] : [],
       );
       await grant.release();
-      await within(waiting, 'the hand-over', 2_000);
+      await within(waiting, 'the hand-over');
       await holder.cell('config/a').compareAndSet(0, 'x');
-      await eventually(() => view.size === 1, 'the change', 2_000);
+      await eventually(() => view.size === 1, 'the change');
     });
   });
 

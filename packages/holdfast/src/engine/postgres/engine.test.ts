@@ -17,7 +17,7 @@ import {
   whileCancellingWaits,
 } from '../../../../../test/support/servers/postgres.ts';
 import { startProxy } from '../../../../../test/support/servers/proxy.ts';
-import { eventually, within } from '../../../../../test/support/waiting.ts';
+import { clockWithoutTimeouts, eventually, within } from '../../../../../test/support/waiting.ts';
 import type { Engine } from '../contract.ts';
 import { toHoldfastError } from './faults.ts';
 import { open } from './open.ts';
@@ -135,12 +135,14 @@ describe.skipIf(!hasPostgres)('the PostgreSQL engine', () => {
 
   test('calls obey their signal on a silent connection, which is then replaced, and close waits for nothing', async () => {
     await using proxy = await startProxy(servers.direct.port);
-    const engine = await open(`postgres://postgres@127.0.0.1:${proxy.port}/postgres`);
+    const engine = await open(`postgres://postgres@127.0.0.1:${proxy.port}/postgres`, {
+      clock: clockWithoutTimeouts,
+    });
     proxy.silence();
     await expect(engine.status(AbortSignal.timeout(50))).rejects.toMatchObject({
       code: 'deadline-exceeded',
     });
-    await within(engine.status(), 'a new connection', 4_000);
+    await within(engine.status(), 'a new connection');
     proxy.silence();
     const calls = [engine.status(), engine.status()].map((call) => call.catch(({ code }) => code));
     await engine.close();

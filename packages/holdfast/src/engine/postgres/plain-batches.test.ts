@@ -118,9 +118,7 @@ describe.skipIf(!hasPostgres)('plain batches on PostgreSQL', () => {
       await other.apply(claim(1, 'awaited'));
       await loseStandby(server);
       await engine.status();
-      expect(await within(holder.apply(release(1)), 'the release', 2_000)).toEqual([
-        { type: 'done' },
-      ]);
+      expect(await within(holder.apply(release(1)), 'the release')).toEqual([{ type: 'done' }]);
       for (const [session, operation] of [
         [holder, release(2)],
         [other, claim(2, 'free')],

@@ -12,7 +12,7 @@ import {
   startClient,
   usePostgres,
 } from '../../../../../test/support/postgres-engine.ts';
-import { eventually, within } from '../../../../../test/support/waiting.ts';
+import { clockWithoutTimeouts, eventually, within } from '../../../../../test/support/waiting.ts';
 import { sleep } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { loadProgram } from '../../cli/program.ts';
@@ -47,6 +47,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     await using engine = await open(servers.direct.url);
     await engine.status();
   });
+  const startWaiter = () => startClient(servers.direct.url, { clock: clockWithoutTimeouts });
   let count = 0;
 
   async function hold(name = `name/${++count}`, url = servers.direct.url) {
@@ -81,7 +82,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
     test.each(ROUTES)(
       'neither it nor its repeat holds before the commit, and it does soon after (%s)',
       async (route) => {
-        await using engine = await open(servers[route].url);
+        await using engine = await open(servers[route].url, { clock: clockWithoutTimeouts });
         const session = await openSession(engine);
         const { name, tx } = await hold(undefined, servers[route].url);
         let isHeld = false;
@@ -101,7 +102,8 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
         await sleep(systemClock, 100);
         expect([isHeld, await statesOf(name)]).toEqual([false, 'waiting']);
         await tx.query('commit');
-        await within(following, 'the grant', 1_000);
+        await within(following, 'the grant');
+        expect(isHeld).toBe(true);
       },
     );
   });
@@ -113,7 +115,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
       const ahead = await openSession(engine);
       const { name, tx } = await hold();
       await ahead.apply(claim(1, name, how === 'leaves' ? {} : { mode: 'shared' }));
-      const waiting = (await startClient(servers.direct.url)).lock(name).acquire();
+      const waiting = (await startWaiter()).lock(name).acquire();
       await expect.poll(() => statesOf(name)).toBe('waiting waiting');
       if (how === 'expires')
         await sql(`update holdfast.deadline set expires = now() where session = '${ahead.id}'`);
@@ -121,19 +123,19 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
       await engine.status();
       expect(await statesOf(name)).toBe('waiting');
       await tx.query('commit');
-      await within(waiting, 'the grant', 1_000);
+      await within(waiting, 'the grant');
     },
   );
 
   test('all readers that have waited start together, and no transaction overtakes them', async () => {
     const { name, tx } = await hold();
-    const lock = (await startClient(servers.direct.url)).readWriteLock(name);
+    const lock = (await startWaiter()).readWriteLock(name);
     const readers = Promise.all([lock.acquire('read'), lock.acquire('read')]);
     await expect.poll(() => statesOf(name)).toBe('waiting waiting');
     await tx.query('commit');
     const { rows } = await tx.query('select holdfast.hold_names(array[$1], 100, 1000)', [name]);
     expect(rows).toEqual([{ hold_names: null }]);
-    await within(readers, 'the grants', 1_000);
+    await within(readers, 'the grants');
   });
 
   describe('and is paused within a statement', () => {
@@ -167,7 +169,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
       const lock = kind === 'lock' ? client.lock(name) : client.semaphore(name, 2);
       expect(await lock.tryAcquire()).toBeUndefined();
       await sleep(systemClock, IDLE_MS);
-      await eventually(async () => (await lock.tryAcquire()) !== undefined, 'the grant', 3_000);
+      await eventually(async () => (await lock.tryAcquire()) !== undefined, 'the grant');
     });
 
     test('a waiter whose role may not end it waits on', async () => {
@@ -214,7 +216,7 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
 
   test.each(Object.keys(WORKS))('and %s is not ended', async (work) => {
     const { name, tx } = await hold();
-    const waiting = (await startClient(servers.direct.url)).lock(name).acquire();
+    const waiting = (await startWaiter()).lock(name).acquire();
     await WORKS[work]!(tx, 3 * IDLE_MS);
     expect(await statesOf(name)).toBe('waiting');
     await tx.query('commit');
@@ -243,11 +245,11 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
       await runCommand(await loadProgram(args[0]), [...args, '--url', servers.pooled.url]);
     const { name } = await hold('shown/a');
     expect((await run('who', name)).out).toMatch(/holds +- +\S+ +a transaction/);
-    const waiting = (await startClient(servers.direct.url)).lock(name).acquire();
+    const waiting = (await startWaiter()).lock(name).acquire();
     await expect.poll(() => statesOf(name)).toBe('waiting');
     expect((await run('ls', 'shown/')).out).toMatch(/shown\/a +lock +- +a transaction .* 1\n/);
     expect(await run('break', name, '--reason', 'hangs')).toMatchObject({ code: 0 });
-    await within(waiting, 'the grant', 2_000);
+    await within(waiting, 'the grant');
   });
 
   test('is ended by the console, which spares a later transaction of the same backend', async () => {
