@@ -20,11 +20,29 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
 
-  unit:
+  # As a contributor without root runs the tests.
+  quick:
     strategy:
       fail-fast: false
       matrix:
-        os: [ubuntu-latest, macos-latest, windows-latest]
+        node: [20, 22, 24]
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-node@v4
+        with:
+          node-version: ${{ matrix.node }}
+          cache: npm
+      - run: npm test
+
+  # The helpers that start servers are written for Linux, so these systems run folders that need none.
+  portable:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
         node: [20, 22, 24]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
@@ -35,4 +53,6 @@ jobs:
           node-version: ${{ matrix.node }}
           cache: npm
       - run: npm run build
-      - run: npm run test:unit
+      - run: >-
+          npx vitest run src/base/ src/model/ src/client/ src/engine/local/ src/storage/ src/guard/grants/ src/guard/seals/
+          src/kv/mvcc/ src/wire/grpc/ src/wire/http2/ packages/console/src/ packages/lab/

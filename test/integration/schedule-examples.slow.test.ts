@@ -1,4 +1,4 @@
-/** Runs the examples of docs/guides/schedules.md and README.md that `schedules.test.ts` and `nestjs.test.ts` do not. */
+/** Runs the examples of docs/guides/schedules.md and README.md that `schedules.slow.test.ts` and `nestjs.test.ts` do not. */
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';

@@ -20,7 +20,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       `${SOURCES}/integrations/web-locks/*`,
       `${SOURCES}/database/adapter/guard.test.ts`,
       `${SOURCES}/guard/grants/*`,
-      `${SOURCES}/witness/group.test.ts`,
+      `${SOURCES}/witness/group.slow.test.ts`,
       `${TESTS}/*`,
       'test/suites/simulation/*',
       'test/integration/observability.test.ts',

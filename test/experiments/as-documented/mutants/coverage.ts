@@ -19,7 +19,7 @@ export interface CleanRun {
 export function chooseTests(runs: readonly CleanRun[], mutation: Mutation): string[] {
   const offset = offsetOfLine(readFileSync(mutation.file, 'utf8'), mutation);
   const own = runs.filter(
-    ({ file }) => basename(file, '.test.ts') === basename(mutation.file, '.ts'),
+    ({ file }) => basename(file).split('.')[0] === basename(mutation.file, '.ts'),
   );
   const others = runs
     .filter((run) => !own.includes(run) && hasRun(run, mutation.file, offset))

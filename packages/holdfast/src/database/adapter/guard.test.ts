@@ -1,4 +1,4 @@
-/** The guard over an adapter in ordinary code, on PostgreSQL through `pg`. `../suite.test.ts` runs the common cases. */
+/** The guard over an adapter in ordinary code, on PostgreSQL through `pg`. `guard/suite.slow.test.ts` runs the common cases. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import {

@@ -1,4 +1,4 @@
-/** What only MySQL can do to the tables for jobs. `marks.test.ts` has the unusual settings of a connection. */
+/** What only MySQL can do to the tables for jobs. `marks.slow.test.ts` has the unusual settings of a connection. */
 import { randomUUID } from 'node:crypto';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { MYSQL_ORMS } from '../../../../../test/support/orms/mysql-clients.ts';
