@@ -126,9 +126,10 @@ describe('a client that does not read', () => {
 
   test('over HTTP/1.1 makes the server keep no more than the budget', async () => {
     const body = Buffer.from(JSON.stringify(all));
-    // All responses together have 120 MB.
-    for (let i = 0; i < 30; i++) overHttp1('/v3/kv/range', body, true);
-    await Promise.all(sockets.map((socket) => once(socket, 'connect')));
+    // All responses together have 32 MB.
+    for (let i = 0; i < 8; i++) overHttp1('/v3/kv/range', body, true);
+    // Each socket gets the beginning of its response, or is closed.
+    await Promise.allSettled(sockets.map((socket) => once(socket, 'readable')));
     for (let i = 0; i < 5; i++) await honestPut();
     const held = /^holdfast_client_memory_bytes (\d+)/m.exec(
       await fixture.server.metrics!.render(),

@@ -9,8 +9,10 @@ import { connect as connectTls, type TlsOptions } from 'node:tls';
 import { afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { locate } from '../../../../../scripts/packages.mjs';
 import { eventually } from '../../../../../test/support/waiting.ts';
+import { ManualClock } from '../../../../holdfast/src/base/clock.ts';
 import { deferred } from '../../../../holdfast/src/base/deferred.ts';
 import { type Certificate, certificate } from '../../../test/http2/harness.ts';
+import { Scheduler } from './limits/scheduler.ts';
 import { type Http2Server, listen } from './server/server.ts';
 import { HANDSHAKE_BYTES_MAX } from './server/tls-transport.ts';
 
@@ -39,7 +41,7 @@ describe.skipIf(!locate('openssl'))('a TLS handshake (openssl makes the certific
   });
   afterEach(() => server.close());
 
-  async function start(tls: TlsOptions): Promise<void> {
+  async function start(tls: TlsOptions, clock = new ManualClock()): Promise<void> {
     const http1 = createHttpServer(async (request, response) => {
       response.end(`received ${(await text(request)).length}`);
     });
@@ -47,6 +49,7 @@ describe.skipIf(!locate('openssl'))('a TLS handshake (openssl makes the certific
       port: 0,
       tls: { ...made, ...tls },
       http1,
+      scheduler: new Scheduler(clock),
       accept: () => expect.fail('HTTP/2'),
       onHandshakeError: refused.resolve,
     });
@@ -54,12 +57,15 @@ describe.skipIf(!locate('openssl'))('a TLS handshake (openssl makes the certific
 
   test('has a turn of the event loop for itself', async () => {
     const begun = [0];
+    const clock = new ManualClock();
     // Called for the first message, before its expensive part.
     const SNICallback: TlsOptions['SNICallback'] = (_name, done) => {
       begun[begun.length - 1]!++;
+      // A fast machine would fit several handshakes into the time of a turn.
+      clock.skip(2);
       done(null);
     };
-    await start({ SNICallback });
+    await start({ SNICallback }, clock);
     const hello = await clientHello();
     const sockets = Array.from({ length: 40 }, () => connect(server.port, '127.0.0.1'));
     for (const socket of sockets) socket.on('error', () => {});

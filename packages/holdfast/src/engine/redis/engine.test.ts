@@ -185,7 +185,8 @@ describe.skipIf(!installed('redis-server'))('the engine on Redis', () => {
     ['-zrem', 'ZREM'],
     ['-ping', 'PING'],
     ['-wait', 'WAIT'],
-    ['resetkeys ~*:data', 'keys'],
+    // The wording depends on the version of Redis.
+    ['resetkeys ~*:data', 'to access (one of the keys|a key)'],
   ])('a user with %s is refused at once', async ([rules, missing]) => {
     const words = `app on >secret ~* &* +@all ${rules}`.split(' ');
     await server.command('ACL', 'SETUSER', ...words);
