@@ -92,7 +92,7 @@ it('refuses times that are probably meant in seconds', async () => {
   expect(() => hf.lock('a', { lockDelay: 600 })).toThrow(text);
   const grant = await hf.lock('a').acquire();
   await expect(grant.detach({ ttl: 600 })).rejects.toThrow(text);
-  for (const option of ['timeLimit', 'backOff', 'jitter']) {
+  for (const option of ['timeLimit', 'backOff']) {
     expect(() => hf.schedule('a', '0 0 1 1 *', () => {}, { [option]: 600 })).toThrow(text);
   }
   const hour = 3600 as unknown as string;

@@ -184,7 +184,7 @@ export class JoinedCalls implements Joined {
       // A conflict is a failure of the whole transaction, which may then be repeated.
       if (HoldfastError.is(cause, 'conflict') && !outer.isWorkError(cause)) outer.stop(cause);
       const text = `the transaction cannot commit, because a call that had joined it has failed: ${errorMessage(cause)}`;
-      outer.stop(new HoldfastError('invalid-argument', text, { cause }), { isProvisional: true });
+      outer.stop(new HoldfastError('invalid-argument', text, { cause }), { isTentative: true });
       throw cause;
     }
   }

@@ -116,8 +116,8 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
   #phase: Phase = 'opening';
   /** How the connection was given up: by the driver, or without waiting for it. */
   #end: 'completed' | 'interrupted' | undefined;
-  /** Why the transaction cannot commit. A provisional reason gives way to the error of the body. */
-  #failure: { readonly error: unknown; readonly isProvisional?: boolean } | undefined;
+  /** Why the transaction cannot commit. A tentative reason gives way to the error of the body. */
+  #failure: { readonly error: unknown; readonly isTentative?: boolean } | undefined;
   /** The reason of `signal`, which is made on demand because most work does not read it. */
   #stopReason: unknown;
   #controller: AbortController | undefined;
@@ -315,10 +315,10 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
   }
 
   /** Refuses further statements and the commit. The transaction keeps its locks until the body settles. */
-  stop(error: unknown, { isProvisional = false } = {}): void {
+  stop(error: unknown, { isTentative = false } = {}): void {
     if (this.#phase === 'opening') this.interrupt(error);
     if (this.#phase !== 'working' || this.#failure) return;
-    this.#failure = { error, isProvisional };
+    this.#failure = { error, isTentative };
     this.#abort(error);
   }
 
@@ -416,7 +416,7 @@ export class Transaction<Driver extends TransactionDriver = TransactionDriver> {
 
   /** Stopped work fails with a refused or cancelled statement, but its caller needs the reason for the stop. */
   #rollBack(error: unknown): void {
-    if (!this.#failure || this.#failure.isProvisional) this.#failure = { error };
+    if (!this.#failure || this.#failure.isTentative) this.#failure = { error };
     if (this.#end) return;
     this.#noteActivity();
     this.#phase = 'rolling back';

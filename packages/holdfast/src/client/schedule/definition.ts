@@ -3,7 +3,7 @@ import type { Clock } from '../../base/clock.ts';
 import type { ClientContext } from '../context.ts';
 import type { WaitOptions } from '../limits.ts';
 import type { Expression } from './expression.ts';
-import { LATE_MS_MAX, type Rules } from './rules.ts';
+import { LATE_MS_MAX } from './rules.ts';
 import { define, type ScheduleState } from './state.ts';
 import { changeState } from './store.ts';
 import { tickId } from './tick.ts';
@@ -51,10 +51,10 @@ interface StoreOptions extends WaitOptions {
  */
 export async function storeExpression(
   context: ClientContext,
-  expression: Expression & Pick<Rules, 'delayMs'> & { readonly name: string },
+  expression: Expression & { readonly name: string },
   { earlier, endedProcess, lost, ...options }: StoreOptions,
 ): Promise<{ readonly definition: Definition | undefined; readonly state: ScheduleState }> {
-  const { name, delayMs } = expression;
+  const { name } = expression;
   const { clock } = context;
   let definition = earlier;
   const step = (found: ScheduleState | undefined) => {
@@ -73,7 +73,7 @@ export async function storeExpression(
     definition = { wallMs: nowMs, nowMs: clock.now(), decidedMs: present?.decidedMs ?? 0 };
     const by = context.identity.holder;
     const state = define(present, expression, { nowMs, by, definedBy: processName(context) });
-    return { state: (state.delayMs ?? 0) === delayMs ? state : { ...state, delayMs }, droppedMs };
+    return { state, droppedMs };
   };
   const { state, droppedMs } = await changeState(context, name, step, options);
   if (droppedMs !== undefined && droppedMs <= clock.wall()) {

@@ -126,14 +126,14 @@ export function statusOf(
 }
 
 function stateOf(
-  { nextMs, paused, delayMs = 0, open, seenMs }: ScheduleState,
+  { nextMs, paused, open, seenMs }: ScheduleState,
   isRunning: boolean,
   wallMs: number,
 ): ScheduleStatus['state'] {
   if (isRunning) return 'running';
   if (paused) return 'paused';
   const readyMs = open.map(({ atMs, notBeforeMs = 0 }) => Math.max(atMs, notBeforeMs, seenMs));
-  if (nextMs !== undefined) readyMs.push(nextMs + delayMs);
+  if (nextMs !== undefined) readyMs.push(nextMs);
   return readyMs.some((ms) => ms < wallMs - LATE_MS_MAX) ? 'late' : 'waiting';
 }
 

@@ -20,15 +20,13 @@ const BLOCKED_TRIES = 10;
 
 export class ScheduleReporter {
   readonly #schedule: string;
-  readonly #delayMs: number;
   readonly #context: ClientContext;
   readonly #createdMs: number;
   /** How many tries have found the lock held while the state had this version. */
   #blocked = { version: 0, tries: 0 };
 
-  constructor(schedule: string, delayMs: number, context: ClientContext) {
+  constructor(schedule: string, context: ClientContext) {
     this.#schedule = schedule;
-    this.#delayMs = delayMs;
     this.#context = context;
     this.#createdMs = Math.floor(context.clock.wall());
   }
@@ -36,7 +34,7 @@ export class ScheduleReporter {
   onChange({ started, reports = [] }: Change): void {
     const { clock, instrumentation } = this.#context;
     if (started) {
-      const lateMs = clock.wall() - started.atMs - this.#delayMs;
+      const lateMs = clock.wall() - started.atMs;
       this.#explainEarlierTick(started);
       const isTakeover = started.attempts > started.failures + 1;
       const event = { schedule: this.#schedule, attempt: started.attempts, isTakeover, lateMs };
@@ -47,7 +45,7 @@ export class ScheduleReporter {
 
   /** Logs why an overdue tick runs, because work that runs at the start of a program surprises its operator. */
   #explainEarlierTick({ atMs, attempts }: OpenTick): void {
-    if (attempts > 1 || atMs + this.#delayMs >= this.#createdMs) return;
+    if (attempts > 1 || atMs >= this.#createdMs) return;
     const id = tickId(this.#schedule, atMs);
     this.log('info', `${id} runs now, because it was due before this process had the schedule`);
   }

@@ -17,8 +17,6 @@ export interface Rules {
   /** The number of reports that the history keeps. */
   readonly historyMax: number;
   readonly backOffMs: number;
-  /** A tick is due this long after its moment. */
-  readonly delayMs: number;
 }
 
 /** How far a schedule has come. */

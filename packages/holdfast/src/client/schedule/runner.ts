@@ -121,7 +121,7 @@ export class ScheduleRunner implements Schedule {
     this.#settings = settings;
     this.#work = work;
     this.#context = context;
-    this.#reporter = new ScheduleReporter(name, settings.delayMs, context);
+    this.#reporter = new ScheduleReporter(name, context);
     this.#recorder = new AttemptRecorder({
       context,
       name,
@@ -333,14 +333,14 @@ export class ScheduleRunner implements Schedule {
   #dueMs(): number {
     if (!this.#state) return Number.POSITIVE_INFINITY;
     const { nextMs = Number.POSITIVE_INFINITY, open } = this.#state;
-    const { overlap, delayMs } = this.#settings;
+    const { overlap } = this.#settings;
     if (overlap !== 'allow' && (this.#runningAnywhere.size > 0 || this.#attempts.size > 0)) {
       // This applies even after `stop`, because no other process can cancel the attempt.
       const canCancel = overlap === 'cancel' && !this.#state.paused && this.#cancellable.length > 0;
-      return canCancel ? nextMs + delayMs : Number.POSITIVE_INFINITY;
+      return canCancel ? nextMs : Number.POSITIVE_INFINITY;
     }
     if (this.isStopped) return Number.POSITIVE_INFINITY;
-    const nextDueMs = this.#isStopping ? Number.POSITIVE_INFINITY : nextMs + delayMs;
+    const nextDueMs = this.#isStopping ? Number.POSITIVE_INFINITY : nextMs;
     const waiting = open.filter((tick) => !this.#isRunning(tick) && this.#mayStart(tick));
     return Math.min(nextDueMs, ...waiting.map(({ notBeforeMs = 0 }) => notBeforeMs));
   }

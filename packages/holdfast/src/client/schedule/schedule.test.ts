@@ -474,25 +474,6 @@ test.each([false, true])(
   },
 );
 
-test('with jitter, each schedule is late by a time of its own, always the same', async () => {
-  const delays = new Map<string, Set<number>>([
-    ['s', new Set()],
-    ['t', new Set()],
-  ]);
-  for (const [name, seconds] of delays) {
-    a.schedule(
-      name,
-      CRON,
-      ({ scheduledAt }) =>
-        seconds.add(Math.floor((world.clock.wall() - scheduledAt.getTime()) / 1_000)),
-      { jitter: '9s' },
-    );
-  }
-  await until(49);
-  const found = [...delays.values()].map((seconds) => [...seconds]);
-  expect(found).toEqual([[1], [8]]);
-});
-
 test('a job that ignores its signal loses its lock ten seconds after its time limit', async () => {
   const tokens: number[] = [];
   const job = ({ token }: Tick): Promise<void> => {
@@ -963,13 +944,6 @@ test('a call with a time limit ends within it, also if its first request is slow
   await expect(finish(schedule.run({ wait: '20s' }))).rejects.toMatchObject({ outcome: 'unknown' });
   expect(world.clock.now() - sinceMs).toBeLessThanOrEqual(20_100);
   await finish(client.close());
-});
-
-test('a schedule that waits for its jitter is not late', async () => {
-  a.schedule('s', CRON, jobOf(0), { jitter: '10h' });
-  await until(120);
-  expect(log).toEqual([]);
-  expect(await finish(b.schedules.list())).toMatchObject([{ state: 'waiting' }]);
 });
 
 test('frequent changes do not postpone a process that is not the leader', async () => {

@@ -1,10 +1,3 @@
-/**
- * All schedules of one client. One watch follows the schedules of the namespace. Membership in the group `SCHEDULERS`
- * shows that this process is alive, even while nothing is due.
- */
-
-import { utf8 } from '../../base/bytes.ts';
-import { crc32c } from '../../base/checksum.ts';
 import { sleep } from '../../base/clock.ts';
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
 import type { StoredRecord } from '../../engine/contract.ts';
@@ -52,11 +45,6 @@ export interface ScheduleOptions {
   readonly backOff?: Duration | undefined;
   /** The signal of an attempt aborts after this time. Default: none. */
   readonly timeLimit?: Duration | undefined;
-  /**
-   * Delays all ticks by a fixed fraction of this time, derived from the name, so that not all schedules start at
-   * midnight. Default 0.
-   */
-  readonly jitter?: Duration | undefined;
   /** The history keeps this many reports, those of the newest ticks. Default 100, at most 1,000. */
   readonly historyMax?: number | undefined;
 }
@@ -70,7 +58,6 @@ const OPTIONS: OptionNames<ScheduleOptions> = {
   atMostOnce: 'boolean',
   backOff: true,
   timeLimit: true,
-  jitter: true,
   historyMax: 'number',
 };
 const MISSED: readonly string[] = ['skip', 'once', 'all'] satisfies Rules['missed'][];
@@ -351,7 +338,7 @@ export function parseSettings(
 ): ScheduleSettings {
   checkOptions(options, OPTIONS);
   const { timeZone = 'UTC', missed = 'once', overlap = 'skip', missedMax = 100 } = options;
-  const { retries = 0, backOff = '10s', timeLimit, jitter = 0, historyMax = 100 } = options;
+  const { retries = 0, backOff = '10s', timeLimit, historyMax = 100 } = options;
   const { atMostOnce = false } = options;
   if (atMostOnce && retries > 0)
     throw invalidSchedule(
@@ -367,7 +354,6 @@ export function parseSettings(
   if (!Number.isInteger(historyMax) || historyMax < 1 || historyMax > HISTORY_MAX) {
     throw invalidSchedule(`historyMax: expected a whole number from 1 to ${HISTORY_MAX}`);
   }
-  const jitterFraction = crc32c(utf8(name)) / 2 ** 32;
   return {
     cron,
     timeZone,
@@ -379,7 +365,6 @@ export function parseSettings(
     historyMax,
     backOffMs: parseDurationStrict(backOff, 'backOff'),
     timeLimitMs: timeLimit === undefined ? undefined : parseTimeLimit(timeLimit),
-    delayMs: Math.round(parseDurationStrict(jitter, 'jitter') * jitterFraction),
   };
 }
 

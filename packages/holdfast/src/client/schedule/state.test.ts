@@ -25,7 +25,6 @@ const RULES: Rules = {
   atMostOnce: false,
   historyMax: 100,
   backOffMs: 10_000,
-  delayMs: 0,
 };
 
 const at = (hours: number): number => BEGIN_MS + hours * HOUR_MS;
@@ -110,12 +109,6 @@ describe('missed ticks', () => {
     const rules = { ...RULES, missed: 'skip' } as const;
     expect(start(hourly(), rules, at(1) + 59_000, acceptAnyTick).started?.atMs).toBe(at(1));
     expect(start(hourly(), rules, at(1) + 61_000, acceptAnyTick).started).toBeUndefined();
-  });
-
-  test('a delayed tick is due after its delay, and not missed because of it', () => {
-    const rules = { ...RULES, missed: 'skip', delayMs: 600_000 } as const;
-    expect(start(hourly(), rules, at(1) + 599_000, acceptAnyTick).started).toBeUndefined();
-    expect(start(hourly(), rules, at(1) + 600_000, acceptAnyTick).started?.atMs).toBe(at(1));
   });
 
   test('a paused schedule skips its ticks', () => {

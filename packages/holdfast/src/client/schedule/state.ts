@@ -51,8 +51,6 @@ export interface ScheduleState extends Moments {
   /** The version of the engine record that stores this state. It rises with each change. */
   readonly version: number;
   readonly open: readonly OpenTick[];
-  /** The delay by `jitter`, so that other processes can tell whether a tick is late. */
-  readonly delayMs?: number | undefined;
   /** The process that defined the schedule last; see `processName`. */
   readonly definedBy: string;
   /** When a tick last succeeded. */
@@ -167,8 +165,7 @@ export function start(
   nowMs: number,
   isMine: (tick: OpenTick) => boolean,
 ): Step & { readonly started: OpenTick | undefined } {
-  const dueMs = nowMs - rules.delayMs;
-  const decided = decide(present, rules, { dueMs, isOverlapping: false });
+  const decided = decide(present, rules, { dueMs: nowMs, isOverlapping: false });
   const { state, reports } = keepNewestWaiting(decided, rules);
   const isReady = (tick: OpenTick): boolean =>
     (tick.notBeforeMs ?? 0) <= nowMs && mayStart(state, tick) && isMine(tick);
@@ -257,7 +254,7 @@ function decideOverlapped(present: ScheduleState, rules: Rules, attempt: Attempt
   const isRetry = present.open.some((one) => one.atMs === tick.atMs && one.failures > 0);
   const hasOneMore = present.open.some((one) => one.attempts === 0 && !one.isRequested);
   const overlap = rules.overlap === 'one-more' && isRetry && hasOneMore ? 'skip' : rules.overlap;
-  const situation = { dueMs: endedMs - rules.delayMs, isOverlapping: true };
+  const situation = { dueMs: endedMs, isOverlapping: true };
   return decide(present, { ...rules, overlap }, situation);
 }
 

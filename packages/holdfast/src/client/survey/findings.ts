@@ -170,10 +170,10 @@ function findLongWaits({ queues, atMs }: Observations): Finding[] {
 function checkOverdue(schedule: StoredSchedule, atMs: number): Finding[] {
   const {
     name,
-    state: { nextMs = atMs, delayMs = 0, paused },
+    state: { nextMs = atMs, paused },
   } = schedule;
   const { state } = statusOf(schedule, atMs);
-  const isBlocked = state === 'running' && !paused && nextMs + delayMs < atMs - LATE_MS_MAX;
+  const isBlocked = state === 'running' && !paused && nextMs < atMs - LATE_MS_MAX;
   if (state !== 'late' && !isBlocked) return [];
   const why = isBlocked ? 'its previous tick still runs' : 'no process has started it';
   return [{ kind: 'overdue-schedule', name, text: `"${name}" is due, and ${why}` }];

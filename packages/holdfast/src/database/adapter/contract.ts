@@ -30,8 +30,6 @@ export interface DatabaseAdapter<Tx> {
   lockMark(tx: Tx, key: string): Promise<string | null | undefined>;
   /** Stores the text of a key that this transaction has locked. */
   saveMark(tx: Tx, key: string, mark: string): Promise<unknown>;
-  /** Does `lockMark` and `saveMark` in one request, and returns the earlier text. It saves a round trip. */
-  swapMark?(tx: Tx, key: string, mark: string): Promise<string | null | undefined>;
   /** Returns the newest text of a key that is committed or that this transaction has saved, without a lock. */
   readMark(tx: Tx, key: string): Promise<string | null | undefined>;
   /**

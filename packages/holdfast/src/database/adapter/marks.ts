@@ -46,7 +46,7 @@ export class Marks<Tx> {
    */
   raiseFirst(tx: Tx, admission: Admission, access: Access): Promise<void> {
     const isUsual = access === 'reusable' && !isTestAuthority(admission.grants[0]!.authority);
-    const canSwap = Boolean(this.#adapter.swapMark ?? this.#adapter.lockMarks);
+    const canSwap = this.#adapter.lockMarks !== undefined;
     return this.#raise(tx, admission, { access, isEager: isUsual && canSwap });
   }
 
@@ -116,11 +116,7 @@ export class Marks<Tx> {
     const sorted = wanted.toSorted((a, b) => (a.key < b.key ? -1 : 1));
     if (adapter.lockMarks) return await adapter.lockMarks(tx, sorted, graceMs);
     const texts = new Map<string, Text>();
-    for (const { key, raised } of sorted)
-      texts.set(
-        key,
-        await (raised ? adapter.swapMark!(tx, key, raised) : adapter.lockMark(tx, key)),
-      );
+    for (const { key } of sorted) texts.set(key, await adapter.lockMark(tx, key));
     return texts;
   }
 

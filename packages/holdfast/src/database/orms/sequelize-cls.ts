@@ -76,6 +76,6 @@ function actAsTransaction(inner: Foreign, open: Transaction, sentBefore: number)
     if (undone <= (statements.get(inner) ?? 0)) return;
     const text =
       'an inner sequelize.transaction() is a savepoint here, and its rollback has undone other statements of the work. Run them one after the other';
-    open.stop(invalidArgument(text), { isProvisional: true });
+    open.stop(invalidArgument(text), { isTentative: true });
   };
 }

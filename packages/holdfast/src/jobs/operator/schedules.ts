@@ -125,16 +125,13 @@ async function listSchedules(tables: Tables, limits: Limits): Promise<DatabaseSc
   const earlier = items.filter(
     (group) => !last.some(({ name, id }) => name === group.parent_name && id === group.parent_id),
   );
-  return schedules.map(({ name, cron, time_zone, next_at, delay_ms, paused_at }) => ({
+  return schedules.map(({ name, cron, time_zone, next_at, paused_at }) => ({
     name,
     cron,
     timeZone: time_zone,
     nextMs: next_at ?? undefined,
     isPaused: paused_at !== null,
-    isLate:
-      paused_at === null &&
-      next_at !== null &&
-      next_at + delay_ms < tables.calendarNow() - LATE_MS_MAX,
+    isLate: paused_at === null && next_at !== null && next_at < tables.calendarNow() - LATE_MS_MAX,
     last: last.find((tick) => tick.name === name),
     lastDoneMs: done.find((tick) => tick.name === name)?.updated_at,
     earlierItems: sumByState(earlier.filter(({ parent_name }) => parent_name === name)),

@@ -84,8 +84,6 @@ export interface ScheduleRow {
   /** The first moment that is not decided, and the newest one that is. */
   readonly next_at: number | null;
   readonly decided_at: number;
-  /** A tick is due this long after its moment, because of `jitter`. */
-  readonly delay_ms: number;
   readonly paused_at: number | null;
   /** The key of the worker whose pattern this is. */
   readonly defined_by: string;
@@ -200,7 +198,6 @@ export const COLUMNS: { readonly [T in Table]: Readonly<Record<keyof Rows[T], Co
     time_zone: 'text',
     next_at: 'time',
     decided_at: 'time',
-    delay_ms: 'integer',
     paused_at: 'time',
     defined_by: 'key',
     revision: 'integer',

@@ -185,7 +185,7 @@ export class Timetable implements Selector {
     const nowMs = tables.calendarNow();
     const { stored, open, running } = await this.#lockAndRead(send, nowMs);
     const { moments, opened, skipped } = decideTicks(toMoments(stored), this.#settings, {
-      dueMs: nowMs - stored.delay_ms,
+      dueMs: nowMs,
       openCount: open.length,
       isOverlapping: this.isExclusive && running.some((tick) => !this.#isCatchingUp(stored, tick)),
     });
@@ -213,8 +213,13 @@ export class Timetable implements Selector {
   /** The columns that store the pattern of this process. */
   #define(present: Moments | undefined, nowMs: number) {
     const { cron, timeZone, nextMs, decidedMs } = redefine(present, this.#settings, nowMs);
-    const about = { delay_ms: this.#settings.delayMs, defined_by: this.#worker.services.lease.key };
-    return { cron, time_zone: timeZone, next_at: nextMs ?? null, decided_at: decidedMs, ...about };
+    return {
+      cron,
+      time_zone: timeZone,
+      next_at: nextMs ?? null,
+      decided_at: decidedMs,
+      defined_by: this.#worker.services.lease.key,
+    };
   }
 
   /** Skips the waiting ticks that a newer one replaces, except those that a person has requested. */
@@ -249,16 +254,16 @@ export class Timetable implements Selector {
     this.#tables.host.log('error', text, { schedule: this.name });
   }
 
-  #isDue({ next_at, delay_ms }: ScheduleRow): boolean {
-    return next_at !== null && next_at + delay_ms <= this.#tables.calendarNow();
+  #isDue({ next_at }: ScheduleRow): boolean {
+    return next_at !== null && next_at <= this.#tables.calendarNow();
   }
 
-  #wakeWhenDue({ next_at, delay_ms }: ScheduleRow): void {
+  #wakeWhenDue({ next_at }: ScheduleRow): void {
     const { host } = this.#tables;
     const clock = host.test?.clock ?? host.clock;
     this.#cancelTimer();
     if (next_at === null || this.#isStopped) return;
-    const leftMs = next_at + delay_ms - this.#tables.calendarNow();
+    const leftMs = next_at - this.#tables.calendarNow();
     if (leftMs <= 0) this.#loop.wake();
     else this.#cancelTimer = clock.wakeAt(clock.now() + leftMs, () => this.#loop.wake(), true);
   }

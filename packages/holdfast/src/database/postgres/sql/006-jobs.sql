@@ -54,7 +54,6 @@ create table holdfast_guard.schedules (
   time_zone text,
   next_at timestamptz,
   decided_at timestamptz,
-  delay_ms bigint,
   paused_at timestamptz,
   defined_by uuid,
   revision bigint,
