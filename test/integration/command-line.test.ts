@@ -25,7 +25,6 @@ beforeAll(() => {
     holdfast: `exec '${process.execPath}' '${MAIN}' "$@"`,
     'job.sh': 'echo working',
   };
-  writeFileSync(join(home, 'gitconfig'), '[user]\nname = Ada\nemail = ada@example.com\n');
   for (const [name, script] of Object.entries(scripts)) {
     writeFileSync(join(home, name), `#!/bin/sh\n${script}\n`);
     chmodSync(join(home, name), 0o755);
@@ -52,7 +51,6 @@ test.concurrent.each(examples)('example %#', async (text) => {
   const env = {
     ...inherited,
     XDG_STATE_HOME: state,
-    GIT_CONFIG_GLOBAL: join(home, 'gitconfig'),
     PATH: `${home}${delimiter}${process.env.PATH}`,
   };
   const script = commands.map((line) => line.slice(2)).join('\n');

@@ -1,12 +1,10 @@
 /** The subjects of the guard suite that stand in front of a resource, and get the grant with each request. */
-import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server } from 'node:http';
 import { type AddressInfo, createConnection } from 'node:net';
 import { createInterface } from 'node:readline';
 import { Transform } from 'node:stream';
 import { text } from 'node:stream/consumers';
-import { promisify } from 'node:util';
 import { type CacheAgent, guardCache } from '../../../packages/holdfast/src/guard/cache/index.ts';
 import { type GateHandle, openGate } from '../../../packages/holdfast/src/guard/gate/gate.ts';
 import {
@@ -23,7 +21,6 @@ import type {
 } from '../../../packages/holdfast/src/testing/guard/subject.ts';
 import { temporaryDirectory } from '../directory.ts';
 import { listening } from '../listening.ts';
-import { MAIN } from '../servers/holdfast.ts';
 
 const rollback = 'the guard cannot undo what the resource has done';
 const remote = 'the holder is another process, which takes its lock and ends its requests itself';
@@ -216,61 +213,7 @@ export const cacheSubject: GuardSubject<(name: string) => Promise<void>> = {
   },
 };
 
-type Git = (...args: string[]) => Promise<string>;
-
-const GIT_SETTINGS = [
-  'user.name=Ada',
-  'user.email=ada@example.com',
-  'core.filesRefLockTimeout=30000',
-];
-
-/** A value is the message of the last commit of a branch. */
-export const gitSubject: GuardSubject<Git> = {
-  lacks: { ...AT_THE_RESOURCE, lifetime: remote, reports: 'the hook prints its refusals' },
-  async create() {
-    const cwd = temporaryDirectory();
-    const run = (program: string, args: string[], grant?: string) => {
-      const env = { ...process.env, GIT_CONFIG_GLOBAL: '/dev/null', HOLDFAST_GRANT: grant };
-      return promisify(execFile)(program, args, { cwd, env }).then(
-        ({ stdout }) => stdout.trim(),
-        ({ stderr }) => Promise.reject(parseRefusal(stderr)),
-      );
-    };
-    const gitWith =
-      (grant?: string): Git =>
-      (...args) =>
-        run('git', [...GIT_SETTINGS.flatMap((setting) => ['-c', setting]), ...args], grant);
-    await gitWith()('init', '-b', 'main');
-    await gitWith()('commit', '--allow-empty', '--allow-empty-message', '-m', '');
-    for (const name of ['a', 'b']) await gitWith()('branch', name);
-    await run(process.execPath, [MAIN, 'guard', 'git', 'a', 'b', '--lock', 'orders/{name}']);
-    const fence = async (git: Git, name: string): Promise<unknown> => {
-      const tip = await git('rev-parse', name);
-      return await git('update-ref', `refs/heads/${name}`, tip, tip).catch(async (error) => {
-        if ((await git('rev-parse', name)) === tip) throw error;
-        return await fence(git, name);
-      });
-    };
-    return {
-      open: async () => ({
-        enter: async (grant, work) => work(gitWith(`${grant}`)),
-        close: async () => {},
-      }),
-      async read(git, name) {
-        await fence(git, name);
-        return (await git('log', '-1', '--format=%s', name)) || undefined;
-      },
-      write: async (git, name, value) =>
-        git(
-          'update-ref',
-          `refs/heads/${name}`,
-          await git('commit-tree', 'main^{tree}', '-m', value),
-        ),
-    };
-  },
-};
-
-/** Streams and git refuse with a line of text, which has no code. */
+/** Streams refuse with a line of text, which has no code. */
 function parseRefusal(line: string): Error {
   if (/stale: /.test(line)) return new HoldfastError('stale', line);
   if (/the grant is of the/.test(line)) return new HoldfastError('wrong-lock', line);

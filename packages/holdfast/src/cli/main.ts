@@ -16,10 +16,8 @@ async function main(args: readonly string[]): Promise<number> {
   // A request alone does not keep the process running until its answer.
   refProcess();
   try {
-    // Only Holdfast starts these two. They have no arguments, and start sooner without the parser.
+    // Only Holdfast starts the supervisor. It has no arguments, and starts sooner without the parser.
     if (args[0] === 'supervise') return await (await import('./run/supervisor.ts')).supervise();
-    if (args[0] === 'git-hook')
-      return await (await import('./guards/run-git-hook.ts')).runGitHook();
     const { loadProgram } = await import('./program.ts');
     return await (await loadProgram(args[0])).run(args.length > 0 ? args : ['--help']);
   } finally {

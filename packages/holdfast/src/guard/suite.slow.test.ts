@@ -14,7 +14,6 @@ import {
 import {
   cacheSubject,
   gateSubject,
-  gitSubject,
   httpSubject,
   proxySubject,
   streamSubject,
@@ -89,7 +88,6 @@ const SUITES: readonly (readonly [files: string, cases: SuiteCase[], canRun?: bo
   ['database/adapter/guard.ts', guardSuite(adapterSubject(postgresUrl)), hasPostgres],
   ['guard/file/guard.ts', guardSuite(fileSubject)],
   ['guard/gate/gate.ts', guardSuite(gateSubject)],
-  ['guard/git/install.ts', guardSuite(gitSubject)],
   ['guard/http/guard.ts, guard/http/service.ts', guardSuite(httpSubject)],
   ['guard/http/proxy.ts', guardSuite(proxySubject)],
   ['guard/migration/guard.ts', guardSuite(migrationSubject(postgresUrl)), hasPostgres],

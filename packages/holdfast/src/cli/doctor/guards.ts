@@ -9,8 +9,8 @@ import type { Token } from '../../model/token.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
 
 const CHECK = 'guard';
-/** Where guards keep marks: those with a directory for marks, the file guard, and the guard of git branches. */
-const PLACES = ['marks', '.holdfast/marks/marks', 'holdfast/marks', '.git/holdfast/marks'];
+/** Where guards keep marks: those with a directory for marks, and the file guard. */
+const PLACES = ['marks', '.holdfast/marks/marks'];
 
 /** A grant that was just made. */
 export interface FreshGrant {

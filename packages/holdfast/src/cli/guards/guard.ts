@@ -7,7 +7,6 @@ import { resolve as resolvePath } from 'node:path';
 import { unescape as decode } from 'node:querystring';
 import { InvalidArgumentError } from 'commander';
 import { toPath } from '../../base/node/directories.ts';
-import { guardBranches } from '../../guard/git/install.ts';
 import type { SealRule } from '../../guard/grants/guard-options.ts';
 import { guardProxy, type HttpRoute } from '../../guard/http/index.ts';
 import { isPlain } from '../../guard/http/target.ts';
@@ -25,11 +24,10 @@ import { sealKeysFrom } from './seal-keys.ts';
 
 export const command = new Command(
   'guard',
-).description(`refuse stale tokens in front of a service, a device or a branch
+).description(`refuse stale tokens in front of a service or a device
 
   holdfast guard http --upstream http://127.0.0.1:4873 --listen 127.0.0.1:8080
-  holdfast guard device --device /dev/ttyS0 --listen 127.0.0.1:9000
-  holdfast guard git main release`);
+  holdfast guard device --device /dev/ttyS0 --listen 127.0.0.1:9000`);
 
 function proxyVerb(name: string, about: string) {
   return command
@@ -82,18 +80,6 @@ const device = proxyVerb('device', 'only the connection with the newest token ca
     '5s',
   );
 device.handle((values) => guardUntilSignal(values, deviceGuard));
-
-command
-  .verb('git', 'branches of the repository in this directory change only under their lock')
-  .argument('<branches...>')
-  .option('--lock <name>', 'the lock (default: the name of the branch)')
-  .handle(async ({ branches, lock }) => {
-    const locks = guardBranches(branches, process.argv[1]!, lock === undefined ? {} : { lock });
-    for (const [branch, name] of locks) {
-      print(`${branch} accepts commits under the lock "${name}": holdfast run ${name} -- git …`);
-    }
-    return 0;
-  });
 
 const SIGNALS = ['SIGTERM', 'SIGINT'];
 
