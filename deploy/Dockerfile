@@ -24,4 +24,4 @@ VOLUME /var/lib/holdfast
 EXPOSE 2379 9090
 HEALTHCHECK CMD node -e "fetch('http://127.0.0.1:9090/readyz').then(({ ok }) => process.exit(ok ? 0 : 1))"
 ENTRYPOINT ["holdfast"]
-CMD ["serve"]
+CMD ["server", "run"]

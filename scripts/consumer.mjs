@@ -87,7 +87,7 @@ function writeProject(folder, entries) {
     'console.mjs',
     `import { spawn } from 'node:child_process';`,
     `import { createInterface } from 'node:readline';`,
-    `const args = ['${COMMAND}', 'serve', '--store', 'memory:', '--listen', '127.0.0.1:0'];`,
+    `const args = ['${COMMAND}', 'server', 'run', '--store', 'memory:', '--listen', '127.0.0.1:0'];`,
     `const server = spawn(process.execPath, args);`,
     `process.on('exit', () => server.kill('SIGKILL'));`,
     `for await (const line of createInterface(server.stderr)) {`,

@@ -2,6 +2,7 @@
 
 import { type Command, Help } from 'commander';
 import { loadProgram } from '../packages/holdfast/src/cli/program.ts';
+import { PROVISIONAL_MEANING } from '../packages/holdfast/src/cli/stability.ts';
 import { ERROR_CODES } from '../packages/holdfast/src/model/errors.ts';
 import { PUBLIC_ENTRY_POINTS } from './workspaces.mjs';
 
@@ -83,14 +84,16 @@ ${tabulate(entries.filter(({ isStable }) => !isStable))}
 }
 
 export async function describeCommands(): Promise<string> {
-  const commands = listVisible(await loadProgram());
+  const program = await loadProgram();
+  const commands = listVisible(program);
   const rows = commands.map((command) => [
     `[\`${command.name()}\`](#holdfast-${command.name()})`,
-    escapeProse(command.description().split('\n')[0]!),
+    escapeProse(program.createHelp().subcommandDescription(command)),
   ]);
   return `# Commands
 
 \`holdfast help COMMAND\` prints the same texts. [The guide](../guides/command-line.md) shows the commands at work.
+Commands and options are stable unless they are marked as provisional. Those ${PROVISIONAL_MEANING}.
 
 ${toTable(['command', 'purpose'], rows)}
 
@@ -104,13 +107,13 @@ function listVisible(parent: Command): Command[] {
 
 function describeCommand(command: Command, parents: readonly string[]): string[] {
   const path = [...parents, command.name()];
-  const help = new Help();
+  const help = command.createHelp();
   const options = help.visibleOptions(command).filter(({ long }) => long !== '--help');
   const rows = [
     ...help.visibleArguments(command).map((one) => [one.name(), help.argumentDescription(one)]),
     ...options.map((one) => [one.flags, help.optionDescription(one)]),
   ].map(([term, about]) => [`\`${term}\``, escapeProse(about!)]);
-  const [summary = '', ...paragraphs] = command.description().split('\n\n');
+  const [summary = '', ...paragraphs] = help.commandDescription(command).split('\n\n');
   return [
     `${'#'.repeat(path.length)} ${path.join(' ')}`,
     escapeProse(

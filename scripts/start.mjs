@@ -17,5 +17,5 @@ if (args.length === 0)
 const isNamed = /^\w/.test(args[0] ?? '');
 process.exitCode = await runSource(
   'packages/holdfast/src/cli/main.ts',
-  isNamed ? args : ['serve', ...args],
+  isNamed ? args : ['server', 'run', ...args],
 );

@@ -28,7 +28,8 @@ export async function startHoldfast(
     process.execPath,
     [
       'packages/holdfast/dist/cli/main.js',
-      'serve',
+      'server',
+      'run',
       '--store',
       `file:${directory}`,
       '--listen',

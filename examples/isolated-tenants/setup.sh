@@ -7,8 +7,8 @@ for name in root bakery florist; do
   [ -f "$name.password" ] || node -p 'crypto.randomUUID()' > "$name.password"
 done
 
-holdfast user add root < root.password
-holdfast user grant root root
-holdfast tenant add bakery < bakery.password
-holdfast tenant add florist < florist.password
-holdfast user auth-enable
+holdfast server user add root < root.password
+holdfast server user grant root root
+holdfast server tenant add bakery < bakery.password
+holdfast server tenant add florist < florist.password
+holdfast server user auth-enable

@@ -66,7 +66,7 @@ describe('locks that were deleted while the guarded data stayed', () => {
       ).rejects.toMatchObject({
         code: 'wrong-lock',
         message: expect.stringMatching(
-          `holdfast copy OLD NEW.*holdfast adopt STORE ${old.authorityName}`,
+          `holdfast store copy OLD NEW.*holdfast store adopt STORE ${old.authorityName}`,
         ),
       });
     }
@@ -137,7 +137,7 @@ describe('a server with users', () => {
     await permit(everything);
     await ann.unary(KVService.DeleteRange, everything);
     expect(await name()).toBe(own);
-    // As `copy` does, and `holdfast adopt`.
+    // As `copy` does, and `holdfast store adopt`.
     await ann.unary(KVService.Put, put);
     expect(await name()).toBe('other');
   });

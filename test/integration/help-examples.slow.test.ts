@@ -18,17 +18,18 @@ import { eventually } from '../support/waiting.ts';
 // Processes start slowly on a busy machine.
 vi.setConfig({ testTimeout: 600_000, hookTimeout: 300_000 });
 
+/** Each command of these groups has its own examples. */
+const GROUPS = ['lock', 'server', 'store', 'kv'];
 /** They run until they are stopped, or need what only their own tests have. */
 const TESTED_ELSEWHERE = [
   'migrate',
-  'serve',
+  'server run',
   'demo',
   'console',
   'api',
   'guard',
   'witness',
-  'keeper',
-  'watch',
+  'kv watch',
   'jobs',
   'effects',
 ];
@@ -38,28 +39,28 @@ const IN_A_SHELL = ['run', 'lead'];
 /** What the examples of a command rely on. */
 const BEFORE: Readonly<Record<string, readonly string[]>> = {
   cron: ['holdfast cron run billing --extra'],
-  renew: ['grant=$(holdfast take renewed)'],
-  release: ['grant=$(holdfast take released)'],
-  who: ['holdfast take backup'],
-  break: ['holdfast take nightly'],
-  token: ['holdfast take nightly', 'grant=$(holdfast take printer)'],
-  get: ['holdfast put config/theme dark'],
-  del: ['holdfast put config/theme dark', 'holdfast put config/size 3'],
-  user: [
-    'holdfast role add orders',
-    'holdfast role add root',
-    'holdfast user add root < password-file',
-    'holdfast user grant root root',
+  'lock renew': ['grant=$(holdfast lock take renewed)'],
+  'lock release': ['grant=$(holdfast lock take released)'],
+  'lock who': ['holdfast lock take backup'],
+  'lock break': ['holdfast lock take nightly'],
+  'lock token': ['holdfast lock take nightly', 'grant=$(holdfast lock take printer)'],
+  'kv get': ['holdfast kv put config/theme dark'],
+  'kv del': ['holdfast kv put config/theme dark', 'holdfast kv put config/size 3'],
+  'server user': [
+    'holdfast server role add orders',
+    'holdfast server role add root',
+    'holdfast server user add root < password-file',
+    'holdfast server user grant root root',
   ],
-  role: ['holdfast role rm orders'],
+  'server role': ['holdfast server role rm orders'],
   // Without access control, the server does not know the tenant of a caller.
-  copy: ['holdfast user auth-enable'],
-  advance: ['holdfast user auth-disable'],
-  restore: ['holdfast backup locks.backup --from ./locks'],
+  'store copy': ['holdfast server user auth-enable'],
+  'store advance': ['holdfast server user auth-disable'],
+  'store restore': ['holdfast store backup locks.backup --from ./locks'],
 };
 
-/** Examples that cannot succeed here: a token or proof that exists only in the help, and addresses of the network. */
-const FICTIONAL = ['--token 33', '42.proof', '--address', '--database'];
+/** Examples that cannot succeed here: a token that exists only in the help, and addresses of the network. */
+const FICTIONAL = ['--token 33', '--address', '--database'];
 
 /** These run until they are stopped. */
 const ENDLESS = ["cron '", 'cron --file'];
@@ -74,7 +75,11 @@ const usages = new Map<string, string>();
 beforeAll(async () => {
   cli = await loadProgram();
   // The examples of `break` release a lock that those of `token` take, so the order of the help matters.
-  for (const command of cli.commands) usages.set(command.name(), helpOf(command));
+  for (const command of cli.commands) {
+    const name = command.name();
+    if (!GROUPS.includes(name)) usages.set(name, helpOf(command));
+    else for (const verb of command.commands) usages.set(`${name} ${verb.name()}`, helpOf(verb));
+  }
   home = mkdtempSync(join(tmpdir(), 'holdfast-help-'));
   const holdfast = `exec '${process.execPath}' '${MAIN}' "$@"`;
   const scripts = { holdfast, 'job.sh': '', 'serve-gateway.sh': '', npm: '', make: '' };
@@ -163,13 +168,12 @@ test('each command that prints data can print JSON', () => {
     'run',
     'lead',
     'migrate',
-    'serve',
+    'server run',
     'demo',
     'console',
     'api',
     'guard',
     'witness',
-    'keeper',
     'completion',
   ];
   const without = [...usages].filter(([, usage]) => !usage.includes('--json'));

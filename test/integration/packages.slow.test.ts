@@ -21,10 +21,10 @@ describe('the library alone', () => {
   beforeAll(() => installPacked(project));
 
   test.each([
-    ['serve --listen 0', '@holdfast/etcd'],
-    ['user add ann', '@holdfast/etcd'],
+    ['server run --listen 0', '@holdfast/etcd'],
+    ['server user add ann', '@holdfast/etcd'],
     ['ls --url etcd://127.0.0.1:1', '@holdfast/etcd'],
-    ['backup saved --from etcd://127.0.0.1:1', '@holdfast/etcd'],
+    ['store backup saved --from etcd://127.0.0.1:1', '@holdfast/etcd'],
     [
       'guard http --upstream http://127.0.0.1:1 --marks ./marks --metrics 127.0.0.1:0',
       'prom-client',
@@ -39,11 +39,11 @@ describe('the library alone', () => {
     for (const line of [
       '--help',
       'completion bash',
-      'put k v --url ./a',
-      'backup saved --from ./a',
-      'restore saved ./b',
-      'verify ./b',
-      'copy ./b ./c',
+      'kv put k v --url ./a',
+      'store backup saved --from ./a',
+      'store restore saved ./b',
+      'store verify ./b',
+      'store copy ./b ./c',
       'cron ls --url ./c',
     ]) {
       expect(holdfast(line), line).toMatchObject({ status: 0, stderr: '' });

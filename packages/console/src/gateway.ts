@@ -1,5 +1,5 @@
 /**
- * A client of the JSON gateway of `holdfast serve`, for what only a server has: keys, leases and the past.
+ * A client of the JSON gateway of `holdfast server run`, for what only a server has: keys, leases and the past.
  */
 
 import {

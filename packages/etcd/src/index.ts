@@ -14,7 +14,7 @@ if (VERSION !== LIBRARY_VERSION) {
 
 export const commandLine: EtcdCommandLine = {
   commands: {
-    serve: () => import('./cli/serve/serve.ts'),
+    run: () => import('./cli/serve/serve.ts'),
     user: () => import('./cli/accounts/user.ts'),
     role: () => import('./cli/accounts/role.ts'),
     tenant: () => import('./cli/accounts/tenant.ts'),

@@ -71,9 +71,9 @@ describe('a full store is emptied', () => {
     const { url, hf, taken } = await fill();
     for (const args of [
       ['cron', 'rm', 's'],
-      ['break', 'stuck', '--reason', 'a test'],
-      ['release', taken],
-      ['del', 'large'],
+      ['lock', 'break', 'stuck', '--reason', 'a test'],
+      ['lock', 'release', taken],
+      ['kv', 'del', 'large'],
     ]) {
       await promisify(execFile)(process.execPath, [
         ...SOURCE_FLAGS,

@@ -22,6 +22,7 @@ async function expectNoBackup(port: number, reason: string): Promise<void> {
   writeFileSync(file, 'yesterday');
   const args = [
     'packages/holdfast/src/cli/main.ts',
+    'store',
     'backup',
     file,
     '--from',

@@ -14,9 +14,9 @@ import { freePort, startDaemon } from '../../../test/support/servers/daemon.ts';
 import { MAIN } from '../../../test/support/servers/holdfast.ts';
 import { startLocalGroup } from '../../../test/support/witnesses.ts';
 import { systemClock } from '../src/base/node/system.ts';
-import { command as verify } from '../src/cli/store/verify.ts';
 import { command } from '../src/cli/witness/keeper.ts';
 import { saveKey } from '../src/cli/witness/setup.ts';
+import { command as verify } from '../src/cli/witness/verify.ts';
 import { openMemoryEngine } from '../src/engine/memory.ts';
 import { connect } from '../src/index.ts';
 import { guardMetadata, openWitnesses } from '../src/witness/index.ts';
@@ -53,7 +53,16 @@ test('a log survives a keeper that is killed in a commit, and the replacement of
   const options = [...policy, '--key', at('orders.key')];
   const port = await freePort();
   const startKeeper = async () => {
-    const args = [MAIN, 'keeper', 'run', './metadata', ...options, '--listen', `127.0.0.1:${port}`];
+    const args = [
+      MAIN,
+      'witness',
+      'keeper',
+      'run',
+      './metadata',
+      ...options,
+      '--listen',
+      `127.0.0.1:${port}`,
+    ];
     const daemon = await startDaemon({ command: process.execPath, args, port, directory });
     closing.push(() => daemon.kill());
     return daemon;

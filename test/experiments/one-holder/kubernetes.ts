@@ -206,7 +206,7 @@ async function shareWithClientGo(cluster: Cluster): Promise<Results> {
   return { 'client-go and our candidate wait for each other': true };
 }
 
-/** The new cluster runs on etcd, which counts from 1. The revisions of `holdfast serve` would go on from the clock. */
+/** The new cluster runs on etcd, which counts from 1. The revisions of `holdfast server run` would go on from the clock. */
 async function rebuild(context: Context, cluster: Cluster, pool: pg.Pool): Promise<Results> {
   const enter = async (tokenOffset: number): Promise<number> => {
     await using hf = await connectKubernetes({ kubeConfig: cluster.loadConfig(), tokenOffset });

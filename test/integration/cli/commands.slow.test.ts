@@ -92,7 +92,7 @@ const data = (): string => `file:${join(directory, 'data')}`;
 test.each(['--help', '-h'])(
   'a command with %s shows how to use it, and does not run',
   async (flag) => {
-    const { code, out } = await start('serve', flag).done;
+    const { code, out } = await start('server', 'run', flag).done;
     expect(code).toBe(0);
     expect(out).toContain('--listen');
   },
@@ -105,12 +105,12 @@ test.each(['--version', '-v'])('%s prints the version of the package', async (fl
 test('without arguments it shows the commands, and starts no server', async () => {
   const { code, out } = await start().done;
   expect(code).toBe(0);
-  expect(out).toMatch(/Everyday commands:\n {2}run .*More commands:.*Servers +serve, /s);
+  expect(out).toMatch(/Stable commands:\n {2}run .*Provisional commands.*\n {2}server /s);
 });
 
-describe('holdfast backup, restore and verify', () => {
+describe('holdfast store backup, restore and verify', () => {
   test('a backup of a running server is restored, and verified', async () => {
-    const server = start('serve', '--store', data(), '--listen', '127.0.0.1:0');
+    const server = start('server', 'run', '--store', data(), '--listen', '127.0.0.1:0');
     const [, port] = await server.said(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
     const put = { key: btoa('k'), value: btoa('v') };
     await fetch(`http://127.0.0.1:${port}/v3/kv/put`, {
@@ -118,23 +118,23 @@ describe('holdfast backup, restore and verify', () => {
       body: JSON.stringify(put),
     });
     const file = join(directory, 'backup');
-    const saved = await start('backup', file, '--from', `etcd://127.0.0.1:${port}`).done;
+    const saved = await start('store', 'backup', file, '--from', `etcd://127.0.0.1:${port}`).done;
     expect(saved.code).toBe(0);
     const target = join(directory, 'my copy');
-    const restored = await start('restore', file, pathToFileURL(target).href).done;
+    const restored = await start('store', 'restore', file, pathToFileURL(target).href).done;
     expect(restored).toMatchObject({
       code: 0,
       out: expect.stringMatching(/3 records, revision \d{14}/),
     });
-    expect((await start('verify', target).done).out).toContain('sound');
-    expect((await start('verify', join(directory, 'nothing')).done).code).toBe(69);
+    expect((await start('store', 'verify', target).done).out).toContain('sound');
+    expect((await start('store', 'verify', join(directory, 'nothing')).done).code).toBe(69);
   });
 });
 
 test.skipIf(process.platform !== 'linux')(
   'idle connections leave file descriptors for the store',
   async () => {
-    const command = [MAIN, 'serve', '--store', data(), '--listen', '127.0.0.1:0'];
+    const command = [MAIN, 'server', 'run', '--store', data(), '--listen', '127.0.0.1:0'];
     const limited = ['-c', 'ulimit -n 200; exec "$0" "$@"', process.execPath, ...command];
     const server = follow(spawn('sh', limited, { stdio: ['ignore', 'pipe', 'pipe'] }));
     const [, port] = await server.said(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
@@ -157,7 +157,7 @@ test.skipIf(process.platform !== 'linux')(
 );
 
 test('a tenant can be counted, exported, imported under another name, and deleted', async () => {
-  const server = start('serve', '--store', 'memory:', '--listen', '127.0.0.1:0');
+  const server = start('server', 'run', '--store', 'memory:', '--listen', '127.0.0.1:0');
   const [, port] = await server.said(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);
   const root = new GrpcClient({ port: Number(port) });
   const password = 'a-secret-4711';
@@ -182,16 +182,16 @@ test('a tenant can be counted, exported, imported under another name, and delete
   await acme.cell('config').compareAndSet(0, 'kept');
   await acme.close();
   const copied = { code: 0, out: expect.stringContaining('copied') };
-  const refused = await start('copy', urlOf('acme'), data()).done;
+  const refused = await start('store', 'copy', urlOf('acme'), data()).done;
   expect(refused).toMatchObject({ code: 64, out: expect.stringContaining('HOLDFAST_PASSWORD') });
   const nameOf = (tenant: string): string => urlOf(tenant).replace(`:${password}`, '');
   vi.stubEnv('HOLDFAST_PASSWORD', password);
-  expect(await start('copy', nameOf('acme'), data()).done).toMatchObject(copied);
+  expect(await start('store', 'copy', nameOf('acme'), data()).done).toMatchObject(copied);
   // The server's tokens must be above those of the copy.
-  const { out } = await start('copy', data(), nameOf('copy')).done;
-  const advice = /advance --above \d+/.exec(out)![0].split(' ');
+  const { out } = await start('store', 'copy', data(), nameOf('copy')).done;
+  const advice = /store advance --above \d+/.exec(out)![0].split(' ');
   expect((await start(...advice, '--url', `etcd://root@127.0.0.1:${port}`).done).code).toBe(0);
-  expect(await start('copy', data(), nameOf('copy')).done).toMatchObject(copied);
+  expect(await start('store', 'copy', data(), nameOf('copy')).done).toMatchObject(copied);
   vi.unstubAllEnvs();
   const values: string[] = [];
   for (const tenant of ['acme', 'copy']) {
@@ -390,16 +390,16 @@ describe('holdfast guard', () => {
 
 test('a missing store is neither copied nor created', async () => {
   const missing = join(directory, 'lvie');
-  const copied = await start('copy', missing, data()).done;
+  const copied = await start('store', 'copy', missing, data()).done;
   expect(copied).toMatchObject({ code: 69, out: expect.stringContaining('there is no store at') });
-  expect((await start('adopt', missing, 'abc').done).code).toBe(69);
-  expect((await start('restore', missing, join(directory, 'new')).done).code).toBe(64);
+  expect((await start('store', 'adopt', missing, 'abc').done).code).toBe(69);
+  expect((await start('store', 'restore', missing, join(directory, 'new')).done).code).toBe(64);
   expect(existsSync(missing)).toBe(false);
 });
 
 test('an unknown command is refused, help lists the commands', async () => {
   expect((await start('bogus').done).code).toBe(64);
   expect((await start('--help').done).out).toMatch(
-    /Everyday commands:\n {2}run .*More commands:.*Servers +serve, /s,
+    /Stable commands:\n {2}run .*Provisional commands.*\n {2}server /s,
   );
 });

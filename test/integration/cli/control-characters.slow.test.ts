@@ -29,12 +29,12 @@ async function start() {
 test.each([
   ['a table', ['ls']],
   ['JSON', ['ls', '--json']],
-  ['a notice', ['who', `${NAME}-free`]],
-  ['the holder of a taken lock', ['take', NAME, '--try']],
-  ['a grant', ['take', `${NAME}-free`]],
+  ['a notice', ['lock', 'who', `${NAME}-free`]],
+  ['the holder of a taken lock', ['lock', 'take', NAME, '--try']],
+  ['a grant', ['lock', 'take', `${NAME}-free`]],
   ['the log of a wait, and its error', ['run', NAME, '--wait', '2500ms', '--', 'true']],
-  ['a forced release', ['break', NAME, '--reason', 'test', '--json']],
-  ['keys and values', ['get', 'a', '--prefix']],
+  ['a forced release', ['lock', 'break', NAME, '--reason', 'test', '--json']],
+  ['keys and values', ['kv', 'get', 'a', '--prefix']],
   ['the result of an action', ['cron', 'pause', `${NAME}-schedule`]],
   ['an unknown command', [NAME]],
 ])('control characters are escaped in %s', async (_, args) => {
@@ -46,7 +46,9 @@ test.each([
 test('programs still get the exact name from JSON, and the exact value through a pipe', async () => {
   const run = await start();
   expect(JSON.parse(await run('ls', '--json'))).toMatchObject([{ name: NAME }]);
-  expect(await run('get', NAME)).toBe(JSON.parse(await run('get', NAME, '--json')).value);
+  expect(await run('kv', 'get', NAME)).toBe(
+    JSON.parse(await run('kv', 'get', NAME, '--json')).value,
+  );
 });
 
 test('control characters are escaped in the log of a server', () => {

@@ -65,10 +65,10 @@ test('adopt raises the tokens to the clock, or to --above', async () => {
   expect(adopted).toEqual(printed(`{"authority":"${NAME}","above":${AHEAD}}\n`));
 });
 
-test('verify of a file asks for a policy', async () => {
+test('verify of a file names the command for proofs', async () => {
   const proof = join(temporaryDirectory(), 'proof');
   writeFileSync(proof, '');
-  expect(await runCommand(verify, [proof])).toEqual(failed(EXIT.usage, 'with --policy FILE'));
+  expect(await runCommand(verify, [proof])).toEqual(failed(EXIT.usage, 'holdfast witness verify'));
 });
 
 test.each([
@@ -80,7 +80,6 @@ test.each([
   ["missing required argument 'to'", copy, ['./no-store']],
   ['too many arguments', copy, ['./no-store', './no-other', 'more']],
   ["missing required argument 'directory'", restore, ['./no-file']],
-  ['--content has no effect without --policy', verify, ['./no-file', '--content=x']],
 ])('wrong arguments get the message "%s" (%#)', async (text, command, args) => {
   expect(await runCommand(command, args)).toEqual(failed(EXIT.usage, text));
 });

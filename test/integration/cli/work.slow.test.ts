@@ -121,7 +121,7 @@ async function startDatabase(name: StoreName) {
 
 async function holdfast(line: string, input?: string) {
   const args = line.split(' ');
-  return await runCommand(await loadProgram(args[0]), args, input);
+  return await runCommand(await loadProgram(args), args, input);
 }
 
 /** Runs the first command in an output that contains `words`, exactly as it was printed. */
@@ -265,7 +265,7 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     const { url, db } = await start();
     const home = temporaryDirectory();
     setEnv('XDG_STATE_HOME', home);
-    for (const line of ['doctor', 'who seats', 'ls', 'cron ls', 'console'])
+    for (const line of ['doctor', 'lock who seats', 'ls', 'cron ls', 'console'])
       expect((await holdfast(line)).code).toBe(EXIT.unavailable);
     setEnv('DATABASE_URL', url);
     await failBilling(db);
@@ -286,15 +286,15 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     expect(readdirSync(home)).toEqual([]);
     await (await connect(join(home, 'holdfast'))).close();
     expect((await holdfast('doctor')).out).not.toContain(home);
-    expect(await holdfast('who seats')).toEqual(failed(EXIT.unavailable, 'keeps no locks'));
+    expect(await holdfast('lock who seats')).toEqual(failed(EXIT.unavailable, 'keeps no locks'));
     expect(await query(url, `select from pg_namespace where nspname = 'holdfast'`)).toEqual([]);
 
     await db.client.lock('seats').acquire();
-    expect((await holdfast('who seats')).out).toContain('holds');
-    expect(await holdfast('who other')).toEqual(failed(EXIT.free, 'is free in postgres'));
+    expect((await holdfast('lock who seats')).out).toContain('holds');
+    expect(await holdfast('lock who other')).toEqual(failed(EXIT.free, 'is free in postgres'));
     await poll(async () => (await ask(db.console(MOUNT), 'overview')).text).toContain('"held":1');
     setEnv('DATABASE_URL', 'mysql://app@db/shop');
-    expect(await holdfast('who seats')).toEqual(failed(EXIT.unavailable, '--url'));
+    expect(await holdfast('lock who seats')).toEqual(failed(EXIT.unavailable, '--url'));
   });
 
   test('a run resumes a failed tick, which then counts as a success everywhere', async () => {

@@ -69,7 +69,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
     await (await guardPostgres(pool, { allowUnsafe: true, locks: imitation.url })).close();
     const args = ['doctor', '--url', `${imitation.url}?allowUnsafe=true`];
     await (await connect(args[2])).close();
-    expect((await runCommand(await loadProgram('doctor'), args)).out).toContain('turn fsync on');
+    expect((await runCommand(await loadProgram(['doctor']), args)).out).toContain('turn fsync on');
   });
 
   test('Neon is refused if commits do not wait for its storage', async () => {

@@ -1,4 +1,4 @@
-/** Runs `holdfast serve` in a separate process, for tests that need a real process. */
+/** Runs `holdfast server run` in a separate process, for tests that need a real process. */
 
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -58,7 +58,7 @@ export async function serving(
   args: readonly string[],
   nodeArgs: readonly string[] = [],
 ): Promise<Serving> {
-  const run = holdfast(['serve', '--listen', '0', ...args], 'pipe', nodeArgs);
+  const run = holdfast(['server', 'run', '--listen', '0', ...args], 'pipe', nodeArgs);
   const [, port] = await waitForOutput(run, /"url":"https?:\/\/127\.0\.0\.1:(\d+)"/);
   return { ...run, port: Number(port) };
 }

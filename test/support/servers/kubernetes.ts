@@ -1,4 +1,4 @@
-/** Starts a real kube-apiserver with RBAC and with `holdfast serve` as its store, and applies the Role that we ship. */
+/** Starts a real kube-apiserver with RBAC and with `holdfast server run` as its store, and applies the Role that we ship. */
 import { generateKeyPairSync, randomUUID } from 'node:crypto';
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
@@ -40,7 +40,7 @@ export class Cluster {
     this.#port = port;
   }
 
-  /** Begins with an empty store, also if the cluster has run before. `etcdPort` replaces `holdfast serve`. */
+  /** Begins with an empty store, also if the cluster has run before. `etcdPort` replaces `holdfast server run`. */
   async build(etcdPort?: number): Promise<void> {
     await this.#kill();
     const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });

@@ -61,8 +61,8 @@ export function QueuePage(): JSX.Element {
       )}
       <Timeline tenures={tenures} />
       <h2>As a command</h2>
-      <Command text={holdfast('who', ...asKey(displayName(name)))} />
-      <Command text={holdfast('break', '--reason', 'it hangs', ...asKey(name))} />
+      <Command text={holdfast('lock who', ...asKey(displayName(name)))} />
+      <Command text={holdfast('lock break', '--reason', 'it hangs', ...asKey(name))} />
     </>
   );
 }

@@ -1,4 +1,4 @@
-/** What `holdfast backup`, `copy`, `doctor` and their like do with the store of a server. The library's `cli/etcd-package.ts` describes each function. */
+/** What `holdfast store backup`, `copy`, `doctor` and their like do with the store of a server. The library's `cli/etcd-package.ts` describes each function. */
 
 import { type Engine, HoldfastError } from 'holdfast';
 import { systemClock } from 'holdfast/engine';

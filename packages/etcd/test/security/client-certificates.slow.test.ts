@@ -68,18 +68,18 @@ describe.skipIf(!installed('openssl') || !installed('etcd'))('client certificate
   });
 
   test('a store is saved, copied to etcd, and served from there', async () => {
-    await succeeds('put', 'theme', 'dark', '--url', urlOf(server));
-    await succeeds('backup', at('backup'), '--from', urlOf(server));
-    await succeeds('copy', urlOf(server), urlOf(etcd));
+    await succeeds('kv', 'put', 'theme', 'dark', '--url', urlOf(server));
+    await succeeds('store', 'backup', at('backup'), '--from', urlOf(server));
+    await succeeds('store', 'copy', urlOf(server), urlOf(etcd));
     const gateway = await serving(['--store', urlOf(etcd)]);
     onTestFinished(() => void gateway.child.kill('SIGKILL'));
-    await succeeds('get', 'theme', '--url', `etcd://127.0.0.1:${gateway.port}`);
+    await succeeds('kv', 'get', 'theme', '--url', `etcd://127.0.0.1:${gateway.port}`);
     await using hf = await connect(urlOf(etcd));
     expect(await hf.lock('a').run(() => 'held')).toBe('held');
   });
 
   test('a command under a lock finds the files in HOLDFAST_URL, in any directory', async () => {
-    const inner = `mkdir -p "$0" && cd "$0" && '${process.execPath}' '${MAIN}' who a`;
+    const inner = `mkdir -p "$0" && cd "$0" && '${process.execPath}' '${MAIN}' lock who a`;
     const deep = at('a/b/c/d/e/f/g/h');
     await succeeds('run', 'a', '--url', urlOf(server), '--', 'sh', '-c', inner, deep);
   });

@@ -9,7 +9,7 @@ import { command as completion } from './completion.ts';
 import { EXIT } from './exit-codes.ts';
 import { command as guard } from './guards/guard.ts';
 import { command as sealKeys } from './guards/seal-keys.ts';
-import { loadProgram } from './program.ts';
+import { runProgram } from './program.ts';
 import { command as cron } from './schedules/cron.ts';
 import { command as backup } from './store/backup.ts';
 import { command as restore } from './store/restore.ts';
@@ -30,7 +30,7 @@ test.each([
   ['restore', restore, ['./no-file', './no-store', './no-other']],
   ['verify', verify, ['./no-store', './no-other']],
 ])('%s refuses more names than it uses', async (name, command, args) => {
-  await expect(command.run(args)).rejects.toThrow(`holdfast ${name} `);
+  await expect(command.run(args)).rejects.toThrow(`too many arguments for '${name}'`);
 });
 
 test.each(['/orders/{id}', '/orders/:id', '/orders?id=*', '/orders//*'])(
@@ -77,12 +77,19 @@ test('an address has a port up to 65535, and may have a host', () => {
 test.each([
   ['rnu', 'Did you mean run?'],
   ['run a --wiat 5s -- true', '(Did you mean --wait?): see holdfast run --help'],
-  ['user grnat', 'Did you mean grant?'],
+  ['who a', 'write holdfast lock who'],
+  ['help backup', 'write holdfast store backup'],
+  ['verify', 'holdfast store verify or holdfast witness verify'],
+  ['serve', 'Did you mean server?'],
+  ['lock ls', 'write holdfast ls'],
+  ['lock nightly -- true', 'write holdfast run LOCK -- COMMAND'],
+  ['lock who -- a b', 'see holdfast lock who --help'],
+  ['server user grnat', 'Did you mean grant?'],
   ['run a ls --try', 'too many arguments'],
   ['run a b -- true', 'too many arguments'],
   ['run a', 'name the command after "--"'],
   ['cron nonsense -- true --help', 'nonsense'],
 ])('holdfast %s is refused with "%s"', async (line, text) => {
   const args = line.split(' ');
-  expect(await runCommand(await loadProgram(args[0]), args)).toEqual(failed(EXIT.usage, text));
+  expect(await runCommand({ run: runProgram }, args)).toEqual(failed(EXIT.usage, text));
 });

@@ -2,8 +2,9 @@
  * Adapts commander: a command resolves to its exit code, wrong arguments throw `invalid-argument`, and the types of the
  * values follow from their declarations. The first line of a description is the summary in the list of commands.
  */
-import { Command as Commander, CommanderError, Help, type ParseOptionsResult } from 'commander';
+import { Command as Commander, CommanderError, type ParseOptionsResult } from 'commander';
 import { invalidArgument } from '../model/errors.ts';
+import { fullName, helpFor } from './help.ts';
 
 type CamelCase<S> = S extends `${infer A}-${infer B}` ? `${A}${Capitalize<CamelCase<B>>}` : S;
 /** `timeLimit` for `--time-limit <duration>`, `lock` for `<lock>`. */
@@ -49,11 +50,7 @@ export class Command extends Commander {
       throw this.usageError(text.replace(/^error: |\.$/g, '').replace('\n', ' '));
     });
     this.configureOutput({ outputError: () => {} });
-    this.configureHelp({
-      boxWrap: wrapProse,
-      subcommandTerm: (command) => command.name(),
-      subcommandDescription: (command) => command.description().split('\n')[0]!,
-    });
+    this.configureHelp(helpFor(this));
     this.enablePositionalOptions().hook('preSubcommand', (_, verb) => {
       // The subcommand would ignore the option.
       const early = this.options.find(
@@ -109,20 +106,6 @@ export class Command extends Commander {
   }
 
   usageError(text: string): Error {
-    return invalidArgument(`${text}: see ${pathOf(this)} --help`);
+    return invalidArgument(`${text}: see ${fullName(this)} --help`);
   }
-}
-
-/** Indented paragraphs are examples, which keep their lines. */
-function wrapProse(text: string, width: number): string {
-  const wrap = (paragraph: string): string =>
-    paragraph.startsWith(' ')
-      ? paragraph
-      : new Help().boxWrap(paragraph.replaceAll('\n', ' '), width);
-  return text.split('\n\n').map(wrap).join('\n\n');
-}
-
-function pathOf(command: Commander | null): string {
-  if (!command || command.name() === 'holdfast') return 'holdfast';
-  return `${pathOf(command.parent)} ${command.name()}`;
 }

@@ -55,9 +55,9 @@ const SHELLS: Readonly<Record<string, (words: readonly string[]) => string>> = {
 test.each(Object.entries(SHELLS).filter(([shell]) => installed(shell)))(
   '%s completes commands and the names of live locks',
   async (shell, offer) => {
-    expect(await run(shell, offer(['holdfast', 'rel']))).toEqual(['release']);
+    expect(await run(shell, offer(['holdfast', 'lock', 'rel']))).toEqual(['release']);
     await expect
-      .poll(() => run(shell, offer(['holdfast', 'who', 'ord'])), PRESS_AGAIN)
+      .poll(() => run(shell, offer(['holdfast', 'lock', 'who', 'ord'])), PRESS_AGAIN)
       .toEqual(['orders/1', 'orders/two words']);
   },
 );
@@ -68,8 +68,8 @@ test.each([
   ['run deploy -- de', ['']],
   ['run --pe', ['--permits']],
   ['cron his', ['history']],
-  ['help bre', ['break']],
-  ['serve s', ['']],
+  ['help lock bre', ['break']],
+  ['server run s', ['']],
 ])('after "%s" %j is offered', async (line, offered) => {
   const offer = (): Promise<string[]> => run('sh', `holdfast completion words -- ${line}`);
   await expect.poll(offer, PRESS_AGAIN).toEqual(offered);

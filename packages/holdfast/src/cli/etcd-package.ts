@@ -7,7 +7,7 @@ import type { Format } from '../storage/file/format.ts';
 import { Command } from './command.ts';
 import type { ClockReading } from './doctor/clock.ts';
 
-type EtcdCommand = 'serve' | 'user' | 'role' | 'tenant' | 'demo';
+type EtcdCommand = 'run' | 'user' | 'role' | 'tenant' | 'demo';
 
 export interface EtcdCommandLine {
   readonly commands: Record<EtcdCommand, () => Promise<{ readonly command: Command }>>;
@@ -38,7 +38,7 @@ interface ServerStores {
 
 /** Without the package, a placeholder says what to install, so that help and completion still work. */
 export async function loadEtcdCommand(name: EtcdCommand): Promise<{ readonly command: Command }> {
-  return await loadCommandLine(`the command "${name}"`).then(
+  return await loadCommandLine('this command').then(
     ({ commands }) => commands[name](),
     (error: unknown) => ({
       command: new Command(name)

@@ -18,8 +18,8 @@ async function main(args: readonly string[]): Promise<number> {
   try {
     // Only Holdfast starts the supervisor. It has no arguments, and starts sooner without the parser.
     if (args[0] === 'supervise') return await (await import('./run/supervisor.ts')).supervise();
-    const { loadProgram } = await import('./program.ts');
-    return await (await loadProgram(args[0])).run(args.length > 0 ? args : ['--help']);
+    const { runProgram } = await import('./program.ts');
+    return await runProgram(args);
   } finally {
     unrefProcess();
   }
@@ -44,7 +44,7 @@ function reportLostOutput({ code, message }: NodeJS.ErrnoException): void {
 
 // Output must stay blocking even while these commands wait for a lock, because the holder's command may write to the
 // same pipe.
-if (['run', 'lead', 'migrate', 'cron', 'take', 'supervise'].includes(process.argv[2] ?? ''))
+if (['run', 'lead', 'migrate', 'cron', 'lock', 'supervise'].includes(process.argv[2] ?? ''))
   keepOutputBlocking();
 // A command goes on when the reader of its messages has ended.
 process.stderr.on('error', () => {});

@@ -8,28 +8,28 @@ import { temporaryDirectory } from '../../../../test/support/directory.ts';
 
 const SOURCES = new URL('../', import.meta.url).href;
 const RUN = [
-  'take a',
+  'lock take a',
   'ls',
-  'who a',
-  'token a',
-  'break a --reason x',
-  'put k v',
-  'get k',
-  'del k',
+  'lock who a',
+  'lock token a',
+  'lock break a --reason x',
+  'kv put k v',
+  'kv get k',
+  'kv del k',
   'cron ls',
   'doctor',
-  'advance',
+  'store advance',
 ];
-const LOADED_ONLY = ['run', 'lead', 'watch', 'console', 'copy', 'adopt'];
+const LOADED_ONLY = ['run', 'lead', 'kv watch', 'console', 'store copy', 'store adopt'];
 
-test('commands on a directory load nothing from the etcd package', async () => {
+test('commands on a directory load neither the rest of their group nor the etcd package', async () => {
   const coverage = temporaryDirectory();
   const program = `
-    const { loadProgram } = await import('${SOURCES}cli/program.ts');
+    const { loadProgram, runProgram } = await import('${SOURCES}cli/program.ts');
     const running = setInterval(() => {}, 1_000);
-    for (const name of ${JSON.stringify(LOADED_ONLY)}) await loadProgram(name);
+    for (const name of ${JSON.stringify(LOADED_ONLY)}) await loadProgram(name.split(' '));
     for (const args of ${JSON.stringify(RUN.map((line) => line.split(' ')))}) {
-      if (await (await loadProgram(args[0])).run(args)) throw new Error(args[0]);
+      if (await runProgram(args)) throw new Error(args[0]);
     }
     clearInterval(running);`;
   // The coverage report lists every module that has run.
@@ -45,5 +45,6 @@ test('commands on a directory load nothing from the etcd package', async () => {
     )
     .map(({ url }) => url.replace(SOURCES, ''));
   expect(loaded).toContain('cli/console.ts');
+  expect(loaded).not.toContain('cli/store/restore.ts');
   expect(loaded.filter((name) => name.includes('/packages/etcd/'))).toEqual([]);
 }, 120_000);

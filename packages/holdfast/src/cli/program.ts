@@ -1,108 +1,119 @@
 /** The command `holdfast`. Each of its commands has a file of its own, which is loaded only when it is needed. */
-import type { Command as Commander, Help } from 'commander';
+import { invalidArgument } from '../model/errors.ts';
 import { VERSION } from '../model/version.ts';
 import { Command } from './command.ts';
 import { loadEtcdCommand } from './etcd-package.ts';
+import { formatTopHelp, fullName } from './help.ts';
 
-type Load = () => Promise<{ readonly command: Command }>;
+/** `args` are the words after the name of the command. */
+type Load = (args: readonly string[]) => Promise<{ readonly command: Command }>;
+type Commands = Readonly<Record<string, Load>>;
 
-const EVERYDAY: Readonly<Record<string, Load>> = {
+const COMMANDS: Commands = {
   run: () => import('./locks/run.ts'),
   lead: () => import('./locks/lead.ts'),
   cron: () => import('./schedules/cron.ts'),
   ls: () => import('./locks/ls.ts'),
   console: () => import('./console.ts'),
   doctor: () => import('./doctor/doctor.ts'),
-};
-
-/** The help has one line for each of these nouns. */
-const GROUPS: Readonly<Record<string, typeof EVERYDAY>> = {
-  Locks: {
+  jobs: () => import('./work/jobs.ts'),
+  effects: () => import('./work/effects.ts'),
+  sql: () => import('./guards/sql.ts'),
+  lock: group('lock', 'act on one lock', {
     who: () => import('./locks/who.ts'),
+    break: () => import('./locks/break.ts'),
     take: () => import('./locks/take.ts'),
     renew: () => import('./locks/renew.ts'),
     release: () => import('./locks/release.ts'),
-    break: () => import('./locks/break.ts'),
     token: () => import('./locks/token.ts'),
     cooldown: () => import('./locks/cooldown.ts'),
-  },
-  Work: {
-    jobs: () => import('./work/jobs.ts'),
-    effects: () => import('./work/effects.ts'),
-  },
-  Values: {
-    get: () => import('./keys/get.ts'),
-    put: () => import('./keys/put.ts'),
-    del: () => import('./keys/del.ts'),
-    watch: () => import('./keys/watch.ts'),
-  },
-  Guards: {
-    guard: () => import('./guards/guard.ts'),
-    sql: () => import('./guards/sql.ts'),
-    migrate: () => import('./guards/migrate.ts'),
-    'seal-keys': () => import('./guards/seal-keys.ts'),
-    witness: () => import('./witness/witness.ts'),
-    keeper: () => import('./witness/keeper.ts'),
-  },
-  Servers: {
-    serve: () => loadEtcdCommand('serve'),
-    api: () => import('./locks/api.ts'),
+  }),
+  server: group('server', 'run and manage a server for clients of etcd', {
+    run: () => loadEtcdCommand('run'),
     user: () => loadEtcdCommand('user'),
     role: () => loadEtcdCommand('role'),
     tenant: () => loadEtcdCommand('tenant'),
-  },
-  Stores: {
+    'seal-keys': () => import('./guards/seal-keys.ts'),
+  }),
+  store: group('store', 'maintain the store of the locks', {
     backup: () => import('./store/backup.ts'),
     restore: () => import('./store/restore.ts'),
     verify: () => import('./store/verify.ts'),
     copy: () => import('./store/copy.ts'),
     adopt: () => import('./store/adopt.ts'),
     advance: () => import('./store/advance.ts'),
-  },
-  Tools: {
-    demo: () => loadEtcdCommand('demo'),
-    lab: () => import('./lab.ts'),
-    completion: () => import('./completion.ts'),
-  },
+  }),
+  kv: group('kv', 'read and write values', {
+    get: () => import('./keys/get.ts'),
+    put: () => import('./keys/put.ts'),
+    del: () => import('./keys/del.ts'),
+    watch: () => import('./keys/watch.ts'),
+  }),
+  witness: () => import('./witness/witness.ts'),
+  guard: () => import('./guards/guard.ts'),
+  migrate: () => import('./guards/migrate.ts'),
+  api: () => import('./locks/api.ts'),
+  demo: () => loadEtcdCommand('demo'),
+  lab: () => import('./lab.ts'),
+  completion: () => import('./completion.ts'),
 };
 
 const DESCRIPTION = `lets one process at a time do something, and refuses late writes of the others
 
   holdfast run nightly -- ./job.sh          runs the script while holding the lock "nightly"
-  holdfast who nightly                      shows its holder
+  holdfast lock who nightly                 shows its holder
   holdfast help run                         shows the options of a command, with examples`;
 
-/** Loads only the named command. Help, suggestions and completion need all of them. */
-export async function loadProgram(named = ''): Promise<Command> {
+/** Resolves to the exit code. */
+export async function runProgram(args: readonly string[]): Promise<number> {
+  // Commander's own `help` would ignore the name of a subcommand.
+  if (args.length === 0 || args[0] === 'help')
+    return await runProgram([...args.slice(1), '--help']);
+  const program = await loadProgram(args);
+  refuseMisplaced(program, args);
+  return await program.run(args);
+}
+
+/** Loads what these arguments need. Without arguments, it loads all commands. */
+export async function loadProgram(args: readonly string[] = []): Promise<Command> {
   const program = new Command('holdfast')
     .description(DESCRIPTION)
     .version(VERSION, '-v, --version');
-  const all: typeof EVERYDAY = Object.assign({}, EVERYDAY, ...Object.values(GROUPS));
-  const needsAll =
-    named === 'completion' || !(Object.hasOwn(all, named) || ['-v', '--version'].includes(named));
-  for (const [name, load] of Object.entries(all)) {
-    if (needsAll || name === named) program.addCommand((await load()).command);
-  }
-  return program
-    .configureHelp({ ...program.configureHelp(), formatHelp })
-    .helpCommand('help [command]', 'show this list, or the options of a command');
+  program.configureHelp({ ...program.configureHelp(), formatHelp: formatTopHelp });
+  if (args[0] === '-v' || args[0] === '--version') return program;
+  return await addCommands(program, COMMANDS, args[0] === 'completion' ? [] : args);
 }
 
-function formatHelp({ commands }: Commander, help: Help): string {
-  const line = (term: string, text: string): string => help.formatItem(term, 8, text, help);
-  const everyday = commands.filter((one) => Object.hasOwn(EVERYDAY, one.name()));
-  return `Usage: holdfast COMMAND [options]
+function group(name: string, about: string, commands: Commands): Load {
+  return async (args) => ({
+    command: await addCommands(new Command(name).description(about), commands, args),
+  });
+}
 
-${DESCRIPTION}
+/** Adds only the command that the arguments name. If they name none, the help and the suggestions need all. */
+async function addCommands(
+  parent: Command,
+  commands: Commands,
+  [name = '', ...rest]: readonly string[],
+): Promise<Command> {
+  if (Object.hasOwn(commands, name))
+    return parent.addCommand((await commands[name]!(rest)).command);
+  for (const load of Object.values(commands)) parent.addCommand((await load([])).command);
+  return parent;
+}
 
-Everyday commands:
-${everyday.map((one) => line(one.name(), help.subcommandDescription(one))).join('\n')}
-
-More commands:
-${Object.entries(GROUPS)
-  .map(([noun, group]) => line(noun, Object.keys(group).join(', ')))
-  .join('\n')}
-
---url or HOLDFAST_URL says where the locks are. --version prints the version.
-`;
+/** Names the right command if the user has left out its group, or looks for `ls` or `run` in the group `lock`. */
+function refuseMisplaced(program: Command, [name, verb, ...rest]: readonly string[]): void {
+  const command = program.commands.find((one) => one.name() === name);
+  if (!command) {
+    const meant = program.commands
+      .flatMap((one) => one.commands)
+      .filter((one) => one.name() === name);
+    if (meant.length > 0)
+      throw invalidArgument(`unknown command '${name}': write ${meant.map(fullName).join(' or ')}`);
+  } else if (name === 'lock' && !command.commands.some((one) => one.name() === verb)) {
+    if (verb === 'ls') throw invalidArgument('to list the locks, write holdfast ls');
+    if (verb === 'run' || rest.includes('--'))
+      throw invalidArgument('to run a command under a lock, write holdfast run LOCK -- COMMAND');
+  }
 }

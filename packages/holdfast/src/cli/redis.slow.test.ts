@@ -14,7 +14,7 @@ import { EXIT } from './exit-codes.ts';
 import { loadProgram } from './program.ts';
 
 const run = async (...args: string[]): Promise<Output> =>
-  await runCommand(await loadProgram(args[0]), args);
+  await runCommand(await loadProgram(args), args);
 const out = async (...args: string[]): Promise<string> => {
   const output = await run(...args);
   expect(output.code, output.said).toBe(0);
@@ -48,14 +48,14 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
   beforeEach(() => onTestFinished(() => server.stop()));
 
   test('locks are taken, shown, renewed, broken and released', async () => {
-    const grant = await out('take', 'a');
-    const token = await out('token', grant);
+    const grant = await out('lock', 'take', 'a');
+    const token = await out('lock', 'token', grant);
     expect(await out('ls')).toContain(token);
-    expect(await out('who', 'a')).toContain(token);
-    expect((await run('take', 'a', '--try')).said).toContain('held by');
-    await out('renew', grant);
-    await out('break', 'a', '--reason', 'hangs');
-    await out('release', await out('take', 'a', '--try'));
+    expect(await out('lock', 'who', 'a')).toContain(token);
+    expect((await run('lock', 'take', 'a', '--try')).said).toContain('held by');
+    await out('lock', 'renew', grant);
+    await out('lock', 'break', 'a', '--reason', 'hangs');
+    await out('lock', 'release', await out('lock', 'take', 'a', '--try'));
     expect(await run('ls')).toEqual({
       ...printed(),
       said: expect.stringContaining('is held in redis://'),
@@ -63,10 +63,10 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
   });
 
   test('values are written, read and deleted', async () => {
-    await out('put', 'k', 'v');
-    expect(await out('get', 'k')).toBe('v');
-    await out('del', 'k');
-    expect((await run('get', 'k')).code).toBe(EXIT.free);
+    await out('kv', 'put', 'k', 'v');
+    expect(await out('kv', 'get', 'k')).toBe('v');
+    await out('kv', 'del', 'k');
+    expect((await run('kv', 'get', 'k')).code).toBe(EXIT.free);
   });
 
   test('run, lead and cron give their commands a token', async () => {
@@ -95,8 +95,8 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
       10_000,
     );
     expect(await out('ls')).toMatch(/a +lock +- +none +1/);
-    expect(await out('who', 'a')).toMatch(/HOLDER\nwaits .*$/);
-    expect((await run('take', 'a', '--try')).said).toContain('nothing is granted');
+    expect(await out('lock', 'who', 'a')).toMatch(/HOLDER\nwaits .*$/);
+    expect((await run('lock', 'take', 'a', '--try')).said).toContain('nothing is granted');
     const answer = await fetch(`${address}?api=overview&queues`, {
       headers: { [CONSOLE_HEADER]: '1' },
     });
@@ -107,21 +107,23 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
 
   test('copy moves a store there and back, and says how to name it', async () => {
     const [first, last] = [temporaryDirectory(), temporaryDirectory()];
-    await out('put', 'k', 'v', '--url', first);
-    const before = Number(await out('token', await out('take', 'a', '--url', first)));
-    const [query] = /\?authority=\w+$/.exec(await out('copy', first, url))!;
+    await out('kv', 'put', 'k', 'v', '--url', first);
+    const before = Number(
+      await out('lock', 'token', await out('lock', 'take', 'a', '--url', first)),
+    );
+    const [query] = /\?authority=\w+$/.exec(await out('store', 'copy', first, url))!;
     expect((await run('ls')).said).toContain(query);
-    expect(Number(await out('token', 'a', '--url', url + query))).toBeGreaterThan(before);
-    expect(await out('copy', url + query, last)).toBe('copied 1 records and 1 holders');
-    expect(await out('get', 'k', '--url', last)).toBe('v');
+    expect(Number(await out('lock', 'token', 'a', '--url', url + query))).toBeGreaterThan(before);
+    expect(await out('store', 'copy', url + query, last)).toBe('copied 1 records and 1 holders');
+    expect(await out('kv', 'get', 'k', '--url', last)).toBe('v');
   });
 
   test('advance raises the tokens, and adopt changes the name', async () => {
-    await out('advance', '--above', String(2 ** 47));
-    expect(await out('adopt', url, 'shop')).toContain('?authority=shop');
-    const grant = await out('take', 'a', '--url', `${url}?authority=shop`);
+    await out('store', 'advance', '--above', String(2 ** 47));
+    expect(await out('store', 'adopt', url, 'shop')).toContain('?authority=shop');
+    const grant = await out('lock', 'take', 'a', '--url', `${url}?authority=shop`);
     expect(grant).toContain('"shop"');
-    expect(Number(await out('token', grant))).toBeGreaterThan(2 ** 47);
+    expect(Number(await out('lock', 'token', grant))).toBeGreaterThan(2 ** 47);
   });
 
   test('doctor says what can be lost', async () => {
@@ -158,9 +160,9 @@ describe.skipIf(!installed('redis-server'))('on Redis', () => {
   });
 
   test('serve and backup refuse it with advice', async () => {
-    await waitForOutput(start('serve', '--store', url), /Redis needs no server/);
-    expect(await run('backup', join(temporaryDirectory(), 'file'))).toEqual(
-      failed(EXIT.usage, 'holdfast copy'),
+    await waitForOutput(start('server', 'run', '--store', url), /Redis needs no server/);
+    expect(await run('store', 'backup', join(temporaryDirectory(), 'file'))).toEqual(
+      failed(EXIT.usage, 'holdfast store copy'),
     );
   });
 });

@@ -119,7 +119,7 @@ it('a grant that is used after its release says that its work must be awaited', 
 
 it('the name of a lock cannot be resumed', async () => {
   await using hf = await connect('memory:');
-  await expect(hf.resume('a')).rejects.toThrow('pass what `detach` or `holdfast take` gave');
+  await expect(hf.resume('a')).rejects.toThrow('pass what `detach` or `holdfast lock take` gave');
 });
 
 it.each([

@@ -428,7 +428,7 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Resumes a grant from `grant.detach()` or `holdfast take`, with the same token. The text works only once. Errors:
+   * Resumes a grant from `grant.detach()` or `holdfast lock take`, with the same token. The text works only once. Errors:
    * `grant-lost` if the lock was released or lost, or was resumed with this text before; `token-invalid`, `wrong-lock`.
    * @beta
    */

@@ -56,7 +56,7 @@ export function parseDetached(text: string): DetachedGrant {
     return parsed as DetachedGrant;
   }
   const message =
-    'this is not the text of a detached grant: pass what `detach` or `holdfast take` gave. Without it, `forceRelease` and `holdfast break` end a lock';
+    'this is not the text of a detached grant: pass what `detach` or `holdfast lock take` gave. Without it, `forceRelease` and `holdfast lock break` end a lock';
   throw new HoldfastError('token-invalid', message);
 }
 

@@ -35,7 +35,7 @@ const EPHEMERAL = /\.holdfast\/(refused|summary|farewell|http|schedule\/[^/]+)\/
 const SESSION: SessionRequest = {
   ttlMs: 60_000,
   life: 'ttl',
-  by: { holder: 'holdfast copy', host: '', pid: 0 },
+  by: { holder: 'holdfast store copy', host: '', pid: 0 },
   namespace: '',
 };
 /** Long enough to make the claim. */
@@ -78,7 +78,7 @@ async function continueTokens(to: Engine, { lastToken, authority }: Status): Pro
     if (!HoldfastError.is(error, 'permission-denied')) throw error;
     const present = await to.status();
     if (continues(present)) return present;
-    const text = `this user may not raise the tokens of the target, or rename it: as root, run holdfast advance --above ${lastToken + ADVICE_MARGIN} there, and copy again as a user that may write all keys`;
+    const text = `this user may not raise the tokens of the target, or rename it: as root, run holdfast store advance --above ${lastToken + ADVICE_MARGIN} there, and copy again as a user that may write all keys`;
     throw new HoldfastError('permission-denied', text, { cause: error });
   });
   if (continues(begun)) return;

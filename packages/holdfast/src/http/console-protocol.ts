@@ -16,7 +16,7 @@ import type {
 export const CONSOLE_HEADER = 'holdfast-console';
 
 export interface About {
-  /** Whether the console is that of `holdfast serve`, whose JSON gateway adds keys, leases and the past. */
+  /** Whether the console is that of `holdfast server run`, whose JSON gateway adds keys, leases and the past. */
   readonly isServer: boolean;
   /** The engine, for the commands that pages suggest. It has no credentials. */
   readonly url?: string | undefined;

@@ -97,8 +97,8 @@ test('a run of a clock that was ahead is reported, and its moment can be deleted
   await ahead.onComplete('bills:2028-01-01T00:00:00.000Z');
   const next = (): Promise<boolean> => right.shouldRun('bills:2027-01-01T00:00:00.000Z', 0);
   const error = await next().catch(String);
-  expect(error).toMatch(/does not run until 2028-01-01.* holdfast del '/);
-  const [, key = ''] = /holdfast del '(.*)'/.exec(String(error)) ?? [];
+  expect(error).toMatch(/does not run until 2028-01-01.* holdfast kv del '/);
+  const [, key = ''] = /holdfast kv del '(.*)'/.exec(String(error)) ?? [];
   await b.transact((at) => at.delete(key));
   expect(await next()).toBe(true);
 });

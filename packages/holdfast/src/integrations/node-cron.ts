@@ -96,7 +96,7 @@ async function tryLock(client: Client, task: string): Promise<Grant | undefined>
 /** Throws if the last run is far in the future, so that `node-cron` logs why it skips the task. */
 function checkClocks(last: string, moment: string, lastRunKey: string): void {
   if (Date.parse(last) <= Date.parse(moment) + AHEAD_MS_MAX) return;
-  const message = `the task does not run until ${last}: the clock of a process was ahead, or that of this machine is behind. Correct it, and then delete the moment of the last run: holdfast del '${lastRunKey}'`;
+  const message = `the task does not run until ${last}: the clock of a process was ahead, or that of this machine is behind. Correct it, and then delete the moment of the last run: holdfast kv del '${lastRunKey}'`;
   throw invalidArgument(message);
 }
 

@@ -24,7 +24,7 @@ export const ERROR_CODES = {
   'not-found': 'There is no such store, file, job or effect.',
   'storage-failed': 'The disk refused a write or a sync; the store stopped.',
   'history-regressed':
-    'Either the authority was restored from older data (run `holdfast advance`), or a different authority answers at its address.',
+    'Either the authority was restored from older data (run `holdfast store advance`), or a different authority answers at its address.',
   'not-acquired':
     'The lock, permit or leadership did not become free in time, or the stock has fewer free units than requested.',
   'session-lost': 'The session ended; what it held is gone.',

@@ -102,7 +102,7 @@ function chooseEngine(situation: Situation): [Engine, why: string] {
   if (!needsMajority(situation)) {
     return [
       'postgres',
-      'One server is enough without crashes and partitions. If you have no PostgreSQL, run `holdfast serve`.',
+      'One server is enough without crashes and partitions. If you have no PostgreSQL, run `holdfast server run`.',
     ];
   }
   const place =

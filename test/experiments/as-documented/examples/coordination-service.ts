@@ -1,10 +1,10 @@
-/** Two etcd clients change one key of `holdfast serve`. Then the server is killed, and a third client uses its successor. */
+/** Two etcd clients change one key of `holdfast server run`. Then the server is killed, and a third client uses its successor. */
 import { startServer } from './support/services.ts';
 import { defineStory } from './support/story.ts';
 
 export const story = defineStory({
   name: 'coordination-service',
-  about: 'etcd clients share a list on holdfast serve: all hosts are in it, or one is lost',
+  about: 'etcd clients share a list on holdfast server run: all hosts are in it, or one is lost',
   columns: ['with the comparison', 'without'],
   expected: { 'hosts after a restart': 'b,a,c' },
   controls: [

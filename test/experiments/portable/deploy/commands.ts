@@ -20,7 +20,7 @@ export async function runCommands(context: Context): Promise<Record<string, bool
     Number(machine.run(`holdfast run a ${URL_OPTION} -- printenv HOLDFAST_TOKEN`));
 
   const container = await machine.serve(image.command, image.env);
-  machine.run(`holdfast put greeting hello ${URL_OPTION}`);
+  machine.run(`holdfast kv put greeting hello ${URL_OPTION}`);
   machine.run('mkdir /var/lib/holdfast-backup');
   machine.run(readExecStart('holdfast-backup', CLIENT));
   const tokenAfterBackup = takeLock();
@@ -34,7 +34,7 @@ export async function runCommands(context: Context): Promise<Record<string, bool
     ),
     'the health check passes': machine.succeeds(image.healthCheck),
     'a client without a certificate is refused': !machine.succeeds(
-      `holdfast get greeting --url '${STRANGER_URL}'`,
+      `holdfast kv get greeting --url '${STRANGER_URL}'`,
     ),
     'the metrics have the version': (await (await machine.probe('/metrics')).text()).includes(
       `holdfast_build_info{version="${VERSION}"} 1`,
@@ -44,13 +44,13 @@ export async function runCommands(context: Context): Promise<Record<string, bool
   };
 
   machine.run(
-    'rm -r /var/lib/holdfast/store && holdfast restore /var/lib/holdfast-backup/*.backup /var/lib/holdfast/store',
+    'rm -r /var/lib/holdfast/store && holdfast store restore /var/lib/holdfast-backup/*.backup /var/lib/holdfast/store',
   );
   await machine.serve(readExecStart('holdfast', '/etc/holdfast/server'));
   return {
     ...results,
     'the unit serves the restored backup':
-      machine.run(`holdfast get greeting ${URL_OPTION}`) === 'hello',
+      machine.run(`holdfast kv get greeting ${URL_OPTION}`) === 'hello',
     'tokens have risen': takeLock() > tokenAfterBackup,
   };
 }

@@ -1,4 +1,4 @@
-/** Runs `holdfast user`, `role` and `tenant` against a Holdfast server and a real etcd. */
+/** Runs `holdfast server user`, `role` and `tenant` against a Holdfast server and a real etcd. */
 import { spawn } from 'node:child_process';
 import { text } from 'node:stream/consumers';
 import { expect, test, vi } from 'vitest';

@@ -1,4 +1,4 @@
-/** What `holdfast user`, `role` and `tenant` share: calls to the etcd API for access control, and their output. */
+/** What `holdfast server user`, `role` and `tenant` share: calls to the etcd API for access control, and their output. */
 
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
@@ -83,7 +83,7 @@ async function openServer(config: EtcdConfig): Promise<EtcdKv> {
     return await EtcdKv.open(config);
   } catch (error) {
     if (!HoldfastError.is(error, 'unavailable')) throw error;
-    const text = `there is no answer from the server (${error.message}): start it with holdfast serve, or name another one with --url`;
+    const text = `there is no answer from the server (${error.message}): start it with holdfast server run, or name another one with --url`;
     throw new HoldfastError('unavailable', text, { cause: error });
   }
 }

@@ -1,4 +1,4 @@
-/** `holdfast role`: roles, and the keys that they may read and write. */
+/** `holdfast server role`: roles, and the keys that they may read and write. */
 import { invalidArgument } from 'holdfast/engine';
 import { text, utf8 } from 'holdfast/internal';
 import { prefixRange } from '../../kv/model/range.ts';
@@ -71,9 +71,9 @@ function keysOf(
 
 export const command = accountCommand('role', VERBS).description(`manage the roles of users
 
-  holdfast role add orders
-  holdfast role grant orders readwrite orders/ --prefix    all locks whose names begin with "orders/"
-  holdfast role show orders
-  holdfast role revoke orders orders/ --prefix
-  holdfast role ls
-  holdfast role rm orders`);
+  holdfast server role add orders
+  holdfast server role grant orders readwrite orders/ --prefix    all locks whose names begin with "orders/"
+  holdfast server role show orders
+  holdfast server role revoke orders orders/ --prefix
+  holdfast server role ls
+  holdfast server role rm orders`);

@@ -1,4 +1,4 @@
-/** `holdfast tenant`: the tenants of a server. A user `acme/ann` belongs to the tenant `acme`. */
+/** `holdfast server tenant`: the tenants of a server. A user `acme/ann` belongs to the tenant `acme`. */
 import { invalidArgument } from 'holdfast/engine';
 import { AuthService } from '../../wire/messages/methods.ts';
 import { accountCommand, READ, readPassword, readUsers, type Verb, WRITE } from './accounts.ts';
@@ -45,8 +45,8 @@ const VERBS: Readonly<Record<string, Verb>> = {
 
 export const command = accountCommand('tenant', VERBS).description(`manage the tenants of a server
 
-  holdfast tenant add acme < password-file   with a user "acme/admin", who may do everything in it
-  holdfast tenant ls
-  holdfast tenant show acme                  its users with their roles
+  holdfast server tenant add acme < password-file   with a user "acme/admin", who may do everything in it
+  holdfast server tenant ls
+  holdfast server tenant show acme                  its users with their roles
 
-Further users have names such as "acme/ann": see \`holdfast user\`. docs/reference/server.md shows how to copy and delete a tenant.`);
+Further users have names such as "acme/ann": see \`holdfast server user\`. docs/reference/server.md shows how to copy and delete a tenant.`);

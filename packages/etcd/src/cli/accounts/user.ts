@@ -1,4 +1,4 @@
-/** `holdfast user`: the users of a server. */
+/** `holdfast server user`: the users of a server. */
 import { AuthService } from '../../wire/messages/methods.ts';
 import {
   accountCommand,
@@ -63,14 +63,14 @@ const VERBS: Readonly<Record<string, Verb>> = {
 
 export const command = accountCommand('user', VERBS).description(`manage the users of a server
 
-  holdfast user ls                          all users with their roles
-  holdfast user add ann < password-file     without a file, asks for the password
-  holdfast user grant ann orders            gives her the role "orders"
-  holdfast user revoke ann orders
-  holdfast user password ann < password-file
-  holdfast user show ann
-  holdfast user rm ann
+  holdfast server user ls                          all users with their roles
+  holdfast server user add ann < password-file     without a file, asks for the password
+  holdfast server user grant ann orders            gives her the role "orders"
+  holdfast server user revoke ann orders
+  holdfast server user password ann < password-file
+  holdfast server user show ann
+  holdfast server user rm ann
 
-  holdfast user auth                        whether users must log in
-  holdfast user auth-enable                 needs a user root with the role root
-  holdfast user auth-disable`);
+  holdfast server user auth                        whether users must log in
+  holdfast server user auth-enable                 needs a user root with the role root
+  holdfast server user auth-disable`);

@@ -55,21 +55,21 @@ async function onTerminal(command: readonly string[], until: RegExp): Promise<st
   return output;
 }
 
-describe('holdfast serve', () => {
+describe('holdfast server run', () => {
   test.each([
     ['off', '--insecure'],
     ['maybe', 'the setting for --insecure is true or false, not maybe'],
   ])('HOLDFAST_INSECURE=%s does not open the server to other machines', async (value, message) => {
     vi.stubEnv('HOLDFAST_INSECURE', value);
     // An address for documentation, on which no server can listen.
-    const run = holdfast('serve', '--store', 'memory:', '--listen', '192.0.2.1:0');
+    const run = holdfast('server', 'run', '--store', 'memory:', '--listen', '192.0.2.1:0');
     vi.unstubAllEnvs();
     expect(await run.ended).not.toBe(0);
     expect(run.stderr()).toContain(message);
   });
 
   test.skipIf(!installed('script'))('shows the address of the console on a terminal', async () => {
-    const command = [process.execPath, processes.MAIN, 'serve'];
+    const command = [process.execPath, processes.MAIN, 'server', 'run'];
     const options = ['--store', 'memory:', '--listen', '0'];
     const output = await onTerminal([...command, ...options], /Access control is off/);
     expect(output).toMatch(/console {3}http:\/\/127\.0\.0\.1:\d+\/console\//);
@@ -79,13 +79,13 @@ describe('holdfast serve', () => {
 
   test('refuses a directory that another server uses, and names its process', async () => {
     const { child } = await serving();
-    const second = holdfast('serve', '--store', `file:${directory}/data`, '--listen', '0');
+    const second = holdfast('server', 'run', '--store', `file:${directory}/data`, '--listen', '0');
     expect(await second.ended).not.toBe(0);
     expect(second.stderr()).toContain(`in use by process ${child.pid}`);
   });
 
   test('refuses PostgreSQL with advice', async () => {
-    const run = holdfast('serve', '--store', 'postgres://db/shop');
+    const run = holdfast('server', 'run', '--store', 'postgres://db/shop');
     expect([await run.ended, run.stderr()]).toEqual([
       64,
       expect.stringContaining('holdfast console'),
@@ -171,14 +171,14 @@ describe('holdfast serve', () => {
     const other = createServer().listen(0, '127.0.0.1');
     await once(other, 'listening');
     const { port } = other.address() as AddressInfo;
-    const run = holdfast('serve', '--store', 'memory:', '--listen', String(port));
+    const run = holdfast('server', 'run', '--store', 'memory:', '--listen', String(port));
     expect(await run.ended).toBe(69);
     expect(run.stderr()).toContain(`127.0.0.1:${port} is in use by another program`);
     other.close();
   });
 
   test('refuses a public address without --insecure', async () => {
-    const run = holdfast('serve', '--store', 'memory:', '--listen', '0.0.0.0:0');
+    const run = holdfast('server', 'run', '--store', 'memory:', '--listen', '0.0.0.0:0');
     expect(await run.ended).toBe(64);
     expect(run.stderr()).toContain('--insecure');
   });
@@ -236,15 +236,15 @@ describe('holdfast serve', () => {
     [['--store', 'memory:', '--request-bytes', '0'], "'0' is invalid. It takes a whole number"],
     [['--store', 'memory:', '--retain-revisions', 'all'], "'all' is invalid. It takes a whole"],
   ])('refuses %j', async (options, words) => {
-    const run = holdfast('serve', '--listen', '0', ...options);
+    const run = holdfast('server', 'run', '--listen', '0', ...options);
     expect(await run.ended).toBe(64);
     expect(run.stderr()).toContain(words);
   });
 
   test('refuses a certificate without a key, and an unknown option', async () => {
     const [half, unknown] = [
-      holdfast('serve', '--store', 'memory:', '--cert', processes.MAIN),
-      holdfast('serve', '--no-such-option'),
+      holdfast('server', 'run', '--store', 'memory:', '--cert', processes.MAIN),
+      holdfast('server', 'run', '--no-such-option'),
     ];
     expect(await half.ended).toBe(64);
     expect(half.stderr()).toContain('--cert has no effect without --key');

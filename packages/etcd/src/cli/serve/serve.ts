@@ -1,4 +1,4 @@
-/** `holdfast serve`: serves the etcd v3 protocol on one port, on its own store or in front of etcd. */
+/** `holdfast server run`: serves the etcd v3 protocol on one port, on its own store or in front of etcd. */
 
 import { invalidArgument, parseDuration, systemClock } from 'holdfast/engine';
 import {
@@ -32,12 +32,12 @@ const PREPARE_CLOSE_MS = 5_000;
 /** How long the process waits at its end for the reader of the log. */
 const FLUSH_MS = 1_000;
 
-export const command = new Command('serve')
+export const command = new Command('run')
   .description(`serve the etcd v3 protocol
 
-  holdfast serve                                    on 127.0.0.1:2379, data in ./holdfast-data
-  holdfast serve --store etcd://a:2379,b:2379      as a gateway to a cluster
-  holdfast serve --listen 0.0.0.0:2379 --cert server.pem --key server.key
+  holdfast server run                                    on 127.0.0.1:2379, data in ./holdfast-data
+  holdfast server run --store etcd://a:2379,b:2379       as a gateway to a cluster
+  holdfast server run --listen 0.0.0.0:2379 --cert server.pem --key server.key
 
 Each option can also be an environment variable: --client-ca is HOLDFAST_CLIENT_CA.`)
   .option('--store <url>', 'a directory, memory: or etcd://…', './holdfast-data')

@@ -162,7 +162,7 @@ async function connectOnce(port: number): Promise<void> {
 async function serveWithFullLog(log: number) {
   const port = await freePort();
   const listen = ['--listen', String(port), '--log-level', 'debug'];
-  const run = holdfast(['serve', '--store', 'memory:', ...listen], log);
+  const run = holdfast(['server', 'run', '--store', 'memory:', ...listen], log);
   children.push(run.child);
   const client = clientOf(port);
   await eventually(

@@ -6,7 +6,7 @@ export type AlarmName = (typeof ALARM_NAMES)[number];
 
 export interface Status {
   readonly header: Header;
-  /** Identifies the store. It stays the same after `holdfast restore`. */
+  /** Identifies the store. It stays the same after `holdfast store restore`. */
   readonly clusterId: bigint;
   readonly memberId: bigint;
   readonly compactRevision: Revision;

@@ -57,7 +57,7 @@ function keepInOne(operation: Operation): Operation {
   if (operation.type === 'delete') return deleteAround(operation);
   if (operation.type === 'put' && changesPermanentKey(operation)) {
     throw invalidArgument(
-      'the server keeps its history number and its name under these keys: begin a history with holdfast advance, and set a name without a lease, of at most 64 bytes',
+      'the server keeps its history number and its name under these keys: begin a history with holdfast store advance, and set a name without a lease, of at most 64 bytes',
     );
   }
   return operation;

@@ -142,7 +142,7 @@ describe('keys', () => {
         expect(results).toEqual([{ type: 'delete', deleted: 0, prevKvs: [] }]);
       }
       await expect(put(view, historyKey, '0')).rejects.toThrow(
-        'begin a history with holdfast advance',
+        'begin a history with holdfast store advance',
       );
       const { id } = await view.grantLease({ ttlMs: 10_000 });
       await expect(put(view, name, 'n', id)).rejects.toThrow('set a name without a lease');

@@ -21,7 +21,11 @@ export function checkFileSystem(path: string, type: number): Finding {
   const { shared, doubtful } = sharedFileSystem(path, type);
   if (shared) {
     const text = `${path} is on ${shared}, which several machines can use`;
-    return fault(check, text, 'use a local disk, or a server for several machines: holdfast serve');
+    return fault(
+      check,
+      text,
+      'use a local disk, or a server for several machines: holdfast server run',
+    );
   }
   if (doubtful) {
     const text = `${path} is on ${doubtful}`;

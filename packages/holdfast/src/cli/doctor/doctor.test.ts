@@ -59,7 +59,7 @@ test('a guard that refuses new locks is found, and why', async () => {
   const other = await doctor(...args, join(home, 'other'));
   expect(find(other.findings, 'guard')).toMatchObject({
     state: 'warning',
-    advice: expect.stringContaining('holdfast adopt STORE'),
+    advice: expect.stringContaining('holdfast store adopt STORE'),
   });
 });
 
@@ -85,7 +85,7 @@ test('after a restore without a new history, the advice is to begin one', () => 
   expect(compareWithGuard('x', known, { token: 10, authorityName }).state).toBe('ok');
   expect(compareWithGuard('x', known, { token: 9, authorityName })).toMatchObject({
     state: 'fault',
-    advice: expect.stringContaining('holdfast advance --above 9'),
+    advice: expect.stringContaining('holdfast store advance --above 9'),
   });
 });
 

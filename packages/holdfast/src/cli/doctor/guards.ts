@@ -55,12 +55,12 @@ export function compareWithGuard(
   const higher = known.find((mark) => isOwn(mark) && mark.token >= token);
   if (higher) {
     const text = `${place} has admitted the token ${higher.token}, and new locks get ${token}, which it refuses`;
-    const advice = `was the store restored from a backup? Then run holdfast advance --above ${higher.token}`;
+    const advice = `was the store restored from a backup? Then run holdfast store advance --above ${higher.token}`;
     return fault(CHECK, text, advice);
   }
   const other = known.find((mark) => !isOwn(mark));
   if (!other) return ok(CHECK, `${place} accepts new locks`);
   const text = `${place} knows locks of another store, ${other.authority}, and refuses those of this one there`;
-  const advice = `use the URL of that store. If it is lost: holdfast adopt STORE ${other.authority}`;
+  const advice = `use the URL of that store. If it is lost: holdfast store adopt STORE ${other.authority}`;
   return warning(CHECK, text, advice);
 }

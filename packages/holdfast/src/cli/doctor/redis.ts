@@ -104,6 +104,6 @@ function checkAuthority({ authority, prefix }: Settings): Finding {
   const text =
     'it has the default name, so guards cannot tell it from another Redis, such as that of staging';
   const advice =
-    'before a guard has seen it, choose a name with holdfast adopt URL NAME, and add ?authority=NAME to the URL';
+    'before a guard has seen it, choose a name with holdfast store adopt URL NAME, and add ?authority=NAME to the URL';
   return warning('authority', text, advice);
 }

@@ -11,7 +11,7 @@ export async function checkServer(url: string): Promise<Finding[]> {
     checkClock(await stores.readClock(url)),
   ];
   if (isCorrupt) {
-    const advice = 'stop the programs that use it, and restore a backup: holdfast restore';
+    const advice = 'stop the programs that use it, and restore a backup: holdfast store restore';
     findings.push(fault('store', 'records of the store are damaged', advice));
   }
   if (isAlmostFull) {

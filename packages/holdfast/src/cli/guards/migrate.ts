@@ -17,7 +17,9 @@ export const command = new Command('migrate')
   holdfast migrate --env DIRECT_URL -- npx drizzle-kit migrate
 
 The tool must read the database's address from the environment, where it finds that of a local proxy. If this process is paused
-and another one takes over, the tool's connections are ended, and new ones are refused. The exit code is that of the tool.`)
+and another one takes over, the tool's connections are ended, and new ones are refused. The exit code is that of the tool.
+
+This command is for your own migrations. For Holdfast's own schema, see holdfast sql.`)
   .takesProgram('-- <command...>')
   .option('--env <name>', 'the variable with the URL of the database', 'DATABASE_URL')
   .option('--session-proxy', 'that URL is of a proxy that keeps each connection on one backend')

@@ -98,7 +98,9 @@ describe('holdfast guard --seal-keys', () => {
     const sealed = await sealedBy(port);
     const saved = join(directory, 'keys.json');
     const url = `http://127.0.0.1:${port}`;
-    expect(await ran('seal-keys', '--from', url, '--save', saved)).toMatchObject({ code: 0 });
+    expect(await ran('server', 'seal-keys', '--from', url, '--save', saved)).toMatchObject({
+      code: 0,
+    });
     expect(readFileSync(saved, 'utf8')).not.toContain('"d"');
     for (const keys of [url, saved]) {
       const post = await guarded(keys);
@@ -129,13 +131,13 @@ describe('the keys of a server', () => {
     const [url, at] = [`http://127.0.0.1:${port}`, `etcd://127.0.0.1:${port}`];
     const keyOf = ({ seal }: SealedToken): string => seal.split('.')[1]!;
     expect(keyOf(await sealedBy(port))).toBe(keyOf(before));
-    const rotated = await ran('seal-keys', 'rotate', '--server', at);
+    const rotated = await ran('server', 'seal-keys', 'rotate', '--server', at);
     expect(rotated).toMatchObject({ code: 0, out: expect.stringContaining('signs from now on') });
     const after = await sealedBy(port);
     expect(rotated.out).toContain(keyOf(after));
     expect(keyOf(after)).not.toBe(keyOf(before));
-    expect((await ran('seal-keys', '--from', url)).out).toContain(keyOf(before));
-    await ran('seal-keys', 'rotate', '--server', at, '--discard');
-    expect((await ran('seal-keys', '--from', url)).out).not.toContain(keyOf(after));
+    expect((await ran('server', 'seal-keys', '--from', url)).out).toContain(keyOf(before));
+    await ran('server', 'seal-keys', 'rotate', '--server', at, '--discard');
+    expect((await ran('server', 'seal-keys', '--from', url)).out).not.toContain(keyOf(after));
   });
 });

@@ -1,4 +1,4 @@
-/** `holdfast seal-keys`: shows, saves and rotates the keys that seal tokens. */
+/** `holdfast server seal-keys`: shows, saves and rotates the keys that seal tokens. */
 import { utf8 } from '../../base/bytes.ts';
 import { publicEd25519 } from '../../base/node/ed25519.ts';
 import { type FetchedSealKeys, fetchSealKeys } from '../../guard/seals/fetched-seal-keys.ts';
@@ -14,8 +14,8 @@ import { serverUrl } from '../stores.ts';
 export const command = new Command('seal-keys')
   .description(`show, save or rotate the keys of sealed tokens
 
-  holdfast seal-keys --from http://127.0.0.1:2379 --save seal-keys.json     for guards without a connection
-  holdfast seal-keys rotate`)
+  holdfast server seal-keys --from http://127.0.0.1:2379 --save seal-keys.json     for guards without a connection
+  holdfast server seal-keys rotate`)
   .option('--from <url>', 'the address of the server', 'http://127.0.0.1:2379')
   .option('--save <file>', 'save the public keys for guards that have no connection')
   .option('--insecure', 'allow plain HTTP to another machine');

@@ -1,4 +1,4 @@
-/** `holdfast del`: deletes keys. */
+/** `holdfast kv del`: deletes keys. */
 import { withLimits } from '../../client/limits.ts';
 import { commit } from '../../client/recipes/transact.ts';
 import { openToRead } from '../client-options.ts';
@@ -10,11 +10,11 @@ import { keyCommand, readRecords } from './key-options.ts';
 export const command = keyCommand('del')
   .description(`delete a key
 
-  holdfast del config/theme
-  holdfast del config/ --prefix
+  holdfast kv del config/theme
+  holdfast kv del config/ --prefix
 
 More than 100 keys are deleted in several steps.
-The exit code is ${EXIT.free} if there is no such key. To end a lock, use "holdfast break" instead.`)
+The exit code is ${EXIT.free} if there is no such key. To end a lock, use "holdfast lock break" instead.`)
   .handle(async ({ key, prefix, ...values }) => {
     await using hf = await openToRead(values);
     let deleted = 0;

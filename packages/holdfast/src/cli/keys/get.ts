@@ -6,8 +6,8 @@ import { keyCommand, readRecords } from './key-options.ts';
 export const command = keyCommand('get')
   .description(`print the value of a key
 
-  holdfast get config/theme
-  holdfast get config/ --prefix
+  holdfast kv get config/theme
+  holdfast kv get config/ --prefix
 
 With --prefix each line has a key, a tab and its value. Control characters are escaped, except in a single value
 that goes to a pipe or a file. The exit code is ${EXIT.free} if there is no such key.`)

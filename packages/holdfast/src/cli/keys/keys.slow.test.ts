@@ -49,30 +49,36 @@ async function holdfast(args: readonly string[], input: string | Buffer = ''): P
 const said = async (...args: string[]): Promise<string> => String((await holdfast(args)).out);
 
 test.skipIf(!existsSync('/dev/full')).each([
-  ['advance', []],
-  ['take', ['full']],
-])('%s fails, and keeps no lock, if its output cannot be written', async (command, args) => {
-  const full = openSync('/dev/full', 'w');
-  const child = spawn(process.execPath, [MAIN, command, ...args, '--url', directory], {
-    stdio: ['ignore', full, 'pipe'],
-  });
-  closeSync(full);
-  const [[code], message] = await Promise.all([once(child, 'close'), text(child.stderr!)]);
-  expect([code, message]).toEqual([69, expect.stringContaining('cannot write the output')]);
-  expect((await owner.lock('full').inspect()).holder).toBeUndefined();
-});
+  ['store', 'advance', []],
+  ['lock', 'take', ['full']],
+])(
+  '%s %s fails, and keeps no lock, if its output cannot be written',
+  async (group, command, args) => {
+    const full = openSync('/dev/full', 'w');
+    const child = spawn(process.execPath, [MAIN, group, command, ...args, '--url', directory], {
+      stdio: ['ignore', full, 'pipe'],
+    });
+    closeSync(full);
+    const [[code], message] = await Promise.all([once(child, 'close'), text(child.stderr!)]);
+    expect([code, message]).toEqual([69, expect.stringContaining('cannot write the output')]);
+    expect((await owner.lock('full').inspect()).holder).toBeUndefined();
+  },
+);
 
 test('a store in memory is refused, because no other process could use it', async () => {
-  expect(await holdfast(['put', 'a', 'b', '--url', 'memory:'])).toMatchObject({ code: 64 });
+  expect(await holdfast(['kv', 'put', 'a', 'b', '--url', 'memory:'])).toMatchObject({ code: 64 });
 });
 
 test('a value is printed as it was written, also from standard input', async () => {
-  expect(await holdfast(['put', 'config/theme', 'dark'])).toMatchObject({ code: 0, said: '' });
-  expect(await said('get', 'config/theme')).toBe('dark');
-  await holdfast(['put', 'config/key'], 'two\nlines\n');
-  expect(await said('get', 'config/key')).toBe('two\nlines\n');
-  await holdfast(['put', 'config/empty', '']);
-  const lines = (await said('get', 'config/', '--prefix', '--json')).trimEnd().split('\n');
+  expect(await holdfast(['kv', 'put', 'config/theme', 'dark'])).toMatchObject({
+    code: 0,
+    said: '',
+  });
+  expect(await said('kv', 'get', 'config/theme')).toBe('dark');
+  await holdfast(['kv', 'put', 'config/key'], 'two\nlines\n');
+  expect(await said('kv', 'get', 'config/key')).toBe('two\nlines\n');
+  await holdfast(['kv', 'put', 'config/empty', '']);
+  const lines = (await said('kv', 'get', 'config/', '--prefix', '--json')).trimEnd().split('\n');
   expect(lines.map((line) => JSON.parse(line))).toEqual([
     { key: 'config/empty', value: '', version: expect.any(Number) },
     { key: 'config/key', value: 'two\nlines\n', version: expect.any(Number) },
@@ -82,22 +88,22 @@ test('a value is printed as it was written, also from standard input', async () 
 
 test('a missing key has its own exit code', async () => {
   const missing = { code: 1, said: expect.stringContaining('there is no key "nothing"') };
-  expect(await holdfast(['get', 'nothing'])).toMatchObject(missing);
-  expect(await holdfast(['del', 'nothing'])).toMatchObject({ code: 1 });
-  expect(await holdfast(['get', ''])).toMatchObject({ code: 64 });
+  expect(await holdfast(['kv', 'get', 'nothing'])).toMatchObject(missing);
+  expect(await holdfast(['kv', 'del', 'nothing'])).toMatchObject({ code: 1 });
+  expect(await holdfast(['kv', 'get', ''])).toMatchObject({ code: 64 });
 });
 
 test('a prefix is deleted at once, and a watch prints each change', async () => {
   const env = { ...process.env, HOLDFAST_URL: directory };
-  const watcher = spawn(process.execPath, [MAIN, 'watch', 'w/', '--prefix'], {
+  const watcher = spawn(process.execPath, [MAIN, 'kv', 'watch', 'w/', '--prefix'], {
     env,
   });
   let changes = '';
   watcher.stdout.on('data', (part) => (changes += part));
   try {
-    for (const name of ['w/a', 'w/b']) await holdfast(['put', name, '1']);
+    for (const name of ['w/a', 'w/b']) await holdfast(['kv', 'put', name, '1']);
     await eventually(() => changes.includes('w/b'), 'both puts', 50_000);
-    const { out } = await holdfast(['del', 'w/', '--prefix', '--json']);
+    const { out } = await holdfast(['kv', 'del', 'w/', '--prefix', '--json']);
     expect(JSON.parse(String(out))).toEqual({ deleted: 2 });
     const expected = 'put\tw/a\t1\nput\tw/b\t1\ndelete\tw/a\ndelete\tw/b\n';
     await eventually(() => changes === expected, 'all changes', 50_000);
@@ -108,21 +114,23 @@ test('a prefix is deleted at once, and a watch prints each change', async () => 
 });
 
 test('advance raises the tokens above a given one', async () => {
-  expect(await said('advance', '--above', '90000000000000', '--json')).toBe(
+  expect(await said('store', 'advance', '--above', '90000000000000', '--json')).toBe(
     '{"above":90000000000000}\n',
   );
-  expect(await holdfast(['advance', '--above', String(2 ** 48)])).toMatchObject({ code: 64 });
+  expect(await holdfast(['store', 'advance', '--above', String(2 ** 48)])).toMatchObject({
+    code: 64,
+  });
 });
 
 test('a cooldown begins once, until it is broken', async () => {
-  const cooldown = ['cooldown', 'reminders/42', '1h'];
+  const cooldown = ['lock', 'cooldown', 'reminders/42', '1h'];
   expect(await holdfast(cooldown)).toMatchObject({ code: 0, said: '' });
   const refused = { code: EXIT.notAcquired, said: expect.stringContaining('may not happen again') };
   expect(await holdfast(cooldown)).toMatchObject(refused);
   expect(await said(...cooldown, '--json')).toBe('{"first":false}\n');
-  await holdfast(['break', 'reminders/42', '--reason', 'send it again']);
+  await holdfast(['lock', 'break', 'reminders/42', '--reason', 'send it again']);
   expect(await said(...cooldown, '--json')).toBe('{"first":true}\n');
-  expect(await holdfast(['cooldown', 'reminders/42'])).toMatchObject({ code: EXIT.usage });
+  expect(await holdfast(['lock', 'cooldown', 'reminders/42'])).toMatchObject({ code: EXIT.usage });
 });
 
 test('put reports its version, and del the number of deleted keys', async () => {
@@ -150,9 +158,9 @@ test('get prints each of more than a thousand keys once', async () => {
 });
 
 test('put keeps a byte order mark, and refuses binary data', async () => {
-  await holdfast(['put', 'marked'], '\ufeffx');
-  expect(await said('get', 'marked')).toBe('\ufeffx');
-  expect(await holdfast(['put', 'binary'], Buffer.of(0xff))).toMatchObject({
+  await holdfast(['kv', 'put', 'marked'], '\ufeffx');
+  expect(await said('kv', 'get', 'marked')).toBe('\ufeffx');
+  expect(await holdfast(['kv', 'put', 'binary'], Buffer.of(0xff))).toMatchObject({
     code: EXIT.usage,
     said: expect.stringContaining('base64'),
   });

@@ -1,4 +1,4 @@
-/** `holdfast put`: writes the value of a key. */
+/** `holdfast kv put`: writes the value of a key. */
 
 import { isUtf8 } from 'node:buffer';
 import { buffer } from 'node:stream/consumers';
@@ -14,8 +14,8 @@ import { LIMIT } from '../requests.ts';
 export const command = new Command('put')
   .description(`write the value of a key
 
-  holdfast put config/theme dark
-  holdfast put certificates/web < web.pem
+  holdfast kv put config/theme dark
+  holdfast kv put certificates/web < web.pem
 
 Without a value, it is read from standard input. Values are text.`)
   .argument('<key>')
@@ -33,7 +33,7 @@ Without a value, it is read from standard input. Values are text.`)
   });
 
 async function readInput(): Promise<string> {
-  if (process.stdin.isTTY) throw invalidArgument('name the value: holdfast put KEY VALUE');
+  if (process.stdin.isTTY) throw invalidArgument('name the value: holdfast kv put KEY VALUE');
   const bytes = await buffer(process.stdin);
   if (isUtf8(bytes)) return bytes.toString();
   throw invalidArgument(

@@ -8,8 +8,8 @@ import { keyCommand } from './key-options.ts';
 export const command = keyCommand('watch')
   .description(`print the value of a key, and then its changes
 
-  holdfast watch config/theme
-  holdfast watch orders/ --prefix --json
+  holdfast kv watch config/theme
+  holdfast kv watch orders/ --prefix --json
 
 Each line has "put", a key and its value, or "delete" and a key, with tabs between them. Control characters
 in keys and values are escaped; use --json for scripts. A value that is soon replaced may be skipped.`)

@@ -13,14 +13,14 @@ import { claimJson, readLocksNamed } from './list-locks.ts';
 export const command = new Command('break')
   .description(`take a lock or a leadership from its holder
 
-  holdfast break nightly --reason 'the job hangs'
-  holdfast break build --token 33 --reason 'host lost'  only this one of several holders
+  holdfast lock break nightly --reason 'the job hangs'
+  holdfast lock break build --token 33 --reason 'host lost'  only this one of several holders
 
 The former holder may work for a moment longer. Only a guard at the resource stops it for certain. If the lock is free, the exit
 code is ${EXIT.free}.`)
   .argument('<lock>')
   .requiredOption('--reason <text>', 'the former holder gets it with its error (required)')
-  .option('--token <n>', 'only if the holder has this token; see holdfast who')
+  .option('--token <n>', 'only if the holder has this token; see holdfast lock who')
   .option('--json', 'print the former holders')
   .option(...URL_OPTION)
   .handle(async ({ lock: name, reason, token, ...values }) => {

@@ -7,10 +7,10 @@ import { print, printMessage } from '../output.ts';
 export const command = new Command('cooldown')
   .description(`let something happen at most once in a time
 
-  holdfast cooldown reminders/42 1h && ./remind.sh
+  holdfast lock cooldown reminders/42 1h && ./remind.sh
 
 The exit code is 0 if the time begins now, and ${EXIT.notAcquired} if it has begun before. The time passes even if the work fails. To end it
-at once, use holdfast break.`)
+at once, use holdfast lock break.`)
   .argument('<lock>')
   .argument('<time>')
   .option('--json', 'print {"first":true}, or false if the time is not over')

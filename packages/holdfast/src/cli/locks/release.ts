@@ -1,4 +1,4 @@
-/** `holdfast release`: releases a lock that `holdfast take` has taken. */
+/** `holdfast lock release`: releases a lock that `holdfast lock take` has taken. */
 import { parseGrant } from '../../model/grant.ts';
 import { openClient } from '../client-options.ts';
 import { Command } from '../command.ts';
@@ -8,9 +8,9 @@ import { print } from '../output.ts';
 export const command = new Command('release')
   .description(`release a lock that was taken by hand
 
-  holdfast release "$grant"                             $grant is what holdfast take has printed
+  holdfast lock release "$grant"                             $grant is what holdfast lock take has printed
 
-If the lock was lost or released before, the exit code is 79. To take a lock from another holder, see holdfast break.`)
+If the lock was lost or released before, the exit code is 79. To take a lock from another holder, see holdfast lock break.`)
   .argument('<grant>')
   .option('--json', 'print the lock and its token')
   .option(...URL_OPTION)

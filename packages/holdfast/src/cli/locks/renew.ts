@@ -1,4 +1,4 @@
-/** `holdfast renew`: extends the time of a lock that `holdfast take` has taken. */
+/** `holdfast lock renew`: extends the time of a lock that `holdfast lock take` has taken. */
 import { openClient } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { URL_OPTION } from '../options.ts';
@@ -7,7 +7,7 @@ import { print } from '../output.ts';
 export const command = new Command('renew')
   .description(`extend the time of a lock that was taken by hand
 
-  holdfast renew "$grant"                               $grant is what holdfast take has printed
+  holdfast lock renew "$grant"                               $grant is what holdfast lock take has printed
 
 The lock stays taken for its whole time from now on. If it was lost, the exit code is 79.`)
   .argument('<grant>')

@@ -72,9 +72,9 @@ describe('holdfast run', () => {
 
   test.concurrent('has an exit code for each reason', async (context) => {
     const { holdfast } = workplace(context);
-    const { out: grant } = await holdfast('take', 'taken', '--ttl', '5m');
+    const { out: grant } = await holdfast('lock', 'take', 'taken', '--ttl', '5m');
     const scenarios: Readonly<Record<keyof typeof EXIT, readonly string[] | undefined>> = {
-      free: ['who', 'nothing'],
+      free: ['lock', 'who', 'nothing'],
       usage: ['run', 'a'],
       unavailable: ['run', '--url', 'etcd://127.0.0.1:1', 'a', '--', 'true'],
       notAcquired: ['run', '--try', 'taken', '--', 'true'],
@@ -94,7 +94,7 @@ describe('holdfast run', () => {
         'true',
       ],
       // Not the generation that holds the lock.
-      lost: ['release', grant.replace(/"generation":\d+/, '"generation":2')],
+      lost: ['lock', 'release', grant.replace(/"generation":\d+/, '"generation":2')],
       timedOut: ['run', '--wait', '10s', 'taken', '--', 'true'],
       cannotStart: ['run', 'a', '--', '/'],
       notFound: ['run', 'b', '--', './missing'],
@@ -115,7 +115,7 @@ describe('holdfast run', () => {
       const { directory } = workplace(context);
       const run = `"${process.execPath}" "${MAIN}" run a --`;
       const holder = `${run} sh -c 'touch held; until [ -e waits ]; do sleep 0.1; done; grep flags /proc/self/fdinfo/2'`;
-      const claims = `"${process.execPath}" "${MAIN}" who a --json 2>/dev/null | grep -o '"token"' | wc -l`;
+      const claims = `"${process.execPath}" "${MAIN}" lock who a --json 2>/dev/null | grep -o '"token"' | wc -l`;
       const waiter = `until [ -e held ]; do sleep 0.1; done; ${run} true & until [ $(${claims}) -ge 2 ]; do :; done; touch waits; wait`;
       const env = { ...process.env, HOLDFAST_URL: './locks' };
       const script = `(${holder} & ${waiter}) 2>&1 | cat`;
@@ -156,7 +156,7 @@ describe('holdfast run', () => {
     const job = ['sh', '-c', 'trap "" TERM; echo $$ > new; mv new pid; exec sleep 600'];
     const { ran } = start('run', 'a', '--ttl', '10s', '--', ...inner, ...job);
     await untilExists('pid');
-    await holdfast('break', 'a', '--reason', 'a test');
+    await holdfast('lock', 'break', 'a', '--reason', 'a test');
     // The output stays open for as long as the job lives.
     expect((await ran).code).toBe(EXIT.lost);
   });
@@ -183,7 +183,7 @@ describe('holdfast run', () => {
     await untilExists('begun');
     const second = await holdfast('run', '--try', 'a', '--', 'touch', 'second');
     expect(second).toMatchObject({ code: 75, said: expect.stringContaining('held by') });
-    const who = await holdfast('who', 'a', '--json');
+    const who = await holdfast('lock', 'who', 'a', '--json');
     expect(JSON.parse(who.out)).toMatchObject([{ name: 'a', holders: [{}], waiters: [] }]);
     expect((await holdfast('ls')).out).toMatch(/^a +lock +\d+/m);
     const shared = await holdfast('run', '--try', '--shared', 'a', '--', 'touch', 'second');
@@ -258,7 +258,8 @@ describe('holdfast run', () => {
     const first = start('run', 'a', '--', 'sh', '-c', 'touch begun; sleep 600');
     await untilExists('begun');
     const { child, ran } = start('run', 'a', '--', 'touch', 'second');
-    const isWaiting = async (): Promise<boolean> => /waits/.test((await holdfast('who', 'a')).out);
+    const isWaiting = async (): Promise<boolean> =>
+      /waits/.test((await holdfast('lock', 'who', 'a')).out);
     await eventually(isWaiting, 'the wait', 120_000);
     child.kill('SIGINT');
     await ran;
@@ -309,9 +310,9 @@ describe('holdfast run', () => {
     const { start, holdfast, untilExists } = workplace(context);
     const { ran } = start('run', '--permits', '2', 'a', '--', 'sh', '-c', 'touch begun; sleep 600');
     await untilExists('begun');
-    const other = await holdfast('break', 'a', '--token', '1', '--reason', 'a test');
+    const other = await holdfast('lock', 'break', 'a', '--token', '1', '--reason', 'a test');
     expect(other.code).toBe(EXIT.free);
-    expect((await holdfast('break', 'a', '--reason', 'a test')).code).toBe(0);
+    expect((await holdfast('lock', 'break', 'a', '--reason', 'a test')).code).toBe(0);
     expect(await ran).toMatchObject({ code: EXIT.lost });
   });
 });
@@ -321,10 +322,10 @@ test.concurrent('holdfast lead runs the command again after a loss', async (cont
   const script = 'echo x >> terms; [ $(wc -l < terms) -ge 2 ] && exit 4; sleep 600';
   const { ran } = start('lead', 'e', '--value', 'here', '--', 'sh', '-c', script);
   await untilExists('terms');
-  const who = await holdfast('who', 'e', '--json');
+  const who = await holdfast('lock', 'who', 'e', '--json');
   expect(JSON.parse(who.out)).toMatchObject([{ kind: 'election', holders: [{ value: 'here' }] }]);
-  expect((await holdfast('who', 'e')).out).toMatch(/ VALUE\n.* here\n$/);
-  expect((await holdfast('break', 'e', '--reason', 'a test')).code).toBe(0);
+  expect((await holdfast('lock', 'who', 'e')).out).toMatch(/ VALUE\n.* here\n$/);
+  expect((await holdfast('lock', 'break', 'e', '--reason', 'a test')).code).toBe(0);
   expect((await ran).code).toBe(4);
 });
 
@@ -343,23 +344,25 @@ test.concurrent('holdfast lead ends on a signal between two terms', async (conte
   expect((await ran).code).toBe(143);
 });
 
-test.concurrent('a program continues a lock that holdfast take has taken', async (context) => {
+test.concurrent('a program continues a lock that holdfast lock take has taken', async (context) => {
   const { holdfast, path } = workplace(context);
-  const { out: text } = await holdfast('take', 'a', '--holder', 'ada');
-  expect((await holdfast('who', 'a')).out).toContain('ada');
-  expect(JSON.parse((await holdfast('renew', text, '--json')).out)).toEqual({ ttlMs: 600_000 });
+  const { out: text } = await holdfast('lock', 'take', 'a', '--holder', 'ada');
+  expect((await holdfast('lock', 'who', 'a')).out).toContain('ada');
+  expect(JSON.parse((await holdfast('lock', 'renew', text, '--json')).out)).toEqual({
+    ttlMs: 600_000,
+  });
   await using hf = await connect(path('locks'));
   const grant = await hf.resume(text);
-  expect((await holdfast('renew', text)).code).toBe(EXIT.lost);
-  expect((await holdfast('release', await grant.detach())).code).toBe(0);
+  expect((await holdfast('lock', 'renew', text)).code).toBe(EXIT.lost);
+  expect((await holdfast('lock', 'release', await grant.detach())).code).toBe(0);
   expect(await hf.lock('a').tryAcquire()).toBeDefined();
 });
 
-test.concurrent('Ctrl-C ends a waiting holdfast take by the signal, so that its script stops', async (context) => {
+test.concurrent('Ctrl-C ends a waiting holdfast lock take by the signal, so that its script stops', async (context) => {
   const { path } = workplace(context);
   await using hf = await connect(path('locks'));
   await hf.lock('a').acquire();
-  const taking = spawn(process.execPath, [MAIN, 'take', 'a', '--url', path('locks')]);
+  const taking = spawn(process.execPath, [MAIN, 'lock', 'take', 'a', '--url', path('locks')]);
   const waiters = async (): Promise<number> => (await hf.lock('a').inspect()).waiters.length;
   await expect.poll(waiters, { timeout: 20_000 }).toBe(1);
   taking.kill('SIGINT');
@@ -449,6 +452,6 @@ test.concurrent('`holdfast run` says why it has ended the command', async (conte
   const { start, holdfast, untilExists } = workplace(context);
   const { ran } = start('run', 'a', '--', 'sh', '-c', 'touch begun; sleep 600');
   await untilExists('begun');
-  await holdfast('break', 'a', '--reason', 'it hangs');
+  await holdfast('lock', 'break', 'a', '--reason', 'it hangs');
   expect(await ran).toMatchObject({ code: EXIT.lost, said: expect.stringContaining('it hangs') });
 });

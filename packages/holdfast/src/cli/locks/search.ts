@@ -1,4 +1,4 @@
-/** Finds the engines in which `who` and `ls` look for locks. An empty answer from the wrong store would reassure falsely. */
+/** Finds the engines in which `lock who` and `ls` look for locks. An empty answer from the wrong store would reassure falsely. */
 import { existsSync } from 'node:fs';
 import type { Client } from '../../client/client.ts';
 import type { Queue } from '../../engine/contract.ts';

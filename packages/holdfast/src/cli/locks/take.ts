@@ -1,4 +1,4 @@
-/** `holdfast take`: acquires a lock that outlives this process. */
+/** `holdfast lock take`: acquires a lock that outlives this process. */
 import { hostname, userInfo } from 'node:os';
 import { openClient } from '../client-options.ts';
 import { EXIT } from '../exit-codes.ts';
@@ -9,9 +9,9 @@ import { acquire, lockCommand } from './acquire.ts';
 export const command = lockCommand('take')
   .description(`take a lock by hand, until it is released or its time is over
 
-  grant=$(holdfast take deploy)
-  holdfast renew "$grant"                               before 10 minutes are over
-  holdfast release "$grant"
+  grant=$(holdfast lock take deploy)
+  holdfast lock renew "$grant"                               before 10 minutes are over
+  holdfast lock release "$grant"
 
 Prints a text. With it, other processes act on the same lock: the commands above, and client.resume(text) in a
 program. Guards accept it as the grant.`)

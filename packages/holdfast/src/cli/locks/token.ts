@@ -1,4 +1,4 @@
-/** `holdfast token`: prints the fencing token of a lock, for scripts that show it to a guard. */
+/** `holdfast lock token`: prints the fencing token of a lock, for scripts that show it to a guard. */
 import { parseGrant, validateGrant } from '../../model/grant.ts';
 import { parseToken, type Token } from '../../model/token.ts';
 import { openToRead } from '../client-options.ts';
@@ -11,8 +11,8 @@ import { readLocksNamed } from './list-locks.ts';
 export const command = new Command('token')
   .description(`print the fencing token of a lock
 
-  holdfast token nightly                                of its holder
-  holdfast token "$grant"                               $grant is what holdfast take has printed
+  holdfast lock token nightly                                of its holder
+  holdfast lock token "$grant"                               $grant is what holdfast lock take has printed
 
 Each holder has a line, with one token. The exit code is ${EXIT.free} if the lock is free. A guard compares tokens and refuses the older
 one. A command under holdfast run finds its token in HOLDFAST_TOKEN.`)

@@ -1,4 +1,4 @@
-/** `holdfast who`: shows the holder of a lock, and the clients that wait for it. */
+/** `holdfast lock who`: shows the holder of a lock, and the clients that wait for it. */
 
 import { claimantName, displayToken } from '../../client/report/describe-queue.ts';
 import type { Claim } from '../../engine/contract.ts';
@@ -12,7 +12,7 @@ import { searchLocks } from './search.ts';
 export const command = new Command('who')
   .description(`show the holder of a lock, and those that wait for it
 
-  holdfast who backup
+  holdfast lock who backup
 
 The exit code is ${EXIT.free} if the lock is free.`)
   .argument('<lock>')

@@ -9,7 +9,7 @@ import { adviseAuthority } from './open-store.ts';
 export const command = new Command('adopt')
   .description(`let a new store replace one that is lost
 
-  holdfast adopt ./locks 5f0c93b1a4e7d260
+  holdfast store adopt ./locks 5f0c93b1a4e7d260
 
 Guards refuse the grants of a new store, because its tokens cannot be compared with those of the former
 one. Their error message contains the name of the former store. This command gives the name to the new

@@ -7,8 +7,8 @@ import { beginHistory } from './begin-history.ts';
 export const command = new Command('advance')
   .description(`raise the tokens after a restore, so that guards accept new grants
 
-  holdfast advance --url etcd://10.0.0.1:2379
-  holdfast advance --above 22020974584102
+  holdfast store advance --url etcd://10.0.0.1:2379
+  holdfast store advance --above 22020974584102
 
 Run it after etcd was restored, or a snapshot of a disk was put back. Tokens go on from the clock of this machine,
 which must be right. If a guard still refuses new grants, pass its mark as --above. All locks end, and their

@@ -1,4 +1,4 @@
-/** `holdfast backup`: saves a store at one revision to a file, while it is in use. */
+/** `holdfast store backup`: saves a store at one revision to a file, while it is in use. */
 
 import { createReadStream } from 'node:fs';
 import { DirectoryEngine } from '../../engine/directory/engine.ts';
@@ -15,10 +15,10 @@ import { isServerStore } from './open-store.ts';
 export const command = new Command('backup')
   .description(`save a store to a file while it is in use
 
-  holdfast backup locks.backup                          of a running server
-  holdfast backup locks.backup --from ./locks           of a directory
+  holdfast store backup locks.backup                          of a running server
+  holdfast store backup locks.backup --from ./locks           of a directory
 
-See holdfast restore.`)
+See holdfast store restore.`)
   .argument('<file>')
   .option(
     '--from <url>',
@@ -36,7 +36,7 @@ async function* source(from: string): AsyncGenerator<Uint8Array> {
   const database = databaseOf(from);
   if (database)
     throw invalidArgument(
-      `back up ${database} with its own tools, or move its locks with holdfast copy URL ./locks`,
+      `back up ${database} with its own tools, or move its locks with holdfast store copy URL ./locks`,
     );
   if (!isDirectory(from) || isServerStore(from))
     return yield* (await loadServerStores()).backUp(from);

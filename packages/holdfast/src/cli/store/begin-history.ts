@@ -1,4 +1,4 @@
-/** What `holdfast advance` and `holdfast adopt` share. */
+/** What `holdfast store advance` and `holdfast store adopt` share. */
 import { systemClock } from '../../base/node/system.ts';
 import { connect } from '../../client/client.ts';
 import type { HistoryRequest } from '../../engine/contract.ts';

@@ -1,4 +1,4 @@
-/** `holdfast copy`: copies a store to another one, with any engines. */
+/** `holdfast store copy`: copies a store to another one, with any engines. */
 
 import { type Copied, type CopyOptions, copy } from '../../engine/copy.ts';
 import { Command } from '../command.ts';
@@ -10,9 +10,9 @@ import { adviseAuthority, isServerStore, openStore } from './open-store.ts';
 export const command = new Command('copy')
   .description(`copy a store to another one, with any engines
 
-  holdfast copy ./locks etcd://10.0.0.1:2379
-  holdfast copy ./locks redis://10.0.0.1                      prints what to add to this URL from then on
-  holdfast copy etcd://acme%2Fadmin@127.0.0.1:2379 ./acme     a tenant, with its password in HOLDFAST_PASSWORD
+  holdfast store copy ./locks etcd://10.0.0.1:2379
+  holdfast store copy ./locks redis://10.0.0.1                      prints what to add to this URL from then on
+  holdfast store copy etcd://acme%2Fadmin@127.0.0.1:2379 ./acme     a tenant, with its password in HOLDFAST_PASSWORD
 
 Copies the records, and keeps held locks taken for the rest of their time. Tokens continue to rise. From one server to
 another, it copies all keys and leases instead. First stop the programs that use the first store: if it changes during
@@ -20,7 +20,7 @@ the copy, the copy fails. The second one must be empty.`)
   .argument('<from>')
   .argument('<to>')
   .option('--into-non-empty', 'also if the second store has data')
-  .option('--for-server', 'the second store is a new directory for holdfast serve')
+  .option('--for-server', 'the second store is a new directory for holdfast server run')
   .option('--json', 'print {"records":40,"holders":2}, or between servers {"keys":40,"leases":2}')
   .handle(async ({ from, to, json, forServer = isServerStore(to), intoNonEmpty }) => {
     const copyStore: typeof copyRecords =

@@ -1,4 +1,4 @@
-/** `holdfast restore`: replaces or creates a store by a backup. */
+/** `holdfast store restore`: replaces or creates a store by a backup. */
 import { open } from 'node:fs/promises';
 import { HoldfastError } from '../../model/errors.ts';
 import { pathOf } from '../../storage/directory-url.ts';
@@ -10,7 +10,7 @@ import { restore } from './formats.ts';
 export const command = new Command('restore')
   .description(`replace or create a store by a backup
 
-  holdfast restore locks.backup ./locks
+  holdfast store restore locks.backup ./locks
 
 Replaces the content of the directory. Tokens go on from the clock, so that all new ones are greater than
 those of the former store. For this the clock must be right, and the former store must no longer be in use. If

@@ -1,4 +1,4 @@
-/** `holdfast keeper`: starts and serves logs of file metadata. */
+/** `holdfast witness keeper`: starts and serves logs of file metadata. */
 import { checkPlaceholders } from '../../guard/grants/guard-options.ts';
 import { connect } from '../../index.ts';
 import { invalidArgument } from '../../model/errors.ts';
@@ -20,7 +20,7 @@ export const command = new Command(
   'keeper',
 ).description(`keep a log of file metadata, which witnesses check
 
-  holdfast keeper run ./metadata --policy witnesses.policy --key orders.key`);
+  holdfast witness keeper run ./metadata --policy witnesses.policy --key orders.key`);
 
 command
   .verb(
@@ -28,7 +28,7 @@ command
     `print the line for the policy that starts an empty log
 
   holdfast witness key orders.key --name example.com/orders
-  holdfast keeper start --policy witnesses.policy --key orders.key --lock 'orders/{name}'`,
+  holdfast witness keeper start --policy witnesses.policy --key orders.key --lock 'orders/{name}'`,
   )
   .requiredOption('--policy <file>', 'the witnesses (required)')
   .requiredOption('--key <file>', 'the secret key of the log (required)')
@@ -43,7 +43,7 @@ command
     const key = parseSecretKey(`${readFile(files.key)}`);
     if (policy.files.some((line) => line.key.name === key.name))
       throw invalidArgument(
-        `the policy has the log ${key.name} already: see holdfast keeper continue`,
+        `the policy has the log ${key.name} already: see holdfast witness keeper continue`,
       );
     print(writeFilesLine({ key, lock, generation: 1, root: hashTrie(null) }, policy));
     return 0;
@@ -78,7 +78,7 @@ command
     'continue',
     `print the line of a new log that starts with the last certified state of an old one
 
-  holdfast keeper continue old.policy --policy new.policy
+  holdfast witness keeper continue old.policy --policy new.policy
 
 Use it to replace a witness or the key, or if a log is stuck. First stop the holders and the keeper, because witnesses
 refuse a line that leaves out a commit. A quorum of the old witnesses must be running. Put the line in the place of the old one,

@@ -3,8 +3,10 @@ import { REPLACEMENT_WAIT_MS } from '../../witness/admission/rules.ts';
 import { Command } from '../command.ts';
 import { repeated, wholeNumber } from '../options.ts';
 import { print, printDocument } from '../output.ts';
+import { command as keeper } from './keeper.ts';
 import { runWitnesses } from './run.ts';
 import { createStore, saveKey, saveShares, writeTrial } from './setup.ts';
+import { command as verify } from './verify.ts';
 
 export const command = new Command(
   'witness',
@@ -88,6 +90,8 @@ the directory: enough of them can forge any certificate.`,
   .argument('<policy>')
   .requiredOption('--save <dir>', 'a new directory for the shares (required)')
   .handle(async ({ policy, save }) => succeedWith(await saveShares(policy, save)));
+
+command.addCommand(keeper).addCommand(verify);
 
 function succeedWith(line: string): number {
   print(line);

@@ -71,7 +71,7 @@ export class ScheduleReporter {
     if (isAcquired) return;
     this.#blocked.tries++;
     if (this.#blocked.tries !== BLOCKED_TRIES) return;
-    const advice = `a schedule needs no other lock or election of its name (holdfast who ${lock})`;
+    const advice = `a schedule needs no other lock or election of its name (holdfast lock who ${lock})`;
     this.log('error', `a tick cannot start, because "${lock}" is held: ${advice}`);
   }
 

@@ -167,7 +167,7 @@ export class Requests {
   }
 }
 
-/** `history-regressed` counts, because an operator can end it with `holdfast advance`. */
+/** `history-regressed` counts, because an operator can end it with `holdfast store advance`. */
 function mayPass(error: unknown): boolean {
   return isTransient(error) || HoldfastError.is(error, 'history-regressed');
 }

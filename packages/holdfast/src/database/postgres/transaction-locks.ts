@@ -69,7 +69,7 @@ export class PostgresLocks implements TransactionLocks {
     if ((await this.#evaluate(`${pin} and ${mayEnd}`)) === 'true') this.#engine = location;
   }
 
-  /** Fails if the guarded database has another engine with the same authority, as after a restore or `holdfast copy`. */
+  /** Fails if the guarded database has another engine with the same authority, as after a restore or `holdfast store copy`. */
   async #refuseCopy(authority: string | undefined): Promise<void> {
     await this.#evaluate(call('refuse_copy', authority));
   }

@@ -251,6 +251,6 @@ function storeReplaced(path: string): HoldfastError {
   return new HoldfastError(
     'storage-failed',
     `another store has taken the place of the one at ${path}: restart this process to use it. Guards refuse its ` +
-      'grants until they accept it in place of the old one ("holdfast adopt")',
+      'grants until they accept it in place of the old one ("holdfast store adopt")',
   );
 }

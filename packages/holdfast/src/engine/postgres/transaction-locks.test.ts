@@ -242,13 +242,13 @@ describe.skipIf(!hasPostgres)('a transaction that holds a name', () => {
 
   test.skipIf(!hasPooler)('is shown by who and ls, and break ends it', async () => {
     const run = async (...args: string[]) =>
-      await runCommand(await loadProgram(args[0]), [...args, '--url', servers.pooled.url]);
+      await runCommand(await loadProgram(args), [...args, '--url', servers.pooled.url]);
     const { name } = await hold('shown/a');
-    expect((await run('who', name)).out).toMatch(/holds +- +\S+ +a transaction/);
+    expect((await run('lock', 'who', name)).out).toMatch(/holds +- +\S+ +a transaction/);
     const waiting = (await startWaiter()).lock(name).acquire();
     await expect.poll(() => statesOf(name)).toBe('waiting');
     expect((await run('ls', 'shown/')).out).toMatch(/shown\/a +lock +- +a transaction .* 1\n/);
-    expect(await run('break', name, '--reason', 'hangs')).toMatchObject({ code: 0 });
+    expect(await run('lock', 'break', name, '--reason', 'hangs')).toMatchObject({ code: 0 });
     await within(waiting, 'the grant');
   });
 

@@ -61,7 +61,7 @@ export async function open(
     const { authority } = await makeFirstContact(ask, { clock, random, signal, onRetry });
     if (authority === settings.authority) return new DatabaseEngine(database);
     throw invalidArgument(
-      `the engine in this Redis is named "${authority}", and this process expects "${settings.authority}". If it is the right Redis, add ?authority=${authority} to the URL, or rename it with holdfast adopt. All processes must know the name, because Redis may forget it`,
+      `the engine in this Redis is named "${authority}", and this process expects "${settings.authority}". If it is the right Redis, add ?authority=${authority} to the URL, or rename it with holdfast store adopt. All processes must know the name, because Redis may forget it`,
     );
   } catch (error) {
     database.close();

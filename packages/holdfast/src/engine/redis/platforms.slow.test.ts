@@ -82,7 +82,7 @@ describe.skipIf(!installed('redis-server'))('a restricted Redis', () => {
       const risk = /two holders.*guards still refuse/;
       expect(warnings).toEqual(WITHOUT_ID.includes(name) ? [expect.stringMatching(risk)] : []);
       expect(warnings.join().includes('maxmemory-policy')).toBe(name === 'no INFO');
-      const { code, out } = await runCommand(await loadProgram('doctor'), [
+      const { code, out } = await runCommand(await loadProgram(['doctor']), [
         'doctor',
         '--url',
         server.url,

@@ -181,8 +181,8 @@ export function otherAuthorityError(granted: string, known: string): HoldfastErr
     `the grant is of the authority ${granted}, and ${known} was here before: their tokens cannot be compared. ` +
       'Does this process use another directory or URL for its locks than the others? Then connect to theirs, and pass that client to the guard as `hf`. In tests, give each engine in memory a fresh resource. ' +
       `Has a client invented the name ${known}? Then remove it (docs/reference/guards.md, "Removing a mark"). ` +
-      'To move to another store, copy the old one: holdfast copy OLD NEW. ' +
-      `Only if the store of ${known} is lost for good, let the new one take its place: holdfast adopt STORE ${known}`,
+      'To move to another store, copy the old one: holdfast store copy OLD NEW. ' +
+      `Only if the store of ${known} is lost for good, let the new one take its place: holdfast store adopt STORE ${known}`,
   );
 }
 

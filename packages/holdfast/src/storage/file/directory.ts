@@ -60,7 +60,7 @@ function ensureNothingIsLost(path: string): void {
     'corrupt',
     `the data of the store at ${path} is gone, and only its file "era" is left: restore a backup. Or ` +
       'delete that file to create a new store. Guards refuse its grants until they accept it in place of ' +
-      'the old one ("holdfast adopt")',
+      'the old one ("holdfast store adopt")',
   );
 }
 
@@ -76,7 +76,7 @@ export function checkFileSystem(path: string, allowFuse: boolean, type?: number)
   throw new HoldfastError(
     'unsupported',
     `${path} is on ${name}, where a process of another machine may use it without this one knowing: ` +
-      'put the store on a local disk, and let other machines use it through "holdfast serve"' +
+      'put the store on a local disk, and let other machines use it through "holdfast server run"' +
       (shared ? '' : '; if this file system is local, allow it with allowFuse'),
   );
 }

@@ -24,7 +24,7 @@ export function storeTooNew(found: number, known: number): HoldfastError {
 }
 
 const FORMAT_ADVICE: Readonly<Record<FormatName, string>> = {
-  server: 'belongs to "holdfast serve": run the server on it and connect to its etcd:// URL',
+  server: 'belongs to "holdfast server run": run the server on it and connect to its etcd:// URL',
   locks: 'is shared by programs, without a server: connect to the directory itself',
 };
 
@@ -35,7 +35,7 @@ export function checkFormat(path: string, found: FormatName | undefined, wanted:
   throw new HoldfastError('unsupported', text);
 }
 
-const KEEP = 'Nothing was changed. Keep the files, and restore a backup (holdfast restore)';
+const KEEP = 'Nothing was changed. Keep the files, and restore a backup (holdfast store restore)';
 
 export function damagedFile(name: string): HoldfastError {
   return new HoldfastError('corrupt', `${name} is damaged. ${KEEP}`);

@@ -65,13 +65,13 @@ export interface MetadataGuard extends Guard<CertifiedFiles> {
   verify(path: string, data: Uint8Array | string | undefined, options?: WaitOptions): Promise<void>;
   /** All files, sorted by path. */
   list(options?: WaitOptions): Promise<FileMetadata[]>;
-  /** Returns a proof for `holdfast verify`. A proof of absence reveals the metadata of one other name. */
+  /** Returns a proof for `holdfast witness verify`. A proof of absence reveals the metadata of one other name. */
   prove(path: string, options?: WaitOptions): Promise<string>;
 }
 
 type RunCall = <T>(work: (call: Call) => Promise<T>) => Promise<T>;
 
-/** `keeper` is the URL of `holdfast keeper run`, or the result of `openKeeper`. Errors: `invalid-argument`. @beta */
+/** `keeper` is the URL of `holdfast witness keeper run`, or the result of `openKeeper`. Errors: `invalid-argument`. @beta */
 export async function guardMetadata(
   keeper: string | URL | Keeper,
   options: MetadataOptions,

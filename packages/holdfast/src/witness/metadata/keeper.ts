@@ -179,7 +179,7 @@ export class LogKeeper implements Keeper {
         if (!HoldfastError.is(error, 'stale')) throw error;
         throw new HoldfastError(
           'stale',
-          `witnesses have voted for a commit that this store has lost, see holdfast keeper continue: ${error.message}`,
+          `witnesses have voted for a commit that this store has lost, see holdfast witness keeper continue: ${error.message}`,
         );
       }
     }

@@ -42,7 +42,7 @@ async function start() {
     const witnesses = group.open(holder, policy);
     return await guardMetadata(await openKeeper(hf, { witnesses, key }), { hf, witnesses });
   };
-  /** Does what `holdfast keeper continue` does. Returns the new policy. */
+  /** Does what `holdfast witness keeper continue` does. Returns the new policy. */
   const continueLog = async (): Promise<string> => {
     const log = MetadataLog.find(group.open().policy);
     const [head] = await exchangeHeads(log, group.open(), { mayHaveEnded: true });
@@ -97,7 +97,7 @@ test('votes for a commit that the keeper has lost stop the log, and its successo
   const store = await newStore();
   const stuck = await open(store);
   await expect(stuck.withLock('orders/3', () => {}, { wait: '2s' })).rejects.toThrow(
-    'see holdfast keeper continue',
+    'see holdfast witness keeper continue',
   );
   const policy = await continueLog();
   await group.restart(policy);

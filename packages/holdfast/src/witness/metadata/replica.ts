@@ -97,7 +97,7 @@ export class Replica {
     if (last.generation < generation && generation < nextGeneration(last.generation, last.number))
       throw new HoldfastError(
         'stale',
-        `this log leaves out commit ${last.number} of the previous log: repeat holdfast keeper continue with the old policy`,
+        `this log leaves out commit ${last.number} of the previous log: repeat holdfast witness keeper continue with the old policy`,
       );
   }
 

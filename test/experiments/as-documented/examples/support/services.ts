@@ -18,7 +18,7 @@ export async function startServer(
   app: Application,
   store = 'memory:',
 ): Promise<{ program: Program; port: number }> {
-  const program = app.start('server', `holdfast serve --listen 0 --store ${store}`, {
+  const program = app.start('server', `holdfast server run --listen 0 --store ${store}`, {
     isQuiet: true,
   });
   const [, port] = await program.printed(/"url":"http:\/\/127\.0\.0\.1:(\d+)"/);

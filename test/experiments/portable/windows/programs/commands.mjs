@@ -86,7 +86,7 @@ const CASES = {
 
   async 'lost-lock'() {
     const { exit, work } = await startWork();
-    const broken = holdfast('break', 'job', '--reason', 'test', '--url', './locks');
+    const broken = holdfast('lock', 'break', 'job', '--reason', 'test', '--url', './locks');
     assert.equal(broken.status, 0, broken.stderr);
     assert.equal((await exit)[0], 79);
     while (!work.destroyed) await sleep(10);
@@ -105,7 +105,7 @@ const CASES = {
       ['lead', 'job', '--address', '10.0.0.1/24 dev eth0'],
       ['guard', 'device', '--device', 'COM1', '--marks', 'marks', '--listen', '127.0.0.1:0'],
       ['demo'],
-      ['serve', '--listen', 'unix:socket'],
+      ['server', 'run', '--listen', 'unix:socket'],
       ['ls', '--url', 'etcd+unix:/socket'],
     ]) {
       const { status, stderr } = holdfast(...args);

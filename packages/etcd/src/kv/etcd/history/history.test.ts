@@ -14,7 +14,7 @@ it('an answer to a request from before the accepted restore does not refuse the 
   const history = new History(false);
   history.confirm(headerAt(8), history.begin());
   const [first, second] = [history.begin(), history.begin()];
-  expect(() => history.confirm(headerAt(3), first)).toThrow('holdfast advance --above 8');
+  expect(() => history.confirm(headerAt(3), first)).toThrow('holdfast store advance --above 8');
   history.accept(headerAt(3));
   history.adoptHistory({ value: utf8('1 0'), modRevision: 3 });
   expect(history.confirm(headerAt(3), second)).toEqual({ revision: 3, historyNumber: 1 });

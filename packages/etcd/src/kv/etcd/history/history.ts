@@ -168,7 +168,7 @@ export class History {
   }
 
   #regressedError(what: string): HoldfastError {
-    const message = `${what} run holdfast advance --above ${this.#highestToken}`;
+    const message = `${what} run holdfast store advance --above ${this.#highestToken}`;
     return new HoldfastError('history-regressed', message);
   }
 }

@@ -110,7 +110,7 @@ begin
       message = format('stale: token %s was granted before the locks moved to another engine', token);
   elsif to_regclass(format('%I.claim', known.schema)) is null then
     raise exception using errcode = 'HF007', message = format('the engine in the schema %s is gone, so its holders are unknown. '
-      'Restore it, or let a new one take its place: holdfast adopt STORE %s. If that is elsewhere, also run: update '
+      'Restore it, or let a new one take its place: holdfast store adopt STORE %s. If that is elsewhere, also run: update '
       'holdfast_guard.engine set schema = null, last_token = TOKEN, where no token of the lost engine was higher', known.schema, authority);
   end if;
   -- A claim that has moved has held its name all along, as the lock of an owner does across renewals. The mark orders generations.

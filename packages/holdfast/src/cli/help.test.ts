@@ -1,0 +1,35 @@
+import { expect, test } from 'vitest';
+import { runCommand } from '../../../../test/support/commands.ts';
+import { loadProgram, runProgram } from './program.ts';
+
+async function help(...path: string[]): Promise<string> {
+  const { out } = await runCommand({ run: runProgram }, ['help', ...path]);
+  return out.replace(/\s+/g, ' ');
+}
+
+test('there are 20 commands, and the help lists the stable ones apart', async () => {
+  expect((await loadProgram()).commands).toHaveLength(20);
+  expect(await help()).toMatch(
+    /Stable commands: run .*: who, break store .*Provisional commands.*: take, renew/,
+  );
+});
+
+test.each([
+  ['run', false],
+  ['cron ls', false],
+  ['lock', false],
+  ['lock who', false],
+  ['store verify', false],
+  ['lock take', true],
+  ['server run', true],
+  ['witness keeper run', true],
+])('the help of %s says whether it is provisional: %s', async (line, isProvisional) => {
+  const text = await help(...line.split(' '));
+  expect(text).toContain(`Usage: holdfast ${line} `);
+  expect(text.includes('This command is provisional')).toBe(isProvisional);
+});
+
+test('stable commands mark their provisional options', async () => {
+  expect(await help('lead')).toMatch(/--address <address> [^-]*Provisional/);
+  expect(await help('store', 'copy')).toMatch(/--for-server [^-]*Provisional/);
+});

@@ -1,0 +1,77 @@
+/** The texts of the help, with the notes on provisional commands and options. */
+import { type Command, Help, type HelpConfiguration } from 'commander';
+import { isProvisionalCommand, isProvisionalOption, PROVISIONAL_MEANING } from './stability.ts';
+
+export function helpFor(command: Command): HelpConfiguration {
+  return {
+    boxWrap: wrapProse,
+    commandDescription: () =>
+      isProvisional(command)
+        ? `${command.description()}\n\nThis command is provisional: it ${PROVISIONAL_MEANING}.`
+        : command.description(),
+    subcommandTerm: (verb) => verb.name(),
+    subcommandDescription: (verb) =>
+      isProvisional(verb) && !isProvisional(command)
+        ? `${summarize(verb)} (provisional)`
+        : summarize(verb),
+    optionDescription(option) {
+      const text = new Help().optionDescription(option);
+      return isProvisionalOption(pathOf(command), option.long)
+        ? `${text}. Provisional: it ${PROVISIONAL_MEANING}`
+        : text;
+    },
+  };
+}
+
+/** The help of `holdfast` itself. A group with both stable and provisional commands is in both lists. */
+export function formatTopHelp(program: Command, help: Help): string {
+  const list = (isListed: (command: Command) => boolean): string =>
+    program.commands
+      .flatMap((command) => {
+        const verbs = help.visibleCommands(command).filter((verb) => verb.name() !== 'help');
+        const names = verbs.filter(isListed).map((verb) => verb.name());
+        if (!isListed(command) && names.length === 0) return [];
+        const text = summarize(command) + (names.length > 0 ? `: ${names.join(', ')}` : '');
+        return help.formatItem(command.name(), 'completion'.length, text, help);
+      })
+      .join('\n');
+  return `Usage: holdfast COMMAND [options]
+
+${program.description()}
+
+Stable commands:
+${list((command) => !isProvisional(command))}
+
+Provisional commands, which ${PROVISIONAL_MEANING}:
+${list(isProvisional)}
+
+--url or HOLDFAST_URL says where the locks are. --version prints the version.
+`;
+}
+
+/** Such as `holdfast lock who`. */
+export function fullName(command: Command): string {
+  return ['holdfast', ...pathOf(command)].join(' ');
+}
+
+function pathOf(command: Command | null): string[] {
+  if (!command || command.name() === 'holdfast') return [];
+  return [...pathOf(command.parent), command.name()];
+}
+
+function isProvisional(command: Command): boolean {
+  return command.name() !== 'help' && isProvisionalCommand(pathOf(command));
+}
+
+function summarize(command: Command): string {
+  return command.description().split('\n')[0]!;
+}
+
+/** Indented paragraphs are examples, which keep their lines. */
+function wrapProse(text: string, width: number): string {
+  const wrap = (paragraph: string): string =>
+    paragraph.startsWith(' ')
+      ? paragraph
+      : new Help().boxWrap(paragraph.replaceAll('\n', ' '), width);
+  return text.split('\n\n').map(wrap).join('\n\n');
+}
