@@ -165,6 +165,7 @@ test('each command that prints data can print JSON', () => {
   // These run until they are stopped, or their output is that of another program or a text for a shell.
   const others = [
     'sql',
+    'lock take',
     'run',
     'lead',
     'migrate',

@@ -183,11 +183,9 @@ test.each([
     /"0 25 \* \* \*" is not a cron expression: Invalid value for hour/,
   ],
   [['0', '3', '*', '*', '*', '--', 'true'], /write the expression in quotes/],
-  [['0 3 * * *', '--time-zone', 'Mars', '--', 'true'], /there is no time zone "Mars"/],
-  [['0 3 * * *', '--overlap', 'maybe', '--', 'true'], /overlap: expected one of/],
   [['0 3 * * *', '--', './job.sh --all'], /was not found: write the program and its arguments sep/],
   [['--file', 'package.json'], /"name" needs "cron" \(a string\) and "command"/],
-  [['--file', 'no-file', '--retries', '2'], /--retries does not apply to --file/],
+  [['--file', 'no-file', '--name', 'a'], /--name does not apply to --file/],
   [['--file', 'no-file'], /no-file: ENOENT.*Expected, for example/],
 ])('`holdfast cron %j` says what is wrong', async (args, message) => {
   const failed = command.run(args);
@@ -198,6 +196,14 @@ test.each([
 });
 
 test.each([
+  [
+    '{"a": {"cron": "0 3 * * *", "command": ["true"], "timeZone": "Mars"}}',
+    'there is no time zone "Mars"',
+  ],
+  [
+    '{"a": {"cron": "0 3 * * *", "command": ["true"], "overlap": "maybe"}}',
+    'overlap: expected one of',
+  ],
   ['{}', 'maps names to schedules'],
   ['{"a": {"schedule": "0 3 * * *", "command": ["true"]}}', '"a" needs "cron"'],
 ])('`holdfast cron` refuses a file with %s', async (text, message) => {

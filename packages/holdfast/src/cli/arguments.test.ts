@@ -17,7 +17,6 @@ import { command as verify } from './store/verify.ts';
 import { command as witness } from './witness/witness.ts';
 
 test.each([
-  ['--from', sealKeys, ['rotate', '--from', 'http://127.0.0.1:1']],
   ['--server', sealKeys, ['--server', 'etcd://127.0.0.1:1']],
   ['--device', guard, ['http', '--upstream', 'http://a', '--device', '/dev/null']],
   ['--route', guard, ['device', '--device', '/dev/null', '--route', 'PUT /x x']],

@@ -7,7 +7,7 @@ import { invalidArgument } from '../model/errors.ts';
 import { fullName, helpFor } from './help.ts';
 
 type CamelCase<S> = S extends `${infer A}-${infer B}` ? `${A}${Capitalize<CamelCase<B>>}` : S;
-/** `timeLimit` for `--time-limit <duration>`, `lock` for `<lock>`. */
+/** `drainDelay` for `--drain-delay <duration>`, `lock` for `<lock>`. */
 type NameOf<S> = S extends `${infer Flag} ${string}`
   ? NameOf<Flag>
   : S extends `--${infer N}` | `${'<' | '['}${infer N}...${string}`

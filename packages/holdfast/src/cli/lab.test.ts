@@ -9,15 +9,13 @@ async function print(...args: readonly string[]): Promise<string> {
   return String(log.mock.lastCall);
 }
 
-test('a system is printed as a table, as JSON and as a chart', async () => {
+test('a system is printed as a table and as JSON', async () => {
   expect(await print('run', 'printer')).toMatch(
     /checks nothing +late pages in the next job +1 +1$/,
   );
   const [{ name, figures }] = JSON.parse(await print('run', 'printer', '--json'));
   expect(name).toBe('printer');
   expect(figures[0]).toMatchObject({ theory: 0, measured: 0, agrees: true });
-  const chart = await print('run', 'printer', '--svg');
-  expect(chart.match(/<rect x=/g)).toHaveLength(figures.length);
 });
 
 test('advice is printed for programs, too', async () => {

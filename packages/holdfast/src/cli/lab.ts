@@ -11,10 +11,9 @@ import {
 } from '../../../lab/src/advisor/index.ts';
 import {
   compareSetting,
-  drawCharts,
+  type Figure,
   formatFigure,
   formatTheory,
-  type Result,
   SETTINGS,
   type Setting,
 } from '../../../lab/src/settings/index.ts';
@@ -39,7 +38,6 @@ Systems: ${SETTINGS.map(({ name }) => name).join(', ')}`);
 command
   .verb('run', 'compare theory and measurement for one system')
   .argument('<system>')
-  .option('--svg', 'print a chart')
   .option(...JSON_OPTION)
   .handle(async (values) => {
     const setting = SETTINGS.find(({ name }) => name === values.system);
@@ -49,7 +47,6 @@ command
 
 command
   .verb('report', 'compare them for all systems')
-  .option('--svg', 'print a chart')
   .option(...JSON_OPTION)
   .handle(async (values) => show(SETTINGS, values));
 
@@ -86,13 +83,17 @@ function parseFaults(text: string, previous: Faults = []): Faults {
   return text === 'none' ? previous : [...previous, ...text.split(',').map(oneOf(TROUBLES))];
 }
 
+interface Result {
+  readonly setting: Setting;
+  readonly figures: readonly Figure[];
+}
+
 function show(
   settings: readonly Setting[],
-  { json, svg }: Record<'json' | 'svg', boolean | undefined>,
+  { json }: { readonly json: boolean | undefined },
 ): number {
   const results = settings.map((setting) => ({ setting, figures: compareSetting(setting) }));
-  if (svg) printDocument(drawCharts(results));
-  else if (json) printDocument(JSON.stringify(results.map(toJson)));
+  if (json) printDocument(JSON.stringify(results.map(toJson)));
   else printDocument(results.map(describe).join('\n\n\n'));
   return 0;
 }

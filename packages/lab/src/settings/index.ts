@@ -14,7 +14,6 @@ import { networkSwitch } from './switch.ts';
 import { tenants } from './tenants.ts';
 import { trafficLights } from './traffic-lights.ts';
 
-export { drawCharts, type Result } from './chart.ts';
 export { formatFigure, formatTheory } from './format.ts';
 export type { Figure, Setting } from './setting.ts';
 export { compareSetting } from './setting.ts';

@@ -186,7 +186,7 @@ describe('holdfast server run', () => {
   test('applies the limits of the store', async () => {
     const run = await serving(
       ...['--request-bytes', '100000', '--transaction-operations', '2'],
-      ...['--quota-bytes', '1000000', '--retain-revisions', '3', '--progress-interval', '1s'],
+      ...['--quota-bytes', '1000000', '--retain-revisions', '3'],
     );
     const client = new GrpcClient({ port: run.port });
     const put = (bytes: number, key = 'a'): Promise<unknown> =>
@@ -194,11 +194,6 @@ describe('holdfast server run', () => {
     await expect(put(100_001)).rejects.toThrow('request is too large');
     const success = ['x', 'y', 'z'].map((key) => ({ requestPut: { key: utf8(key) } }));
     await expect(client.unary(KVService.Txn, { success })).rejects.toThrow('too many operations');
-    const watch = client.stream(WatchService.Watch);
-    watch.send({ createRequest: { key: utf8('quiet'), progressNotify: true } });
-    const answers = watch.responses()[Symbol.asyncIterator]();
-    expect((await answers.next()).value.created).toBe(true);
-    expect((await answers.next()).value.events).toEqual([]);
     for (let i = 0; i < 20; i++) await put(1);
     const status = await client.unary(MaintenanceService.Status, {});
     expect(status).toMatchObject({ dbSizeQuota: 1_000_000, storageVersion: '3.5.0' });

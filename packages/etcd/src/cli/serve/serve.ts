@@ -108,11 +108,6 @@ Each option can also be an environment variable: --client-ca is HOLDFAST_CLIENT_
     'memory for past revisions; 0: no limit (default: 1/8 of the quota, 16 to 64 MiB)',
     wholeNumber(),
   )
-  .option(
-    '--progress-interval <duration>',
-    'between messages to idle watches (default: 10m)',
-    duration,
-  )
   .optionsGroup('Operation:')
   .option('--metrics-listen <host:port>', 'health and metrics without TLS, on a separate port')
   .option('--log-level <level>', THRESHOLDS.join(', '), oneOf(THRESHOLDS), 'info');
@@ -222,7 +217,6 @@ const STORE_OPTIONS: readonly StoreOption[] = [
   { name: 'retainRevisions', option: 'retainRevisions', needsOwnStore: true },
   { name: 'requestBytes', option: 'requestBytesMax' },
   { name: 'transactionOperations', option: 'operationsMax' },
-  { name: 'progressInterval', option: 'progressInterval', needsOwnStore: true },
 ];
 
 function isEtcd(url: string): boolean {

@@ -15,7 +15,6 @@ import {
 } from '../../../../../test/support/servers/postgres.ts';
 import { eventually } from '../../../../../test/support/waiting.ts';
 import { connect } from '../../client/client.ts';
-import { guardFiles } from '../../guard/file/index.ts';
 import { findingMetrics } from '../../integrations/metrics.ts';
 import { EXIT } from '../exit-codes.ts';
 import { checkClock } from './clock.ts';
@@ -44,24 +43,6 @@ async function doctor(...args: string[]): Promise<{ code: number; findings: Find
 
 const find = (findings: readonly Finding[], check: string): Finding | undefined =>
   findings.findLast((finding) => finding.check === check);
-
-test('a guard that refuses new locks is found, and why', async () => {
-  const orders = join(home, 'orders');
-  const guard = await guardFiles(orders, { lock: 'orders' });
-  const hf = await connect(join(home, 'locks'));
-  await hf.lock('orders').run((grant) => guard.enter(grant, (dir) => dir.write('42.json', '{}')));
-  await hf.close();
-  const args = ['--guard', orders, '--url'];
-  const healthy = await doctor(...args, join(home, 'locks'));
-  expect(find(healthy.findings, 'guard')).toMatchObject({ state: 'ok' });
-  expect(healthy.code).toBe(0);
-  await (await connect(join(home, 'other'))).close();
-  const other = await doctor(...args, join(home, 'other'));
-  expect(find(other.findings, 'guard')).toMatchObject({
-    state: 'warning',
-    advice: expect.stringContaining('holdfast store adopt STORE'),
-  });
-});
 
 test('the doctor and the metrics name a failing schedule in a namespace', async () => {
   const url = join(home, 'locks');
@@ -164,11 +145,9 @@ test('without --json the advice follows the table', async () => {
   expect(out).toMatch(/^ok +version +holdfast .*\nfault +locks .*\n\nlocks: no lock can be .*\n$/);
 });
 
-test('a directory without marks gets a warning, which is not a fault', async () => {
+test('a healthy server has no fault', async () => {
   const { url } = await serveMemory();
-  const { code, findings } = await doctor('--url', url, '--guard', home);
-  const text = `${home} has no marks of a guard`;
-  expect(find(findings, 'guard')).toMatchObject({ state: 'warning', text });
+  const { code, findings } = await doctor('--url', url);
   expect(find(findings, 'store')).toBeUndefined();
   expect(code).toBe(0);
 });

@@ -7,7 +7,7 @@ import { pathOf } from '../../storage/directory-url.ts';
 import { Command } from '../command.ts';
 import { EXIT } from '../exit-codes.ts';
 import { table } from '../locks/list-locks.ts';
-import { NAMESPACE_OPTION, repeated, URL_OPTION } from '../options.ts';
+import { NAMESPACE_OPTION, URL_OPTION } from '../options.ts';
 import { printResult } from '../output.ts';
 import { isDirectory, isRedis } from '../stores.ts';
 import { indent } from '../work/print.ts';
@@ -15,7 +15,7 @@ import { CommandStores, DATABASE_OPTION } from '../work/stores.ts';
 import { checkClock } from './clock.ts';
 import { checkDirectory } from './directory.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
-import { checkGuard, type FreshGrant } from './guards.ts';
+import type { FreshGrant } from './guards.ts';
 import { checkPostgres } from './postgres.ts';
 import { checkRedis } from './redis.ts';
 import { checkTrouble } from './trouble.ts';
@@ -36,23 +36,17 @@ export const command = new Command('doctor')
   holdfast doctor
   holdfast doctor --url etcd://10.0.0.1:2379
   holdfast doctor --database mysql://app@db/shop
-  holdfast doctor --guard ./orders                      also whether this guard accepts new locks
 
-Checks versions, clock, disk, file system, connection poolers, latency and guards, and what a Redis can forget. It also
+Checks versions, clock, disk, file system, connection poolers, latency, the guard of a PostgreSQL, and what a Redis can forget. It also
 finds deadlocks, hot locks, long waits, refused writes, failing and overdue schedules, stalled and failed jobs, and effects in doubt. A state is
 "ok", "warning" or "fault". Whatever needs a person is a fault, and then the exit code is ${EXIT.unavailable}.`)
-  .option(
-    '--guard <dir>',
-    'a directory that a guard protects, or with its marks; can be repeated',
-    repeated,
-  )
   .option(...NAMESPACE_OPTION)
   .option('--json', 'print an array: [{"check":"disk","state":"ok","text":"…"}]')
   .option(...DATABASE_OPTION)
   .option(...URL_OPTION)
   .handle(async (values) => {
     await using stores = new CommandStores({ ...values, wait: WAIT });
-    const findings = await examine(stores, values.guard ?? []);
+    const findings = await examine(stores);
     const rows = findings.map(({ state, check, text }) => [state, check, text]);
     printResult(values.json, [...table(rows), ...listSteps(findings)], findings);
     return findings.some(({ state }) => state === 'fault') ? EXIT.unavailable : 0;
@@ -68,25 +62,19 @@ function listSteps(findings: readonly Finding[]): string[] {
   return [...steps].flatMap(([step, commands]) => ['', step, ...indent([...new Set(commands)])]);
 }
 
-async function examine(stores: CommandStores, guards: readonly string[]): Promise<Finding[]> {
+async function examine(stores: CommandStores): Promise<Finding[]> {
   const version = ok('version', `holdfast ${VERSION}, Node.js ${process.versions.node}`);
-  const { hf, findings } = await checkEngine(stores, guards);
+  const { hf, findings } = await checkEngine(stores);
   const troubles = await checkTrouble(stores, hf);
   if (findings.length > 0) return [version, ...findings, ...troubles];
   if (troubles.length === 0)
     return [version, fault('locks', stores.explainAbsence().message, ABSENCE_ADVICE)];
   const why = stores.engineName ? `${stores.engineName} keeps none` : 'no engine is named';
-  const unchecked = guards.map((path) =>
-    warning('guard', `${path} was not checked`, 'name the engine of its locks with --url'),
-  );
-  return [version, ok('locks', `not checked, because ${why} (--url)`), ...unchecked, ...troubles];
+  return [version, ok('locks', `not checked, because ${why} (--url)`), ...troubles];
 }
 
 /** Has no findings if there is no engine. Returns the client if the engine works. */
-async function checkEngine(
-  stores: CommandStores,
-  guards: readonly string[],
-): Promise<{ hf?: Client; findings: Finding[] }> {
+async function checkEngine(stores: CommandStores): Promise<{ hf?: Client; findings: Finding[] }> {
   const { engineUrl: url } = stores;
   const findings: Finding[] = [];
   if (url === undefined) return { findings };
@@ -104,7 +92,6 @@ async function checkEngine(
     findings.push(latency);
     if (isDirectory(url)) findings.push(checkClock(undefined));
     else if (/^postgres/i.test(url)) findings.push(...(await checkPostgres(url, grant)));
-    for (const directory of guards) findings.push(await checkGuard(directory, grant));
     return { hf, findings };
   } catch (error) {
     const serverAdvice = HoldfastError.is(error, 'unsupported') ? error.message : SERVER_ADVICE;

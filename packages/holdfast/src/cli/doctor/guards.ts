@@ -1,16 +1,8 @@
 /** Checks whether guards accept new grants. After a restore, they may refuse all of them. */
-import { existsSync } from 'node:fs';
-import { dirname, join } from 'node:path';
-import { systemClock } from '../../base/node/system.ts';
-import { readHighest } from '../../guard/marks/mark-store.ts';
-import { MarkTable } from '../../guard/marks/mark-table.ts';
-import { HoldfastError } from '../../model/errors.ts';
 import type { Token } from '../../model/token.ts';
 import { type Finding, fault, ok, warning } from './finding.ts';
 
 const CHECK = 'guard';
-/** Where guards keep marks: those with a directory for marks, and the file guard. */
-const PLACES = ['marks', '.holdfast/marks/marks'];
 
 /** A grant that was just made. */
 export interface FreshGrant {
@@ -22,27 +14,6 @@ export interface FreshGrant {
 export interface KnownToken {
   readonly token: Token;
   readonly authority?: string | undefined;
-}
-
-/** Checks the guard whose marks are in or below a directory. */
-export async function checkGuard(directory: string, grant: FreshGrant): Promise<Finding> {
-  const file = PLACES.map((place) => join(directory, place)).find((path) => existsSync(path));
-  if (!file) {
-    const advice = 'name the directory that the guard protects, or the one with its marks';
-    return warning(CHECK, `${directory} has no marks of a guard`, advice);
-  }
-  const table = MarkTable.open(dirname(file), systemClock);
-  try {
-    return compareWithGuard(directory, [await readHighest(table)], grant);
-  } catch (error) {
-    return fault(
-      CHECK,
-      HoldfastError.from(error).message,
-      'see docs/production/troubleshooting.md',
-    );
-  } finally {
-    await table.close();
-  }
 }
 
 export function compareWithGuard(

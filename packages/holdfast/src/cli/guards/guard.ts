@@ -7,7 +7,6 @@ import { resolve as resolvePath } from 'node:path';
 import { unescape as decode } from 'node:querystring';
 import { InvalidArgumentError } from 'commander';
 import { toPath } from '../../base/node/directories.ts';
-import type { SealRule } from '../../guard/grants/guard-options.ts';
 import { guardProxy, type HttpRoute } from '../../guard/http/index.ts';
 import { isPlain } from '../../guard/http/target.ts';
 import { guardStream } from '../../guard/stream/index.ts';
@@ -16,11 +15,10 @@ import { parseDuration } from '../../model/duration.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { Command } from '../command.ts';
 import { listenAt, openMetrics } from '../metrics-server.ts';
-import { checkOptionDependencies, duration, oneOf, repeated } from '../options.ts';
+import { duration, oneOf, repeated } from '../options.ts';
 import { print } from '../output.ts';
 import { openDevice } from './device.ts';
 import { globPattern } from './glob.ts';
-import { sealKeysFrom } from './seal-keys.ts';
 
 export const command = new Command(
   'guard',
@@ -34,13 +32,7 @@ function proxyVerb(name: string, about: string) {
     .verb(name, about)
     .option('--listen <host:port>', 'the address for clients')
     .option('--marks <dir>', 'stores the highest token of each resource', './holdfast-marks')
-    .option('--metrics <host:port>', 'serve /metrics with the admitted and refused operations')
-    .option(
-      '--seal-keys <url|file>',
-      'admit only tokens that are sealed with the keys of this server or file',
-    )
-    .option('--tenant <name>', 'the tenant whose sealed tokens are accepted')
-    .option('--skew <duration>', "the largest difference to the server's clock", duration, '0s');
+    .option('--metrics <host:port>', 'serve /metrics with the admitted and refused operations');
 }
 
 const http = proxyVerb('http', 'a reverse proxy; changes need a current Holdfast-Token')
@@ -51,9 +43,6 @@ const http = proxyVerb('http', 'a reverse proxy; changes need a current Holdfast
     "such as 'PUT,POST /x/* NAME [single-use]'; can be repeated, and the first match decides",
     repeated,
   )
-  .option('--reuse-connections', 'faster, for a service that consumes the body of each request')
-  .option('--forward-token', 'forward the token to the service')
-  .option('--behind-proxy', 'keep X-Forwarded-For and similar headers of another proxy in front')
   .option(
     '--work <duration>',
     'how long the service may work on one request, also if the network fails meanwhile',
@@ -83,8 +72,7 @@ device.handle((values) => guardUntilSignal(values, deviceGuard));
 
 const SIGNALS = ['SIGTERM', 'SIGINT'];
 
-type Sealed = { readonly seal?: SealRule };
-type Common = Sealed & Partial<GuardHooks> & { readonly marks: string };
+type Common = Partial<GuardHooks> & { readonly marks: string };
 type Values = ReturnType<typeof proxyVerb>['values'];
 
 /** Errors: `unavailable` if it cannot listen, and the error with which `Running.lost` resolves. */
@@ -94,7 +82,7 @@ async function guardUntilSignal<V extends Values>(
 ): Promise<number> {
   const metrics = values.metrics === undefined ? undefined : await openMetrics();
   const marks = resolvePath(toPath(values.marks));
-  const common = { marks, ...(await sealRule(values)), ...metrics?.hooks.guard };
+  const common = { marks, ...metrics?.hooks.guard };
   const isNew = !existsSync(marks);
   print(`marks in ${marks}${isNew ? ', which is new: it has no marks yet' : ''}`);
   const { server, lost, close } = await start(values, common);
@@ -129,16 +117,6 @@ interface Running {
   close(): Promise<unknown>;
 }
 
-/** With `--seal-keys`, all tokens must be sealed. If unsealed ones passed, the seals would protect nothing. */
-async function sealRule(values: Values): Promise<Sealed> {
-  checkOptionDependencies(values, { tenant: 'sealKeys' });
-  const { sealKeys: place, tenant } = values;
-  const skew = parseDuration(values.skew, '--skew');
-  if (place === undefined) return {};
-  const keys = await sealKeysFrom(place);
-  return { seal: { keys, required: true, skew, ...(tenant === undefined ? {} : { tenant }) } };
-}
-
 function byte(text: string): number {
   if (/^(\d+|0x[\da-f]+)$/i.test(text) && Number(text) < 256) return Number(text);
   throw new InvalidArgumentError('It takes a byte from 0 to 255.');
@@ -153,9 +131,6 @@ function httpGuard(values: typeof http.values, common: Common): Promise<Running>
     ...common,
     resource: values.resource,
     routes: (values.route ?? []).map(parseRoute),
-    forwardToken: values.forwardToken,
-    behindProxy: values.behindProxy,
-    reuseConnections: values.reuseConnections,
     workTimeout: parseDuration(values.work, '--work'),
     grace: parseDuration(values.grace, '--grace'),
   });

@@ -133,8 +133,8 @@ test('break with a token ends only that holder', async () => {
 
 test('a lock that was taken by hand is renewed, and released once', async () => {
   await server.kv.raiseHistory(2);
-  const grant = await taken('deploy', '--holder', 'night shift', '--ttl', '5m');
-  expect((await server.run(who, 'deploy')).out).toContain('night shift');
+  const grant = await taken('deploy', '--ttl', '5m');
+  expect((await server.run(who, 'deploy')).out).toContain(`@${hostname()}`);
   const held = Number((await server.run(token, 'deploy')).out);
   expect(await json(token, grant)).toEqual([held]);
   expect(await json(renew, grant)).toEqual({ ttlMs: 300_000 });
@@ -146,9 +146,9 @@ test('a lock that was taken by hand is renewed, and released once', async () => 
 });
 
 test('take holds for ten minutes by default, and --try names the holder', async () => {
-  const grant = await taken('deploy', '--holder', 'night shift');
+  const grant = await taken('deploy');
   expect(await json(renew, grant)).toEqual({ ttlMs: 600_000 });
-  const refused = failed(EXIT.notAcquired, 'night shift');
+  const refused = failed(EXIT.notAcquired, `@${hostname()}`);
   expect(await server.run(take, 'deploy', '--try')).toEqual(refused);
 });
 

@@ -1,8 +1,9 @@
 /** Runs `holdfast run` and its relatives as processes. */
+
 import { type ChildProcessByStdio, execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { constants, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { hostname, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -346,8 +347,8 @@ test.concurrent('holdfast lead ends on a signal between two terms', async (conte
 
 test.concurrent('a program continues a lock that holdfast lock take has taken', async (context) => {
   const { holdfast, path } = workplace(context);
-  const { out: text } = await holdfast('lock', 'take', 'a', '--holder', 'ada');
-  expect((await holdfast('lock', 'who', 'a')).out).toContain('ada');
+  const { out: text } = await holdfast('lock', 'take', 'a');
+  expect((await holdfast('lock', 'who', 'a')).out).toContain(`@${hostname()}`);
   expect(JSON.parse((await holdfast('lock', 'renew', text, '--json')).out)).toEqual({
     ttlMs: 600_000,
   });

@@ -16,10 +16,8 @@ export const command = lockCommand('take')
 Prints a text. With it, other processes act on the same lock: the commands above, and client.resume(text) in a
 program. Guards accept it as the grant.`)
   .option('--ttl <duration>', 'for how long, unless it is renewed', '10m')
-  .option('--holder <text>', 'the holder that other users see (default: this user and host)')
-  .option('--json', 'has no effect, because the output is always JSON')
-  .handle(async ({ lock: name, ttl, holder = userName(), ...values }) => {
-    await using hf = await openClient(values, { holder });
+  .handle(async ({ lock: name, ttl, ...values }) => {
+    await using hf = await openClient(values, { holder: userName() });
     // A signal aborts the wait. If the process just exited, the claim would stay in the queue until its session ends.
     const stopping = new AbortController();
     const ending = waitForStopSignal().finally(() => stopping.abort());

@@ -30,7 +30,11 @@ export const command = cronCommand
   holdfast cron run billing --extra            without --extra, it only resumes the last tick
   holdfast cron pause billing
   holdfast cron resume billing
-  holdfast cron rm billing`)
+  holdfast cron rm billing
+
+Times are in UTC. In the file, a schedule can have the options of hf.schedule, such as timeZone, retries and timeLimit:
+
+  {"billing": {"cron": "0 2 1 * *", "timeZone": "Europe/Berlin", "command": ["./bill.sh"]}}`)
   .handle(runSchedules);
 
 addStoreOptions(command.verb('ls', 'list the schedules in the engine and in the database')).handle(

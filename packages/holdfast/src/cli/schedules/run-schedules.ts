@@ -14,7 +14,7 @@ import {
 } from '../client-options.ts';
 import { Command } from '../command.ts';
 import { listenAt, openMetrics } from '../metrics-server.ts';
-import { flagOf, NAMESPACE_OPTION, URL_OPTION, wholeNumber } from '../options.ts';
+import { NAMESPACE_OPTION, URL_OPTION } from '../options.ts';
 import { printMessage } from '../output.ts';
 import { checkCommand } from '../run/start-problem.ts';
 import { runTickCommand } from '../run/tick-command.ts';
@@ -25,12 +25,7 @@ export const cronCommand = new Command('cron')
   .argument('[expression...]')
   .takesProgram('<expression> -- <command...>')
   .option('--file <file>', 'a JSON file of schedules, in place of the expression and the command')
-  .option('--name <text>', 'of the schedule (default: the time zone, expression and command)')
-  .option('--time-zone <zone>', 'such as Europe/Berlin (default: UTC)')
-  .option('--missed <rule>', 'if no machine could run ticks: skip, once (default) or all')
-  .option('--overlap <rule>', 'if a tick still runs: skip (default), one-more, cancel or allow')
-  .option('--retries <n>', 'after an exit code other than 0 (default: 0)', wholeNumber())
-  .option('--time-limit <duration>', 'then the command is ended')
+  .option('--name <text>', 'of the schedule (default: the expression and the command)')
   .option('--metrics <host:port>', 'serve /metrics with the state and the results of the schedules')
   .option(...TTL_OPTION)
   .option(...NAMESPACE_OPTION)
@@ -44,9 +39,6 @@ type Values = typeof cronCommand.values;
  */
 const STOP_WAIT = '8.5s';
 
-/** The options of a schedule that is given on the command line. */
-const ENTRY_OPTIONS = ['name', 'timeZone', 'missed', 'overlap', 'retries', 'timeLimit'] as const;
-
 /** An entry of the file: the options of `hf.schedule`, the expression and the command. */
 interface Entry extends ScheduleOptions {
   readonly cron: string;
@@ -56,9 +48,8 @@ interface Entry extends ScheduleOptions {
 /** Runs until SIGINT or SIGTERM. */
 export async function runSchedules(values: Values): Promise<number> {
   const { file, namespace } = values;
-  const entryOption = ENTRY_OPTIONS.find((option) => values[option] !== undefined);
-  if (file !== undefined && entryOption) {
-    const text = `${flagOf(entryOption)} does not apply to --file: write the options of each schedule in ${file}`;
+  if (file !== undefined && values.name !== undefined) {
+    const text = `--name does not apply to --file: the names of the schedules are in ${file}`;
     throw invalidArgument(text);
   }
   const entries = file === undefined ? entryOf(values) : readEntries(file, values);
@@ -120,24 +111,15 @@ function createWork(command: readonly string[], stopping: AbortSignal): Schedule
 }
 
 function entryOf(values: Values): Readonly<Record<string, Entry>> {
-  const { program: command, timeZone, timeLimit } = values;
+  const { program: command } = values;
   const [cron, ...more] = values.expression;
   if (!cron || more.length > 0 || command.length === 0) {
     const text = `write the expression in quotes, and the command after "--": holdfast cron '0 3 * * *' -- ./job.sh; holdfast cron --help lists the subcommands`;
     throw invalidArgument(text);
   }
-  const zone = timeZone === undefined ? [] : [`TZ=${timeZone}`];
   // Trailing slashes are removed, because names of schedules must not end with one.
-  const defaultName = [...zone, cron, ...command].join(' ').replace(/\/+$/, '');
-  const { name = defaultName, retries, missed, overlap } = values;
-  const options = {
-    timeZone,
-    timeLimit,
-    retries,
-    missed: missed as ScheduleOptions['missed'],
-    overlap: overlap as ScheduleOptions['overlap'],
-  };
-  return { [name]: { cron, command, ...options } };
+  const defaultName = [cron, ...command].join(' ').replace(/\/+$/, '');
+  return { [values.name ?? defaultName]: { cron, command } };
 }
 
 function readEntries(

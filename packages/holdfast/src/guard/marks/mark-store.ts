@@ -234,19 +234,6 @@ export class FileMarks implements MarkStore {
   }
 }
 
-/** The highest token in a table that a guard has made, and the authority that it has pinned. */
-export function readHighest(
-  table: MarkTable,
-): Promise<{ token: Token; authority: string | undefined }> {
-  return table.transact(({ get }) => {
-    let token = (get(FLOOR) as Token | undefined) ?? NO_MARK;
-    for (const key of table.keys()) {
-      if (key.startsWith(MARK)) token = Math.max(token, highestToken(get(key) as Mark));
-    }
-    return { token, authority: get(AUTHORITY) as string | undefined };
-  });
-}
-
 export type StoredMark = readonly [key: string, mark: Mark];
 
 /** A mark as it is stored in a table. */
