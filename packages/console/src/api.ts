@@ -16,6 +16,7 @@ import { gateway, loginRequired } from './session.ts';
 /** Undefined until the handler has answered. */
 export const about = signal<About | undefined>(undefined);
 export const isServer = computed(() => about.value?.isServer === true);
+export const program = computed(() => about.value?.program ?? 'holdfast');
 export const namespace = computed(() =>
   isServer.value ? route.value.below : (about.value?.namespace ?? ''),
 );

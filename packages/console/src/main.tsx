@@ -2,7 +2,7 @@
 import { computed, effect } from '@preact/signals';
 import { type JSX, render } from 'preact';
 import { useAction } from './actions.tsx';
-import { about, act, actionCount, isServer, namespace } from './api.ts';
+import { about, act, actionCount, isServer, namespace, read } from './api.ts';
 import { startClock, visible } from './clock.ts';
 import { pollLeases } from './leases.ts';
 import { linkTo, route, setPrefix } from './navigation.ts';
@@ -127,17 +127,22 @@ function DemoButtons(): JSX.Element | null {
   return (
     <aside class="tools demo">
       {about.value.demoButtons.map((name) => (
-        <button
-          type="button"
-          key={name}
-          onClick={() => void start(() => act('demo', { name }).then(String))}
-        >
+        <button type="button" key={name} onClick={() => void start(() => pressDemoButton(name))}>
           {name}
         </button>
       ))}
       <output>{outcome}</output>
     </aside>
   );
+}
+
+async function pressDemoButton(name: string): Promise<string> {
+  try {
+    return String(await act('demo', { name }));
+  } finally {
+    // The start replaces the buttons. It may also have happened in another tab.
+    about.value = await read('about', {});
+  }
 }
 
 /** Says what the pages cannot know. A server refuses a range that exceeds the rights of its user. */

@@ -6,7 +6,7 @@ import { parseSessionId } from '../../etcd/src/engine/data/keys.ts';
 import type { LeaseId } from '../../etcd/src/kv/model/transaction.ts';
 import { quoteForShell } from '../../holdfast/src/base/shell.ts';
 import type { Claim } from '../../holdfast/src/engine/contract.ts';
-import { about, isServer, read } from './api.ts';
+import { about, isServer, program, read } from './api.ts';
 import { formatDuration, formatTime, now } from './clock.ts';
 import { type LeaseTime, useLease } from './leases.ts';
 import { usePolling } from './polling.ts';
@@ -115,7 +115,7 @@ export function Command({ text }: { readonly text: string }): JSX.Element {
 export function holdfast(command: string, ...words: readonly string[]): string {
   const url = isServer.value ? location.origin.replace(/^http/, 'etcd') : about.value?.url;
   return [
-    'holdfast',
+    program.value,
     command,
     '--url',
     url ? quoteForShell(url) : '"$HOLDFAST_URL"',
@@ -123,8 +123,18 @@ export function holdfast(command: string, ...words: readonly string[]): string {
   ].join(' ');
 }
 
-export function etcdctl(...words: readonly string[]): string {
-  return ['etcdctl', `--endpoints=${location.origin}`, ...words.map(quoteForShell)].join(' ');
+/** Shows nothing under `npm start`, because a clone has no etcdctl. */
+export function EtcdctlCommand({
+  words,
+}: {
+  readonly words: readonly string[];
+}): JSX.Element | null {
+  if (program.value !== 'holdfast') return null;
+  return (
+    <Command
+      text={`etcdctl --endpoints=${location.origin} ${words.map(quoteForShell).join(' ')}`}
+    />
+  );
 }
 
 /** The words for a key in a command. Any client can name a key like a flag. */

@@ -42,6 +42,7 @@ export { collectors, type Labels, type Reading, SECONDS_BUCKETS } from './base/n
 export { generateEd25519 } from './base/node/ed25519.ts';
 export { httpsGet } from './base/node/https-get.ts';
 export { removeDeadSocket } from './base/node/local-socket.ts';
+export { programName } from './base/node/program-name.ts';
 export { refProcess, unrefProcess } from './base/node/system.ts';
 export { SharedReads } from './base/shared-reads.ts';
 export { escapeControls, parseObject } from './base/text.ts';

@@ -13,8 +13,7 @@ import { linkTo, route } from '../navigation.ts';
 import {
   asKey,
   type Column,
-  Command,
-  etcdctl,
+  EtcdctlCommand,
   isKeyShown,
   OwnKeysSwitch,
   Search,
@@ -112,7 +111,7 @@ export function ChangesPage(): JSX.Element {
         open={({ event }) => linkTo('keys', formatKey(event.kv.key))}
         empty="No key has changed yet."
       />
-      <Command text={etcdctl('watch', '--prefix', ...asKey(prefix.value))} />
+      <EtcdctlCommand words={['watch', '--prefix', ...asKey(prefix.value)]} />
     </>
   );
 }

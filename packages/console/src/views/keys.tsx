@@ -10,8 +10,7 @@ import { linkTo, route } from '../navigation.ts';
 import {
   asKey,
   type Column,
-  Command,
-  etcdctl,
+  EtcdctlCommand,
   isKeyShown,
   OwnKeysSwitch,
   Search,
@@ -132,7 +131,7 @@ function KeyPage({ name }: { readonly name: string }): JSX.Element {
           <pre>{formatValue(kv.value)}</pre>
         </section>
       ))}
-      <Command text={etcdctl('get', ...asKey(name))} />
+      <EtcdctlCommand words={['get', ...asKey(name)]} />
     </>
   );
 }

@@ -7,7 +7,7 @@ import { LeaseService } from '../../../etcd/src/wire/messages/methods.ts';
 import { claimantName, displayName } from '../../../holdfast/src/client/report/describe-queue.ts';
 import type { Queue } from '../../../holdfast/src/engine/contract.ts';
 import { linkTo, route } from '../navigation.ts';
-import { type Column, Command, etcdctl, Table, TtlBar } from '../parts.tsx';
+import { type Column, EtcdctlCommand, Table, TtlBar } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
 import { gateway } from '../session.ts';
 import { survey } from '../survey.ts';
@@ -102,7 +102,7 @@ function LeasePage({ id }: { readonly id: string }): JSX.Element {
           </li>
         ))}
       </ul>
-      <Command text={etcdctl('lease', 'timetolive', id, '--keys')} />
+      <EtcdctlCommand words={['lease', 'timetolive', id, '--keys']} />
     </>
   );
 }

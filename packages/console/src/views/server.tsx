@@ -3,7 +3,7 @@ import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { ClusterService, MaintenanceService } from '../../../etcd/src/wire/messages/methods.ts';
 import { parseSamples, type Sample } from '../metrics.ts';
-import { type Column, Command, etcdctl, Search, Table } from '../parts.tsx';
+import { type Column, EtcdctlCommand, Search, Table } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
 import { gateway } from '../session.ts';
 
@@ -71,7 +71,7 @@ export function Server(): JSX.Element {
         id={({ name, labels }) => `${name} ${labels}`}
         empty={metrics.answer?.ok ? 'There is no such metric.' : NOT_KNOWN}
       />
-      <Command text={etcdctl('endpoint', 'status', '-w', 'table')} />
+      <EtcdctlCommand words={['endpoint', 'status', '-w', 'table']} />
     </>
   );
 }

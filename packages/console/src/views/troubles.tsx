@@ -9,6 +9,7 @@ import {
 } from '../../../holdfast/src/client/survey/findings.ts';
 import type { Trouble } from '../../../holdfast/src/http/console-protocol.ts';
 import { ActionButton, IfAllowed, useAction } from '../actions.tsx';
+import { program } from '../api.ts';
 import { linkTo } from '../navigation.ts';
 import type { Page } from '../route.ts';
 
@@ -43,7 +44,7 @@ export function TroubleCard({ count, first }: Trouble): JSX.Element {
         ))}
         {count > first.length && (
           <li>
-            and {count - first.length} more, which <code>holdfast doctor</code> lists
+            and {count - first.length} more, which <code>{program.value} doctor</code> lists
           </li>
         )}
       </ul>

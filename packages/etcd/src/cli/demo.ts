@@ -1,9 +1,11 @@
 /**
  * `holdfast demo`: starts a server in memory and several workers that share a printer, to be watched in the console.
  *
- * Each worker is a process. At the start, and at the press of a button, the holder of the printer is paused until its lease has
+ * Each worker is a process. A button in the console starts them. Then the holder of the printer is paused until its lease has
  * expired and another worker has printed. When it resumes, it has not noticed the pause and prints, and the guard refuses
  * that.
+ *
+ * Only this command gives buttons to a server, and it takes no store. So the demonstration cannot reach real data.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -12,7 +14,7 @@ import { join } from 'node:path';
 import { type Client, connect, HoldfastError } from 'holdfast';
 import { systemClock as clock, systemRandom as random } from 'holdfast/engine';
 import { guardFiles } from 'holdfast/guard/file';
-import { Command, printMessage, sleep, waitForStopSignal } from 'holdfast/internal';
+import { Command, printMessage, programName, sleep, waitForStopSignal } from 'holdfast/internal';
 import { etcdEngine } from '../engine/engine.ts';
 import { openKv } from '../kv/open.ts';
 import { serve } from '../server/serve.ts';
@@ -23,7 +25,6 @@ const TTL = '3s';
 const WORK_MS = { min: 600, max: 1_500 };
 /** Long enough for the lease to expire and another worker to print. */
 const PAUSE_MS = 6_000;
-const FIRST_PAUSE_AFTER_MS = 6_000;
 /** How long a schedule fails, and a lock stays hot. */
 const TROUBLE_MS = 20_000;
 const HOT = { callersPerClient: 3, holdMs: 100 };
@@ -44,33 +45,44 @@ command
   .handle((values) => runWorker(values.name, values));
 
 async function runDemo(listen: string | undefined): Promise<number> {
-  if (process.platform === 'win32') {
-    const text = 'the demo pauses its workers with a signal that Windows lacks: run it in WSL';
-    throw new HoldfastError('unsupported', text);
-  }
-  const kv = await openKv('memory:');
+  const stopped = waitForStopSignal();
+  await using kv = await openKv('memory:');
+  const demoButtons = new Map([['Start the demonstration', start]]);
   const open = (holder: string) => connect(etcdEngine(kv), { holder, log: () => {} });
-  const [dee, eve] = [await open('dee'), await open('eve')];
-  const demoButtons = new Map([
-    ['Pause a holder', (): Promise<string> => pauseHolder(dee, workers)],
-    ['Cause a deadlock', () => causeDeadlock(dee, eve)],
-    ['Fail a schedule', failSchedule(dee)],
-    ['Make a lock hot', () => makeLockHot(dee, eve)],
-  ]);
+  await using dee = await open('dee');
+  await using eve = await open('eve');
   const server = await serve({ kv, listen: listenOn(listen), demoButtons });
   const printer = mkdtempSync(join(tmpdir(), 'holdfast-demo-'));
-  const workers = WORKERS.map((name) =>
-    startWorker(name, server.url.replace('http', 'etcd'), printer),
-  );
-  printMessage([`console: ${server.url}/console/`, '']);
-  sleep(clock, FIRST_PAUSE_AFTER_MS, dee.context.closed)
-    .then(() => pauseHolder(dee, workers))
-    .catch(() => {});
-  await waitForStopSignal();
-  await Promise.all([dee.close(), eve.close(), ...workers.map(kill)]);
-  await server.drain(1_000);
-  await kv.close();
+  let workers: ChildProcess[] = [];
+
+  async function start(): Promise<string> {
+    if (process.platform === 'win32') {
+      const text = 'the demo pauses its workers with a signal that Windows lacks: run it in WSL';
+      throw new HoldfastError('unsupported', text);
+    }
+    workers = WORKERS.map((name) => startWorker(name, server.url.replace('http', 'etcd'), printer));
+    demoButtons.clear();
+    demoButtons
+      .set('Pause a holder', () => pauseHolder(dee, workers))
+      .set('Cause a deadlock', () => causeDeadlock(dee, eve))
+      .set('Fail a schedule', failSchedule(dee))
+      .set('Make a lock hot', () => makeLockHot(dee, eve));
+    pauseHolder(dee, workers).catch(() => {});
+    return `Three workers share a printer. One is paused for ${PAUSE_MS / 1_000} s and loses its lock. The overview then shows its refused write.`;
+  }
+
+  printMessage([
+    `console: ${server.url}/console/`,
+    'Open it, and click "Start the demonstration". Ctrl-C stops everything.',
+    `This server stores nothing. For one that keeps its data: ${programName()} server run`,
+    '',
+  ]);
+  await stopped;
+  // A click during the shutdown must not start workers.
+  demoButtons.clear();
+  await Promise.all(workers.map(kill));
   rmSync(printer, { recursive: true, force: true });
+  await server.drain(1_000);
   return 0;
 }
 
@@ -93,12 +105,12 @@ async function pauseHolder(
   { engine, context: { closed } }: Client,
   workers: readonly ChildProcess[],
 ): Promise<string> {
-  let first: number | undefined;
+  let firstPid: number | undefined;
   for await (const [claim] of engine.followHolders('printer', closed)) {
-    // The present holder may have printed already, so the next one is paused.
-    first ??= claim?.token;
+    // The present holder may have printed already, so another one is paused. The first can then take over.
+    firstPid ??= claim?.pid;
     const worker = workers.find(({ pid }) => pid === claim?.pid);
-    if (!claim || !worker || claim.token === first) continue;
+    if (!claim || !worker || claim.pid === firstPid) continue;
     await sleep(clock, WORK_MS.min / 2, closed);
     worker.kill('SIGSTOP');
     sleep(clock, PAUSE_MS, closed).then(

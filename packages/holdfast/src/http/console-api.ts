@@ -64,7 +64,11 @@ const ACTIONS: Readonly<Record<Action, Route>> = {
       breakHold(context, { ...hold, reason, by: 'the console' }, signal),
     );
   },
-  demo: ({ source, name }) => source.demoButtons?.get(name)?.(),
+  demo({ source, name }) {
+    const press = source.demoButtons?.get(name);
+    if (press) return press();
+    throw new HoldfastError('not-found', 'this console has no such button');
+  },
 };
 
 export async function serveApi(

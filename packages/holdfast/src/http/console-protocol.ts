@@ -20,6 +20,8 @@ export interface About {
   readonly isServer: boolean;
   /** The engine, for the commands that pages suggest. It has no credentials. */
   readonly url?: string | undefined;
+  /** The first words of those commands. Default: `holdfast`. */
+  readonly program?: string;
   /** Whether `holdfast console` serves it, so that advice names the flags of that command. */
   readonly isCommand?: boolean;
   /** Shown on every page in place of the names of the stores. */

@@ -1,4 +1,5 @@
 /** The console with the laboratory beside it, as the commands serve them. */
+import { programName } from '../base/node/program-name.ts';
 import { HoldfastError } from '../model/errors.ts';
 import { routeConsole, secure, serveFile } from './console.ts';
 import type { ConsoleSource } from './console-call.ts';
@@ -13,7 +14,7 @@ export function consoleSite(path: string, source: ConsoleSource): Handler {
     if (pathname === path)
       return await routeConsole(request, {
         ...source,
-        about: { ...source.about, hasLaboratory: true },
+        about: { ...source.about, hasLaboratory: true, program: programName() },
       });
     const location = `${pathname}/`;
     if (location === path || location === `${path}lab/`)

@@ -1,9 +1,11 @@
+import { programName } from 'holdfast/internal';
+
 /** The text that a terminal shows when the server has started. Programs read the log instead. */
 export function welcome(url: string, isAccessControlOff: boolean): string[] {
   const lines = [
     '',
     `  console   ${url}/console/`,
-    `  try       etcdctl --endpoints=${url} lock orders/42`,
+    `  try       ${programName()} run --url ${url.replace('http', 'etcd')} orders/42 -- sleep 60`,
     '  stop      Ctrl-C',
     '',
   ];

@@ -104,7 +104,6 @@ const CASES = {
     for (const args of [
       ['lead', 'job', '--address', '10.0.0.1/24 dev eth0'],
       ['guard', 'device', '--device', 'COM1', '--marks', 'marks', '--listen', '127.0.0.1:0'],
-      ['demo'],
       ['server', 'run', '--listen', 'unix:socket'],
       ['ls', '--url', 'etcd+unix:/socket'],
     ]) {
