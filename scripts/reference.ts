@@ -1,8 +1,8 @@
 /** Generates the pages of the reference that are checked in: entry points, commands and error codes. */
 
 import { type Command, Help } from 'commander';
+import { PROVISIONAL_MEANING } from '../packages/holdfast/src/cli/help/stability.ts';
 import { loadProgram } from '../packages/holdfast/src/cli/program.ts';
-import { PROVISIONAL_MEANING } from '../packages/holdfast/src/cli/stability.ts';
 import { ERROR_CODES } from '../packages/holdfast/src/model/errors.ts';
 import { PUBLIC_ENTRY_POINTS } from './workspaces.mjs';
 

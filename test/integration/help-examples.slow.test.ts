@@ -174,7 +174,6 @@ test('each command that prints data can print JSON', () => {
     'console',
     'api',
     'guard',
-    'witness',
     'completion',
   ];
   const without = [...usages].filter(([, usage]) => !usage.includes('--json'));

@@ -4,7 +4,7 @@
  */
 import { Command as Commander, CommanderError, type ParseOptionsResult } from 'commander';
 import { invalidArgument } from '../model/errors.ts';
-import { fullName, helpFor } from './help.ts';
+import { fullName, helpFor } from './help/help.ts';
 
 type CamelCase<S> = S extends `${infer A}-${infer B}` ? `${A}${Capitalize<CamelCase<B>>}` : S;
 /** `drainDelay` for `--drain-delay <duration>`, `lock` for `<lock>`. */

@@ -3,7 +3,7 @@ import { invalidArgument } from '../model/errors.ts';
 import { VERSION } from '../model/version.ts';
 import { Command } from './command.ts';
 import { loadEtcdCommand } from './etcd-package.ts';
-import { formatTopHelp, fullName } from './help.ts';
+import { formatTopHelp, fullName } from './help/help.ts';
 
 /** `args` are the words after the name of the command. */
 type Load = (args: readonly string[]) => Promise<{ readonly command: Command }>;
@@ -67,8 +67,10 @@ const DESCRIPTION = `lets one process at a time do something, and refuses late w
 /** Resolves to the exit code. */
 export async function runProgram(args: readonly string[]): Promise<number> {
   // Commander's own `help` would ignore the name of a subcommand.
-  if (args.length === 0 || args[0] === 'help')
-    return await runProgram([...args.slice(1), '--help']);
+  if (args.length === 0 || args[0] === 'help') {
+    const names = args.slice(1).filter((word) => !word.startsWith('-'));
+    return await runProgram([...names, '--help']);
+  }
   const program = await loadProgram(args);
   refuseMisplaced(program, args);
   return await program.run(args);

@@ -22,7 +22,7 @@ interface Ran {
 
 async function holdfast(place: string, line: string, input = ''): Promise<Ran> {
   const env = { ...process.env, HOLDFAST_URL: `etcd://${place}` };
-  const child = spawn(process.execPath, [MAIN, ...line.split(' ')], { env });
+  const child = spawn(process.execPath, [MAIN, 'server', ...line.split(' ')], { env });
   child.stdin.end(input);
   const exit = new Promise<number | null>((resolve) => child.once('close', resolve));
   const [out, said] = await Promise.all([text(child.stdout), text(child.stderr)]);

@@ -374,7 +374,7 @@ test.concurrent('Ctrl-C ends a waiting holdfast lock take by the signal, so that
 test.concurrent('a mistyped command or option gets a suggestion', async (context) => {
   const { holdfast } = workplace(context);
   expect((await holdfast('--url', 'x', 'ls')).said).toContain('holdfast COMMAND --url');
-  expect((await holdfast('relaese', 'x')).said).toContain('Did you mean release?');
+  expect((await holdfast('lock', 'relaese', 'x')).said).toContain('Did you mean release?');
   const { code, said } = await holdfast('run', '--shard', 'a', '--', 'true');
   expect(said).toContain('Did you mean --shared?');
   expect(code).toBe(EXIT.usage);

@@ -20,7 +20,7 @@ import { addStoreOptions, type CommandStores, withStores } from '../work/stores.
 import { cronCommand, runSchedules } from './run-schedules.ts';
 
 export const command = cronCommand
-  .description(`run commands on schedules, once for all machines; show, run and pause schedules
+  .description(`run commands on schedules, once for all machines
 
   holdfast cron '0 3 * * *' -- ./job.sh        until it is stopped; of all processes with this line and URL, one runs each tick
   holdfast cron --file schedules.json

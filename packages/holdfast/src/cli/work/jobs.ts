@@ -61,7 +61,7 @@ const DETAILS: Columns<JobDetails> = {
 
 export const command = addStoreOptions(
   new Command('jobs')
-    .description(`list, retry and cancel the jobs in a database
+    .description(`list and repair the jobs in a database
 
   holdfast jobs --database postgres://app@db/shop
   holdfast jobs --name invoice --state failed

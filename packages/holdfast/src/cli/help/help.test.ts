@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { runCommand } from '../../../../test/support/commands.ts';
-import { loadProgram, runProgram } from './program.ts';
+import { runCommand } from '../../../../../test/support/commands.ts';
+import { loadProgram, runProgram } from '../program.ts';
 
 async function help(...path: string[]): Promise<string> {
   const { out } = await runCommand({ run: runProgram }, ['help', ...path]);
