@@ -22,7 +22,7 @@ interface Ran {
 
 async function holdfast(place: string, line: string, input = ''): Promise<Ran> {
   const env = { ...process.env, HOLDFAST_URL: `etcd://${place}` };
-  const child = spawn(process.execPath, [MAIN, 'server', ...line.split(' ')], { env });
+  const child = spawn(process.execPath, [MAIN, ...line.split(' ')], { env });
   child.stdin.end(input);
   const exit = new Promise<number | null>((resolve) => child.once('close', resolve));
   const [out, said] = await Promise.all([text(child.stdout), text(child.stderr)]);
@@ -40,27 +40,27 @@ const ETCD_RIGHTS = [
 async function manageUsers(place: string, rights: readonly string[] = []): Promise<void> {
   const run = (line: string, input?: string): Promise<Ran> => holdfast(place, line, input);
   const done = { code: 0, out: '', said: '' };
-  expect(await run('role add orders')).toEqual(done);
-  expect(await run('role add common')).toEqual(done);
-  expect(await run('role grant orders readwrite orders/ --prefix')).toEqual(done);
-  for (const right of rights) expect(await run(`role grant common ${right}`)).toEqual(done);
-  expect((await run('role show orders --json')).out).toBe(
+  expect(await run('server role add orders')).toEqual(done);
+  expect(await run('server role add common')).toEqual(done);
+  expect(await run('server role grant orders readwrite orders/ --prefix')).toEqual(done);
+  for (const right of rights) expect(await run(`server role grant common ${right}`)).toEqual(done);
+  expect((await run('server role show orders --json')).out).toBe(
     '[{"right":"readwrite","key":"orders/","to":"orders0"}]\n',
   );
-  expect(await run('user add ann', 'secret-1\n')).toEqual(done);
-  expect(await run('user grant ann orders')).toEqual(done);
-  expect(await run('user grant ann common')).toEqual(done);
-  expect((await run('user ls')).out).toBe('ann common orders\n');
-  expect((await run('user add bob')).code).toBe(EXIT.usage);
-  expect((await run('user grnat ann orders')).said).toContain('Did you mean grant?');
-  await run('user add root', 'secret-2');
-  await run('role add root');
-  await run('user grant root root');
-  expect(await run('user auth-enable')).toEqual(done);
+  expect(await run('server user add ann', 'secret-1\n')).toEqual(done);
+  expect(await run('server user grant ann orders')).toEqual(done);
+  expect(await run('server user grant ann common')).toEqual(done);
+  expect((await run('server user ls')).out).toBe('ann common orders\n');
+  expect((await run('server user add bob')).code).toBe(EXIT.usage);
+  expect((await run('server user grnat ann orders')).said).toContain('Did you mean grant?');
+  await run('server user add root', 'secret-2');
+  await run('server role add root');
+  await run('server user grant root root');
+  expect(await run('server user auth-enable')).toEqual(done);
   const ann = `ann:secret-1@${place}`;
-  expect(await holdfast(ann, 'put orders/1 x')).toEqual(done);
-  expect(await holdfast(ann, 'put other x')).toMatchObject({ code: EXIT.denied });
-  expect(await holdfast(ann, 'user rm root')).toMatchObject({ code: EXIT.denied });
+  expect(await holdfast(ann, 'kv put orders/1 x')).toEqual(done);
+  expect(await holdfast(ann, 'kv put other x')).toMatchObject({ code: EXIT.denied });
+  expect(await holdfast(ann, 'server user rm root')).toMatchObject({ code: EXIT.denied });
 }
 
 test('users and roles of a server are managed, and its tenants', async () => {
@@ -69,10 +69,12 @@ test('users and roles of a server are managed, and its tenants', async () => {
     const place = `127.0.0.1:${server.port}`;
     await manageUsers(place);
     const root = `root:secret-2@${place}`;
-    expect((await holdfast(root, 'tenant add acme', 'secret-3')).code).toBe(0);
-    expect((await holdfast(root, 'tenant ls')).out).toBe('acme\n');
-    expect((await holdfast(root, 'tenant show acme')).out).toBe('acme/admin tenant-admin\n');
-    expect((await holdfast(`acme%2Fadmin:secret-3@${place}`, 'get orders/1')).code).toBe(EXIT.free);
+    expect((await holdfast(root, 'server tenant add acme', 'secret-3')).code).toBe(0);
+    expect((await holdfast(root, 'server tenant ls')).out).toBe('acme\n');
+    expect((await holdfast(root, 'server tenant show acme')).out).toBe('acme/admin tenant-admin\n');
+    expect((await holdfast(`acme%2Fadmin:secret-3@${place}`, 'kv get orders/1')).code).toBe(
+      EXIT.free,
+    );
   } finally {
     server.child.kill('SIGKILL');
   }
@@ -82,7 +84,7 @@ test.skipIf(!installed('etcd'))('users and roles of etcd are managed', async () 
   const etcd = await startEtcd();
   try {
     const place = new URL(etcd.url).host;
-    expect((await holdfast(place, 'tenant ls')).said).toContain('etcd has no tenants');
+    expect((await holdfast(place, 'server tenant ls')).said).toContain('etcd has no tenants');
     await manageUsers(place, ETCD_RIGHTS);
   } finally {
     await etcd.stop();
