@@ -158,7 +158,7 @@ function readEntries(
 function checkedNextTickMs(name: string, { cron, command, ...options }: Entry): number {
   try {
     checkCommand(command);
-    return firstTickAfter(parseSettings(name, cron, options), systemClock.wall());
+    return firstTickAfter(parseSettings(cron, options), systemClock.wall());
   } catch (error) {
     if (!HoldfastError.is(error, 'invalid-argument')) throw error;
     throw invalidArgument(`${name}: ${error.message}`);

@@ -320,7 +320,7 @@ export function checkSchedule(
   nowMs: number,
   log: Log,
 ): ScheduleSettings {
-  const settings = parseSettings(name, cronOf(when), options);
+  const settings = parseSettings(cronOf(when), options);
   if (typeof when === 'object' && settings.timeZone !== 'UTC')
     throw invalidSchedule('an interval has no time zone: for a local time, use a cron expression');
   firstTickAfter(settings, nowMs);
@@ -331,11 +331,7 @@ export function checkSchedule(
 }
 
 /** Errors: `invalid-argument`. `firstTickAfter` checks the expression. */
-export function parseSettings(
-  name: string,
-  cron: string,
-  options: ScheduleOptions,
-): ScheduleSettings {
+export function parseSettings(cron: string, options: ScheduleOptions): ScheduleSettings {
   checkOptions(options, OPTIONS);
   const { timeZone = 'UTC', missed = 'once', overlap = 'skip', missedMax = 100 } = options;
   const { retries = 0, backOff = '10s', timeLimit, historyMax = 100 } = options;

@@ -74,7 +74,7 @@ export interface ForwardOptions {
    * Otherwise the default is `http`.
    */
   readonly resource?: string | undefined;
-  /** Forward the token to the service, for example for its log. @default false */
+  /** Forwards the token, so that the service of a test can record it. @internal */
   readonly forwardToken?: boolean | undefined;
   /**
    * All requests come through another proxy, which tells the client's address in `X-Forwarded-For` and similar headers.

@@ -71,7 +71,7 @@ export interface MetadataGuard extends Guard<CertifiedFiles> {
 
 type RunCall = <T>(work: (call: Call) => Promise<T>) => Promise<T>;
 
-/** `keeper` is the URL of `holdfast witness keeper run`, or the result of `openKeeper`. Errors: `invalid-argument`. @beta */
+/** `keeper` is the URL of `holdfast witness keeper run`. Errors: `invalid-argument`. @beta */
 export async function guardMetadata(
   keeper: string | URL | Keeper,
   options: MetadataOptions,
