@@ -1,7 +1,7 @@
 /**
  * Installs packages on demand. `missing` returns the absent ones. `install` names and installs them if
  * this process may, and returns those that are still missing. Debian packages need root and apt-get,
- * those of conda-forge (`conda-forge:NAME`) need micromamba. Without root, PostgreSQL and Redis come from conda-forge.
+ * those of conda-forge (`conda-forge:NAME`) need micromamba. Where Debian's cannot be installed, PostgreSQL and Redis come from conda-forge.
  */
 import { spawnSync } from 'node:child_process';
 import { existsSync, readdirSync } from 'node:fs';
@@ -70,11 +70,10 @@ export function install(needs) {
     CONDA_PREFIX,
   );
   if (process.getuid?.() === 0) installFromDebian(wanted.filter((name) => !name.startsWith(CONDA)));
-  else
-    installFromConda(
-      wanted.filter((name) => IN_BOTH.includes(name)),
-      IN_BOTH_PREFIX,
-    );
+  installFromConda(
+    missing(needs).filter((name) => IN_BOTH.includes(name)),
+    IN_BOTH_PREFIX,
+  );
   return missing(needs);
 }
 
