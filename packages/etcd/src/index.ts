@@ -3,7 +3,7 @@ import { type EtcdCommandLine, VERSION as LIBRARY_VERSION } from 'holdfast/inter
 
 export { open, URL_OPTIONS } from './engine/open.ts';
 
-const VERSION = '1.0.0-rc.2';
+const VERSION = '1.0.0-rc.3';
 
 // Each package accepts every version of the other at install time.
 if (VERSION !== LIBRARY_VERSION) {
