@@ -151,11 +151,16 @@ const PROVISIONAL = [
   /^integrations\/(kubernetes|node-cron|redlock|tus|verrou|web-locks)/,
   /^testing\/(engine\/|guard|suite)/,
   /^(engine\/index|http|internal|witness)/,
-  /^cli\//,
+  /^cli\/(completion|guards\/(?!sql)|keys|lab|witness)/,
+  /^cli\/locks\/(api|cooldown|release|renew|take|token|virtual-address)/,
 ];
 
 /** The only files of the core that import provisional code, other than its types, each with what it attaches. */
 const ATTACHMENTS: Readonly<Record<string, string>> = {
+  'cli/program.ts': 'the provisional commands',
+  'cli/client-options.ts': 'the URL `kubernetes:`',
+  'cli/console.ts': 'the handler of the console, whose command is stable',
+  'cli/locks/lead.ts': 'the flag `--address`',
   'client/client.ts': 'the provisional recipes',
   'client/grant.ts': '`detach` and `sealedToken`',
   'client/recipes/lockable.ts': 'the option `witnesses`',
