@@ -153,7 +153,7 @@ export class Database implements DialectHost {
     if (pinning) await pinning;
     const needsPlace = !request.skipsQueue || this.dialect.poolSize <= 1;
     for (let attempt = 0; ; attempt++) {
-      // An absent wait and a wait of 0 do not count down.
+      // Each try gets the rest of the wait. `undefined` and 0 stay as they are.
       const transaction = this.#create(request, waitMs ? untilMs - clock.now() : waitMs);
       const start = () => {
         this.#byTx.set(Object(transaction.tx), transaction);
@@ -167,14 +167,14 @@ export class Database implements DialectHost {
         if (grants.length > 0) this.#sweepIfDue();
         return result;
       } catch (error) {
-        const pauseMs = this.#choosePauseMs(error, transaction, { ...request, untilMs });
+        const pauseMs = this.#choosePauseOrThrow(error, transaction, { ...request, untilMs });
         await this.#backOff(attempt, pauseMs, request.signal);
       }
     }
   }
 
   /** Returns the longest pause before a failed transaction is repeated. Throws the caller's error if it must not be. */
-  #choosePauseMs(
+  #choosePauseOrThrow(
     error: unknown,
     failed: OpenTransaction,
     request: Request & { readonly untilMs: number },

@@ -20,7 +20,7 @@ interface Locks {
  * How long a transaction waits in the database for a further transaction lock. It occupies its connection anyway, and
  * waits longer than PostgreSQL's usual `deadlock_timeout` of one second, so that a deadlock is found.
  */
-const HOLD_WAIT_MS = 1_500;
+const JOINED_HOLD_WAIT_MS = 1_500;
 
 export class JoinedCalls implements Joined {
   readonly #database: Database;
@@ -134,7 +134,10 @@ export class JoinedCalls implements Joined {
     if (!authority || !driver.tryHold) return false;
     const names = added.map((one) => namespace + one);
     const keys = names.map((one) => lockKey(authority, one));
-    const holding = driver.tryHold(names, Math.min(waitMs ?? HOLD_WAIT_MS, HOLD_WAIT_MS));
+    const holding = driver.tryHold(
+      names,
+      Math.min(waitMs ?? JOINED_HOLD_WAIT_MS, JOINED_HOLD_WAIT_MS),
+    );
     await refuseDeadlock(clock, holding, { name, keys: () => keys });
     if (!(await holding)) return false;
     this.#outer.ensureUsable();

@@ -69,7 +69,7 @@ export interface DatabaseFollowOptions extends RunOptions {
 }
 
 export interface DatabaseEnterOptions extends EnterOptions, RepeatOption {
-  /** With `single-use`, a token commits only one transaction. @default 'reusable' @beta */
+  /** With `single-use`, a token commits only one transaction. @beta @default 'reusable' */
   readonly rule?: TokenRule | undefined;
 }
 

@@ -72,7 +72,7 @@ export class Timetable implements Selector {
     return this.#loop.runOnce();
   }
 
-  /** Sets the timer by the stored row, or has the pattern of this process stored. */
+  /** Sets the timer from the stored row. If its definer has gone, stores this process's pattern instead. */
   onPoll(row: ScheduleRow | undefined, liveWorkers: ReadonlySet<string>): void {
     if (row) this.#reportWrongClock(row);
     if (row && this.#acceptDefiner(row, liveWorkers)) {
@@ -132,7 +132,7 @@ export class Timetable implements Selector {
     await trimHistory(tables, this.name, this.#settings.historyMax);
   }
 
-  /** Cancels the running ticks since whose start a newer tick was opened. */
+  /** Cancels a running tick if a newer one was opened after it had started. */
   async #cancelOvertaken(): Promise<void> {
     const tables = this.#tables;
     const [open] = await tables.send([this.#selectOpen()]);

@@ -21,17 +21,17 @@ import type { Tables } from '../store/tables.ts';
 import { decodeValue, encodeValue } from '../values.ts';
 import type { Definition } from './definition.ts';
 import {
-  applyEnding,
   type Ending,
   type Interruption,
   logEnding,
   type TakenJob,
+  toJobChange,
 } from './endings.ts';
-import type { Lease, LeasedAttempt } from './lease.ts';
+import type { LeasedAttempt, WorkerLease } from './lease.ts';
 import { checkAbandoned } from './recovery.ts';
 
 export interface AttemptServices extends EffectServices {
-  readonly lease: Lease;
+  readonly lease: WorkerLease;
   /** Aborts when the attempt should hand over: at a drain, and at the `stop` of its name. */
   readonly draining: AbortSignal;
 }
@@ -195,7 +195,7 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
       if (ending.kind === 'error') logEnding(tables, row, ending);
       return { change: this.#finishChange! };
     }
-    const change = applyEnding({ tables, definition: this.#definition, row }, ending);
+    const change = toJobChange({ tables, definition: this.#definition, row }, ending);
     // After a failure, the lease or another worker finds the row without an attempt.
     const isRecorded = await changeJob(tables, { row, change }, FOR_EVER).catch(() => false);
     if (!isRecorded) {
@@ -236,12 +236,12 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
     if (typeof work !== 'function') throw invalidArgument('expected finish(work)');
     const tables = this.#tables;
     const subject = { tables, definition: this.#definition, row: this.#row };
-    const done = applyEnding(subject, { kind: 'done', result: null });
+    const done = toJobChange(subject, { kind: 'done', result: null });
     const begunAtMs = tables.now();
     // The fence marks the job as done, so quick work without a result needs no second statement.
     const closing = (value: unknown) => {
       const result = this.#encodeResult(value);
-      this.#finishChange = applyEnding(subject, { kind: 'done', result });
+      this.#finishChange = toJobChange(subject, { kind: 'done', result });
       if (result === null && tables.now() < begunAtMs + QUICK_MS) return [];
       const set = { ...this.#finishChange, updated_at: tables.now() };
       return [update('jobs', { where: { key: this.#row.key }, set })];
@@ -290,7 +290,7 @@ export class Attempt implements FencedAttempt, LeasedAttempt {
         opening: [],
         signal: this.#stop.signal,
       };
-      // A refused try returns false only while the row is still this attempt's, and unchanged. Otherwise it throws.
+      // `false` means that nothing was committed and that the job is still this attempt's, so it tries again.
       let hasCommitted = false;
       while (!hasCommitted) hasCommitted = await this.#transact(commit, change);
     } finally {

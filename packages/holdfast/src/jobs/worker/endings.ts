@@ -49,8 +49,7 @@ interface Subject {
 const CONFLICT_PAUSE_MS = 100;
 const CONFLICT_PAUSE_MS_MAX = 2_000;
 
-/** Returns the change to the job's row, and stores nothing. */
-export function applyEnding(subject: Subject, ending: Ending): JobChange {
+export function toJobChange(subject: Subject, ending: Ending): JobChange {
   const { tables, row } = subject;
   switch (ending.kind) {
     case 'done': {

@@ -31,7 +31,7 @@ const COLUMNS = [
   'holder',
 ] as const;
 
-export class Lease {
+export class WorkerLease {
   readonly key: string = randomId();
   readonly attempts = new Set<LeasedAttempt>();
   readonly #tables: Tables;

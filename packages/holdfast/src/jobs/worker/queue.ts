@@ -21,7 +21,7 @@ import type { Results } from './results.ts';
 export type WaitingState = (typeof WAITING)[number];
 
 /** How a try to take jobs has ended. They are given back if the queue has stopped or the lease has expired meanwhile. */
-type ClaimResult = 'begun' | 'given back' | 'none taken' | 'no lease';
+type TakeResult = 'begun' | 'given back' | 'none taken' | 'no lease';
 
 export interface QueueServices extends Omit<AttemptServices, 'draining'> {
   readonly results: Results;
@@ -86,14 +86,14 @@ export class Queue {
   /** Stores a job as taken by this process, and begins it if it is new. Stores nothing if it cannot run here now. */
   async startHere(job: NewJob, limits: Limits): Promise<'new' | 'known' | 'not stored'> {
     if (this.freeSlots <= 0) return 'not stored';
-    const claim = await this.#claim(1, async (running) => {
+    const result = await this.#takeAndBegin(1, async (running) => {
       const row = { ...job, ...running, attempts: 1 };
       if ((await storeJobs(this.#tables, [row], limits)) !== 1) return [];
       return [{ checkpoint: null, error: null, scheduled_at: null, ...row } as TakenJob];
     });
-    if (claim === 'begun' || claim === 'given back') return 'new';
+    if (result === 'begun' || result === 'given back') return 'new';
     this.#wakeIfBacklog();
-    return claim === 'none taken' ? 'known' : 'not stored';
+    return result === 'none taken' ? 'known' : 'not stored';
   }
 
   /** Makes the running attempts end after their next commit, or before their next effect. */
@@ -142,9 +142,9 @@ export class Queue {
     const limit = Math.min(countMax, this.freeSlots);
     if (limit <= 0 || !this.#backlog.has(state)) return;
     this.#backlog.delete(state);
-    const claim = await this.#claim(limit, (set) => this.#takeRows(state, limit, set));
+    const result = await this.#takeAndBegin(limit, (set) => this.#takeRows(state, limit, set));
     // More jobs may be due.
-    if (claim === 'begun') this.#backlog.add(state);
+    if (result === 'begun') this.#backlog.add(state);
   }
 
   /** Sets the oldest due jobs to `running` with one statement, and returns them. */
@@ -196,9 +196,12 @@ export class Queue {
   }
 
   /** Reserves slots, lets `take` set the columns of a running job, and begins the attempts. */
-  async #claim(slots: number, take: (set: JobChange) => Promise<TakenJob[]>): Promise<ClaimResult> {
+  async #takeAndBegin(
+    slots: number,
+    take: (set: JobChange) => Promise<TakenJob[]>,
+  ): Promise<TakeResult> {
     const { lease, shutdown } = this.#services;
-    const takeAndBegin = async (attemptId: string): Promise<ClaimResult> => {
+    const takeUnderLease = async (attemptId: string): Promise<TakeResult> => {
       const rows = await take(this.#toRunning(attemptId));
       if (rows.length === 0) return 'none taken';
       if (!this.#isOpen || !lease.isValid) {
@@ -210,7 +213,7 @@ export class Queue {
     };
     this.#reservedSlots += slots;
     try {
-      return (await shutdown.attempts.run(() => lease.takeIfValid(takeAndBegin))) ?? 'no lease';
+      return (await shutdown.attempts.run(() => lease.takeIfValid(takeUnderLease))) ?? 'no lease';
     } finally {
       this.#reservedSlots -= slots;
     }

@@ -8,7 +8,7 @@ import { Loop } from '../loop.ts';
 import { select } from '../store/statements.ts';
 import { inBatches, type Tables } from '../store/tables.ts';
 import { decodeValue } from '../values.ts';
-import type { Lease } from './lease.ts';
+import type { WorkerLease } from './lease.ts';
 
 /** The last state of a job, with the error itself if this process has met it. */
 export type JobOutcome = Pick<JobChange, 'state' | 'result' | 'error'> & {
@@ -31,12 +31,12 @@ const POLL_MS = 200;
 
 export class Results {
   readonly #tables: Tables;
-  readonly #lease: Lease;
+  readonly #lease: WorkerLease;
   readonly #loop: Loop;
   /** The awaited jobs, by their keys. */
   readonly #watches = new Map<string, WatchedJob>();
 
-  constructor(tables: Tables, lease: Lease) {
+  constructor(tables: Tables, lease: WorkerLease) {
     this.#tables = tables;
     this.#lease = lease;
     this.#loop = new Loop(tables, 'read the results of jobs', () => this.#poll());

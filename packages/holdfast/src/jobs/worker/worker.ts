@@ -11,7 +11,7 @@ import { count, type Statement, select } from '../store/statements.ts';
 import type { Tables } from '../store/tables.ts';
 import type { Sweeper } from '../sweep.ts';
 import type { Definition } from './definition.ts';
-import { Lease } from './lease.ts';
+import { WorkerLease } from './lease.ts';
 import { Queue, type QueueServices, type Selector, type WaitingState } from './queue.ts';
 import { checkParked, takeOver } from './recovery.ts';
 import { Results } from './results.ts';
@@ -37,7 +37,7 @@ export class Worker {
 
   constructor(services: EffectServices, sweeper: Sweeper) {
     const { tables } = services;
-    const lease = new Lease(tables);
+    const lease = new WorkerLease(tables);
     this.services = {
       ...services,
       lease,
