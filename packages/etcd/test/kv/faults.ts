@@ -45,6 +45,7 @@ export class FaultyKv extends KvWrapper {
   constructor(kv: Kv, options: Options = {}) {
     super(kv);
     this.#injector = new Injector<Message<Requests>>(options);
+    for (const rule of options.rules ?? []) this.inject(rule);
   }
 
   // ─── for the test ────────────────────────────────────────────────────────────────────────────

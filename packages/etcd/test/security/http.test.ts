@@ -270,7 +270,7 @@ describe('open addresses', () => {
     await using held = await ServerFixture.open();
     const port = held.server.port;
     await held.server.close();
-    const opened = openEngine(`etcd://127.0.0.1:${port}`, { callTimeout: 500, failFast: true });
+    const opened = openEngine(`etcd://127.0.0.1:${port}`, { callTimeout: 500 });
     const error = await opened.then(
       () => undefined,
       (reason: unknown) => reason,

@@ -512,7 +512,7 @@ describe.skipIf(!locate('openssl'))('TLS (openssl makes the certificates)', () =
     await using secure = await ServerFixture.open({ tls: own });
     await using plain = await ServerFixture.open();
     const url = (port: number): string => `etcds://127.0.0.1:${port}`;
-    const options = { tls: trusting(), callTimeout: 2_000, attemptTimeout: 500, failFast: true };
+    const options = { tls: trusting(), callTimeout: 2_000, attemptTimeout: 500 };
     const kv = await openKv(url(secure.server.port), options);
     await kv.range({ key: utf8('a') });
     await kv.close();

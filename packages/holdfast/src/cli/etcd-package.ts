@@ -42,7 +42,7 @@ export async function loadEtcdCommand(name: EtcdCommand): Promise<{ readonly com
     ({ commands }) => commands[name](),
     (error: unknown) => ({
       command: new Command(name)
-        .description(errorMessage(error))
+        .description(`needs the package @holdfast/etcd\n\n${errorMessage(error)}`)
         .allowUnknownOption()
         .allowExcessArguments()
         .handle(() => Promise.reject(error)),

@@ -412,7 +412,7 @@ export class Client implements AsyncDisposable {
     return new View(prefix, this.#context);
   }
 
-  /** One key below the namespace, with compare-and-set. @beta */
+  /** One key below the namespace, which many processes can update. @beta */
   cell(key: string): Cell {
     ensureDurable(this.engine, 'cell');
     return new Cell(key, this.#context);
@@ -446,7 +446,7 @@ export class Client implements AsyncDisposable {
     return releaseDetached(this.#context, text, options);
   }
 
-  /** @internal */
+  /** For tests. @internal */
   stats(): ClientStats {
     const { live } = this.#context.sessions;
     return { sessions: live.length, grants: live.reduce((sum, { grants }) => sum + grants, 0) };

@@ -18,28 +18,26 @@ export interface EtcdOptions {
   readonly user?: string | undefined;
   /** @beta */
   readonly password?: string | undefined;
-  /** How long one member may take to answer before the next one is tried. @default 2,000 @beta */
+  /** How long one member may take to answer before the next one is tried. @beta @default 2,000 */
   readonly attemptTimeout?: Duration | undefined;
-  /** The time limit of a whole call. @default 8,000 @beta */
+  /** The time limit of a whole call. @beta @default 8,000 */
   readonly callTimeout?: Duration | undefined;
-  /** Report the first failure of a member instead of trying another one. @internal */
-  readonly failFast?: boolean | undefined;
   /** Adds the context of the active span to requests. A batch gets the context of its first request. @internal */
   readonly tracer?: Tracer | undefined;
   /**
    * Called if the release of the cluster has known faults, and when its space will soon be used up.
-   * @default Space warnings go to `process.emitWarning`; version warnings are dropped.
    * @beta
+   * @default Space warnings go to `process.emitWarning`; version warnings are dropped.
    */
   readonly onWarning?: ((message: string) => void) | undefined;
   /**
    * Limit in bytes for undelivered events of all watches together. Above it, watches with slow readers pause.
-   * @default 32 MiB
    * @beta
+   * @default 32 MiB
    */
   readonly watchBytesMax?: number | undefined;
-  /** The limit of the server for operations in a transaction. @default 128 @beta */
+  /** The limit of the server for operations in a transaction. @beta @default 128 */
   readonly operationsMax?: number | undefined;
-  /** The limit of the server for the size of a request. @default 1.5 MiB @beta */
+  /** The limit of the server for the size of a request. @beta @default 1.5 MiB */
   readonly requestBytesMax?: number | undefined;
 }

@@ -43,6 +43,7 @@ export function openMemoryEngine(options?: MemoryOptions): Engine {
   return openOnTables(new MemoryTables(), options);
 }
 
+/** @internal */
 export function openOnTables(
   store: MemoryTables,
   { clock = systemClock, random = systemRandom }: MemoryOptions = {},

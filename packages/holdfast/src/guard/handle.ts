@@ -7,7 +7,7 @@ import type { PresentedGrant } from './grants/presented-grant.ts';
 import { type EnterOptions, type Guard, withLockOf } from './guard.ts';
 
 export interface WriteOptions {
-  /** With `single-use` the write is refused if its token has written before. @default 'reusable' @beta */
+  /** With `single-use` the write is refused if its token has written before. @beta @default 'reusable' */
   readonly rule?: TokenRule | undefined;
 }
 

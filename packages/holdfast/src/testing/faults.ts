@@ -34,13 +34,8 @@ export interface FaultyEngine extends Engine {
   calls(method?: EngineMethod): number;
 }
 
-interface FaultyEngineOptions extends FaultOptions {
-  /** Rules that are installed from the start. @internal */
-  readonly rules?: readonly Rule[] | undefined;
-}
-
 /** Wraps `engine` for one client. Closing the result closes `engine`. */
-export function faultyEngine(engine: Engine, options: FaultyEngineOptions = {}): FaultyEngine {
+export function faultyEngine(engine: Engine, options: FaultOptions = {}): FaultyEngine {
   return new FaultyWrapper(engine, options);
 }
 
@@ -49,7 +44,7 @@ export class FaultyWrapper extends EngineWrapper implements FaultyEngine {
   readonly #streams = new Set<AbortController>();
   readonly #sessions = new Set<SessionId>();
 
-  constructor(engine: Engine, options: FaultyEngineOptions = {}) {
+  constructor(engine: Engine, options: FaultOptions = {}) {
     super(engine);
     this.#injector = new Injector<Message>(options);
   }

@@ -42,6 +42,7 @@ export interface InstalledFault extends Disposable {
 
 type Rules<M> = Map<{ hits: number }, Rule<M & CallNumbers>>;
 
+/** @internal */
 export class Injector<M extends { readonly method: string }> {
   readonly #clock: Clock;
   readonly #random: Random;
@@ -52,16 +53,10 @@ export class Injector<M extends { readonly method: string }> {
   readonly #closing = new AbortController();
   #calls = 0;
 
-  constructor({
-    clock = systemClock,
-    random = systemRandom,
-    rules = [],
-    holder,
-  }: FaultOptions & { readonly rules?: readonly Rule<M & CallNumbers>[] | undefined }) {
+  constructor({ clock = systemClock, random = systemRandom, holder }: FaultOptions) {
     this.#clock = clock;
     this.#random = random;
     this.#holder = holder;
-    for (const rule of rules) this.inject(rule);
   }
 
   inject(rule: Rule<M & CallNumbers>): InstalledFault {

@@ -82,8 +82,11 @@ export function engineStore(url: string): Store {
       const engine = await openEngine(url, isRealTime ? options : time);
       return {
         engine,
-        connect: () =>
-          faultyEngine(new RoutedEngine(plant(engine), traffic), { ...time, rules: [rule] }),
+        connect() {
+          const link = faultyEngine(new RoutedEngine(plant(engine), traffic), time);
+          link.inject(rule);
+          return link;
+        },
       };
     };
   return {

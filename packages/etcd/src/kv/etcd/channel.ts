@@ -101,7 +101,7 @@ export class Channel {
         }
         // Another endpoint may be an etcd.
         if (failure.message === NOT_A_STORE) this.replace(connection);
-        if (!isMemberFault(failure) || this.#closed || this.#config.failFast) throw failure;
+        if (!isMemberFault(failure) || this.#closed) throw failure;
         this.replace(connection);
         const again = failure.outcome === 'rejected' || options.effect === 'read';
         if (!again || leftMs <= 0) throw withReason(failure, refusal);

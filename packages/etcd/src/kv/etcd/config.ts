@@ -34,7 +34,6 @@ export const ETCD_OPTIONS: OptionNames<EtcdOptions> = {
   password: 'string',
   attemptTimeout: true,
   callTimeout: true,
-  failFast: 'boolean',
   onDisconnect: 'function',
   isForServer: 'boolean',
   tracer: true,

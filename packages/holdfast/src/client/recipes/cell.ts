@@ -1,4 +1,4 @@
-/** A single record with compare-and-set. */
+/** A single record that many processes can change without losing an update. */
 import type { StoredRecord } from '../../engine/contract.ts';
 import { invalidArgument } from '../../model/errors.ts';
 import { checkText } from '../../model/names.ts';

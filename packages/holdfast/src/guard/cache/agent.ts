@@ -127,7 +127,6 @@ export class CacheAgent {
   readonly #refills = new Refills();
 
   /** @internal */
-  /** @internal */
   constructor(marks: MarkStore, options: CacheAgentOptions) {
     this.#purgeMs = parseDuration(options.purgeTimeout ?? '20s', 'purgeTimeout');
     this.#verifier = new GrantVerifier('cache', options);

@@ -37,16 +37,16 @@ it('a client that leaves with a request in the queue keeps no newer token out', 
   // Answers only the newer token.
   const service = createServer((request, response) => {
     begun.resolve();
-    if (request.headers['holdfast-token'] === '34') response.end('done');
+    if (request.url === '/newer') response.end('done');
   });
   const upstream = await listen(service);
-  const url = await listen(proxyServer(guard(), { upstream, forwardToken: true }));
+  const url = await listen(proxyServer(guard(), { upstream }));
   const head = ['Host: a', 'Holdfast-Token: 33', 'Content-Length: 0', '', ''];
   const client = send(url, 'GET / HTTP/1.1', 'Host: a', '', 'POST / HTTP/1.1', ...head);
   await begun.promise;
   await pause(50);
   client.destroy();
-  expect(await post(url, '34')).toBe(200);
+  expect(await post(`${url}/newer`, '34')).toBe(200);
 });
 
 it('the proxy refuses an upgrade only after the answers before it', async () => {

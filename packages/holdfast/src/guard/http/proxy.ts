@@ -74,8 +74,6 @@ export interface ForwardOptions {
    * Otherwise the default is `http`.
    */
   readonly resource?: string | undefined;
-  /** Forwards the token, so that the service of a test can record it. @internal */
-  readonly forwardToken?: boolean | undefined;
   /**
    * All requests come through another proxy, which tells the client's address in `X-Forwarded-For` and similar headers.
    * Otherwise the proxy removes these headers, because a client could invent them. @default false
@@ -111,7 +109,6 @@ export async function guardProxy(
     grace: true,
     routes: true,
     resource: 'string',
-    forwardToken: 'boolean',
     behindProxy: 'boolean',
     workTimeout: true,
     reuseConnections: 'boolean',
@@ -139,7 +136,6 @@ export function proxyServer(
     turnstile,
     upstream,
     routes: new RouteTable(options.routes ?? [], options.resource),
-    forwardToken: options.forwardToken ?? false,
     behindProxy: options.behindProxy ?? false,
     workMsMax: parseDuration(options.workTimeout ?? '5m', 'workTimeout'),
     agent: options.reuseConnections ? new Pool(REUSED) : OWN_CONNECTION,
@@ -160,7 +156,6 @@ interface Service {
   readonly agent: Agent | false;
   readonly upstream: URL;
   readonly routes: RouteTable;
-  readonly forwardToken: boolean;
   readonly behindProxy: boolean;
   readonly workMsMax: number;
 }
@@ -313,11 +308,11 @@ function exchange(
 }
 
 function openRequest(
-  { upstream, forwardToken, behindProxy, agent }: Service,
+  { upstream, behindProxy, agent }: Service,
   request: IncomingMessage,
   { headers }: ForwardedRequest,
 ): ClientRequest {
-  if (!forwardToken) for (const name of [TOKEN_HEADER, HOLDER_HEADER]) delete headers[name];
+  for (const name of [TOKEN_HEADER, HOLDER_HEADER]) delete headers[name];
   addClientAddress(headers, request.socket, behindProxy);
   const send = upstream.protocol === 'https:' ? httpsRequest : httpRequest;
   const host = upstream.hostname.replace(/^\[|\]$/g, '');

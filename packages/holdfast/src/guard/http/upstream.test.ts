@@ -90,12 +90,12 @@ it('does not connect to the service for clients that left while they waited', as
   let finish = (): void => {};
   const service = createServer((request, response) => {
     finish = () => response.end('done');
-    if (request.headers['holdfast-token'] === '3') finish();
+    if (request.url === '/newer') finish();
   });
   let connections = 0;
   service.on('connection', () => connections++);
   const upstream = await listen(service);
-  const proxy = proxyServer(guard(), { upstream, forwardToken: true });
+  const proxy = proxyServer(guard(), { upstream });
   let arrived = 0;
   proxy.on('request', () => arrived++);
   const url = await listen(proxy);
@@ -113,7 +113,7 @@ it('does not connect to the service for clients that left while they waited', as
   await expect.poll(open).toBe(1);
   finish();
   await first;
-  expect((await post(url, '3', 'x')).status).toBe(200);
+  expect((await post(`${url}/newer`, '3', 'x')).status).toBe(200);
   expect(connections).toBeLessThan(5);
 });
 

@@ -72,6 +72,12 @@ export interface MetadataGuard extends Guard<CertifiedFiles> {
 type RunCall = <T>(work: (call: Call) => Promise<T>) => Promise<T>;
 
 /** `keeper` is the URL of `holdfast witness keeper run`. Errors: `invalid-argument`. @beta */
+export function guardMetadata(
+  keeper: string | URL,
+  options: MetadataOptions,
+): Promise<MetadataGuard>;
+/** Tests pass a keeper of their own process. @internal */
+export function guardMetadata(keeper: Keeper, options: MetadataOptions): Promise<MetadataGuard>;
 export async function guardMetadata(
   keeper: string | URL | Keeper,
   options: MetadataOptions,
@@ -128,7 +134,7 @@ function connectKeeper(
   if (typeof (keeper as Keeper)?.answer === 'function')
     return async (request) => (keeper as Keeper).answer(request);
   if (!/^https?:\/\//.test(`${keeper}`))
-    throw invalidArgument('keeper: expected a URL, or the result of `await openKeeper(…)`');
+    throw invalidArgument('keeper: expected the URL of `holdfast witness keeper run`');
   return (body, signal) =>
     postText(`${keeper}`, body, { fetch, signal, bytesMax: ANSWER_BYTES_MAX });
 }
