@@ -12,9 +12,9 @@ import { fileURLToPath } from 'node:url';
 const ROOT = fileURLToPath(new URL('..', import.meta.url)).replace(/\.cache\/bench\/$/, '');
 const CONDA_PREFIX = join(ROOT, '.cache/conda-forge');
 /** These packages have the same name in Debian and in conda-forge. */
-const IN_BOTH = ['postgresql', 'redis-server'];
-/** The packages of `IN_BOTH` are searched first, so that `psql` and `pg_dump` have the version of their server. */
-const IN_BOTH_PREFIX = join(ROOT, '.cache/servers');
+const CONDA_FALLBACKS = ['postgresql', 'redis-server'];
+/** The packages of `CONDA_FALLBACKS` are searched first, so that `psql` and `pg_dump` have the version of their server. */
+const FALLBACK_PREFIX = join(ROOT, '.cache/servers');
 const DEBIAN_POSTGRES = '/usr/lib/postgresql';
 /** The scripts of Debian packages start and enable their services through programs that this folder replaces. */
 const NO_SERVICES = fileURLToPath(new URL('no-services', import.meta.url));
@@ -24,7 +24,7 @@ const CONDA = 'conda-forge:';
 function listDirectories() {
   const versions = existsSync(DEBIAN_POSTGRES) ? readdirSync(DEBIAN_POSTGRES) : [];
   return [
-    join(IN_BOTH_PREFIX, 'bin'),
+    join(FALLBACK_PREFIX, 'bin'),
     ...(process.env.PATH ?? '').split(delimiter),
     '/usr/sbin',
     '/sbin',
@@ -71,8 +71,8 @@ export function install(needs) {
   );
   if (process.getuid?.() === 0) installFromDebian(wanted.filter((name) => !name.startsWith(CONDA)));
   installFromConda(
-    missing(needs).filter((name) => IN_BOTH.includes(name)),
-    IN_BOTH_PREFIX,
+    missing(needs).filter((name) => CONDA_FALLBACKS.includes(name)),
+    FALLBACK_PREFIX,
   );
   return missing(needs);
 }

@@ -30,12 +30,13 @@ const CHECK_EVERY_MS = 5_000;
 const args = process.argv.slice(2);
 const forVitest = args.filter((arg) => !/^--(all$|checks$|package=)/.test(arg));
 const isAll = args.includes('--all');
-const isQuick = !isAll && forVitest.every((arg) => arg.startsWith('-'));
 // `npm test -w PACKAGE` passes the folder of the package.
 const onlyPackage = args.find((arg) => arg.startsWith('--package='))?.split('=')[1];
 const { quick, slow } = JSON.parse(readFileSync('scripts/packages-needed.json', 'utf8'));
 
 ensureInstalled();
+const { parseCLI } = await import('vitest/node');
+const isQuick = !isAll && parseCLI(['vitest', 'run', ...forVitest]).filter.length === 0;
 install(isAll ? { ...quick, ...slow } : quick);
 const checks = args.includes('--checks') ? await runChecks() : { passed: 0, failed: 0 };
 // A build during the tests would remove `dist/` from under them. Tests that need the package report a failure.

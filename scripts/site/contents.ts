@@ -37,6 +37,7 @@ const SECTIONS: Readonly<Record<string, readonly string[]>> = {
     'production/',
   ],
   'Coming from': ['from/redlock', 'from/'],
+  // A new guide begins as provisional, like its feature.
   Provisional: [...inFolder('guides', 'follow spread'), 'guides/'],
   Examples: ['examples/index', 'examples/'],
   Reference: ['reference/api/index', 'reference/commands', 'reference/errors', 'reference/'],
