@@ -15,6 +15,7 @@ import { sortNames } from './leases.ts';
 import type { DatabaseLockOptions } from './options.ts';
 import type { Work } from './transaction.ts';
 import { limitWait, type Turn } from './turns.ts';
+import { warnOfUnusedTx } from './unused-tx.ts';
 
 type Options = DatabaseLockOptions<unknown>;
 
@@ -44,8 +45,6 @@ const INTERRUPTIONS: readonly string[] = [
   'not-acquired',
 ];
 
-const warnedOfUnusedTx = new WeakSet<Database>();
-
 export async function withLock<Tx, T>(
   database: Database,
   { names, work }: { readonly names: string | readonly string[]; readonly work: Work<Tx, T> },
@@ -63,7 +62,8 @@ export async function withLock<Tx, T>(
   try {
     if (tx !== undefined) return await locked.join(tx);
     const result = await call.run(() => locked.run());
-    if (sorted.length > 0 && !call.workTransaction?.hasUsedTx) warnOfUnusedTx(database, sorted);
+    if (sorted.length > 0 && !call.workTransaction?.hasUsedTx)
+      warnOfUnusedTx(database, 'lock', describeNames(sorted));
     return result;
   } catch (error) {
     throw withOutcomeOfWork(error, call);
@@ -221,14 +221,6 @@ class LockedWork<Tx, T> {
     const text = `the work of "${this.#name}" has sent no statement for a long time, and keeps its lock. Does it query the pool in place of tx, or nest a call without { tx }? If it may hang, give it a timeLimit`;
     this.#database.log('warn', text, { name: this.#name, waitedMs });
   }
-}
-
-function warnOfUnusedTx(database: Database, names: readonly string[]): void {
-  if (warnedOfUnusedTx.has(database)) return;
-  warnedOfUnusedTx.add(database);
-  const name = describeNames(names);
-  const text = `the work of "${name}" has not used its tx. Only what it writes through tx is protected: pass tx on, set the option context, or use db.follow. For a lock without a transaction, use db.client.lock(name).run(work)`;
-  database.log('warn', text, { name, isAboutUsage: true });
 }
 
 /** Joins names for a message, which adds the outer quotes. */

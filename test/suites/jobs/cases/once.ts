@@ -20,6 +20,24 @@ export const ONCE_CASES: Case[] = [
       assert.equal(results.size, 1);
       await expectRows(...(results as Set<string>));
     },
+    async 'only a commit whose work ignores its tx gets a warning, and only the first'({
+      own,
+      db,
+      writing,
+    }) {
+      const warnings = () => own.logs.filter((text) => text.includes('has not used its tx'));
+      const others = db.job('other');
+      const jobs = db.job(JOB, async (job) => {
+        await job.commit(1);
+        await job.commit(2, writing('a'));
+        await job.commit(3, (tx) => others.start('b', undefined, { tx }));
+        const before = warnings();
+        await job.commit(4, nothing);
+        await job.finish(() => before);
+      });
+      assert.deepEqual(await jobs.run('a'), []);
+      assert.equal(warnings().length, 1);
+    },
     async 'once stores nothing after a failure or a result that is not JSON'({ db }) {
       await assert.rejects(db.once('a', fail), /bad line/);
       for (const value of [1n, Number.NaN, new Map(), 'x'.repeat(70_000)])

@@ -12,6 +12,7 @@ import type { Database, OpenTransaction } from '../database.ts';
 import { notRepeatedError } from '../errors.ts';
 import { sortNames } from '../leases.ts';
 import { WAIT_MS } from '../transaction.ts';
+import { warnOfUnusedTx } from '../unused-tx.ts';
 
 /** The job for which a transaction commits. It becomes the parent of the jobs that start in that transaction. */
 export const jobsOfTransactions: WeakMap<OpenTransaction, JobId> = new WeakMap();
@@ -136,7 +137,7 @@ export class RowCommit {
   }
 
   async #work(call: Call, open: OpenTransaction): Promise<void> {
-    const { work, closing, job, signal } = this.#commit;
+    const { name, work, closing, job, signal } = this.#commit;
     const hasMissedRow = open.driver.openingResults.includes(0);
     if (hasMissedRow) throw REFUSED;
     this.#mayHaveCommitted = false;
@@ -146,6 +147,7 @@ export class RowCommit {
     if (work) {
       const working = call.work(open, (tx: never) => work(tx));
       result = await abortable(working, signal);
+      if (!open.hasUsedTx) warnOfUnusedTx(this.#database, 'commit', name);
     }
     const statements = closing?.(result) ?? [];
     if (statements.length > 0) await open.driver.runBeforeCommit(statements);

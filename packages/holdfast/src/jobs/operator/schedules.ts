@@ -87,7 +87,7 @@ export async function trigger(
     return { id: tick.id, isExtra: false };
   }
   if (!extra) {
-    const text = `"${name}" has no last tick to resume. An extra tick would do its work one more time: confirm that with \`extra\``;
+    const text = `"${name}" has no last tick to resume. For failed jobs of earlier ticks, see holdfast cron history. An extra tick would do its work one more time: confirm that with \`extra\``;
     throw new HoldfastError('conflict', text);
   }
   const atMs = findExtraMoment(
