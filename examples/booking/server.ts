@@ -1,4 +1,5 @@
 // One replica: the booking page, the nightly report and the console. Replicas share only the database.
+import { once } from 'node:events';
 import { serve } from '@hono/node-server';
 import { desc, eq } from 'drizzle-orm';
 import { drizzle } from 'drizzle-orm/node-postgres';
@@ -71,7 +72,8 @@ const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(POR
 );
 
 process.once('SIGTERM', async () => {
-  server.close();
+  // Running requests still need `db`, so they get ten seconds to finish.
+  await once(server.close(), 'close', { signal: AbortSignal.timeout(10_000) }).catch(() => {});
   await db.close({ drain: '10s' });
   await pool.end();
   process.exit();

@@ -1,4 +1,5 @@
 // A client may repeat its POST at any replica. Requests with one Idempotency-Key pay once, and get the same answer.
+import { once } from 'node:events';
 import { serve } from '@hono/node-server';
 import { HoldfastError } from 'holdfast';
 import { guardPostgres } from 'holdfast/guard/postgres';
@@ -53,7 +54,8 @@ const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(POR
 );
 
 process.once('SIGTERM', async () => {
-  server.close();
-  await db.close({ drain: '20s' });
+  // Running requests still need `db`, so they get ten seconds to finish.
+  await once(server.close(), 'close', { signal: AbortSignal.timeout(10_000) }).catch(() => {});
+  await db.close({ drain: '15s' });
   await pool.end();
 });

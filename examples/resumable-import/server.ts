@@ -1,5 +1,7 @@
 // A POST starts an import, and a page shows its progress. Any replica finishes it.
+
 import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { serve } from '@hono/node-server';
 import { guardPostgres } from 'holdfast/guard/postgres';
@@ -54,7 +56,8 @@ const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(POR
 );
 
 process.once('SIGTERM', async () => {
-  server.close();
-  await db.close({ drain: '20s' });
+  // Running requests still need `db`, so they get ten seconds to finish.
+  await once(server.close(), 'close', { signal: AbortSignal.timeout(10_000) }).catch(() => {});
+  await db.close({ drain: '15s' });
   await pool.end();
 });
