@@ -116,7 +116,9 @@ describe('directories', () => {
       const files = readdirSync(path).filter((name) => !name.startsWith('owner-'));
       expect(files.length).toBeGreaterThan(3);
       for (const name of files) {
-        expect([name, statSync(join(path, name)).mode & 0o777]).toEqual([name, modes.fileMode]);
+        // A checkpoint is written in the background, and renames or removes files.
+        const stats = statSync(join(path, name), { throwIfNoEntry: false });
+        if (stats) expect([name, stats.mode & 0o777]).toEqual([name, modes.fileMode]);
       }
       await kv.close();
     } finally {

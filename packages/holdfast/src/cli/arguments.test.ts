@@ -11,9 +11,6 @@ import { command as guard } from './guards/guard.ts';
 import { command as sealKeys } from './guards/seal-keys.ts';
 import { runProgram } from './program.ts';
 import { command as cron } from './schedules/cron.ts';
-import { command as backup } from './store/backup.ts';
-import { command as restore } from './store/restore.ts';
-import { command as verify } from './store/verify.ts';
 import { command as witness } from './witness/witness.ts';
 
 test.each([
@@ -25,11 +22,13 @@ test.each([
 });
 
 test.each([
-  ['backup', backup, ['./no-store', './no-file']],
-  ['restore', restore, ['./no-file', './no-store', './no-other']],
-  ['verify', verify, ['./no-store', './no-other']],
-])('%s refuses more names than it uses', async (name, command, args) => {
-  await expect(command.run(args)).rejects.toThrow(`too many arguments for '${name}'`);
+  ['backup', ['./no-store', './no-file']],
+  ['restore', ['./no-file', './no-store', './no-other']],
+  ['verify', ['./no-store', './no-other']],
+])('%s refuses more names than it uses', async (name, args) => {
+  await expect(runProgram(['store', name, ...args])).rejects.toThrow(
+    `too many arguments for '${name}'`,
+  );
 });
 
 test.each(['/orders/{id}', '/orders/:id', '/orders?id=*', '/orders//*'])(
