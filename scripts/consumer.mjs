@@ -31,7 +31,8 @@ export async function checkConsumer() {
       ['console.mjs'],
       [COMMAND, 'run', 'nightly', '--url', './locks', '--', process.execPath, '-e', ''],
       [COMMAND, 'witness', 'deal', 'one.policy', '--save', 'shares'],
-      ...RESOLUTIONS.map(typeCheck),
+      ...RESOLUTIONS.map((resolution) => typeCheck(resolution, 'use.ts')),
+      typeCheck('nodenext', 'inferred.ts'),
     ];
     for (const step of steps) {
       const error = run(folder, step);
@@ -106,6 +107,17 @@ function writeProject(folder, entries) {
     'group all 1 a',
     'quorum all',
   );
+  // The declarations of this file must name types that it does not import.
+  file(
+    'inferred.ts',
+    `import { guardPostgres } from 'holdfast/guard/postgres';`,
+    `export const db = await guardPostgres({ connect: 0, totalCount: 0 });`,
+    `export const imports = db.job('import', (job) => job.id);`,
+    `export const billing = db.schedule('billing', '0 2 1 * *', () => {});`,
+    `export const reports = [imports.get('a'), db.jobs.list(), db.effects.get('a')] as const;`,
+    `export const lock = db.client.lock('a');`,
+    `export const grants = [lock.acquire(), lock.inspect(), db.client.election('a').campaign()] as const;`,
+  );
   file(
     'use.ts',
     ...names.map(([n, e]) => `import * as ${n} from '${e}';`),
@@ -117,11 +129,19 @@ function writeProject(folder, entries) {
   );
 }
 
-function typeCheck(resolution) {
+function typeCheck(resolution, file) {
   const module = resolution === 'bundler' ? 'esnext' : 'nodenext';
-  const flags = ['--strict', '--noEmit', '--target', 'es2022', '--lib', 'es2023,esnext.disposable'];
+  const flags = [
+    '--strict',
+    '--noEmit',
+    '--declaration',
+    '--target',
+    'es2022',
+    '--lib',
+    'es2023,esnext.disposable',
+  ];
   const modules = ['--module', module, '--moduleResolution', resolution, '--types', 'node'];
-  return [resolve('node_modules/typescript/bin/tsc'), ...flags, ...modules, 'use.ts'];
+  return [resolve('node_modules/typescript/bin/tsc'), ...flags, ...modules, file];
 }
 
 /** Runs Node.js with the arguments. Returns undefined, or the error output. */

@@ -119,7 +119,9 @@ const MODULES: Readonly<Record<string, readonly string[]>> = {
 /** Modules of which only types may be imported. A guard takes a client as an option, but must not load it. */
 const TYPES_ONLY: Readonly<Record<string, readonly string[]>> = {
   'index.ts': ['engine/directory', 'engine/postgres', 'engine/redis', 'postgres'],
-  guard: ['client', 'engine/contract.ts'],
+  guard: ['client', 'engine/contract.ts', 'guard/index.ts'],
+  'guard/index.ts': ['index.ts'],
+  database: ['guard/index.ts'],
 };
 
 /**

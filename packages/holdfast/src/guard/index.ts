@@ -3,6 +3,8 @@
 export type { DatabaseGuard } from '../database/guard.ts';
 export type { DatabaseGuardOptions, DatabaseLockOptions } from '../database/options.ts';
 export type { WorkContext } from '../database/transaction.ts';
+// Loads the types of `db.client`, so that TypeScript can name them in the declarations of a user.
+export type {} from '../index.ts';
 export type {
   AsJson,
   CronJobOptions,
