@@ -19,7 +19,7 @@ await hf.election('bot').lead(async ({ signal }) => {
     try {
       await db.effect(`message-${line}`, { call: () => answer(message), timeLimit: '10s' });
     } catch (error) {
-      if (!['in-doubt', 'cancelled'].includes(HoldfastError.from(error).code)) throw error;
+      if (!HoldfastError.is(error) || !['in-doubt', 'cancelled'].includes(error.code)) throw error;
       console.log(`skips "${message}", which may already have an answer`);
     }
     line++;

@@ -10,7 +10,7 @@ export const story = defineStory({
     'connect(HOLDFAST_URL',
     // Each machine gets an engine of its own, and both engines claim to be the same one.
     `connect(await import('holdfast/testing').then(async (testing) => {
-      const engine = testing.openMemoryEngine({ random: testing.seededRandom(1) });
+      const engine = testing.openMemoryEngine({ random: { bytes: (length) => new Uint8Array(length) } });
       await engine.beginHistory({ after: (await engine.status()).history, above: 0, authority: 'one' });
       return engine;
     })`,
