@@ -56,9 +56,7 @@ const config: ViteUserConfig = {
     // A file cannot change this for its worker.
     maxConcurrency: 5,
     sequence: { sequencer: LongFirst },
-    setupFiles: process.env.HOLDFAST_TEST_COVERAGE
-      ? ['test/experiments/as-documented/mutants/record-coverage.ts']
-      : [],
+    setupFiles: ORDER ? ['test/experiments/as-documented/mutants/setup.ts'] : [],
     env: {
       // Tests kill servers, but cut no power, so etcd need not wait for the disk. This halves its processor time.
       ETCD_UNSAFE_NO_FSYNC: 'true',

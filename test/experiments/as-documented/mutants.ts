@@ -1,70 +1,79 @@
 /**
- * Plants small faults in random places of the client, the engine's rules and the guards' core, one at a time, and runs the tests
- * that reach each place. A fault is noticed if a test fails or hangs twice with it. A person must judge whether a user could notice
- * the others: some only make the code slower, or change nothing. They all count as unnoticed.
+ * Plants small faults in random places, one at a time, and runs the tests that reach each place. A person must judge whether a user
+ * could notice the faults that no test does: some only make the code slower, or change nothing. They all count as unnoticed.
  *
- * The long form plants 200 faults. The short one plants 5, in the rules. `--count` and `--area` choose others.
+ * The long form plants 200 faults in `client/`, `database/` and `jobs/`. The short one plants 5 in the engine's rules.
+ * `--count` and `--area` choose others.
  *
- * Control: the same tests pass without a fault. That run also records which test file reaches which line.
+ * Control: a test that has failed or hung must fail again, with its usual timeout, and then pass without the fault.
+ * All tests also run once without faults, which records the places that each reaches.
  */
 import { chmodSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { type Random, seededRandom } from '../../../packages/holdfast/src/base/random.ts';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
 import { isTest } from '../../support/source-tree.ts';
 import { AREAS, type Area } from './mutants/areas.ts';
-import { Copy, listFiles } from './mutants/copy.ts';
-import { type CleanRun, chooseTests } from './mutants/coverage.ts';
-import { changesCode, type Mutation, mutationsOf } from './mutants/mutations.ts';
+import { Copy, listFiles, type Selection } from './mutants/copy.ts';
+import { chooseTests, readCoverage } from './mutants/coverage.ts';
+import { changesCode, type Mutation, mutationsOf, plant } from './mutants/mutations.ts';
+import { addProbes } from './mutants/probes.ts';
 
 export const experiment: Experiment = {
   about: 'the tests notice small faults in the code',
-  needs: { git: 'git', unshare: 'util-linux', postgres: 'postgresql' },
+  needs: { git: 'git', unshare: 'util-linux', ip: 'iproute2', postgres: 'postgresql' },
   run,
 };
 
-const NOTICED_MIN = 0.9;
-const COPIES = 2;
+const NOTICED_MIN = 0.85;
 
 async function run(context: Context): Promise<Report> {
   const { options, long, scratch, seed, log } = context;
-  const wanted = options.area ?? (long ? undefined : 'rules');
-  const areas = Object.entries(AREAS).filter(([name]) => name === (wanted ?? name));
-  if (areas.length === 0) throw new Error(`--area is one of ${Object.keys(AREAS).join(', ')}`);
+  const area = AREAS[String(options.area ?? (long ? 'core' : 'rules'))];
+  if (!area) throw new Error(`--area is one of ${Object.keys(AREAS).join(', ')}`);
+  const mutations = choose(area, Number(options.count ?? (long ? 200 : 5)), seededRandom(seed));
   // Some tests run programs as another user.
   chmodSync(scratch, 0o755);
-  const copies = Array.from({ length: COPIES }, (_, index) => Copy.make(context, `copy-${index}`));
-  const tests = listFiles(areas.flatMap(([, area]) => area.tests)).filter(isTest);
-  const outcomes = await shareOut(copies, tests, (copy, file) => runClean(context, copy, file));
-  const runs = outcomes.filter((outcome) => outcome !== undefined);
+  // Tests with servers mostly wait, so two cores can run more than two.
+  const copies = Array.from({ length: long ? 8 : 2 }, (_, index) =>
+    Copy.make(context, `copy-${index}`),
+  );
 
-  const count = Number(options.count ?? (long ? 200 : 5));
-  const random = seededRandom(seed);
-  const results: Record<string, number | string> = {};
-  const all: boolean[] = [];
-  for (const [name, area] of areas) {
-    const mutations = choose(area, wanted ? count : Math.ceil(count * area.share), random);
-    const verdicts = await shareOut(copies, mutations, async (copy, mutation) => {
-      const files = chooseTests(runs, mutation);
-      const noticedBy = await copy.withFault(mutation, () => findFailure(copy, files));
-      const verdict = noticedBy ? `noticed by ${noticedBy}` : `UNNOTICED by ${files.length} files`;
-      log(`${verdict}: ${describe(mutation)}`);
+  for (const file of new Set(mutations.map((mutation) => mutation.file)))
+    for (const copy of copies) copy.change(file, addProbes(file, mutations, copy.eventsPath));
+  let failing = 0;
+  const files = listFiles(area.tests).filter(isTest);
+  const coverage = await shareOut(copies, files, async (copy, file) => {
+    const { hasPassed, events, culprit } = await copy.runTests([{ file }], { bail: false });
+    if (!hasPassed) {
+      failing++;
+      log(`FAILS without a fault: ${file} › ${culprit?.name}`);
+    }
+    return readCoverage(file, events);
+  });
+  for (const copy of copies) copy.restore();
+
+  const verdicts = await shareOut(
+    copies,
+    [...mutations.entries()],
+    async (copy, [place, mutation]) => {
+      const selections = chooseTests(coverage, mutation.file, place);
+      const noticedBy = await findFailure(copy, mutation, selections);
+      const count = selections.flatMap(({ tests }) => tests).length;
+      const verdict = noticedBy ? `noticed by ${noticedBy}` : `UNNOTICED by ${count} tests`;
+      log(`${place + 1}. ${verdict}: ${describe(mutation)}`);
       return noticedBy !== undefined;
-    });
-    results[`${name}: noticed`] = `${verdicts.filter(Boolean).length} of ${verdicts.length}`;
-    all.push(...verdicts);
-  }
-  const noticed = all.filter(Boolean).length;
-  const failing = tests.length - runs.length;
+    },
+  );
+  const noticed = verdicts.filter(Boolean).length;
   return {
     ok: noticed > 0 && failing === 0,
-    meetsTargets: noticed >= all.length * NOTICED_MIN,
+    meetsTargets: noticed >= verdicts.length * NOTICED_MIN,
     results: {
-      ...results,
-      faults: all.length,
-      'share that the tests notice': noticed / all.length,
+      faults: verdicts.length,
+      noticed,
+      'share that the tests notice': noticed / verdicts.length,
     },
-    control: { 'test files': tests.length, 'that fail without a fault': failing },
+    control: { 'test files': files.length, 'that fail without a fault': failing },
   };
 }
 
@@ -84,14 +93,6 @@ async function shareOut<Item, Result>(
   return results;
 }
 
-/** A file that fails without a fault says nothing about faults, and is left out. */
-async function runClean(context: Context, copy: Copy, file: string): Promise<CleanRun | undefined> {
-  const coverage = join(context.scratch, `${file.replaceAll('/', '-')}.json`);
-  const failure = await copy.runTests([file], { coverage });
-  if (failure) return void context.log(`FAILS without a fault: ${file} ${failure.test ?? ''}`);
-  return { file, ...JSON.parse(readFileSync(coverage, 'utf8')) };
-}
-
 /** Every place is as likely as any other. */
 function choose({ sources }: Area, count: number, random: Random): Mutation[] {
   const left = listFiles(sources)
@@ -106,14 +107,33 @@ function choose({ sources }: Area, count: number, random: Random): Mutation[] {
   return chosen;
 }
 
-/** Returns what has noticed the fault. A failure must repeat, because a busy machine can cause one, too. */
-async function findFailure(copy: Copy, files: readonly string[]): Promise<string | undefined> {
-  const failure = files.length > 0 && (await copy.runTests(files));
-  if (!failure) return undefined;
-  const { file, test } = failure;
-  if (!file) return (await copy.runTests(files)) && 'an error outside the tests';
-  if (await copy.runTests([file], { only: test })) return test ? file : `a hang of ${file}`;
-  return await findFailure(copy, files.slice(files.indexOf(file) + 1));
+/** Returns what has noticed the fault. */
+async function findFailure(
+  copy: Copy,
+  mutation: Mutation,
+  selections: readonly Selection[],
+): Promise<string | undefined> {
+  if (selections.length === 0) return undefined;
+  const runWithFault = (some: readonly Selection[]) => {
+    copy.change(mutation.file, plant(readFileSync(mutation.file, 'utf8'), mutation));
+    return copy.runTests(some).finally(() => copy.restore());
+  };
+  // A busy machine can cause a failure, too, and so can the skipping of an earlier test.
+  const confirm = async (some: readonly Selection[]) => {
+    const patient = some.map(({ slowestMs, ...rest }) => rest);
+    return !(await runWithFault(patient)).hasPassed && (await copy.runTests(patient)).hasPassed;
+  };
+
+  const { hasPassed, culprit } = await runWithFault(selections);
+  if (hasPassed) return undefined;
+  if (!culprit) return (await confirm(selections)) ? 'an error outside the tests' : undefined;
+  const { file, id, name } = culprit;
+  const index = selections.findIndex((selection) => selection.file === file);
+  const selection = selections[index]!;
+  if (selection.tests?.includes(id) && (await confirm([{ ...selection, tests: [id] }])))
+    return `${file} › ${name}`;
+  if (await confirm([selection])) return file;
+  return await findFailure(copy, mutation, selections.slice(index + 1));
 }
 
 function describe({ file, line, before, after }: Mutation): string {

@@ -1,34 +1,48 @@
 /** The parts of the library in which faults are planted, and the tests that may notice them. Both are patterns for git. */
 
 export interface Area {
-  /** Its share of the planted faults. */
-  readonly share: number;
   readonly sources: readonly string[];
   readonly tests: readonly string[];
 }
 
 const SOURCES = 'packages/holdfast/src';
 const TESTS = 'packages/holdfast/test';
+const CORE = ['client', 'database', 'jobs'].map((folder) => `${SOURCES}/${folder}/**`);
 
 export const AREAS: Readonly<Record<string, Area>> = {
-  client: {
-    share: 0.6,
-    sources: [`${SOURCES}/client/**`],
+  core: {
+    sources: CORE,
     tests: [
-      `${SOURCES}/client/**`,
-      `${SOURCES}/integrations/*`,
-      `${SOURCES}/integrations/web-locks/*`,
-      `${SOURCES}/database/adapter/guard.test.ts`,
-      `${SOURCES}/guard/grants/*`,
+      ...CORE,
+      ...['integrations', 'guard/grants', 'cli/doctor', 'cli/work'].map(
+        (folder) => `${SOURCES}/${folder}/**`,
+      ),
+      `${SOURCES}/cli/locks/by-hand.test.ts`,
+      `${SOURCES}/engine/postgres/transaction-locks.test.ts`,
+      `${SOURCES}/test-authority.test.ts`,
       `${SOURCES}/witness/group.slow.test.ts`,
-      `${TESTS}/*`,
-      'test/suites/simulation/*',
-      'test/integration/observability.test.ts',
-      'test/integration/http-locks/handler.slow.test.ts',
+      ...['guard-', 'nested-', 'recipes', 'schedule', 'slow-', 'user-', 'watchdog'].map(
+        (start) => `${TESTS}/${start}*`,
+      ),
+      ...['database', 'jobs', 'schedules', 'simulation'].map((suite) => `test/suites/${suite}/*`),
+      ...[
+        'authority',
+        'background-releases',
+        'cli/commands',
+        'cli/work',
+        'ending',
+        'follow/',
+        'http-locks/handler',
+        'implicit-transactions',
+        'nestjs-jobs',
+        'observability',
+        'platforms/',
+        'round-trips',
+        'silent-connections',
+      ].map((start) => `test/integration/${start}*`),
     ],
   },
   rules: {
-    share: 0.15,
     sources: [`${SOURCES}/engine/local/*`],
     tests: [
       `${SOURCES}/engine/*`,
@@ -41,10 +55,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
     ],
   },
   guards: {
-    share: 0.25,
-    sources: ['guard', 'guard/grants', 'guard/marks', 'database', 'database/adapter'].map(
-      (folder) => `${SOURCES}/${folder}/*`,
-    ),
+    sources: ['guard', 'guard/grants', 'guard/marks'].map((folder) => `${SOURCES}/${folder}/*`),
     tests: [
       `${SOURCES}/guard/attempts.test.ts`,
       `${SOURCES}/guard/fence.test.ts`,

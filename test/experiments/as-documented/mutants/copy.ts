@@ -1,7 +1,8 @@
 /** A copy of the repository, in which one fault at a time is planted and tests are run. */
-import { execFileSync, spawn } from 'node:child_process';
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import {
+  chmodSync,
   cpSync,
   mkdirSync,
   readdirSync,
@@ -12,17 +13,42 @@ import {
 } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { Context } from '../../../../scripts/experiment.ts';
-import { type Mutation, plant } from './mutations.ts';
 
-/** Many faults make a test wait for ever, so the usual minute for each would be most of the run. */
-const TEST_MS_MAX = 20_000;
-/** An endless loop also stops the timeouts of its tests. */
-const HANG_MS = 45_000;
+/** An endless loop also stops the timeouts of its tests. This limit is above those of the configuration. */
+const HANG_MS = 140_000;
+const SUSPICIOUS_MS = 15_000;
+/** The parts of `.cache` that do not depend on the library's sources. */
+const SHARED_CACHE = /^(conda-forge|servers|runtimes|prisma-|postgres-cluster-)/;
+/** Each run has its own ports. At its end, its servers and temporary files vanish with its namespaces. */
+const ISOLATED = [
+  ...['--pid', '--fork', '--kill-child', '--mount-proc', '--net', '--ipc', 'sh', '-c'],
+  'ip link set lo up && mount -t tmpfs tmpfs /dev/shm && TMPDIR=/dev/shm "$0" "$@"',
+];
 
-export interface Failure {
+export interface Selection {
   readonly file: string;
-  /** The first test that has failed. Absent if the file does not load, hangs, or has an unhandled error. */
-  readonly test?: string;
+  /** The ids that Vitest gives the tests. By default, all tests run. */
+  readonly tests?: readonly string[];
+  /** Many faults make a test wait for ever. With the usual time of the slowest test, the run gives up before the timeout. */
+  readonly slowestMs?: number;
+}
+
+/** A file is `opened`, and then `closed` or `broken`. The other types are those of a test. */
+interface Progress {
+  readonly type: 'opened' | 'closed' | 'broken' | 'began' | 'passed' | 'failed';
+  readonly file: string;
+  readonly id: string;
+  readonly name: string;
+  readonly atMs: number;
+}
+
+export type Event = Progress | { readonly type: 'reached'; readonly place: number };
+
+export interface Outcome {
+  readonly hasPassed: boolean;
+  readonly events: readonly Event[];
+  /** The test or file that has failed first, or hangs. Absent after an unhandled error, or if a file does not load. */
+  readonly culprit: Progress | undefined;
 }
 
 export function listFiles(patterns: readonly string[] = []): string[] {
@@ -31,6 +57,8 @@ export function listFiles(patterns: readonly string[] = []): string[] {
 }
 
 export class Copy {
+  readonly eventsPath: string;
+  readonly #originals = new Map<string, Buffer>();
   readonly #folder: string;
   readonly #context: Context;
 
@@ -45,68 +73,84 @@ export class Copy {
         cpSync(from, to, { recursive: true, verbatimSymlinks: true });
       else symlinkSync(from, to);
     }
+    mkdirSync(join(folder, '.cache'));
+    for (const part of readdirSync('.cache').filter((one) => SHARED_CACHE.test(one)))
+      symlinkSync(resolve('.cache', part), join(folder, '.cache', part));
     return new Copy(context, folder);
   }
 
   private constructor(context: Context, folder: string) {
     this.#context = context;
     this.#folder = folder;
+    this.eventsPath = join(folder, 'events.jsonl');
   }
 
-  async withFault<T>(mutation: Mutation, work: () => Promise<T>): Promise<T> {
-    const path = join(this.#folder, mutation.file);
-    const source = readFileSync(path, 'utf8');
-    writeFileSync(path, plant(source, mutation));
-    try {
-      return await work();
-    } finally {
-      writeFileSync(path, source);
-    }
+  change(file: string, text: string): void {
+    const path = join(this.#folder, file);
+    if (!this.#originals.has(path)) this.#originals.set(path, readFileSync(path));
+    writeFileSync(path, text);
   }
 
-  /** Runs the files in order until a test fails. `only` is the name of a test, and `coverage` a file to write. */
-  async runTests(
-    files: readonly string[],
-    { only, coverage = '' }: { only?: string | undefined; coverage?: string } = {},
-  ): Promise<Failure | undefined> {
-    const progress = join(this.#folder, 'progress.txt');
-    writeFileSync(progress, '');
-    const vitest = [
-      ...['node_modules/vitest/vitest.mjs', 'run', ...files, '--bail=1'],
-      ...[`--testTimeout=${TEST_MS_MAX}`, '--reporter=./scripts/progress-reporter.mjs'],
-      ...(only ? ['-t', only.replaceAll(' > ', ' ').replace(/[^\w ]/g, '.')] : []),
-    ];
+  restore(): void {
+    for (const [path, bytes] of this.#originals) writeFileSync(path, bytes);
+    this.#originals.clear();
+  }
+
+  /** Runs the files in order. With `bail`, the first failure ends the run. */
+  async runTests(selections: readonly Selection[], { bail = true } = {}): Promise<Outcome> {
+    const child = this.#startVitest(selections);
+    this.#context.cleanup(() => child.kill('SIGKILL'));
+    // With its own `--bail`, Vitest would still wait for concurrent tests, and for their clean-up.
+    const watchdog = setInterval(() => {
+      const progress = bail ? this.#readEvents().filter(isProgress) : [];
+      const culprit = findCulprit(progress);
+      const slowestMs = selections.find(({ file }) => file === culprit?.file)?.slowestMs;
+      const limitMs = slowestMs && culprit?.type === 'began' ? SUSPICIOUS_MS + slowestMs : HANG_MS;
+      const quietMs = Date.now() - statSync(this.eventsPath).mtimeMs;
+      if (quietMs > limitMs || progress.some(isFailure)) child.kill('SIGKILL');
+    }, 300);
+    const [code] = await once(child, 'exit').finally(() => clearInterval(watchdog));
+    const events = this.#readEvents();
+    return { hasPassed: code === 0, events, culprit: findCulprit(events.filter(isProgress)) };
+  }
+
+  #startVitest(selections: readonly Selection[]): ChildProcess {
+    writeFileSync(join(this.#folder, 'selection.json'), JSON.stringify(selections));
+    writeFileSync(this.eventsPath, '');
+    // Some tests run programs as another user.
+    chmodSync(this.eventsPath, 0o666);
+    const files = selections.map(({ file }) => file);
+    const paths = files.map((file) => join(this.#folder, file));
+    const vitest = [process.execPath, 'node_modules/vitest/vitest.mjs', 'run', ...paths];
+    // The option `--maxWorkers` does not reach the projects of the configuration.
     const env = {
       ...process.env,
-      // The option `--maxWorkers` does not reach the projects of the configuration.
+      NODE_EXTRA_CA_CERTS: '',
       VITEST_MAX_WORKERS: '1',
       HOLDFAST_TEST_ORDER: files.join(),
-      HOLDFAST_TEST_PROGRESS: progress,
-      HOLDFAST_TEST_COVERAGE: coverage,
     };
-    // At the end of a PID namespace, the servers that the tests have started end, too.
-    const isolated = ['--pid', '--fork', '--kill-child', '--mount-proc', process.execPath];
-    const child = spawn('unshare', [...isolated, ...vitest], {
-      cwd: this.#folder,
-      env,
-      stdio: 'ignore',
-    });
-    this.#context.cleanup(() => child.kill('SIGKILL'));
-    let failure: Failure | undefined;
-    // After a failure, Vitest would still wait for the tests that run beside it, and for their clean-up.
-    const watchdog = setInterval(() => {
-      const seen = readFailure(progress);
-      if (!seen.test && Date.now() - statSync(progress).mtimeMs < HANG_MS) return;
-      failure ??= seen;
-      child.kill('SIGKILL');
-    }, 200);
-    const [code] = await once(child, 'exit').finally(() => clearInterval(watchdog));
-    return failure ?? (code === 0 ? undefined : readFailure(progress));
+    return spawn('unshare', [...ISOLATED, ...vitest], { cwd: this.#folder, env, stdio: 'ignore' });
+  }
+
+  #readEvents(): Event[] {
+    const lines = readFileSync(this.eventsPath, 'utf8').split('\n').slice(0, -1);
+    return lines.map((line) => JSON.parse(line));
   }
 }
 
-function readFailure(progress: string): Failure {
-  const text = readFileSync(progress, 'utf8');
-  const [, file, test] = /^failed: (\S+) › (.*?): /m.exec(text) ?? [];
-  return file && test ? { file, test } : { file: /^running: ([^,]+),/m.exec(text)?.[1] ?? '' };
+function findCulprit(progress: readonly Progress[]): Progress | undefined {
+  const latest = [...new Map(progress.map((event) => [event.id, event])).values()];
+  return (
+    progress.find(isFailure) ??
+    latest.find(({ type }) => type === 'began') ??
+    latest.find(({ type }) => type === 'opened')
+  );
+}
+
+function isProgress(event: Event): event is Progress {
+  return event.type !== 'reached';
+}
+
+function isFailure({ type }: Progress): boolean {
+  return type === 'failed' || type === 'broken';
 }

@@ -1,43 +1,67 @@
-/** Finds the test files that run the line of a planted fault. */
-import { readFileSync } from 'node:fs';
-import type { Profiler } from 'node:inspector';
+/** Chooses the tests that reach the place of a fault, from the events of their runs without faults. */
 import { basename } from 'node:path';
-import { type Mutation, offsetOfLine } from './mutations.ts';
+import type { Event, Selection } from './copy.ts';
 
-/** A fault in a central line is reached by every test. Those beyond this time are left out, which can only lower the score. */
-const TESTS_MS_MAX = 60_000;
+/** A fault in a central line is reached by every test. Files that would begin after this time are left out, which can only lower the score. */
+const TESTS_MS_MAX = 150_000;
 
-/** The run of a test file without any fault. */
-export interface CleanRun {
-  readonly file: string;
-  /** Without the start of Vitest and the loading of modules, which the files of one run share. */
-  readonly tookMs: number;
-  readonly scripts: readonly Profiler.ScriptCoverage[];
+interface Test {
+  readonly id: string;
+  readonly beganMs: number;
+  /** Includes the places that concurrent tests have reached meanwhile. */
+  readonly places: Set<number>;
+  tookMs: number;
+  /** Its share of the file's time. Concurrent tests divide the time in which they overlap. */
+  costMs: number;
 }
 
-/** Tests with the name of the source come first, because coverage misses child processes. The quickest follow. */
-export function chooseTests(runs: readonly CleanRun[], mutation: Mutation): string[] {
-  const offset = offsetOfLine(readFileSync(mutation.file, 'utf8'), mutation);
-  const own = runs.filter(
-    ({ file }) => basename(file).split('.')[0] === basename(mutation.file, '.ts'),
-  );
-  const others = runs
-    .filter((run) => !own.includes(run) && hasRun(run, mutation.file, offset))
-    .sort((a, b) => a.tookMs - b.tookMs);
-  const chosen: string[] = [];
+export interface Coverage {
+  readonly file: string;
+  /** Only those that have passed. */
+  readonly tests: readonly Test[];
+  /** What happens between the tests, such as the opening of a guard, can affect each of them. */
+  readonly setup: Pick<Test, 'places' | 'costMs'>;
+}
+
+export function readCoverage(file: string, events: readonly Event[]): Coverage {
+  const setup = { places: new Set<number>(), costMs: 0 };
+  const running = new Map<string, Test>();
+  const tests: Test[] = [];
+  let lastMs: number | undefined;
+  for (const event of events) {
+    const active = running.size > 0 ? [...running.values()] : [setup];
+    if (event.type === 'reached') {
+      for (const { places } of active) places.add(event.place);
+      continue;
+    }
+    const { type, id, atMs } = event;
+    for (const one of active) one.costMs += (atMs - (lastMs ?? atMs)) / active.length;
+    lastMs = atMs;
+    const test = running.get(id);
+    if (test && type === 'passed') tests.push({ ...test, tookMs: atMs - test.beganMs });
+    if (type === 'began')
+      running.set(id, { id, beganMs: atMs, places: new Set(), tookMs: 0, costMs: 0 });
+    else running.delete(id);
+  }
+  return { file, tests, setup };
+}
+
+/** Test files with the name of the source come first. The quickest follow, with a discount for those with many tests. */
+export function chooseTests(all: readonly Coverage[], source: string, place: number): Selection[] {
+  const candidates = all.flatMap(({ file, tests, setup }) => {
+    const reaching = tests.filter(({ places }) => places.has(place) || setup.places.has(place));
+    const costMs = reaching.reduce((sum, test) => sum + test.costMs, setup.costMs);
+    const isOwn = basename(file).split('.')[0] === basename(source, '.ts');
+    const rank = isOwn ? -1 / costMs : costMs / Math.sqrt(reaching.length);
+    return reaching.length > 0 ? [{ file, reaching, costMs, rank }] : [];
+  });
+  const chosen: Selection[] = [];
   let totalMs = 0;
-  for (const { file, tookMs } of [...own, ...others]) {
-    totalMs += tookMs;
-    if (totalMs < TESTS_MS_MAX || chosen.length === 0) chosen.push(file);
+  for (const { file, reaching, costMs } of candidates.sort((a, b) => a.rank - b.rank)) {
+    if (totalMs > TESTS_MS_MAX) break;
+    totalMs += costMs;
+    const slowestMs = Math.max(...reaching.map(({ tookMs }) => tookMs));
+    chosen.push({ file, tests: reaching.map(({ id }) => id), slowestMs });
   }
   return chosen;
-}
-
-/** V8 reports nested ranges, of which the innermost decides. */
-function hasRun({ scripts }: CleanRun, file: string, offset: number): boolean {
-  const [innermost] = (scripts.find(({ url }) => url.endsWith(file))?.functions ?? [])
-    .flatMap(({ ranges }) => ranges)
-    .filter(({ startOffset, endOffset }) => startOffset <= offset && offset < endOffset)
-    .sort((a, b) => a.endOffset - a.startOffset - (b.endOffset - b.startOffset));
-  return (innermost?.count ?? 0) > 0;
 }

@@ -51,18 +51,9 @@ export function changesCode(source: string, mutation: Mutation): boolean {
   }
 }
 
-/** Where the changed line begins in the compiled code, to which V8's coverage refers. */
-export function offsetOfLine(source: string, mutation: Mutation): number {
-  const [original, changed] = [compile(source), compile(plant(source, mutation))];
-  let offset = 0;
-  while (original[offset] === changed[offset]) offset++;
-  const start = original.lastIndexOf('\n', offset) + 1;
-  return start + original.slice(start).search(/[^\s}]/);
-}
-
-/** Gives the same code as `scripts/typescript-hooks.mjs`. */
-function compile(source: string): string {
-  return transformSync(source, { loader: 'ts', target: 'node20' }).code;
+export function compile(source: string): string {
+  const tsconfigRaw = { compilerOptions: { verbatimModuleSyntax: true } };
+  return transformSync(source, { loader: 'ts', tsconfigRaw }).code;
 }
 
 export function plant(source: string, { line, after }: Mutation): string {

@@ -1,0 +1,41 @@
+/**
+ * A setup file of Vitest, in a copy of the repository. It skips the tests that `selection.json` does not list, and
+ * appends what happens to `events.jsonl`.
+ */
+import { appendFileSync, readFileSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { beforeAll, beforeEach, type RunnerTask } from 'vitest';
+import type { Event, Selection } from './copy.ts';
+
+const EVENTS = resolve('events.jsonl');
+const selections: Selection[] = JSON.parse(readFileSync('selection.json', 'utf8'));
+
+// biome-ignore lint/correctness/noEmptyPattern: Vitest requires a pattern here.
+beforeAll(({}, file) => {
+  const selection = selections.find((one) => one.file === file.name)!;
+  if (selection.tests) skipOthers(file, selection.tests);
+  record('opened', file);
+  return () => record(hasFailed(file) ? 'broken' : 'closed', file);
+});
+
+beforeEach(({ task, onTestFinished }) => {
+  record('began', task);
+  onTestFinished(() => record(hasFailed(task) ? 'failed' : 'passed', task));
+});
+
+/** Also skips each suite without a wanted test, so that it starts no server. */
+function skipOthers(task: RunnerTask, wanted: readonly string[]): void {
+  if (!wanted.some((id) => `${id}_`.startsWith(`${task.id}_`))) task.mode = 'skip';
+  if (task.type === 'suite') for (const child of task.tasks) skipOthers(child, wanted);
+}
+
+function hasFailed(task: RunnerTask): boolean {
+  return task.result?.state === 'fail' || (task.type === 'suite' && task.tasks.some(hasFailed));
+}
+
+function record(type: Exclude<Event['type'], 'reached'>, { id, name, file }: RunnerTask): void {
+  const event: Event = { type, id, name, file: file.name, atMs: process.uptime() * 1_000 };
+  appendFileSync(EVENTS, `${JSON.stringify(event)}\n`);
+  // Each probe reports once, until this set is replaced.
+  Object.assign(globalThis, { reachedPlaces: new Set() });
+}
