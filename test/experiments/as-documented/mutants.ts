@@ -137,5 +137,7 @@ async function findFailure(
 }
 
 function describe({ file, line, before, after }: Mutation): string {
-  return `${file}:${line}\n    - ${before.trim()}\n    + ${after.trim()}`;
+  // A generated line holds a whole file of SQL.
+  const shorten = (text: string) => text.trim().slice(0, 200);
+  return `${file}:${line}\n    - ${shorten(before)}\n    + ${shorten(after)}`;
 }

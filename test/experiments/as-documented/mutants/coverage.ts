@@ -1,5 +1,5 @@
 /** Chooses the tests that reach the place of a fault, from the events of their runs without faults. */
-import { basename } from 'node:path';
+import { basename, dirname } from 'node:path';
 import type { Event, Selection } from './copy.ts';
 
 /** A fault in a central line is reached by every test. Files that would begin after this time are left out, which can only lower the score. */
@@ -46,13 +46,14 @@ export function readCoverage(file: string, events: readonly Event[]): Coverage {
   return { file, tests, setup };
 }
 
-/** Test files with the name of the source come first. The quickest follow, with a discount for those with many tests. */
+/** Test files whose path has the name of the source or of its folder come first. The quickest follow, with a discount for those with many tests. */
 export function chooseTests(all: readonly Coverage[], source: string, place: number): Selection[] {
+  const names = [`/${basename(source, '.ts')}.`, `/${basename(dirname(source))}`];
   const candidates = all.flatMap(({ file, tests, setup }) => {
     const reaching = tests.filter(({ places }) => places.has(place) || setup.places.has(place));
     const costMs = reaching.reduce((sum, test) => sum + test.costMs, setup.costMs);
-    const isOwn = basename(file).split('.')[0] === basename(source, '.ts');
-    const rank = isOwn ? -1 / costMs : costMs / Math.sqrt(reaching.length);
+    const price = costMs / Math.sqrt(reaching.length);
+    const rank = names.some((name) => file.includes(name)) ? -1 / price : price;
     return reaching.length > 0 ? [{ file, reaching, costMs, rank }] : [];
   });
   const chosen: Selection[] = [];
