@@ -25,6 +25,19 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual(expected);
     });
 
+    test('a wrong signal and a mistyped option are refused', async () => {
+      const { db } = await shop.open();
+      for (const options of [{ signal: new AbortController() }, { timeout: '5s' }])
+        expect(await outcomeOf(db.follow(shop.seat, () => {}, options as never))).toBe(
+          'invalid-argument',
+        );
+    });
+
+    test('a further guard does not wrap the methods of pg again', async () => {
+      const { query } = (await shop.open()).pool;
+      expect((await shop.open()).pool.query).toBe(query);
+    });
+
     test.each([0, 1_000])('it takes %i names', async (length) => {
       const { db, sell } = await shop.open();
       await db.follow(

@@ -140,6 +140,12 @@ function testRows(): void {
     expect(await listIds({ name: [JOB.toUpperCase(), `${JOB} `] })).toEqual([]);
   });
 
+  test('compares and sorts counts as numbers', async () => {
+    await run(insert('jobs', [job('a', { commits: 10 }), job('b', { commits: 9 })]));
+    expect(await listIds({}, { orderBy: ['commits'] })).toEqual(['b', 'a']);
+    expect(await listIds({ commits: { atMost: 9 } })).toEqual(['b']);
+  });
+
   test('finds and counts by lists, ranges and null', async () => {
     await run(
       insert('jobs', [

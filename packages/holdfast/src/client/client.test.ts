@@ -146,3 +146,21 @@ it('the methods of a leadership and the stop of a schedule work without their ob
   const { stop } = hf.schedule('s', '0 0 1 1 *', () => {});
   await stop();
 });
+
+it('without `wait`, connect does not try an unreachable engine again', async () => {
+  await expect(connect('postgres://127.0.0.1:1/a')).rejects.toMatchObject({ code: 'unavailable' });
+});
+
+it('a call that close interrupts fails only after the code that awaits the close', async () => {
+  const hf = await connect('memory:');
+  await hf.barrier('a').hold();
+  const order: string[] = [];
+  const waiting = hf
+    .barrier('a')
+    .wait()
+    .catch(() => order.push('failed'));
+  await hf.close();
+  order.push('closed');
+  await waiting;
+  expect(order).toEqual(['closed', 'failed']);
+});

@@ -114,3 +114,12 @@ it('`wanted` resolves with false when the grant ends or the client closes', asyn
   await finish(hf.close());
   expect(await closed).toBe(false);
 });
+
+it('a listener that is added after the end is called at once', async () => {
+  const { hf } = await setUp();
+  const grant = await hf.lock('a').acquire();
+  await grant.release();
+  const listener = vi.fn();
+  grant.onEnd(listener);
+  expect(listener).toHaveBeenCalledOnce();
+});

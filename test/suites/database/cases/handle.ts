@@ -49,6 +49,20 @@ export const HANDLE_CASES: Case[] = [
       for (const options of [{ locks }, { ttl: '5s' }, { namespace: 'a/' }, { idleTimeout: 0 }])
         await fails(open({ hf, ...options }), 'invalid-argument');
     },
+    async 'each call refuses a mistyped option, and work that is no function'({ db, hf, a, b }) {
+      await using grant = await hf.lock(a).acquire();
+      const wrong = { timeout: '5s' } as never;
+      for (const call of [
+        () => db.withLock(b, nothing, wrong),
+        () => db.withLock(b, wrong),
+        () => db.enter(grant, nothing, wrong),
+        () => db.enter(grant, wrong),
+        () => db.fence(grant, wrong),
+        async () => db.outside(wrong),
+        () => db.close(wrong),
+      ])
+        await fails(call(), 'invalid-argument');
+    },
     async 'a guard with another engine than before does not open'({ db, open, a, selling }) {
       await db.withLock(a, selling('ann'));
       await using engine = openMemoryEngine();

@@ -1,5 +1,6 @@
 /** Calls that join the transaction of enclosing work, with the option `tx`. */
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import {
   type Case,
@@ -77,6 +78,23 @@ export const JOIN_CASES: Case[] = [
         await sell(tx, 'outer');
       });
       await expectSales('outer');
+    },
+    async 'a transaction that loses a joined lease is told, and commits nothing'({
+      db,
+      other,
+      a,
+      b,
+      selling,
+      expectSales,
+    }) {
+      const call = db.withLock(a, async (tx, { signal }) => {
+        // With `ttl`, the lock is a lease on PostgreSQL, too.
+        await db.withLock(b, selling('joined'), { tx, ttl: '1m' });
+        await other.hf.lock(b).forceRelease({ reason: 'a test' });
+        if (!signal.aborted) await once(signal, 'abort');
+      });
+      await fails(call, 'grant-lost', 'unknown');
+      await expectSales();
     },
     async 'joined work sees what the holder before it has written'({ db, client, other, a, b }) {
       const grant = await other.hf.lock(b).acquire();

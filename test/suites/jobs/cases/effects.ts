@@ -154,6 +154,15 @@ export const EFFECT_CASES: Case[] = [
         [5, true],
       );
     },
+    async 'if recover cannot tell, the effect is in doubt, and only the next caller asks again'({
+      db,
+    }) {
+      let asked = 0;
+      const recover = () => (++asked === 1 ? undefined : { answer: 'paid' });
+      const pay = () => db.effect<string>('a', { ...BRIEF, call: fail, recover });
+      await fails(pay(), 'in-doubt', 'unknown');
+      assert.equal(await pay(), 'paid');
+    },
     async 'a call without effect leaves no doubt, and erases no earlier one'({ db, untilEffect }) {
       await assert.rejects(db.effect('a', { call: fail, hadNoEffect: () => true }), /bad line/);
       await fails(db.effect('a', { call: fail, idempotentFor: '23h' }), 'in-doubt', 'unknown');
@@ -173,6 +182,15 @@ export const EFFECT_CASES: Case[] = [
       });
       await fails(db.effect('a', options), 'in-doubt', 'unknown');
       assert.equal(calls, 1);
+    },
+    async 'a late answer that is not JSON leaves the saved answer alone'({ db, open }) {
+      const [slow, stop] = [await open(), new Stop()];
+      const call = () => stop.wait().then(() => 1n);
+      await slow.db.effect<unknown>('a', { ...BRIEF, call, recover: () => ({ answer: 'paid' }) });
+      stop.release();
+      await sleep(1);
+      await slow.db.close({ drain: '30s' });
+      assert.equal(await db.effect('a', { call: fail }), 'paid');
     },
     async 'a lost confirmation of the intent or the answer changes nothing'({ db, own }) {
       for (const [id, pattern] of Object.entries({ INTENT, ANSWER })) {

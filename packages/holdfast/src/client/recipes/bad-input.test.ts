@@ -29,6 +29,13 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
   'a call with a mistyped option': () => hf.lock('x').acquire({ timeout: 100 } as never),
   'a call with a number as options': () => hf.lock('x').acquire(100 as never),
   'a leadership without work': () => hf.election('x').lead(missing),
+  'a run of an election without work': () => hf.election('x').run(missing),
+  'an election with a mistyped option': async () => hf.election('x', { tll: '5s' } as never),
+  'a run of an election with a mistyped option': () =>
+    hf.election('x').run(() => {}, { valeu: 'a' } as never),
+  'a leadership with a mistyped option': () =>
+    hf.election('x').lead(() => {}, { valeu: 'a' } as never),
+  'a close with a mistyped option': async () => hf.close({ drian: '5s' } as never),
   'a lock that would contain other recipes': async () => hf.lock('x.holdfast').tryAcquire(),
   'a try that should wait': () => hf.lock('x').tryAcquire({ wait: '5s' } as never),
   'a candidate with a mistyped option': () => hf.election('x').campaign({ valeu: 'a' } as never),

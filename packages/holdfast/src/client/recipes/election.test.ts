@@ -5,6 +5,7 @@ import { beginHistory, NEVER_ARRIVES } from '../../../../../test/support/clients
 import { ManualClock } from '../../base/clock.ts';
 import type { Engine } from '../../engine/contract.ts';
 import { openMemoryEngine } from '../../engine/memory.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import { EngineWrapper } from '../../testing/engine-wrapper.ts';
 import { faultyEngine } from '../../testing/faults.ts';
 import { Client } from '../client.ts';
@@ -39,6 +40,12 @@ describe('an election', () => {
     await hf.election('e').lead(work, { signal: controller.signal });
     expect(terms.length).toBe(3);
     expect([...terms].sort((a, b) => (a < b ? -1 : 1))).toEqual(terms);
+  });
+
+  it('`lead` does not take an outage in its work for that of a guard', async () => {
+    const outage = new HoldfastError('unavailable', 'another engine is down');
+    const work = vi.fn().mockRejectedValueOnce(outage);
+    await expect(connect('a').election('e').lead(work)).rejects.toBe(outage);
   });
 
   it.each<[string, (leadership: Leadership) => Promise<unknown>]>([

@@ -38,3 +38,9 @@ it('after its session was ended, the reporter uses a new one', async () => {
   refuse(7);
   expect(await recordsAfter(5_000)).toBe(1);
 });
+
+it('a refusal without a token leaves no record', async () => {
+  const { hf, recordsAfter } = await setUpReports();
+  hf.reportRefusal({ guard: 'http', resource: 'orders' });
+  expect(await recordsAfter(5_000)).toBe(0);
+});

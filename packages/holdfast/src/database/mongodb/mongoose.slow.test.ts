@@ -154,7 +154,10 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
     await expect(
       db.withLock('a', (session) => order.set(PAID).save({ session }).then(fail)),
     ).rejects.toBe(FAILURE);
-    await expect(order.save()).rejects.toMatchObject({ code: 'closed' });
+    await expect(order.save()).rejects.toMatchObject({
+      code: 'closed',
+      message: expect.stringContaining('load it again'),
+    });
     expect(await countPaid()).toBe(0);
   });
 

@@ -58,7 +58,7 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
 
   it('by a caller that has raced for a new row, whose insert was rolled back', async () => {
     const { db, useOthers } = await openEmpty();
-    const { lock, old } = await takeGrants();
+    const { lock, old, next } = await takeGrants();
     const [missed, inserted, gaveWay] = [deferred<void>(), deferred<void>(), deferred<void>()];
     let phase = 'opening';
     const racer = await guardPool({}, async (text) => {
@@ -69,15 +69,16 @@ describe.skipIf(lacking)('other locks and ids are not blocked', () => {
       phase = 'inserting';
     });
     phase = 'racing';
-    const racing = racer.db.enter(old, useOthers, { lock });
+    const racing = racer.db.enter(next, useOthers, { lock });
     await missed.promise;
     const fail = async () => {
       inserted.resolve();
       await gaveWay.promise;
       throw new Error('no');
     };
-    await expect(db.enter(old, fail, { lock })).rejects.toThrow(/^no$/);
+    await expect(db.enter(next, fail, { lock })).rejects.toThrow(/^no$/);
     await racing;
+    await expect(db.fence(old, { lock })).rejects.toMatchObject({ code: 'stale' });
   });
 
   it('by a caller of once that has waited for another, which was rolled back', async () => {

@@ -21,6 +21,8 @@ import { deferred } from '../../base/deferred.ts';
 import { COLUMNS } from '../../jobs/store/schema.ts';
 import { guardPostgres, type PostgresGuardOptions } from './index.ts';
 
+setFlagsFromString('--expose-gc');
+const collectGarbage = runInNewContext('gc');
 const IDS = Array.from({ length: 20 }, (_, at) => `${at}`);
 
 describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
@@ -198,8 +200,6 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   });
 
   it('a run that has stopped waiting leaves nothing in memory', async () => {
-    setFlagsFromString('--expose-gc');
-    const collectGarbage = runInNewContext('gc');
     const { db } = await open();
     const jobs = db.job('unworked');
     const giveUp = async (): Promise<WeakRef<object>> => {
@@ -212,6 +212,22 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     };
     const reason = await giveUp();
     await eventually(() => collectGarbage() ?? !reason.deref(), 'the release of the reason');
+  });
+
+  it('a transaction that has ended leaves nothing in memory, and no listener on its connection', async () => {
+    const { db, pool } = await open({ settings: { max: 1 } });
+    const used: WeakRef<object>[] = [];
+    for (const id of IDS) await db.once(`memory/${id}`, (tx) => void used.push(new WeakRef(tx)));
+    const client = await pool.connect();
+    const listeners = client.listenerCount('error') + client.listenerCount('notice');
+    client.release();
+    expect(listeners).toBeLessThan(IDS.length);
+    await eventually(() => collectGarbage() ?? !used[1]!.deref(), 'the release of the transaction');
+  });
+
+  it('the client of a guard without `locks` accepts recipes that keep data', async () => {
+    const { db } = await open();
+    expect(() => db.client.counter('a')).not.toThrow();
   });
 
   it('start refuses the pool in place of a transaction', async () => {

@@ -2,7 +2,7 @@ import pg from 'pg';
 import { expect, it, onTestFinished } from 'vitest';
 import { installed } from '../../../../../test/support/servers/daemon.ts';
 import { postgresCommands, startPostgres } from '../../../../../test/support/servers/postgres.ts';
-import { findTransactionControl } from './transaction-control.ts';
+import { findTransactionControl, splitStatements } from './transaction-control.ts';
 
 const STATEMENTS = [
   '',
@@ -59,4 +59,10 @@ it.each([
   ['a long body', `do $$${'a;'.repeat(5_000_000)}$$`],
 ])('finds a commit after %s', (_, text) => {
   expect(findTransactionControl(`${text}; commit`)).toBe('commit');
+});
+
+it('each statement ends at its own semicolon, or with the text', () => {
+  const text = "select ';'; /* ; */ ; commit; select 2";
+  const rests = splitStatements(text).map(({ end }) => text.slice(end));
+  expect(rests).toEqual(['; /* ; */ ; commit; select 2', '; select 2', '']);
 });

@@ -54,6 +54,27 @@ describe.skipIf(!installed('g++', 'make'))('SQLite (needs g++ and make)', () => 
     expect(await jobs.run('a')).toBe(1);
   });
 
+  test('an async store is refused before the call of its effect, and an async tick at its definition', async () => {
+    await using db = await guardSqlite(() => connect(':memory:'));
+    const work = (async () => {}) as never;
+    let calls = 0;
+    await expect(db.effect('a', { call: () => ++calls, store: work })).rejects.toThrow(
+      'synchronous',
+    );
+    expect(calls).toBe(0);
+    expect(() => db.schedule('a', '0 0 1 1 *', work)).toThrow('synchronous');
+  });
+
+  test('the guard closes each connection that it has opened', async () => {
+    const opened: ReturnType<typeof connect>[] = [];
+    const db = await guardSqlite(() => {
+      opened.push(connect(':memory:'));
+      return opened.at(-1)!;
+    });
+    await db.close();
+    expect(opened).toMatchObject([{ open: false }, { open: false }]);
+  });
+
   test('a database in memory needs no journal on the disk', async () => {
     await using db = await guardSqlite(() => connect(':memory:'));
     expect([await db.once('a', () => 1), await db.once('a', () => 2)]).toEqual([1, 1]);

@@ -34,6 +34,11 @@ describe.skipIf(!hasPostgres)('a faulty client', () => {
       'does not report',
       (text, send) => send(text).catch(() => Promise.reject(new TypeError('no'))),
     ],
+    [
+      'does not report',
+      (text, send) =>
+        send(text).catch((error) => Promise.reject(Object.assign(error, { detail: undefined }))),
+    ],
   ])('is refused with "%s"', async (message, fault) => {
     const [healthy, faulty] = [openPool(servers.direct.url), openPool(servers.direct.url)];
     onTestFinished(() => healthy.end().then(() => faulty.end()));

@@ -1,0 +1,32 @@
+import { expect, it } from 'vitest';
+import { fromDatabaseSchedule, fromEngineTick } from './schedule-rows.ts';
+
+const NEW = {
+  name: 'billing',
+  cron: '0 2 1 * *',
+  timeZone: 'UTC',
+  nextMs: 0,
+  isPaused: false,
+  isLate: false,
+  last: undefined,
+  lastDoneMs: undefined,
+  earlierItems: {},
+};
+
+it.each([
+  [{}, { state: 'waiting', latest: '', hasFailures: false, isResumable: false }],
+  [{ isLate: true }, { state: 'late' }],
+  [{ isLate: true, isPaused: true }, { state: 'paused' }],
+  [
+    { earlierItems: { failed: 2 } },
+    { latest: 'items of earlier ticks: 2 failed', hasFailures: true },
+  ],
+])('a schedule with %j is shown as %j', (report, row) => {
+  expect(fromDatabaseSchedule({ ...NEW, ...report })).toMatchObject(row);
+});
+
+it('a tick has a duration only if it has started', () => {
+  const tick = { atMs: 0, state: 'cancelled', endedMs: 12 } as const;
+  expect(fromEngineTick(tick).tookMs).toBeUndefined();
+  expect(fromEngineTick({ ...tick, startedMs: 5 }).tookMs).toBe(7);
+});

@@ -1,0 +1,36 @@
+/** The guard opens connections of its own with `pg`. They must be as secure as those of the application. */
+import postgres from 'postgres';
+import { expect, it } from 'vitest';
+import { postgresJsDriver } from './postgres-js.ts';
+
+const URL = 'postgres://ann:secret@db.example:6543/shop';
+
+function reveal(url: string, options = {}): unknown {
+  return postgresJsDriver(postgres(url, options)).reveal?.();
+}
+
+it.each([
+  ['disable', false],
+  ['require', { rejectUnauthorized: false }],
+  ['verify-full', { rejectUnauthorized: true }],
+])('passes on the address, the login and sslmode=%s', (mode, ssl) => {
+  expect(reveal(`${URL}?sslmode=${mode}`)).toEqual({
+    host: 'db.example',
+    port: 6543,
+    user: 'ann',
+    password: 'secret',
+    database: 'shop',
+    ssl,
+  });
+});
+
+it('passes on the options of TLS, and the folder of a socket', () => {
+  expect(reveal(URL, { ssl: { ca: 'own' } })).toMatchObject({ ssl: { ca: 'own' } });
+  expect(reveal(URL, { path: '/sockets/.s.PGSQL.6543' })).toMatchObject({ host: '/sockets' });
+});
+
+it('passes on nothing if pg would connect in another way', () => {
+  for (const options of [{ ssl: 'prefer' }, { ssl: 'allow' }, { socket() {} }])
+    expect(reveal(URL, options)).toBeUndefined();
+  expect(reveal('postgres://ann@one.example,two.example/shop')).toBeUndefined();
+});
