@@ -63,7 +63,7 @@ export async function withLock<Tx, T>(
     if (tx !== undefined) return await locked.join(tx);
     const result = await call.run(() => locked.run());
     if (sorted.length > 0 && !call.workTransaction?.hasUsedTx)
-      warnOfUnusedTx(database, 'lock', describeNames(sorted));
+      warnOfUnusedTx(database, { kind: 'lock', name: describeNames(sorted), callback: work });
     return result;
   } catch (error) {
     throw withOutcomeOfWork(error, call);

@@ -21,6 +21,8 @@ export interface Commit extends Limits, Pick<OnceOptions, 'lock' | 'grant' | 're
   /** If one of these statements changes no row, the work does not run. */
   readonly opening: readonly Statement[];
   readonly work: ((tx: never) => unknown) | undefined;
+  /** The user's function, if `work` only wraps it. Warnings are given once for each. */
+  readonly callback?: unknown;
   /** Turns the result of the work into the statements that precede the commit. */
   readonly closing?: (result: unknown) => readonly Statement[];
   /** The parent of the jobs that the work starts. */

@@ -20,7 +20,7 @@ export const ONCE_CASES: Case[] = [
       assert.equal(results.size, 1);
       await expectRows(...(results as Set<string>));
     },
-    async 'only a commit whose work ignores its tx gets a warning, and only the first'({
+    async 'only a commit whose work ignores its tx gets a warning, once for each callback'({
       own,
       db,
       writing,
@@ -32,11 +32,14 @@ export const ONCE_CASES: Case[] = [
         await job.commit(2, writing('a'));
         await job.commit(3, (tx) => others.start('b', undefined, { tx }));
         const before = warnings();
-        await job.commit(4, nothing);
+        for (const checkpoint of [4, 5]) await job.commit(checkpoint, () => checkpoint);
         await job.finish(() => before);
       });
       assert.deepEqual(await jobs.run('a'), []);
-      assert.equal(warnings().length, 1);
+      assert.equal(warnings().length, 2);
+      for (const id of ['c', 'd']) await db.effect(id, { call: nothing, store: () => 1 });
+      await db.effect('e', { call: nothing, store: () => 2 });
+      assert.equal(warnings().length, 4);
     },
     async 'once stores nothing after a failure or a result that is not JSON'({ db }) {
       await assert.rejects(db.once('a', fail), /bad line/);

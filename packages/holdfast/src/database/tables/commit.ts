@@ -137,7 +137,7 @@ export class RowCommit {
   }
 
   async #work(call: Call, open: OpenTransaction): Promise<void> {
-    const { name, work, closing, job, signal } = this.#commit;
+    const { name, work, callback = work, closing, job, signal } = this.#commit;
     const hasMissedRow = open.driver.openingResults.includes(0);
     if (hasMissedRow) throw REFUSED;
     this.#mayHaveCommitted = false;
@@ -147,7 +147,8 @@ export class RowCommit {
     if (work) {
       const working = call.work(open, (tx: never) => work(tx));
       result = await abortable(working, signal);
-      if (!open.hasUsedTx) warnOfUnusedTx(this.#database, 'commit', name);
+      if (!open.hasUsedTx)
+        warnOfUnusedTx(this.#database, { kind: 'commit', name, callback, jobName: job?.name });
     }
     const statements = closing?.(result) ?? [];
     if (statements.length > 0) await open.driver.runBeforeCommit(statements);

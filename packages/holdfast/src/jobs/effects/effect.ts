@@ -191,6 +191,7 @@ export class Effect {
       tag: key,
       opening: [hold(key), done.statement],
       work: (tx) => store(tx, decodeValue(answered.answer), decodeValue(answered.input)),
+      callback: store,
       closing(value) {
         result = encodeValue(value, `the result of "${id}"`);
         return result === null ? [] : [update('effects', { where: { key }, set: { result } })];
