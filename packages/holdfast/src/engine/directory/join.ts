@@ -34,6 +34,7 @@ const RETRY_MS_MAX = 500;
 export async function joinDirectory(path: string, options: JoinOptions): Promise<Joined> {
   const untilMs = systemClock.now() + options.ownerTimeoutMs + TAKEOVER_MS;
   let { unresponsiveSocket } = options;
+  let isLastAttempt = false;
   for (let attempt = 0; ; attempt++) {
     let member: Membership | undefined;
     try {
@@ -49,7 +50,9 @@ export async function joinDirectory(path: string, options: JoinOptions): Promise
       // On a busy machine, it can take until after the deadline to find that an owner does not answer.
       const silent = member?.unresponsiveSocket;
       const isNewlySilent = silent !== undefined && silent !== unresponsiveSocket;
-      if (systemClock.now() > untilMs && !isNewlySilent) throw notJoined(path, error);
+      if (isLastAttempt && !isNewlySilent) throw notJoined(path, error);
+      // This attempt may have waited for a slow owner until that has ended, so one more follows the deadline.
+      isLastAttempt = systemClock.now() > untilMs;
       unresponsiveSocket = silent;
     }
     const pauses = unresponsiveSocket ? 0 : attempt;

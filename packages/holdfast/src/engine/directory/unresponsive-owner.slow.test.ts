@@ -16,6 +16,7 @@ import { type Client, connect } from '../../client/client.ts';
 import type { Grant } from '../../client/grant.ts';
 import type { Engine } from '../contract.ts';
 import { DirectoryEngine } from './engine.ts';
+import { Guest } from './guest.ts';
 import type { DirectoryOptions } from './options.ts';
 
 /** The longest allowed time from stopping the owner to the next successful write, on a busy machine. */
@@ -320,6 +321,21 @@ describe('an owner with a blocked event loop', () => {
       // The first reading of the clock sets the deadline.
       using _ = vi.spyOn(systemClock, 'now').mockReturnValueOnce(Number.NEGATIVE_INFINITY);
       expect((await member({ ownerTimeout: 500 })).role).toBe('owner');
+    },
+    TEST_MS_MAX,
+  );
+
+  test(
+    'is followed by a process that has waited for its end until after the deadline',
+    async () => {
+      const owner = await peer(CLIENT);
+      expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');
+      using _ = vi.spyOn(systemClock, 'now').mockReturnValueOnce(Number.NEGATIVE_INFINITY);
+      using connecting = vi.spyOn(Guest, 'connect');
+      const joining = member({ ownerTimeout: TEST_MS_MAX });
+      await expect.poll(() => connecting).toHaveBeenCalled();
+      owner.kill('SIGKILL');
+      expect((await joining).role).toBe('owner');
     },
     TEST_MS_MAX,
   );
