@@ -46,7 +46,9 @@ async function run(context: Context): Promise<Report> {
     const { hasPassed, events, culprit } = await copy.runTests([{ file }], { bail: false });
     if (!hasPassed) {
       failing++;
-      log(`FAILS without a fault: ${file} › ${culprit?.name}`);
+      log(
+        `FAILS without a fault: ${file} › ${culprit?.name}\n${culprit?.error ?? 'no error of a test'}`,
+      );
     }
     return readCoverage(file, events);
   });

@@ -19,6 +19,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       ),
       `${SOURCES}/cli/locks/by-hand.test.ts`,
       `${SOURCES}/engine/postgres/transaction-locks.test.ts`,
+      `${SOURCES}/guard/suite.slow.test.ts`,
       `${SOURCES}/test-authority.test.ts`,
       `${SOURCES}/witness/group.slow.test.ts`,
       ...['guard-', 'nested-', 'recipes', 'schedule', 'slow-', 'user-', 'watchdog'].map(

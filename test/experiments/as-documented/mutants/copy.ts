@@ -39,6 +39,7 @@ interface Progress {
   readonly file: string;
   readonly id: string;
   readonly name: string;
+  readonly error: string | undefined;
   readonly atMs: number;
 }
 

@@ -33,8 +33,12 @@ function hasFailed(task: RunnerTask): boolean {
   return task.result?.state === 'fail' || (task.type === 'suite' && task.tasks.some(hasFailed));
 }
 
-function record(type: Exclude<Event['type'], 'reached'>, { id, name, file }: RunnerTask): void {
-  const event: Event = { type, id, name, file: file.name, atMs: process.uptime() * 1_000 };
+function record(
+  type: Exclude<Event['type'], 'reached'>,
+  { id, name, file, result }: RunnerTask,
+): void {
+  const error = result?.errors?.[0]?.stack;
+  const event: Event = { type, id, name, error, file: file.name, atMs: process.uptime() * 1_000 };
   appendFileSync(EVENTS, `${JSON.stringify(event)}\n`);
   // Each probe reports once, until this set is replaced.
   Object.assign(globalThis, { reachedPlaces: new Set() });
