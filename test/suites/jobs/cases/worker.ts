@@ -8,20 +8,21 @@ import { insert } from '../../../../packages/holdfast/src/jobs/store/statements.
 import { fails, nothing } from '../../database/scene.ts';
 import { type Case, cases, fail, hang, JOB, jobsFor, range, Stop, TAKE, until } from '../scene.ts';
 
+const DEFAULT_TTL_MS = 10_000;
 /** These cases wait for several TTLs. `prove jobs` has their twins with the default. */
 const SHORT = { ttl: 4_000 } as const;
 
 export const WORKER_CASES: Case[] = [
   ...cases([], {
     async 'an outage ends the attempts, and counts against no job'({ open, untilJob }) {
-      const [first, second] = [await open(SHORT), await open(SHORT)];
+      const [first, second] = [await open(), await open()];
       const signals: AbortSignal[] = [];
       const work = (job: Job<unknown>) => job.attempt === 1 && signals.push(job.signal) && hang();
       await first.db.job(JOB, work, { retries: 0 }).start('a');
       await until('the attempt', () => signals.length === 1);
       second.db.job(JOB, work, { retries: 0 });
       const [healFirst, healSecond] = [first.refuse(), second.refuse()];
-      await sleep(SHORT.ttl * 1.25);
+      await sleep(DEFAULT_TTL_MS * 1.25);
       assert.equal(signals[0]!.reason?.code, 'session-lost');
       // The other worker is back first, and finds the lease expired.
       healSecond();

@@ -202,6 +202,18 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     await guard.fence(held('unused', 9));
   });
 
+  it('goes on forgetting at the next call, if one sweep cannot forget all marks', async () => {
+    await pool.query(
+      `insert into holdfast_guard.mark (resource, mark, at) select n, 1, '2020-01-01' from generate_series(1, 10001) n`,
+    );
+    await using forgetful = await guardPostgres(pool, { forgetAfter: '1h' });
+    const useAndCount = async () => {
+      await forgetful.fence(held('used', 2));
+      return (await pool.query('select from holdfast_guard.mark')).rowCount;
+    };
+    await expect.poll(useAndCount).toBe(1);
+  });
+
   it('writes any text into SQL unchanged, whatever the settings of the session', async () => {
     const unit = fc.oneof(
       fc.constantFrom(...`'"\\$?;-\n`),
