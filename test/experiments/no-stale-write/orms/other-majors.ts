@@ -57,7 +57,7 @@ export async function proveOtherMajors({ log, long }: Context): Promise<Report> 
     cpSync(path, join(cwd, path), { recursive: true });
   }
   const args = [
-    'scripts/catalog.ts',
+    'scripts/runner.ts',
     'prove',
     'orms',
     '--clients',
