@@ -119,14 +119,15 @@ describe('a client that does not read', () => {
   beforeEach(async () => {
     fixture = await ServerFixture.open({ clientMemoryBytesMax: 8 * MIB });
     const client = fixture.client();
-    for (let i = 0; i < 30; i++) {
+    // A response must not fit into the kernel's buffers, which take about 4 MB.
+    for (let i = 0; i < 60; i++) {
       await client.unary(KVService.Put, { key: utf8(`k${i}`), value: new Uint8Array(100_000) });
     }
   });
 
   test('over HTTP/1.1 makes the server keep no more than the budget', async () => {
     const body = Buffer.from(JSON.stringify(all));
-    // All responses together have 32 MB.
+    // All responses together have 64 MB.
     for (let i = 0; i < 8; i++) overHttp1('/v3/kv/range', body, true);
     // Each socket gets the beginning of its response, or is closed.
     await Promise.allSettled(sockets.map((socket) => once(socket, 'readable')));

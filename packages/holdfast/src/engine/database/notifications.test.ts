@@ -11,26 +11,42 @@ import { startProxy } from '../../../../../test/support/servers/proxy.ts';
 import { clockWithoutTimeouts, eventually, within } from '../../../../../test/support/waiting.ts';
 import { poolWithoutListen } from '../../../../../test/support/without-listen.ts';
 import { ManualClock } from '../../base/clock.ts';
+import { deferred } from '../../base/deferred.ts';
 import { open } from '../postgres/open.ts';
 
 describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
   const { servers } = usePostgres();
 
-  test.each([
-    ['refused', {}],
-    ['ignored', {}],
-    ['ignored', { wait: '600ms' }],
-  ] as const)('a waiter learns of its grant if LISTEN is %s, with %o', async (fault, options) => {
-    const { pool, hits } = poolWithoutListen(servers.direct.url, fault);
-    const [holder, waiter] = [
-      await startClient(servers.direct.url),
-      await startClient(pool, { clock: clockWithoutTimeouts }),
-    ];
-    const grant = await holder.lock('a').acquire({ ttl: '1m' });
-    const waiting = waiter.lock('a').run(() => {}, options);
-    await eventually(() => hits() > 0, 'the attempt to listen');
-    await pause(50);
+  test.each(['refused', 'ignored'] as const)(
+    'a waiter learns of its grant if LISTEN is %s',
+    async (fault) => {
+      const { pool, hits } = poolWithoutListen(servers.direct.url, fault);
+      const [holder, waiter] = [
+        await startClient(servers.direct.url),
+        await startClient(pool, { clock: clockWithoutTimeouts }),
+      ];
+      const grant = await holder.lock('a').acquire({ ttl: '1m' });
+      const waiting = waiter.lock('a').run(() => {});
+      await eventually(() => hits() > 0, 'the attempt to listen');
+      await pause(50);
+      await grant.release();
+      await within(waiting, 'the hand-over');
+    },
+  );
+
+  test('a waiter learns of its grant if its wait ends before its next poll', async () => {
+    const { pool } = poolWithoutListen(servers.direct.url, 'ignored');
+    const clock = new ManualClock();
+    const holder = await startClient(servers.direct.url);
+    // The clock of the engine stands still, so it never polls.
+    await using engine = await open(pool, { clock: new ManualClock() });
+    await using waiter = await startClient(engine, { clock, ttl: '1m' });
+    const grant = await holder.lock('c').acquire({ ttl: '1m' });
+    const queued = deferred<unknown>();
+    const waiting = waiter.lock('c').run(() => {}, { wait: 600, onWait: queued.resolve });
+    await within(queued.promise, 'the place in the queue');
     await grant.release();
+    clock.advance(599);
     await within(waiting, 'the hand-over');
   });
 
@@ -46,7 +62,7 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
     await other.cell('config/a').compareAndSet(0, 'x');
     await eventually(() => view.size === 1, 'the change');
     await other.lock('b').forceRelease({ reason: 'a test' });
-    await eventually(() => grant.lossReason === 'broken', 'the loss', 1_500);
+    await eventually(() => grant.lossReason === 'broken', 'the loss');
     expect(hits()).toBeLessThanOrEqual(3);
   });
 
