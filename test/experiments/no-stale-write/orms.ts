@@ -19,7 +19,7 @@ import { startMysql } from '../../support/servers/mysql.ts';
 import { startPgBouncer, startPostgres } from '../../support/servers/postgres.ts';
 import { startRedis } from '../../support/servers/redis.ts';
 import { STORE_PACKAGES } from '../../support/stores/index.ts';
-import { eventually } from '../../support/waiting.ts';
+import { eventually, within } from '../../support/waiting.ts';
 import { nextMessage, startChild } from '../support/child.ts';
 import { proveOtherMajors } from './orms/other-majors.ts';
 import { checkPrismaTypes } from './orms/prisma-types.ts';
@@ -139,6 +139,7 @@ async function prove(world: World, parts: typeof PARTS): Promise<Report> {
       ok &&= wrong.length === 0;
     }
   }
+  await within(world.hf.close(), 'the client to close');
   return { ok, results, control };
 }
 
@@ -185,7 +186,9 @@ async function openWorld(context: Context, database: Database): Promise<World> {
   // The lease outlasts the restart. Otherwise the schedule itself would run the tick again.
   const hf = await connect(locks, { ttl: '60s', log: () => {} });
   const shops = await openShops(hf, clients, urls);
-  context.cleanup(() => Promise.all([hf.close(), ...shops.map(({ orm }) => orm.close())]));
+  // Prisma 6 never returns a connection whose commit has failed, so its pool may never end.
+  for (const { name, orm } of shops) context.cleanup(() => within(orm.close(), `${name} to close`));
+  context.cleanup(() => within(hf.close(), 'the client to close'));
   return { ...database, context, hf, clients, shops };
 }
 
@@ -305,7 +308,7 @@ async function restartDuringTick(world: World): Promise<Seen[]> {
   const restarted = deferred<void>();
   const working = new Set<string>();
   const seen = compare(world, 'tick', async ({ orm }, seat, isGuarded) => {
-    const db = await openGuard(world.adminUrl, orm, { hf });
+    await using db = await openGuard(world.adminUrl, orm, { hf });
     const job = async (tx: unknown): Promise<void> => {
       await orm.sell(tx, { seat, customer: 'ann' });
       working.add(seat);

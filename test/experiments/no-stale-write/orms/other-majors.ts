@@ -69,6 +69,7 @@ export async function proveOtherMajors({ log, long }: Context): Promise<Report> 
   const { stdout, stderr } = await run(node, [...SOURCE_FLAGS, ...args]).catch((error) => error);
   const line = String(stdout).match(/^\{"name".*/m)?.[0];
   const report: Report = line ? JSON.parse(line) : { ok: false, results: {}, control: {} };
-  if (!report.ok) log(stdout + stderr);
+  if (!report.ok)
+    log(`${stdout}${stderr}\nthe run with other majors has ${line ? 'failed' : 'given no report'}`);
   return report;
 }
