@@ -12,6 +12,7 @@ import { clockWithoutTimeouts, eventually, within } from '../../../../../test/su
 import { poolWithoutListen } from '../../../../../test/support/without-listen.ts';
 import { ManualClock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
+import { Client } from '../../client/client.ts';
 import { open } from '../postgres/open.ts';
 
 describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
@@ -40,7 +41,7 @@ describe.skipIf(!hasPostgres)('on PostgreSQL', () => {
     const holder = await startClient(servers.direct.url);
     // The clock of the engine stands still, so it never polls.
     await using engine = await open(pool, { clock: new ManualClock() });
-    await using waiter = await startClient(engine, { clock, ttl: '1m' });
+    await using waiter = new Client(engine, { clock, ttl: '1m' });
     const grant = await holder.lock('c').acquire({ ttl: '1m' });
     const queued = deferred<unknown>();
     const waiting = waiter.lock('c').run(() => {}, { wait: 600, onWait: queued.resolve });
