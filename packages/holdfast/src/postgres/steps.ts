@@ -5,6 +5,9 @@
  * The function `holdfast_version` tells how many steps a schema has, and which was the last breaking one. It is not a
  * row, because a schema-only dump has no rows. No statement here contains a question mark, which some migration tools
  * take for a parameter.
+ *
+ * A statement that reads the catalogue sees a commit at once. But a connection looks up names in a cache, which the
+ * committing transaction clears a moment later, before it releases its locks. The SQL here must be right in between.
  */
 import { SEARCH_PATH } from './facts.ts';
 
@@ -41,10 +44,10 @@ export function tooNewMessage(name: string): string {
 
 /**
  * An expression for the text "select STEPS, BREAKING", or null without the schema. It reads only the catalogue, which needs
- * no rights, and is safe with any search path.
+ * no rights, and is safe with any search path. A new schema counts as missing until the connection can look up its name.
  */
 export function versionSql(name: string): string {
-  return `(select prosrc from ${versionFunction(name)})`;
+  return `(select prosrc from ${versionFunction(name)} and pg_catalog.to_regnamespace('"${name}"') is not null)`;
 }
 
 /** An expression for the oid of the role that owns the objects of the schema, or null without them. */
@@ -78,6 +81,8 @@ begin
   perform set_config('lock_timeout', '${LOCK_WAIT_MS}', true);
   ${takeTurnSql(name)}
   if to_regprocedure('"${name}".holdfast_version()') is not null then
+    -- This locks the function, and so waits until the last upgrade has cleared the old version from the cache.
+    comment on function "${name}".holdfast_version() is null;
     select * into applied, breaking from "${name}".holdfast_version();
   end if;
   if breaking > ${steps.length} then
@@ -105,18 +110,18 @@ $steps$`;
 
 /** Creates the schema, becomes its owner, and keeps other upgrades out until the transaction ends. */
 function takeTurnSql(name: string): string {
-  return `-- "if not exists" would need the right to create schemas, even if an administrator has prepared this one.
-  if not exists (select from pg_namespace where nspname = '${name}') then
-    begin
+  return `begin
+    -- "if not exists" would need the right to create schemas, even if an administrator has prepared this one.
+    if not exists (select from pg_namespace where nspname = '${name}') then
       execute format('create schema "${name}" authorization %I', owner);
-    exception when unique_violation or duplicate_schema then
-      raise lock_not_available using message = 'another process has just created the schema ${name}';
-    end;
-  end if;
-  perform set_config('role', coalesce(pg_get_userbyid(${ownerSql(name)}), owner), true);
-  -- A second transaction that creates this name waits for the first. Any role could hold an advisory lock instead.
-  create function "${name}".holdfast_upgrading() returns void language sql as '';
-  drop function "${name}".holdfast_upgrading();`;
+    end if;
+    perform set_config('role', coalesce(pg_get_userbyid(${ownerSql(name)}), owner), true);
+    -- A second transaction that creates this name waits for the first. Any role could hold an advisory lock instead.
+    create function "${name}".holdfast_upgrading() returns void language sql as '';
+    drop function "${name}".holdfast_upgrading();
+  exception when unique_violation or duplicate_schema or invalid_schema_name then
+    raise lock_not_available using message = 'another process has just created the schema ${name}';
+  end;`;
 }
 
 function stepSql({ name, steps }: Schema, number: number): string {

@@ -136,7 +136,10 @@ async function tryPrepare(
   return { isDirect, role: facts.role };
 }
 
-/** Reads only the catalogue, which needs no rights. */
+/**
+ * Reads only the catalogue, which needs no rights. The schema comes from the same snapshot as its version, because another
+ * process may be creating both.
+ */
 function factsSql(schema: string): string {
   return `select json_build_object('pid', pg_backend_pid(), 'version', current_setting('server_version_num')::int,
     'isDurable', ${IS_DURABLE}, 'encoding', current_setting('server_encoding'),
@@ -149,7 +152,7 @@ function factsSql(schema: string): string {
         and not has_function_privilege(oid, 'execute'))
       and not exists (select from pg_class, unnest('{select,insert,update,delete}'::text[]) privilege
         where relnamespace = space and relname = any ('${TABLES}') and not has_table_privilege(oid, privilege))
-  )::text as reply from to_regnamespace('"${schema}"') space`;
+  )::text as reply from (select (select oid from pg_namespace where nspname = '${schema}') as space) found`;
 }
 
 function checkServer({ version, isDurable, encoding }: Facts, allowUnsafe: boolean): void {

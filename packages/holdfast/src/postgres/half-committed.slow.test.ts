@@ -1,0 +1,113 @@
+/**
+ * PostgreSQL shows a commit to other statements a moment before it clears the caches in which they look up names. On a
+ * busy server that moment can be long. These tests stop an installer in it.
+ */
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import pg from 'pg';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { locate } from '../../../../scripts/packages.mjs';
+import { connectPg, hasPostgres, usePostgres } from '../../../../test/support/postgres-engine.ts';
+import { installed } from '../../../../test/support/servers/daemon.ts';
+import { eventually } from '../../../../test/support/waiting.ts';
+import { guardPostgres } from '../database/postgres/index.ts';
+import { tryInstallSql as installGuardSql } from '../database/postgres/sql/schema.ts';
+import { open } from '../engine/postgres/open.ts';
+import { tryInstallSql as installEngineSql } from '../engine/postgres/schema.ts';
+import { stepsSql } from './steps.ts';
+
+// Many systems let only root attach to a running process.
+const canTrace = installed('strace') && process.getuid?.() === 0;
+
+describe.skipIf(!hasPostgres || !canTrace)(
+  'a half-committed schema (needs strace and root)',
+  () => {
+    const { servers, sql } = usePostgres();
+
+    /** Runs the statements in a transaction. `commitHalf` makes them visible, and returns the function that finishes the commit. */
+    async function beginInstaller(statements: string) {
+      const client = await connectPg(servers.direct.url);
+      const { pid } = (await client.query('select pg_backend_pid() as pid')).rows[0];
+      // After a change to a system table, a commit deletes a file just before it clears the caches. strace delays that.
+      await client.query(`begin; ${statements}; grant select on pg_am to public`);
+      const delay = [
+        '-e',
+        'trace=unlink,unlinkat',
+        '-e',
+        'inject=unlink,unlinkat:delay_enter=600s',
+      ];
+      const strace = spawn(locate('strace')!, ['-p', String(pid), ...delay]);
+      onTestFinished(() => void strace.kill('SIGKILL'));
+      await once(strace.stderr, 'data');
+      return {
+        async commitHalf(): Promise<() => Promise<unknown>> {
+          const deleting = once(strace.stderr, 'data');
+          const committed = client.query('commit');
+          await deleting;
+          return () => {
+            strace.kill('SIGKILL');
+            return committed;
+          };
+        },
+      };
+    }
+
+    test.each([
+      ['engine', installEngineSql('holdfast'), openEngine],
+      ['guard', installGuardSql(), openGuard],
+    ])('the %s waits for the process that creates its schema', async (_, install, start) => {
+      const installer = await beginInstaller(install);
+      const query = vi.spyOn(pg.Client.prototype, 'query');
+      onTestFinished(() => query.mockRestore());
+      const countAttempts = (): number =>
+        query.mock.calls.filter((call) => JSON.stringify(call).includes('create schema')).length;
+      let outcome: unknown;
+      const opening = start().then(
+        () => (outcome = 'open'),
+        (error: unknown) => (outcome = error),
+      );
+      // The first attempt leaves in the cache of its connection that there is no such schema.
+      await eventually(() => countAttempts() > 1, 'a repeated attempt');
+      const finish = await installer.commitHalf();
+      const before = countAttempts();
+      await eventually(
+        () => outcome !== undefined || countAttempts() > before + 1,
+        'more attempts',
+      );
+      await finish();
+      await opening;
+      expect(outcome).toBe('open');
+    });
+
+    async function openEngine(): Promise<void> {
+      await using engine = await open(servers.direct.url);
+      await engine.status();
+    }
+
+    async function openGuard(): Promise<void> {
+      const pool = new pg.Pool({ connectionString: servers.direct.url, max: 2 });
+      onTestFinished(() => pool.end());
+      await (await guardPostgres(pool)).close();
+    }
+
+    test('a step that another process is committing is not applied again', async () => {
+      const first = { name: 'toy', steps: ['create table toy.a (x int);'] };
+      const upgrade = stepsSql({
+        ...first,
+        steps: [...first.steps, 'insert into toy.a values (1);'],
+      });
+      await sql(stepsSql(first));
+      const late = await connectPg(servers.direct.url);
+      // This puts the old version into the cache of the connection.
+      await late.query('select toy.holdfast_version()');
+      const finish = await (await beginInstaller(upgrade)).commitHalf();
+      const meanwhile = await late.query(upgrade).then(
+        () => 'applied',
+        (error) => error.code,
+      );
+      await finish();
+      await late.query(upgrade);
+      expect([meanwhile, await sql('select count(*) from toy.a')]).toEqual(['55P03', '1']);
+    });
+  },
+);
