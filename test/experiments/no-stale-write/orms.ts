@@ -40,6 +40,8 @@ interface World extends Database {
   readonly hf: Client;
   readonly clients: readonly string[];
   readonly shops: readonly Shop[];
+  /** Fails if a pool does not end, because a broken transaction has kept its connection. */
+  close(): Promise<void>;
 }
 
 /** The default would be the minute of the client's TTL, which slow work would have to outlast. */
@@ -139,7 +141,7 @@ async function prove(world: World, parts: typeof PARTS): Promise<Report> {
       ok &&= wrong.length === 0;
     }
   }
-  await within(world.hf.close(), 'the client to close');
+  await world.close();
   return { ok, results, control };
 }
 
@@ -186,10 +188,13 @@ async function openWorld(context: Context, database: Database): Promise<World> {
   // The lease outlasts the restart. Otherwise the schedule itself would run the tick again.
   const hf = await connect(locks, { ttl: '60s', log: () => {} });
   const shops = await openShops(hf, clients, urls);
-  // Prisma 6 never returns a connection whose commit has failed, so its pool may never end.
-  for (const { name, orm } of shops) context.cleanup(() => within(orm.close(), `${name} to close`));
-  context.cleanup(() => within(hf.close(), 'the client to close'));
-  return { ...database, context, hf, clients, shops };
+  const open = [...shops];
+  const close = async (): Promise<void> => {
+    await within(hf.close(), 'the client to close');
+    for (const { name, orm } of open.splice(0)) await within(orm.close(), `${name} to close`);
+  };
+  context.cleanup(close);
+  return { ...database, context, hf, clients, shops, close };
 }
 
 async function openMysql(context: Context, product: 'MariaDB' | 'MySQL'): Promise<Database> {

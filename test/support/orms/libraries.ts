@@ -79,8 +79,7 @@ export async function openPrisma(adapter: { readonly provider: string }): Promis
     raw: (tx: Foreign, statement) => tx.$executeRawUnsafe(statement),
     ...(!isVersion6 && { nest: (tx: Foreign, work) => tx.$transaction(work) }),
     transact: (work) => client.$transaction(work),
-    // Version 6 never releases a connection whose rollback has failed, and would wait for it here.
-    close: async () => (isVersion6 ? void client.$disconnect() : await client.$disconnect()),
+    close: () => client.$disconnect(),
   };
 }
 

@@ -5,8 +5,10 @@ import type { Foreign } from '../../orms/foreign.ts';
 import { transactWithPrisma } from '../../orms/prisma.ts';
 import { findServerError } from '../errors.ts';
 import type { Answer, Driver, StatementGate } from '../gate.ts';
+import { mendConnectionLeak } from './prisma-6.ts';
 
-export function prismaDriver(prisma: Foreign): Driver {
+export async function prismaDriver(prisma: Foreign): Promise<Driver> {
+  await mendConnectionLeak(prisma);
   const transact = async (gate: StatementGate): Promise<void> => {
     const { opening, closing } = gate.script;
     const ownTexts = new Set<unknown>();
