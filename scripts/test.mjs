@@ -21,6 +21,7 @@ import { reportHang } from './hang-report.mjs';
 import { install, missing } from './packages.mjs';
 import { pack } from './packed.mjs';
 import { ensureInstalled } from './setup.mjs';
+import { runNode, SOURCE_FLAGS } from './source.mjs';
 import { closingLine, failureLines, skipLines, tally } from './tally.mjs';
 
 /** If no test ends for this long, the run hangs. The whole run has no limit, so that a slow machine can finish it. */
@@ -38,9 +39,11 @@ ensureInstalled();
 const { parseCLI } = await import('vitest/node');
 const isQuick = !isAll && parseCLI(['vitest', 'run', ...forVitest]).filter.length === 0;
 install(isAll ? { ...quick, ...slow } : quick);
+const compiled = isAll && compileSqlite();
 const checks = args.includes('--checks') ? await runChecks() : { passed: 0, failed: 0 };
 // A build during the tests would remove `dist/` from under them. Tests that need the package report a failure.
 if (isAll) await pack().catch(() => {});
+await compiled;
 const { report, ended } = await runTests();
 const result = tally(report, ended, checks);
 const lacking = missing(isQuick ? quick : { ...quick, ...slow });
@@ -49,6 +52,13 @@ for (const line of skipLines({ skipped: result.skipped, isQuick, lacking })) con
 const isEmpty = report?.testResults.length === 0;
 console.log(isEmpty ? `no test file matches: ${forVitest.join(' ')}` : closingLine(result));
 process.exitCode = result.failed > 0 || result.passed === 0 ? 1 : 0;
+
+/** Otherwise, several tests would each compile better-sqlite3 within their time limits. They report a failure. */
+async function compileSqlite() {
+  if (missing({ 'g++': 'g++', make: 'make' }).length > 0) return;
+  const program = `import('./test/support/stores/better-sqlite3.ts').then((addon) => addon.buildBetterSqlite())`;
+  await runNode([...SOURCE_FLAGS, '--eval', program]);
+}
 
 async function runTests() {
   const folder = makeTemporaryFolder();

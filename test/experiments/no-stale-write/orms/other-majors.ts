@@ -63,7 +63,7 @@ export async function proveOtherMajors({ log, long }: Context): Promise<Report> 
     '--clients',
     'Prisma,MikroORM,TypeORM',
     '--json',
-    // The tests of the drivers break connections in a pool of one, which Prisma 6 never replaces.
+    // Some tests of the drivers disconnect while a transaction waits for a connection. Prisma 6 then hangs, also without a guard.
     ...(long ? ['--long', '--tests', 'MikroORM,TypeORM'] : []),
   ];
   const { stdout, stderr } = await run(node, [...SOURCE_FLAGS, ...args]).catch((error) => error);

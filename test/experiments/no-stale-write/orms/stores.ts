@@ -6,6 +6,7 @@ import { promisify } from 'node:util';
 import type { Context, Report } from '../../../../scripts/experiment.ts';
 import { SOURCE_FLAGS } from '../../../../scripts/source.mjs';
 import { startMongo } from '../../../support/servers/mongodb.ts';
+import { buildBetterSqlite } from '../../../support/stores/better-sqlite3.ts';
 import { installProgram } from '../../support/conda.ts';
 
 const PROGRAM = fileURLToPath(new URL('store-client.ts', import.meta.url));
@@ -16,10 +17,11 @@ const SQLITE_SUITE = [
   '-t',
   'node:sqlite',
 ];
-/** better-sqlite3 may have to be compiled first. */
 const CLIENT_MS_MAX = 600_000;
 
 export async function proveStores({ cleanup, log }: Context): Promise<Report> {
+  // A case has a time limit, which must not include the compilation.
+  await buildBetterSqlite();
   const server = await startMongo();
   cleanup(() => server.stop());
   const results: Record<string, string> = {};
