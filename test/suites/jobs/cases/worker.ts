@@ -1,6 +1,7 @@
 /** The worker: its slots, its lease, and how it counts errors, crashes and outages. */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { TTL_MS_DEFAULT } from '../../../../packages/holdfast/src/client/session/sessions.ts';
 import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
 import { prepareJobs } from '../../../../packages/holdfast/src/jobs/start.ts';
 import type { ScheduleRow } from '../../../../packages/holdfast/src/jobs/store/schema.ts';
@@ -8,7 +9,6 @@ import { insert } from '../../../../packages/holdfast/src/jobs/store/statements.
 import { fails, nothing } from '../../database/scene.ts';
 import { type Case, cases, fail, hang, JOB, jobsFor, range, Stop, TAKE, until } from '../scene.ts';
 
-const DEFAULT_TTL_MS = 10_000;
 /** These cases wait for several TTLs. `prove jobs` has their twins with the default. */
 const SHORT = { ttl: 4_000 } as const;
 
@@ -22,7 +22,7 @@ export const WORKER_CASES: Case[] = [
       await until('the attempt', () => signals.length === 1);
       second.db.job(JOB, work, { retries: 0 });
       const [healFirst, healSecond] = [first.refuse(), second.refuse()];
-      await sleep(DEFAULT_TTL_MS * 1.25);
+      await sleep(TTL_MS_DEFAULT * 1.25);
       assert.equal(signals[0]!.reason?.code, 'session-lost');
       // The other worker is back first, and finds the lease expired.
       healSecond();

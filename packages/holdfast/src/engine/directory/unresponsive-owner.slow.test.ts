@@ -14,6 +14,7 @@ import { systemClock } from '../../base/node/system.ts';
 import { verifyStore } from '../../cli/store/formats.ts';
 import { type Client, connect } from '../../client/client.ts';
 import type { Grant } from '../../client/grant.ts';
+import { HoldfastError } from '../../model/errors.ts';
 import type { Engine } from '../contract.ts';
 import { DirectoryEngine } from './engine.ts';
 import { Guest } from './guest.ts';
@@ -320,6 +321,10 @@ describe('an owner with a blocked event loop', () => {
       expect(await owner.ask(`block ${TEST_MS_MAX}`)).toBe('blocked');
       // The first reading of the clock sets the deadline.
       using _ = vi.spyOn(systemClock, 'now').mockReturnValueOnce(Number.NEGATIVE_INFINITY);
+      // The first attempt fails in another way, so only the last one finds that the owner does not answer.
+      using _connect = vi
+        .spyOn(Guest, 'connect')
+        .mockRejectedValueOnce(new HoldfastError('unavailable', 'the owner is busy'));
       expect((await member({ ownerTimeout: 500 })).role).toBe('owner');
     },
     TEST_MS_MAX,
