@@ -16,8 +16,9 @@ import { syncBuiltinESMExports } from 'node:module';
 Object.defineProperty(process, 'platform', { value: 'win32' });
 const { openSync, renameSync } = fs;
 const fail = (code) => { throw Object.assign(new Error(code), { code }); };
-const isOpen = (path) => fs.readdirSync('/proc/self/fd').map((fd) => '/proc/self/fd/' + fd)
-  .some((link) => fs.existsSync(link) && fs.readlinkSync(link) === path);
+// Another thread may close a file while this one reads the list.
+const pathOf = (fd) => { try { return fs.readlinkSync('/proc/self/fd/' + fd); } catch {} };
+const isOpen = (path) => fs.readdirSync('/proc/self/fd').some((fd) => pathOf(fd) === path);
 fs.symlinkSync = () => fail('EPERM');
 fs.renameSync = (from, to) => (isOpen(to) ? fail('EPERM') : renameSync(from, to));
 fs.openSync = (path, flags, mode) => (flags & 0x10000000 && isOpen(path) ? fail('EBUSY') : openSync(path, flags, mode));

@@ -1,6 +1,9 @@
 import { expect, it } from 'vitest';
 import { runScenario } from './scenario.ts';
 
+/** The simulation only computes, so a busy machine multiplies its time. Its own clock tells whether a call is stuck. */
+const TEST_MS_MAX = 280_000;
+
 it.each(['memory', 'etcd'] as const)(
   'the recipes keep their promises under simulated faults on %s',
   async (engine) => {
@@ -12,6 +15,7 @@ it.each(['memory', 'etcd'] as const)(
     }
     expect(overlaps, 'control: holders that ignore their deadline').toBeGreaterThan(0);
   },
+  TEST_MS_MAX,
 );
 
 it('a seed repeats its run', async () => {
