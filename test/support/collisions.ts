@@ -14,11 +14,17 @@ export function collidingIds(count: number): bigint[] {
   return ids;
 }
 
-/** The processor time of `work`, which depends little on the load of the machine. */
+/**
+ * The processor time of `work`, which depends little on the load of the machine. It is the shortest of three runs, which
+ * leaves out compilation, and collecting the garbage of earlier tests.
+ */
 export function measureCpuMs(work: () => void): number {
-  const before = process.cpuUsage();
-  work();
-  return process.cpuUsage(before).user / 1_000;
+  const measure = (): number => {
+    const before = process.cpuUsage();
+    work();
+    return process.cpuUsage(before).user / 1_000;
+  };
+  return Math.min(measure(), measure(), measure());
 }
 
 const wrap = (value: bigint): bigint => BigInt.asUintN(64, value);

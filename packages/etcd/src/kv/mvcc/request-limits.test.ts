@@ -115,9 +115,7 @@ describe('a transaction', () => {
       times(count, () => nested(60, make));
     const puts = (count: number) => nestedTimes(count, () => put(`${beginning}/c${made++}`));
     const limits = { ...LIMITS, keyBytesMax: 1_000, requestBytesMax: 10_000_000 };
-    // The shortest of three runs leaves out compilation and garbage collection.
-    const checkMs = (success: Operation[]) =>
-      Math.min(...[1, 2, 3].map(() => measureCpuMs(() => checkTxn({ success }, limits))));
+    const checkMs = (success: Operation[]) => measureCpuMs(() => checkTxn({ success }, limits));
     const oneRangeMs = checkMs([range(), ...puts(33)]);
     // This fails if the bytes of each key are compared with those of each range.
     expect(checkMs([...nestedTimes(11, range), ...puts(22)])).toBeLessThan(5 * oneRangeMs + 100);

@@ -68,8 +68,9 @@ test('watches of keys above the hash limit of V8 are found, and adding them is n
   const addMs = (length: number): number => {
     const keys = Array.from({ length: 2_000 }, (_, i) => utf8(String(i).padStart(length, 'k')));
     const watchers = keys.map((key) => ({ range: interval({ key }) }) as Watcher);
-    const index = new WatchIndex();
+    let index = new WatchIndex();
     const ms = measureCpuMs(() => {
+      index = new WatchIndex();
       for (const watcher of watchers) index.add(watcher);
     });
     expect(matching(index, keys[7]!)).toEqual([watchers[7]!.range]);
