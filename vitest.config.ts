@@ -31,6 +31,7 @@ const ALONE = [
   // A process warns only of its first long wait.
   'packages/holdfast/src/client/log.test.ts',
   'test/integration/production.slow.test.ts',
+  'test/integration/round-trips.test.ts',
   // typeorm-transactional patches TypeORM for good.
   'test/integration/implicit-transactions.slow.test.ts',
   'test/suites/database/implicit.slow.test.ts',

@@ -2,10 +2,12 @@
  * Calls of Holdfast, each beside what a user would write instead. A new entry of `CALLS` is timed by `bench network`,
  * and test/integration/round-trips.test.ts counts its round trips.
  */
+
 import { randomUUID } from 'node:crypto';
 import { Redis } from 'ioredis';
 import mysql from 'mysql2/promise';
 import pg from 'pg';
+import type { Clock } from '../../packages/holdfast/src/base/clock.ts';
 import {
   type Client,
   type ClientOptions,
@@ -26,6 +28,8 @@ const POOL_SIZE = Math.max(...CALLERS);
 
 interface Setting extends Pick<Context, 'cleanup'> {
   urlOf(server: ServerName): string;
+  /** The clock of the guards on PostgreSQL. Default: the machine's. */
+  readonly clock?: Clock;
 }
 
 /** Makes one call, with a name that is free. */
@@ -146,7 +150,7 @@ export function newName(): string {
 
 function guarded(toRun: (db: DatabaseGuard<pg.PoolClient>) => Run): Side['open'] {
   return async (setting) => {
-    const db = await guardPostgres(openPostgres(setting));
+    const db = await guardPostgres(openPostgres(setting), { clock: setting.clock });
     setting.cleanup(() => db.close());
     return toRun(db);
   };

@@ -11,6 +11,7 @@ import {
   type ServerName,
   startServer,
 } from '../../bench/network/servers.ts';
+import { ManualClock } from '../../packages/holdfast/src/base/clock.ts';
 import { quantile } from '../experiments/support/child.ts';
 import { installed } from '../support/servers/daemon.ts';
 import { startProxy, type TcpProxy } from '../support/servers/proxy.ts';
@@ -43,6 +44,8 @@ afterAll(async () => {
 /** Returns by how much a counter rises in one call. It is the median, because a renewal may fall into any call. */
 async function countPerCall({ open }: Side, readCounter: () => number): Promise<number> {
   const run = await open({
+    // This clock stands still. Otherwise a renewal or a poll would fall into most long calls of a slow machine.
+    clock: new ManualClock(),
     urlOf: (name) => urls.get(name)!,
     cleanup: (close) => onTestFinished(async () => void (await close())),
   });

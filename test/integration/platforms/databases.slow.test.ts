@@ -97,7 +97,10 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('managed PostgreSQ
   });
 });
 
-test('PGlite can be guarded, but keeps no locks', async () => {
+/** PGlite compiles and starts a whole PostgreSQL, which takes a busy machine more than a minute. */
+const PGLITE = { timeout: 280_000 };
+
+test('PGlite can be guarded, but keeps no locks', PGLITE, async () => {
   await using lite = await PGlite.create();
   // One connection is the pool's, and `connect` needs another.
   const server = new PGLiteSocketServer({ db: lite, port: 0, maxConnections: 2 });

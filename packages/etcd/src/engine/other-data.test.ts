@@ -1,6 +1,7 @@
 /** Locks whose name is also the beginning of the keys of other data. */
 
 import { expect, it, onTestFinished } from 'vitest';
+import { clockWithoutTimeouts } from '../../../../test/support/waiting.ts';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { Client } from '../../../holdfast/src/client/client.ts';
 import { KvWrapper } from '../../test/kv/kv-wrapper.ts';
@@ -43,7 +44,8 @@ class CountingKv extends KvWrapper {
 async function setUp() {
   const kv = new CountingKv(await openMemoryKv());
   const connect = (holder: string): Client => {
-    const client = new Client(etcdEngine(kv), { holder });
+    // On a busy machine, reading thousands of keys takes longer than a try may.
+    const client = new Client(etcdEngine(kv), { holder, clock: clockWithoutTimeouts });
     onTestFinished(() => client.close());
     return client;
   };
