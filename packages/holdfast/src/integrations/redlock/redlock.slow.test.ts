@@ -456,10 +456,12 @@ describe.skipIf(!installed('redis-server')).concurrent('holdfast/redlock', () =>
       ...TRY,
       engine: { prefix: 'long' },
     });
-    await (await redlock.acquire(['a'], 500)).extend(LONG_MS);
+    // A busy machine needs this long to connect, acquire and extend.
+    const firstMs = 4_000;
+    await (await redlock.acquire(['a'], firstMs)).extend(LONG_MS);
     await server.command('DEL', '{long}:data');
     await expect(redlock.acquire(['a'], 500)).rejects.toMatchObject(FAILED);
-    await pause(700);
+    await pause(firstMs + 200);
     await expect(redlock.acquire(['a'], 500)).rejects.toMatchObject(FAILED);
   });
 
