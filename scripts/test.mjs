@@ -53,7 +53,7 @@ const isEmpty = report?.testResults.length === 0;
 console.log(isEmpty ? `no test file matches: ${forVitest.join(' ')}` : closingLine(result));
 process.exitCode = result.failed > 0 || result.passed === 0 ? 1 : 0;
 
-/** Otherwise, several tests would each compile better-sqlite3 within their time limits. They report a failure. */
+/** Compiles better-sqlite3 once, outside the time limits of the tests. If that fails, the tests that need it report why. */
 async function compileSqlite() {
   if (missing({ 'g++': 'g++', make: 'make' }).length > 0) return;
   const program = `import('./test/support/stores/better-sqlite3.ts').then((addon) => addon.buildBetterSqlite())`;

@@ -3,7 +3,7 @@
 import { expect, it, onTestFinished } from 'vitest';
 import { clockWithoutTimeouts } from '../../../../test/support/waiting.ts';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
-import { Client } from '../../../holdfast/src/client/client.ts';
+import { Client, type ClientOptions } from '../../../holdfast/src/client/client.ts';
 import { KvWrapper } from '../../test/kv/kv-wrapper.ts';
 import type { Kv } from '../kv/contract.ts';
 import { openMemoryKv } from '../kv/memory/kv.ts';
@@ -41,11 +41,10 @@ class CountingKv extends KvWrapper {
   }
 }
 
-async function setUp() {
+async function setUp(options: ClientOptions = {}) {
   const kv = new CountingKv(await openMemoryKv());
   const connect = (holder: string): Client => {
-    // On a busy machine, reading thousands of keys takes longer than a try may.
-    const client = new Client(etcdEngine(kv), { holder, clock: clockWithoutTimeouts });
+    const client = new Client(etcdEngine(kv), { ...options, holder });
     onTestFinished(() => client.close());
     return client;
   };
@@ -120,7 +119,8 @@ it('the values of data whose keys look like claims are not read', async () => {
 });
 
 it('a try succeeds above more keys than a comparison may visit', async () => {
-  const { kv, connect } = await setUp();
+  // On a busy machine, reading thousands of keys takes longer than a try may.
+  const { kv, connect } = await setUp({ clock: clockWithoutTimeouts });
   for (let i = 0; i < 110; i++) {
     const put = (_: unknown, j: number) =>
       ({ type: 'put', key: utf8(`orders/${i}x${j}`) }) as const;
