@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { expect, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
+  CASE_LIMIT,
   EACH_MINUTE,
   NAME,
   type OpenScheduler,
@@ -22,7 +23,7 @@ function fail(): never {
 
 export function testCommonBehaviour(open: OpenScheduler<Scheduler>): void {
   const check = (name: string, run: (scene: Scene) => Promise<void>) =>
-    test.concurrent(name, async (context) => run(await Scene.open(open, context)));
+    test.concurrent(name, CASE_LIMIT, async (context) => run(await Scene.open(open, context)));
 
   check(
     'a new pattern replaces the old one from now on, until it is rolled back',

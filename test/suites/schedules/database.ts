@@ -12,6 +12,7 @@ import { eventually } from '../../support/waiting.ts';
 import { testCommonBehaviour } from './common.ts';
 import {
   BEGIN_MS,
+  CASE_LIMIT,
   EACH_MINUTE,
   NAME,
   type OpenScheduler,
@@ -67,7 +68,7 @@ export function testDatabaseSchedules(name: StoreName): void {
     };
   };
   const check = (title: string, run: (scene: Scene<DatabaseScheduler>) => Promise<void>) =>
-    test.concurrent(title, async (context) => run(await Scene.open(open, context)));
+    test.concurrent(title, CASE_LIMIT, async (context) => run(await Scene.open(open, context)));
 
   testCommonBehaviour(open);
 

@@ -17,6 +17,8 @@ import { PausableClock } from '../../../packages/holdfast/src/testing/index.ts';
 export const NAME = 'billing';
 export const EACH_MINUTE = '* * * * *';
 export const BEGIN_MS = Date.UTC(2030, 0, 1);
+/** A case waits for up to a dozen polls in real time. `Scene.expect` limits each wait, and so finds a schedule that is stuck. */
+export const CASE_LIMIT = { timeout: 280_000 };
 const STEP_MS = 500;
 
 export type Work = (tick: { scheduledAt: Date; attempt: number; signal: AbortSignal }) => unknown;
