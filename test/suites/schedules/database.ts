@@ -123,6 +123,20 @@ export function testDatabaseSchedules(name: StoreName): void {
     expect(statements).toEqual([]);
   });
 
+  check(
+    'a schedule that nobody runs is late after a minute, unless it is paused',
+    async (scene) => {
+      const { schedules } = scene.operator.db;
+      await (await scene.start()).close();
+      await scene.passUntil(1.5);
+      await scene.expect(schedules.list, [{ isLate: false }]);
+      await scene.passUntil(2.5);
+      await scene.expect(schedules.list, [{ isLate: true }]);
+      await schedules.pause(NAME);
+      await scene.expect(schedules.list, [{ isLate: false }]);
+    },
+  );
+
   for (const repair of ['trigger', 'trigger with extra', 'retry'] as const) {
     check(
       `${repair} resumes a failed tick from its checkpoint, and the schedule shows the success`,

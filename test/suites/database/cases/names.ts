@@ -1,5 +1,6 @@
 /** Several names in one call, and the order of waiters. */
 import assert from 'node:assert/strict';
+import type { RefusalEvent } from '../../../../packages/holdfast/src/guard/index.ts';
 import {
   type Case,
   cases,
@@ -24,6 +25,17 @@ export const NAME_CASES: Case[] = [
       await fails(db.withLock(listNames(a, 1_001), selling('more')), 'resource-exhausted');
       await fails(db.enter(older, selling('stale'), { lock: last }), 'stale');
       await expectSales('none', 'all');
+    },
+    async 'the refusal of several names tells which one is stale'({ db, open, hf, a, b }) {
+      const refusals: RefusalEvent[] = [];
+      const guard = await open({ hf, onRefuse: (refusal) => void refusals.push(refusal) });
+      const older = await hf.locks([a, b]).run(String);
+      await db.withLock(b, nothing);
+      await fails(guard.enter(older, nothing, { lock: a }), 'stale');
+      assert.equal(refusals.length, 1);
+      const { resource, mark } = refusals[0]!;
+      // Only `b` has a newer mark. An engine in the same database needs no mark to know that `a` was released.
+      assert.equal(resource, mark === undefined ? a : b);
     },
     async 'a call that waits for one name holds no later one'({
       db,
