@@ -15,6 +15,19 @@ export const clockWithoutTimeouts: Clock = {
     atMs - systemClock.now() > 1_000 ? () => {} : systemClock.wakeAt(atMs, ...rest),
 };
 
+/**
+ * Each reading advances this clock by 0.1 ms, so long work needs many slices on a machine of any speed. An alarm waits
+ * in real time for as long as it is ahead of the last reading.
+ */
+export function countingClock(): Clock {
+  let nowMs = 0;
+  return {
+    ...systemClock,
+    now: () => (nowMs += 0.1),
+    wakeAt: (atMs, ...rest) => systemClock.wakeAt(systemClock.now() + atMs - nowMs, ...rest),
+  };
+}
+
 /** Lets all pending callbacks run, due timers and I/O included. */
 export function turn(): Promise<void> {
   return sleep(systemClock, 0);

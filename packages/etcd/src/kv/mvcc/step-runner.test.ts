@@ -1,6 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { trackSettlement } from '../../../../../test/suites/recipes/world.ts';
+import { countingClock } from '../../../../../test/support/waiting.ts';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import { systemClock } from '../../../../holdfast/src/base/node/system.ts';
 import { HoldfastError } from '../../../../holdfast/src/model/errors.ts';
@@ -16,10 +17,9 @@ const READS = 100;
 
 /** A store with 100 keys, for which each reading of the clock takes 0.1 ms. */
 async function open(): Promise<{ kv: LocalKv; endTurn: () => Promise<void> }> {
-  let nowMs = 0;
   let endTurn = (): void => {};
   const kv = await LocalKv.open({
-    ...embeddedOptions({ clock: { ...systemClock, now: () => (nowMs += 0.1) } }, 1_000),
+    ...embeddedOptions({ clock: countingClock() }, 1_000),
     store: new MemoryStore(),
     term: 1n,
     yieldToEventLoop: () =>
@@ -31,6 +31,7 @@ async function open(): Promise<{ kv: LocalKv; endTurn: () => Promise<void> }> {
         };
       }),
   });
+  onTestFinished(() => kv.close());
   const keys = Array.from({ length: 100 }, (_, i) => utf8(`k/${i}`));
   await kv.txn({ success: keys.map((key) => ({ type: 'put', key, lease: 0n })) });
   const end = async (): Promise<void> => {
@@ -86,7 +87,8 @@ test('a computation whose caller gives up frees what it uses', async () => {
 
 test('counting keys and reading one key are always answered at once', async () => {
   const { kv } = await open();
-  for (let i = 0; i < READS; i++) void kv.range(ALL);
+  // Most of these reads still wait when the store is closed.
+  void Promise.allSettled(Array.from({ length: READS }, () => kv.range(ALL)));
   expect(kv.rangeSync({ ...ALL, countOnly: true })?.count).toBe(100);
   expect(kv.rangeSync({ key: utf8('k/7') })?.kvs).toHaveLength(1);
 });

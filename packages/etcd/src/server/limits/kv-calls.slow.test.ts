@@ -1,9 +1,8 @@
 /** Tests every kind of request that can read much: its turn and its end. */
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { turn } from '../../../../../test/support/waiting.ts';
+import { countingClock, turn } from '../../../../../test/support/waiting.ts';
 import { utf8 } from '../../../../holdfast/src/base/bytes.ts';
 import type { Clock } from '../../../../holdfast/src/base/clock.ts';
-import { systemClock } from '../../../../holdfast/src/base/node/system.ts';
 import type { EmbeddedKv } from '../../kv/embedded.ts';
 import { openMemoryKv } from '../../kv/memory/kv.ts';
 import { decode, encode } from '../../wire/messages/codec.ts';
@@ -67,14 +66,12 @@ const QUICK_ANSWERS: readonly Kind[] = [
 /** Requests that one client sends at once. */
 const MANY_REQUESTS = 10;
 
-/** Each reading advances it by 0.1 ms, so that long reads need many slices on any machine. */
 let clock: Clock;
 let kv: EmbeddedKv;
 let backend: Backend;
 
 beforeEach(async () => {
-  let nowMs = 0;
-  clock = { ...systemClock, now: () => (nowMs += 0.1) };
+  clock = countingClock();
   kv = await openMemoryKv({ clock });
   await kv.grantLease({ id: LEASE, ttlMs: 1e9 });
   for (let i = 0; i < VALUES; i++) {
