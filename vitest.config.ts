@@ -23,11 +23,14 @@ class LongFirst extends BaseSequencer {
   }
 }
 
-/** These tests replace modules or measure their process, so each needs one of its own. */
+/** These tests replace modules or timers, or measure their process, so each needs one of its own. */
 const ALONE = [
   'packages/etcd/test/grpc/garbage.slow.test.ts',
   'packages/etcd/src/kv/mvcc/pauses.slow.test.ts',
   'packages/etcd/src/kv/mvcc/write/committer.test.ts',
+  // Fake timers and a mocked clock would also drive the timers that earlier files have left behind.
+  'test/suites/schedules/{postgres,*.slow}.test.ts',
+  'packages/holdfast/src/database/sqlite/pace.test.ts',
   // A process warns only of its first long wait.
   'packages/holdfast/src/client/log.test.ts',
   'test/integration/production.slow.test.ts',
