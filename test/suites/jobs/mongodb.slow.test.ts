@@ -5,7 +5,7 @@ import { runSuite } from './run.ts';
 
 /**
  * MongoDB gives up the processor about twenty times for each document that it writes. On a busy machine, a thousand
- * documents can therefore take a minute. Each wait within a case keeps its own, shorter limit.
+ * documents can therefore take a minute.
  */
 const LIMIT = { timeout: 280_000 };
 

@@ -151,6 +151,15 @@ it('without `wait`, connect does not try an unreachable engine again', async () 
   await expect(connect('postgres://127.0.0.1:1/a')).rejects.toMatchObject({ code: 'unavailable' });
 });
 
+it('close closes the engine only if connect has opened it', async () => {
+  const owner = await connect('memory:');
+  const guest = await connect(owner.engine);
+  await guest.close();
+  await expect(owner.engine.status()).resolves.toBeDefined();
+  await owner.close();
+  await expect(owner.engine.status()).rejects.toMatchObject({ code: 'closed' });
+});
+
 it('a call that close interrupts fails only after the code that awaits the close', async () => {
   const hf = await connect('memory:');
   await hf.barrier('a').hold();

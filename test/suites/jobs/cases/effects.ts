@@ -163,6 +163,13 @@ export const EFFECT_CASES: Case[] = [
       await fails(pay(), 'in-doubt', 'unknown');
       assert.equal(await pay(), 'paid');
     },
+    async 'one caller calls three times at most, although recover allows more'({ db }) {
+      let calls = 0;
+      const call = () => ++calls && fail();
+      const paying = db.effect('a', { ...BRIEF, call, recover: () => 'call-again' });
+      await fails(paying, 'in-doubt', 'unknown');
+      assert.equal(calls, 3);
+    },
     async 'a call without effect leaves no doubt, and erases no earlier one'({ db, untilEffect }) {
       await assert.rejects(db.effect('a', { call: fail, hadNoEffect: () => true }), /bad line/);
       await fails(db.effect('a', { call: fail, idempotentFor: '23h' }), 'in-doubt', 'unknown');

@@ -198,5 +198,24 @@ export const FENCE_CASES: Case[] = [
       );
       await expectRows('once', 'page', 'store', 'end');
     },
+    async 'a once that is aborted before it has confirmed its commit has an unknown outcome'({
+      openBehindProxy,
+      writing,
+      expectRows,
+    }) {
+      const { replica, proxy } = await openBehindProxy();
+      const abort = new AbortController();
+      void replica.once(/"kind":"select".*"table":"once"/, (send) => {
+        abort.abort();
+        return send();
+      });
+      const work = async (tx: unknown) => {
+        await writing('once', replica)(tx);
+        // The driver for MongoDB repeats a commit once by itself.
+        proxy.loseAnswers(COMMIT, 2);
+      };
+      await fails(replica.db.once('a', work, { signal: abort.signal }), 'cancelled', 'unknown');
+      await expectRows('once');
+    },
   }),
 ];
