@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { freshDirectory, installed } from '../../../test/support/servers/daemon.ts';
 import { MAIN } from '../../../test/support/servers/holdfast.ts';
 import { type Cluster, LEASES, startKubernetes } from '../../../test/support/servers/kubernetes.ts';
-import { eventually } from '../../../test/support/waiting.ts';
+import { clockWithoutTimeouts, eventually } from '../../../test/support/waiting.ts';
 import { systemClock } from '../src/base/node/system.ts';
 import { guardFiles } from '../src/guard/file/index.ts';
 import { LeaseApi } from '../src/integrations/kubernetes/api.ts';
@@ -117,9 +117,10 @@ describe.skipIf(!installed('kube-apiserver')).concurrent('Leases (needs kube-api
   });
 
   test('different names have different Leases, which close releases', async () => {
-    const hf = await open();
+    // After 1.5 s, `close` leaves the remaining Leases to their TTL. A busy API server needs longer for so many.
+    const hf = await open({ clock: clockWithoutTimeouts, ttl: '1m' });
     const names = ['a/b', 'a-b', 'A/b', 'ü', '-', 'a..b', 'x'.repeat(300), ...'0123456789'];
-    await Promise.all(names.map((name) => hf.lock(name).acquire({ wait: '20s' })));
+    await Promise.all(names.map((name) => hf.lock(name).acquire()));
     await hf.close();
     await expect(read('ü')).rejects.toThrow(/^404/);
   });
