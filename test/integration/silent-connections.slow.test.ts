@@ -63,6 +63,9 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
   beforeAll(async () => {
     server = await database.start();
     hf = await connect('memory:', { log() {} });
+    // Loading a library blocks the event loop. On a busy machine, another case's transaction would reach its idle limit meanwhile.
+    for (const openOrm of Object.values(database.clients))
+      await (await openOrm(server.url, 1)).close();
   });
   afterAll(async () => {
     await Promise.all(cleanUps.map((cleanUp) => cleanUp()));

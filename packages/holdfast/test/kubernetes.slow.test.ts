@@ -32,7 +32,8 @@ test('a URL names the namespace and the options', () => {
   expect(() => parseClusterUrl('kubernetes://a?offset=1')).toThrow('no option "offset"');
 });
 
-describe.skipIf(!installed('kube-apiserver')).concurrent('Leases (needs kube-apiserver)', () => {
+// The cases run one by one. On a busy machine, the requests of one would delay the renewals of another beyond their TTL.
+describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', () => {
   let cluster: Cluster;
   const clients: KubernetesClient[] = [];
   beforeAll(async () => {
