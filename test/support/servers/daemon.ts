@@ -84,7 +84,8 @@ export function subdirectory(parent: string, name: string, owner?: User): string
 
 /** By default, Linux uses ports from this one on for outgoing connections. */
 const EPHEMERAL_FROM = 32_768;
-const FREE_FROM = 10_000;
+/** 10080 is the highest of the ports to which `fetch` and browsers refuse to connect. */
+const FREE_FROM = 10_081;
 /**
  * Each process uses one share of the ports, so that concurrent processes rarely choose the same
  * port.
