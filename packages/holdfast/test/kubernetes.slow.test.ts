@@ -126,6 +126,13 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
     await expect(read('ü')).rejects.toThrow(/^404/);
   });
 
+  test('close releases a Lease with the default settings', async () => {
+    const hf = await connectKubernetes({ kubeConfig: cluster.loadConfig() });
+    await hf.lock('closed').acquire();
+    await hf.close();
+    await expect(read('closed')).rejects.toThrow(/^404/);
+  });
+
   test('others see the leader, which an annotation does not depose', async () => {
     const leadership = await (await open({ holder: 'ada', ttl: '1m' }))
       .election('seen')
