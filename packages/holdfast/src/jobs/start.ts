@@ -95,6 +95,7 @@ function* insertJobs(
   rows: readonly NewJob[],
   { readsFirst }: { readonly readsFirst: boolean },
 ): Steps<number> {
+  const { insertRowsMax = BATCH_ROWS } = tables.host.requireStore();
   let left = readsFirst ? (yield* compare(tables, rows)).missing : rows;
   let started = 0;
   for (let round = 0; left.length > 0; round++) {
@@ -104,7 +105,7 @@ function* insertJobs(
         `the job "${left[0]!.id}" can be neither inserted nor read: try again`,
       );
     const unsure: NewJob[] = [];
-    for (const batch of splitBySize(left)) {
+    for (const batch of splitBySize(left, insertRowsMax)) {
       const count = yield insert('jobs', batch);
       if (count === batch.length) started += batch.length;
       else unsure.push(...batch);
@@ -141,13 +142,13 @@ function* compare(
   return { missing, own };
 }
 
-function* splitBySize(rows: readonly NewJob[]): Generator<NewJob[]> {
+function* splitBySize(rows: readonly NewJob[], rowsMax: number): Generator<NewJob[]> {
   let batch: NewJob[] = [];
   let length = 0;
   for (const row of rows) {
     batch.push(row);
     length += row.input?.length ?? 0;
-    if (batch.length < BATCH_ROWS && length < BATCH_INPUT_LENGTH) continue;
+    if (batch.length < rowsMax && length < BATCH_INPUT_LENGTH) continue;
     yield batch;
     batch = [];
     length = 0;

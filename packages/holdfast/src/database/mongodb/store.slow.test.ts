@@ -1,9 +1,10 @@
-/** Jobs and effects on a replica set whose majority is slow. test/suites/jobs has the rest. */
-import { MongoClient } from 'mongodb';
-import { expect, onTestFinished, test } from 'vitest';
+/** Jobs and effects on a replica set that is slow. test/suites/jobs has the rest. */
+import { Collection, MongoClient, MongoServerError } from 'mongodb';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { installed } from '../../../../../test/support/servers/daemon.ts';
 import { startMongo } from '../../../../../test/support/servers/mongodb.ts';
 import { eventually } from '../../../../../test/support/waiting.ts';
+import { CODES } from './errors.ts';
 import { guardMongo } from './index.ts';
 
 test.skipIf(!installed('mongod'))(
@@ -33,5 +34,28 @@ test.skipIf(!installed('mongod'))(
     onTestFinished(() => clearInterval(timer));
 
     expect(await db.effect('a', { call: () => 'paid' })).toBe('paid');
+  },
+);
+
+test.skipIf(!installed('mongod'))(
+  'a long list of jobs is stored although the server ends each write after 120 documents',
+  { timeout: 280_000 },
+  async () => {
+    await using server = await startMongo();
+    await using client = new MongoClient(server.url);
+    await using db = await guardMongo(client.db(), { log() {} });
+    // A busy server reaches the time limit of a write in its middle. Counting documents does that on any machine.
+    const { bulkWrite } = Collection.prototype;
+    const spy = vi.spyOn(Collection.prototype, 'bulkWrite');
+    onTestFinished(() => spy.mockRestore());
+    spy.mockImplementation(async function (this: Collection, operations, options) {
+      const result = await bulkWrite.call(this, operations.slice(0, 120), options);
+      if (operations.length <= 120) return result;
+      throw new MongoServerError({ code: CODES.maxTimeExpired, message: 'exceeded time limit' });
+    });
+
+    const jobs = Array.from({ length: 250 }, (_, at) => [`${at}`, at] as const);
+    expect(await db.job<number>('import').startMany(jobs)).toBe(250);
+    expect(spy).toHaveBeenCalled();
   },
 );

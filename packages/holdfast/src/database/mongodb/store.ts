@@ -36,6 +36,11 @@ const LAGGING_WAIT_MS = 8_000;
 const LAGGING_FOR_MS = 60_000;
 
 export class MongoStore implements Store {
+  /**
+   * The server writes documents one by one, and a repeated insert begins again with the first. On a busy server, a longer
+   * insert would use up its time limit on the documents that it has already stored.
+   */
+  readonly insertRowsMax = 100;
   readonly #db: Db;
   readonly #evictor: Evictor;
   #laggingUntilMs = -Infinity;

@@ -29,4 +29,6 @@ export interface Store {
    */
   join(tx: unknown): (statement: Statement) => unknown;
   readonly isSynchronous?: boolean;
+  /** The most jobs of a list that one statement inserts. Default: `BATCH_ROWS`. */
+  readonly insertRowsMax?: number;
 }
