@@ -589,6 +589,7 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     await other.lock('printer').acquire();
     await page.locator('.tenure.held title', { hasText: 'api-8' }).waitFor({ state: 'attached' });
     await other.close();
-    expectedErrors = /ERR_(CONNECTION_REFUSED|INCOMPLETE)/;
+    // The error of a request depends on how far it had come when the server closed.
+    expectedErrors = /ERR_(CONNECTION_(REFUSED|RESET)|EMPTY_RESPONSE|INCOMPLETE)/;
   });
 });
