@@ -18,6 +18,9 @@ import { eventually } from '../../support/waiting.ts';
 import { Caller } from './caller.ts';
 import { killWhileWaiting } from './killed-replica.ts';
 
+/** The default. On a busy machine, a shorter lease can expire before its grant has been answered. */
+const TTL_MS = 10_000;
+
 const closing: (() => unknown)[] = [];
 afterAll(async () => {
   for (const close of closing.reverse()) await close();
@@ -116,11 +119,9 @@ for (const [title, programs, start] of ENGINES) {
     test('copies that wait for longer than their TTL get one grant', async () => {
       const [name, key] = ['copies', randomUUID()];
       const grant = await hf.lock(name).acquire();
-      const copies = Promise.all(
-        [a, b].map((one) => one.acquire({ name, ttlMs: 2_000, waitMs: 60_000 }, key)),
-      );
+      const copies = Promise.all([a, b].map((one) => one.acquire({ name, waitMs: 60_000 }, key)));
       await untilWaiters(name, 1);
-      await sleep(2_200);
+      await sleep(TTL_MS + 200);
       await grant.release();
       const [first, second] = await copies;
       expect(first).toMatchObject({ status: 200 });
@@ -164,8 +165,10 @@ for (const [title, programs, start] of ENGINES) {
     test('a grant expires without renewals, and its handle does not fit a later grant of its key', async () => {
       const [name, key] = ['expiry', randomUUID()];
       const sentAtMs = performance.now();
-      const old = await a.acquire({ name, ttlMs: 2_000 }, key);
-      await hf.lock(name).run(() => expect(performance.now() - sentAtMs).toBeGreaterThan(1_900));
+      const old = await a.acquire({ name }, key);
+      await hf
+        .lock(name)
+        .run(() => expect(performance.now() - sentAtMs).toBeGreaterThan(TTL_MS - 100));
       const next = await b.acquire({ name }, key);
       expect(await b.renew(old)).toMatchObject({ status: 410 });
       await b.release(old);

@@ -53,8 +53,7 @@ describe
     const programIn = (language: string): string =>
       PAGE.split(`\`\`\`${language}\n`)[1]!
         .split('```')[0]!
-        .replace('http://127.0.0.1:8440/v1/locks', url)
-        .replace('ttlMs=10_000', 'ttlMs=2_000');
+        .replace('http://127.0.0.1:8440/v1/locks', url);
 
     /** Appends a line `times` times, under the lock of the same name. `errors` is empty after a success. */
     function appendInPython(
@@ -99,7 +98,9 @@ describe
     test('Python waits for Node, and Node waits while Python renews beyond its TTL', async () => {
       const lock = hf.lock('turns');
       const grant = await lock.acquire();
-      const { errors } = appendInPython('turns', { times: 5 });
+      // Each line takes half a second, and the TTL is ten seconds.
+      const times = 22;
+      const { errors } = appendInPython('turns', { times });
       await eventually(
         async () => (await lock.inspect()).waiters.length === 1,
         'the wait of Python',
@@ -108,13 +109,15 @@ describe
       await grant.release();
       await appendInNode('turns');
       expect(await errors).toBe('');
-      expect(await writersOf('turns')).toEqual([...Array(5).fill('python'), 'node']);
+      expect(await writersOf('turns')).toEqual([...Array(times).fill('python'), 'node']);
     });
 
     test('paused in its work, Python stops at its deadline', async () => {
-      const { child, errors } = appendInPython('deadline');
+      // The program pauses itself, because a signal from a busy test could arrive after its step.
+      const pause = 'import signal; signal.raise_signal(signal.SIGSTOP)';
+      const program = programIn('python').replace('time.sleep(0.5)', pause);
+      const { child, errors } = appendInPython('deadline', { program });
       await once(child.stdout!, 'data');
-      child.kill('SIGSTOP');
       await hf.lock('deadline').run(() => child.kill('SIGCONT'));
       expect(await errors).toBe('the deadline has passed\n');
       expect(await writersOf('deadline')).toEqual([]);

@@ -17,7 +17,7 @@ import {
 import { eventually } from '../../../../../../test/support/waiting.ts';
 import { type Client, connect } from '../../../index.ts';
 
-const OPTIONS = { ttl: '2s', wait: '30s', log: () => {} } as const;
+const OPTIONS = { wait: '30s', log: () => {} } as const;
 
 /** The second client waits for a lock of the first while `meanwhile` runs, and then gets it. */
 async function handOver(
