@@ -48,7 +48,9 @@ export const NAME_CASES: Case[] = [
       const grant = await other.hf.lock(a).acquire();
       const both = db.withLock([b, a], selling('both'));
       await waitForQueue(other.hf, a, 1);
-      await db.withLock(b, selling('second'), { wait: 0 }).finally(grant.release);
+      assert.ok(await isFree(other.hf, b));
+      // `both` waits until this call has ended, so it would block this call for ever if it held `b`.
+      await db.withLock(b, selling('second')).finally(grant.release);
       await both;
       await expectSales('second', 'both');
     },

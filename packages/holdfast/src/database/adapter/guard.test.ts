@@ -189,6 +189,15 @@ describe.skipIf(!installed(...postgresCommands))('a database adapter', () => {
     },
   );
 
+  test('a call with `wait: 0` takes a free lock, and commits', async () => {
+    const { open, value } = await start();
+    // This clock stands still, because a busy machine may miss the two seconds that such a call has.
+    const clock = new ManualClock();
+    await using hf = await connect(openMemoryEngine(), { clock });
+    await open({ hf, clock }).withLock('a', write('tried'), { wait: 0 });
+    expect(await value()).toBe('tried');
+  });
+
   test('close rolls back running work at once', async () => {
     const { db, open, value } = await start();
     const wake = await stayInside(db);
