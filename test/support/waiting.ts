@@ -28,6 +28,22 @@ export function countingClock(): Clock {
   };
 }
 
+/**
+ * For calls with a fixed time limit, which a busy machine may miss. Only an attempt that has lasted for `limitMs` is made
+ * again, and only twice. So a call that fails early, or that always uses up its limit, still fails the test.
+ */
+export async function againIfLate(limitMs: number, attempt: () => Promise<unknown>): Promise<void> {
+  for (let left = 2; ; left--) {
+    const beganAtMs = systemClock.now();
+    try {
+      await attempt();
+      return;
+    } catch (error) {
+      if (left === 0 || systemClock.now() - beganAtMs < limitMs) throw error;
+    }
+  }
+}
+
 /** Lets all pending callbacks run, due timers and I/O included. */
 export function turn(): Promise<void> {
   return sleep(systemClock, 0);

@@ -9,6 +9,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { serve } from '../../../packages/etcd/src/server/serve.ts';
 import { ServerFixture } from '../../../packages/etcd/test/security/server-fixture.ts';
 import { type Client, connect } from '../../../packages/holdfast/src/client/client.ts';
+import { TTL_MS_DEFAULT } from '../../../packages/holdfast/src/client/session/sessions.ts';
 import { lockApiHandler, toNodeHandler } from '../../../packages/holdfast/src/http/index.ts';
 import { listening } from '../../support/listening.ts';
 import { installed } from '../../support/servers/daemon.ts';
@@ -18,8 +19,8 @@ import { eventually } from '../../support/waiting.ts';
 import { Caller } from './caller.ts';
 import { killWhileWaiting } from './killed-replica.ts';
 
-/** The default. On a busy machine, a shorter lease can expire before its grant has been answered. */
-const TTL_MS = 10_000;
+/** On a busy machine, a shorter lease can expire before its grant has been answered. */
+const TTL_MS = TTL_MS_DEFAULT;
 
 const closing: (() => unknown)[] = [];
 afterAll(async () => {

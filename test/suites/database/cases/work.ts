@@ -1,7 +1,8 @@
 /** The work of `withLock`: its commit, and all that can stop it. */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
-import { eventually } from '../../../support/waiting.ts';
+import { TRY_TIMEOUT_MS } from '../../../../packages/holdfast/src/client/session/requests.ts';
+import { againIfLate, eventually } from '../../../support/waiting.ts';
 import { type Case, cases, FAILURE, fails, isFree, nothing, SOON, stayInside } from '../scene.ts';
 
 export const WORK_CASES: Case[] = [
@@ -27,6 +28,10 @@ export const WORK_CASES: Case[] = [
       };
       await assert.rejects(db.withLock(a, fail), (error) => error === FAILURE);
       assert.ok(await isFree(hf, a));
+    },
+    async 'a call that does not wait takes a free lock'({ db, a, selling, expectSales }) {
+      await againIfLate(TRY_TIMEOUT_MS, () => db.withLock(a, selling('tried'), { wait: 0 }));
+      await expectSales('tried');
     },
     async 'wait and signal end the wait for a lock'({ db, other, a, selling, expectSales }) {
       await using _ = await other.hf.lock(a).acquire();
