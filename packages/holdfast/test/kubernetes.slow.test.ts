@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { freshDirectory, installed } from '../../../test/support/servers/daemon.ts';
 import { MAIN } from '../../../test/support/servers/holdfast.ts';
 import { type Cluster, LEASES, startKubernetes } from '../../../test/support/servers/kubernetes.ts';
-import { againIfLate, clockWithoutTimeouts, eventually } from '../../../test/support/waiting.ts';
+import { clockWithoutTimeouts, eventually } from '../../../test/support/waiting.ts';
 import { systemClock } from '../src/base/node/system.ts';
 import { guardFiles } from '../src/guard/file/index.ts';
 import { LeaseApi } from '../src/integrations/kubernetes/api.ts';
@@ -127,13 +127,10 @@ describe.skipIf(!installed('kube-apiserver'))('Leases (needs kube-apiserver)', (
   });
 
   test('close releases a Lease with the default settings', async () => {
-    // After 1.5 s, `close` leaves a Lease to its TTL.
-    await againIfLate(1_500, async () => {
-      const hf = await connectKubernetes({ kubeConfig: cluster.loadConfig() });
-      await hf.lock('closed').acquire();
-      await hf.close();
-      await expect(read('closed')).rejects.toThrow(/^404/);
-    });
+    const hf = await connectKubernetes({ kubeConfig: cluster.loadConfig() });
+    await hf.lock('closed').acquire();
+    await hf.close();
+    await expect(read('closed')).rejects.toThrow(/^404/);
   });
 
   test('others see the leader, which an annotation does not depose', async () => {
