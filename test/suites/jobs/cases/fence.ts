@@ -21,11 +21,11 @@ export const FENCE_CASES: Case[] = [
       const work = (job: Job<unknown>) =>
         stale
           .wait()
-          .then(() =>
-            refusal.resolve(fails(job.commit(1, writing('stale', frozen)), 'cancelled', 'unknown')),
-          )
+          .then(() => job.commit(1, writing('stale', frozen)))
+          .then(refusal.resolve, refusal.reject)
           .then(hang);
-      await frozen.db.job(JOB, work).start('a');
+      // With a free slot, a poll that is under way could take the restored job, and with it the number of the attempt.
+      await frozen.db.job(JOB, work, { concurrency: 1 }).start('a');
       await stale.reached;
       frozen.freeze();
       await changeRow('a', { state: 'waiting', attempts: 0, attempt_id: null });
@@ -34,7 +34,7 @@ export const FENCE_CASES: Case[] = [
         .run('a');
       await next.reached;
       stale.release();
-      await refusal.promise;
+      await fails(refusal.promise, 'cancelled', 'unknown');
       next.release();
       await run;
       await expectRows('next');
