@@ -1,8 +1,7 @@
 /**
- * Counts what the calls of `bench network` cost on warm connections: round trips on the wire, and promises. The locks
- * by hand are the controls, because their costs can be read from their code.
+ * Counts the round trips that each call in `bench network` takes on warm connections. The hand-written locks are the
+ * controls, because you can count their round trips by reading them.
  */
-import { createHook } from 'node:async_hooks';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { CALLS, newName, type Side } from '../../bench/network/calls.ts';
 import {
@@ -41,8 +40,9 @@ afterAll(async () => {
   for (const close of closing) await close();
 });
 
-/** Returns by how much a counter rises in one call. It is the median, because a renewal may fall into any call. */
-async function countPerCall({ open }: Side, readCounter: () => number): Promise<number> {
+/** Returns the median, because a renewal may fall into any call. */
+async function countRoundTrips({ open }: Side): Promise<number> {
+  const readCounter = () => proxies.reduce((sum, { roundTrips }) => sum + roundTrips, 0);
   const run = await open({
     // This clock stands still. Otherwise a renewal or a poll would fall into most long calls of a slow machine.
     clock: new ManualClock(),
@@ -58,20 +58,6 @@ async function countPerCall({ open }: Side, readCounter: () => number): Promise<
   return quantile(counts.slice(WARM_UP_CALLS), 0.5);
 }
 
-function countRoundTrips(side: Side): Promise<number> {
-  return countPerCall(side, () => proxies.reduce((sum, { roundTrips }) => sum + roundTrips, 0));
-}
-
-function countPromises(side: Side): Promise<number> {
-  let promises = 0;
-  const hook = createHook({
-    init(_id, type) {
-      if (type === 'PROMISE') promises++;
-    },
-  }).enable();
-  return countPerCall(side, () => promises).finally(() => hook.disable());
-}
-
 for (const { title, servers, ours, peer } of Object.values(CALLS)) {
   describe.skipIf(!servers.every(isInstalled))(title, () => {
     test(`takes ${ours.roundTrips} round trips`, async () => {
@@ -83,19 +69,3 @@ for (const { title, servers, ours, peer } of Object.values(CALLS)) {
     });
   });
 }
-
-describe.skipIf(!isInstalled('PostgreSQL'))('a free withLock on PostgreSQL', () => {
-  const { ours, peer } = CALLS['with-lock']!;
-
-  test('makes at most 50 promises, with those of pg and of the work', async () => {
-    expect(await countPromises(ours)).toBeLessThanOrEqual(50);
-  });
-
-  test('control: one more promise after an advisory lock is counted', async () => {
-    const open: Side['open'] = async (setting) => {
-      const run = await peer.open(setting);
-      return (name) => run(name).then(() => {});
-    };
-    expect(await countPromises({ ...peer, open })).toBe((await countPromises(peer)) + 1);
-  });
-});

@@ -77,6 +77,26 @@ export function abortAfter(
   };
 }
 
+/** A timer that fires this much too late shows that the event loop was blocked, or that the process was paused. */
+const LATE_MS = 250;
+
+/**
+ * Sets a timeout for a response. Timers run before I/O, so after a blocked event loop the response may have arrived without
+ * being read yet. A late timer therefore waits a moment longer, up to `extensions` times. Returns a function that cancels it.
+ */
+export function setResponseTimeout(
+  clock: Clock,
+  { atMs, extensions = 10 }: { readonly atMs: number; readonly extensions?: number },
+  expire: () => void,
+): () => void {
+  let cancel = clock.wakeAt(atMs, () => {
+    if (extensions === 0 || clock.now() - atMs < LATE_MS) return expire();
+    const later = { atMs: clock.now() + LATE_MS, extensions: extensions - 1 };
+    cancel = setResponseTimeout(clock, later, expire);
+  });
+  return () => cancel();
+}
+
 /** Settles like `work`, or resolves to `undefined` after `ms`. The work continues. */
 export function waitAtMost<T>(clock: Clock, ms: number, work: T): Promise<Awaited<T> | undefined> {
   return new Promise((resolve, reject) => {

@@ -33,8 +33,8 @@ export interface Dialect {
   hasEngine?(schema?: string): Promise<boolean>;
   /** Sends nothing before the connection's `transact`. */
   createConnection(transaction: Transaction): Connection;
-  /** Runs before the transaction of a grant. Returns a promise only if the grant's authority is not pinned yet. */
-  pinAuthority?(grant: LockGrant, limits: Limits): Promise<void> | undefined;
+  /** Runs before a grant's transaction, and records the grant's authority if that hasn't happened yet. */
+  pinAuthority?(grant: LockGrant, limits: Limits): Promise<void>;
   /** Admits grants in a transaction that the application has begun. */
   admitForeign(tx: unknown, admission: Admission): Promise<void>;
   /** Forgets unused marks. Returns false if more are left. */

@@ -7,6 +7,12 @@ export function notBegunError(): HoldfastError {
   return new HoldfastError('deadline-exceeded', text);
 }
 
+export function noSlotError(): HoldfastError {
+  const text =
+    'timed out waiting for a connection, because other transactions are using the pool. Shorten them, or use a larger pool';
+  return new HoldfastError('deadline-exceeded', text);
+}
+
 export function endedError(): HoldfastError {
   const text = 'the transaction has ended: await each of its statements before the work returns';
   return new HoldfastError('closed', text);

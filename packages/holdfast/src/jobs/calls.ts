@@ -85,7 +85,10 @@ export interface Job<Tx, Checkpoint = number> {
   commit(checkpoint: Checkpoint, work?: (tx: Tx) => unknown): Promise<void>;
   /** Commits the work and the end of the job together. The result of the work is that of the job. */
   finish<T>(work: (tx: Tx) => T | PromiseLike<T>): Promise<AsJson<T>>;
-  /** Like `db.effect`, with the same ids. An ended attempt neither calls nor stores, and a doubt parks the job. */
+  /**
+   * Calls an external API like `db.effect`, and ties the effect to this job. The job isn't done while the effect is pending,
+   * and it's parked while the effect is in doubt. A cancelled or replaced attempt can't start the call or run `store`.
+   */
   effect<Answer, T = Answer, Input = undefined>(
     id: string,
     options: EffectOptions<Tx, Answer, T, Input>,
@@ -101,7 +104,7 @@ export interface JobOptions {
   readonly backOff?: Duration | undefined;
   /** Ends an attempt after this time, as an error. Default: none. */
   readonly timeLimit?: Duration | undefined;
-  /** After so long without a commit, the job is reported as stalled. It keeps running. @default '15m' */
+  /** Reports the job as stalled after this long without a commit, counted across attempts. It keeps running. @default '15m' */
   readonly stalledAfter?: Duration | undefined;
   /** Never repeats work that has begun. After an error, a crash or a shutdown, the job has failed. */
   readonly atMostOnce?: boolean | undefined;

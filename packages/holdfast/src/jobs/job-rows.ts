@@ -81,7 +81,7 @@ export function afterCrash(row: Interrupted): JobChange {
   const crashes = row.crashes + 1;
   if (row.at_most_once || crashes < CRASHES_MAX)
     return { ...afterHandOver({ ...row, crashes }), crashes };
-  const lost = `${crashes} workers have died or were paused while they ran it`;
+  const lost = `${crashes} workers crashed, were paused, or had their event loop blocked while running this job`;
   return { state: 'failed', crashes, error: row.error ?? lost };
 }
 
@@ -94,6 +94,7 @@ export function toResumed(tables: Tables): JobChange {
     updated_at: tables.now(),
     failures: 0,
     crashes: 0,
+    stalls_at: null,
     effect_id: null,
     expires_at: null,
   };

@@ -41,7 +41,7 @@ export type JobCounts = Readonly<Partial<Record<JobState, number>>>;
 
 export interface JobReport extends JobId {
   readonly state: JobState;
-  /** The job runs, and has committed nothing for `stalledAfter`. */
+  /** The job is running or waiting for a retry, and none of its attempts has committed for `stalledAfter`. */
   readonly isStalled: boolean;
   readonly isAtMostOnce: boolean;
   readonly attempts: number;
@@ -111,7 +111,12 @@ export interface Jobs {
   overview(options?: DatabaseWaitOptions): Promise<JobsOverview>;
   /** Lists the states in the order of `JobState`. */
   list(
-    options?: JobFilter & PageOptions & { readonly state?: JobState | undefined },
+    options?: JobFilter &
+      PageOptions & {
+        readonly state?: JobState | undefined;
+        /** Lists only the stalled jobs. @beta */
+        readonly stalled?: boolean | undefined;
+      },
   ): Promise<ReportPage<JobReport>>;
   get(name: string, id: string, options?: DatabaseWaitOptions): Promise<JobDetails | undefined>;
   /** Makes a failed, parked, cancelled or waiting job due now, with all its retries. It leaves a running one alone. */

@@ -8,7 +8,7 @@
 
 import { uptime } from 'node:os';
 import { performance } from 'node:perf_hooks';
-import { clearTimeout, setInterval, setTimeout } from 'node:timers';
+import { clearTimeout, setImmediate, setInterval, setTimeout } from 'node:timers';
 import { type Clock, inBackground, sleepAwareClock } from '../clock.ts';
 import { fromUint32, type Random } from '../random.ts';
 
@@ -48,6 +48,14 @@ export const systemClock: Clock = clockOn(globalThis);
 
 /** Fake timers do not drive this clock. It limits waits for a database, which answers in real time. */
 export const realClock: Clock = clockOn({ setTimeout, clearTimeout, performance, Date });
+
+/** A test's fake timers may replace the export later, so keep the real one. */
+const realSetImmediate = setImmediate;
+
+/** Resolves in a later turn of the event loop, once pending promise callbacks have run. */
+export function yieldToEventLoop(): Promise<void> {
+  return new Promise((resolve) => realSetImmediate(resolve));
+}
 
 let knownBootId: string | undefined;
 

@@ -22,7 +22,8 @@ export const ADVICE = {
     'Remove the cause of the error, and retry. A job goes on from its checkpoint, and repeats no finished effect. Cancel a job that is no longer needed.',
   'parked-job':
     'The effect that has stopped the job needs no decision now. Check that a worker runs, and retry the job.',
-  'stalled-job': 'If the job hangs, restart it. It goes on from its checkpoint.',
+  'stalled-job':
+    'If the job keeps failing, fix its error. If it hangs, restart it, and it resumes from its checkpoint.',
   'no-worker':
     'Start a process that defines this name in this namespace. The jobs are kept until then. If the name is a mistake, cancel them.',
   'refused-write':

@@ -104,8 +104,9 @@ function describeJobs(example: JobReport, work: Work): Finding[] {
     { action: 'list-jobs', name, state },
     ...(example.isAtMostOnce || isOvertaken ? [] : [repair]),
   ];
-  if (state === 'running') {
-    const text = `${describe(stalled, 'stalled')}, on ${example.holder}`;
+  if (example.isStalled) {
+    const where = state === 'running' ? `on ${example.holder}` : 'waiting for a retry';
+    const text = `${describe(stalled, 'stalled')}, ${where}`;
     return lacksWorker
       ? []
       : [
@@ -113,6 +114,7 @@ function describeJobs(example: JobReport, work: Work): Finding[] {
             kind: 'stalled-job',
             name,
             text,
+            error,
             remedies: remediesWith({ action: 'restart-job', name, id }),
           },
         ];

@@ -49,7 +49,7 @@ async function findExamples(
     ...((counts.parked ?? 0) > listDoubtedJobs(effects, name, 'parked').size && hasAllEffects
       ? await find('parked', ({ effect }) => !effectIds.has(effect))
       : []),
-    ...(stalled ? await find('running', ({ isStalled }) => isStalled) : []),
+    ...(stalled ? (await jobs.list({ name, stalled: true, limit: 1, ...limits })).items : []),
   ];
 }
 

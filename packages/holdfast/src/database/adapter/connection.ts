@@ -40,6 +40,7 @@ export class AdapterConnection<Tx> implements Connection {
         const text = `${name}: \`transaction\` must call its body only once`;
         throw new HoldfastError('unsupported', text, { outcome: 'unknown' });
       }
+      transaction.noteConnected();
       transaction.ensureUsable();
       if (grants.length > 0) await transaction.unlessInterrupted(this.#admitFirst(tx));
       if (transaction.plan.opening) await transaction.unlessInterrupted(this.#open(tx));

@@ -55,8 +55,8 @@ class AdapterDialect<Tx> implements Dialect {
     return new AdapterConnection(this.#adapter, this.#marks, transaction);
   }
 
-  pinAuthority(grant: LockGrant, limits: Limits): Promise<void> | undefined {
-    return this.#marks.needsPin(grant) ? this.#pin(grant, limits) : undefined;
+  async pinAuthority(grant: LockGrant, limits: Limits): Promise<void> {
+    if (this.#marks.needsPin(grant)) await this.#pin(grant, limits);
   }
 
   async admitForeign(tx: unknown, admission: Admission): Promise<void> {

@@ -11,10 +11,7 @@ export type TransactionContext =
   | { run(tx: unknown, work: () => unknown): unknown; getStore(): unknown };
 
 export interface Context {
-  /**
-   * Calls `work` at once, with this transaction as the current one, or with none. It returns the result untouched,
-   * because a library's own chain of promises would hide the work from the detection of deadlocks.
-   */
+  /** Calls `work` right away, with this transaction as the current one, or with none. */
   run<T>(transaction: Transaction | undefined, work: () => T): T;
   /** Whether the application's code would find this `tx`. */
   isCurrent(tx: unknown): boolean;

@@ -9,10 +9,10 @@ import { HoldfastError, invalidArgument, withOutcome } from '../../model/errors.
 import type { GrantLike } from '../../model/grant.ts';
 import { checkOptions } from '../../model/options.ts';
 import { Call } from '../call.ts';
-import type { Database } from '../database.ts';
-import type { Limits } from '../dialect.ts';
+import type { Database, Request } from '../database.ts';
 import { sortNames } from '../leases.ts';
 import type { DatabaseFollowOptions } from '../options.ts';
+import type { ConnectionDeadline } from '../pool/connection-deadline.ts';
 import type { WorkContext } from '../transaction.ts';
 import { Follower } from './follower.ts';
 
@@ -56,9 +56,12 @@ export async function follow<T>(
   const subjectSignal: AbortSignal | undefined = Object(subject).signal;
   const { signal, unlink } = linkAbort(options.signal, attempt && subjectSignal);
   const call = new Call(database, { ...options, signal });
-  const fenceAndRun = async (grants: readonly LockGrant[]): Promise<T> => {
+  const fenceAndRun = async (
+    grants: readonly LockGrant[],
+    deadline?: ConnectionDeadline,
+  ): Promise<T> => {
     for (const grant of grants) ensureCanWrite(grant);
-    await fence(database, grants, call);
+    await fence(database, grants, { waitMs: call.waitMs, signal: call.signal, deadline });
     const patienceMs = Math.min(database.chooseIdleMs(options.ttl), call.waitMs ?? Infinity);
     await database.predecessors.waitFor(grants, patienceMs / 2, call.signal);
     // A newer attempt may have had the lock before. From now on, it would have to take it from this one.
@@ -85,10 +88,10 @@ export async function follow<T>(
 async function fence(
   database: Database,
   grants: readonly LockGrant[],
-  { waitMs, signal }: Limits,
+  { waitMs, signal, deadline }: Request,
 ): Promise<void> {
   if (grants.length === 0) return signal?.throwIfAborted();
-  const request = { grants, rule: 'fence', isInternal: true, waitMs, signal } as const;
+  const request = { grants, rule: 'fence', isInternal: true, waitMs, signal, deadline } as const;
   await database.enter(request, async ({ driver }) =>
     database.dialect.following!.register(driver, grants),
   );

@@ -111,9 +111,24 @@ export class JobCollection {
     };
     if (statement.kind === 'delete')
       return (await this.#collection.deleteMany(filter, options)).deletedCount;
-    const { set, increment } = statement;
-    const update = { $set: this.#toDocument(set), ...(increment && { $inc: { [increment]: 1 } }) };
+    const update = this.#toUpdate(statement);
     return (await this.#collection.updateMany(filter, update, options)).matchedCount;
+  }
+
+  /** No update operator sets a field only if it's null, so `setIfNull` takes a pipeline. */
+  #toUpdate({ set, setIfNull, increment }: Of<'update'>): object {
+    if (!setIfNull)
+      return { $set: this.#toDocument(set), ...(increment && { $inc: { [increment]: 1 } }) };
+    // In a pipeline, a string that starts with a dollar sign would be read as a field name.
+    const literal = (column: string, value?: Value) => ({ $literal: this.#toValue(column, value) });
+    const $set = {
+      ...toFields(Object.keys(set), (column) => literal(column, set[column])),
+      ...toFields(Object.keys(setIfNull), (column) => ({
+        $ifNull: [`$${column}`, literal(column, setIfNull[column])],
+      })),
+      ...(increment && { [increment]: { $add: [`$${increment}`, 1] } }),
+    };
+    return [{ $set }];
   }
 
   #writeOptions(rows: number): object {

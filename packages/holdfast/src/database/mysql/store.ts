@@ -24,6 +24,7 @@ export function mysqlStore(
       .catch((error) => Promise.reject(databaseError(error)));
   return {
     borrow,
+    connectsThroughPool: !driver.connect,
     async connect(signal) {
       if (!driver.connect) return await holdConnection(borrow, poolSize, signal);
       return new Session(server, { query: await driver.connect(signal) }).run;

@@ -141,6 +141,6 @@ export function lostConnectionError(cause: unknown): HoldfastError {
 
 export function idleError(cause: unknown): HoldfastError {
   const text =
-    'the process was paused, or its event loop was blocked, for longer than `idleTimeout`, and the database rolled the transaction back';
+    'the process was paused, or its event loop was blocked, for longer than `idleTimeout`, so the database rolled the transaction back. Do CPU-heavy steps outside the transaction or in a worker thread, or raise `idleTimeout`';
   return new HoldfastError('deadline-exceeded', text, { cause });
 }

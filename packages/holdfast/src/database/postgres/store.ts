@@ -31,6 +31,7 @@ export function postgresStore(server: Server & { readonly poolSize: number }): S
       : runStatements(driver, verifier.clock, (query) => use(toRun(query, '')));
   return {
     borrow,
+    connectsThroughPool: !driver.reveal,
     async connect(signal) {
       if (driver.reveal) return alone(await connectBesidePool(driver, signal));
       return driver.borrow ? await holdConnection(borrow, server.poolSize, signal) : undefined;

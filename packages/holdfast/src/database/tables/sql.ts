@@ -33,11 +33,13 @@ export class TableSql {
     return columns.map((column) => this.#literal(column, row[column])).join();
   }
 
-  set({ set, increment }: Pick<Change, 'set' | 'increment'>): string {
+  set({ set, setIfNull = {}, increment }: Pick<Change, 'set' | 'setIfNull' | 'increment'>): string {
     const { quote } = this.#syntax;
     const parts = Object.entries(set).map(
       ([column, value]) => `${quote(column)} = ${this.#literal(column, value)}`,
     );
+    for (const [column, value] of Object.entries(setIfNull))
+      parts.push(`${quote(column)} = coalesce(${quote(column)}, ${this.#literal(column, value)})`);
     if (increment) parts.push(`${quote(increment)} = ${quote(increment)} + 1`);
     return parts.join();
   }

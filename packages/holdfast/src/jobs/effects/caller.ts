@@ -1,7 +1,7 @@
 /** Calls the provider of an effect: it writes the intent before, and saves the outcome afterwards, however late that is. */
 
 import { abortable } from '../../base/abort.ts';
-import { sleep, waitAtMost } from '../../base/clock.ts';
+import { setResponseTimeout, sleep, waitAtMost } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { randomId } from '../../base/node/system.ts';
 import { CLEANUP_MS_MAX } from '../../client/serverless.ts';
@@ -25,8 +25,6 @@ interface Intent {
 
 type Outcome<T = unknown> = { readonly value: T } | { readonly error: unknown };
 
-/** A timer that is later than this reveals a pause. The process then gets as long to read an answer that has arrived. */
-const PAUSE_MS = 250;
 const LATE_INTENTS_MAX = 6;
 const LIMIT_PART_MIN = 0.9;
 const SAVE_AGAIN_AFTER_MS = 1_000;
@@ -216,11 +214,7 @@ export class Caller {
         new HoldfastError('deadline-exceeded', 'the timeLimit of the effect has ended'),
       );
     };
-    const atMs = clock.now() + ms;
-    let cancelTimer = clock.wakeAt(atMs, () => {
-      if (clock.now() - atMs < PAUSE_MS) abort();
-      else cancelTimer = clock.wakeAt(clock.now() + PAUSE_MS, abort);
-    });
+    const cancelTimer = setResponseTimeout(clock, { atMs: clock.now() + ms, extensions: 1 }, abort);
     const call = {
       input: decodeValue(row.input),
       key: row.key,

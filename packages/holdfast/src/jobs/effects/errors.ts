@@ -1,4 +1,4 @@
-/** The errors of effects that wait for a decision. A job that ends with one of them remembers the effect. */
+/** The errors of effects that wait for a decision. If `job.effect` threw one, the job remembers which effect stopped it. */
 import { HoldfastError } from '../../model/errors.ts';
 import { listCauses } from '../error-texts.ts';
 import type { EffectRow } from '../store/schema.ts';
@@ -10,9 +10,18 @@ export interface Obstacle {
 }
 
 const obstacles = new WeakMap<object, Obstacle>();
+const errorsOfJobs = new WeakSet<object>();
 
+/** Marks an error as coming from `job.effect`. To a job, an error from a plain `db.effect` is like any other error. */
+export function tieToJob<E>(error: E): E {
+  errorsOfJobs.add(Object(error));
+  return error;
+}
+
+/** Returns the job's effect that's behind this error, if it's in doubt or abandoned. */
 export function findObstacle(error: unknown): Obstacle | undefined {
   return listCauses(error)
+    .filter((one) => errorsOfJobs.has(Object(one)))
     .map((one) => obstacles.get(Object(one)))
     .find(Boolean);
 }

@@ -9,7 +9,7 @@ import type {
   RetryOptions,
 } from '../../model/work.ts';
 import type { Limits } from '../host.ts';
-import { changeJob, type JobChange, toCancelled, toResumed } from '../job-rows.ts';
+import { ACTIVE, changeJob, type JobChange, toCancelled, toResumed } from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';
 import type { JobRow } from '../store/schema.ts';
 import { select, update, type Where } from '../store/statements.ts';
@@ -97,16 +97,21 @@ async function listJobs(
   tables: Tables,
   options: NonNullable<Parameters<Jobs['list']>[0]>,
 ): ReturnType<Jobs['list']> {
-  const limits = parseLimits(options, { ...FILTER_OPTIONS, ...PAGE_OPTIONS, state: 'string' });
+  const limits = parseLimits(options, {
+    ...FILTER_OPTIONS,
+    ...PAGE_OPTIONS,
+    state: 'string',
+    stalled: 'boolean',
+  });
   const { limit, after: [lastState, name, dueMs, id] = [] } = parsePage(options, [
     'string',
     'string',
     'number',
     'string',
   ]);
-  const states = ALL_STATES.filter(
-    (state) => reportState(state) === (options.state ?? reportState(state)),
-  );
+  const states = (
+    options.stalled ? ALL_STATES.filter((one) => ACTIVE.includes(one)) : ALL_STATES
+  ).filter((state) => reportState(state) === (options.state ?? reportState(state)));
   if (states.length === 0)
     throw invalidArgument(
       `state: expected one of ${[...new Set(ALL_STATES.map(reportState))].join(', ')}`,
@@ -117,7 +122,11 @@ async function listJobs(
     const position = state === 'parked' ? { name, id } : { name, due_at: dueMs, id };
     const page = select('jobs', {
       columns: REPORT_COLUMNS,
-      where: { state, ...toWhere(tables, options) },
+      where: {
+        state,
+        ...toWhere(tables, options),
+        ...(options.stalled && { stalls_at: { atMost: tables.now() } }),
+      },
       orderBy: Object.keys(position) as (keyof JobRow)[],
       isDescending: state === 'done' || state === 'skipped',
       after: state === lastState ? (Object.values(position) as (string | number)[]) : undefined,

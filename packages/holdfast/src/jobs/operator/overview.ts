@@ -12,7 +12,7 @@ export async function readOverview(tables: Tables, limits: Limits): Promise<Jobs
   const [groups, stalled, effects, workers, store] = await tables.run(
     [
       count('jobs', { state: UNFINISHED }, ['state', 'namespace', 'name']),
-      count('jobs', { state: 'running', namespace, stalls_at: { atMost: tables.now() } }, ['name']),
+      count('jobs', { state: ACTIVE, namespace, stalls_at: { atMost: tables.now() } }, ['name']),
       count('effects', { expires_at: null, state: ['call-again', 'called', 'answered', 'done'] }, [
         'namespace',
       ]),

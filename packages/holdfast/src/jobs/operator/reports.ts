@@ -1,5 +1,6 @@
 /** What operators see of the row of a job. */
 import type { JobCounts, JobReport, JobState } from '../../model/work.ts';
+import { ACTIVE } from '../job-rows.ts';
 import type { JobRow } from '../store/schema.ts';
 
 export const REPORT_COLUMNS = [
@@ -46,7 +47,7 @@ export function reportJob(row: ReportedRow, nowMs: number): JobReport {
     name,
     id,
     state,
-    isStalled: state === 'running' && row.stalls_at! <= nowMs,
+    isStalled: ACTIVE.includes(row.state) && (row.stalls_at ?? Infinity) <= nowMs,
     isAtMostOnce: row.at_most_once === true,
     attempts,
     commits,

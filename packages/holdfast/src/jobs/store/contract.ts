@@ -23,6 +23,8 @@ export interface Store {
    * its settings. It is absent where transactions occupy no connection of a pool.
    */
   connect?(signal: AbortSignal): Promise<Run | undefined>;
+  /** True if `connect` has to take its connection from the pool, because the client hides its settings. */
+  readonly connectsThroughPool?: boolean;
   /**
    * Runs selects, inserts and deletes in an open transaction of the guard or the application, with the driver's errors. On SQLite, it is
    * synchronous. Where the client does not report the count of a write, it is `NaN`. Errors: `invalid-argument`.

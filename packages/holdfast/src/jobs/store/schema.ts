@@ -61,7 +61,7 @@ export interface JobRow {
   readonly requested_at: number | null;
   readonly started_at: number | null;
   readonly updated_at: number;
-  /** From then on, a running job is reported as stalled. */
+  /** When the job counts as stalled. The first attempt sets it, and only commits and manual retries move it. */
   readonly stalls_at: number | null;
   readonly expires_at: number | null;
 }

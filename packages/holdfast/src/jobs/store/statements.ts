@@ -38,6 +38,8 @@ export interface Target<Row = AnyRow> {
 
 export interface Change<Row = AnyRow> extends Target<Row> {
   readonly set: Partial<Row>;
+  /** Like `set`, but a column that already has a value keeps it. */
+  readonly setIfNull?: Partial<Row>;
   readonly increment?: Column<Row>;
 }
 

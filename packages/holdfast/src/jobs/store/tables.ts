@@ -1,7 +1,7 @@
 /** Sends statements outside transactions. They run no code of the user, so they never wait for the guard's share of the pool. */
-import { abortable, lastingController } from '../../base/abort.ts';
+import { abortable, lastingController, linkAbort } from '../../base/abort.ts';
 import { backOff } from '../../base/backoff.ts';
-import { abortAfter } from '../../base/clock.ts';
+import { setResponseTimeout } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { systemRandom } from '../../base/node/system.ts';
 import { abortError, HoldfastError, invalidArgument, withOutcome } from '../../model/errors.ts';
@@ -128,9 +128,10 @@ export class Tables {
     statements: S,
     { waitMs = ANSWER_MS_MAX, signal: given, via }: SendOptions = {},
   ): Promise<Results<S>> {
-    const limitMs = Math.min(waitMs, ANSWER_MS_MAX);
-    const limit = abortAfter(this.host.clock, limitMs, NO_ANSWER, given, this.closed);
-    const { signal } = limit;
+    const { clock } = this.host;
+    const { controller, signal, unlink } = linkAbort(given, this.closed);
+    const atMs = clock.now() + Math.min(waitMs, ANSWER_MS_MAX);
+    const cancelTimeout = setResponseTimeout(clock, { atMs }, () => controller.abort(NO_ANSWER));
     let isSent = false;
     const use = (run: Run) => {
       isSent = true;
@@ -143,7 +144,8 @@ export class Tables {
       const outcome = isSent && statements.some(isWrite) ? 'unknown' : 'rejected';
       throw signal.aborted ? abortError(signal, outcome) : withOutcome(error, outcome);
     } finally {
-      limit.unlink();
+      cancelTimeout();
+      unlink();
     }
   }
 
@@ -162,8 +164,9 @@ export class Tables {
   async #runAndSample(run: Run, statements: readonly Statement[]): Promise<unknown[]> {
     if (!this.#time.needsSample) return await run(statements);
     const sentAtMs = this.host.clock.now();
-    const [databaseMs, ...results] = await run([READ_TIME, ...statements]);
-    this.#time.addSample(databaseMs as number, sentAtMs);
+    // Some databases take a round trip per statement, and a renewal must go out before the event loop is blocked again.
+    const results = await run([...statements, READ_TIME]);
+    this.#time.addSample(results.pop() as number, sentAtMs);
     return results;
   }
 

@@ -92,11 +92,15 @@ export class Scheduler {
     return {
       name,
       run: async (options = {}) =>
-        await startAndAwait(this.#worker, parseLimits(options, { extra: 'boolean' }), async () => {
-          await timetable.catchUp();
-          const { id } = await trigger(this.#tables, name, options);
-          return { name, id, key: this.#tables.keyOfJob(name, id), isNew: false };
-        }),
+        await startAndAwait(
+          this.#worker,
+          { ...parseLimits(options, { extra: 'boolean' }), name },
+          async () => {
+            await timetable.catchUp();
+            const { id } = await trigger(this.#tables, name, options);
+            return { name, id, key: this.#tables.keyOfJob(name, id), isNew: false };
+          },
+        ),
       stop: async () => {
         await timetable.catchUp();
         timetable.stop();

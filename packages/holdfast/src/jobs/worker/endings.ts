@@ -26,12 +26,13 @@ export const TAKEN_COLUMNS = [
   'at_most_once',
   'scheduled_at',
   'started_at',
+  'stalls_at',
 ] as const;
 export type TakenJob = Pick<JobRow, (typeof TAKEN_COLUMNS)[number]>;
 
 /**
  * A `hand-over` is no fault of the job: a shutdown, an outage, a restore, or an operator's restart. After a `conflict`, the
- * next attempt loads its objects anew. A `crash` is a pause or a lost transaction, which the job may have caused.
+ * next attempt loads its objects anew. A `crash` is a lost worker or transaction, which the job may have caused.
  */
 export interface Interruption {
   readonly kind: 'error' | 'hand-over' | 'conflict' | 'crash';
@@ -40,7 +41,7 @@ export interface Interruption {
 
 export type Ending = Interruption | { readonly kind: 'done'; readonly result: string | null };
 
-interface Subject {
+export interface Subject {
   readonly tables: Tables;
   readonly definition: Definition;
   readonly row: TakenJob;
@@ -48,6 +49,17 @@ interface Subject {
 
 const CONFLICT_PAUSE_MS = 100;
 const CONFLICT_PAUSE_MS_MAX = 2_000;
+const FREE_CONFLICTS_MS = 60_000;
+
+/**
+ * Conflicts are normal, so they don't use up retries at first. But a job may lose every time, so they count as errors once
+ * it has gone a minute without a commit, unless this is the first attempt to fail.
+ */
+export function escalateConflict({ tables, definition, row }: Subject, ending: Ending): Ending {
+  if (ending.kind !== 'conflict' || row.error === null) return ending;
+  const progressAtMs = row.stalls_at! - definition.stalledMs;
+  return tables.now() - progressAtMs < FREE_CONFLICTS_MS ? ending : { ...ending, kind: 'error' };
+}
 
 export function toJobChange(subject: Subject, ending: Ending): JobChange {
   const { tables, row } = subject;
@@ -105,6 +117,13 @@ function afterError({ tables, definition, row }: Subject, error: unknown): JobCh
   return { ...stopped, effect_id: id };
 }
 
+/** The database may have rejected a character in the result or the error, so this message is plain ASCII. */
+export function unrecordedError({ kind }: Ending, cause: unknown): Error {
+  const what = kind === 'done' ? 'result' : 'outcome';
+  const text = `the database rejected the attempt's ${what}: ${describeFailure(cause).error}`;
+  return new Error(text.replace(/[^ -~]/g, '?'));
+}
+
 export function logEnding(
   { host }: Tables,
   row: Pick<JobRow, 'name' | 'id' | 'attempts'> & { readonly state: JobRow['state'] | undefined },
@@ -115,6 +134,11 @@ export function logEnding(
   const text = `attempt ${attempts} of the job "${name}" "${id}" has ended, and the job ${next}: ${describeFailure(error).error}`;
   const level = kind === 'error' || kind === 'crash' || state === 'failed' ? 'error' : 'info';
   host.log(level, text, { job: name, id, attempt: attempts, error, worker: host.holder });
+}
+
+export function logLapse({ host }: Tables, { name, id, attempts }: TakenJob, ms: number): void {
+  const text = `the job "${name}" "${id}" lost attempt ${attempts}, because the event loop was blocked (or the process was paused) for ${(ms / 1_000).toFixed(1)} s and the worker's lease expired. Split CPU-heavy code into steps shorter than ${host.ttlMs / 2_000} s with job.commit between them, lower \`concurrency\`, use a worker thread, or raise \`ttl\``;
+  host.log('error', text, { job: name, id, attempt: attempts, worker: host.holder });
 }
 
 /** The state is absent if the attempt could not record its end. */

@@ -2,7 +2,8 @@
  * The row of this process among the workers. While it has not expired, others leave the jobs of this process alone. The
  * lease decides only when a job is taken over; the row of the job decides who may commit.
  */
-import { randomId } from '../../base/node/system.ts';
+import { randomId, yieldToEventLoop } from '../../base/node/system.ts';
+import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { afterHandOver, changeJob } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
@@ -19,8 +20,11 @@ export interface LeasedAttempt {
 }
 
 const RENEWALS_PER_TTL = 3;
-/** This process stops after this part of the TTL, before others take over. */
+/** During an outage, this process stops its attempts after this fraction of the TTL, before others take them over. */
 const VALID_PART = 0.9;
+/** A handler's next step waits for a renewal if the lease is older than this, which leaves half a TTL for the step. */
+const FRESH_PART = 0.4;
+const DEADLINE_CHECKS_PER_TTL = 20;
 const COLUMNS = [
   'key',
   'state',
@@ -45,9 +49,13 @@ export class WorkerLease {
   #storedNames: readonly string[] = this.#names;
   /** When the last confirmed renewal was sent. */
   #renewedAtMs = -Infinity;
-  /** When the last renewal was sent, confirmed or not. */
-  #triedAtMs = -Infinity;
-  #cancelDeadline = (): void => {};
+  /** The total time that this process couldn't run while it had attempts, and that total at `#renewedAtMs`. */
+  #blockedMs = 0;
+  #blockedAtRenewalMs = 0;
+  #lapseMs: number | undefined;
+  /** When the timer for the next deadline check should fire. It's only running while there are attempts. */
+  #checkDueAtMs = Infinity;
+  readonly #steps = new ConcurrencyLimit(1);
 
   constructor(tables: Tables) {
     this.#tables = tables;
@@ -57,6 +65,11 @@ export class WorkerLease {
 
   get isValid(): boolean {
     return this.#ageMs < VALID_PART * this.#tables.host.ttlMs;
+  }
+
+  /** If a blocked event loop or a pause has just let the lease expire, this is how long the process couldn't run. */
+  get lapseMs(): number | undefined {
+    return this.#lapseMs;
   }
 
   /** Publishes the names of the jobs for which this process polls. */
@@ -79,36 +92,55 @@ export class WorkerLease {
     }
   }
 
+  add(attempt: LeasedAttempt): void {
+    this.attempts.add(attempt);
+    if (this.#checkDueAtMs === Infinity) this.#tables.host.detach(() => this.#checkLater());
+  }
+
   remove(attempt: LeasedAttempt): void {
     this.attempts.delete(attempt);
     if (!this.#isNeeded) this.#connection.close();
   }
 
   /**
-   * Ends all attempts if the lease has expired. An outage is no fault of the jobs. A process that has not even tried to
-   * renew was paused, perhaps by one of them.
+   * Resolves when a handler may run its next step, which might block the event loop. Handlers continue one per turn of the
+   * loop, and only on a fresh lease, so that their steps can't add up to an expired one.
+   */
+  waitForNextStep(): Promise<void> {
+    return this.#steps.run(async () => {
+      await yieldToEventLoop();
+      if (this.#ageMs > FRESH_PART * this.#tables.host.ttlMs) await this.#loop.runOnce();
+    });
+  }
+
+  /**
+   * Hands over all attempts if the database hasn't confirmed a renewal for almost a TTL. Time in which this process couldn't
+   * run doesn't count: the next renewal shows which jobs were taken over, and the other attempts continue.
    */
   checkDeadline(): void {
-    if (this.isValid) return;
     const { clock, ttlMs } = this.#tables.host;
-    const wasPaused = clock.now() - this.#triedAtMs > ttlMs / 2;
-    const why = wasPaused
-      ? 'the process was paused, or its event loop was blocked'
-      : 'the database has not answered';
-    for (const attempt of this.attempts) {
-      const error = new HoldfastError(
-        'session-lost',
-        `the lease of this worker has expired, because ${why}`,
-      );
-      attempt.interrupt({ kind: wasPaused ? 'crash' : 'hand-over', error });
+    const lateMs = clock.now() - this.#checkDueAtMs;
+    if (lateMs > ttlMs / DEADLINE_CHECKS_PER_TTL) {
+      this.#blockedMs += lateMs;
+      this.#checkDueAtMs += lateMs;
+      // Other handlers may be about to block too, before any timer can fire, so send a renewal right now.
+      this.#loop.wake();
     }
+    if (this.isValid) return;
+    const blockedMs = this.#blockedMs - this.#blockedAtRenewalMs;
+    if (this.#ageMs - blockedMs < VALID_PART * ttlMs) {
+      this.#lapseMs = blockedMs;
+      return;
+    }
+    const text = "this worker's lease expired, because the database didn't respond";
+    for (const attempt of this.attempts)
+      attempt.interrupt({ kind: 'hand-over', error: new HoldfastError('session-lost', text) });
   }
 
   /** Removes the row, so that the names of this process count no longer. */
   async close(): Promise<void> {
     this.#names = [];
     this.#storedNames = this.#names;
-    this.#cancelDeadline();
     await this.#loop.runOnce();
     this.#connection.close();
     if (this.isValid) await this.#tables.send([remove('workers', { where: { key: this.key } })]);
@@ -123,6 +155,11 @@ export class WorkerLease {
     return hasNames || this.#taking.size > 0 || this.attempts.size > 0;
   }
 
+  /** An idle worker keeps its connection open too, because it can't open one while handlers are blocking the event loop. */
+  get #keepsConnection(): boolean {
+    return this.#names.length > 0 && !this.#tables.host.requireStore().connectsThroughPool;
+  }
+
   async #renew(): Promise<number | undefined> {
     const tables = this.#tables;
     const { namespace, host } = tables;
@@ -131,7 +168,7 @@ export class WorkerLease {
     this.checkDeadline();
     const names = this.#names;
     const attempts = [...this.attempts];
-    this.#triedAtMs = clock.now();
+    const sent = { atMs: clock.now(), blockedMs: this.#blockedMs, wasValid: this.isValid };
     const row = {
       key: this.key,
       namespace,
@@ -143,19 +180,27 @@ export class WorkerLease {
     const where = { state: 'running', namespace, worker: this.key } as const;
     const [, rows] = await tables.send(
       [put('workers', row), select('jobs', { columns: COLUMNS, where })],
-      attempts.length > 0 ? { via: this.#connection, waitMs: everyMs } : {},
+      attempts.length > 0 || this.#keepsConnection ? { via: this.#connection, waitMs: everyMs } : {},
     );
     this.checkDeadline();
     this.#storedNames = names;
-    this.#renewedAtMs = this.#triedAtMs;
-    this.#cancelDeadline();
-    this.#cancelDeadline = clock.wakeAt(
-      this.#renewedAtMs + VALID_PART * ttlMs + 1,
-      () => this.checkDeadline(),
-      true,
-    );
+    this.#renewedAtMs = sent.atMs;
+    this.#blockedAtRenewalMs = sent.blockedMs;
     this.#reconcile(attempts, rows);
+    // A takeover may still be in flight at the first renewal after a lapse, so the lapse is kept until the second.
+    if (sent.wasValid && this.isValid) this.#lapseMs = undefined;
     return everyMs - this.#ageMs;
+  }
+
+  #checkLater(): void {
+    const { clock, ttlMs } = this.#tables.host;
+    this.#checkDueAtMs = clock.now() + ttlMs / DEADLINE_CHECKS_PER_TTL;
+    const check = (): void => {
+      this.checkDeadline();
+      if (this.attempts.size > 0) this.#checkLater();
+      else this.#checkDueAtMs = Infinity;
+    };
+    clock.wakeAt(this.#checkDueAtMs, check, true);
   }
 
   /** An attempt without its row was cancelled or replaced. A row without its attempt follows a lost message or a restore. */

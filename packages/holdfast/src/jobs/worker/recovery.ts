@@ -37,7 +37,7 @@ export async function takeOver(
       });
     const change = afterCrash(row);
     const [count] = await tables.send([updateJob(tables, row, change)]);
-    const error = `${row.holder} has died, was paused, or cannot reach the database`;
+    const error = `${row.holder} stopped renewing its lease. It crashed, was paused, had its event loop blocked, or can't reach the database`;
     if (count === 1) logEnding(tables, { ...row, ...change }, { kind: 'crash', error });
   };
   await Promise.allSettled(rows.map(release));

@@ -145,10 +145,11 @@ export class Worker {
     return true;
   }
 
-  /** Returns the workers whose leases have expired. This process may be one of them. */
+  /** Returns the workers whose leases have expired. That includes this one only if it has no attempts left to continue. */
   async #findDead(workers: readonly string[]): Promise<string[]> {
     const { lease } = this.services;
-    const unsure = workers.filter((key) => key !== lease.key || !lease.isValid);
+    const isAlive = lease.isValid || lease.attempts.size > 0;
+    const unsure = workers.filter((key) => key !== lease.key || !isAlive);
     if (unsure.length === 0) return [];
     const [live] = await this.#tables.send([selectLiveWorkers(this.#tables)]);
     return unsure.filter((key) => !live.some((one) => one.key === key));

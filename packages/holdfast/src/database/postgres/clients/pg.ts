@@ -120,6 +120,7 @@ export function runOnConnection(
   connection: BorrowedConnection,
   wrap: Wrap | undefined,
 ): Promise<unknown> {
+  gate.transaction.noteConnected();
   if (gate.transaction.isInterrupted) return Promise.resolve();
   if (!wrap) return transact(gate, connection, { tx: connection.checked });
   let outcome: Promise<void> | undefined;

@@ -22,6 +22,7 @@ export function postgresJsDriver(sql: Foreign, wrap: Wrap = (tx, work) => work(t
       try {
         await sql.begin((tx: Foreign) => {
           hasBegun = true;
+          gate.transaction.noteConnected();
           return connection.run(tx, wrap);
         });
       } catch (error) {

@@ -21,6 +21,8 @@ export async function prismaDriver(prisma: Foreign): Promise<Driver> {
       return await gate.running.add(operation.finally(() => running.delete(operation)));
     };
     const run = async (tx: Foreign): Promise<void> => {
+      gate.transaction.noteConnected();
+      if (gate.transaction.isInterrupted) return;
       const query = async (text: string) => {
         ownTexts.add(text);
         return (await tx.$queryRawUnsafe(text))[0]?.answer;

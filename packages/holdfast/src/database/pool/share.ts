@@ -1,0 +1,352 @@
+/**
+ * The guards' share of the application's connection pool (ADR 240).
+ *
+ * A callback may need a second connection, to query the pool or to make a nested call. If every connection belonged to such
+ * a callback, they'd all wait forever while holding their locks. So transactions queue here for a slot, there's one slot
+ * fewer than there are connections, and the spare connection is only lent to calls that open transactions are waiting for.
+ */
+import { abortable } from '../../base/abort.ts';
+import { type Deferred, deferred } from '../../base/deferred.ts';
+import { realClock } from '../../base/node/system.ts';
+import { findEnclosing, type Key, type Wait, watchForDeadlock } from '../../client/nesting.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import type { Transaction } from '../transaction.ts';
+import { limitWait, type WaitLimits } from '../turns.ts';
+import { choosePatienceMs, PATIENCE_MS, type PoolUser, SpareCheck } from './spare.ts';
+
+export interface SlotRequest extends Pick<Wait, 'name' | 'hasTimeout'> {
+  /** Whether the caller holds a lock, which open transactions may be waiting for. */
+  readonly hasGrants?: boolean;
+  /** Puts the call at the front of the queue. Nested calls always go there. */
+  readonly isUrgent?: boolean;
+}
+
+/** The right to use one connection, from the time it's requested. */
+export interface Slot {
+  /** Resolves when the slot is granted or released. Errors: `deadlock`. */
+  ready: Promise<void>;
+  /** Gives up the slot, or the wait for it. It's safe to call twice. */
+  release(): void;
+  readonly sinceMs: number;
+  readonly user: PoolUser;
+  /** The slots of the transactions that the call was started from, outermost first. */
+  readonly enclosing: readonly Slot[];
+  readonly granted: Deferred<void>;
+  readonly hasGrants: boolean;
+  transaction?: Transaction;
+  /** How long the pool took to provide the connection. */
+  connectMs: number;
+  hasStartedCallback: boolean;
+  isLoan: boolean;
+}
+
+const LEND_EVERY_MS = 20;
+/** How long a loan may keep everything else waiting, while no transaction sends a statement. */
+const LOAN_SILENCE_MS = 30_000;
+/** Trying the full share again can stall the pool for a moment, so it's tried less often when few slots are missing. */
+const SHRINK_MS_PER_SLOT = 5_000;
+const SHRINK_AFTER_DEADLOCK_MS = 600_000;
+
+/** Several guards may use one pool. */
+const shares = new WeakMap<object, PoolShare>();
+let count = 0;
+
+export class PoolShare {
+  /** For the deadlock detection, a transaction's callback holds this key. */
+  readonly key: Key = `connection ${++count}`;
+  readonly #pool: { readonly waitingCount?: number };
+  readonly #size: number;
+  readonly #spare = new SpareCheck(() => this.#countWorking());
+  readonly #granted = new Set<Slot>();
+  readonly #urgent = new Set<Slot>();
+  readonly #queued = new Set<Slot>();
+  /** The slots that have no connection yet, whether they're granted or not, oldest first. */
+  readonly #unconnected = new Set<Slot>();
+  /** The number of slots. It's lowered for a while if the pool turns out to have fewer connections to give. */
+  #limit: number;
+  #restoreAtMs = 0;
+  #connectedAtMs = -Infinity;
+  /** The calls that gave up their leases and are still waiting for a connection. */
+  #retries = 0;
+  #isLendingPlanned = false;
+  #hasWarned = false;
+
+  private constructor(pool: object, size: number) {
+    this.#pool = pool;
+    this.#size = size;
+    this.#limit = Math.max(1, size - 1);
+  }
+
+  static of(pool: object, size: number): PoolShare {
+    const known = shares.get(pool);
+    const share = known && known.#size === size ? known : new PoolShare(pool, size);
+    shares.set(pool, share);
+    return share;
+  }
+
+  /** Whether some call has been waiting for a connection for longer than it could hold a lock. */
+  get isBehind(): boolean {
+    const oldestMs = first(this.#unconnected)?.sinceMs ?? Infinity;
+    return this.#retries > 0 || realClock.now() - oldestMs > PATIENCE_MS;
+  }
+
+  /** How long calls have been waiting without any of them getting a connection. It's 0 unless the pool is behind. */
+  get stalledMs(): number {
+    return this.isBehind ? realClock.now() - this.#connectedAtMs : 0;
+  }
+
+  request(user: PoolUser, { hasGrants = false, isUrgent, ...wait }: SlotRequest): Slot {
+    const granted = deferred<void>();
+    const slot: Slot = {
+      ready: granted.promise,
+      release: () => this.#release(slot),
+      sinceMs: realClock.now(),
+      user,
+      enclosing: this.#findEnclosing(),
+      granted,
+      hasGrants,
+      connectMs: 0,
+      hasStartedCallback: false,
+      isLoan: false,
+    };
+    const isNested = slot.enclosing.length > 0;
+    this.#unconnected.add(slot);
+    (isNested || isUrgent ? this.#urgent : this.#queued).add(slot);
+    this.#grantFreeSlots();
+    if (this.isGranted(slot)) return slot;
+    if (isNested) {
+      slot.ready = this.#watchNested(slot, wait);
+      this.#lend();
+    }
+    if (isNested || hasGrants) this.#lendLater();
+    return slot;
+  }
+
+  isGranted(slot: Slot): boolean {
+    return this.#granted.has(slot);
+  }
+
+  /** Gives the slot to a transaction, which releases it when it ends. */
+  assign(slot: Slot, transaction: Transaction): void {
+    slot.transaction = transaction;
+    transaction.onEnd(slot.release);
+    transaction.onConnected((connectMs) => this.#noteConnected(slot, connectMs));
+  }
+
+  /** Waits for a slot, and then until the pool shows that it has a connection for it. The caller must release the slot. */
+  async reserve(
+    user: PoolUser,
+    request: SlotRequest & WaitLimits & { readonly isRetry: boolean },
+  ): Promise<Slot> {
+    const { name, hasTimeout, isRetry } = request;
+    const slot = this.request(user, { name, hasTimeout });
+    if (isRetry) this.#retries++;
+    try {
+      await limitWait(user.clock, request, async (limit) => {
+        await abortable(slot.ready, limit);
+        const sinceMs = realClock.now();
+        while (!(await abortable(this.#spare.probe(user), limit)));
+        this.#noteConnected(slot, realClock.now() - sinceMs);
+      });
+      return slot;
+    } catch (error) {
+      slot.release();
+      throw error;
+    } finally {
+      if (isRetry) this.#retries--;
+    }
+  }
+
+  /**
+   * Checks that the pool still has a spare connection before a callback starts, because other code may be holding some, as
+   * a `LISTEN` client does. If this returns false, the transaction must give its connection back and queue again.
+   */
+  async mayStartCallback(slot: Slot): Promise<boolean> {
+    const isFirst = ![...this.#granted].some(({ hasStartedCallback }) => hasStartedCallback);
+    slot.hasStartedCallback = isFirst || slot.isLoan || (await this.#leavesSpare(slot));
+    return slot.hasStartedCallback;
+  }
+
+  /** Waits until the transactions that the current code was started from have ended. Errors: `deadlock`. */
+  async waitForEnclosing(
+    user: PoolUser,
+    wait: WaitLimits & Pick<Wait, 'name' | 'advice'>,
+  ): Promise<void> {
+    const ends = this.#findEnclosing().map(
+      ({ transaction }) => new Promise<void>((resolve) => transaction!.onEnd(resolve)),
+    );
+    if (ends.length === 0) return;
+    const stuck = { ...wait, hasTimeout: wait.waitMs !== undefined, isStuck: () => true };
+    await limitWait(user.clock, wait, (limit) =>
+      watchForDeadlock(user, abortable(Promise.all(ends), limit), stuck),
+    );
+  }
+
+  async #leavesSpare({ user, connectMs }: Slot): Promise<boolean> {
+    // The slot may have been granted before the share shrank.
+    if (this.#countWorking() > this.#limit) return false;
+    if (this.#spare.isConfirmed || (await this.#spare.check(user, choosePatienceMs(connectMs))))
+      return true;
+    this.#shrinkToFit(user);
+    return false;
+  }
+
+  #findEnclosing(): Slot[] {
+    return findEnclosing()
+      .filter(({ keys }) => keys.has(this.key))
+      .flatMap((work) => [...this.#granted].filter((slot) => slot.transaction?.running === work));
+  }
+
+  #grantFreeSlots(): void {
+    while (this.#granted.size < this.#limit) {
+      const next = first(this.#urgent) ?? first(this.#queued);
+      if (!next) return;
+      this.#grant(next);
+    }
+  }
+
+  #grant(slot: Slot): void {
+    this.#urgent.delete(slot);
+    this.#queued.delete(slot);
+    this.#granted.add(slot);
+    slot.granted.resolve();
+  }
+
+  #release(slot: Slot): void {
+    for (const slots of [this.#urgent, this.#queued, this.#granted, this.#unconnected])
+      slots.delete(slot);
+    slot.granted.resolve();
+    slot.isLoan = false;
+    // Once there's room for it, a loan becomes an ordinary slot.
+    if (this.#granted.size <= this.#limit) for (const other of this.#granted) other.isLoan = false;
+    this.#grantFreeSlots();
+  }
+
+  #noteConnected(slot: Slot, connectMs: number): void {
+    this.#unconnected.delete(slot);
+    this.#connectedAtMs = realClock.now();
+    slot.connectMs = connectMs;
+  }
+
+  #countWorking(): number {
+    return [...this.#granted].filter(({ transaction }) => transaction?.phase === 'working').length;
+  }
+
+  /** Whether every open transaction has a call inside it that's waiting, for a connection or for a lock. */
+  #areAllWaiting(): boolean {
+    return [...this.#granted].every(
+      ({ transaction }) => transaction?.running.waitingCalls || transaction?.joined?.isWaiting,
+    );
+  }
+
+  async #watchNested(slot: Slot, wait: Pick<Wait, 'name' | 'hasTimeout'>): Promise<void> {
+    try {
+      await watchForDeadlock(slot.user, slot.granted.promise, {
+        ...wait,
+        isStuck: () => this.#granted.size >= this.#size && this.#areAllWaiting(),
+        advice: `All ${this.#size} connections in the pool belong to transactions that are waiting for nested calls. Join the outer transaction with { tx }, or use a larger pool`,
+      });
+    } catch (error) {
+      // With fewer outer transactions, the next nested calls may fit.
+      const outermost = [...this.#granted].filter(({ enclosing }) => enclosing.length === 0);
+      if (outermost.length > 1) this.#shrink(this.#limit - 1, SHRINK_AFTER_DEADLOCK_MS);
+      throw error;
+    }
+  }
+
+  /** Transactions don't announce that they've started to wait, so this polls while a waiting call could be a borrower. */
+  #lendLater(): void {
+    if (this.#isLendingPlanned) return;
+    this.#isLendingPlanned = true;
+    const lend = (): void => {
+      this.#isLendingPlanned = false;
+      this.#lend();
+      if (this.#urgent.size > 0 || this.#findLockHolder()) this.#lendLater();
+    };
+    realClock.wakeAt(realClock.now() + LEND_EVERY_MS, lend, true);
+  }
+
+  #lend(): void {
+    const borrower = this.#granted.size < this.#size ? this.#chooseBorrower() : undefined;
+    if (!borrower) return;
+    borrower.isLoan = true;
+    this.#grant(borrower);
+    this.#watchLoan(borrower);
+  }
+
+  #chooseBorrower(): Slot | undefined {
+    const granted = [...this.#granted];
+    const areAllWaiting = this.#areAllWaiting();
+    if (!areAllWaiting && granted.some(({ isLoan }) => isLoan)) return undefined;
+    // The deepest call goes first, because finishing it frees the most connections.
+    const nested = [...this.#urgent]
+      .filter(({ enclosing }) => enclosing.length > 0)
+      .sort((a, b) => b.enclosing.length - a.enclosing.length);
+    if (areAllWaiting) return nested[0] ?? this.#findLockHolder();
+    // Some transaction may still finish and free a slot. If it doesn't soon, help a callback that isn't making progress.
+    const busy = new Set(granted.map(({ enclosing }) => enclosing.at(-1)));
+    return nested.find(
+      ({ sinceMs, enclosing }) =>
+        realClock.now() - sinceMs >= PATIENCE_MS && !busy.has(enclosing.at(-1)),
+    );
+  }
+
+  #findLockHolder(): Slot | undefined {
+    for (const slots of [this.#urgent, this.#queued])
+      for (const slot of slots) if (slot.hasGrants) return slot;
+    return undefined;
+  }
+
+  /**
+   * If the borrower's callback queries the pool, nothing can ever continue. That looks just like a slow API call, so the
+   * loan is only recalled after a long time in which no transaction did anything and the pool had no connection to give.
+   */
+  #watchLoan(slot: Slot): void {
+    const countStatements = () =>
+      [...this.#granted].reduce((sum, { transaction }) => sum + (transaction?.statements ?? 0), 0);
+    const before = countStatements();
+    const check = async (): Promise<void> => {
+      // Only `pg` tells us when nobody is waiting for a connection.
+      const isHarmless =
+        !slot.isLoan ||
+        this.#pool.waitingCount === 0 ||
+        (await this.#spare.check(slot.user, PATIENCE_MS));
+      if (!slot.isLoan) return;
+      if (isHarmless || countStatements() !== before) return this.#watchLoan(slot);
+      this.#shrink(this.#limit - 1, SHRINK_AFTER_DEADLOCK_MS);
+      slot.transaction?.abandon(recallError());
+    };
+    realClock.wakeAt(realClock.now() + LOAN_SILENCE_MS, () => void check(), true);
+  }
+
+  #shrinkToFit({ log }: PoolUser): void {
+    const connections = [...this.#granted].filter((slot) => !this.#unconnected.has(slot)).length;
+    const limit = Math.max(1, connections - 1);
+    this.#shrink(limit, SHRINK_MS_PER_SLOT * limit);
+    if (this.#hasWarned) return;
+    this.#hasWarned = true;
+    const text = `only ${connections} of the pool's ${this.#size} connections were available, so Holdfast is running fewer transactions at once to keep one free. If other code holds connections permanently, as a LISTEN client does, set \`poolSize\` to the number that remain`;
+    log('warn', text, { connections });
+  }
+
+  #shrink(limit: number, forMs: number): void {
+    this.#limit = Math.max(1, Math.min(this.#limit, limit));
+    const atMs = Math.max(this.#restoreAtMs, realClock.now() + forMs);
+    this.#restoreAtMs = atMs;
+    const restore = (): void => {
+      if (this.#restoreAtMs !== atMs) return;
+      this.#limit = Math.max(1, this.#size - 1);
+      this.#grantFreeSlots();
+    };
+    realClock.wakeAt(atMs, restore, true);
+  }
+}
+
+function first(slots: ReadonlySet<Slot>): Slot | undefined {
+  return slots.values().next().value;
+}
+
+function recallError(): HoldfastError {
+  const text = `this nested call was rolled back, because it held the pool's last connection for ${LOAN_SILENCE_MS / 1_000} s without using it. If its callback queries the pool, use its tx instead. Otherwise, join the outer transaction with { tx }, or use a larger pool`;
+  return new HoldfastError('deadlock', text);
+}
