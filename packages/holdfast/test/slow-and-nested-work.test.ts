@@ -2,6 +2,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
 import { freshDirectory } from '../../../test/support/servers/daemon.ts';
+import { ManualClock } from '../src/base/clock.ts';
 import { type Client, connect } from '../src/client/client.ts';
 import type { Grant } from '../src/client/grant.ts';
 import { guardFiles } from '../src/guard/file/index.ts';
@@ -9,11 +10,23 @@ import { guardFiles } from '../src/guard/file/index.ts';
 const DEADLOCK = { code: 'deadlock' };
 const TIMED_OUT = { code: 'deadline-exceeded', outcome: 'unknown' };
 let hf: Client;
+let logs: string[];
 
 beforeEach(async () => {
   hf = await connect('memory:', { log: () => {} });
   onTestFinished(() => hf.close());
 });
+
+/** Replaces the client with one whose clock runs up to a hundred times faster, so that ten seconds pass quickly. */
+async function speedUpTime(): Promise<ManualClock> {
+  const clock = new ManualClock();
+  await hf.close();
+  logs = [];
+  hf = await connect('memory:', { clock, log: (_, text) => logs.push(text) });
+  const timer = setInterval(() => clock.advance(100), 1);
+  onTestFinished(() => hf.close().finally(() => clearInterval(timer)));
+  return clock;
+}
 
 const inner = () => hf.lock('a').run(() => 'ran');
 const deep = async (depth: number): Promise<string> =>
@@ -31,7 +44,11 @@ test.each<[string, () => Promise<unknown>]>([
   ],
   ['below another lock', () => hf.lock('b').run(inner)],
   ['of several names', () => hf.locks(['a', 'b']).acquire()],
-  ['of another client', async () => await (await connect(hf.engine)).lock('a').acquire()],
+  [
+    'of another client',
+    async () =>
+      await (await connect(hf.engine, { clock: hf.context.clock, log() {} })).lock('a').acquire(),
+  ],
   [
     'awaited later',
     async () => {
@@ -41,19 +58,38 @@ test.each<[string, () => Promise<unknown>]>([
     },
   ],
 ])('a nested call fails with `deadlock` if it is %s', async (_, work) => {
+  await speedUpTime();
   await expect(hf.lock('a').run(work)).rejects.toMatchObject(DEADLOCK);
   expect(await inner()).toBe('ran');
 });
 
-test('the error names both places', async () => {
+test('a nested call warns after a second and fails after ten, and both name its place', async () => {
+  const clock = await speedUpTime();
   const line = Number(/:(\d+):\d+\)?$/m.exec(new Error().stack!)![1]);
   const credit = async () => void (await hf.lock('a').run(() => {}));
-  const transfer = async () => void (await hf.lock('a').run(credit));
-  const { message } = await transfer().catch((error) => error);
-  const lines = [...message.matchAll(/slow-and-nested-work\.test\.ts:(\d+)/g)].map(([, at]) =>
-    Number(at),
-  );
-  expect(lines).toEqual([line + 1, line + 2]);
+  let sinceMs = 0;
+  const transfer = hf.lock('a').run(async () => {
+    sinceMs = clock.now();
+    clock.wakeAt(sinceMs + 900, () => logs.push('0.9 s'));
+    clock.wakeAt(sinceMs + 1_500, () => logs.push('1.5 s'));
+    await credit();
+  });
+  const { message } = await transfer.catch((error) => error);
+  expect(Math.round((clock.now() - sinceMs) / 1_000)).toBe(10);
+  expect(message).toContain(`slow-and-nested-work.test.ts:${line + 1}:`);
+  expect(logs.filter((text) => /deadlock|^\d/.test(text))).toEqual(['0.9 s', message, '1.5 s']);
+});
+
+test('a nested call that sets `wait` fails at that timeout instead', async () => {
+  await speedUpTime();
+  const nested = () => hf.lock('a').run(() => {}, { wait: '30s' });
+  await expect(hf.lock('a').run(nested)).rejects.toMatchObject({ code: 'not-acquired' });
+});
+
+test('a leader that campaigns for its own election fails with `deadlock`', async () => {
+  await speedUpTime();
+  const election = hf.election('a');
+  await expect(election.run(() => election.run(() => {}))).rejects.toMatchObject(DEADLOCK);
 });
 
 test('a task that the holder has only started waits, and so does a call for another engine', async () => {
@@ -83,10 +119,12 @@ test('a nested call waits for a permit, unless the callers hold all', async () =
   const permit = <T>(work: () => T) => hf.semaphore('s', 2).run(work);
   void permit(() => pause(100));
   expect(await permit(() => permit(() => 'ran'))).toBe('ran');
+  await speedUpTime();
   await expect(permit(() => permit(() => permit(() => {})))).rejects.toMatchObject(DEADLOCK);
 });
 
 test('one of three tasks that wait for each other fails', async () => {
+  await speedUpTime();
   const both = (first: string, second: string) =>
     hf.lock(first).run(() => pause(20).then(() => hf.lock(second).run(() => {})));
   const outcomes = await Promise.allSettled([both('a', 'b'), both('b', 'c'), both('c', 'a')]);

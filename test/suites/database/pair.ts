@@ -11,6 +11,7 @@ export const LACKS = {
   'ending an older holder': ['SQLite', 'an adapter'],
   'conflicts between transactions': ['SQLite', 'an adapter'],
   jobs: ['an adapter'],
+  'transactions that keep a connection': ['MongoDB'],
   savepoints: ['MongoDB'],
   readers: ['MySQL', 'MongoDB'],
   'joining a lock': ['MikroORM'],

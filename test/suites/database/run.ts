@@ -11,6 +11,7 @@ import { JOB_CASES } from './cases/jobs.ts';
 import { JOIN_CASES } from './cases/joins.ts';
 import { NAME_CASES } from './cases/names.ts';
 import { NESTING_CASES } from './cases/nesting.ts';
+import { POOL_CASES } from './cases/pool.ts';
 import { REPEAT_CASES } from './cases/repeats.ts';
 import { WORK_CASES } from './cases/work.ts';
 import {
@@ -32,6 +33,7 @@ const CASES = [
   REPEAT_CASES,
   HANDLE_CASES,
   JOB_CASES,
+  POOL_CASES,
 ].flat();
 
 interface Process {

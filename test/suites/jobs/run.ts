@@ -8,6 +8,7 @@ import { FENCE_CASES } from './cases/fence.ts';
 import { ONCE_CASES } from './cases/once.ts';
 import { REPAIR_CASES } from './cases/repairs.ts';
 import { SHUTDOWN_CASES } from './cases/shutdown.ts';
+import { STALL_CASES } from './cases/stalls.ts';
 import { START_CASES } from './cases/start.ts';
 import { WORKER_CASES } from './cases/worker.ts';
 import { interceptStatements } from './replica.ts';
@@ -21,7 +22,7 @@ const CASES = [
   ONCE_CASES,
   EFFECT_CASES,
   START_CASES,
-  SHUTDOWN_CASES,
+  STALL_CASES,
 ].flat();
 
 export function runSuite(database: DatabaseName, start: () => Promise<Server>): void {
@@ -36,11 +37,12 @@ export function runSuite(database: DatabaseName, start: () => Promise<Server>): 
 
   const applies = ({ needs }: Case) =>
     !needs.some((need) => LACKS[need].some((one) => one === database));
-  for (const { name, run } of CASES.filter(applies)) {
-    test.concurrent(name, async () => {
-      const scene = new Scene(server, server.locks ?? directory);
-      scene.own = await scene.open();
-      await run(scene).finally(() => scene.close());
-    });
-  }
+  const runCase = async ({ run }: Case) => {
+    const scene = new Scene(server, server.locks ?? directory);
+    scene.own = await scene.open();
+    await run(scene).finally(() => scene.close());
+  };
+  for (const one of CASES.filter(applies)) test.concurrent(one.name, () => runCase(one));
+  // A call that one guard's shutdown rejects affects every closing guard in the process, so these run one at a time.
+  for (const one of SHUTDOWN_CASES.filter(applies)) test(one.name, () => runCase(one));
 }

@@ -131,14 +131,9 @@ export const JOIN_CASES: Case[] = [
       const grant = await other.hf.lock(b).acquire();
       const plain = db.withLock(b, nothing);
       await waitForQueue(other.hf, b, 1);
-      const traced = (tx: unknown) => {
-        const joining = db.withLock(b, nothing, { tx, ...SOON });
-        // A second listener hides the call from the async stack.
-        joining.then(nothing, nothing);
-        return joining;
-      };
+      const join = (tx: unknown) => db.withLock(b, nothing, { tx, ...SOON });
       const joiners = Array.from({ length: POOL_SIZE - 1 }, (_, at) =>
-        db.withLock(`${a}/${at}`, traced, { repeat: true }),
+        db.withLock(`${a}/${at}`, join, { repeat: true }),
       );
       await waitForQueue(other.hf, b, POOL_SIZE);
       await Promise.all([grant.release(), plain, ...joiners]);

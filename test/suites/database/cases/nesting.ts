@@ -13,7 +13,7 @@ export const NESTING_CASES: Case[] = cases(['work that awaits'], {
     await assert.rejects(db.withLock(a, work), FAILURE);
     await expectSales('inner');
   },
-  async 'a nested call for a name of its caller fails at once'({
+  async 'a nested call for a name that its caller holds fails'({
     db,
     a,
     b,

@@ -1,0 +1,100 @@
+/** CPU-heavy jobs on real processes, with default settings. */
+import { fork } from 'node:child_process';
+import { once } from 'node:events';
+import { rmSync } from 'node:fs';
+import { describe, type TestContext, test } from 'vitest';
+import { SOURCE_FLAGS } from '../../../scripts/source.mjs';
+import { freshDirectory, installed } from '../../support/servers/daemon.ts';
+import { STORES, type StoreName } from '../../support/stores/index.ts';
+import { times } from './app.ts';
+import type { Message, Settings } from './cpu-worker.ts';
+
+const LIMIT = { timeout: 240_000 };
+const NEEDS = { postgres: 'initdb', mysql: 'mariadbd', mongodb: 'mongod', sqlite: 'g++' };
+
+async function setUp({ onTestFinished, skip }: TestContext, store: StoreName) {
+  skip(!installed(NEEDS[store]));
+  const scratch = freshDirectory('cpu');
+  onTestFinished(() => rmSync(scratch, { recursive: true }));
+  const cleanup = (stop: () => unknown) => onTestFinished(async () => void (await stop()));
+  const database = await STORES[store]();
+  const { address } = await database.start({ scratch, cleanup });
+  const notes = await database.open(address);
+  const db = await notes.guard({});
+  cleanup(() => db.close().then(notes.close));
+  const [computed, logs]: [string[], string[]] = [[], []];
+  const startReplica = async (settings: Omit<Settings, 'store' | 'address'>) => {
+    const args = [JSON.stringify({ store, address, ...settings })];
+    const child = fork(new URL('cpu-worker.ts', import.meta.url), args, { execArgv: SOURCE_FLAGS });
+    const exited = once(child, 'exit');
+    cleanup(() => child.kill('SIGKILL') && exited);
+    child.on('message', (message: Message) => {
+      if (message === 'ready') return;
+      if ('log' in message) logs.push(message.log);
+      else computed.push(message.computed);
+    });
+    await once(child, 'message');
+  };
+  return { jobs: db.job('render'), notes, computed, logs, startReplica };
+}
+
+describe.concurrent('jobs that block the event loop', LIMIT, () => {
+  const usual = {
+    store: 'postgres',
+    replicas: 2,
+    stepMs: 2_000,
+    shape: 'before the commit',
+  } as const;
+  test.for<Omit<Settings, 'address' | 'pages'> & { replicas: number }>([
+    { ...usual, stepMs: 4_500 },
+    { ...usual, replicas: 1 },
+    usual,
+    { ...usual, shape: 'inside the commit' },
+    { ...usual, replicas: 1, shape: 'after a download' },
+    { ...usual, shape: 'after a download' },
+    ...(['mysql', 'mongodb', 'sqlite'] as const).flatMap((store) => [
+      { ...usual, store },
+      { ...usual, store, shape: 'after a download' } as const,
+    ]),
+  ])(
+    'five jobs compute each page once on $store, with $replicas replicas and $stepMs ms steps $shape',
+    async ({ store, replicas, ...settings }, context) => {
+      const { expect } = context;
+      const { jobs, notes, computed, logs, startReplica } = await setUp(context, store);
+      const ids = times(5, String);
+      const pages = ids.flatMap((id) => times(3, (at) => `${id}/${at}`));
+      await Promise.all(times(replicas, () => startReplica({ pages: 3, ...settings })));
+      await jobs.startMany(ids.map((id) => [id, undefined]));
+      await Promise.all(ids.map((id) => jobs.run(id)));
+      expect(computed.sort(), logs.join('\n')).toEqual(pages);
+      expect(Object.keys(await notes.readAll()).sort()).toEqual(pages);
+      expect(logs).toEqual([]);
+    },
+  );
+
+  const LONG_STEP = { pages: 1, stepMs: 15_000, shape: 'before the commit' } as const;
+
+  test('a 15-second step commits when no other worker has taken the job', async (context) => {
+    const { jobs, notes, computed, logs, startReplica } = await setUp(context, 'postgres');
+    await startReplica(LONG_STEP);
+    await jobs.run('a');
+    context.expect([computed, logs]).toEqual([['a/0'], []]);
+    context.expect(await notes.readAll()).toEqual({ 'a/0': 'stored' });
+  });
+
+  test('a job that is taken over during a long step logs the cause and the fix', async (context) => {
+    const { expect } = context;
+    const { jobs, computed, logs, startReplica } = await setUp(context, 'postgres');
+    await startReplica({ ...LONG_STEP, stepMs: 25_000 });
+    await jobs.start('a');
+    await expect.poll(() => computed, { timeout: 30_000 }).toHaveLength(1);
+    await startReplica({ ...LONG_STEP, stepMs: 0 });
+    await jobs.run('a');
+    await expect
+      .poll(() => logs.join('\n'), { timeout: 40_000 })
+      .toMatch(
+        /event loop was blocked .* for 2\d\.\d s .* steps shorter than 5 s .* worker thread/,
+      );
+    expect(await jobs.get('a')).toMatchObject({ attempts: 2, commits: 1 });
+  });
+});

@@ -1,0 +1,192 @@
+/** Default pools that are exhausted, slow, or partly held by other code. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { afterAll, beforeAll, describe, type TestContext, test } from 'vitest';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import { TTL_MS_DEFAULT } from '../../../packages/holdfast/src/client/session/sessions.ts';
+import { hasPostgres } from '../../support/postgres-engine.ts';
+import { installed } from '../../support/servers/daemon.ts';
+import { startRedis } from '../../support/servers/redis.ts';
+import { type Replica, times, usePostgres } from './app.ts';
+
+const startApp = usePostgres();
+const hasServers = hasPostgres && installed('redis-server');
+const PROMPTLY = { wait: TTL_MS_DEFAULT + 2_000 };
+let redis: Awaited<ReturnType<typeof startRedis>>;
+let namespaces = 0;
+
+beforeAll(async () => {
+  if (hasServers) redis = await startRedis();
+});
+afterAll(() => redis?.stop());
+
+/** Each of these returns once the pool is exhausted, with a function that frees it. */
+const EXHAUST: Record<string, (replica: Replica) => Promise<() => Promise<unknown>>> = {
+  async 'slow callbacks'({ db }) {
+    const [allInside, isFreed] = [deferred<void>(), deferred<void>()];
+    let inside = 0;
+    const calls = times(9, (at) =>
+      db.withLock(`slow/${at}`, () => {
+        if (++inside === 9) allInside.resolve();
+        return isFreed.promise;
+      }),
+    );
+    await allInside.promise;
+    return () => Promise.all([isFreed.resolve(), ...calls]);
+  },
+  async "the application's own queries"({ pool }) {
+    const clients = await Promise.all(times(10, () => pool.connect()));
+    return async () => clients.splice(0).map((client) => client.release());
+  },
+};
+
+async function openTwo(context: TestContext, backend: string) {
+  const app = await startApp(context);
+  const options = backend === 'Redis' ? { locks: redis.url, namespace: `${++namespaces}/` } : {};
+  const [busy, idle] = [await app.open(options), await app.open(options)];
+  for (const { db } of [busy, idle]) await db.withLock('warm-up', () => {});
+  return { busy, idle };
+}
+
+describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on %s', (backend) => {
+  test.for(Object.entries(EXHAUST))(
+    'an idle replica gets a lock that 30 calls are waiting for on a replica exhausted by %s',
+    async ([, exhaust], context) => {
+      const { expect } = context;
+      const { busy, idle } = await openTwo(context, backend);
+      const lock = idle.db.client.lock('stock');
+      const grant = await lock.acquire();
+      let ran = 0;
+      // `once` takes a lease on every backend, so all of these queue for the lock.
+      const waiters = times(30, (at) => busy.db.once(`${at}`, () => ++ran, { lock: 'stock' }));
+      await expect.poll(async () => (await lock.inspect()).waiters).toHaveLength(30);
+      const free = await exhaust(busy);
+      try {
+        await grant.release();
+        expect(await idle.db.withLock('stock', () => ran, PROMPTLY)).toBe(0);
+      } finally {
+        await free();
+        await Promise.all(waiters);
+      }
+      expect(ran).toBe(30);
+    },
+  );
+
+  test.for(Object.entries(EXHAUST))(
+    "a contended withLock doesn't keep its lock on a replica exhausted by %s",
+    async ([, exhaust], context) => {
+      const { expect } = context;
+      const { busy, idle } = await openTwo(context, backend);
+      const lock = idle.db.client.lock('stock');
+      const grant = await lock.acquire();
+      const order: string[] = [];
+      const waiter = busy.db.withLock('stock', () => order.push('busy'));
+      await expect.poll(async () => (await lock.inspect()).waiters).toHaveLength(1);
+      const free = await exhaust(busy);
+      try {
+        await grant.release();
+        await idle.db.withLock('stock', () => order.push('idle'), PROMPTLY);
+      } finally {
+        await free();
+        await waiter;
+      }
+      expect(order).toEqual(['idle', 'busy']);
+    },
+  );
+});
+
+describe.skipIf(!hasServers).concurrent('a busy pool', () => {
+  test('still serves a call with a lease when every connection takes two seconds to get', async (context) => {
+    const { busy } = await openTwo(context, 'Redis');
+    let isBusy = true;
+    const traffic = times(50, async () => {
+      while (isBusy) await busy.pool.query('select pg_sleep(0.5)');
+    });
+    const call = busy.db
+      .withLock('stock', () => 'ran', { wait: '40s' })
+      .finally(() => {
+        isBusy = false;
+      });
+    context.expect((await Promise.all([call, ...traffic]))[0]).toBe('ran');
+  });
+
+  test('fails a call at its `wait` or its signal, and leaves the lock free', async (context) => {
+    const { expect } = context;
+    const { busy, idle } = await openTwo(context, 'Redis');
+    const free = await EXHAUST['slow callbacks']!(busy);
+    const outcomes = await Promise.allSettled([
+      busy.db.withLock('a', () => {}, { wait: '3s' }),
+      busy.db.withLock('b', () => {}, { signal: AbortSignal.timeout(3_000) }),
+    ]);
+    await free();
+    const reason = { code: 'deadline-exceeded', outcome: 'rejected' };
+    expect(outcomes).toMatchObject([{ reason }, { reason }]);
+    expect(await idle.db.withLock(['a', 'b'], () => 'free', { wait: '5s' })).toBe('free');
+  });
+
+  test.for([
+    { held: 1, when: 'before' },
+    { held: 1, when: 'after' },
+    { held: 3, when: 'after' },
+    { held: 8, when: 'after' },
+  ])(
+    'finishes callbacks that query the pool when $held connections were taken $when the guard opened',
+    async ({ held, when }, context) => {
+      const app = await startApp(context);
+      const first = await app.open();
+      const { pool } = first;
+      const listeners = await Promise.all(times(held, () => pool.connect()));
+      context.onTestFinished(() => void listeners.map((client) => client.release()));
+      await listeners[0]!.query('listen changes');
+      const { db, logs } = when === 'after' ? first : await app.open({}, pool);
+      let runs = 0;
+      const book = async () => {
+        runs++;
+        await sleep(300);
+        await pool.query('select 1');
+      };
+      await Promise.all(times(12, (at) => db.withLock(`seats/${at}`, book, { timeLimit: '20s' })));
+      context.expect(runs).toBe(12);
+      context.expect(logs.filter((text) => text.includes('`poolSize`')).length).toBeLessThan(2);
+    },
+  );
+
+  test('keeps the spare connection free while a callback fans out into nested calls', async (context) => {
+    const { db, pool } = await (await startApp(context)).open();
+    const update = () => sleep(1_500).then(() => pool.query('select 1'));
+    await db.withLock('import', () =>
+      Promise.all(times(12, (at) => db.withLock(`rows/${at}`, update, { timeLimit: '20s' }))),
+    );
+  });
+
+  const fillAndNest = ({ db }: Replica, nested: (at: number) => Promise<unknown>) => {
+    const allInside = deferred<void>();
+    let inside = 0;
+    const order = (at: number) =>
+      db.withLock(`orders/${at}`, async () => {
+        if (++inside === 9) allInside.resolve();
+        await allInside.promise;
+        await db.withLock(`stock/${at}`, () => nested(at));
+      });
+    return Promise.all(
+      times(9, (at) =>
+        order(at).then(
+          () => 'done',
+          ({ code }) => code,
+        ),
+      ),
+    );
+  };
+
+  test('rolls back one nested call that queries the full pool, and then finishes the rest', async (context) => {
+    const replica = await (await startApp(context)).open();
+    const outcomes = await fillAndNest(replica, () => replica.pool.query('select 1'));
+    context.expect(outcomes.sort()).toEqual(['deadlock', ...times(8, () => 'done')]);
+  });
+
+  test('lets a slow nested call keep the spare connection while nothing else needs one', async (context) => {
+    const replica = await (await startApp(context)).open();
+    let calls = 0;
+    const outcomes = await fillAndNest(replica, () => sleep(++calls === 1 ? 35_000 : 0));
+    context.expect(outcomes).toEqual(times(9, () => 'done'));
+  });
+});

@@ -1,0 +1,38 @@
+/** A replica with default settings whose job blocks the event loop. It reports each step it computes, and each log entry. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { STORES, type StoreName } from '../../support/stores/index.ts';
+
+export interface Settings {
+  readonly store: StoreName;
+  readonly address: string;
+  readonly pages: number;
+  readonly stepMs: number;
+  /** Where the handler computes. */
+  readonly shape: 'before the commit' | 'after a download' | 'inside the commit';
+}
+
+export type Message = { readonly computed: string } | { readonly log: string } | 'ready';
+
+const { store, address, pages, stepMs, shape }: Settings = JSON.parse(process.argv[2]!);
+const tell = (message: Message) => process.send!(message);
+const notes = await (await STORES[store]()).open(address);
+const db = await notes.guard({ log: (level, log) => level !== 'debug' && tell({ log }) });
+
+/** Blocks like a computation, but takes the same time on a machine of any speed. */
+function compute(page: string): void {
+  tell({ computed: page });
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, stepMs);
+}
+
+db.job('render', async (job) => {
+  for (let at = job.checkpoint ?? 0; at < pages; at++) {
+    const page = `${job.id}/${at}`;
+    if (shape === 'after a download') await sleep(50);
+    if (shape !== 'inside the commit') compute(page);
+    await job.commit(at + 1, (tx) => {
+      if (shape === 'inside the commit') compute(page);
+      return notes.write(tx, page, 'stored');
+    });
+  }
+});
+tell('ready');

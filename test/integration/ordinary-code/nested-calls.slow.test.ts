@@ -1,0 +1,134 @@
+/** Calls made from inside a callback, through the libraries that applications put in between. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { describe, test } from 'vitest';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import { hasPostgres } from '../../support/postgres-engine.ts';
+import { LIBRARIES, times, usePostgres } from './app.ts';
+
+const startApp = usePostgres();
+const DEADLOCK = { code: 'deadlock' };
+
+describe.skipIf(!hasPostgres).concurrent.each(LIBRARIES)('behind %s', (library) => {
+  test('nested calls get the spare connection when their callers fill the pool', async (context) => {
+    const app = await startApp(context);
+    const { db } = await app.open();
+    const wrap = app.wrapIn(library);
+    const allInside = deferred<void>();
+    let inside = 0;
+    const order = (at: number) =>
+      db.withLock(`orders/${at}`, async () => {
+        if (++inside === 9) allInside.resolve();
+        await allInside.promise;
+        return await wrap(() => db.withLock(`stock/${at}`, () => at, { wait: '20s' }));
+      });
+    context.expect(await Promise.all(times(12, order))).toEqual(times(12, (at) => at));
+  });
+
+  test('a call that waits for its own holder warns, and fails after ten seconds', async (context) => {
+    const { expect } = context;
+    const app = await startApp(context);
+    const { db, logs } = await app.open();
+    const wrap = app.wrapIn(library);
+    const startedAtMs = performance.now();
+    const calls = [
+      db.withLock('a', () => wrap(() => db.withLock('a', () => {}))),
+      db.client.lock('b').run(() => wrap(() => db.client.lock('b').run(() => {}))),
+      db.once('c', () => wrap(() => db.once('c', () => {}))),
+      db.withLock('d', () => wrap(() => db.once('d', () => {}, { lock: 'd' }))),
+    ].map((call) =>
+      call.catch(({ code }) => ({
+        code,
+        isAfterTenSeconds: performance.now() - startedAtMs >= 10_000,
+      })),
+    );
+    await expect.poll(() => logs.filter((text) => /likely deadlock/.test(text))).not.toEqual([]);
+    expect(await Promise.all(calls)).toEqual(
+      times(4, () => ({ ...DEADLOCK, isAfterTenSeconds: true })),
+    );
+  });
+
+  test('an effect with `store` inside job.commit fails without calling the provider', async (context) => {
+    const app = await startApp(context);
+    const { db } = await app.open();
+    const wrap = app.wrapIn(library);
+    let calls = 0;
+    const jobs = db.job(
+      'bill',
+      (job) =>
+        job.commit(1, () => wrap(() => job.effect('a', { call: () => ++calls, store() {} }))),
+      { retries: 0 },
+    );
+    const run = jobs.run('a', undefined, { wait: '40s' });
+    await context.expect(run).rejects.toMatchObject({ code: 'job-failed', cause: DEADLOCK });
+    context.expect(calls).toBe(0);
+  });
+});
+
+describe.skipIf(!hasPostgres).concurrent('a task that the callback only started', () => {
+  test('keeps waiting past ten seconds if it sets `wait`', async (context) => {
+    const { db, logs } = await (await startApp(context)).open();
+    let task: Promise<string> | undefined;
+    await db.withLock('a', async () => {
+      task = db.withLock('a', () => 'ran', { wait: '1m' });
+      await sleep(12_000);
+    });
+    context.expect(await task).toBe('ran');
+    context.expect(logs.filter((text) => /likely deadlock/.test(text))).toHaveLength(1);
+  });
+
+  test('runs its job, and stores its effect, once the transaction has ended', async (context) => {
+    const { db } = await (await startApp(context)).open();
+    const events: string[] = [];
+    const jobs = db.job('email', () => events.push('job'));
+    let tasks: Promise<unknown>[] = [];
+    await db.withLock('a', async () => {
+      tasks = [jobs.run('a'), db.effect('a', { call: () => events.push('effect'), store() {} })];
+      await sleep(500);
+      events.push('callback');
+    });
+    await Promise.all(tasks);
+    context.expect(events).toMatchObject({ 0: 'callback', length: 3 });
+  });
+});
+
+describe.skipIf(!hasPostgres).concurrent('behind fastq', () => {
+  test("a request that runs in the holder's context still waits for the lock", async (context) => {
+    const app = await startApp(context);
+    const { db } = await app.open();
+    const queue = app.wrapIn('fastq', 1);
+    const [isQueueBusy, isRequestQueued] = [deferred<void>(), deferred<void>()];
+    const events: string[] = [];
+    const holder = db.withLock('a', async () => {
+      await queue(() => {
+        isQueueBusy.resolve();
+        return isRequestQueued.promise;
+      });
+      await sleep(2_500);
+      events.push('holder');
+    });
+    await isQueueBusy.promise;
+    const request = queue(() => db.withLock('a', () => events.push('request')));
+    isRequestQueued.resolve();
+    await Promise.all([holder, request]);
+    context.expect(events).toEqual(['holder', 'request']);
+  });
+
+  test("nested calls in each other's contexts never overlap on a lock", async (context) => {
+    const app = await startApp(context);
+    const { db } = await app.open();
+    const queue = app.wrapIn('fastq', 2);
+    const holders: number[] = [];
+    let inside = 0;
+    const update = async () => {
+      holders.push(++inside);
+      await sleep(20);
+      inside--;
+    };
+    await Promise.all(
+      times(6, (at) =>
+        db.withLock(`orders/${at}`, () => queue(() => db.withLock('stock', update))),
+      ),
+    );
+    context.expect(holders).toEqual(times(6, () => 1));
+  });
+});

@@ -1,0 +1,64 @@
+/** Jobs whose writes keep failing, with default settings. They must fail or be reported, and never retry in silence. */
+import { describe, type TestContext, test } from 'vitest';
+import { diagnose } from '../../../packages/holdfast/src/client/survey/diagnosis.ts';
+import { knownStores } from '../../../packages/holdfast/src/client/survey/stores.ts';
+import { hasPostgres } from '../../support/postgres-engine.ts';
+import { usePostgres } from './app.ts';
+
+const startApp = usePostgres();
+const PATIENTLY = { wait: '100s' } as const;
+
+/** Makes the database reject matching updates of a job's row with this SQLSTATE. */
+async function rejectUpdates(context: TestContext, when: string, state: string) {
+  const replica = await (await startApp(context)).open();
+  await replica.pool.query(`
+    create function reject() returns trigger language plpgsql as
+      $$ begin raise 'the audit trigger doesn’t allow this' using errcode = '${state}'; end $$;
+    create trigger reject before update on holdfast_guard.jobs for each row when (${when}) execute function reject()`);
+  return replica;
+}
+
+describe.skipIf(!hasPostgres).concurrent('a job', { timeout: 120_000 }, () => {
+  test.for([
+    { kind: 'a data error', state: '22P05', retries: 1 },
+    { kind: 'an unknown error', state: 'P0001', retries: 0 },
+  ])('fails if the database keeps rejecting its result with $kind', async (given, context) => {
+    const { db } = await rejectUpdates(context, `new.state = 'done'`, given.state);
+    let runs = 0;
+    const jobs = db.job('report', () => ++runs, { retries: given.retries });
+    await context
+      .expect(jobs.run('a', undefined, PATIENTLY))
+      .rejects.toThrow("rejected the attempt's result");
+    context.expect(runs).toBe(given.retries + 1);
+  });
+
+  test('fails if the database keeps rejecting the text of its error', async (context) => {
+    const { db } = await rejectUpdates(context, `new.error like '%’%'`, '22P05');
+    let runs = 0;
+    const jobs = db.job('report', () => Promise.reject(new Error(`can’t ${++runs}`)), {
+      retries: 0,
+    });
+    await context.expect(jobs.run('a', undefined, PATIENTLY)).rejects.toThrow('has failed');
+    context.expect(runs).toBe(1);
+  });
+
+  test('fails if an unknown error keeps its commit from starting', async (context) => {
+    const { db } = await rejectUpdates(context, 'new.commits > old.commits', 'P0001');
+    const jobs = db.job('import', (job) => job.commit(1, () => {}), { retries: 0 });
+    await context.expect(jobs.run('a', undefined, PATIENTLY)).rejects.toMatchObject({
+      code: 'job-failed',
+      cause: { message: context.expect.stringContaining('audit trigger') },
+    });
+  });
+
+  test('shows up in the diagnosis while it waits for yet another retry', async (context) => {
+    const { expect } = context;
+    const { db } = await (await startApp(context)).open();
+    const fail = () => Promise.reject(new Error('still broken'));
+    // The default is 15 minutes. The jobs suite covers it, by moving the row's time.
+    await db.job('sync', fail, { retries: Infinity, stalledAfter: '2s' }).start('a');
+    await expect
+      .poll(async () => (await diagnose(knownStores.get(db)!)).findings, { timeout: 30_000 })
+      .toMatchObject([{ kind: 'stalled-job', error: 'Error: still broken' }]);
+  });
+});

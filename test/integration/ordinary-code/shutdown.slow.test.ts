@@ -1,0 +1,159 @@
+/**
+ * Deployments while a job sends emails and swallows their errors. A rejected call affects every closing guard in the process,
+ * so these tests run one at a time.
+ */
+import { describe, type TestContext, test } from 'vitest';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import type { Job } from '../../../packages/holdfast/src/guard/index.ts';
+import { hasPostgres } from '../../support/postgres-engine.ts';
+import { LIBRARIES, type Replica, times, usePostgres, type Wrap } from './app.ts';
+
+const startApp = usePostgres();
+const USERS = times(8, (at) => `user-${at}`);
+const DRAIN = { drain: '1h' } as const;
+
+/** Holds up the first email, and with it the others, until the deployment has started. */
+class Mailer {
+  readonly sent: string[] = [];
+  readonly #isSending = deferred<void>();
+  readonly #isDeploying = deferred<void>();
+  #first: Promise<unknown> | undefined;
+
+  sendAll(effects: Pick<Job<unknown>, 'effect'>, wrap: Wrap): Promise<unknown> {
+    const send = (user: string) =>
+      effects.effect(user, {
+        call: async () => {
+          this.#isSending.resolve();
+          await this.#isDeploying.promise;
+          this.sent.push(user);
+        },
+      });
+    const sendInTurn = async (user: string) => {
+      await this.#first;
+      return await send(user);
+    };
+    return Promise.allSettled(
+      USERS.map((user) =>
+        wrap(() => {
+          if (this.#first) return sendInTurn(user);
+          this.#first = send(user).catch(() => {});
+          return this.#first;
+        }),
+      ),
+    );
+  }
+
+  async deploy(...replicas: Replica[]): Promise<void> {
+    await this.#isSending.promise;
+    const closing = replicas.map(({ db }) => db.close(DRAIN));
+    this.#isDeploying.resolve();
+    await Promise.all(closing);
+  }
+}
+
+async function setUp(context: TestContext) {
+  const app = await startApp(context);
+  return { app, old: await app.open(), next: await app.open(), mailer: new Mailer() };
+}
+
+describe.skipIf(!hasPostgres).each([...LIBRARIES, 'fastq'] as const)('behind %s', (library) => {
+  const ENDINGS: Record<string, (job: Job<unknown>) => unknown> = {
+    returns() {},
+    'saves a checkpoint': (job) => job.commit(1),
+    finishes: (job) => job.finish(() => {}),
+  };
+
+  test.for(Object.entries(ENDINGS))(
+    'the next replica sends the emails that shutdown rejected, although the handler %s',
+    async ([, end], context) => {
+      const { app, old, next, mailer } = await setUp(context);
+      const define = ({ db }: Replica) =>
+        db.job('newsletter', async (job) => {
+          if (job.checkpoint) return;
+          await mailer.sendAll(db, app.wrapIn(library, 1));
+          await end(job);
+        });
+      await define(old).start('a');
+      await mailer.deploy(old);
+      context.expect(mailer.sent).toHaveLength(1);
+      await define(next).run('a');
+      context.expect(mailer.sent.sort()).toEqual(USERS);
+    },
+  );
+
+  test('an atMostOnce job fails instead of being done or running again', async (context) => {
+    const { app, old, next, mailer } = await setUp(context);
+    const send = () => mailer.sendAll(old.db, app.wrapIn(library, 1)).then(() => {});
+    await old.db.job('newsletter', send, { atMostOnce: true }).start('a');
+    await mailer.deploy(old);
+    const job = await next.db.jobs.get('newsletter', 'a');
+    context.expect(job).toMatchObject({ state: 'failed', attempts: 1 });
+  });
+
+  test("a job isn't done if it didn't await its effects", async (context) => {
+    const app = await startApp(context);
+    const { db } = await app.open();
+    const wrap = app.wrapIn(library, 2);
+    const isCalling = deferred<void>();
+    const jobs = db.job('newsletter', async (job) => {
+      for (const user of USERS)
+        wrap(() => {
+          isCalling.resolve();
+          return job.effect(user, { call() {} });
+        }).catch(() => {});
+      await isCalling.promise;
+    });
+    await context.expect(jobs.run('a')).rejects.toThrow('job.effect was still pending');
+  });
+});
+
+describe.skipIf(!hasPostgres)('a job that swallows errors', () => {
+  test("isn't done if another guard's shutdown rejected its emails", async (context) => {
+    const { app, old, next, mailer } = await setUp(context);
+    const other = await app.open();
+    const send = () => mailer.sendAll(other.db, app.wrapIn('p-limit', 1)).then(() => {});
+    await old.db.job('newsletter', send).start('a');
+    await mailer.deploy(old, other);
+    context.expect(await next.db.jobs.get('newsletter', 'a')).toMatchObject({ state: 'waiting' });
+  });
+
+  test("isn't done if fastq ran its emails in a request's context", async (context) => {
+    const { app, old, next, mailer } = await setUp(context);
+    const queue = app.wrapIn('fastq', 1);
+    const areQueued = deferred<void>();
+    void queue(() => areQueued.promise);
+    const send = async () => {
+      const sending = mailer.sendAll(old.db, queue);
+      areQueued.resolve();
+      await sending;
+    };
+    await old.db.job('newsletter', send).start('a');
+    await mailer.deploy(old);
+    context.expect(await next.db.jobs.get('newsletter', 'a')).toMatchObject({ state: 'waiting' });
+  });
+
+  test("sends all its emails if fastq runs them in a cancelled job's context", async (context) => {
+    const app = await startApp(context);
+    const { db } = await app.open();
+    const queue = app.wrapIn('fastq', 1);
+    const [isQueueBusy, areQueued] = [deferred<void>(), deferred<void>()];
+    const sent: string[] = [];
+    const blockQueue = async () => {
+      await queue(() => {
+        isQueueBusy.resolve();
+        return areQueued.promise;
+      });
+      await new Promise(() => {});
+    };
+    await db.job('cancelled', blockQueue).start('a');
+    await isQueueBusy.promise;
+    await db.jobs.cancel('cancelled', 'a');
+    const send = async () => {
+      const sending = USERS.map((id) => queue(() => db.effect(id, { call: () => sent.push(id) })));
+      areQueued.resolve();
+      await Promise.allSettled(sending);
+    };
+    await db.job('newsletter', send).run('a');
+    context.expect(sent).toEqual(USERS);
+  });
+});

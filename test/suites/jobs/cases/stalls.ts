@@ -1,0 +1,90 @@
+/** Jobs that make no progress, and the effects that are or aren't tied to them. */
+import assert from 'node:assert/strict';
+import { fails, nothing } from '../../database/scene.ts';
+import { type Case, cases, fail, hang, JOB, Stop, until } from '../scene.ts';
+
+const STALLED_AFTER_MS = 15 * 60_000;
+
+export const STALL_CASES: Case[] = [
+  ...cases([], {
+    async 'a stall is measured across attempts, until a commit or a manual retry'({
+      db,
+      own,
+      changeRow,
+      untilJob,
+    }) {
+      const [second, third] = [new Stop(), new Stop()];
+      const isStalled = async () => (await db.jobs.get(JOB, 'a'))!.isStalled;
+      const stall = () => changeRow('a', { stalls_at: own.tables.now() - 1 });
+      const jobs = db.job(JOB, async (job) => {
+        if (job.attempt === 1) await stall().then(fail);
+        if (job.attempt === 2) await second.wait().then(() => job.commit(1).then(hang));
+        await third.wait();
+      });
+      await jobs.start('a');
+      await second.reached;
+      assert.equal(await isStalled(), true);
+      second.release();
+      await until('the commit', async () => !(await isStalled()));
+      await stall();
+      await db.jobs.restart(JOB, 'a');
+      await third.reached;
+      assert.equal(await isStalled(), false);
+      third.release();
+      await untilJob('a', 'done');
+    },
+    async "a job isn't done while one of its effects is pending"({ db }) {
+      const calls: string[] = [];
+      const jobs = db.job(JOB, async (job) => {
+        void job.effect(job.id, { call: () => calls.push(job.id) }).catch(nothing);
+        if (job.id === 'finishes') await job.finish(nothing);
+      });
+      for (const id of ['returns', 'finishes']) await assert.rejects(jobs.run(id), /still pending/);
+      assert.deepEqual(calls, ['returns', 'finishes']);
+    },
+    async 'a plain effect in a handler warns once, and its errors neither park nor cancel the job'({
+      db,
+      own,
+      decide,
+    }) {
+      const jobs = db.job(JOB, () => db.effect('charge', { call: fail }), { retries: 0 });
+      await fails(jobs.run('in doubt'), 'job-failed', 'unknown');
+      await decide('charge', 'abandon');
+      await fails(jobs.run('abandoned'), 'job-failed', 'unknown');
+      assert.equal(own.logs.filter((text) => text.includes('Use job.effect')).length, 1);
+    },
+  }),
+  ...cases(['conflicts between transactions'], {
+    async 'a job that keeps losing conflicts fails once it has gone a minute without a commit'({
+      open,
+      own,
+      server,
+      namespace,
+      changeRow,
+      untilJob,
+    }) {
+      // Without `repeat`, as with most ORMs, each conflict ends the attempt.
+      const isMongo = server.url.startsWith('mongodb:');
+      const { db, client } = await open({ repeat: false });
+      const [first, second] = [`${namespace}1`, `${namespace}2`];
+      await server.addCounters([first, second]);
+      const loseConflict = async (tx: unknown): Promise<void> => {
+        if (!isMongo) return await loseDeadlock(tx);
+        await own.client.transact(async (other) => void (await own.client.raise(other, first)));
+        await client.raise(tx, first);
+      };
+      const loseDeadlock = async (tx: unknown): Promise<void> => {
+        const isPostgres = server.url.startsWith('postgres');
+        const conflict = isPostgres
+          ? `do $$ begin raise serialization_failure; end $$`
+          : `signal sqlstate '40001' set mysql_errno = 1213`;
+        await client.raw(tx, conflict);
+      };
+      const jobs = db.job(JOB, (job) => job.commit(1, loseConflict), { retries: 0 });
+      await jobs.start('a');
+      await until('several conflicts', async () => (await jobs.get('a'))!.attempts > 3);
+      await changeRow('a', { stalls_at: own.tables.now() + STALLED_AFTER_MS - 60_000 });
+      assert.match((await untilJob('a', 'failed')).errorDetail!, /rolled back/);
+    },
+  }),
+];
