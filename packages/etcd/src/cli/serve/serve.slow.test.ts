@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net';
 import { connect, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { freePort, installed } from '../../../../../test/support/servers/daemon.ts';
 import * as processes from '../../../../../test/support/servers/holdfast.ts';
 import { text, utf8 } from '../../../../holdfast/src/base/bytes.ts';
@@ -206,6 +206,42 @@ describe('holdfast server run', () => {
     };
     await expect(filling()).rejects.toThrow('database space exceeded');
     client.destroy();
+  });
+
+  test('sends an idle watch a progress notification at every --progress-interval', async () => {
+    const run = await serving('--progress-interval', '300ms');
+    const client = new GrpcClient({ port: run.port });
+    onTestFinished(() => client.destroy());
+    const startMs = performance.now();
+    const watch = client.stream(WatchService.Watch);
+    watch.send({ createRequest: { key: utf8('idle'), progressNotify: true } });
+    const responses = watch.responses()[Symbol.asyncIterator]();
+    expect((await responses.next()).value.created).toBe(true);
+    for (let i = 0; i < 5; i++)
+      expect((await responses.next()).value).toMatchObject({ created: false, events: [] });
+    // The first notification can come at any point in an interval. With the default, the test would time out.
+    expect(performance.now() - startMs).toBeGreaterThan(3 * 300);
+  });
+
+  test.each([
+    ['memory:', '5', 'a number with its unit'],
+    ['memory:', 'soon', 'a number with its unit'],
+    ['memory:', '0s', 'at least 100ms'],
+    ['memory:', '1ms', 'at least 100ms'],
+    ['etcd://127.0.0.1:1', '5s', 'set it at the store that --store names'],
+  ])('with --store %s, rejects --progress-interval %s', async (store, value, advice) => {
+    const run = holdfast(
+      'server',
+      'run',
+      '--store',
+      store,
+      '--listen',
+      '0',
+      '--progress-interval',
+      value,
+    );
+    expect(await run.ended).toBe(64);
+    expect(run.stderr()).toMatch(new RegExp(`--progress-interval.*${advice}`));
   });
 
   test('applies the limits of connections and client memory', async () => {

@@ -31,6 +31,8 @@ const GRACE = '2s';
 const PREPARE_CLOSE_MS = 5_000;
 /** How long the process waits at its end for the reader of the log. */
 const FLUSH_MS = 1_000;
+/** The same minimum as in etcd. Each notification goes to every idle watch, so a tiny interval would keep the server busy. */
+const PROGRESS_INTERVAL_MS_MIN = 100;
 
 export const command = new Command('run')
   .description(`serve the etcd v3 protocol
@@ -108,6 +110,11 @@ Each option can also be an environment variable: --client-ca is HOLDFAST_CLIENT_
     'memory for past revisions; 0: no limit (default: 1/8 of the quota, 16 to 64 MiB)',
     wholeNumber(),
   )
+  .option(
+    '--progress-interval <duration>',
+    'how often to notify idle watches that ask for progress (default: 10m)',
+    progressInterval,
+  )
   .optionsGroup('Operation:')
   .option('--metrics-listen <host:port>', 'health and metrics without TLS, on a separate port')
   .option('--log-level <level>', THRESHOLDS.join(', '), oneOf(THRESHOLDS), 'info');
@@ -182,6 +189,13 @@ function serverOptions(settings: Values): Omit<ServeOptions, 'kv'> {
   };
 }
 
+function progressInterval(text: string): string {
+  if (parseDuration(duration(text), '--progress-interval') >= PROGRESS_INTERVAL_MS_MIN) return text;
+  throw invalidArgument(
+    `--progress-interval must be at least ${PROGRESS_INTERVAL_MS_MIN}ms, but got ${text}. Try 5s, or leave it out for the default of 10m.`,
+  );
+}
+
 /** Commander's own `env` would take `HOLDFAST_INSECURE=false` for true, and an empty variable for a value. */
 function readEnvironment(): void {
   for (const option of command.options) {
@@ -217,6 +231,7 @@ const STORE_OPTIONS: readonly StoreOption[] = [
   { name: 'retainRevisions', option: 'retainRevisions', needsOwnStore: true },
   { name: 'requestBytes', option: 'requestBytesMax' },
   { name: 'transactionOperations', option: 'operationsMax' },
+  { name: 'progressInterval', option: 'progressInterval', needsOwnStore: true },
 ];
 
 function isEtcd(url: string): boolean {
