@@ -3,6 +3,7 @@ import { chmodSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync } from
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { serveMemory } from '../../../../test/support/commands.ts';
 import { utf8 } from '../../../holdfast/src/base/bytes.ts';
 import { seededRandom } from '../../../holdfast/src/base/random.ts';
 import { HoldfastError } from '../../../holdfast/src/model/errors.ts';
@@ -37,6 +38,28 @@ const CRAFTED = [
 ];
 
 describe('records', () => {
+  test.each([
+    '"sinceMs":1e300',
+    '"heldSinceMs":-1e16',
+    '"heldSinceMs":9000000000000000',
+    '"sinceMs":1e999,"tokenOffset":-1e999,"era":0.5,"generation":1e999',
+  ])('a claim with %s is reported as an ordinary holder', async (fields) => {
+    const { url, kv, connectAs } = await serveMemory();
+    const { token } = await (await connectAs('holder')).lock('seat').acquire();
+    const { key, lease } = (await kv.range({ key: utf8('seat/'), end: utf8('seat0') })).kvs[0]!;
+    const value = utf8(`{"holdfast":"exclusive",${fields}}`);
+    await kv.txn({ success: [{ type: 'put', key, lease, value }] });
+    const lock = (await connectAs('waiter')).lock('seat');
+    await expect(lock.acquire({ wait: 0 })).rejects.toMatchObject({ code: 'not-acquired' });
+    expect((await lock.inspect()).holder).toMatchObject({ token, generation: 0 });
+    const response = await fetch(`${url.replace('etcd', 'http')}/v1/locks/acquire`, {
+      method: 'POST',
+      headers: { 'content-type': 'application/json', 'idempotency-key': crypto.randomUUID() },
+      body: JSON.stringify({ name: 'seat' }),
+    });
+    expect(await response.json()).toMatchObject({ status: 409, code: 'not-acquired' });
+  });
+
   test('a crafted record is refused without a crash: a server does not start on one', async () => {
     for (const record of CRAFTED) {
       const kv = await openMemoryKv();

@@ -65,12 +65,12 @@ function decodeDescription(bytes: Bytes): Description | undefined {
     value: end < 0 ? undefined : text(bytes.subarray(end + 1)),
     ...asIdentity(fields),
     namespace: asText(fields.namespace) ?? '',
-    historyNumber: asNumber(fields.era) ?? 0,
-    tokenOffset: asNumber(fields.tokenOffset) ?? 0,
-    generation: asNumber(fields.generation),
-    slot: asNumber(fields.slot),
-    sinceMs: asNumber(fields.sinceMs),
-    heldSinceMs: asNumber(fields.heldSinceMs),
+    historyNumber: asCount(fields.era) ?? 0,
+    tokenOffset: asCount(fields.tokenOffset) ?? 0,
+    generation: asCount(fields.generation),
+    slot: asCount(fields.slot),
+    sinceMs: asTime(fields.sinceMs),
+    heldSinceMs: asTime(fields.heldSinceMs),
   };
 }
 
@@ -138,6 +138,11 @@ function asText(field: unknown): string | undefined {
   return typeof field === 'string' ? field : undefined;
 }
 
-function asNumber(field: unknown): number | undefined {
-  return typeof field === 'number' ? field : undefined;
+function asCount(field: unknown): number | undefined {
+  return Number.isSafeInteger(field) && (field as number) >= 0 ? (field as number) : undefined;
+}
+
+/** Anyone who can write to a lock can store any number here, and formatting an invalid date throws. */
+function asTime(field: unknown): number | undefined {
+  return typeof field === 'number' && !Number.isNaN(new Date(field).getTime()) ? field : undefined;
 }
