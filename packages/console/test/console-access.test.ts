@@ -1,6 +1,6 @@
 /** Tests which requests reach the data and the actions of the console, standalone and on a server. */
 import { once } from 'node:events';
-import { request } from 'node:http';
+import { createServer, request } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { AuthService } from '../../etcd/src/wire/messages/methods.ts';
@@ -10,6 +10,7 @@ import { type Client, connect } from '../../holdfast/src/client/client.ts';
 import { type ConsoleOptions, consoleHandler } from '../../holdfast/src/http/console.ts';
 import { CONSOLE_HEADER } from '../../holdfast/src/http/console-protocol.ts';
 import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';
+import { toNodeHandler } from '../../holdfast/src/http/node-handler.ts';
 
 const OWN = { [CONSOLE_HEADER]: '1' };
 const MOUNT = { path: '/ops', authorize: () => true };
@@ -56,6 +57,59 @@ test.each([
   expect((await send(`${api}=overview`)).body).toContain('secret');
   await send(`${api}=pause&name=s`, 'POST');
   expect(await stateOf(hf)).toBe('paused');
+});
+
+/** The two places, besides the `holdfast console` command, that serve the console. */
+const HOSTS = {
+  async 'an application'() {
+    const hf = await startApp('memory:', 'secret');
+    const handler = consoleHandler(hf, { ...MOUNT, allowActions: true });
+    const server = createServer(toNodeHandler(handler));
+    onTestFinished(() => server.close().closeAllConnections());
+    return { hf, api: `http://${await listenAt(server)}/ops?api` };
+  },
+  async 'a server'() {
+    const fixture = await ServerFixture.open();
+    onTestFinished(() => fixture[Symbol.asyncDispose]());
+    const { port, url } = fixture.server;
+    return { hf: await startApp(`etcd://127.0.0.1:${port}`, 'secret'), api: `${url}/console/?api` };
+  },
+};
+
+test('over plain HTTP, where browsers omit Sec-Fetch-Site, other origins neither read nor act', async () => {
+  const { hf, api } = await HOSTS['an application']();
+  const from = (origin: string) => ({ ...OWN, host: 'app.test', origin });
+  for (const origin of ['http://app.test:8080', 'http://evil.test', 'null']) {
+    expect((await send(`${api}=overview`, 'GET', from(origin))).status).toBe(403);
+    expect((await send(`${api}=pause&name=s`, 'POST', from(origin))).status).toBe(403);
+  }
+  expect(await stateOf(hf)).toBe('waiting');
+  await send(`${api}=pause&name=s`, 'POST', from('http://app.test'));
+  expect(await stateOf(hf)).toBe('paused');
+  // A proxy may rewrite the host, which doesn't matter when the browser vouches for the page.
+  const proxied = { ...from('https://shop.example'), 'sec-fetch-site': 'same-origin' };
+  expect((await send(`${api}=resume&name=s`, 'POST', proxied)).status).toBe(200);
+});
+
+test.each(Object.entries(HOSTS))('the console of %s shortens long values', async (_, start) => {
+  const { hf, api } = await start();
+  // JSON needs six characters for each of these.
+  const value = '\u0001'.repeat(20_000);
+  await hf.election('poller').campaign({ value });
+  const { name } = (await hf.engine.queues({ prefix: '' })).items.find(
+    ({ holders }) => holders[0]?.value === value,
+  )!;
+  const reads = ['overview&queues', `queue&name=${name}`];
+  for (const read of api.includes('/ops') ? [...reads, `holders&name=${name}`] : reads) {
+    const { body } = await fetch(`${api}=${read}`, { headers: OWN });
+    let line = '';
+    for await (const part of body!.pipeThrough(new TextDecoderStream())) {
+      line += part;
+      if (line.endsWith('\n')) break;
+    }
+    expect(line.length, read).toBeLessThan(5_000);
+    expect(line, read).toContain('\\u0001…');
+  }
 });
 
 test('a console without actions changes nothing, and survives bad requests', async () => {

@@ -19,6 +19,7 @@ import {
   requirePermission,
   WAIT_MS,
 } from './console-call.ts';
+import { shortenClaim, shortenQueue } from './console-claims.ts';
 import type { Action, Reads } from './console-protocol.ts';
 import { forgetSurvey, readOverview } from './console-survey.ts';
 import { WORK_ACTIONS, WORK_READS } from './console-work.ts';
@@ -36,7 +37,9 @@ const READS: ReadRoutes<Reads> = {
   }),
   overview: ({ stores, query }) => readOverview(stores, query.has('queues')),
   queue: (call) =>
-    askEngine(call, ({ reader }, signal) => reader.queue(checkLockName(call), signal)),
+    askEngine(call, ({ reader }, signal) =>
+      reader.queue(checkLockName(call), signal).then(shortenQueue),
+    ),
   schedules: ({ stores }) => listSchedules(stores),
   ticks: async (call) =>
     (await requireSchedule(call)).history(Number(call.query.get('limit')) || TICKS_DEFAULT),
@@ -141,7 +144,7 @@ function streamHolders(call: Call, { engine, clock }: ClientContext): Response {
     async pull(controller) {
       const { done, value } = await states.next();
       if (done) controller.close();
-      else controller.enqueue(utf8(`${JSON.stringify(value)}\n`));
+      else controller.enqueue(utf8(`${JSON.stringify(value.map(shortenClaim))}\n`));
     },
     async cancel() {
       stop.controller.abort();

@@ -4,6 +4,7 @@ import { type Diagnosis, diagnose } from '../client/survey/diagnosis.ts';
 import { ADVICE, listLongest, type Observations } from '../client/survey/findings.ts';
 import type { Stores } from '../client/survey/stores.ts';
 import type { Work } from '../client/survey/work-findings.ts';
+import { shortenQueue } from './console-claims.ts';
 import type { Overview } from './console-protocol.ts';
 
 /** The pause between surveys grows with their cost, so that an open console takes little of the engine's time. */
@@ -41,7 +42,7 @@ export async function readOverview(stores: Stores, hasQueues: boolean): Promise<
     holds: listLongest(seen, 'holders').slice(0, TOP),
     contention: seen.contention.slice(0, TOP),
     refusals: seen.refusals.slice(0, ROWS_MAX),
-    queues: hasQueues ? queues : undefined,
+    queues: hasQueues ? queues.map(shortenQueue) : undefined,
     deadlocked: findings.flatMap(({ cycle = [] }) => cycle.map(({ name }) => name)),
   };
 }

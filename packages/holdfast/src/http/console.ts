@@ -110,14 +110,23 @@ export async function serveFile({ method }: Request, file: string): Promise<Resp
   return new Response(await readAsset(file), { headers: { 'content-type': type } });
 }
 
-/** The second check holds even if a proxy in front allows every preflight. */
-function refuseOtherSites({ headers }: Request): void {
-  if (
-    headers.has(CONSOLE_HEADER) &&
-    (headers.get('sec-fetch-site') ?? 'same-origin') === 'same-origin'
-  )
-    return;
-  throw new HoldfastError('permission-denied', "only the console's own page may send this request");
+/** Another origin can only send our header after a preflight. The other checks hold even if a CORS layer allows that preflight. */
+function refuseOtherSites({ headers, url }: Request): void {
+  const site = headers.get('sec-fetch-site');
+  if (!headers.has(CONSOLE_HEADER) || (site ?? 'same-origin') !== 'same-origin')
+    throw new HoldfastError(
+      'permission-denied',
+      "only the console's own page may send this request",
+    );
+  // Browsers omit Sec-Fetch-Site over plain HTTP, but every cross-origin request with our header has an Origin.
+  const origin = headers.get('origin');
+  if (site !== null || origin === null) return;
+  const host = headers.get('host') ?? new URL(url).host;
+  if (origin === `http://${host}` || origin === `https://${host}`) return;
+  throw new HoldfastError(
+    'permission-denied',
+    "The console rejected this request because its Origin doesn't match its Host. If the console is behind a proxy, have the proxy keep the Host header, or use HTTPS.",
+  );
 }
 
 /** Problem details, as in RFC 9457. The text of an internal error may contain paths of this machine. */
