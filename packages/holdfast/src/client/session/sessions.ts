@@ -36,6 +36,8 @@ export interface SessionTerms {
 
 /** A session that is not renewed in the background. It carries claims and records that must outlive this process. */
 export interface UnrenewedSession extends OpenedSession {
+  /** When the request that opened it was sent. Its TTL can't have started earlier. */
+  readonly sentAtMs: number;
   send(operation: Operation, signal: AbortSignal): Promise<Answer>;
 }
 

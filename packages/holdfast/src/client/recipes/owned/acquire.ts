@@ -13,6 +13,7 @@ import { Lock } from '../lock.ts';
 import type { OwnerCall } from './call.ts';
 import {
   endSession,
+  findExpiryError,
   type MovedHold,
   type Ownership,
   ownerOf,
@@ -30,6 +31,7 @@ interface Request extends Ownership {
 export async function acquireForOwner(call: OwnerCall, request: Request): Promise<MovedHold[]> {
   for (let attempt = 0; ; attempt++) {
     const grants = new Map<string, Grant>();
+    let moved: MovedHold[] | undefined;
     try {
       // The common order keeps two calls from waiting for each other.
       for (const name of request.names.toSorted()) {
@@ -39,12 +41,19 @@ export async function acquireForOwner(call: OwnerCall, request: Request): Promis
           : lock.acquire(call.limits));
         if (grant) grants.set(name, grant);
       }
-      const moved = await passAll(call, request, grants);
-      if (moved) return moved;
+      moved = await passAll(call, request, grants);
     } finally {
       // After its move, the release of a grant only lets the engine forget the old claim.
       const releases = [...grants.values()].map((grant) => grant.release());
       await waitAtMost(call.context.clock, CONFIRMATION_MS, Promise.all(releases));
+    }
+    if (moved) {
+      const error = findExpiryError(call.context, moved);
+      if (!error) return moved;
+      // The call takes all names or none, so the owner keeps only the locks that it had before.
+      const added = moved.filter((_, at) => grants.has(request.names[at]!));
+      await Promise.all(added.map(({ session }) => endSession(call.context, session.id)));
+      throw error;
     }
     await call.step((signal) => backOff(call.context, attempt, undefined, signal));
   }

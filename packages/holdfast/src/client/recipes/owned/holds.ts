@@ -32,6 +32,19 @@ export function ownerOf(claim: Claim | undefined): string | undefined {
   return claim.holder.slice(OWNER_PREFIX.length);
 }
 
+/** Names get their TTL one after another, so in a slow call the first can expire before the last is ready. */
+export function findExpiryError(
+  { clock }: ClientContext,
+  holds: readonly MovedHold[],
+): HoldfastError | undefined {
+  const nowMs = clock.now();
+  const expired = holds.find(({ session }) => nowMs >= session.sentAtMs + session.ttlMs);
+  if (!expired) return undefined;
+  const { hold, session } = expired;
+  const text = `The lock "${hold.name}" expired before the call could return, because the call took longer than its TTL of ${session.ttlMs} ms. Acquire the locks again with a longer ttl or fewer names.`;
+  return new HoldfastError('grant-lost', text, { token: hold.token });
+}
+
 /** Passes a hold of this process to an owner. Returns `undefined` if the hold has ended. */
 export async function passToOwner(
   context: ClientContext,

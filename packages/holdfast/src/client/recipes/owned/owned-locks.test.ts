@@ -68,6 +68,26 @@ test.each([
   }),
 );
 
+test.each(['acquire', 'renew'] as const)(
+  '%s fails if the first lock expires before the last one is ready',
+  async (method) => {
+    const { hf, link, finish, queues } = await setUp();
+    const names = Array.from({ length: 20 }, (_, at) => `seats/${at}`);
+    if (method === 'renew') await finish(hf.ownedLocks.acquire(names, FIRST));
+    link.inject(() => delay(50));
+    await expect(
+      finish(hf.ownedLocks[method](names, { ...FIRST, ttl: '1s' })),
+    ).rejects.toMatchObject({
+      code: 'grant-lost',
+      message: expect.stringMatching(/"seats\/0".*longer ttl/),
+    });
+    if (method === 'acquire') expect(await queues()).toEqual([]);
+    // Control: the same calls succeed with a TTL that outlasts them.
+    await finish(hf.ownedLocks.acquire(names, { ...FIRST, ttl: '1m', reentrant: true }));
+    expect(await finish(hf.ownedLocks.renew(names, { ...FIRST, ttl: '1m' }))).toHaveLength(20);
+  },
+);
+
 test('a lock of an earlier history cannot be renewed, but can be released', async () => {
   const { hf, engine, finish } = await setUp();
   await hf.ownedLocks.acquire('a', FIRST);

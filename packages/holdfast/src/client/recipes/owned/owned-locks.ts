@@ -12,7 +12,14 @@ import { WAIT_OPTIONS, type WaitOptions, withLimits } from '../../limits.ts';
 import { parseTtl, TTL_MS_MAX } from '../../session/sessions.ts';
 import { acquireForOwner } from './acquire.ts';
 import { OwnerCall } from './call.ts';
-import { type MovedHold, type Ownership, ownerOf, releaseHold, renewHold } from './holds.ts';
+import {
+  findExpiryError,
+  type MovedHold,
+  type Ownership,
+  ownerOf,
+  releaseHold,
+  renewHold,
+} from './holds.ts';
 
 /** @beta */
 export interface OwnedLockOptions extends WaitOptions {
@@ -41,7 +48,8 @@ export class OwnedLocks {
 
   /**
    * Takes all names or none, and returns a grant for each, which guards accept. With `wait: 0` it only tries. With
-   * `reentrant` it renews the locks that the owner already has, instead of waiting for them. Errors: `not-acquired`.
+   * `reentrant` it renews the locks that the owner already has, instead of waiting for them. Errors: `not-acquired`,
+   * or `grant-lost` if the call is so slow that a lock expires before it returns.
    */
   async acquire(
     names: string | readonly string[],
@@ -59,7 +67,7 @@ export class OwnedLocks {
 
   /**
    * Gives the locks a new TTL, and returns the same grants as `acquire` did. Errors: `grant-lost` at the first name that the
-   * owner does not have.
+   * owner does not have, or if a lock's new TTL runs out before the call returns.
    */
   async renew(
     names: string | readonly string[],
@@ -67,12 +75,15 @@ export class OwnedLocks {
   ): Promise<GrantRecord[]> {
     checkOptions(options, RENEW_OPTIONS);
     const ownership = parseOwnership(options);
-    return await this.#changeEach(names, options, async (name, signal) => {
+    const renewed = await this.#changeEach(names, options, async (name, signal) => {
       const moved = await renewHold(this.#context, name, ownership, signal);
-      if (moved) return this.#toGrant(moved, ownership.owner);
+      if (moved) return moved;
       const text = `"${ownership.owner}" does not have the lock "${name}", which may have expired: acquire it again`;
       throw new HoldfastError('grant-lost', text);
     });
+    const error = findExpiryError(this.#context, renewed);
+    if (error) throw error;
+    return renewed.map((one) => this.#toGrant(one, ownership.owner));
   }
 
   /** Releases those of the locks that the owner has. Returns whether it had all of them. */
