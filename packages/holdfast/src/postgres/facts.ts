@@ -7,6 +7,12 @@
 export const SEARCH_PATH = 'pg_catalog, pg_temp';
 
 /**
+ * Sets that path until the transaction ends. SQL that shares a transaction with the application can't do that, so it
+ * qualifies every function and operator instead, as in `a operator(pg_catalog.=) b`.
+ */
+export const PIN_SEARCH_PATH: string = `set local search_path = ${SEARCH_PATH}`;
+
+/**
  * If PostgreSQL's wait for a synchronous standby is cancelled or times out, the commit succeeds with a warning. That has
  * no SQLSTATE of its own, and its text is translated.
  */
@@ -18,4 +24,4 @@ export const UNCONFIRMED_COMMIT = 'the synchronous standby has not confirmed the
 
 /** An SQL expression that is equal for two connections only if they reach the same database of the same running server. */
 export const SERVER_ID = `pg_catalog.concat(extract(epoch from pg_catalog.pg_postmaster_start_time()), '/',
-  (select oid from pg_catalog.pg_database where datname = pg_catalog.current_database()))`;
+  (select oid from pg_catalog.pg_database where datname operator(pg_catalog.=) pg_catalog.current_database()))`;

@@ -2,7 +2,7 @@
 import { HoldfastError } from '../model/errors.ts';
 
 /** An SQL expression that names the product. It must also run on the servers that are refused. */
-export const PRODUCT = `case when exists (select 1 from pg_catalog.pg_proc where proname = 'dsql_major_version')
+export const PRODUCT = `case when exists (select 1 from pg_catalog.pg_proc where proname operator(pg_catalog.=) 'dsql_major_version')
   then 'Aurora DSQL' else pg_catalog.version() end`;
 
 const LOOKALIKES = {
@@ -31,9 +31,22 @@ export function refusePglite(product: string): void {
   );
 }
 
+/** An SQL expression for the encoding of the database. */
+export const ENCODING = `pg_catalog.current_setting('server_encoding')`;
+
+/** `encoding` is the value of `ENCODING`. Errors: `unsupported`. */
+export function requireUtf8(encoding: string): void {
+  if (encoding === 'UTF8') return;
+  throw new HoldfastError(
+    'unsupported',
+    `This database uses the ${encoding} encoding, but Holdfast needs UTF-8 to store arbitrary names, payloads, and errors. Create a new database with CREATE DATABASE name ENCODING 'UTF8' TEMPLATE template0, and move your data there with pg_dump.`,
+  );
+}
+
 /**
  * An SQL expression that tells whether a commit survives a power cut. Aurora and Neon need no `fsync`, because a commit
  * waits for their storage service. On Neon that service is a standby, for which `synchronous_commit = local` does not wait.
+ * Run it after `PIN_SEARCH_PATH`.
  */
 export const IS_DURABLE = `(pg_catalog.current_setting('fsync') = 'on'
   or pg_catalog.to_regproc('pg_catalog.aurora_version') is not null

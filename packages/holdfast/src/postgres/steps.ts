@@ -56,8 +56,8 @@ export function ownerSql(name: string): string {
 }
 
 function versionFunction(name: string): string {
-  return `pg_catalog.pg_proc where proname = 'holdfast_version'
-    and pronamespace = (select oid from pg_catalog.pg_namespace where nspname = '${name}')`;
+  return `pg_catalog.pg_proc where proname operator(pg_catalog.=) 'holdfast_version'
+    and pronamespace operator(pg_catalog.=) (select oid from pg_catalog.pg_namespace where nspname operator(pg_catalog.=) '${name}')`;
 }
 
 /**
@@ -163,14 +163,14 @@ function retireSql(name: string, list: string): string {
 export function withRetriesSql(statements: string): string {
   return `do $retries$
 declare
-  deadline timestamptz := pg_catalog.clock_timestamp() + interval '${UPGRADE_MS_MAX} ms';
+  deadline timestamptz := pg_catalog.clock_timestamp() operator(pg_catalog.+) interval '${UPGRADE_MS_MAX} ms';
 begin
   loop
     begin
       ${statements};
       return;
     exception when lock_not_available then
-      if pg_catalog.clock_timestamp() > deadline then
+      if pg_catalog.clock_timestamp() operator(pg_catalog.>) deadline then
         raise lock_not_available using message = 'cannot upgrade a schema of Holdfast: ${BUSY_ADVICE}';
       end if;
     end;

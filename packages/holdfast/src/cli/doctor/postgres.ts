@@ -1,6 +1,7 @@
 /** Checks a PostgreSQL: its version and clock, poolers on the way, and the guard in it. */
 import { systemClock } from '../../base/node/system.ts';
 import { loadPg } from '../../postgres/driver.ts';
+import { PIN_SEARCH_PATH } from '../../postgres/facts.ts';
 import { IS_DURABLE } from '../../postgres/platforms.ts';
 import { checkClock } from './clock.ts';
 import { type Finding, ok, warning } from './finding.ts';
@@ -29,7 +30,8 @@ interface MarkRow {
 
 /** The part of a `pg` client that is needed here. */
 interface Connection {
-  query(sql: string): Promise<{ readonly rows: readonly unknown[] }>;
+  /** Returns one result for each of several statements. */
+  query(sql: string): Promise<{ readonly rows: unknown[] }[]>;
   /** The backend process id that the server or pooler reported when the connection was opened. */
   readonly processID?: number;
 }
@@ -50,9 +52,15 @@ export async function checkPostgres(url: string, grant: FreshGrant): Promise<Fin
   }
 }
 
+/** Both statements go in one message, so they share a transaction and leave no setting behind on a pooler's connection. */
+async function read<Row>(connection: Connection, select: string): Promise<Row[]> {
+  const results = await connection.query(`${PIN_SEARCH_PATH}; ${select}`);
+  return results.at(-1)!.rows as Row[];
+}
+
 async function checkConnection(connection: Connection, grant: FreshGrant): Promise<Finding[]> {
   const beforeMs = systemClock.wall();
-  const about = (await connection.query(ABOUT)).rows[0] as About;
+  const about = (await read<About>(connection, ABOUT))[0]!;
   const reading = { beforeMs, serverMs: Number(about.ms), afterMs: systemClock.wall() };
   return [
     ok('version', `PostgreSQL ${about.version}`),
@@ -76,7 +84,7 @@ function checkPooler(isDirect: boolean): Finding {
 
 async function checkGuardTables(connection: Connection, grant: FreshGrant): Promise<Finding> {
   try {
-    const rows = (await connection.query(MARKS)).rows as MarkRow[];
+    const rows = await read<MarkRow>(connection, MARKS);
     const known = rows.map(({ token, authority }) => ({
       token: Number(token),
       authority: authority ?? undefined,

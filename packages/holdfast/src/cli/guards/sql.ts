@@ -32,7 +32,7 @@ function migrationSql(schema: string, { owner, apps = [] }: Roles): string {
   return withRetriesSql(`${tryInstallSql({ owner, apps })};
 -- An application may have created the engine's schema by connecting. Its role is only needed if there is work to do.
 if pg_catalog.starts_with(${versionSql(schema)}, 'select ${steps},') is not true
-  or pg_catalog.cardinality(pg_catalog.array_remove(${literal(apps)}, pg_catalog.pg_get_userbyid(${ownerSql(schema)})::text)) > 0
+  or pg_catalog.cardinality(pg_catalog.array_remove(${literal(apps)}, pg_catalog.pg_get_userbyid(${ownerSql(schema)})::text)) operator(pg_catalog.>) 0
 then
   ${engine.tryInstallSql(schema, { owner: literal(owner), apps: literal(apps) })};
 end if`);

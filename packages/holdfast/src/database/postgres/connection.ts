@@ -37,7 +37,7 @@ const KEEP_JOINED = 'savepoint holdfast_joined';
 /** Work that was stopped gets this long to end by itself, before its running statement is cancelled. */
 const CANCEL_AFTER_MS = 100;
 const COMMIT_DURABLY = `select pg_catalog.set_config('synchronous_commit', 'on', true)
-  where pg_catalog.current_setting('synchronous_commit') = 'off'`;
+  where pg_catalog.current_setting('synchronous_commit') operator(pg_catalog.=) 'off'`;
 
 export class PostgresConnection extends StatementGate implements Connection {
   openingResults: readonly unknown[] = [];
@@ -114,7 +114,7 @@ export class PostgresConnection extends StatementGate implements Connection {
   async checkConnection(): Promise<void> {
     const { isBusy, answer } = this.open;
     if (this.running.isEmpty && !isBusy?.()) return;
-    const exists = `exists (select from pg_catalog.pg_stat_activity where pid = ${Number.parseInt(answer!, 10)})`;
+    const exists = `exists (select from pg_catalog.pg_stat_activity where pid operator(pg_catalog.=) ${Number.parseInt(answer!, 10)})`;
     if ((await evaluateUrgently(this.driver, this.transaction.plan.clock, exists)) === 'false')
       this.giveUpSilent();
   }

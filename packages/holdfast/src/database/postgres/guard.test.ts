@@ -1,7 +1,7 @@
 /** The guard's SQL: the rule, the function `admit`, and protected tables. */
 import fc from 'fast-check';
 import pg from 'pg';
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { lateKeys } from '../../../../../test/support/late-keys.ts';
 import { grantOfStep, RULE_CASES } from '../../../../../test/support/rule-cases.ts';
 import { installed } from '../../../../../test/support/servers/daemon.ts';
@@ -505,6 +505,27 @@ describe.skipIf(lacking)('the PostgreSQL guard on a real server', () => {
     const other = guard.enter(held('event/1', 1), (tx) => tx.query('update event set id = 2'));
     await expect(other).rejects.toThrow("protected by the lock 'event/2'");
   });
+
+  it.each(['LATIN1', 'SQL_ASCII'])(
+    'rejects a %s database before installing anything',
+    async (encoding) => {
+      const name = encoding.toLowerCase();
+      await pool.query(
+        `create database ${name} encoding '${encoding}' locale 'C' template template0`,
+      );
+      const other = new pg.Pool({ connectionString: server.url.replace(/postgres$/, name) });
+      onTestFinished(() => other.end());
+      for (const options of [{ locks: 'memory:', allowUnsafe: true }, {}]) {
+        await expect(guardPostgres(other, options)).rejects.toMatchObject({
+          code: 'unsupported',
+          message: expect.stringMatching(`${encoding}.*ENCODING 'UTF8' TEMPLATE template0`),
+        });
+      }
+      expect(
+        (await other.query(`select from pg_namespace where nspname ~ 'holdfast'`)).rowCount,
+      ).toBe(0);
+    },
+  );
 
   it('uses no operator or function of the caller', async () => {
     await protectTable(pool, 'seat', { lock: 'seat/{id}' });

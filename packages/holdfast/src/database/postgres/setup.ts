@@ -3,12 +3,15 @@ import type { Clock } from '../../base/clock.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { checkOptions } from '../../model/options.ts';
+import { PIN_SEARCH_PATH } from '../../postgres/facts.ts';
 import {
+  ENCODING,
   IS_DURABLE,
   notDurableError,
   PRODUCT,
   refuseLookalike,
   refusePglite,
+  requireUtf8,
 } from '../../postgres/platforms.ts';
 import { versionSql } from '../../postgres/steps.ts';
 import { compareVersion, retryWhileBusy } from '../../postgres/upgrade.ts';
@@ -79,6 +82,8 @@ export async function checkServer(
   await runScript(driver, { clock, opening }, async ({ answer, query }) => {
     refuseLookalike(answer ?? '');
     if (!hf && !locks) refusePglite(answer ?? '');
+    await query(PIN_SEARCH_PATH);
+    requireUtf8((await query(`select ${ENCODING} as answer`))!);
     if (!allowUnsafe && (await query(`select ${IS_DURABLE}::text as answer`)) === 'false')
       throw notDurableError('{ allowUnsafe: true } to guardPostgres');
   }).catch((error) => Promise.reject(databaseError(error)));
@@ -114,6 +119,7 @@ function ensureInstalled(driver: Driver, clock: Clock): Promise<void> {
 }
 
 async function install(query: Query): Promise<void> {
+  await query(PIN_SEARCH_PATH);
   const isReady = async (): Promise<boolean> => {
     const version = await query(READ_VERSION);
     const age = compareVersion(GUARD_SCHEMA, version);

@@ -2,13 +2,15 @@
 
 import { errorMessage, HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { sqlState } from '../../postgres/driver.ts';
-import { SEARCH_PATH } from '../../postgres/facts.ts';
+import { PIN_SEARCH_PATH } from '../../postgres/facts.ts';
 import {
+  ENCODING,
   IS_DURABLE,
   notDurableError,
   PRODUCT,
   refuseLookalike,
   refusePglite,
+  requireUtf8,
 } from '../../postgres/platforms.ts';
 import { type Schema, stepsSql, versionSql } from '../../postgres/steps.ts';
 import { compareVersion, retryWhileBusy } from '../../postgres/upgrade.ts';
@@ -107,7 +109,7 @@ async function tryPrepare(
   connection: PostgresConnection,
   { schema, allowUnsafe, signal, create = true }: Preparation,
 ): Promise<Prepared> {
-  const settings = `set transaction isolation level read committed; set local search_path = ${SEARCH_PATH}`;
+  const settings = `set transaction isolation level read committed; ${PIN_SEARCH_PATH}`;
   const run = (sql: string, limitMs?: number) =>
     connection.query(`${settings}; ${sql}`, { signal, limitMs });
   const product = (await connection.query(`select ${PRODUCT} as reply`, { signal }))!;
@@ -142,7 +144,7 @@ async function tryPrepare(
  */
 function factsSql(schema: string): string {
   return `select json_build_object('pid', pg_backend_pid(), 'version', current_setting('server_version_num')::int,
-    'isDurable', ${IS_DURABLE}, 'encoding', current_setting('server_encoding'),
+    'isDurable', ${IS_DURABLE}, 'encoding', ${ENCODING},
     'role', quote_ident(current_user), 'database', quote_ident(current_database()), 'hasSchema', space is not null,
     'schemaVersion', ${versionSql(schema)},
     'canCreate', coalesce(has_schema_privilege(space, 'create') and has_schema_privilege(space, 'usage'),
@@ -157,10 +159,7 @@ function factsSql(schema: string): string {
 
 function checkServer({ version, isDurable, encoding }: Facts, allowUnsafe: boolean): void {
   if (version < 130_000) throw unsupported('this PostgreSQL is too old: use 13 or newer');
-  if (encoding !== 'UTF8')
-    throw unsupported(
-      `this database has the encoding ${encoding}: create one with ENCODING 'UTF8'`,
-    );
+  requireUtf8(encoding);
   if (!isDurable && !allowUnsafe)
     throw notDurableError('{ engine: { allowUnsafe: true } } (or ?allowUnsafe=true in the URL)');
 }

@@ -3,6 +3,7 @@ import type { Client } from 'pg';
 import { withoutCredentials } from '../../base/url.ts';
 import { type ErrorCode, errorMessage, HoldfastError } from '../../model/errors.ts';
 import { loadPg } from '../../postgres/driver.ts';
+import { PIN_SEARCH_PATH } from '../../postgres/facts.ts';
 
 export interface Database {
   readonly url: string;
@@ -100,7 +101,7 @@ async function probePooler(one: MigrationConnection, other: MigrationConnection)
 export async function execute<Row>(client: Client, statements: string): Promise<Row[]> {
   try {
     const results = await client.query(
-      `set transaction isolation level read committed; set local synchronous_commit = on; ${statements}`,
+      `set transaction isolation level read committed; set local synchronous_commit = on; ${PIN_SEARCH_PATH}; ${statements}`,
     );
     return [results].flat().at(-1)!.rows;
   } catch (error) {

@@ -95,7 +95,7 @@ export class MigrationProxy implements Disposable {
       }
       await admitBackend(connection, this.#migrator);
       for (const setting of Object.entries(settings))
-        await client.query('select set_config($1, $2, false)', setting);
+        await client.query('select pg_catalog.set_config($1, $2, false)', setting);
       if (socket.destroyed) return;
       this.#wasUsed = true;
       const ended = join(socket, connection);

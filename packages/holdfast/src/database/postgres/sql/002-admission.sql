@@ -20,14 +20,15 @@ $body$;
 
 -- Evaluates an expression under another role, and then returns to the present one. It has only the rights of its caller,
 -- who could set that role too. In separate statements, a parallel query of the work could run under the wrong role.
-create function holdfast_guard.evaluate_as(other_role text, expression text) returns text language plpgsql as $body$
+create function holdfast_guard.evaluate_as(other_role text, expression text) returns text
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
-  present_role text := pg_catalog.current_setting('role');
+  present_role text := current_setting('role');
   answer text;
 begin
-  perform pg_catalog.set_config('role', other_role, true);
-  execute pg_catalog.concat('select (', expression, ')::text') into answer;
-  perform pg_catalog.set_config('role', present_role, true);
+  perform set_config('role', other_role, true);
+  execute concat('select (', expression, ')::text') into answer;
+  perform set_config('role', present_role, true);
   return answer;
 end
 $body$;

@@ -164,7 +164,8 @@ $body$;
 -- It has only the rights of its caller, who could set that role too. The wait for a row is short, and the caller repeats
 -- it, so that waiters do not fill the pool. The statistics of a queue are always out of date, so only indexes are allowed.
 create function holdfast_guard.run(statements text[], other_role text, row_wait text default null) returns text
-language plpgsql set lock_timeout = '1s' set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off set jit = off as $body$
+language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = '1s'
+set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off set jit = off as $body$
 declare
   present_role text := current_setting('role');
   results text[] := '{}';

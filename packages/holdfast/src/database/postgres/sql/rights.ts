@@ -1,8 +1,8 @@
 /**
  * The rights on the objects of the guard. They can change by accident: default privileges of the database apply to
  * every new object, also in a restore, and a dump may lack the rights. So each installation sets them, and the guard
- * opens only if they are right. Otherwise the application's role could lower a mark. The check runs with the search path
- * of its caller, so the operands of each operator must have exactly the operator's types; see `postgres/facts.ts`.
+ * opens only if they are right. Otherwise the application's role could lower a mark. All SQL in this file must run
+ * after `PIN_SEARCH_PATH`, or with the same path.
  */
 import { COLUMNS } from '../../../jobs/store/schema.ts';
 import { ownerSql } from '../../../postgres/steps.ts';

@@ -23,7 +23,7 @@ export function tryInstallSql({ owner, apps = [] }: Roles = {}): string {
   const installation = { ownerSql: literal(owner), rightsSql: setRightsSql(literal(apps)) };
   return `do $install$
 begin
-  if pg_catalog.current_setting('server_version_num')::integer < 150000 then
+  if pg_catalog.current_setting('server_version_num')::integer operator(pg_catalog.<) 150000 then
     raise exception using errcode = 'HF007', message = 'the guard needs PostgreSQL 15 or newer';
   end if;
   ${stepsSql(GUARD_SCHEMA, installation)};

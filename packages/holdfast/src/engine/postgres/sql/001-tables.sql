@@ -94,13 +94,15 @@ create unlogged table holdfast.follower (
 create type holdfast.outcome as (answer jsonb, messages jsonb[], names text[], keys text[]);
 
 -- A dump restores the indexes after all data.
-create function holdfast.is_complete() returns boolean language sql stable as $$
+create function holdfast.is_complete() returns boolean language sql stable
+set search_path = pg_catalog, pg_temp as $$
   select bool_and(to_regclass('holdfast.' || name) is not null)
   from unnest(array['meta_pkey', 'session_pkey', 'deadline_pkey', 'stripe_pkey', 'claim_pkey', 'record_pkey',
     'tombstone_pkey', 'follower_pkey', 'stall_pkey']) name
 $$;
 
-create function holdfast.texts(list jsonb) returns text[] language plpgsql immutable as $$
+create function holdfast.texts(list jsonb) returns text[] language plpgsql immutable
+set search_path = pg_catalog, pg_temp as $$
 declare
   texts text[] := '{}';
 begin

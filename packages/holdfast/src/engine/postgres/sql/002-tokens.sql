@@ -2,13 +2,14 @@
 
 -- The token that the clock suggests: the time since 2020, in steps of 10 microseconds.
 create function holdfast.clock_token() returns bigint language sql as $$
-  select ((date_part('epoch', clock_timestamp()) - 1577836800) * 1e5)::bigint
+  select pg_catalog.float8mul(pg_catalog.float8mi(pg_catalog.date_part('epoch', pg_catalog.clock_timestamp()), 1577836800), 1e5)::bigint
 $$;
 
 -- Locks names and keys until the commit, and reserves `count` tokens. Each name hashes to a stripe, a row that serves
 -- as its lock and stores its last token. The tokens from result + 1 to result + `count` are above all earlier tokens of
 -- the names.
-create function holdfast.lock_stripes(names text[], count int, floor bigint) returns bigint language plpgsql as $$
+create function holdfast.lock_stripes(names text[], count int, floor bigint) returns bigint language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   wanted bigint := greatest(holdfast.clock_token(), floor) + count;
   highest bigint := wanted;
@@ -33,21 +34,25 @@ begin
   return highest - count;
 end $$;
 
-create function holdfast.last_token() returns bigint language sql stable as $$
+create function holdfast.last_token() returns bigint language sql stable
+set search_path = pg_catalog, pg_temp as $$
   select greatest(floor, (select max(last) from holdfast.stripe)) from holdfast.meta
 $$;
 
-create function holdfast.status() returns jsonb language sql stable as $$
+create function holdfast.status() returns jsonb language sql stable
+set search_path = pg_catalog, pg_temp as $$
   select jsonb_build_object('authority', authority, 'history', history, 'lastToken', holdfast.last_token())
   from holdfast.meta
 $$;
 
-create function holdfast.random_name() returns text language sql as $$
+create function holdfast.random_name() returns text language sql
+set search_path = pg_catalog, pg_temp as $$
   select left(encode(sha256(uuid_send(gen_random_uuid())), 'hex'), 16)
 $$;
 
 -- Begins a new history if the present one is `after`. Returns messages for all listeners.
-create function holdfast.begin_history(after text, above bigint, new_authority text) returns jsonb[] language plpgsql as $$
+create function holdfast.begin_history(after text, above bigint, new_authority text) returns jsonb[] language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 begin
   -- This table lock waits for running batches, and keeps new ones out.
   lock table holdfast.session in exclusive mode;
@@ -79,7 +84,8 @@ exception when insufficient_privilege or feature_not_supported or undefined_func
 end $$;
 
 -- Gives a new engine its name. A schema that lacks its keys or already has rows is being restored, and gets the old name.
-create function holdfast.create_meta() returns void language plpgsql as $$
+create function holdfast.create_meta() returns void language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 begin
   if not holdfast.is_complete() then return; end if;
   -- This lock fails at once while a restore has uncommitted rows, because waiting could deadlock with the restore.
@@ -93,7 +99,8 @@ begin
 end $$;
 
 -- Begins a new history if data may have been lost.
-create function holdfast.check_incarnation() returns jsonb[] language plpgsql as $$
+create function holdfast.check_incarnation() returns jsonb[] language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   known holdfast.meta;
   above bigint;

@@ -3,20 +3,22 @@
 -- operation.
 
 create function holdfast.notice(c holdfast.claim) returns jsonb language sql stable as $$
-  select jsonb_strip_nulls(jsonb_build_object('id', c.id, 'name', c.name, 'state', c.state, 'note', c.note,
-    'slot', case when c.state = 'held' then c.slot end))
+  select pg_catalog.jsonb_strip_nulls(pg_catalog.jsonb_build_object('id', c.id, 'name', c.name, 'state', c.state, 'note', c.note,
+    'slot', case when c.state operator(pg_catalog.=) 'held' then c.slot end))
 $$;
 
 -- Builds a message for a session. Without a notice, it makes the session read all its claims. Of a notice, `publish`
 -- sends only the claim's id.
-create function holdfast.message(receiver text, notice jsonb) returns jsonb language plpgsql as $$
+create function holdfast.message(receiver text, notice jsonb) returns jsonb language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 begin
   return (select jsonb_build_object('channel', channel, 'kind', 'session', 'topic', id, 'notice', notice)
     from holdfast.session where id = receiver);
 end $$;
 
 -- Whether a claim can hold the name beside its holders, which all have the same kind of mode.
-create function holdfast.fits(queue text, wanted jsonb) returns boolean language plpgsql as $$
+create function holdfast.fits(queue text, wanted jsonb) returns boolean language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   held jsonb;
 begin
@@ -30,7 +32,8 @@ end $$;
 
 -- Whether a new claim can hold the name at once. An empty queue is not enough, because a transaction lock may hold the
 -- name. `state >= 'held'` selects holders and waiters, and skips ended claims.
-create function holdfast.is_free(queue text, wanted jsonb) returns boolean language plpgsql as $$
+create function holdfast.is_free(queue text, wanted jsonb) returns boolean language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   newest text;
 begin
@@ -40,7 +43,8 @@ begin
 end $$;
 
 -- The lowest free slot for a permit. Null for other modes.
-create function holdfast.free_slot(queue text, wanted jsonb) returns int language plpgsql as $$
+create function holdfast.free_slot(queue text, wanted jsonb) returns int language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 begin
   if jsonb_typeof(wanted) <> 'object' then return null; end if;
   return (select count(*) from (select slot, row_number() over (order by slot) - 1 as rank
@@ -50,7 +54,8 @@ end $$;
 -- Grants the name to the oldest waiters, as far as their modes fit, and returns messages for them. `is_clear` says that
 -- no transaction lock can hold the name, for example because a claim has held it until now. Otherwise a queue without a
 -- holder stays as it is, until `follow_transactions` finds that the transaction has ended.
-create function holdfast.promote(queue text, is_clear boolean) returns jsonb[] language plpgsql as $$
+create function holdfast.promote(queue text, is_clear boolean) returns jsonb[] language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   c holdfast.claim;
   messages jsonb[];
@@ -70,7 +75,8 @@ begin
   return messages;
 end $$;
 
-create function holdfast.apply_claim(me text, operation jsonb, drawn bigint) returns jsonb language plpgsql as $$
+create function holdfast.apply_claim(me text, operation jsonb, drawn bigint) returns jsonb language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   names text[] := holdfast.texts(operation -> 'names');
   wanted jsonb := operation -> 'mode';
@@ -91,7 +97,8 @@ begin
   return jsonb_build_object('type', 'claimed', 'token', drawn, 'notices', notices);
 end $$;
 
-create function holdfast.apply_release(me text, claim_id bigint) returns jsonb[] language plpgsql as $$
+create function holdfast.apply_release(me text, claim_id bigint) returns jsonb[] language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   queue text;
   was_held boolean;
@@ -106,7 +113,8 @@ begin
   return messages;
 end $$;
 
-create function holdfast.apply_proclaim(me text, operation jsonb) returns jsonb language plpgsql as $$
+create function holdfast.apply_proclaim(me text, operation jsonb) returns jsonb language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   c holdfast.claim;
 begin
@@ -118,7 +126,8 @@ end $$;
 
 -- Whether the hold exists in a live session. A holder of an older history does not count, because the lost data may
 -- have had its successor.
-create function holdfast.is_held(hold jsonb) returns boolean language plpgsql as $$
+create function holdfast.is_held(hold jsonb) returns boolean language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 begin
   return (select (select is_live from holdfast.session where id = c.session) from holdfast.claim c
     where name = hold ->> 'name' and state = 'held' and token = (hold -> 'token')::bigint
@@ -126,7 +135,8 @@ begin
 end $$;
 
 -- Ends a hold and returns its claim, or null if there is no such holder.
-create function holdfast.end_hold(hold jsonb, reason text) returns holdfast.claim language sql as $$
+create function holdfast.end_hold(hold jsonb, reason text) returns holdfast.claim language sql
+set search_path = pg_catalog, pg_temp as $$
   update holdfast.claim set state = 'ended', note = reason
   where name = hold ->> 'name' and state = 'held' and token = (hold -> 'token')::bigint
     and generation = (hold -> 'generation')::bigint
@@ -135,7 +145,8 @@ $$;
 
 -- Moves a claim to this session. Like `apply_break`, it returns the messages to publish, or null if the name is not
 -- held.
-create function holdfast.apply_move(me text, operation jsonb) returns jsonb[] language plpgsql as $$
+create function holdfast.apply_move(me text, operation jsonb) returns jsonb[] language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   c holdfast.claim;
 begin
@@ -149,7 +160,8 @@ begin
     from (select session from holdfast.claim where name = c.name and state = 'waiting' offset 0) waiter group by session);
 end $$;
 
-create function holdfast.apply_break(operation jsonb) returns jsonb[] language plpgsql as $$
+create function holdfast.apply_break(operation jsonb) returns jsonb[] language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   c holdfast.claim := holdfast.end_hold(operation -> 'hold', operation ->> 'note');
 begin
@@ -158,7 +170,8 @@ begin
   return holdfast.message(c.session, holdfast.notice(c)) || holdfast.promote(c.name, true);
 end $$;
 
-create function holdfast.apply_write(me text, operation jsonb, drawn bigint) returns jsonb language plpgsql as $$
+create function holdfast.apply_write(me text, operation jsonb, drawn bigint) returns jsonb language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   item jsonb;
 begin
@@ -183,7 +196,8 @@ begin
   return jsonb_build_object('type', 'written', 'version', drawn);
 end $$;
 
-create function holdfast.apply_one(me text, operation jsonb, drawn bigint) returns holdfast.outcome language plpgsql as $$
+create function holdfast.apply_one(me text, operation jsonb, drawn bigint) returns holdfast.outcome language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   done holdfast.outcome;
 begin
@@ -203,7 +217,8 @@ end $$;
 
 -- Applies one operation, and turns its error into the result `refused`. That costs a subtransaction, so the client asks
 -- for it only after a batch has failed.
-create function holdfast.apply_or_refuse(me text, operation jsonb, drawn bigint) returns holdfast.outcome language plpgsql as $$
+create function holdfast.apply_or_refuse(me text, operation jsonb, drawn bigint) returns holdfast.outcome language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   refused holdfast.outcome;
 begin

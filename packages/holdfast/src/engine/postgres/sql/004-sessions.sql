@@ -1,6 +1,7 @@
 -- Sessions and their batches. The answer for a session that has ended is the JSON value null.
 
-create function holdfast.open_session(request jsonb) returns jsonb language plpgsql as $$
+create function holdfast.open_session(request jsonb) returns jsonb language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   me text := gen_random_uuid();
   life interval := (request -> 'ttlMs')::float8 * interval '1 ms';
@@ -17,7 +18,8 @@ end $$;
 
 -- Whether the session is live. If the client has an answer for a batch that the database does not know, data was lost,
 -- as after the restore of a disk snapshot. Clearing `incarnation` makes the next request begin a new history.
-create function holdfast.can_continue(known holdfast.session, request jsonb) returns boolean language plpgsql as $$
+create function holdfast.can_continue(known holdfast.session, request jsonb) returns boolean language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 begin
   if known.is_live and known.batch < (request -> 'answered')::bigint then
     update holdfast.meta set incarnation = '';
@@ -26,7 +28,8 @@ begin
   return known.is_live is true;
 end $$;
 
-create function holdfast.renew(request jsonb) returns jsonb language plpgsql as $$
+create function holdfast.renew(request jsonb) returns jsonb language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   known holdfast.session;
   is_renewed boolean;
@@ -44,7 +47,8 @@ end $$;
 
 -- Ends the listed sessions that expire before `due`. A renewal locks the same row of `deadline`, so a session is either
 -- renewed or ended.
-create function holdfast.end_sessions(ids text[], due timestamptz) returns holdfast.outcome language plpgsql as $$
+create function holdfast.end_sessions(ids text[], due timestamptz) returns holdfast.outcome language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   done holdfast.outcome;
   queue text;
@@ -70,14 +74,16 @@ begin
   return done;
 end $$;
 
-create function holdfast.claims_of(me text) returns jsonb language plpgsql stable as $$
+create function holdfast.claims_of(me text) returns jsonb language plpgsql stable
+set search_path = pg_catalog, pg_temp as $$
 begin
   return to_jsonb(array(select holdfast.notice(c) from holdfast.claim c where session = me));
 end $$;
 
 -- Returns the names of the listed claims. It avoids `id = any (...)`, whose plan for an empty table reads all claims of
 -- the session.
-create function holdfast.names_of(me text, ids jsonb) returns text[] language plpgsql stable as $$
+create function holdfast.names_of(me text, ids jsonb) returns text[] language plpgsql stable
+set search_path = pg_catalog, pg_temp as $$
 begin
   return array(select name from (select jsonb_array_elements(ids)::bigint) listed (wanted),
     lateral (select name from holdfast.claim where session = me and id = wanted offset 0) c);
@@ -85,7 +91,8 @@ end $$;
 
 -- Applies the session's next batch, or repeats the results of its last one. The request lists the `names`, `keys` and
 -- claim `ids` that the operations touch, so that all are locked at once.
-create function holdfast.apply(request jsonb, floor bigint) returns holdfast.outcome language plpgsql as $$
+create function holdfast.apply(request jsonb, floor bigint) returns holdfast.outcome language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   me text := request ->> 'session';
   number bigint := (request -> 'number')::bigint;

@@ -1,16 +1,17 @@
 -- Reads. The functions are stable, so each sees one snapshot. `offset 0` keeps the planner on the intended index.
 
 create function holdfast.ms(at timestamptz) returns bigint language sql stable as $$
-  select (date_part('epoch', at) * 1000)::bigint
+  select pg_catalog.float8mul(pg_catalog.date_part('epoch', at), 1000)::bigint
 $$;
 
 -- Above all keys with the prefix, because a key has at most 1,800 bytes.
 create function holdfast.prefix_end(prefix text) returns text language sql immutable as $$
-  select prefix || repeat(chr(1114111), 451)
+  select prefix operator(pg_catalog.||) pg_catalog.repeat(pg_catalog.chr(1114111), 451)
 $$;
 
 -- Without `names`: all claims of a session. With them: its notices for these, and how many wait ahead, up to 64.
-create function holdfast.read_notices(me text, names jsonb) returns jsonb language plpgsql stable as $$
+create function holdfast.read_notices(me text, names jsonb) returns jsonb language plpgsql stable
+set search_path = pg_catalog, pg_temp as $$
 begin
   if not exists (select from holdfast.session where id = me and is_live) then return 'null'; end if;
   if names is null then return jsonb_build_object('notices', holdfast.claims_of(me), 'ahead', 0); end if;
@@ -32,7 +33,8 @@ begin
     where state <> 'waiting' and exists (select from holdfast.session where id = me and is_live)));
 end $$;
 
-create function holdfast.read_claims(queue text, wanted text, has_ttl boolean) returns jsonb language plpgsql stable as $$
+create function holdfast.read_claims(queue text, wanted text, has_ttl boolean) returns jsonb language plpgsql stable
+set search_path = pg_catalog, pg_temp as $$
 begin
   return to_jsonb(array(
     select (select identity from holdfast.session where id = c.session) || jsonb_strip_nulls(jsonb_build_object(
@@ -44,7 +46,8 @@ begin
 end $$;
 
 -- `items` may have one more than the limit of the query.
-create function holdfast.page(items jsonb[], query jsonb) returns jsonb language plpgsql stable as $$
+create function holdfast.page(items jsonb[], query jsonb) returns jsonb language plpgsql stable
+set search_path = pg_catalog, pg_temp as $$
 declare
   size int := least((query ->> 'limit')::bigint, cardinality(items));
 begin
@@ -52,7 +55,8 @@ begin
     'hasMore', cardinality(items) > size);
 end $$;
 
-create function holdfast.read_queue(queue text, has_waiters boolean) returns jsonb language plpgsql stable as $$
+create function holdfast.read_queue(queue text, has_waiters boolean) returns jsonb language plpgsql stable
+set search_path = pg_catalog, pg_temp as $$
 declare
   holders jsonb := holdfast.read_claims(queue, 'held', true);
 begin
@@ -62,7 +66,8 @@ begin
 end $$;
 
 -- PostgreSQL has only a hash of a name that a transaction holds. So a page has such a name only if a claim waits for it.
-create function holdfast.read_queues(query jsonb) returns jsonb language plpgsql stable as $$
+create function holdfast.read_queues(query jsonb) returns jsonb language plpgsql stable
+set search_path = pg_catalog, pg_temp as $$
 declare
   prefix text collate "C" := query ->> 'prefix';
   names text[];
@@ -84,7 +89,8 @@ begin
   ), query);
 end $$;
 
-create function holdfast.read_records(query jsonb) returns jsonb language plpgsql stable as $$
+create function holdfast.read_records(query jsonb) returns jsonb language plpgsql stable
+set search_path = pg_catalog, pg_temp as $$
 declare
   prefix text collate "C" := query ->> 'prefix';
 begin
@@ -98,7 +104,8 @@ begin
 end $$;
 
 -- What has changed since the snapshot of the previous read. Versions would not do, because they commit out of order.
-create function holdfast.read_changes(prefix text, previous jsonb) returns jsonb language plpgsql stable as $$
+create function holdfast.read_changes(prefix text, previous jsonb) returns jsonb language plpgsql stable
+set search_path = pg_catalog, pg_temp as $$
 declare
   known holdfast.meta := (select m from holdfast.meta m);
   run text := concat(known.history, '/', holdfast.ms(known.checked_start));

@@ -2,7 +2,8 @@
 -- answers, so a client that is paused or gone holds no lock in the database.
 
 -- Housekeeping that waits for no lock. Each client asks for it every few seconds, along with another request.
-create function holdfast.tidy() returns void language plpgsql as $$
+create function holdfast.tidy() returns void language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 begin
   -- If the clock was set back, no session gains more than one TTL.
   update holdfast.deadline set renewed = clock_timestamp(), expires = least(expires, clock_timestamp() + ttl)
@@ -21,7 +22,8 @@ begin
   end if;
 end $$;
 
-create function holdfast.dispatch(request jsonb, floor bigint) returns holdfast.outcome language plpgsql as $$
+create function holdfast.dispatch(request jsonb, floor bigint) returns holdfast.outcome language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   done holdfast.outcome;
 begin
@@ -55,7 +57,8 @@ begin
 end $$;
 
 -- Makes the commit of this transaction wait for the disk and the synchronous standby, whatever the settings are.
-create function holdfast.require_flush() returns boolean language plpgsql as $$
+create function holdfast.require_flush() returns boolean language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   setting text;
 begin

@@ -13,7 +13,8 @@ create unlogged table holdfast.stall (
 
 -- Returns the `names` of a request that have waiters and no holder. Without `names`, it checks all names that the
 -- session waits for.
-create function holdfast.find_unheld(request jsonb) returns text[] language plpgsql stable as $$
+create function holdfast.find_unheld(request jsonb) returns text[] language plpgsql stable
+set search_path = pg_catalog, pg_temp as $$
 declare
   names text[];
 begin
@@ -30,7 +31,8 @@ begin
 end $$;
 
 -- Returns the time of the next poll. The pause between two polls grows with the wait.
-create function holdfast.next_poll(names text[]) returns timestamptz language plpgsql as $$
+create function holdfast.next_poll(names text[]) returns timestamptz language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 begin
   return clock_timestamp() + (select least(greatest((clock_timestamp() - max(since)) / 4, '5 ms'), '250 ms')
     from unnest(names) queue,
@@ -38,7 +40,8 @@ begin
 end $$;
 
 -- The transaction that holds a name, if any. `id` tells it from later transactions of its backend.
-create function holdfast.find_transaction(queue text, out pid int, out id int, out idle_limit interval) language plpgsql as $$
+create function holdfast.find_transaction(queue text, out pid int, out id int, out idle_limit interval) language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   key bigint := holdfast.advisory_key(queue);
 begin
@@ -53,7 +56,8 @@ begin
 end $$;
 
 -- Returns the transaction that holds a name, as a list of holders. It has the token 0, and its id as the generation.
-create function holdfast.read_transaction(queue text) returns jsonb language plpgsql as $$
+create function holdfast.read_transaction(queue text) returns jsonb language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   held record := holdfast.find_transaction(queue);
 begin
@@ -64,7 +68,8 @@ begin
     from pg_stat_get_activity(held.pid)));
 end $$;
 
-create function holdfast.break_transaction(hold jsonb) returns boolean language plpgsql as $$
+create function holdfast.break_transaction(hold jsonb) returns boolean language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   held record := holdfast.find_transaction(hold ->> 'name');
 begin
@@ -75,7 +80,8 @@ end $$;
 -- Ends the transaction that holds a name if its client is paused within a statement. PostgreSQL does that only between
 -- statements. It does not show how long a backend has waited, so the blocked claims record their observations in
 -- `stall`.
-create function holdfast.end_if_stalled(queue text) returns void language plpgsql as $$
+create function holdfast.end_if_stalled(queue text) returns void language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   held record := holdfast.find_transaction(queue);
   reached text;
@@ -110,7 +116,8 @@ exception when insufficient_privilege then
 end $$;
 
 -- Returns false if a transaction holds the name. Otherwise none can take it before the caller has committed.
-create function holdfast.exclude_transactions(queue text) returns boolean language plpgsql as $$
+create function holdfast.exclude_transactions(queue text) returns boolean language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 begin
   if pg_try_advisory_xact_lock_shared(holdfast.advisory_key(queue)) then return true; end if;
   perform holdfast.end_if_stalled(queue);
@@ -119,7 +126,8 @@ end $$;
 
 -- Grants the names whose transaction locks have ended. One call takes at most 64 names, to spare the server's shared
 -- lock table.
-create function holdfast.follow_transactions(names text[]) returns holdfast.outcome language plpgsql as $$
+create function holdfast.follow_transactions(names text[]) returns holdfast.outcome language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   done holdfast.outcome;
   queue text;

@@ -106,7 +106,8 @@ end $$;
 
 -- Rebuilds the results of a repeated plain batch from its claims. They still exist, because only a later batch of the
 -- session removes them.
-create function holdfast.rebuild_results(me text, operations jsonb) returns jsonb language plpgsql stable as $$
+create function holdfast.rebuild_results(me text, operations jsonb) returns jsonb language plpgsql stable
+set search_path = pg_catalog, pg_temp as $$
 begin
   return to_jsonb(array(select case when operation ->> 'type' = 'release' then '{"type": "done"}' else coalesce(
     (select jsonb_build_object('type', 'claimed', 'token', token,
@@ -117,13 +118,15 @@ end $$;
 
 -- Whether a crash has undone releases that were not flushed. The batches after `answered` only released claims, which
 -- the client lists in `unflushed`.
-create function holdfast.has_lost_releases(request jsonb) returns boolean language plpgsql stable as $$
+create function holdfast.has_lost_releases(request jsonb) returns boolean language plpgsql stable
+set search_path = pg_catalog, pg_temp as $$
 begin
   return exists (select from holdfast.session where id = request ->> 'session' and is_live
     and batch >= (request -> 'answered')::bigint and batch < (request -> 'unflushed' -> 'number')::bigint);
 end $$;
 
-create function holdfast.repeat_releases(request jsonb) returns holdfast.outcome language plpgsql as $$
+create function holdfast.repeat_releases(request jsonb) returns holdfast.outcome language plpgsql
+set search_path = pg_catalog, pg_temp as $$
 declare
   me text := request ->> 'session';
   number bigint := (request -> 'unflushed' -> 'number')::bigint;
