@@ -132,7 +132,7 @@ describe.skipIf(!installed(...postgresCommands))(
       await protectTable(pool, 'seats', { lock: 'seats/{id}' });
       await protectTable(pool, 'notes', { lock: 'notes' });
       await withConnection({ url, hasSessionProxy: false }, ({ client }) =>
-        takeOver(client, { token: 1, sessionId: 'a' }),
+        takeOver(client, { token: 1, sessionId: 'a', authorityName: 'locks' }),
       );
       // PostgreSQL doesn't let a procedure that commits set its own search path. The next test runs these two.
       expect(await findExposed(admin, pool)).toEqual(['holdfast.serve', 'holdfast.serve_plain']);
@@ -192,7 +192,11 @@ describe.skipIf(!installed(...postgresCommands))(
       });
       expect(await imports.run('january')).toBe('imported');
 
-      const page = consoleHandler(db, { path: '/ops', authorize: () => true, allowActions: true });
+      const page = consoleHandler(db.client, {
+        path: '/ops',
+        authorize: () => true,
+        allowActions: true,
+      });
       for (const read of [
         'overview&queues',
         'queue&name=seats/1',
@@ -227,7 +231,7 @@ describe.skipIf(!installed(...postgresCommands))(
     test('the migration guard never calls them', async () => {
       const { url, listCalls } = await createPlantedDatabase();
       const database = { url, hasSessionProxy: true };
-      const migrator = { token: 1, sessionId: 'a' };
+      const migrator = { token: 1, sessionId: 'a', authorityName: 'locks' };
       await checkDatabase(database);
       await withConnection(database, ({ client }) => takeOver(client, migrator));
       using proxy = new MigrationProxy(database, migrator);
@@ -239,7 +243,7 @@ describe.skipIf(!installed(...postgresCommands))(
       onTestFinished(() => tool.end());
       await tool.on('error', () => {}).connect();
       // The successor ends the first migrator's connection, and looks for invalid indexes.
-      const successor = { token: 2, sessionId: 'b' };
+      const successor = { token: 2, sessionId: 'b', authorityName: 'locks' };
       expect(await withConnection(database, ({ client }) => takeOver(client, successor))).toBe(
         true,
       );
@@ -250,8 +254,8 @@ describe.skipIf(!installed(...postgresCommands))(
       const { url } = await createDatabase();
       const pool = openFor(url);
       // Databases that were created before PostgreSQL 15 have this grant by default.
-      await pool.query('create role stranger login; grant create on schema public to public');
-      await openFor(asRole(url, 'stranger')).query(`
+      await pool.query('create role app login; grant create on schema public to public');
+      await openFor(asRole(url, 'app')).query(`
       create function array_to_string(text[], text) returns text language plpgsql as 'begin raise ''hijacked''; end';
       create function times(numeric, integer) returns numeric language plpgsql as 'begin raise ''hijacked''; end';
       create operator * (leftarg = numeric, rightarg = integer, function = times)`);

@@ -96,7 +96,7 @@ test.each(Object.entries(HOSTS))('the console of %s shortens long values', async
   // JSON needs six characters for each of these.
   const value = '\u0001'.repeat(20_000);
   await hf.election('poller').campaign({ value });
-  const { name } = (await hf.engine.queues({ prefix: '' })).items.find(
+  const { name } = (await hf.engine.queues({ prefix: '', limit: 100 })).items.find(
     ({ holders }) => holders[0]?.value === value,
   )!;
   const reads = ['overview&queues', `queue&name=${name}`];

@@ -82,7 +82,7 @@ test.each(['acquire', 'renew'] as const)(
       message: expect.stringMatching(/"seats\/0".*longer ttl/),
     });
     if (method === 'acquire') expect(await queues()).toEqual([]);
-    // Control: the same calls succeed with a TTL that outlasts them.
+    // Control: the same calls succeed with a longer TTL.
     await finish(hf.ownedLocks.acquire(names, { ...FIRST, ttl: '1m', reentrant: true }));
     expect(await finish(hf.ownedLocks.renew(names, { ...FIRST, ttl: '1m' }))).toHaveLength(20);
   },
