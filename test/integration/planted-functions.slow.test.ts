@@ -16,7 +16,6 @@ import {
 } from '../../packages/holdfast/src/guard/migration/database.ts';
 import { takeOver } from '../../packages/holdfast/src/guard/migration/mark.ts';
 import { MigrationProxy } from '../../packages/holdfast/src/guard/migration/proxy.ts';
-import { consoleHandler } from '../../packages/holdfast/src/http/console.ts';
 import { CONSOLE_HEADER } from '../../packages/holdfast/src/http/console-protocol.ts';
 import { connect } from '../../packages/holdfast/src/index.ts';
 import { asRole, openPool } from '../support/orms/database.ts';
@@ -192,7 +191,7 @@ describe.skipIf(!installed(...postgresCommands))(
       });
       expect(await imports.run('january')).toBe('imported');
 
-      const page = consoleHandler(db.client, {
+      const page = db.console({
         path: '/ops',
         authorize: () => true,
         allowActions: true,
