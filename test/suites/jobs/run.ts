@@ -10,6 +10,7 @@ import { REPAIR_CASES } from './cases/repairs.ts';
 import { SHUTDOWN_CASES } from './cases/shutdown.ts';
 import { STALL_CASES } from './cases/stalls.ts';
 import { START_CASES } from './cases/start.ts';
+import { THROWN_VALUE_CASES } from './cases/thrown-values.ts';
 import { WORKER_CASES } from './cases/worker.ts';
 import { interceptStatements } from './replica.ts';
 import { type Case, Scene } from './scene.ts';
@@ -23,6 +24,7 @@ const CASES = [
   EFFECT_CASES,
   START_CASES,
   STALL_CASES,
+  THROWN_VALUE_CASES,
 ].flat();
 
 export function runSuite(database: DatabaseName, start: () => Promise<Server>): void {

@@ -10,6 +10,7 @@
 
 import { abortable, linkAbort, onAbort } from '../base/abort.ts';
 import { waitAtMost } from '../base/clock.ts';
+import { toText } from '../base/thrown.ts';
 import type { Certification } from '../model/certification.ts';
 import type { Duration } from '../model/duration.ts';
 import { HoldfastError, type LossReason, withOutcome } from '../model/errors.ts';
@@ -426,7 +427,7 @@ export class Grant implements AsyncDisposable {
     try {
       listener();
     } catch (error) {
-      this.context.log('error', `a listener of the grant threw: ${error}`, { error });
+      this.context.log('error', `a listener of the grant threw: ${toText(error)}`, { error });
     }
   }
 

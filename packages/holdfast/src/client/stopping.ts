@@ -1,4 +1,5 @@
 /** What elections and spreads expect of work that runs until its signal aborts. */
+import { readText } from '../base/thrown.ts';
 import { HoldfastError } from '../model/errors.ts';
 
 /** An error is logged if the work is still running this long after it had to stop. */
@@ -11,5 +12,5 @@ export function isStopError(error: unknown, signal: AbortSignal | undefined): bo
 }
 
 export function isAbort(error: unknown, signal: AbortSignal | undefined): boolean {
-  return error === signal?.reason || (error as Error | undefined)?.name === 'AbortError';
+  return error === signal?.reason || readText(error, 'name') === 'AbortError';
 }

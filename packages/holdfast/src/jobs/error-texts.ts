@@ -1,5 +1,9 @@
-/** Describes errors for rows. Operators see the short forms unasked, so those must not quote a query or a request. */
+/**
+ * Turns any thrown value into text for a row, and never throws. Operators see the short forms without asking, so those
+ * must not quote a query or a request.
+ */
 import { inspect } from 'node:util';
+import { readProperty, readText, UNPRINTABLE } from '../base/thrown.ts';
 import { HoldfastError } from '../model/errors.ts';
 import type { JobRow } from './store/schema.ts';
 
@@ -22,7 +26,7 @@ const DATABASE_PROPERTIES = [
 export function listCauses(error: unknown): unknown[] {
   const chain = [error];
   while (chain.length < CAUSES_MAX) {
-    const { original, cause = original } = Object(chain.at(-1));
+    const cause = readProperty(chain.at(-1), 'cause') ?? readProperty(chain.at(-1), 'original');
     if (cause === undefined) break;
     chain.push(cause);
   }
@@ -31,10 +35,13 @@ export function listCauses(error: unknown): unknown[] {
 
 /** Only the name and the code, such as `DatabaseError 23505`. */
 export function nameError(error: unknown): string {
-  const { name, constructor: type } = Object(error);
-  const codes = listCauses(error).map((one) => Object(one).code ?? Object(one).status);
-  const hasGenericName = /^(error)?$/i.test(name ?? '');
-  const words = [hasGenericName ? type?.name : name, codes.find(Boolean)];
+  const name = readPart(error, 'name') ?? '';
+  const type = readPart(readProperty(error, 'constructor'), 'name');
+  // A status of 0 means that there was no response.
+  const code = listCauses(error)
+    .map((one) => readPart(one, 'code') ?? readPart(one, 'status'))
+    .find((one) => one && one !== '0');
+  const words = [/^(error)?$/i.test(name) ? type : name, code];
   return toStorable(words.join(' ').trim() || 'Error', 100);
 }
 
@@ -49,20 +56,37 @@ export function describeFailure(error: unknown): Pick<JobRow, 'error' | 'error_d
 
 function summarize(chain: readonly unknown[]): string {
   const [error] = chain;
-  if (HoldfastError.is(error, 'in-doubt')) return error.message;
-  const isFromDatabase = chain.some((one) =>
-    DATABASE_PROPERTIES.some((name) => name in Object(one)),
-  );
-  const hasMessage = typeof (Object(error).message ?? error) === 'string';
+  const message = readPart(error, 'message');
+  if (message && HoldfastError.is(error, 'in-doubt')) return message;
+  const isFromDatabase = chain.some((one) => DATABASE_PROPERTIES.some((name) => has(one, name)));
+  const hasMessage = message !== undefined || typeof error === 'string';
   if (hasMessage && !isFromDatabase) return quote(error).split('\n')[0]!;
-  const constraint = chain.map((one) => Object(one).constraint).find(Boolean);
+  const constraint = chain.map((one) => readPart(one, 'constraint')).find(Boolean);
   return `${nameError(error)}${constraint ? ` (${constraint})` : ''}`;
 }
 
 function quote(error: unknown): string {
-  const { name = 'Error', message } = Object(error);
-  if (typeof message === 'string') return `${name}: ${message}`;
-  return typeof error === 'string' ? error : inspect(error);
+  if (typeof error === 'string') return error.slice(0, DETAIL_LENGTH_MAX);
+  const message = readPart(error, 'message');
+  if (message !== undefined) return `${readPart(error, 'name') ?? 'Error'}: ${message}`;
+  try {
+    return inspect(error).slice(0, DETAIL_LENGTH_MAX);
+  } catch {
+    return UNPRINTABLE;
+  }
+}
+
+/** Shortens the property right away, because concatenating huge strings can throw too. */
+function readPart(error: unknown, name: string): string | undefined {
+  return readText(error, name)?.slice(0, DETAIL_LENGTH_MAX);
+}
+
+function has(error: unknown, name: string): boolean {
+  try {
+    return name in Object(error);
+  } catch {
+    return false;
+  }
 }
 
 function toStorable(text: string, lengthMax: number): string {

@@ -4,6 +4,7 @@
  * Each error has an outcome. `rejected`: nothing changed. `unknown`: the operation may have been applied, so
  * check before repeating it (the recipes do). A broken invariant throws a plain `Error` instead.
  */
+import { isInstance, readProperty, readText, toText } from '../base/thrown.ts';
 
 /** The meaning of each code. The table in `docs/reference/errors.md` is generated from this. */
 export const ERROR_CODES = {
@@ -121,7 +122,7 @@ export class HoldfastError extends Error {
   /** For logs. Without this, `JSON.stringify` would drop the message. */
   toJSON(): Record<string, unknown> {
     const { name, code, outcome, message, cause } = this;
-    const why = cause instanceof Error && !isHoldfastError(cause) ? cause.message : cause;
+    const why = isError(cause) && !isHoldfastError(cause) ? errorMessage(cause) : cause;
     return { name, code, outcome, message, ...this.details, cause: why };
   }
 
@@ -144,27 +145,33 @@ export class HoldfastError extends Error {
 // would then show `_HoldfastError`.
 
 function isHoldfastError(error: unknown, code?: ErrorCode): error is HoldfastError {
-  const candidate = error as Partial<HoldfastError> | undefined;
+  if (!isInstance(error, Error) || readProperty(error, 'name') !== 'HoldfastError') return false;
+  const found = readProperty(error, 'code');
   return (
-    error instanceof Error &&
-    candidate?.name === 'HoldfastError' &&
-    typeof candidate.code === 'string' &&
-    (code === undefined || candidate.code === code)
+    typeof found === 'string' &&
+    (code === undefined || found === code) &&
+    typeof readProperty(error, 'message') === 'string'
   );
 }
 
-/** The message of any thrown value. */
+/** Returns the message of any thrown value. Never throws. */
 export function errorMessage(error: unknown): string {
-  return isError(error) ? error.message : String(error);
+  return toText(isError(error) ? (readProperty(error, 'message') ?? error) : error);
 }
 
 /** In Jest, the errors of Node.js come from another realm, where `instanceof` does not recognize them. */
 function isError(value: unknown): value is Error {
-  return value instanceof Error || /Error|DOMException/.test(Object.prototype.toString.call(value));
+  try {
+    return (
+      value instanceof Error || /Error|DOMException/.test(Object.prototype.toString.call(value))
+    );
+  } catch {
+    return false;
+  }
 }
 
 function fromForeign(error: unknown, outcome: Outcome): HoldfastError {
-  const aborted = isError(error) && error.name === 'AbortError';
+  const aborted = isError(error) && readText(error, 'name') === 'AbortError';
   const message = errorMessage(error);
   return new HoldfastError(aborted ? 'cancelled' : 'internal', message, { outcome, cause: error });
 }
@@ -173,7 +180,7 @@ function fromForeign(error: unknown, outcome: Outcome): HoldfastError {
 export function abortError(signal: AbortSignal, outcome: Outcome): HoldfastError {
   const { reason } = signal;
   if (HoldfastError.is(reason)) return withOutcome(reason, outcome);
-  const timeout = isError(reason) && reason.name === 'TimeoutError';
+  const timeout = isError(reason) && readText(reason, 'name') === 'TimeoutError';
   return new HoldfastError(
     timeout ? 'deadline-exceeded' : 'cancelled',
     timeout ? 'no answer came in time' : 'the caller aborted',

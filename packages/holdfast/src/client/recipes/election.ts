@@ -2,6 +2,7 @@
 
 import { linkAbort } from '../../base/abort.ts';
 import { sleep } from '../../base/clock.ts';
+import { toText } from '../../base/thrown.ts';
 import type { Claim } from '../../engine/contract.ts';
 import { checkWitnesses } from '../../model/certification.ts';
 import { HoldfastError } from '../../model/errors.ts';
@@ -173,7 +174,9 @@ export class Election {
         if (!isLost) throw error;
         if (this.#context.closing()) return this.#logUnlessAbort(error);
         if (options.within?.held === false) throw error;
-        this.#context.log('warn', `"${this.name}": lost the leadership: ${error}`, { error });
+        this.#context.log('warn', `"${this.name}": lost the leadership: ${toText(error)}`, {
+          error,
+        });
       }
     }
   }
@@ -209,7 +212,7 @@ export class Election {
   /** The work was told to stop, so `lead` resolves. An error of its clean-up must still be visible. */
   #logUnlessAbort(error: unknown, signal?: AbortSignal): void {
     if (isStopError(error, signal)) return;
-    const text = `"${this.name}": the work failed while it stopped: ${error}`;
+    const text = `"${this.name}": the work failed while it stopped: ${toText(error)}`;
     this.#context.log('error', text, { election: this.name, error });
   }
 

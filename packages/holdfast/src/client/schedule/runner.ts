@@ -8,6 +8,7 @@
  */
 import { sleep } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
+import { isInstance } from '../../base/thrown.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { ClientContext } from '../context.ts';
@@ -525,7 +526,7 @@ export class ScheduleRunner implements Schedule {
         result: await runWork(this.#work, tick, { clock, stop, timeLimitMs }),
       };
     } catch (error) {
-      if (this.#isStopping && error instanceof WorkTerminatedError) await grant.release();
+      if (this.#isStopping && isInstance(error, WorkTerminatedError)) await grant.release();
       const state = HoldfastError.is(stop.signal.reason, 'cancelled') ? 'cancelled' : 'failed';
       const level = state === 'failed' ? 'error' : 'warn';
       // The log level ignores the error code, because the work's error may concern another lock or server.

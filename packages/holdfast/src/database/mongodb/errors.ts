@@ -1,4 +1,5 @@
 /** Maps the errors of MongoDB to those of the guard. */
+import { readProperty, readText } from '../../base/thrown.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
 
 export const CODES = {
@@ -22,8 +23,8 @@ const NETWORK_ERRORS = [
 ];
 
 export function hasCode(error: unknown, ...codes: number[]): boolean {
-  const { code, hasErrorLabel } = Object(error);
-  return hasErrorLabel !== undefined && codes.includes(Number(code));
+  const isFromDriver = typeof readProperty(error, 'hasErrorLabel') === 'function';
+  return isFromDriver && codes.includes(Number(readText(error, 'code')));
 }
 
 export function isConflict(error: unknown): boolean {
@@ -38,7 +39,12 @@ export function isUnconfirmed(error: unknown): boolean {
 
 /** After an error with this label, even of the commit, the transaction has certainly not committed. */
 export function isTransient(error: unknown): boolean {
-  return Object(error).hasErrorLabel?.('TransientTransactionError') === true;
+  try {
+    return Object(error).hasErrorLabel?.('TransientTransactionError') === true;
+  } catch {
+    // The error may come from the user's callback, where `hasErrorLabel` could be anything.
+    return false;
+  }
 }
 
 /**
@@ -47,7 +53,9 @@ export function isTransient(error: unknown): boolean {
  */
 export function isRollback(error: unknown): boolean {
   const isInterrupted = hasCode(error, CODES.lifetimeExceeded, CODES.interrupted);
-  return isTransient(error) || isInterrupted || NETWORK_ERRORS.includes(Object(error).name);
+  return (
+    isTransient(error) || isInterrupted || NETWORK_ERRORS.includes(readText(error, 'name') ?? '')
+  );
 }
 
 /** Before any work of the user, every rollback counts as a conflict, so that the guard repeats its statements. */

@@ -1,6 +1,7 @@
 /** Converts the errors of MySQL and MariaDB, however the client has wrapped them. */
+import { readProperty, readText } from '../../base/thrown.ts';
 import { type ErrorCode, errorMessage, HoldfastError } from '../../model/errors.ts';
-import type { Foreign } from '../orms/foreign.ts';
+import { listWrapped } from '../errors.ts';
 import type { Query } from './driver.ts';
 
 const CODES: Readonly<Record<number, ErrorCode>> = {
@@ -18,11 +19,14 @@ const CODES: Readonly<Record<number, ErrorCode>> = {
   3058: 'conflict',
 };
 
-export function findErrorNumber(error: Foreign): number {
-  for (let at = error, depth = 0; at && depth < 5; depth++) {
-    const number = Number(at.errno ?? at.originalCode ?? at.meta?.code);
+export function findErrorNumber(error: unknown): number {
+  for (const at of listWrapped(error)) {
+    const number = Number(
+      readText(at, 'errno') ??
+        readText(at, 'originalCode') ??
+        readText(readProperty(at, 'meta'), 'code'),
+    );
     if (number) return number;
-    at = at.meta?.driverAdapterError ?? at.original ?? at.cause;
   }
   return 0;
 }

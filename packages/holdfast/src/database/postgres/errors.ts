@@ -1,7 +1,9 @@
 /** Converts the errors of PostgreSQL, however the client has wrapped them. */
 
-import { type ErrorCode, HoldfastError } from '../../model/errors.ts';
-import { describeCause, lostCommitError } from '../errors.ts';
+import { parseObject } from '../../base/text.ts';
+import { readProperty, readText } from '../../base/thrown.ts';
+import { type ErrorCode, type ErrorDetails, HoldfastError } from '../../model/errors.ts';
+import { describeCause, listWrapped, lostCommitError } from '../errors.ts';
 
 export interface ServerError {
   /** The SQLSTATE. */
@@ -10,31 +12,15 @@ export interface ServerError {
   readonly detail: string | undefined;
 }
 
-interface Wrapper {
-  readonly code?: unknown;
-  readonly message?: string;
-  readonly detail?: string;
-  readonly severity?: string;
-  /** postgres.js has only this one for an error of PgBouncer. */
-  readonly severity_local?: string;
-  /** Drizzle keeps the error of its driver here. */
-  readonly cause?: Wrapper;
-  /** Sequelize keeps it here. */
-  readonly original?: Wrapper;
-  /** Prisma uses this field and the next two. */
-  readonly meta?: { readonly driverAdapterError?: Wrapper };
-  readonly originalCode?: string;
-  readonly originalMessage?: string;
-}
-
 /** Undefined if the error is no answer of the database or its pooler. */
 export function findServerError(error: unknown): ServerError | undefined {
-  for (let at = error as Wrapper | undefined, depth = 0; at && depth < 5; depth++) {
-    const state = at.severity || at.severity_local ? at.code : at.originalCode;
-    if (typeof state === 'string') {
-      return { state, message: at.originalMessage ?? String(at.message), detail: at.detail };
-    }
-    at = at.meta?.driverAdapterError ?? at.original ?? at.cause;
+  for (const at of listWrapped(error)) {
+    // For an error from PgBouncer, postgres.js only sets `severity_local`. Prisma uses `originalCode` and `originalMessage`.
+    const hasSeverity = readText(at, 'severity') || readText(at, 'severity_local');
+    const state = readProperty(at, hasSeverity ? 'code' : 'originalCode');
+    if (typeof state !== 'string') continue;
+    const message = readText(at, 'originalMessage') ?? readText(at, 'message') ?? state;
+    return { state, message, detail: readText(at, 'detail') };
   }
   return undefined;
 }
@@ -86,7 +72,7 @@ export function databaseError(cause: unknown): HoldfastError {
   if (HoldfastError.is(cause)) return cause;
   const { state = '', message = describeCause(cause), detail } = findServerError(cause) ?? {};
   // Prisma keeps only the code and the message of a refusal by `db.follow`.
-  if (Object(cause).code === 'stale') return new HoldfastError('stale', message, { cause });
+  if (readText(cause, 'code') === 'stale') return new HoldfastError('stale', message, { cause });
   if (state === STATES.outOfMemory) {
     const text = `PostgreSQL: ${message}. If calls take hundreds of names, run fewer of them at once, or raise max_locks_per_transaction`;
     return new HoldfastError('resource-exhausted', text, { cause });
@@ -96,7 +82,8 @@ export function databaseError(cause: unknown): HoldfastError {
     state === STATES.protocolViolation && /authentication failed|no such user/i.test(message);
   const code = isLogin ? 'unauthenticated' : (CODES[state] ?? CODES[state.slice(0, 2)]);
   if (!code) return new HoldfastError('unavailable', `PostgreSQL: ${message}`, { cause });
-  const { token, mark, holder } = JSON.parse(code === 'stale' && detail ? detail : '{}');
+  const { token, mark, holder }: ErrorDetails =
+    (code === 'stale' && parseObject(detail ?? '')) || {};
   const details = { ...(token && { token, mark }), ...(holder && { holder }) };
   return new HoldfastError(code, message, { cause, ...details });
 }

@@ -1,5 +1,7 @@
 /** The driver for better-sqlite3 and node:sqlite, which differ only in a few names. */
+
 import { realpathSync } from 'node:fs';
+import { readText } from '../../base/thrown.ts';
 
 /** A `Database` of better-sqlite3, or a `DatabaseSync` of node:sqlite from Node.js 22.16 on. */
 export type SqliteDatabase = {
@@ -27,8 +29,8 @@ export function isDatabase(given: unknown): given is SqliteDatabase {
 }
 
 export function isBusy(error: unknown): boolean {
-  const { code, errcode } = Object(error);
-  return String(code).startsWith('SQLITE_BUSY') || (errcode & 0xff) === SQLITE_BUSY;
+  const [code, errcode] = [readText(error, 'code'), Number(readText(error, 'errcode'))];
+  return code?.startsWith('SQLITE_BUSY') || (errcode & 0xff) === SQLITE_BUSY;
 }
 
 export class Connection {

@@ -240,7 +240,7 @@ export class Caller {
     const { call_id } = intent.row;
     if ('value' in outcome) return await this.#encodeAndSave(intent.row, outcome.value, call_id);
     this.cause = outcome.error;
-    if (this.#request.options.hadNoEffect?.(outcome.error) === true) {
+    if (await this.#hadNoEffect(outcome.error)) {
       await this.#withdraw(intent);
       throw outcome.error;
     }
@@ -248,6 +248,20 @@ export class Caller {
     return await this.#save(intent.row, (row) =>
       row.call_id === call_id && row.error === null ? { error } : undefined,
     );
+  }
+
+  /** A check that throws proves nothing, so the effect stays in doubt. */
+  async #hadNoEffect(callError: unknown): Promise<boolean> {
+    const { id, options } = this.#request;
+    try {
+      // Without the `await`, an async check that rejects would crash the process.
+      return (await options.hadNoEffect?.(callError)) === true;
+    } catch (error) {
+      const { host } = this.#tables;
+      const text = `hadNoEffect threw ${nameError(error)} for the effect "${id}", so Holdfast assumes that the call may have happened. Make it return false for errors that it doesn't recognize`;
+      host.log('error', text, { error, worker: host.holder });
+      return false;
+    }
   }
 
   async #encodeAndSave(seen: EffectRow, value: unknown, callId: string | null): Promise<EffectRow> {

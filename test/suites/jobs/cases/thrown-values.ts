@@ -1,0 +1,56 @@
+/** Whatever a callback throws, the call or job fails normally, and the worker keeps running. */
+import assert from 'node:assert/strict';
+import { HOSTILE_VALUES } from '../../../support/thrown-values.ts';
+import { fails } from '../../database/scene.ts';
+import { type Case, cases, fail, JOB } from '../scene.ts';
+
+const IDS = Object.keys(HOSTILE_VALUES);
+// Retries would only repeat the same failure.
+const NO_RETRIES = { retries: 0 };
+
+function throwHostile(id: string): never {
+  throw HOSTILE_VALUES[id]!();
+}
+
+export const THROWN_VALUE_CASES: Case[] = cases([], {
+  async 'a job fails normally, whatever its handler or its transaction throws'({ db, untilJob }) {
+    const jobs = db.job(
+      JOB,
+      (job, id: string) => (job.id === id ? throwHostile(id) : job.finish(() => throwHostile(id))),
+      NO_RETRIES,
+    );
+    const dues = IDS.flatMap((id) => [[id, id] as const, [`${id} in a transaction`, id] as const]);
+    await jobs.startMany(dues);
+    for (const [id] of dues) assert.equal((await untilJob(id, 'failed')).attempts, 1);
+  },
+  async 'a scheduled run fails normally, whatever it throws'({ db }) {
+    let current = '';
+    const yearly = db.schedule('yearly', '0 0 1 1 *', () => throwHostile(current), NO_RETRIES);
+    for (current of IDS) await fails(yearly.run({ extra: true }), 'job-failed', 'unknown');
+  },
+  async 'an effect is in doubt, whatever its call throws'({ db, untilEffect }) {
+    for (const id of IDS) {
+      await fails(db.effect(id, { call: () => throwHostile(id) }), 'in-doubt', 'unknown');
+      assert.equal((await untilEffect(id, 'in-doubt')).mayStillCall, false);
+    }
+  },
+  async 'an effect is in doubt if hadNoEffect throws or rejects'({ db, own, untilEffect }) {
+    const checks = { throws: fail, rejects: (async () => fail()) as never };
+    for (const [id, hadNoEffect] of Object.entries(checks)) {
+      await fails(db.effect(id, { call: fail, hadNoEffect }), 'in-doubt', 'unknown');
+      assert.equal((await untilEffect(id, 'in-doubt')).mayStillCall, false);
+    }
+    assert.equal(own.logs.filter((line) => line.includes('hadNoEffect')).length, 2);
+  },
+  async 'withLock and once reject with the very value that their callback threw'({ open, locks }) {
+    const { db } = await open({ locks });
+    for (const [id, create] of Object.entries(HOSTILE_VALUES)) {
+      const value = create();
+      const work = (): never => {
+        throw value;
+      };
+      for (const call of [() => db.withLock(id, work), () => db.once(id, work)])
+        assert.ok(await call().catch((thrown) => thrown === value), id);
+    }
+  },
+});
