@@ -201,7 +201,7 @@ function testRows(): void {
         id: 'a',
         input_hash: null,
         result,
-        expires_at: scene.own.tables.expiry(),
+        expires_at: scene.own.tables.now() + 3_600_000,
       };
       await run(put('once', row));
       expect(await run(select('once', { where: { key, namespace: '' } }))).toEqual([row]);

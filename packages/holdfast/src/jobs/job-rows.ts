@@ -42,6 +42,7 @@ export function newJob(tables: Tables, { name, id }: JobId): NewRow<JobRow> {
     attempts: 0,
     failures: 0,
     crashes: 0,
+    retention_ms: tables.host.rememberMs,
   };
 }
 
@@ -100,12 +101,15 @@ export function toResumed(tables: Tables): JobChange {
   };
 }
 
-export function toCancelled(tables: Tables): JobChange {
+export function toCancelled(
+  tables: Tables,
+  { retention_ms }: Pick<JobRow, 'retention_ms'>,
+): JobChange {
   return {
     state: 'cancelled',
     effect_id: null,
     updated_at: tables.now(),
-    expires_at: tables.expiry(),
+    expires_at: tables.now() + retention_ms,
   };
 }
 

@@ -26,7 +26,7 @@ export async function runOnce<T>(
     id,
     input_hash,
     result: null,
-    expires_at: tables.expiry(),
+    expires_at: tables.now() + host.rememberMs,
   };
   const tag = toKey('once', key);
   const opening = [hold(tag), insert('once', [row])];

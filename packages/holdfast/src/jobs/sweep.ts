@@ -66,7 +66,8 @@ export class Sweeper {
     const jobs = await findJobs(tables, effects, {});
     const needed = effects.filter((_, at) => isNeededBy(jobs[at])).map(({ key }) => key);
     const unused = effects.filter((_, at) => !isNeededBy(jobs[at])).map(({ key }) => key);
-    const set = { expires_at: tables.expiry() + SWEEP_EVERY_MS_MIN };
+    // These effects have already outlived their retention, so this only decides when to check them again.
+    const set = { expires_at: tables.now() + tables.host.rememberMs + SWEEP_EVERY_MS_MIN };
     if (needed.length > 0)
       await tables.send([update('effects', { where: { key: needed, expires_at }, set })]);
     if (unused.length > 0)

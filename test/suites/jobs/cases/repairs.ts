@@ -4,7 +4,21 @@ import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
 import { fails, nothing } from '../../database/scene.ts';
-import { type Case, cases, fail, JOB, jobsFor, range, Stop, until } from '../scene.ts';
+import { type Case, cases, fail, JOB, jobsFor, range, type Scene, Stop, until } from '../scene.ts';
+
+const DAY_MS = 86_400_000;
+
+/** How many days are left until a job or an effect is pruned. */
+async function readDaysLeft(
+  { own }: Scene,
+  table: 'jobs' | 'effects',
+  id: string,
+): Promise<number> {
+  const { tables } = own;
+  const key = table === 'jobs' ? tables.keyOfJob(JOB, id) : tables.keyOf(id);
+  const row = await tables.read(table, key, {});
+  return Math.round((row!.expires_at! - tables.now()) / DAY_MS);
+}
 
 export const REPAIR_CASES: Case[] = cases([], {
   async 'a doubt parks its job alone, and each permission allows one more call'({
@@ -241,6 +255,56 @@ export const REPAIR_CASES: Case[] = cases([], {
     await db.jobs.retry(JOB, 'failed');
     await jobs.run('failed');
     assert.equal(calls, 2);
+  },
+  async 'an effect keeps its retention, whichever process resolves, finishes, or reuses it'(scene) {
+    const { db, open, decide, untilEffect } = scene;
+    const app = (await open({ rememberFor: '400d' })).db;
+    for (const id of ['answered', 'reopened'])
+      await fails(app.effect(id, { call: fail }), 'in-doubt', 'unknown');
+    await decide('answered', { answer: 1 });
+    await decide('reopened', 'abandon');
+    await decide('reopened', 'reopen');
+    await decide('reopened', 'call-again');
+    await db.effect('reopened', { call: () => 1 });
+
+    const late = new Stop();
+    const call = () => late.wait().then(() => 'late');
+    // The default timeout would only make the test longer.
+    await fails(app.effect('acknowledged', { call, timeLimit: '2s' }), 'in-doubt', 'unknown');
+    await decide('acknowledged', { answer: 'found' });
+    late.release();
+    await untilEffect('acknowledged', 'late-answer');
+    await decide('acknowledged', 'acknowledge');
+
+    await assert.rejects(app.effect('stored', { call: () => 1, store: fail }), /bad line/);
+    await db.effect('stored', { call: fail, store: nothing });
+    await app.effect('reused', { call: () => 1 });
+    await db.job(JOB, (job) => job.effect('reused', { call: fail })).run('a');
+
+    for (const id of ['answered', 'reopened', 'acknowledged', 'stored', 'reused'])
+      assert.deepEqual([id, await readDaysLeft(scene, 'effects', id)], [id, 400]);
+  },
+  async 'a job keeps its retention, whichever process cancels or finishes it'(scene) {
+    const { db, open, changeRow, untilJob } = scene;
+    const [long, short] = [await open({ rememberFor: '400d' }), await open({ rememberFor: '2d' })];
+    await long.db.job(JOB).startMany(jobsFor(['cancelled', 'failed', 'done']));
+    await short.db.job(JOB).start('failed and brief');
+    await db.jobs.cancel(JOB, 'cancelled');
+    for (const id of ['failed', 'failed and brief']) await changeRow(id, { state: 'failed' });
+    assert.equal(await db.jobs.cancelFailed({ name: JOB }), 2);
+    db.job(JOB, nothing);
+    // A worker with a longer retention than the process that enqueued the job applies its own.
+    await short.db.job(JOB).start('done and brief');
+    for (const id of ['done', 'done and brief']) await untilJob(id, 'done');
+    const days = {
+      cancelled: 400,
+      failed: 400,
+      done: 400,
+      'failed and brief': 2,
+      'done and brief': 30,
+    };
+    for (const [id, expected] of Object.entries(days))
+      assert.deepEqual([id, await readDaysLeft(scene, 'jobs', id)], [id, expected]);
   },
   async 'the failed jobs of a parent or a name are retried or cancelled at once'({ db, untilJob }) {
     const jobs = db.job(JOB, (job) => job.attempt > 1 || fail(), { retries: 0 });

@@ -185,6 +185,7 @@ export class Caller {
       has_store: options.store !== undefined,
       called_at: nowMs,
       deadline_at: nowMs + limitMs,
+      retention_ms: Math.max(before?.retention_ms ?? 0, tables.host.rememberMs),
       expires_at: null,
     } as const;
     if (before) return updateEffect(tables, before, intent);
@@ -294,13 +295,13 @@ export class Caller {
     return this.#save(seen, (row) => {
       const change = addAnswer(row, answer);
       const isDone = change?.state === 'answered' && !this.#request.options.store;
-      return isDone ? { ...change, ...toDone(row, answer.text, this.#tables.expiry()) } : change;
+      return isDone ? { ...change, ...toDone(row, answer.text, this.#tables.now()) } : change;
     });
   }
 
   #withdraw({ row: own, before }: Intent): Promise<EffectRow> {
     return this.#save(own, (row) =>
-      withdraw(row, { callId: own.call_id, before }, this.#tables.expiry()),
+      withdraw(row, { callId: own.call_id, before }, this.#tables.now()),
     );
   }
 

@@ -25,6 +25,11 @@ export function isRepeatable({ repeatable_until }: EffectRow, nowMs: number): bo
   return repeatable_until !== null && nowMs < repeatable_until;
 }
 
+/** When an effect that finishes now may be pruned. */
+export function findExpiry({ retention_ms }: EffectRow, nowMs: number): number {
+  return nowMs + retention_ms;
+}
+
 export function listLateAnswers({ late_answers }: EffectRow): Record<string, string | null> {
   return decodeValue(late_answers) ?? {};
 }
@@ -54,13 +59,13 @@ export function addAnswer(
 }
 
 /** Removes the input and the answer, which may be secrets. */
-export function toDone(row: EffectRow, result: string | null, expiryMs: number): EffectChange {
+export function toDone(row: EffectRow, result: string | null, nowMs: number): EffectChange {
   return {
     state: 'done',
     input: null,
     answer: null,
     result,
-    expires_at: row.has_unseen_answer ? null : expiryMs,
+    expires_at: row.has_unseen_answer ? null : findExpiry(row, nowMs),
   };
 }
 
@@ -68,11 +73,11 @@ export function toDone(row: EffectRow, result: string | null, expiryMs: number):
 export function withdraw(
   row: EffectRow,
   { callId, before }: { readonly callId: string; readonly before: EffectRow | undefined },
-  expiryMs: number,
+  nowMs: number,
 ): EffectChange | undefined {
   if (row.call_id !== callId || row.state !== 'called' || row.has_happened) return undefined;
   if (!before || before.state === 'unused')
-    return { state: 'unused', input: null, calls: 0, expires_at: expiryMs };
+    return { state: 'unused', input: null, calls: 0, expires_at: findExpiry(row, nowMs) };
   const { state, call_id, calls, holder, error, called_at, deadline_at, repeatable_until } = before;
   return { state, call_id, calls, holder, error, called_at, deadline_at, repeatable_until };
 }
@@ -105,11 +110,7 @@ export function listActions(row: EffectRow, nowMs: number): EffectReport['action
 }
 
 /** The resolution is one of `listActions`. Errors: `invalid-argument`. */
-export function resolve(
-  row: EffectRow,
-  resolution: EffectResolution,
-  expiryMs: number,
-): EffectChange {
+export function resolve(row: EffectRow, resolution: EffectResolution, nowMs: number): EffectChange {
   switch (resolution) {
     case 'call-again':
       return { state: 'call-again', has_happened: null };
@@ -118,12 +119,15 @@ export function resolve(
     case 'reopen': {
       const has_unseen_answer = row.has_unseen_answer && row.late_answers !== null;
       if (!hasAnswer(row)) return { state: 'called', has_unseen_answer };
-      return toAnswered(row, { has_unseen_answer }, expiryMs);
+      return toAnswered(row, { has_unseen_answer }, nowMs);
     }
     case 'acknowledge':
-      return { has_unseen_answer: null, expires_at: row.state === 'done' ? expiryMs : null };
+      return {
+        has_unseen_answer: null,
+        expires_at: row.state === 'done' ? findExpiry(row, nowMs) : null,
+      };
     default:
-      return toAnswered(row, enterAnswer(row, resolution.answer), expiryMs);
+      return toAnswered(row, enterAnswer(row, resolution.answer), nowMs);
   }
 }
 
@@ -140,8 +144,8 @@ function enterAnswer(row: EffectRow, value: unknown): EffectChange {
 }
 
 /** Without `store`, nothing is left to do for a caller, and none may ever come. */
-function toAnswered(row: EffectRow, change: EffectChange, expiryMs: number): EffectChange {
+function toAnswered(row: EffectRow, change: EffectChange, nowMs: number): EffectChange {
   const answered = { ...row, ...change };
   if (row.has_store) return { ...change, state: 'answered' };
-  return { ...change, ...toDone(answered, answered.answer, expiryMs) };
+  return { ...change, ...toDone(answered, answered.answer, nowMs) };
 }

@@ -78,7 +78,7 @@ export function operateEffects(tables: Tables): Effects {
           'conflict',
           `the effect "${id}" is ${findState(row, tables.now())}, where "${action}" does not apply`,
         );
-      const next = updateEffect(tables, row, resolve(row, resolution, tables.expiry()));
+      const next = updateEffect(tables, row, resolve(row, resolution, tables.now()));
       // After a lost answer, the change may be this very decision.
       const outcome = await tables.repeat(limits, async (left, last) => {
         if ((await tables.send([next.statement], left))[0] === 1) return undefined;

@@ -12,7 +12,7 @@ import type { Limits } from '../host.ts';
 import { ACTIVE, changeJob, type JobChange, toCancelled, toResumed } from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';
 import type { JobRow } from '../store/schema.ts';
-import { select, update, type Where } from '../store/statements.ts';
+import { count, select, update, type Where } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 import { decodeValue } from '../values.ts';
 import { readOverview } from './overview.ts';
@@ -31,12 +31,11 @@ export function operateJobs(tables: Tables): Jobs {
       resumeJob(tables, { name, id, endsAttempt: true }, options),
     async cancel(name, id, options = {}) {
       const isCancelled = (row: JobRow) => row.state === 'cancelled' && row.effect_id === null;
-      const decide = (row: JobRow) => (isCancelled(row) ? undefined : toCancelled(tables));
+      const decide = (row: JobRow) => (isCancelled(row) ? undefined : toCancelled(tables, row));
       await decideJob(tables, { name, id, decide }, parseLimits(options));
     },
     retryFailed: (options) => retryFailed(tables, options),
-    cancelFailed: (options) =>
-      changeAll(tables, options, { where: { state: 'failed' }, set: toCancelled(tables) }),
+    cancelFailed: (options) => cancelFailed(tables, options),
   };
 }
 
@@ -83,14 +82,29 @@ export async function resumeJob(
   await decideJob(tables, { ...job, decide }, limits);
 }
 
-export function retryFailed(
+export async function retryFailed(
   tables: Tables,
   options: JobFilter & DatabaseWaitOptions,
 ): Promise<number> {
-  return changeAll(tables, options, {
-    where: { state: ['failed', 'parked'], at_most_once: false },
-    set: toResumed(tables),
-  });
+  const { where, limits } = parseBulkChange(tables, options);
+  const stopped = { ...where, state: ['failed', 'parked'], at_most_once: false } as const;
+  return await changeAll(tables, { where: stopped, set: toResumed(tables) }, limits);
+}
+
+/** A job's expiry depends on its own retention, so jobs with different retentions are cancelled separately. */
+async function cancelFailed(
+  tables: Tables,
+  options: JobFilter & DatabaseWaitOptions,
+): Promise<number> {
+  const { where, limits } = parseBulkChange(tables, options);
+  const failed = { ...where, state: 'failed' } as const;
+  const [groups] = await tables.run([count('jobs', failed, ['retention_ms'])], limits);
+  let total = 0;
+  for (const { retention_ms } of groups) {
+    const set = toCancelled(tables, { retention_ms });
+    total += await changeAll(tables, { where: { ...failed, retention_ms }, set }, limits);
+  }
+  return total;
 }
 
 async function listJobs(
@@ -160,27 +174,26 @@ async function decideJob(
   }
 }
 
-async function changeAll(
+function parseBulkChange(
   tables: Tables,
   options: JobFilter & DatabaseWaitOptions,
-  change: { readonly where: Where<JobRow>; readonly set: JobChange },
-): Promise<number> {
+): { readonly where: Where<JobRow>; readonly limits: Limits } {
   const limits = parseLimits(options, FILTER_OPTIONS);
   if ((options.name ?? options.parent) === undefined)
     throw invalidArgument('expected the name or the parent of the jobs');
   // A job that fails again meanwhile is left alone, or this call might never end.
-  const where = {
-    ...change.where,
-    ...toWhere(tables, options),
-    updated_at: { atMost: tables.now() },
-  };
+  return { where: { ...toWhere(tables, options), updated_at: { atMost: tables.now() } }, limits };
+}
+
+async function changeAll(
+  tables: Tables,
+  change: { readonly where: Where<JobRow>; readonly set: JobChange },
+  limits: Limits,
+): Promise<number> {
   for (let total = 0; ; ) {
-    const [count] = await tables.run(
-      [update('jobs', { where, set: change.set, limit: BATCH_ROWS })],
-      limits,
-    );
-    if (count === 0) return total;
-    total += count;
+    const [changed] = await tables.run([update('jobs', { ...change, limit: BATCH_ROWS })], limits);
+    if (changed === 0) return total;
+    total += changed;
   }
 }
 

@@ -63,6 +63,8 @@ export interface JobRow {
   readonly updated_at: number;
   /** When the job counts as stalled. The first attempt sets it, and only commits and manual retries move it. */
   readonly stalls_at: number | null;
+  /** The `rememberFor` of the process that enqueued the job. It's stored here so that no other process can shorten it. */
+  readonly retention_ms: number;
   readonly expires_at: number | null;
 }
 
@@ -130,6 +132,8 @@ export interface EffectRow {
   readonly called_at: number;
   readonly deadline_at: number;
   readonly updated_at: number;
+  /** The longest `rememberFor` of the processes that made a call. It's stored here so that no other process can shorten it. */
+  readonly retention_ms: number;
   /** Null until the effect is finished. */
   readonly expires_at: number | null;
 }
@@ -187,6 +191,7 @@ export const COLUMNS: { readonly [T in Table]: Readonly<Record<keyof Rows[T], Co
     started_at: 'time',
     updated_at: 'time',
     stalls_at: 'time',
+    retention_ms: 'integer',
     expires_at: 'time',
   },
   workers: { key: 'key', namespace: 'name', holder: 'text', names: 'text', expires_at: 'time' },
@@ -230,6 +235,7 @@ export const COLUMNS: { readonly [T in Table]: Readonly<Record<keyof Rows[T], Co
     called_at: 'time',
     deadline_at: 'time',
     updated_at: 'time',
+    retention_ms: 'integer',
     expires_at: 'time',
   },
   once: {

@@ -64,11 +64,6 @@ export class Tables {
     return this.host.test ? Math.floor(this.host.test.clock.wall()) : this.now();
   }
 
-  /** When a row that is finished now may be removed. */
-  expiry(): number {
-    return this.now() + this.host.rememberMs;
-  }
-
   /** The key of an effect, a `once` or a schedule. Errors: `invalid-argument`, `closed`. */
   keyOf(id: string): string {
     this.#ensureUsable();

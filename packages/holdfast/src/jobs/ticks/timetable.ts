@@ -35,6 +35,7 @@ const OPEN_COLUMNS = [
   'started_at',
   'updated_at',
   'failures',
+  'retention_ms',
 ] as const;
 type OpenTick = Pick<JobRow, (typeof OPEN_COLUMNS)[number]>;
 
@@ -136,11 +137,11 @@ export class Timetable implements Selector {
   async #cancelOvertaken(): Promise<void> {
     const tables = this.#tables;
     const [open] = await tables.send([this.#selectOpen()]);
-    const change = { ...toCancelled(tables), error: 'the next tick was due' };
     // Missed ticks that wait in a row do not overtake each other.
     const isOvertaken = (row: OpenTick) =>
       open.some((next) => next.attempts === 0 && next.updated_at > row.started_at!);
     for (const row of open.filter((tick) => tick.state === 'running' && isOvertaken(tick))) {
+      const change = { ...toCancelled(tables, row), error: 'the next tick was due' };
       await changeJob(tables, { row, change }, {});
       for (const attempt of this.#worker.services.lease.attempts)
         if (attempt.row.key === row.key) attempt.confirm(false);

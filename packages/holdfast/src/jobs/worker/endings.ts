@@ -27,6 +27,7 @@ export const TAKEN_COLUMNS = [
   'scheduled_at',
   'started_at',
   'stalls_at',
+  'retention_ms',
 ] as const;
 export type TakenJob = Pick<JobRow, (typeof TAKEN_COLUMNS)[number]>;
 
@@ -65,8 +66,10 @@ export function toJobChange(subject: Subject, ending: Ending): JobChange {
   const { tables, row } = subject;
   switch (ending.kind) {
     case 'done': {
+      // A process that only enqueues jobs may not have the worker's `rememberFor`, so the longer one applies.
+      const retentionMs = Math.max(row.retention_ms, tables.host.rememberMs);
       // The option `historyMax` limits the ticks of a schedule.
-      const expires_at = row.scheduled_at === null ? tables.expiry() : null;
+      const expires_at = row.scheduled_at === null ? tables.now() + retentionMs : null;
       return {
         state: 'done',
         result: ending.result,
@@ -113,7 +116,9 @@ function afterError({ tables, definition, row }: Subject, error: unknown): JobCh
   const { id, state } = obstacle.effect;
   // A parked job is due at once, because the effect may have been decided since the attempt has read it.
   const stopped: JobChange =
-    state === 'abandoned' ? toCancelled(tables) : { state: 'parked', due_at: tables.calendarNow() };
+    state === 'abandoned'
+      ? toCancelled(tables, row)
+      : { state: 'parked', due_at: tables.calendarNow() };
   return { ...stopped, effect_id: id };
 }
 

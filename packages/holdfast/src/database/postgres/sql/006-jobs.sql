@@ -32,6 +32,7 @@ create table holdfast_guard.jobs (
   started_at timestamptz,
   updated_at timestamptz,
   stalls_at timestamptz,
+  retention_ms bigint,
   expires_at timestamptz
 );
 create index on holdfast_guard.jobs (state, namespace, name, due_at, id);
@@ -87,6 +88,7 @@ create table holdfast_guard.effects (
   called_at timestamptz,
   deadline_at timestamptz,
   updated_at timestamptz,
+  retention_ms bigint,
   expires_at timestamptz
 );
 create index on holdfast_guard.effects (expires_at);
