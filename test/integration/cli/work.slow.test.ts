@@ -513,6 +513,21 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     ]);
   });
 
+  test('the error behind an in-doubt effect appears only where an operator asks for it', async () => {
+    const { db, run } = await start();
+    const call = () => Promise.reject(new Error(`socket hang up: ${SECRET}${HOSTILE}`));
+    await expect(db.effect('pay', { call })).rejects.toMatchObject({ code: 'in-doubt' });
+    const admin = db.console({ ...MOUNT, allowActions: true });
+    const { out } = await run('effects show pay');
+    expect(out).toContain(`Error: socket hang up: ${SECRET}`);
+    expect(out).not.toMatch(CONTROLS);
+    expect((await ask(admin, 'effect-data&id=pay')).text).toContain(SECRET);
+    for (const line of ['effects', 'effects --json', 'doctor'])
+      expect((await run(line)).out).not.toContain(SECRET);
+    for (const read of ['overview', 'effects', 'effect&id=pay'])
+      expect((await ask(admin, read)).text).not.toContain(SECRET);
+  });
+
   test('a read-only console changes nothing, and shows no data even if asked', async () => {
     const { db } = await start();
     await failBilling(db);

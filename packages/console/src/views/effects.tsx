@@ -45,6 +45,7 @@ const DATA: readonly Column<EffectDetails>[] = [
   { title: 'input', cell: ({ input }) => jsonCell(input) },
   { title: 'unstored answers', cell: ({ answers }) => jsonCell(answers) },
   { title: 'result', cell: ({ result }) => jsonCell(result) },
+  { title: 'error', cell: ({ errorDetail }) => errorDetail && <pre>{errorDetail}</pre> },
 ];
 
 export function Effects(): JSX.Element {
@@ -79,7 +80,7 @@ function EffectPage({ id }: { readonly id: string }): JSX.Element {
             <Resolution effect={effect} />
             <HiddenData
               key={effect.version}
-              label="input and answers"
+              label="input, answers, and error"
               read={() => read('effect-data', { id })}
               columns={DATA}
             />

@@ -50,7 +50,7 @@ export const WORK_READS: ReadRoutes<WorkReads> = {
   },
   effects: withDatabase((call) => call.database.effects.list(parsePage(call))),
   async effect(call) {
-    const { input, answers, result, ...report } = await readEffect(call);
+    const { input, answers, result, errorDetail, ...report } = await readEffect(call);
     return report;
   },
   // The data may be personal or secret, so a read-only console never shows it.

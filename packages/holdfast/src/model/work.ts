@@ -170,6 +170,8 @@ export interface EffectDetails extends EffectReport {
   /** The saved answers that were not stored. */
   readonly answers: readonly unknown[];
   readonly result: unknown;
+  /** The error that the last call threw, with its message and causes. It may contain secrets, and is erased when the effect is done. */
+  readonly errorDetail: string | undefined;
 }
 
 /**

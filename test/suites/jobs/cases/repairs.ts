@@ -306,6 +306,35 @@ export const REPAIR_CASES: Case[] = cases([], {
     for (const [id, expected] of Object.entries(days))
       assert.deepEqual([id, await readDaysLeft(scene, 'jobs', id)], [id, expected]);
   },
+  async 'only get shows the error behind an in-doubt effect, until the effect is done'({
+    db,
+    own,
+    decide,
+  }) {
+    const call = (): never => {
+      throw new Error('secret hang up', { cause: new Error('connection reset') });
+    };
+    const detail = 'Error: secret hang up\ncaused by Error: connection reset';
+    const readDetail = async () => (await db.effects.get('a'))!.errorDetail;
+    const doubt = await db.effect('a', { call }).catch(String);
+    assert.equal(await readDetail(), detail);
+    const shown = JSON.stringify([doubt, await db.effects.list(), own.logs]);
+    assert.equal(shown.includes('secret'), false);
+    await decide('a', 'call-again');
+    await assert.rejects(db.effect('a', { call: fail, hadNoEffect: () => true }), /bad line/);
+    assert.equal(await readDetail(), detail);
+    await decide('a', { answer: 1 });
+    assert.equal(await readDetail(), undefined);
+  },
+  async 'an error that arrives after its effect is done is not stored in full'({ db, open }) {
+    const [slow, stop] = [await open(), new Stop()];
+    const call = (): Promise<string> => stop.wait().then(fail);
+    // The default timeout would only make the test longer.
+    await slow.db.effect('a', { call, timeLimit: '2s', recover: () => ({ answer: 'paid' }) });
+    stop.release();
+    await until('the late error', async () => (await db.effects.get('a'))!.error === 'Error');
+    assert.equal((await db.effects.get('a'))!.errorDetail, undefined);
+  },
   async 'the failed jobs of a parent or a name are retried or cancelled at once'({ db, untilJob }) {
     const jobs = db.job(JOB, (job) => job.attempt > 1 || fail(), { retries: 0 });
     const parent = { name: 'billing', id: 'may' };

@@ -45,7 +45,7 @@ export const command = addStoreOptions(
   holdfast effects --database postgres://app@db/shop
   holdfast effects show pay/42
 
-Both print the commands that resolve an effect. Inputs and answers can be secrets, so only "show" prints them.`)
+Both print the commands that resolve an effect. Inputs, answers, and error messages can contain secrets, so only "show" prints them.`)
     .option(...LIMIT_OPTION)
     .option(...AFTER_OPTION),
 ).handle(({ limit, after, ...values }) =>
@@ -66,14 +66,24 @@ Both print the commands that resolve an effect. Inputs and answers can be secret
 
 addStoreOptions(
   command
-    .verb('show', 'show an effect with its input and answers, and the commands that resolve it')
+    .verb(
+      'show',
+      'show an effect with its input, answers, and full error, and the commands that resolve it',
+    )
     .argument('<id>'),
 ).handle(({ id, ...values }) =>
   withDatabase(values, async (database, stores) => {
     const effect = await requireEffect(database, id, LIMITS);
+    const error = effect.errorDetail ? ['', ...indent(effect.errorDetail.split('\n'))] : [];
     printResult(
       values.json,
-      [...formatDetails(effect, DETAILS), ...explain(effect, stores), '', stores.describe()!],
+      [
+        ...formatDetails(effect, DETAILS),
+        ...error,
+        ...explain(effect, stores),
+        '',
+        stores.describe()!,
+      ],
       effect,
     );
   }),

@@ -7,7 +7,7 @@ import { randomId } from '../../base/node/system.ts';
 import { CLEANUP_MS_MAX } from '../../client/serverless.ts';
 import { errorMessage, HoldfastError } from '../../model/errors.ts';
 import type { EffectCall } from '../calls.ts';
-import { nameError } from '../error-texts.ts';
+import { describeFailure, nameError } from '../error-texts.ts';
 import { WAIT_MS, waitError } from '../limits.ts';
 import type { EffectRow } from '../store/schema.ts';
 import type { Tables } from '../store/tables.ts';
@@ -179,6 +179,7 @@ export class Caller {
       calls: (before?.calls ?? 0) + 1,
       holder: tables.host.holder,
       error: null,
+      error_detail: null,
       first_called_at,
       // A repeat must have ended before the provider forgets the key.
       repeatable_until: idempotentMs > 0 ? first_called_at + idempotentMs - limitMs : null,
@@ -246,9 +247,12 @@ export class Caller {
       throw outcome.error;
     }
     const error = nameError(outcome.error);
-    return await this.#save(intent.row, (row) =>
-      row.call_id === call_id && row.error === null ? { error } : undefined,
-    );
+    const { error_detail } = describeFailure(outcome.error);
+    return await this.#save(intent.row, (row) => {
+      if (row.call_id !== call_id || row.error !== null) return undefined;
+      // The effect may have finished before the call failed, and then nothing would erase the message.
+      return row.state === 'done' ? { error } : { error, error_detail };
+    });
   }
 
   /** A check that throws proves nothing, so the effect stays in doubt. */
@@ -275,6 +279,7 @@ export class Caller {
         state: 'called',
         has_happened: true,
         error,
+        error_detail: describeFailure(problem).error_detail,
         repeatable_until: null,
         expires_at: null,
       } as const;

@@ -17,6 +17,19 @@ export interface Answer {
   readonly isIdempotent?: boolean;
 }
 
+/** The columns that describe the latest call. */
+const CALL_COLUMNS = [
+  'state',
+  'call_id',
+  'calls',
+  'holder',
+  'error',
+  'error_detail',
+  'called_at',
+  'deadline_at',
+  'repeatable_until',
+] as const;
+
 export function hasAnswer({ answer_hash }: EffectRow): boolean {
   return answer_hash !== null;
 }
@@ -58,12 +71,13 @@ export function addAnswer(
   };
 }
 
-/** Removes the input and the answer, which may be secrets. */
+/** Erases the input, the answer, and the error's message, which may contain secrets. */
 export function toDone(row: EffectRow, result: string | null, nowMs: number): EffectChange {
   return {
     state: 'done',
     input: null,
     answer: null,
+    error_detail: null,
     result,
     expires_at: row.has_unseen_answer ? null : findExpiry(row, nowMs),
   };
@@ -78,8 +92,7 @@ export function withdraw(
   if (row.call_id !== callId || row.state !== 'called' || row.has_happened) return undefined;
   if (!before || before.state === 'unused')
     return { state: 'unused', input: null, calls: 0, expires_at: findExpiry(row, nowMs) };
-  const { state, call_id, calls, holder, error, called_at, deadline_at, repeatable_until } = before;
-  return { state, call_id, calls, holder, error, called_at, deadline_at, repeatable_until };
+  return Object.fromEntries(CALL_COLUMNS.map((column) => [column, before[column]]));
 }
 
 export function findState(row: EffectRow, nowMs: number): EffectReport['state'] {

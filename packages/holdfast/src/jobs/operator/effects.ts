@@ -21,7 +21,7 @@ import { reportState } from './reports.ts';
 
 /** By then, `store` has failed or its caller has died, and no other caller may come. */
 const UNATTENDED_AFTER_MS = 60_000;
-const VALUES = ['input', 'answer', 'late_answers', 'result'];
+const VALUES = ['input', 'answer', 'late_answers', 'result', 'error_detail'];
 const REPORT_COLUMNS = Object.keys(COLUMNS.effects).filter(
   (name) => !VALUES.includes(name),
 ) as (keyof EffectRow)[];
@@ -57,6 +57,7 @@ export function operateEffects(tables: Tables): Effects {
         input: decodeValue(row.input),
         answers: [...unstored, ...Object.values(listLateAnswers(row))].map(decodeValue),
         result: decodeValue(row.result),
+        errorDetail: row.error_detail ?? undefined,
       };
     },
 

@@ -114,6 +114,8 @@ export interface EffectRow {
   readonly has_store: boolean;
   /** How the last call has failed. It will then bring no answer. */
   readonly error: string | null;
+  /** The messages of that error and its causes. They may contain secrets, so they're erased together with the input. */
+  readonly error_detail: string | null;
   /** A call has succeeded, but its answer could not be saved. Only an operator may allow another one. */
   readonly has_happened: boolean | null;
   /** The answer until it is stored, the call that has brought it, and its hash. */
@@ -222,6 +224,7 @@ export const COLUMNS: { readonly [T in Table]: Readonly<Record<keyof Rows[T], Co
     repeatable_until: 'time',
     has_store: 'boolean',
     error: 'text',
+    error_detail: 'text',
     has_happened: 'boolean',
     answer: 'text',
     answered_by: 'key',

@@ -75,6 +75,7 @@ create table holdfast_guard.effects (
   repeatable_until timestamptz,
   has_store boolean,
   error text,
+  error_detail text,
   has_happened boolean,
   answer text,
   answered_by uuid,
