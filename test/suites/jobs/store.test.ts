@@ -247,6 +247,14 @@ function testLocks(database: string): void {
     expect(await leave()).toBe(true);
   });
 
+  test('a duplicate of an effect does not wait for the transaction that stores it', async () => {
+    const { db, tables } = scene.own;
+    const leave = await stayInside((stay) => db.effect('a', { call: () => 1, store: stay }));
+    onTestFinished(async () => void (await leave()));
+    const row = await tables.read('effects', tables.keyOf('a'), SOON);
+    expect(await tables.send([insert('effects', [row!])])).toEqual([0]);
+  });
+
   test.skipIf(database === 'MongoDB')(
     'a write with a limit skips locked rows (MongoDB waits)',
     async () => {

@@ -109,14 +109,15 @@ async function countRows(query: Query, statement: Of<'count'>): Promise<AnyRow[]
 }
 
 /**
- * Only `ignore` counts rows alike with and without `FOUND_ROWS`. It waits for a known row that is locked, as that of a job
- * is during each commit. The subquery does not, but above `read committed` it would lock a gap.
+ * Only `ignore` counts rows the same way with and without `FOUND_ROWS`. But it waits if the existing row is locked, which
+ * happens during each commit of a job and each `store` of an effect. The subquery avoids that wait, but above
+ * `read committed` it would lock a gap.
  */
 function insertSql({ isAdopted }: Place, { table, rows }: Of<'insert'>): string {
   const sql = new TableSql(SYNTAX, table);
   const columns = sql.listUsed(rows);
   const insert = `insert ignore into ${tableName(table)} (${sql.names(columns)})`;
-  if (table !== 'jobs' || rows.length > 1 || isAdopted)
+  if ((table !== 'jobs' && table !== 'effects') || rows.length > 1 || isAdopted)
     return `${insert} values ${rows.map((row) => `(${sql.values(row, columns)})`)}`;
   const known = `select 1 from ${tableName(table)} ${sql.filter({ where: { key: rows[0]!.key! } })}`;
   return `${insert} select ${sql.values(rows[0]!, columns)} from dual where not exists (${known})`;

@@ -87,8 +87,8 @@ export function count<T extends Table, C extends Column<Rows[T]>>(
 }
 
 /**
- * Inserts the rows whose key is new, and returns their number. The keys differ, and there is at least one. A single job does
- * not wait for a transaction that has locked its known row.
+ * Inserts the rows whose key is new, and returns their number. The keys differ, and there is at least one. Inserting a single
+ * job or effect doesn't wait for a transaction that has locked the existing row.
  */
 export function insert<T extends Table>(
   table: T,
