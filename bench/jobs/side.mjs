@@ -99,7 +99,7 @@ async function openGraphile() {
 /** Copies a real row of Holdfast. The waiting copies are due, but after the timed jobs. */
 async function copyJobs(state, count) {
   const same =
-    'namespace, state, input_hash, start_id, attempt_id, commits, attempts, failures, crashes, worker, holder, started_at, updated_at, stalls_at';
+    'namespace, state, input_hash, start_id, attempt_id, commits, attempts, failures, crashes, worker, holder, started_at, updated_at, stalls_at, retention_ms';
   await admin.query(
     `insert into holdfast_guard.jobs (key, name, id, input, due_at, expires_at, ${same})
      select gen_random_uuid(), 'timed', state || n, case when input is not null then json_build_object('id', state || n) end,
