@@ -22,6 +22,9 @@ const NETWORK_ERRORS = [
   'MongoServerSelectionError',
 ];
 
+/** Conflicts over a collection have the same codes as conflicts over a document, so only the message tells them apart. */
+const CATALOG_CONFLICT = /namespace .* is already in use|catalog changes/i;
+
 export function hasCode(error: unknown, ...codes: number[]): boolean {
   const isFromDriver = typeof readProperty(error, 'hasErrorLabel') === 'function';
   return isFromDriver && codes.includes(Number(readText(error, 'code')));
@@ -61,8 +64,10 @@ export function isRollback(error: unknown): boolean {
 /** Before any work of the user, every rollback counts as a conflict, so that the guard repeats its statements. */
 export function rollbackError(cause: unknown, hasWorked: boolean): HoldfastError {
   if (isConflict(cause)) {
-    const text =
-      'MongoDB has rolled back, because another writer has changed the same document or taken a joined lock: try again, and take all locks at once with withLock([a, b], work)';
+    const reason = CATALOG_CONFLICT.test(errorMessage(cause))
+      ? 'a collection was created or changed while it ran. Create your collections and indexes at startup'
+      : 'another writer changed the same document or took a joined lock. If you need several locks, take them all at once with withLock([a, b], callback)';
+    const text = `MongoDB rolled back the transaction because ${reason}. Reload your documents before you try again, because Mongoose may treat the rolled-back changes as already saved`;
     return new HoldfastError('conflict', text, { cause });
   }
   const text = `MongoDB has rolled back, as it does for a newer holder, and after a failed operation, a lost connection, idleTimeout, or transactionLifetimeLimitSeconds: ${errorMessage(cause)}`;

@@ -120,6 +120,26 @@ describe.skipIf(!installed('mongod'))(
     });
     afterEach(() => void vi.restoreAllMocks());
 
+    test('parallel first writes conflict over a missing collection, and the error names the fix', async () => {
+      const { db, client } = await open();
+      const bookInParallel = async (name: string) => {
+        const sales = client.db().collection(name);
+        const [first, second] = [deferred<void>(), deferred<void>()];
+        const book = (seat: number, own: typeof first, other: typeof first) =>
+          db.withLock(`seats/${seat}`, async (session) => {
+            await sales.insertOne({ seat }, { session }).finally(own.resolve);
+            await other.promise;
+          });
+        const outcomes = await Promise.allSettled([book(1, first, second), book(2, second, first)]);
+        return outcomes.flatMap((outcome) => (outcome.status === 'rejected' ? outcome.reason : []));
+      };
+      expect(await bookInParallel('missing')).toMatchObject([
+        { code: 'conflict', message: expect.stringContaining('Create your collections') },
+      ]);
+      await client.db().collection('prepared').createIndex({ seat: 1 });
+      expect(await bookInParallel('prepared')).toEqual([]);
+    });
+
     test.each<[string, MongoClientOptions]>([
       ['default settings', {}],
       ['a pool of one', { maxPoolSize: 1 }],

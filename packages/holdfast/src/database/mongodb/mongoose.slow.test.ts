@@ -193,6 +193,27 @@ describe.skipIf(!installed('mongod'))('Mongoose', { timeout: 30_000 }, () => {
     expect([await countPaid(), charges]).toEqual([4, 4]);
   });
 
+  test('after a write conflict in store, the error says to reload the documents', async () => {
+    const { db, Order, order, countPaid } = await open();
+    const counter = await Order.create({ count: 0 });
+    const raise = () => Order.updateOne({ _id: counter._id }, { $inc: { count: 1 } });
+    const store = async () => {
+      await order.set(PAID).save();
+      await db.outside(raise);
+      await raise();
+    };
+    await expect(db.effect('pay', { call: () => 1, store })).rejects.toMatchObject({
+      code: 'conflict',
+      message: expect.stringContaining('Reload your documents before you try again'),
+    });
+    const reloaded = await Order.findById(order._id).orFail();
+    await db.effect('pay', {
+      call: fail,
+      store: async () => void (await reloaded.set(PAID).save()),
+    });
+    expect(await countPaid()).toBe(1);
+  });
+
   test.each<[string, (mongoose: Mongoose) => unknown]>([
     [
       'has other collections',
