@@ -306,6 +306,23 @@ export const REPAIR_CASES: Case[] = cases([], {
     for (const [id, expected] of Object.entries(days))
       assert.deepEqual([id, await readDaysLeft(scene, 'jobs', id)], [id, expected]);
   },
+  async 'a page lists each job exactly once while the jobs change state'({ db, changeRow }) {
+    const ids = range(4);
+    await db.job(JOB).startMany(jobsFor(ids));
+    let isListing = true;
+    const changing = ids.map(async (id) => {
+      while (isListing)
+        for (const state of ['failed', 'done', 'waiting', 'cancelled'] as const)
+          await changeRow(id, { state }).then(() => sleep(1));
+    });
+    try {
+      for (let round = 0; round < 40; round++)
+        assert.deepEqual((await db.jobs.list()).items.map(({ id }) => id).sort(), ids);
+    } finally {
+      isListing = false;
+      await Promise.all(changing);
+    }
+  },
   async 'only get shows the error behind an in-doubt effect, until the effect is done'({
     db,
     own,
@@ -369,6 +386,28 @@ export const REPAIR_CASES: Case[] = cases([], {
     } while (after);
     assert.deepEqual(ids, ['1099', ...range(1_099).slice(1), '0000']);
     await fails(db.jobs.list({ after: 'nonsense' }), 'invalid-argument');
+  },
+  async 'pages continue in order within every state'({ db, changeRow }) {
+    const ids = ['a', 'á', 'ｚ', '😀'];
+    const states = ['failed', 'parked', 'done'] as const;
+    for (const state of states) {
+      await db.job(JOB).startMany(jobsFor(ids.map((id) => `${state} ${id}`)));
+      for (const id of ids) await changeRow(`${state} ${id}`, { state });
+    }
+    await changeRow('failed 😀', { due_at: 9 });
+    await changeRow('parked 😀', { due_at: 9 });
+    const listed: string[] = [];
+    let after: string | undefined;
+    do {
+      const page = await db.jobs.list({ after, limit: 3 });
+      listed.push(...page.items.map(({ id }) => id));
+      after = page.next;
+    } while (after);
+    assert.deepEqual(listed, [
+      ...['😀', 'a', 'á', 'ｚ'].map((id) => `failed ${id}`),
+      ...ids.map((id) => `parked ${id}`),
+      ...ids.toReversed().map((id) => `done ${id}`),
+    ]);
   },
   async 'lists and logs show no inputs, answers or parameters of queries'({ db, own }) {
     const error = Object.assign(new Error("insert into users values ('secret')"), {

@@ -8,6 +8,7 @@ import type {
   Value,
 } from '../../jobs/store/statements.ts';
 import { changeCandidates } from '../tables/candidates.ts';
+import { tableName } from '../tables/layout.ts';
 import type { Collection, Session } from './clients.ts';
 
 export type Document = Record<string, unknown>;
@@ -44,6 +45,8 @@ export class JobCollection {
     switch (statement.kind) {
       case 'select':
         return this.#select(statement);
+      case 'union':
+        return this.#union(statement);
       case 'count':
         return this.#count(statement);
       case 'insert':
@@ -65,6 +68,22 @@ export class JobCollection {
       ...(limit && { limit }),
     });
     return (await cursor.toArray()).map((document) => toRow(document, columns));
+  }
+
+  async #union({ table, columns, parts }: Of<'union'>): Promise<AnyRow[]> {
+    const [first, ...others] = parts.map(({ limit, ...part }) => [
+      { $match: this.#toFilter(part) },
+      ...(part.orderBy
+        ? [{ $sort: toFields(part.orderBy, () => (part.isDescending ? -1 : 1)) }]
+        : []),
+      ...(limit ? [{ $limit: limit }] : []),
+      { $project: toFields(columns, () => 1) },
+    ]);
+    const unions = others.map((pipeline) => ({ $unionWith: { coll: tableName(table), pipeline } }));
+    // With any other read concern, even a single command can see a document twice or miss it.
+    const options = { ...this.#readOptions, readConcern: { level: 'snapshot' } };
+    const documents = await this.#collection.aggregate([...first!, ...unions], options).toArray();
+    return documents.map((document) => toRow(document, columns));
   }
 
   async #count({ where, groupBy }: Of<'count'>): Promise<AnyRow[]> {

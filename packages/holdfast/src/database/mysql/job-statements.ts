@@ -49,6 +49,8 @@ export async function runStatement(place: Place, statement: Statement): Promise<
       return await evict(query, statement.tag);
     case 'select':
       return await selectRows(place, statement);
+    case 'union':
+      return await selectUnion(query, statement);
     case 'count':
       return await countRows(query, statement);
     case 'insert':
@@ -95,6 +97,16 @@ async function selectRows(
     from: `${sourceSql(statement)} ${sql.filter(statement)}`,
     limit,
     lock: isAdopted && statement.isNewest ? 'lock in share mode' : '',
+  });
+  return rows.map((row) => parseRow(row, sql.types));
+}
+
+async function selectUnion(query: Query, statement: Of<'union'>): Promise<AnyRow[]> {
+  const { table, columns } = statement;
+  const sql = new TableSql(SYNTAX, table);
+  const rows = await select(query, {
+    columns: toExpressions(columns),
+    from: `(${sql.union(statement, ({ where }) => sourceSql({ table, where }))}) as parts`,
   });
   return rows.map((row) => parseRow(row, sql.types));
 }

@@ -34,7 +34,8 @@ export function runSql(
 export function readResults(statements: readonly Statement[], answer: string): unknown[] {
   const results: unknown[] = JSON.parse(answer);
   return statements.map((statement, at) => {
-    if (statement.kind !== 'select' && statement.kind !== 'count') return results[at];
+    if (statement.kind !== 'select' && statement.kind !== 'union' && statement.kind !== 'count')
+      return results[at];
     return ((results[at] ?? []) as Record<string, unknown>[]).map((row) =>
       readTimes(statement.table, row),
     );
@@ -74,6 +75,8 @@ function toTableSql(statement: Extract<Statement, { table: Table }>): string {
   switch (statement.kind) {
     case 'select':
       return `select json_agg(found) from (select ${sql.names(statement.columns)} from ${table} ${sql.filter(statement)}) found`;
+    case 'union':
+      return `select json_agg(found) from (${sql.union(statement, () => table)}) found`;
     case 'count': {
       const columns = sql.names(statement.groupBy);
       return `select json_agg(found) from (select ${columns}, count(*) from ${table} ${sql.filter(statement)} group by ${columns}) found`;

@@ -70,6 +70,8 @@ function runOnTable(
       const { columns = Object.keys(sql.types) } = statement;
       return read(columns, `select ${columns} from ${source(statement)} ${sql.filter(statement)}`);
     }
+    case 'union':
+      return read(statement.columns, sql.union(statement, source));
     case 'count': {
       const { groupBy } = statement;
       return read(

@@ -1,6 +1,14 @@
 /** Writes the parts of the statements for jobs that are the same in each SQL database. */
 import { COLUMNS, type ColumnType, type Table } from '../../jobs/store/schema.ts';
-import type { AnyRow, Change, Condition, Selection, Value } from '../../jobs/store/statements.ts';
+import type {
+  AnyRow,
+  Change,
+  Condition,
+  Selection,
+  Statement,
+  UnionPart,
+  Value,
+} from '../../jobs/store/statements.ts';
 
 export interface SqlSyntax {
   quote(column: string): string;
@@ -42,6 +50,18 @@ export class TableSql {
       parts.push(`${quote(column)} = coalesce(${quote(column)}, ${this.#literal(column, value)})`);
     if (increment) parts.push(`${quote(increment)} = ${quote(increment)} + 1`);
     return parts.join();
+  }
+
+  /** `source` names the table, and the index to use for a part. */
+  union(
+    { columns, parts }: Extract<Statement, { kind: 'union' }>,
+    source: (part: UnionPart) => string,
+  ): string {
+    const selects = parts.map(
+      (part) =>
+        `select * from (select ${this.names(columns)} from ${source(part)} ${this.filter(part)}) as part`,
+    );
+    return selects.join(' union all ');
   }
 
   /** `where … order by … limit …` */

@@ -12,7 +12,7 @@ import type { Limits } from '../host.ts';
 import { ACTIVE, changeJob, type JobChange, toCancelled, toResumed } from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';
 import type { JobRow } from '../store/schema.ts';
-import { count, select, update, type Where } from '../store/statements.ts';
+import { count, union, update, type Where } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 import { decodeValue } from '../values.ts';
 import { readOverview } from './overview.ts';
@@ -130,24 +130,20 @@ async function listJobs(
     throw invalidArgument(
       `state: expected one of ${[...new Set(ALL_STATES.map(reportState))].join(', ')}`,
     );
-  const found: ReportedRow[] = [];
-  for (const state of states.slice(Math.max(0, states.indexOf(lastState as never)))) {
-    // Workers keep moving the time at which a parked job is checked.
-    const position = state === 'parked' ? { name, id } : { name, due_at: dueMs, id };
-    const page = select('jobs', {
-      columns: REPORT_COLUMNS,
-      where: {
-        state,
-        ...toWhere(tables, options),
-        ...(options.stalled && { stalls_at: { atMost: tables.now() } }),
-      },
-      orderBy: Object.keys(position) as (keyof JobRow)[],
-      isDescending: state === 'done' || state === 'skipped',
-      after: state === lastState ? (Object.values(position) as (string | number)[]) : undefined,
-      limit: limit + 1 - found.length,
-    });
-    if (found.push(...(await tables.run([page], limits))[0]) > limit) break;
-  }
+  const stalled = options.stalled && { stalls_at: { atMost: tables.now() } };
+  const cursor = { name, due_at: dueMs, id };
+  const parts = states.slice(Math.max(0, states.indexOf(lastState as never))).map((state) => {
+    const order = findOrder(state);
+    return {
+      ...order,
+      where: { state, ...toWhere(tables, options), ...stalled },
+      after: state === lastState ? order.orderBy.map((column) => cursor[column]!) : undefined,
+      limit: limit + 1,
+    };
+  });
+  // With one query per state, a job that changes state in between would be listed twice or not at all.
+  const [found] = await tables.run([union('jobs', REPORT_COLUMNS, parts)], limits);
+  found.sort(compareJobs);
   const { rows, next } = cutPage(found, limit, (last) => [
     last.state,
     last.name,
@@ -155,6 +151,30 @@ async function listJobs(
     last.id,
   ]);
   return { items: rows.map((row) => reportJob(row, tables.now())), next };
+}
+
+/** How the jobs in one state are sorted. */
+function findOrder(state: JobRow['state']): {
+  readonly orderBy: readonly ('name' | 'due_at' | 'id')[];
+  readonly isDescending: boolean;
+} {
+  return {
+    // Workers keep moving the time at which a parked job is checked.
+    orderBy: state === 'parked' ? ['name', 'id'] : ['name', 'due_at', 'id'],
+    isDescending: state === 'done' || state === 'skipped',
+  };
+}
+
+/** Compares strings as bytes, like the database, so that the next page starts where this one ends. */
+function compareJobs(a: ReportedRow, b: ReportedRow): number {
+  if (a.state !== b.state) return ALL_STATES.indexOf(a.state) - ALL_STATES.indexOf(b.state);
+  const { orderBy, isDescending } = findOrder(a.state);
+  const column = orderBy.find((one) => a[one] !== b[one]) ?? 'id';
+  const order =
+    column === 'due_at'
+      ? a.due_at - b.due_at
+      : Buffer.compare(Buffer.from(a[column]), Buffer.from(b[column]));
+  return isDescending ? -order : order;
 }
 
 /** Reads the row again if a worker changes it first. */

@@ -25,6 +25,8 @@ export interface Selection<Row = AnyRow, C = Column<Row>> {
   readonly isNewest?: boolean;
 }
 
+export type UnionPart<Row = AnyRow> = Omit<Selection<Row>, 'columns' | 'isNewest'>;
+
 /**
  * Without a `limit`, `where` names a key or a list of keys. With one, the statement skips the rows that another transaction
  * has locked (MongoDB waits for those that match). It may change fewer rows than match, but none only if none is free.
@@ -46,6 +48,12 @@ export interface Change<Row = AnyRow> extends Target<Row> {
 /** `R` is the type of the result. The functions below say what each kind does. */
 export type Statement<R = unknown> = { readonly result?: R } & (
   | ({ readonly kind: 'select'; readonly table: Table } & Selection)
+  | {
+      readonly kind: 'union';
+      readonly table: Table;
+      readonly columns: readonly string[];
+      readonly parts: readonly UnionPart[];
+    }
   | {
       readonly kind: 'count';
       readonly table: Table;
@@ -75,6 +83,15 @@ export function select<T extends Table, C extends Column<Rows[T]> = Column<Rows[
   selection: Selection<Rows[T], C>,
 ): Statement<Pick<Rows[T], C>[]> {
   return { kind: 'select', table, ...(selection as Selection) };
+}
+
+/** Like `select`, but reads one or more selections from the same snapshot. The rows come back in no particular order. */
+export function union<T extends Table, C extends Column<Rows[T]>>(
+  table: T,
+  columns: readonly C[],
+  parts: readonly UnionPart<Rows[T]>[],
+): Statement<Pick<Rows[T], C>[]> {
+  return { kind: 'union', table, columns, parts: parts as readonly UnionPart[] };
 }
 
 /** `groupBy` is not empty. */

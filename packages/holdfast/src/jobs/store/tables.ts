@@ -213,7 +213,7 @@ export function* inBatches<T>(items: readonly T[]): Generator<T[]> {
 }
 
 function isWrite({ kind }: Statement): boolean {
-  return kind !== 'select' && kind !== 'count';
+  return kind !== 'select' && kind !== 'union' && kind !== 'count';
 }
 
 function checkLength(name: string): string {
