@@ -1,7 +1,8 @@
 /** Jobs that make no progress, and the effects that are or aren't tied to them. */
 import assert from 'node:assert/strict';
-import { fails, nothing } from '../../database/scene.ts';
-import { type Case, cases, fail, hang, JOB, Stop, until } from '../scene.ts';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { fails, nothing, stayInside } from '../../database/scene.ts';
+import { type Case, cases, fail, hang, JOB, range, Stop, until } from '../scene.ts';
 
 const STALLED_AFTER_MS = 15 * 60_000;
 
@@ -64,27 +65,29 @@ export const STALL_CASES: Case[] = [
       untilJob,
     }) {
       // Without `repeat`, as with most ORMs, each conflict ends the attempt.
-      const isMongo = server.url.startsWith('mongodb:');
       const { db, client } = await open({ repeat: false });
-      const [first, second] = [`${namespace}1`, `${namespace}2`];
-      await server.addCounters([first, second]);
+      const [mine, ...theirs] = range(6).map((name) => namespace + name);
+      await server.addCounters([mine!, ...theirs]);
+      const rivals: Promise<unknown>[] = [];
+      // The job loses, because it's the first to wait (PostgreSQL), has changed fewer rows (MySQL), or writes last (MongoDB).
       const loseConflict = async (tx: unknown): Promise<void> => {
-        if (!isMongo) return await loseDeadlock(tx);
-        await own.client.transact(async (other) => void (await own.client.raise(other, first)));
-        await client.raise(tx, first);
-      };
-      const loseDeadlock = async (tx: unknown): Promise<void> => {
-        const isPostgres = server.url.startsWith('postgres');
-        const conflict = isPostgres
-          ? `do $$ begin raise serialization_failure; end $$`
-          : `signal sqlstate '40001' set mysql_errno = 1213`;
-        await client.raw(tx, conflict);
+        await client.raise(tx, mine!);
+        const resume = await stayInside((stay) =>
+          own.client.transact(async (other) => {
+            for (const counter of theirs) await own.client.raise(other, counter);
+            await stay();
+            await own.client.raise(other, mine!);
+          }),
+        );
+        rivals.push(sleep(300).then(resume).catch(nothing));
+        await client.raise(tx, theirs[0]!);
       };
       const jobs = db.job(JOB, (job) => job.commit(1, loseConflict), { retries: 0 });
       await jobs.start('a');
       await until('several conflicts', async () => (await jobs.get('a'))!.attempts > 3);
       await changeRow('a', { stalls_at: own.tables.now() + STALLED_AFTER_MS - 60_000 });
       assert.match((await untilJob('a', 'failed')).errorDetail!, /rolled back/);
+      await Promise.all(rivals);
     },
   }),
 ];

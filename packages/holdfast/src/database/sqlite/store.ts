@@ -42,7 +42,8 @@ async function runWhenFree(
   const isRenewal = statements.some((one) => one.kind === 'put' && one.table === 'workers');
   const untilMs = realClock.now() + WAIT_MS_MAX;
   do {
-    await (isWrite && !isRenewal ? own.pace.waitForTurn() : nextTurn());
+    // A renewal can't wait for the event loop, because a handler may be about to block it.
+    if (!isRenewal) await (isWrite ? own.pace.waitForTurn() : nextTurn());
     if (!isWanted()) break;
     try {
       if (!own.isInTransaction) return (isWrite ? commitAll : runAll)(own, statements);
