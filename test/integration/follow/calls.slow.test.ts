@@ -1,9 +1,13 @@
 /** How a call of `db.follow` begins and ends, and how it meets the other calls of the guard. */
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
+import type pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { breakHold } from '../../../packages/holdfast/src/client/break-hold.ts';
+import { guardPostgres } from '../../../packages/holdfast/src/database/postgres/index.ts';
+import { locate } from '../../../scripts/packages.mjs';
 import { stayInside } from '../../suites/database/scene.ts';
 import { asRole } from '../../support/orms/database.ts';
 import { hasPostgres, startClient } from '../../support/postgres-engine.ts';
@@ -60,8 +64,71 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       const late = shop.followUnaware(db, (replace) =>
         transact(pool, (tx) => sell('old', tx).then(replace)),
       );
-      await expect(late).rejects.toThrow();
+      await expect(late).rejects.toMatchObject(STALE);
       expect(await shop.sales()).toEqual([]);
+    });
+
+    test('a received grant fails as stale even if the callback swallows the failed commit', async () => {
+      const refusals: string[] = [];
+      const { db, pool, sell } = await shop.open({
+        onRefuse: ({ resource }) => refusals.push(resource),
+      });
+      const late = shop.followUnaware(db, (replace) =>
+        transact(pool, (tx) => sell('old', tx).then(replace)).catch(() => {}),
+      );
+      await expect(late).rejects.toMatchObject(STALE);
+      expect([refusals, await shop.sales()]).toEqual([[shop.seat], []]);
+    });
+
+    test('an owned lock fails as stale after a swallowed commit, while its successor is still working', async () => {
+      const { db, pool, sell } = await shop.open();
+      const { seat: lock, hf, other } = shop;
+      const [grant] = await hf.ownedLocks.acquire(lock, { owner: 'checkout', ttl: '2m' });
+      let leave!: () => Promise<unknown>;
+      const replace = async (): Promise<void> => {
+        await hf.ownedLocks.release(lock, { owner: 'checkout' });
+        leave = await other.outside(() => stayInside((stay) => other.withLock(lock, stay)));
+      };
+      const work = () => transact(pool, (tx) => sell('old', tx).then(replace)).catch(() => {});
+      const outcome = await outcomeOf(db.follow(grant!, work, { lock }));
+      await leave();
+      expect([outcome, await shop.sales()]).toEqual(['stale', []]);
+    });
+
+    test('a connection that is lost during the commit fails the call even if nobody has taken over', async () => {
+      const { db, pool, sell } = await shop.open();
+      const killBackend = async (tx: pg.PoolClient): Promise<void> => {
+        await sell('ann', tx);
+        const { rows } = await tx.query('select pg_backend_pid() as pid');
+        // The synchronous call keeps the client from noticing until it has sent the commit.
+        const kill = `select pg_terminate_backend(${rows[0].pid}, 10000)`;
+        execFileSync(locate('psql')!, [shop.server.url, '-c', kill]);
+      };
+      const call = db.follow(shop.seat, () => transact(pool, killBackend).catch(() => {}));
+      await expect(call).rejects.toMatchObject({ code: 'unavailable', outcome: 'unknown' });
+      expect(await shop.sales()).toEqual([]);
+    });
+
+    test('losing an idle connection after its commit leaves the call alone', async () => {
+      const { db, pool, sell } = await shop.open();
+      await db.follow(shop.seat, async () => {
+        const { rows } = await transact(pool, (tx) =>
+          sell('ann', tx).then(() => tx.query('select pg_backend_pid() as pid')),
+        );
+        const noticed = once(pool, 'error');
+        await shop.server.psql(`select pg_terminate_backend(${rows[0].pid})`);
+        await noticed;
+        await sell('bob');
+      });
+      expect(await shop.sales()).toEqual(['ann', 'bob']);
+    });
+
+    test('a replaced holder fails as stale even if it swallows the error from starting a job', async () => {
+      const { db } = await shop.open();
+      const jobs = db.job(shop.seat, () => {});
+      const late = shop.followReplaced(db, () => jobs.start('1').catch(() => {}));
+      await expect(late).rejects.toMatchObject(STALE);
+      expect(await db.jobs.get(shop.seat, '1')).toBeUndefined();
     });
 
     test('a loss aborts the signal, whose listeners cannot write', async () => {
@@ -232,24 +299,27 @@ describe.skipIf(!hasPostgres).each(['a directory', 'the same database'] as const
       expect(await shop.sales()).toEqual(['tick']);
     });
 
-    test('the next attempt of a job replaces one that hangs', async () => {
-      const { db, sell } = await shop.open();
+    test('another replica takes over a job whose attempt hangs', async () => {
+      const [first, second] = [await shop.open(), await shop.open()];
       const [entered, wake, written] = [deferred<void>(), deferred<void>(), deferred<string>()];
-      let runs = 0;
-      const jobs = db.job(shop.seat, (job) =>
-        db.follow(job, async () => {
-          if (++runs > 1) return await job.finish(async (tx) => void (await sell('new', tx)));
-          entered.resolve();
-          await wake.promise;
-          written.resolve(await outcomeOf(sell('old')));
-        }),
-      );
-      await jobs.start('1');
+      const hang = async (): Promise<void> => {
+        entered.resolve();
+        await wake.promise;
+        written.resolve(await outcomeOf(first.sell('old')));
+      };
+      await first.db.job(shop.seat, (job) => first.db.follow(job, hang)).start('1');
       await entered.promise;
+      // While it drains, the first replica keeps its attempt but doesn't compete for the next one.
+      const closed = first.db.close({ drain: '1m' });
+      const { db, sell } = second;
+      db.job(shop.seat, (job) =>
+        db.follow(job, () => job.finish(async (tx) => void (await sell('new', tx)))),
+      );
       await db.jobs.restart(shop.seat, '1');
       await eventually(async () => (await shop.sales()).length > 0, 'the second attempt');
       wake.resolve();
       expect([await written.promise, await shop.sales()]).toEqual(['stale', ['new']]);
+      await closed;
     });
 
     test('an attempt that was replaced before it got its lock does not begin', async () => {
@@ -379,5 +449,37 @@ describe.skipIf(!hasPostgres)('follow', () => {
     );
     await forgetAll();
     expect(await read()).toBe('');
+  });
+});
+
+describe.skipIf(!hasPostgres)('follow, with default options in a new database', () => {
+  const shop = useShop();
+
+  async function openInNewDatabase(follow: true | 'strict') {
+    await shop.server.psql(`create database "${shop.seat}"`);
+    const pool = shop.openPool({}, shop.server.url.replace(/postgres$/, shop.seat));
+    const db = await guardPostgres(pool, { follow });
+    onTestFinished(() => db.close());
+    return { db, pool };
+  }
+
+  test('the first withLock works inside follow', async () => {
+    const { db } = await openInNewDatabase(true);
+    await db.follow('outer', () => db.withLock('inner', (tx) => tx.query('select')));
+  });
+
+  test('the first withLock works inside once in strict mode', async () => {
+    const { db } = await openInNewDatabase('strict');
+    await db.once('outer', async () => {
+      await db.withLock('inner', (tx) => tx.query('select'));
+    });
+  });
+
+  test('another guard can be opened inside follow', async () => {
+    const { db, pool } = await openInNewDatabase(true);
+    await db.follow('outer', async () => {
+      await using inner = await guardPostgres(pool, { follow: true });
+      await inner.withLock('inner', (tx) => tx.query('select'));
+    });
   });
 });

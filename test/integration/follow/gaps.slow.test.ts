@@ -86,15 +86,16 @@ describe.skipIf(!hasPostgres)('follow', () => {
     ['bound to their callers', AsyncResource.bind, 'new'],
     ['control: unbound, even on a protected table', (task: () => unknown) => task, 'old'],
   ])(
-    'tasks that a shared queue runs in the context of a successor that has stopped waiting, %s',
+    'tasks that a shared queue runs in the context of a successor on another guard, %s',
     async (_, bind, sold) => {
       const { db, sell } = await shop.open();
+      const successor = await shop.open();
       await protect();
       const late = shop.followReplaced(db, async () => {
         const ofOld = bind(() => outcomeOf(sell('old')));
         const inOld = AsyncResource.bind((task: () => unknown) => task());
         await db.outside(() =>
-          db.follow(shop.seat, () =>
+          successor.db.follow(shop.seat, () =>
             Promise.all([ofOld(), inOld(bind(() => outcomeOf(sell('new'))))]),
           ),
         );

@@ -1,18 +1,22 @@
 /** Replaced work that still runs in the process of its successor. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import fastq from 'fastq';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
+import {
+  protectTable,
+  unprotectTable,
+} from '../../../packages/holdfast/src/database/postgres/index.ts';
 import { hasPostgres } from '../../support/postgres-engine.ts';
 import { type Guard, outcomeOf, useShop } from './shop.ts';
 
-const hang = () => new Promise<never>(() => {});
+const REJECTED = { code: 'not-acquired', outcome: 'rejected' };
 
 describe.skipIf(!hasPostgres)('follow', () => {
   const shop = useShop();
 
   const countWarnings = () =>
-    shop.warnings.filter(({ message }) => message.includes('beside its successor')).length;
+    shop.warnings.filter(({ message }) => message.includes('is still running')).length;
 
   async function abandon(db: Pick<Guard, 'follow'>, work: () => Promise<unknown>): Promise<void> {
     const call = db.follow(shop.seat, work, { timeLimit: '50ms' });
@@ -35,27 +39,81 @@ describe.skipIf(!hasPostgres)('follow', () => {
     expect([await late.promise, await shop.sales()]).toEqual(['stale', ['new']]);
   });
 
-  test('hung work delays only its first successor, which warns', async () => {
+  test('a shared queue cannot pass a stale write through a protected table, however slow the old callback is', async () => {
     const { db, sell } = await shop.open();
-    await abandon(db, hang);
-    await db.follow(`${shop.seat}/other`, () => {});
-    expect(countWarnings()).toBe(0);
-    await db.follow(shop.seat, () => sell('ann'));
-    await db.follow(shop.seat, () => sell('bob'));
-    expect([countWarnings(), await shop.sales()]).toEqual([1, ['ann', 'bob']]);
+    await protectTable(shop.owner, 'sales', { lock: '{seat}' });
+    onTestFinished(() => unprotectTable(shop.owner, 'sales'));
+    const [wake, late] = [deferred<void>(), deferred<string>()];
+    const queue = fastq.promise((customer: string) => sell(customer), 1);
+    await abandon(db, async () => {
+      await wake.promise;
+      late.resolve(await outcomeOf(queue.push('old')));
+    });
+    const successor = await outcomeOf(
+      db.follow(shop.seat, async () => {
+        wake.resolve();
+        await queue.push('new');
+        await late.promise;
+      }),
+    );
+    wake.resolve();
+    expect([successor, await late.promise, await shop.sales()]).toEqual([
+      'not-acquired',
+      'stale',
+      [],
+    ]);
   });
 
-  test('a signal ends the wait for hung work, and a try does not wait', async () => {
+  test('a hung callback blocks only its own lock in its own process, and only until it returns', async () => {
+    const [{ db, sell }, replica] = [await shop.open(), await shop.open()];
+    const ended = deferred<void>();
+    await abandon(db, () => ended.promise);
+    await db.follow(`${shop.seat}/other`, () => {});
+    expect(countWarnings()).toBe(0);
+    for (const customer of ['ann', 'bob'])
+      await expect(db.follow(shop.seat, () => sell(customer))).rejects.toMatchObject(REJECTED);
+    await replica.db.follow(shop.seat, () => replica.sell('replica'));
+    ended.resolve();
+    await db.follow(shop.seat, () => sell('later'));
+    expect([countWarnings(), await shop.sales()]).toEqual([1, ['replica', 'later']]);
+  });
+
+  test('a signal aborts the wait for a hung callback, and wait: 0 skips it', async () => {
     const { db, sell } = await shop.open();
     const ended = deferred<void>();
     await abandon(db, () => ended.promise);
     const call = db.follow(shop.seat, () => sell('ann'), { signal: AbortSignal.timeout(300) });
     await expect(call).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'rejected' });
     await using grant = await shop.hf.lock(shop.seat).acquire();
-    // A call that waited would see this end, and not warn.
+    // A call that waited would see the callback return, and would succeed.
     setTimeout(ended.resolve, 2_500);
-    await db.follow(grant, () => sell('bob'), { wait: 0 });
-    expect([countWarnings(), await shop.sales()]).toEqual([1, ['bob']]);
+    await expect(db.follow(grant, () => sell('bob'), { wait: 0 })).rejects.toMatchObject(REJECTED);
+    expect(await shop.sales()).toEqual([]);
+  });
+
+  test('a job whose earlier attempt hangs in this process uses up its retries, and can be retried later', async () => {
+    const { db, sell } = await shop.open();
+    const [entered, wake] = [deferred<void>(), deferred<void>()];
+    let runs = 0;
+    const jobs = db.job(shop.seat, (job) =>
+      db.follow(job, async () => {
+        if (++runs > 1) return void (await sell('new'));
+        entered.resolve();
+        await wake.promise;
+      }),
+    );
+    await jobs.start('1');
+    await entered.promise;
+    await db.jobs.restart(shop.seat, '1');
+    const failure = await jobs.run('1').catch((error) => error);
+    wake.resolve();
+    expect(failure).toMatchObject({
+      code: 'job-failed',
+      message: expect.stringContaining('is still running'),
+    });
+    await db.jobs.retry(shop.seat, '1');
+    await jobs.run('1');
+    expect([runs, await shop.sales()]).toEqual([2, ['new']]);
   });
 
   test('work does not wait for other work of its own grant', async () => {

@@ -306,16 +306,18 @@ describe.skipIf(!hasPostgres)('follow', () => {
     const isAsleep = async () =>
       (await shop.server.psql(`select count(*) from pg_stat_activity where wait_event = 'PgSleep'`))
         .stdout === '1';
-    await shop.followUnaware(db, async (replace) => {
+    let slow!: PromiseLike<string>;
+    const late = shop.followUnaware(db, async (replace) => {
       const client = await pool.connect();
-      const slow = outcomeOf(
+      slow = outcomeOf(
         client.query('select sell($1), pg_sleep(60)', [shop.seat]).finally(client.release),
       );
       const innocent = db.outside(() => sell('innocent'));
       await eventually(isAsleep, 'the statement');
-      await Promise.all([replace(), innocent]);
-      expect(await slow).toBe('57P01');
+      await Promise.all([replace(), innocent, slow]);
     });
+    await expect(late).rejects.toMatchObject(STALE);
+    expect(await slow).toBe('57P01');
     expect(await shop.sales()).toEqual(['innocent']);
   });
 

@@ -68,8 +68,9 @@ export async function follow<T>(
     await attempt?.ensureCurrent();
     call.hasWorked = true;
     const running = run(database, call, { grants, work, subjectSignal });
+    database.predecessors.track(grants, running);
     // The next attempt needs the lock, even if the work of this one hangs.
-    return await abortable(database.predecessors.track(grants, running), attempt && subjectSignal);
+    return await abortable(running, attempt && subjectSignal);
   };
   try {
     return await call.run(async () => {

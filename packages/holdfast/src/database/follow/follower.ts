@@ -8,6 +8,12 @@ import { errorMessage, HoldfastError, withOutcome } from '../../model/errors.ts'
 /** A check is answered only with its statement, which may be slow. After this time it has surely run. */
 const CHECK_MS_MAX = 1_000;
 
+/** What the database reports about a follower that has lost its lock. */
+export interface Replacement {
+  readonly resource: string;
+  readonly mark: number;
+}
+
 export class Follower {
   readonly grants: readonly LockGrant[];
   readonly idleMs: number;
@@ -19,6 +25,8 @@ export class Follower {
   /** `ensureHeld` may itself end a grant, whose listener asks again. The loss must be reported only once. */
   #isAsking = false;
   #hasWarned = false;
+  /** Set if a lost connection stopped the callback. It asks the database whether a successor was the cause. */
+  #findReplacement: (() => Promise<Replacement | undefined>) | undefined;
 
   constructor(
     { verifier, log }: { verifier: GrantVerifier; log: Log },
@@ -54,7 +62,11 @@ export class Follower {
       return result;
     } catch (error) {
       // Stopped work fails with whatever its ORM has made of the refusal, but the caller needs the reason.
-      throw this.mayWrite() ? error : this.stopped.reason;
+      if (this.mayWrite()) throw error;
+      const replacement = await this.#findReplacement?.();
+      throw replacement
+        ? withOutcome(this.#reportStale(replacement), 'unknown')
+        : this.stopped.reason;
     } finally {
       this.#result ??= 'failed';
       for (const unlink of unlinks) unlink?.();
@@ -86,16 +98,27 @@ export class Follower {
   }
 
   /** The database has refused a check. A newer holder may not have committed its mark yet, or may need none. */
-  noteReplaced({ resource, mark }: { readonly resource: string; readonly mark: number }): void {
-    if (this.stopped.aborted) return;
+  noteReplaced(replacement: Replacement): void {
+    if (!this.stopped.aborted) this.stop(this.#reportStale(replacement));
+  }
+
+  /**
+   * A transaction has lost its connection. The call must fail, because some libraries swallow a failed commit. For an
+   * owned lock or a received grant, this may also be the only sign that a successor has taken over.
+   */
+  noteLoss(error: HoldfastError, findReplacement: () => Promise<Replacement | undefined>): void {
+    if (!this.mayWrite()) return;
+    this.#findReplacement = findReplacement;
+    this.stop(error);
+  }
+
+  #reportStale({ resource, mark }: Replacement): HoldfastError {
     const grant = this.grants.find((one) => one.resource === resource)!;
     const { token, lockName } = grant;
     const text = `stale: token ${token} no longer holds "${lockName}"`;
-    this.stop(
-      mark > token
-        ? this.#verifier.reportRefused(grant, { token: mark })
-        : this.#verifier.reportError(grant, new HoldfastError('stale', text, { token })),
-    );
+    return mark > token
+      ? this.#verifier.reportRefused(grant, { token: mark })
+      : this.#verifier.reportError(grant, new HoldfastError('stale', text, { token }));
   }
 
   createRefusal(): HoldfastError {

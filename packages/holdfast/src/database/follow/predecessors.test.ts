@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { ManualClock } from '../../base/clock.ts';
 import { realClock } from '../../base/node/system.ts';
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
 import { Predecessors } from './predecessors.ts';
@@ -8,11 +9,23 @@ const grantsOf = (name: number, token: number) => [
 ];
 
 test('hung work is remembered only for the latest names', async () => {
-  const warnings: string[] = [];
-  const predecessors = new Predecessors(realClock, (_, message) => warnings.push(message));
+  const predecessors = new Predecessors(realClock, () => {});
   for (let name = 0; name <= 10_000; name++)
-    void predecessors.track(grantsOf(name, 1), new Promise(() => {}));
-  for (const name of [0, 1])
-    await predecessors.waitFor(grantsOf(name, 2), 0, new AbortController().signal);
-  expect(warnings).toEqual([expect.stringMatching(/^"1": replaced work/)]);
+    predecessors.track(grantsOf(name, 1), new Promise(() => {}));
+  const succeed = (name: number) =>
+    predecessors.waitFor(grantsOf(name, 2), 0, new AbortController().signal);
+  await succeed(0);
+  await expect(succeed(1)).rejects.toMatchObject({ code: 'not-acquired' });
+});
+
+test('successors share one wait for a hung callback', async () => {
+  const clock = new ManualClock();
+  const predecessors = new Predecessors(clock, () => {});
+  predecessors.track(grantsOf(0, 1), new Promise(() => {}));
+  for (const waitMs of [3_000, 0]) {
+    const waiting = predecessors.waitFor(grantsOf(0, 2), 5_000, new AbortController().signal);
+    const rejected = expect(waiting).rejects.toMatchObject({ code: 'not-acquired' });
+    await clock.advance(waitMs);
+    await rejected;
+  }
 });

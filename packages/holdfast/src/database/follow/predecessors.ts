@@ -1,13 +1,12 @@
 /**
- * Lets the replaced work of a guard end before its successor begins. While both run, a queue that they share could start a
- * task of the former in the async context of the latter, and no check could tell. The wait is limited, because work may hang.
+ * Keeps a successor from starting while the callback it replaces is still running on the same guard. If both ran, a shared
+ * queue could start one of the old callback's tasks in the successor's async context, and no check could tell.
  */
 import { abortable } from '../../base/abort.ts';
 import { abortAfter, type Clock } from '../../base/clock.ts';
-import { deferred } from '../../base/deferred.ts';
 import type { Log } from '../../client/log.ts';
 import type { LockGrant } from '../../guard/grants/verified-grant.ts';
-import { abortError } from '../../model/errors.ts';
+import { abortError, HoldfastError } from '../../model/errors.ts';
 
 const WAIT_MS_MAX = 3_000;
 /** Work that hangs under a name which is never used again would otherwise be remembered for ever. */
@@ -15,7 +14,10 @@ const RESOURCES_MAX = 10_000;
 
 interface Run {
   readonly grant: LockGrant;
-  readonly ended: Promise<void>;
+  readonly ended: Promise<unknown>;
+  /** When successors stop waiting. They share one wait, because each holds the lock that other processes could use. */
+  waitUntilMs?: number;
+  isReported?: boolean;
 }
 
 export class Predecessors {
@@ -29,36 +31,37 @@ export class Predecessors {
     this.#log = log;
   }
 
-  /** Await the result in place of `running`. A second listener would cut the async stack that shows deadlocks. */
-  async track<T>(grants: readonly LockGrant[], running: Promise<T>): Promise<T> {
-    const ended = deferred<void>();
-    const runs = grants.map((grant) => ({ grant, ended: ended.promise }));
+  track(grants: readonly LockGrant[], running: Promise<unknown>): void {
+    const forget = (): void => {
+      for (const run of runs) this.#delete(run);
+    };
+    const ended = running.then(forget, forget);
+    const runs: Run[] = grants.map((grant) => ({ grant, ended }));
     for (const run of runs) {
       const { resource } = run.grant;
       this.#runs.set(resource, (this.#runs.get(resource) ?? new Set<Run>()).add(run));
       if (this.#runs.size > RESOURCES_MAX) this.#runs.delete(this.#runs.keys().next().value!);
     }
-    try {
-      return await running;
-    } finally {
-      for (const run of runs) this.#delete(run);
-      ended.resolve();
-    }
   }
 
-  /** Waits for the work of older grants. What outlasts the wait is forgotten, so that it delays no later call. */
+  /** Waits briefly for the callbacks of older grants to settle. Errors: `not-acquired` if one is still running. */
   async waitFor(grants: readonly LockGrant[], limitMs: number, signal: AbortSignal): Promise<void> {
     const older = this.#listOlder(grants);
     if (older.length === 0) return;
-    const limit = abortAfter(this.#clock, Math.min(limitMs, WAIT_MS_MAX), undefined, signal);
+    const nowMs = this.#clock.now();
+    for (const run of older) run.waitUntilMs ??= nowMs + WAIT_MS_MAX;
+    const leftMs = Math.max(0, ...older.map((run) => run.waitUntilMs! - nowMs));
+    const limit = abortAfter(this.#clock, Math.min(limitMs, leftMs), undefined, signal);
     await abortable(Promise.all(older.map((run) => run.ended)), limit.signal).catch(() => {});
     limit.unlink();
     if (signal.aborted) throw abortError(signal, 'rejected');
-    const left = this.#listOlder(grants);
-    if (left.length === 0) return;
-    for (const run of left) this.#delete(run);
-    const text = `"${left[0]!.grant.lockName}": replaced work still runs beside its successor. Let it end at its signal. If both use one queue, give that AsyncResource.bind(task), or a late write can pass as the successor's`;
-    this.#log('warn', text, { isAboutUsage: true });
+    const [left] = this.#listOlder(grants);
+    if (!left) return;
+    const text = `Can't follow "${left.grant.lockName}": an earlier callback that lost this lock is still running in this process, and its writes could pass as the new holder's. Make the callback return when its signal aborts. Until it does, only other processes can follow this lock`;
+    // Many callers take `not-acquired` for ordinary contention and ignore it, so the log gets the reason too.
+    if (!left.isReported) this.#log('warn', text, { isAboutUsage: true });
+    left.isReported = true;
+    throw new HoldfastError('not-acquired', text);
   }
 
   #listOlder(grants: readonly LockGrant[]): Run[] {

@@ -203,7 +203,12 @@ export function runScript<T>(
     plan,
     (made) => new StatementGate(driver, made, { opening, closing: [] }),
   );
-  return transaction.run(() => body(transaction.driver.open));
+  return transaction.run(() => {
+    const { open } = transaction.driver;
+    // An enclosing `follow` must not check the guard's own statements. The body keeps the caller's context, though,
+    // because it may start a job, which a replaced holder isn't allowed to do.
+    return body({ ...open, query: (text) => runOutside(() => open.query(text)) });
+  });
 }
 
 /** Runs statements of the guard in a transaction of their own. */

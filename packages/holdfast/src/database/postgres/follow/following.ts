@@ -1,17 +1,23 @@
 /** The option `follow` of one guard on PostgreSQL: it hooks the driver, and turns running work into rules for its statements. */
+import { abortable } from '../../../base/abort.ts';
+import { abortAfter } from '../../../base/clock.ts';
 import { deferred } from '../../../base/deferred.ts';
 import type { LockGrant } from '../../../guard/grants/verified-grant.ts';
+import { HoldfastError } from '../../../model/errors.ts';
 import type { Connection, DialectHost, Following } from '../../dialect.ts';
-import type { Follower } from '../../follow/follower.ts';
+import { describeCause } from '../../errors.ts';
+import type { Follower, Replacement } from '../../follow/follower.ts';
 import type { SqlClient } from '../../orms/bridge.ts';
 import { unsuitableLibrary } from '../../orms/foreign.ts';
 import { chooseSender } from '../../orms/senders.ts';
 import type { Transaction } from '../../transaction.ts';
 import { markOf } from '../admission.ts';
+import { evaluateUrgently } from '../clients/beside-pool.ts';
+import { findServerError, idleError, STATES } from '../errors.ts';
 import { type Answer, type Driver, evaluate, type Query, type StatementGate } from '../gate.ts';
-import { call } from '../literal.ts';
+import { call, literal } from '../literal.ts';
 import { Bypasses } from './bypass.ts';
-import { DATABASE_ID } from './client.ts';
+import { BACKEND_ENDED, DATABASE_ID } from './client.ts';
 import { hookPg, hookPrisma, refuseUnhookedPrisma } from './hook.ts';
 import {
   type Check,
@@ -22,6 +28,9 @@ import {
   type Rule,
   runInScope,
 } from './scope.ts';
+
+/** These queries only choose the error of a call that fails anyway, so they must not hold it up for long. */
+const ASK_MS_MAX = 5_000;
 
 export class PostgresFollowing implements Following {
   readonly #driver: Driver;
@@ -58,7 +67,7 @@ export class PostgresFollowing implements Following {
     // A timer that failed work has left would otherwise collect one more rule with each call.
     const stopped = outer.find((rule) => rule.isStopped?.());
     if (stopped) throw stopped.createRefusal();
-    return runInScope({ rules: [...outer, createFence(this.#database, follower)] }, work);
+    return runInScope({ rules: [...outer, this.#createFence(follower)] }, work);
   }
 
   /** Runs the work of a guarded transaction. */
@@ -78,42 +87,79 @@ export class PostgresFollowing implements Following {
       const answer = await query(
         `${select} where coalesce(${checks.map(({ sql }) => sql)}) is null`,
       );
-      if (answer === undefined) throw rules.at(-1)!.createRefusal();
-      return answer;
+      if (answer !== undefined) return answer;
+      // The missing row doesn't say which follower was replaced. That one must fail even if it swallows this error.
+      await Promise.all(checks.map(async (check) => check.settle?.(await this.#ask(check.sql))));
+      throw (rules.find((rule) => rule.isStopped?.()) ?? rules.at(-1)!).createRefusal();
+    } catch (error) {
+      if (BACKEND_ENDED.includes(findServerError(Object(error).cause)?.state ?? ''))
+        for (const rule of rules) rule.loseTransaction?.(error);
+      throw error;
     } finally {
       for (const check of checks) check.settle?.(undefined);
     }
   }
+
+  #createFence(follower: Follower): Rule {
+    const calls = follower.grants.map((grant) =>
+      call('follow', markOf(grant), grant.token, grant.generation ?? 0, grant.resource),
+    );
+    const sql = `coalesce(${calls})`;
+    const createCheck = (): Check => {
+      if (!follower.mayWrite()) return { sql: READ_ONLY };
+      const answered = deferred<void>();
+      follower.noteCheck(answered.promise);
+      return {
+        sql,
+        settle(refusal) {
+          answered.resolve();
+          if (refusal) follower.noteReplaced(JSON.parse(refusal));
+        },
+      };
+    };
+    const findReplacement = async (): Promise<Replacement | undefined> => {
+      // A successor kills our backend a moment before it replaces the follower, and it locks the mark before either step.
+      await this.#ask(awaitMarksSql(follower.grants));
+      const refusal = await this.#ask(sql);
+      return refusal ? JSON.parse(refusal) : undefined;
+    };
+    return {
+      kind: 'fence',
+      database: this.#database,
+      get isLifted() {
+        return follower.hasSucceeded;
+      },
+      idleMs: follower.idleMs,
+      createCheck,
+      isStopped: () => !follower.mayWrite(),
+      loseTransaction: (cause) => follower.noteLoss(lostTransactionError(cause), findReplacement),
+      createRefusal: () => follower.createRefusal(),
+    };
+  }
+
+  /** Returns `undefined` if the database doesn't respond in time. */
+  async #ask(expression: string): Promise<Answer> {
+    const { clock } = this.#host.verifier;
+    const { signal, unlink } = abortAfter(clock, ASK_MS_MAX, undefined);
+    return await abortable(evaluateUrgently(this.#driver, clock, expression), signal)
+      .catch(() => undefined)
+      .finally(unlink);
+  }
 }
 
-function createFence(database: GuardedDatabase, follower: Follower): Rule {
-  const calls = follower.grants.map((grant) =>
-    call('follow', markOf(grant), grant.token, grant.generation ?? 0, grant.resource),
+/** An SQL expression that waits up to a second for the transactions that have locked these marks. */
+function awaitMarksSql(grants: readonly LockGrant[]): string {
+  const locks = grants.map(
+    (grant) =>
+      `pg_catalog.pg_advisory_xact_lock_shared(pg_catalog.hashtextextended(${literal(markOf(grant))}, 1216::bigint))::text`,
   );
-  const sql = `coalesce(${calls})`;
-  const createCheck = (): Check => {
-    if (!follower.mayWrite()) return { sql: READ_ONLY };
-    const answered = deferred<void>();
-    follower.noteCheck(answered.promise);
-    return {
-      sql,
-      settle(refusal) {
-        answered.resolve();
-        if (refusal) follower.noteReplaced(JSON.parse(refusal));
-      },
-    };
-  };
-  return {
-    kind: 'fence',
-    database,
-    get isLifted() {
-      return follower.hasSucceeded;
-    },
-    idleMs: follower.idleMs,
-    createCheck,
-    isStopped: () => !follower.mayWrite(),
-    createRefusal: () => follower.createRefusal(),
-  };
+  return `array[pg_catalog.set_config('lock_timeout', '1000', true), ${locks}]`;
+}
+
+function lostTransactionError(cause: unknown): HoldfastError {
+  if (findServerError(cause)?.state === STATES.idleTimeout) return idleError(cause);
+  const text = `A database connection was lost during a transaction inside db.follow, so that transaction may not have committed: ${describeCause(cause)}`;
+  return new HoldfastError('unavailable', text, { cause });
 }
 
 /** Proves that a check travels with the statements of the application's client. Errors: `unsupported`. */

@@ -27,6 +27,8 @@ export interface Rule {
   readonly createCheck?: (() => Check) | undefined;
   /** Whether this process knows that the work may commit nothing more. */
   isStopped?(): boolean;
+  /** Called when a connection is lost during a checked transaction, which therefore may not have committed. */
+  loseTransaction?(cause: unknown): void;
   /** How long the process may be paused within a transaction, before the database should roll that back. */
   readonly idleMs?: number;
   /** Sees the statements of each text, without their comments and quoted parts. */
