@@ -55,6 +55,28 @@ describe.skipIf(!hasPostgres)('transaction locks', () => {
     await expect(pool.query(plainSql)).rejects.toMatchObject({ code: 'HF001' });
   });
 
+  it('reject a released grant with default options, before any withLock has run', async () => {
+    const { db, pool } = await open(await createDatabase());
+    const released = await db.client.lock('a').run(async (grant) => {
+      await db.enter(grant, nothing);
+      return String(grant);
+    });
+    await expect(db.enter(released, nothing, { lock: 'a' })).rejects.toMatchObject(STALE);
+    const tx = await pool.connect();
+    onTestFinished(() => tx.release(true));
+    await tx.query('begin');
+    await expect(db.fence(released, { tx, lock: 'a' })).rejects.toMatchObject(STALE);
+  });
+
+  it('accept grants from elsewhere even if the database has an unused copy of their backend', async () => {
+    const url = await createDatabase();
+    const [unused, moved] = [await startClient(url), await startClient(temporaryDirectory())];
+    await unused.lock('a').run(nothing);
+    await copy(unused.engine, moved.engine);
+    const { db } = await open(url);
+    await moved.lock('a').run((grant) => db.enter(grant, nothing));
+  });
+
   it('refuse an older grant after a newer holder has rolled back', async () => {
     const { hf, db } = await openWithEngine(await createDatabase());
     const older = await hf.lock('a').run(String);

@@ -2,22 +2,31 @@
 -- name's advisory lock in exclusive mode, and has found no claim (`hold_names` of the engine). It raises no mark, so a
 -- mark cannot refuse the lease holder before it. That holder is refused because its claim is gone.
 
--- Notes that the engine of an authority is in this database. Returns whether transaction locks may be used.
-create function holdfast_guard.pin_engine(namespace text, engine text, authority text) returns boolean
-language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '10s' as $body$
+-- Returns whether this schema contains the engine of an authority.
+create function holdfast_guard.is_engine_of(engine text, authority text) returns boolean
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
 declare
-  known text := (select e.schema from holdfast_guard.engine e where e.authority = pin_engine.authority);
   is_same boolean;
 begin
   -- The guard's owner will read the engine's tables, so it must own them. Another owner could replace a table by a view
   -- that runs code with the guard's rights.
   if (select count(*) from pg_class c join pg_namespace n on n.oid = c.relnamespace where n.nspname = engine
-    and c.relname in ('claim', 'meta') and c.relkind = 'r' and pg_get_userbyid(c.relowner) = current_user) < 2
+    and c.relname in ('claim', 'meta', 'stripe') and c.relkind = 'r' and pg_get_userbyid(c.relowner) = current_user) < 3
   then
     return false;
   end if;
   execute format('select authority = $1 from %I.meta', engine) into is_same using authority;
-  if is_same is not true then return false; end if;
+  return is_same is true;
+end
+$body$;
+
+-- Notes that the engine of an authority is in this database. Returns whether transaction locks may be used.
+create function holdfast_guard.pin_engine(namespace text, engine text, authority text) returns boolean
+language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '10s' as $body$
+declare
+  known text := (select e.schema from holdfast_guard.engine e where e.authority = pin_engine.authority);
+begin
+  if not holdfast_guard.is_engine_of(engine, authority) then return false; end if;
   if known <> engine then perform holdfast_guard.refuse_copy(authority); end if;
   perform holdfast_guard.pin(namespace, namespace, authority);
   if known is null then
@@ -46,7 +55,9 @@ end
 $body$;
 
 create function holdfast_guard.advice_to_move(engine text) returns text language sql immutable as $body$
-  select pg_catalog.format('If the locks have moved elsewhere, stop all processes that take them here, and run: '
+  select pg_catalog.format('To move the locks out of this database, stop the processes that use it, then run '
+    '`holdfast store copy --move POSTGRES_URL LOCKS_URL`. If this database is a copy whose locks stay in the original, '
+    'stop all processes that take locks here, and run: '
     'update holdfast_guard.engine set schema = null, last_token = %I.last_token() where schema = %L', engine, engine)
 $body$;
 
@@ -101,10 +112,16 @@ declare
   known holdfast_guard.engine;
   search text;
   is_held boolean;
+  is_pinned boolean;
 begin
   select * into known from holdfast_guard.engine e where e.authority = require_claim.authority;
+  is_pinned := found;
+  if known.schema is null then perform holdfast_guard.require_fresh_floor(); end if;
+  -- With default options, nothing calls pin_engine before the first withLock, so look in the default schema.
+  if not is_pinned and to_regnamespace('holdfast') is not null then
+    if holdfast_guard.is_engine_of('holdfast', authority) then known.schema := 'holdfast'; end if;
+  end if;
   if known.schema is null then
-    perform holdfast_guard.require_fresh_floor();
     if (token <= known.last_token) is not true then return true; end if;
     raise exception using errcode = 'HF001', detail = json_build_object('resource', lock, 'token', token)::text,
       message = format('stale: token %s was granted before the locks moved to another engine', token);
@@ -129,6 +146,10 @@ begin
     end;
   end if;
   if is_held then return true; end if;
+  if not is_pinned then
+    -- The schema may be an unused copy of an engine that runs elsewhere. It can only judge the tokens it has issued.
+    if not exists (select from holdfast.stripe s where s.last >= token) then return true; end if;
+  end if;
   raise exception using errcode = 'HF001', detail = json_build_object('resource', lock, 'token', token)::text,
     message = format('stale: token %s does not hold %L: the lock was released or lost, or this transaction is older than the grant', token, name),
     hint = holdfast_guard.advice_to_move(known.schema);
