@@ -23,6 +23,10 @@ import { readPages } from './pages.ts';
 export interface CopyOptions {
   /** Allow a target that has data. Records with the same key are overwritten. */
   readonly intoNonEmpty?: boolean | undefined;
+  /** Allow a target that contains what an earlier copy of the same source has left there. */
+  readonly resumes?: boolean | undefined;
+  /** Let the target keep its own backend ID instead of taking the source's. */
+  readonly keepsAuthority?: boolean | undefined;
 }
 
 export interface Copied {
@@ -47,41 +51,68 @@ const ADVICE_MARGIN = 3_600_000 * REVISIONS_PER_MS;
 export async function copy(
   from: Engine,
   to: Engine,
-  { intoNonEmpty }: CopyOptions = {},
+  { intoNonEmpty, resumes = false, keepsAuthority }: CopyOptions = {},
 ): Promise<Copied> {
-  if (!intoNonEmpty) await ensureEmpty(to);
   const before = await from.status();
-  await continueTokens(to, before);
+  const wanted = keepsAuthority ? { ...before, authority: undefined } : before;
+  if (!intoNonEmpty && !(await (resumes ? canResume(from, to, wanted) : isEmpty(to))))
+    throw invalidArgument(
+      'the target has records or locks: copy into an empty one, or pass --into-non-empty',
+    );
+  await continueTokens(to, wanted);
   const records = await copyRecords(from, to);
-  const holders = await copyHolders(from, to);
-  await ensureUnchanged(from, before, records);
-  return { records, holders };
+  const holders = await copyHolders(from, to, resumes);
+  if (await isUnchanged(from, before, records)) return { records, holders };
+  const fix = resumes
+    ? 'stop its users and try again'
+    : 'stop its users, empty the target, and begin again';
+  throw new HoldfastError('conflict', `the source changed while it was copied: ${fix}`, {
+    outcome: 'unknown',
+  });
 }
 
-async function ensureEmpty(engine: Engine): Promise<void> {
+async function isEmpty(engine: Engine): Promise<boolean> {
   const first = { prefix: '', limit: 1 };
   const pages = await Promise.all([engine.records(first), engine.queues(first)]);
-  if (pages.every(({ items }) => items.length === 0)) return;
-  throw invalidArgument(
-    'the target has records or locks: copy into an empty one, or pass --into-non-empty',
-  );
+  return pages.every(({ items }) => items.length === 0);
 }
 
-async function continueTokens(to: Engine, { lastToken, authority }: Status): Promise<void> {
-  const continues = (target: Status): boolean =>
-    target.lastToken >= lastToken && (!authority || target.authority === authority);
+/** Returns whether copying would neither end someone else's lock nor mix the source's records with someone else's. */
+async function canResume(from: Engine, to: Engine, wanted: Status): Promise<boolean> {
+  // Raising the target's tokens ends all of its sessions.
+  if (!continues(await to.status(), wanted)) {
+    for await (const page of readPages((query) => to.queues(query), '', LIMITS.items)) {
+      const { items } = await from.queues({ exactly: page.map(({ name }) => name) });
+      if (items.filter(({ holders }) => holders.length > 0).length < page.length) return false;
+    }
+  }
+  const unmatched = new Map<string, StoredRecord>();
+  for await (const record of lastingRecords(to)) unmatched.set(record.key, record);
+  for await (const { key, value, version } of lastingRecords(from)) {
+    const found = unmatched.get(key);
+    if (found && (found.value === value || found.version < version)) unmatched.delete(key);
+  }
+  return unmatched.size === 0;
+}
+
+function continues(target: Status, { lastToken, authority }: Status): boolean {
+  return target.lastToken >= lastToken && (!authority || target.authority === authority);
+}
+
+async function continueTokens(to: Engine, source: Status): Promise<void> {
+  const { lastToken, authority } = source;
   const target = await to.status();
-  if (continues(target)) return;
+  if (continues(target, source)) return;
   const request = { after: target.history, above: lastToken, authority };
   const begun = await to.beginHistory(request).catch(async (error) => {
     // A tenant may take the name, but not raise the tokens. An administrator can do that before the copy.
     if (!HoldfastError.is(error, 'permission-denied')) throw error;
     const present = await to.status();
-    if (continues(present)) return present;
+    if (continues(present, source)) return present;
     const text = `this user may not raise the tokens of the target, or rename it: as root, run holdfast store advance --above ${lastToken + ADVICE_MARGIN} there, and copy again as a user that may write all keys`;
     throw new HoldfastError('permission-denied', text, { cause: error });
   });
-  if (continues(begun)) return;
+  if (continues(begun, source)) return;
   throw new HoldfastError(
     'conflict',
     'another process has raised the tokens of the target: try again',
@@ -138,19 +169,34 @@ async function* toWrites(records: AsyncIterable<StoredRecord>): AsyncGenerator<C
   if (changes.length > 0) yield changes;
 }
 
-async function copyHolders(from: Engine, to: Engine): Promise<number> {
+async function copyHolders(from: Engine, to: Engine, resumes: boolean): Promise<number> {
   let count = 0;
   for await (const page of readPages((query) => from.queues(query), '', LIMITS.items)) {
     // Only this kind of query tells how long the sessions last.
-    const { items } = await from.queues({ exactly: page.map(({ name }) => name) });
+    const query = { exactly: page.map(({ name }) => name) };
+    const { items } = await from.queues(query);
+    const earlier = resumes ? (await to.queues(query)).items : [];
     for (const { name, holders } of items) {
       // A transaction that holds a name has no token, and no session to copy.
       const claims = holders.filter(({ token }) => token > 0);
-      for (const holder of claims) await copyHolder(to, name, holder);
+      const copied = earlier.find((queue) => queue.name === name)?.holders ?? [];
+      for (const holder of withoutCopies(claims, copied)) await copyHolder(to, name, holder);
       count += claims.length;
     }
   }
   return count;
+}
+
+/** A copied claim gets a new token, so only its holder identifies it. One holder may have several permits. */
+function withoutCopies(claims: readonly Claim[], copies: readonly Claim[]): Claim[] {
+  const missing = [...claims];
+  for (const { holder, host, pid } of copies) {
+    const at = missing.findIndex(
+      (one) => one.holder === holder && one.host === host && one.pid === pid,
+    );
+    if (at >= 0) missing.splice(at, 1);
+  }
+  return missing;
 }
 
 async function copyHolder(to: Engine, name: string, claim: Claim): Promise<void> {
@@ -180,12 +226,9 @@ async function apply(
 }
 
 /** Claims and puts draw tokens. Deletes may not, so the records are counted again. */
-async function ensureUnchanged(from: Engine, before: Status, records: number): Promise<void> {
+async function isUnchanged(from: Engine, before: Status, records: number): Promise<boolean> {
   let count = 0;
   for await (const _ of lastingRecords(from)) count++;
   const { history, lastToken } = await from.status();
-  if (count === records && history === before.history && lastToken === before.lastToken) return;
-  const text =
-    'the source changed while it was copied: stop its users, empty the target, and begin again';
-  throw new HoldfastError('conflict', text, { outcome: 'unknown' });
+  return count === records && history === before.history && lastToken === before.lastToken;
 }

@@ -1,10 +1,11 @@
 /** `holdfast store copy`: copies a store to another one, with any engines. */
 
+import type { Engine } from '../../engine/contract.ts';
 import { type Copied, type CopyOptions, copy } from '../../engine/copy.ts';
 import { Command } from '../command.ts';
 import { loadServerStores } from '../etcd-package.ts';
 import { printResult } from '../output.ts';
-import { isRedis } from '../stores.ts';
+import { describeStore, isRedis } from '../stores.ts';
 import { adviseAuthority, isServerStore, openStore } from './open-store.ts';
 
 export const command = new Command('copy')
@@ -13,16 +14,31 @@ export const command = new Command('copy')
   holdfast store copy ./locks etcd://10.0.0.1:2379
   holdfast store copy ./locks redis://10.0.0.1                      prints what to add to this URL from then on
   holdfast store copy etcd://acme%2Fadmin@127.0.0.1:2379 ./acme     a tenant, with its password in HOLDFAST_PASSWORD
+  holdfast store copy --move POSTGRES_URL LOCKS_URL                 move the locks out of PostgreSQL, and keep the data there
 
 Copies the records, and keeps held locks taken for the rest of their time. Tokens continue to rise. From one server to
 another, it copies all keys and leases instead. First stop the programs that use the first store: if it changes during
-the copy, the copy fails. The second one must be empty.`)
+the copy, the copy fails. The second one must be empty.
+
+With --move, the PostgreSQL guard switches to the new backend and rejects everything from the old one. You can use the
+new URL as it is. It's safe to interrupt a move, and to run it again.`)
   .argument('<from>')
   .argument('<to>')
+  .option('--move', "also switch the first database's guard to the second store")
   .option('--into-non-empty', 'also if the second store has data')
   .option('--for-server', 'the second store is a new directory for holdfast server run')
   .option('--json', 'print {"records":40,"holders":2}, or between servers {"keys":40,"leases":2}')
-  .handle(async ({ from, to, json, forServer = isServerStore(to), intoNonEmpty }) => {
+  .handle(async ({ from, to, json, move, forServer = isServerStore(to), intoNonEmpty }) => {
+    if (move) {
+      const openTarget = () => openToFill(to, forServer);
+      const moved = await (await import('./move.ts')).move({ from, to, openTarget, intoNonEmpty });
+      const done = moved
+        ? `Moved ${moved.records} records and ${moved.holders} holders`
+        : 'The locks have already moved';
+      const text = `${done}. Start your processes with their locks in ${describeStore(to)}`;
+      printResult(json, text, moved ?? { records: 0, holders: 0 });
+      return 0;
+    }
     const copyStore: typeof copyRecords =
       forServer && isServerStore(from) ? (await loadServerStores()).copyKeys : copyRecords;
     const { authority, ...counts } = await copyStore(from, to, { forServer, intoNonEmpty });
@@ -47,9 +63,13 @@ async function copyRecords(from: string, to: string, options: Options): Promise<
   await using source = await (isServerStore(from)
     ? (await loadServerStores()).openToCopy(from)
     : openStore(from));
-  await using target = await (options.forServer
-    ? (await loadServerStores()).openAsEngine(to, CREATE)
-    : openStore(to, CREATE));
+  await using target = await openToFill(to, options.forServer);
   const copied = await copy(source, target, options);
   return isRedis(to) ? { ...copied, authority: (await target.status()).authority } : copied;
+}
+
+async function openToFill(url: string, forServer: boolean): Promise<Engine> {
+  return await (forServer
+    ? (await loadServerStores()).openAsEngine(url, CREATE)
+    : openStore(url, CREATE));
 }

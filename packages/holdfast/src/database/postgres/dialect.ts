@@ -5,7 +5,7 @@ import type { GrantVerifier } from '../../guard/grants/grant-verifier.ts';
 import type { Sweep } from '../../guard/marks/forgetting.ts';
 import { otherAuthorityError } from '../../guard/marks/mark.ts';
 import type { Store } from '../../jobs/store/contract.ts';
-import { invalidArgument } from '../../model/errors.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { versionSql } from '../../postgres/steps.ts';
 import type { Connection, Dialect, DialectHost, DialectSource } from '../dialect.ts';
 import { chooseSender } from '../orms/index.ts';
@@ -88,7 +88,20 @@ class PostgresDialect implements Dialect, Server {
   async checkEngine(authority: string): Promise<void> {
     await this.#locks?.locate();
     const other = await this.#evaluate(call('find_other_authority', this.#namespace, authority));
-    if (other) throw otherAuthorityError(authority, other);
+    if (!other) return;
+    if (!(await this.#keepsLocksOf(other))) throw otherAuthorityError(authority, other);
+    throw new HoldfastError(
+      'wrong-lock',
+      `This database has been keeping its own locks (backend ID ${other}), so it can't accept fencing tokens from ${authority} yet. ` +
+        'To move the locks, stop the processes that use this database and run `holdfast store copy --move POSTGRES_URL LOCKS_URL`. ' +
+        'To keep them in PostgreSQL, remove the `locks` or `hf` option',
+    );
+  }
+
+  async #keepsLocksOf(authority: string): Promise<boolean> {
+    // The query fails if the schema is missing, or if this role has never been allowed to take locks there.
+    const own = await this.#evaluate('select authority from holdfast.meta').catch(() => {});
+    return own === authority;
   }
 
   async hasEngine(schema = 'holdfast'): Promise<boolean> {

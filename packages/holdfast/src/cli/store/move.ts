@@ -1,0 +1,122 @@
+/**
+ * `holdfast store copy --move` copies the locks out of PostgreSQL and switches that database's guard to the new backend.
+ * The switch is one transaction and comes last, so the old backend stays in charge if the command is interrupted.
+ */
+import { systemClock } from '../../base/node/system.ts';
+import { chooseDriver } from '../../database/postgres/clients/index.ts';
+import { findServerError } from '../../database/postgres/errors.ts';
+import { type Query, runStatements } from '../../database/postgres/gate.ts';
+import { literal } from '../../database/postgres/literal.ts';
+import { hasSchema } from '../../database/postgres/setup.ts';
+import type { Engine, Status } from '../../engine/contract.ts';
+import { type Copied, type CopyOptions, copy } from '../../engine/copy.ts';
+import { openEngine } from '../../engine/open.ts';
+import { HoldfastError, invalidArgument } from '../../model/errors.ts';
+import { importPeer } from '../../peer.ts';
+import { isPostgres, isRedis } from '../stores.ts';
+
+/** The old backend is renamed to this prefix plus the new backend's ID, so that no guard accepts its grants again. */
+const MOVED_TO = 'moved-to-';
+const AUTHORITY_LENGTH_MAX = 64;
+/** Longer than the default `idleTimeout`, after which PostgreSQL rolls back the transaction of a frozen process. */
+const WAIT_MS_MAX = 30_000;
+
+interface Move extends CopyOptions {
+  readonly from: string;
+  readonly to: string;
+  readonly openTarget: () => Promise<Engine>;
+}
+
+/** Returns `undefined` if an earlier run has already finished the move. */
+export async function move({
+  from,
+  to,
+  openTarget,
+  intoNonEmpty,
+}: Move): Promise<Copied | undefined> {
+  if (!isPostgres(from))
+    throw invalidArgument(
+      '--move only moves locks out of PostgreSQL. For other stores, leave it out',
+    );
+  await using source = await openEngine(from, { create: false });
+  await using target = await openTarget();
+  const [old, next] = [await source.status(), await target.status()];
+  if (old.authority === retiredName(next)) return undefined;
+  if (old.authority!.startsWith(MOVED_TO))
+    throw invalidArgument(
+      `The locks in this database have already moved to the backend ${old.authority!.slice(MOVED_TO.length)}. Copy them from there instead`,
+    );
+  if (old.history === next.history)
+    throw invalidArgument(
+      'Both URLs point to the same store. Pass the new backend as the second URL',
+    );
+  // Redis can lose its ID with its data, so its clients take the ID from their URL. Keeping the ID keeps that URL valid.
+  const options = { intoNonEmpty, resumes: true, keepsAuthority: isRedis(to) };
+  const copied = await copy(source, target, options);
+  await switchOver(from, old, await target.status());
+  return copied;
+}
+
+function retiredName({ authority }: Status): string {
+  return `${MOVED_TO}${authority}`.slice(0, AUTHORITY_LENGTH_MAX);
+}
+
+async function switchOver(connectionString: string, old: Status, next: Status): Promise<void> {
+  const { Pool } = await importPeer<typeof import('pg')>('pg', 'postgres://');
+  const pool = new Pool({ connectionString, max: 1 }).on('error', () => {});
+  try {
+    const driver = await chooseDriver(pool);
+    const hasGuard = await hasSchema(driver, systemClock);
+    await runStatements(driver, systemClock, async (query) => {
+      await query(
+        `set local search_path = pg_catalog, pg_temp; set local lock_timeout = ${WAIT_MS_MAX}`,
+      );
+      if (hasGuard) await switchGuard(query, old, next);
+      await retire(query, old, next);
+    });
+  } catch (error) {
+    throw explain(error);
+  } finally {
+    await pool.end();
+  }
+}
+
+async function switchGuard(query: Query, old: Status, next: Status): Promise<void> {
+  const [oldName, newName] = [literal(old.authority), literal(next.authority)];
+  // Every transaction under a lock has read `engine`, so locking that table waits for all of them. Its rows then reject
+  // every token that the old backend issued, even one that's presented without a backend ID. The empty update of `floor`
+  // fails the transactions whose snapshot is too old to see this change.
+  await query(`lock table holdfast_guard.engine in access exclusive mode;
+    insert into holdfast_guard.engine (authority, last_token)
+      select distinct unnest(array[${oldName}, ${newName}]), ${old.lastToken}
+      on conflict (authority) do update set schema = null, last_token = greatest(engine.last_token, excluded.last_token);
+    update holdfast_guard.floor set token = token;
+    update holdfast_guard.authority set name = ${newName} where name = ${oldName};
+    insert into holdfast_guard.authority (namespace, name, at)
+      select '', ${newName}, clock_timestamp() where not exists (select from holdfast_guard.authority)`);
+}
+
+/** Ends the old backend's sessions and renames it. Errors: `conflict` if it has issued a token since the copy. */
+async function retire(query: Query, old: Status, next: Status): Promise<void> {
+  await query('lock table holdfast.session in exclusive mode');
+  const isUnchanged = await query(
+    `select (history = ${literal(old.history)} and holdfast.last_token() = ${old.lastToken})::text as answer from holdfast.meta`,
+  );
+  if (isUnchanged !== 'true')
+    throw new HoldfastError(
+      'conflict',
+      "The locks weren't moved, because a process is still taking locks in PostgreSQL. Stop it and run this command again",
+    );
+  await query(`select holdfast.begin_history(${literal(old.history)}, 0, ${literal(retiredName(next))});
+    delete from holdfast.claim`);
+}
+
+function explain(error: unknown): unknown {
+  if (!HoldfastError.is(error) || !findServerError(error)) return error;
+  const fix =
+    error.code === 'permission-denied'
+      ? 'Run this command again as the role that owns the holdfast_guard schema'
+      : 'Stop the processes that use the database and run this command again';
+  const text = `Couldn't switch the database to the new backend: ${error.message}. ${fix}`;
+  return new HoldfastError(error.code, text, { cause: error });
+}

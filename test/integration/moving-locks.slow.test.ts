@@ -1,0 +1,195 @@
+/** Moves the locks from a guarded PostgreSQL database to another backend with `holdfast store copy --move`. */
+import { randomUUID } from 'node:crypto';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { command as copyCommand } from '../../packages/holdfast/src/cli/store/copy.ts';
+import {
+  guardPostgres,
+  type PostgresGuardOptions,
+} from '../../packages/holdfast/src/database/postgres/index.ts';
+import { grantsSql } from '../../packages/holdfast/src/engine/postgres/schema.ts';
+import { stayInside } from '../suites/database/scene.ts';
+import { runCommand } from '../support/commands.ts';
+import { temporaryDirectory } from '../support/directory.ts';
+import { openPool } from '../support/orms/database.ts';
+import { hasPostgres, startClient, usePostgres } from '../support/postgres-engine.ts';
+import { installed } from '../support/servers/daemon.ts';
+import { holdfast } from '../support/servers/holdfast.ts';
+import { startRedis } from '../support/servers/redis.ts';
+import { eventually } from '../support/waiting.ts';
+
+const nothing = () => {};
+
+describe.skipIf(!hasPostgres || !installed('redis-server'))(
+  'moving locks out of PostgreSQL',
+  () => {
+    const { servers, sql } = usePostgres();
+
+    /** Uses a new database with default options and no superuser, as the README's program does. */
+    async function setUp() {
+      const redis = await startRedis();
+      onTestFinished(() => redis.stop());
+      const name = randomUUID();
+      await sql(`create role "${name}" login`);
+      await sql(`create database "${name}" owner "${name}"`);
+      const url = servers.direct.url.replace(/postgres$/, name).replace('postgres@', `${name}@`);
+      const pool = openPool(url);
+      onTestFinished(() => pool.end());
+      const open = async (options?: PostgresGuardOptions) => {
+        const db = await guardPostgres(pool, options);
+        onTestFinished(() => db.close());
+        return db;
+      };
+      const old = await open();
+      await old.withLock('schema', (tx) => tx.query('create table pages (number int)'));
+      await old
+        .job('import', (job) => job.commit(1, (tx) => tx.query('table pages')))
+        .run('january');
+      return { url, redisUrl: redis.url, pool, old, open };
+    }
+
+    function start(args: string[]) {
+      const started = holdfast(args);
+      onTestFinished(async () => {
+        started.child.kill('SIGKILL');
+        await started.ended;
+      });
+      return started;
+    }
+
+    async function run(args: string[]): Promise<{ code: unknown; output: string }> {
+      const started = start(args);
+      return { code: await started.ended, output: started.stderr() };
+    }
+
+    const moveArguments = (from: string, to: string) => ['store', 'copy', '--move', from, to];
+
+    /** Returns the arguments of the first command in an error message, with the URLs filled in. */
+    function findCommand({ message }: Error, from: string, to: string): string[] {
+      const [, command] = /holdfast (store .*?)(`|\. )/.exec(message)!;
+      const urls: Record<string, string> = { POSTGRES_URL: from, LOCKS_URL: to };
+      return command!.split(' ').map((word) => urls[word] ?? word);
+    }
+
+    test.each(['Redis', 'a directory'])(
+      'the first command in the startup error finishes the move to %s and fences off the old backend',
+      async (target) => {
+        const { url, redisUrl, old, open } = await setUp();
+        const locks = target === 'Redis' ? redisUrl : temporaryDirectory();
+        // Tokens far ahead of the clock can't keep increasing by accident.
+        expect(
+          await run(['store', 'advance', '--url', url, '--above', String(2 ** 47)]),
+        ).toMatchObject({ code: 0 });
+        const forgotten = await open();
+        const held = await forgotten.client.lock('held').acquire();
+        const [text, { token }] = [String(held), held];
+        expect(token).toBeGreaterThan(2 ** 47);
+        await old.close();
+
+        const error = await open({ locks }).catch((caught) => caught);
+        expect(error).toMatchObject({ code: 'wrong-lock' });
+        const moved = await run(findCommand(error, url, locks));
+        expect(moved.code, moved.output).toBe(0);
+
+        const db = await open({ locks });
+        await db.withLock('schema', (tx) => tx.query('insert into pages values (1)'));
+        expect(await db.client.lock('free').run((grant) => grant.token)).toBeGreaterThan(token);
+        const isFencedOff = { code: expect.stringMatching(/^(stale|wrong-lock)$/) };
+        for (const stale of [text, { lock: 'held', token }])
+          await expect(db.enter(stale, nothing, { lock: 'held' })).rejects.toMatchObject(
+            isFencedOff,
+          );
+        await expect(forgotten.withLock('schema', nothing, { wait: '30s' })).rejects.toThrow();
+        await expect((await open()).withLock('schema', nothing)).rejects.toMatchObject(isFencedOff);
+        await db.withLock('schema', nothing);
+      },
+    );
+
+    test('running it again leaves newer values and held locks alone', async () => {
+      const { url, redisUrl, old, open } = await setUp();
+      await old.client.cell('mode').update(() => 'old');
+      await old.close();
+      expect(await run(moveArguments(url, redisUrl))).toMatchObject({ code: 0 });
+      const db = await open({ locks: redisUrl, engine: { acceptLoss: true } });
+      expect(await db.client.cell('mode').get()).toMatchObject({ value: 'old' });
+      await db.client.cell('mode').update(() => 'new');
+      await using grant = await db.client.lock('a').acquire();
+
+      const again = await runCommand(copyCommand, ['--move', url, redisUrl]);
+      expect(again).toMatchObject({ code: 0, out: expect.stringContaining('already') });
+      expect(await db.client.cell('mode').get()).toMatchObject({ value: 'new' });
+      await db.client.engine.renew(grant.sessionId);
+      await db.enter(grant, nothing);
+      expect((await run(moveArguments(url, temporaryDirectory()))).code).not.toBe(0);
+    });
+
+    test('it waits for a running transaction, and can be killed there and run again', async () => {
+      const { url, redisUrl, pool, old, open } = await setUp();
+      await old.client.cell('mode').update(() => 'old');
+      await old.client.ownedLocks.acquire('cart', { owner: 'ann', ttl: '10m' });
+      const leave = await stayInside((stay) => old.withLock('a', stay));
+      const interrupted = start(moveArguments(url, redisUrl));
+      const waiting = `select from pg_locks where relation = 'holdfast_guard.engine'::regclass and not granted`;
+      await eventually(async () => (await pool.query(waiting)).rowCount === 1, 'the last step');
+      interrupted.child.kill('SIGKILL');
+      await interrupted.ended;
+      await leave();
+
+      await expect(open({ locks: redisUrl })).rejects.toMatchObject({ code: 'wrong-lock' });
+      await old.withLock('a', nothing);
+      await old.client.cell('mode').update(() => 'newer');
+      await old.close();
+      const moved = await run(moveArguments(url, redisUrl));
+      expect(moved.code, moved.output).toBe(0);
+      const db = await open({ locks: redisUrl, engine: { acceptLoss: true } });
+      await db.withLock('a', nothing);
+      expect(await db.client.cell('mode').get()).toMatchObject({ value: 'newer' });
+      await expect(db.withLock('cart', nothing, { wait: 0 })).rejects.toMatchObject({
+        code: 'not-acquired',
+      });
+    });
+
+    test('it changes nothing if a token is issued after the copy', async () => {
+      const { url, redisUrl, pool, old } = await setUp();
+      const leave = await stayInside((stay) => old.withLock('a', stay));
+      const moving = start(moveArguments(url, redisUrl));
+      const waiting = `select from pg_locks where relation = 'holdfast_guard.engine'::regclass and not granted`;
+      await eventually(async () => (await pool.query(waiting)).rowCount === 1, 'the last step');
+      await using grant = await old.client.lock('late').acquire();
+      await leave();
+      expect(await moving.ended).not.toBe(0);
+      expect(moving.stderr()).toContain('still taking locks');
+      await old.enter(grant, nothing);
+    });
+
+    test('it finishes a move that began with a plain copy', async () => {
+      const { url, old, open } = await setUp();
+      const locks = temporaryDirectory();
+      await old.client.cell('mode').update(() => 'old');
+      await old.close();
+      expect(await run(['store', 'copy', url, locks])).toMatchObject({ code: 0 });
+      const error = await open({ locks }).catch((caught) => caught);
+      expect(await run(findCommand(error, url, locks))).toMatchObject({ code: 0 });
+      await (await open({ locks })).withLock('a', nothing);
+    });
+
+    test("it asks for the schema's owner if the role may only take locks", async () => {
+      const { url, redisUrl, pool, old } = await setUp();
+      await sql('create role app login');
+      await pool.query(grantsSql('holdfast', 'app'));
+      const { output } = await run(moveArguments(url.replace(/\/\/[^@]*@/, '//app@'), redisUrl));
+      expect(output).toContain('the role that owns');
+      await old.withLock('a', nothing);
+      expect(await run(moveArguments(url, redisUrl))).toMatchObject({ code: 0 });
+    });
+
+    test('it rejects the database itself, and a backend with data of its own', async () => {
+      const { url, old } = await setUp();
+      const used = temporaryDirectory();
+      await (await startClient(used)).cell('mode').update(() => 'theirs');
+      expect((await run(moveArguments(url, url))).output).toContain('the same store');
+      expect((await run(moveArguments(url, used))).output).toContain('--into-non-empty');
+      expect((await run(moveArguments(used, url))).output).toContain('PostgreSQL');
+      await old.withLock('a', nothing);
+    });
+  },
+);
