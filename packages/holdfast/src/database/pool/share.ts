@@ -1,5 +1,5 @@
 /**
- * The guards' share of the application's connection pool (ADR 240).
+ * The guards' share of the application's connection pool (ADR 238).
  *
  * A callback may need a second connection, to query the pool or to make a nested call. If every connection belonged to such
  * a callback, they'd all wait forever while holding their locks. So transactions queue here for a slot, there's one slot
