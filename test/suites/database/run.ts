@@ -25,6 +25,8 @@ import {
 import { type Case, type Guard, nothing, POOL_SIZE, type Scene } from './scene.ts';
 
 const CASES = [
+  // These come before any connection is cut, because postgres.js 3 would report that error to the application's next transaction.
+  POOL_CASES,
   WORK_CASES,
   NAME_CASES,
   NESTING_CASES,
@@ -33,7 +35,6 @@ const CASES = [
   REPEAT_CASES,
   HANDLE_CASES,
   JOB_CASES,
-  POOL_CASES,
 ].flat();
 
 interface Process {

@@ -41,7 +41,8 @@ export interface Case {
   run(scene: Scene): Promise<void>;
 }
 
-export const POOL_SIZE = 3;
+/** Two concurrent transactions, the spare connection, and the one that a worker keeps if the client hides its settings. */
+export const POOL_SIZE = 4;
 export const FAILURE = new Error('the work has failed');
 export const YEARLY = '0 0 1 1 *';
 /** Long enough for a slow machine, and shorter than `sleep` and than the limits of the servers. */

@@ -42,7 +42,9 @@ describe.each(['before', 'after'])('%s the application has used the database', (
     });
 
     test('a nested booking is a deadlock', async () => {
-      const nested = shop.db.withLock('seats/7', async () => await shop.book('7'));
+      const nested = shop.db.withLock('seats/7', async () => {
+        await Promise.all([shop.book('7'), jest.advanceTimersByTimeAsync(11_000)]);
+      });
       await expect(nested).rejects.toMatchObject({ code: 'deadlock' });
     });
 

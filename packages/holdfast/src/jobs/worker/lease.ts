@@ -180,7 +180,9 @@ export class WorkerLease {
     const where = { state: 'running', namespace, worker: this.key } as const;
     const [, rows] = await tables.send(
       [put('workers', row), select('jobs', { columns: COLUMNS, where })],
-      attempts.length > 0 || this.#keepsConnection ? { via: this.#connection, waitMs: everyMs } : {},
+      attempts.length > 0 || this.#keepsConnection
+        ? { via: this.#connection, waitMs: everyMs }
+        : {},
     );
     this.checkDeadline();
     this.#storedNames = names;
