@@ -99,7 +99,9 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
             isFencedOff,
           );
         await expect(forgotten.withLock('schema', nothing, { wait: '30s' })).rejects.toThrow();
-        await expect((await open()).withLock('schema', nothing)).rejects.toMatchObject(isFencedOff);
+        const isRetired = { code: 'unsupported', message: expect.stringContaining('were moved') };
+        await expect((await open()).withLock('schema', nothing)).rejects.toMatchObject(isRetired);
+        await expect(forgotten.client.lock('free').acquire()).rejects.toMatchObject(isRetired);
         await db.withLock('schema', nothing);
       },
     );
@@ -119,7 +121,9 @@ describe.skipIf(!hasPostgres || !installed('redis-server'))(
       expect(await db.client.cell('mode').get()).toMatchObject({ value: 'new' });
       await db.client.engine.renew(grant.sessionId);
       await db.enter(grant, nothing);
-      expect((await run(moveArguments(url, temporaryDirectory()))).code).not.toBe(0);
+      await using otherRedis = await startRedis();
+      for (const other of [temporaryDirectory(), otherRedis.url])
+        expect((await run(moveArguments(url, other))).output).toContain('Nothing was copied');
     });
 
     test('it waits for a running transaction, and can be killed there and run again', async () => {

@@ -1,5 +1,6 @@
 /** Default pools that are exhausted, slow, or partly held by other code. */
 import { setTimeout as sleep } from 'node:timers/promises';
+import type pg from 'pg';
 import { afterAll, beforeAll, describe, type TestContext, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { TTL_MS_DEFAULT } from '../../../packages/holdfast/src/client/session/sessions.ts';
@@ -92,6 +93,43 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
       expect(order).toEqual(['idle', 'busy']);
     },
   );
+
+  test('a top-level call gets the spare connection when nested calls are waiting for its lock', async (context) => {
+    const { db } = (await openTwo(context, backend)).busy;
+    const [allInside, isQueued] = [deferred<void>(), deferred<void>()];
+    let inside = 0;
+    const orders = times(12, (at) =>
+      db.withLock(`orders/${at}`, async () => {
+        if (++inside === 9) allInside.resolve();
+        await isQueued.promise;
+        await db.withLock('stock', () => {});
+      }),
+    );
+    await allInside.promise;
+    const restock = db.withLock('stock', () => {}, { wait: '20s' });
+    await sleep(200);
+    isQueued.resolve();
+    await Promise.all([restock, ...orders]);
+  });
+
+  test('a call gets both a contended lock and a slot on a pool that frees one every five seconds', async (context) => {
+    const { busy, idle } = await openTwo(context, backend);
+    let isBusy = true;
+    const repeat = async (call: () => Promise<unknown>) => {
+      while (isBusy) await call();
+    };
+    const traffic = [
+      ...times(18, (at) => repeat(() => busy.db.withLock(`slow/${at}`, () => sleep(5_000)))),
+      ...times(3, () => repeat(() => idle.db.client.lock('hot').run(() => sleep(300)))),
+    ];
+    await sleep(3_000);
+    const call = busy.db
+      .withLock('hot', () => {}, { wait: '45s' })
+      .finally(() => {
+        isBusy = false;
+      });
+    await Promise.all([call, ...traffic]);
+  }, 120_000);
 });
 
 describe.skipIf(!hasServers).concurrent('a busy pool', () => {
@@ -158,14 +196,14 @@ describe.skipIf(!hasServers).concurrent('a busy pool', () => {
     );
   });
 
-  const fillAndNest = ({ db }: Replica, nested: (at: number) => Promise<unknown>) => {
+  const fillAndNest = ({ db }: Replica, nested: (tx: pg.PoolClient) => Promise<unknown>) => {
     const allInside = deferred<void>();
     let inside = 0;
     const order = (at: number) =>
       db.withLock(`orders/${at}`, async () => {
         if (++inside === 9) allInside.resolve();
         await allInside.promise;
-        await db.withLock(`stock/${at}`, () => nested(at));
+        await db.withLock(`stock/${at}`, nested, { wait: '5m' });
       });
     return Promise.all(
       times(9, (at) =>
@@ -182,6 +220,17 @@ describe.skipIf(!hasServers).concurrent('a busy pool', () => {
     const outcomes = await fillAndNest(replica, () => replica.pool.query('select 1'));
     context.expect(outcomes.sort()).toEqual(['deadlock', ...times(8, () => 'done')]);
   });
+
+  test('lets a nested call finish a long statement on the spare connection', async (context) => {
+    const replica = await (await startApp(context)).open();
+    let calls = 0;
+    const outcomes = await fillAndNest(replica, (tx) => {
+      if (++calls > 1) return sleep(0);
+      void replica.pool.query('select 1').catch(() => {});
+      return tx.query('select pg_sleep(66)');
+    });
+    context.expect(outcomes).toEqual(times(9, () => 'done'));
+  }, 120_000);
 
   test('lets a slow nested call keep the spare connection while nothing else needs one', async (context) => {
     const replica = await (await startApp(context)).open();

@@ -2,6 +2,7 @@
  * `holdfast store copy --move` copies the locks out of PostgreSQL and switches that database's guard to the new backend.
  * The switch is one transaction and comes last, so the old backend stays in charge if the command is interrupted.
  */
+import { createHash } from 'node:crypto';
 import { systemClock } from '../../base/node/system.ts';
 import { chooseDriver } from '../../database/postgres/clients/index.ts';
 import { findServerError } from '../../database/postgres/errors.ts';
@@ -15,9 +16,8 @@ import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { importPeer } from '../../peer.ts';
 import { isPostgres, isRedis } from '../stores.ts';
 
-/** The old backend is renamed to this prefix plus the new backend's ID, so that no guard accepts its grants again. */
+/** The old backend's ID gets this prefix. It then opens no more sessions, and no guard accepts its grants. */
 const MOVED_TO = 'moved-to-';
-const AUTHORITY_LENGTH_MAX = 64;
 /** Longer than the default `idleTimeout`, after which PostgreSQL rolls back the transaction of a frozen process. */
 const WAIT_MS_MAX = 30_000;
 
@@ -44,7 +44,7 @@ export async function move({
   if (old.authority === retiredName(next)) return undefined;
   if (old.authority!.startsWith(MOVED_TO))
     throw invalidArgument(
-      `The locks in this database have already moved to the backend ${old.authority!.slice(MOVED_TO.length)}. Copy them from there instead`,
+      `Nothing was copied, because the locks in this database have already moved (${old.authority}). The second URL points to a different backend, or to one that has been restarted or restored since. To move the locks again, copy them from where they are now`,
     );
   if (old.history === next.history)
     throw invalidArgument(
@@ -57,8 +57,11 @@ export async function move({
   return copied;
 }
 
-function retiredName({ authority }: Status): string {
-  return `${MOVED_TO}${authority}`.slice(0, AUTHORITY_LENGTH_MAX);
+/** All Redis servers have the same ID by default, so only the history tells which one received the locks. */
+function retiredName({ authority, history }: Status): string {
+  const hash = createHash('sha256').update(String(history)).digest('hex');
+  // An ID can have 64 characters.
+  return `${MOVED_TO}${authority!.slice(0, 46)}-${hash.slice(0, 8)}`;
 }
 
 async function switchOver(connectionString: string, old: Status, next: Status): Promise<void> {

@@ -27,6 +27,8 @@ export interface BuiltInAdapter<Tx>
   readonly store?: Store;
   /** Runs a statement on those tables, within a transaction of the guard. */
   runOnTables?(tx: Tx, statement: Statement): Promise<unknown>;
+  /** Whether one of the transaction's statements is running. */
+  isBusy?(tx: Tx): boolean;
   /** Asks on another connection whether the transaction still exists. If not, its statements fail. */
   checkConnection?(tx: Tx): Promise<void>;
   /** Stores texts under keys that this transaction has locked. */

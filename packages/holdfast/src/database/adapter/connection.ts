@@ -84,6 +84,10 @@ export class AdapterConnection<Tx> implements Connection {
     }
   }
 
+  isBusy(): boolean {
+    return this.#adapter.isBusy?.(this.#transaction.tx as Tx) ?? false;
+  }
+
   async checkConnection(): Promise<void> {
     if (this.#keepAlive === 'sent')
       await this.#adapter.checkConnection?.(this.#transaction.tx as Tx);

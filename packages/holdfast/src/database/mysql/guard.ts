@@ -131,6 +131,7 @@ function createAdapter(server: Server, poolSize: number): BuiltInAdapter<Foreign
     listMarks: (tx, after, limit) => listMarks(marksOf(tx).query, after, limit),
     deleteMark: (tx, key) => marksOf(tx).query(deleteSql([{ key }])),
     keepAlive: (tx) => marksOf(tx).query('do 0'),
+    isBusy: (tx) => open.get(tx)?.transaction.isBusy ?? false,
     checkConnection: (tx) => open.get(tx)!.transaction.checkConnection(),
   };
 }

@@ -98,6 +98,10 @@ export class Transaction implements StatementGate {
     return `get_lock(${nameSql}, ${waitSeconds})`;
   }
 
+  get isBusy(): boolean {
+    return !this.#running.isEmpty;
+  }
+
   /** Whether the transaction has sent no statement yet. */
   get isEmpty(): boolean {
     return this.#isEmpty;

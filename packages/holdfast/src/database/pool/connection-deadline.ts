@@ -16,7 +16,7 @@ export class ConnectionDeadline {
   #transaction: Transaction | undefined;
   #cancelTimer: (() => void) | undefined;
 
-  /** `slot` is the one that the call reserved before it took its leases, if any. */
+  /** `slot` is the one that the call reserved before it took its leases. It may have expired since. */
   constructor(patienceMs: number, slot: Slot | undefined) {
     this.#patienceMs = patienceMs;
     this.#slot = slot;

@@ -8,15 +8,21 @@
 import { abortable } from '../../base/abort.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { realClock } from '../../base/node/system.ts';
-import { findEnclosing, type Key, type Wait, watchForDeadlock } from '../../client/nesting.ts';
+import {
+  findEnclosing,
+  findWaitingFor,
+  type Key,
+  type Wait,
+  watchForDeadlock,
+} from '../../client/nesting.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { Transaction } from '../transaction.ts';
 import { limitWait, type WaitLimits } from '../turns.ts';
 import { choosePatienceMs, PATIENCE_MS, type PoolUser, SpareCheck } from './spare.ts';
 
 export interface SlotRequest extends Pick<Wait, 'name' | 'hasTimeout'> {
-  /** Whether the caller holds a lock, which open transactions may be waiting for. */
-  readonly hasGrants?: boolean;
+  /** The locks of the caller's grants. Async context doesn't know about a grant that was passed in. */
+  readonly keys?: readonly Key[];
   /** Puts the call at the front of the queue. Nested calls always go there. */
   readonly isUrgent?: boolean;
 }
@@ -32,7 +38,8 @@ export interface Slot {
   /** The slots of the transactions that the call was started from, outermost first. */
   readonly enclosing: readonly Slot[];
   readonly granted: Deferred<void>;
-  readonly hasGrants: boolean;
+  /** The locks and turns that the call holds, which open transactions may be waiting for. */
+  readonly keys: readonly Key[];
   transaction?: Transaction;
   /** How long the pool took to provide the connection. */
   connectMs: number;
@@ -41,10 +48,11 @@ export interface Slot {
 }
 
 const LEND_EVERY_MS = 20;
+/** Long enough to take an uncontended lock. */
+const KEEP_MS_MIN = 100;
 /** How long a loan may keep everything else waiting, while no transaction sends a statement. */
 const LOAN_SILENCE_MS = 30_000;
-/** Trying the full share again can stall the pool for a moment, so it's tried less often when few slots are missing. */
-const SHRINK_MS_PER_SLOT = 5_000;
+const SHRINK_MS_MAX = 60_000;
 const SHRINK_AFTER_DEADLOCK_MS = 600_000;
 
 /** Several guards may use one pool. */
@@ -95,7 +103,7 @@ export class PoolShare {
     return this.isBehind ? realClock.now() - this.#connectedAtMs : 0;
   }
 
-  request(user: PoolUser, { hasGrants = false, isUrgent, ...wait }: SlotRequest): Slot {
+  request(user: PoolUser, { keys = [], isUrgent, ...wait }: SlotRequest): Slot {
     const granted = deferred<void>();
     const slot: Slot = {
       ready: granted.promise,
@@ -104,7 +112,7 @@ export class PoolShare {
       user,
       enclosing: this.#findEnclosing(),
       granted,
-      hasGrants,
+      keys: [...keys, ...findEnclosing().flatMap((callback) => [...callback.keys])],
       connectMs: 0,
       hasStartedCallback: false,
       isLoan: false,
@@ -118,7 +126,7 @@ export class PoolShare {
       slot.ready = this.#watchNested(slot, wait);
       this.#lend();
     }
-    if (isNested || hasGrants) this.#lendLater();
+    this.#lendLater();
     return slot;
   }
 
@@ -145,7 +153,8 @@ export class PoolShare {
       await limitWait(user.clock, request, async (limit) => {
         await abortable(slot.ready, limit);
         const sinceMs = realClock.now();
-        while (!(await abortable(this.#spare.probe(user), limit)));
+        // If the probe fails, the transaction will report why.
+        await abortable(this.#spare.probe(user), limit);
         this.#noteConnected(slot, realClock.now() - sinceMs);
       });
       return slot;
@@ -155,6 +164,16 @@ export class PoolShare {
     } finally {
       if (isRetry) this.#retries--;
     }
+  }
+
+  /** Releases a reserved slot unless a transaction takes it in time. Only half of the slots may be kept for long. */
+  keepFor(slot: Slot, ms: number): void {
+    const kept = [...this.#granted].filter(({ transaction }) => !transaction).length;
+    const keepMs = kept <= Math.ceil(this.#limit / 2) ? Math.max(ms, KEEP_MS_MIN) : KEEP_MS_MIN;
+    const expire = (): void => {
+      if (!slot.transaction) slot.release();
+    };
+    realClock.wakeAt(realClock.now() + keepMs, expire, true);
   }
 
   /**
@@ -182,11 +201,13 @@ export class PoolShare {
     );
   }
 
-  async #leavesSpare({ user, connectMs }: Slot): Promise<boolean> {
+  async #leavesSpare({ user, connectMs, transaction }: Slot): Promise<boolean> {
     // The slot may have been granted before the share shrank.
     if (this.#countWorking() > this.#limit) return false;
-    if (this.#spare.isConfirmed || (await this.#spare.check(user, choosePatienceMs(connectMs))))
-      return true;
+    if (this.#spare.isConfirmed) return true;
+    const { openingMs, signal } = transaction!;
+    const patienceMs = Math.min(choosePatienceMs(connectMs), openingMs);
+    if (await abortable(this.#spare.check(user, patienceMs), signal)) return true;
     this.#shrinkToFit(user);
     return false;
   }
@@ -232,11 +253,8 @@ export class PoolShare {
     return [...this.#granted].filter(({ transaction }) => transaction?.phase === 'working').length;
   }
 
-  /** Whether every open transaction has a call inside it that's waiting, for a connection or for a lock. */
   #areAllWaiting(): boolean {
-    return [...this.#granted].every(
-      ({ transaction }) => transaction?.running.waitingCalls || transaction?.joined?.isWaiting,
-    );
+    return [...this.#granted].every(isWaiting);
   }
 
   async #watchNested(slot: Slot, wait: Pick<Wait, 'name' | 'hasTimeout'>): Promise<void> {
@@ -254,14 +272,14 @@ export class PoolShare {
     }
   }
 
-  /** Transactions don't announce that they've started to wait, so this polls while a waiting call could be a borrower. */
+  /** Transactions don't announce that they've started to wait, so this polls while calls are queued. */
   #lendLater(): void {
     if (this.#isLendingPlanned) return;
     this.#isLendingPlanned = true;
     const lend = (): void => {
       this.#isLendingPlanned = false;
       this.#lend();
-      if (this.#urgent.size > 0 || this.#findLockHolder()) this.#lendLater();
+      if (this.#urgent.size + this.#queued.size > 0) this.#lendLater();
     };
     realClock.wakeAt(realClock.now() + LEND_EVERY_MS, lend, true);
   }
@@ -276,25 +294,22 @@ export class PoolShare {
 
   #chooseBorrower(): Slot | undefined {
     const granted = [...this.#granted];
-    const areAllWaiting = this.#areAllWaiting();
-    if (!areAllWaiting && granted.some(({ isLoan }) => isLoan)) return undefined;
-    // The deepest call goes first, because finishing it frees the most connections.
-    const nested = [...this.#urgent]
-      .filter(({ enclosing }) => enclosing.length > 0)
-      .sort((a, b) => b.enclosing.length - a.enclosing.length);
-    if (areAllWaiting) return nested[0] ?? this.#findLockHolder();
-    // Some transaction may still finish and free a slot. If it doesn't soon, help a callback that isn't making progress.
-    const busy = new Set(granted.map(({ enclosing }) => enclosing.at(-1)));
-    return nested.find(
+    if (this.#areAllWaiting()) return this.#listAwaited()[0];
+    if (!granted.some(isWaiting) || granted.some(({ isLoan }) => isLoan)) return undefined;
+    // Some transaction may still finish and free a slot. If none does soon, help a callback that isn't making progress.
+    const busy = new Set(granted.flatMap(({ enclosing }) => enclosing.at(-1) ?? []));
+    return this.#listAwaited().find(
       ({ sinceMs, enclosing }) =>
-        realClock.now() - sinceMs >= PATIENCE_MS && !busy.has(enclosing.at(-1)),
+        realClock.now() - sinceMs >= PATIENCE_MS && !busy.has(enclosing.at(-1)!),
     );
   }
 
-  #findLockHolder(): Slot | undefined {
-    for (const slots of [this.#urgent, this.#queued])
-      for (const slot of slots) if (slot.hasGrants) return slot;
-    return undefined;
+  /** The queued calls that open transactions are waiting for. The deepest comes first, because it frees the most connections. */
+  #listAwaited(): Slot[] {
+    const isAwaited = (key: Key) => findWaitingFor(key).some(({ keys }) => keys.has(this.key));
+    return [...this.#urgent, ...this.#queued]
+      .filter(({ enclosing, keys }) => enclosing.length > 0 || keys.some(isAwaited))
+      .sort((a, b) => b.enclosing.length - a.enclosing.length);
   }
 
   /**
@@ -309,6 +324,7 @@ export class PoolShare {
       // Only `pg` tells us when nobody is waiting for a connection.
       const isHarmless =
         !slot.isLoan ||
+        [...this.#granted].some(({ transaction }) => transaction?.driver.isBusy?.()) ||
         this.#pool.waitingCount === 0 ||
         (await this.#spare.check(slot.user, PATIENCE_MS));
       if (!slot.isLoan) return;
@@ -322,7 +338,8 @@ export class PoolShare {
   #shrinkToFit({ log }: PoolUser): void {
     const connections = [...this.#granted].filter((slot) => !this.#unconnected.has(slot)).length;
     const limit = Math.max(1, connections - 1);
-    this.#shrink(limit, SHRINK_MS_PER_SLOT * limit);
+    // Trying the full share again can stall the pool for a second, which is only worth it soon if many slots are missing.
+    this.#shrink(limit, Math.min(limit ** 2 * 1_000, SHRINK_MS_MAX));
     if (this.#hasWarned) return;
     this.#hasWarned = true;
     const text = `only ${connections} of the pool's ${this.#size} connections were available, so Holdfast is running fewer transactions at once to keep one free. If other code holds connections permanently, as a LISTEN client does, set \`poolSize\` to the number that remain`;
@@ -340,6 +357,11 @@ export class PoolShare {
     };
     realClock.wakeAt(atMs, restore, true);
   }
+}
+
+/** Whether the slot's transaction has a call inside it that's waiting, for a connection or for a lock. */
+function isWaiting({ transaction }: Slot): boolean {
+  return Boolean(transaction?.running.waitingCalls || transaction?.joined?.isWaiting);
 }
 
 function first(slots: ReadonlySet<Slot>): Slot | undefined {

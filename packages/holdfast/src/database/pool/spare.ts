@@ -5,7 +5,7 @@ import type { Watcher } from '../../client/nesting.ts';
 
 /** A guard, as the pool's share sees it. */
 export interface PoolUser extends Watcher {
-  /** Takes a connection and returns it right away. Resolves to false if the pool kept it waiting for a minute. */
+  /** Takes a connection and returns it right away. Resolves to false if that fails or takes a minute. */
   probePool(): Promise<boolean>;
 }
 

@@ -112,8 +112,8 @@ export class PostgresConnection extends StatementGate implements Connection {
 
   /** Gives up a statement whose backend is gone. The server ends the backend of a silent connection at its idle limit. */
   async checkConnection(): Promise<void> {
-    const { isBusy, answer } = this.open;
-    if (this.running.isEmpty && !isBusy?.()) return;
+    const { answer } = this.open;
+    if (!this.isBusy()) return;
     const exists = `exists (select from pg_catalog.pg_stat_activity where pid operator(pg_catalog.=) ${Number.parseInt(answer!, 10)})`;
     if ((await evaluateUrgently(this.driver, this.transaction.plan.clock, exists)) === 'false')
       this.giveUpSilent();

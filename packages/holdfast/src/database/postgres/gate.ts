@@ -146,6 +146,10 @@ export class StatementGate implements TransactionDriver {
     );
   };
 
+  isBusy(): boolean {
+    return !this.running.isEmpty || (this.connection?.isBusy?.() ?? false);
+  }
+
   keepAlive(): void {
     const { query, isBusy } = this.open;
     const { clock, idleMs } = this.transaction.plan;

@@ -12,6 +12,10 @@ begin
   -- This insert blocks the table lock of `begin_history`, so no new history can begin before the commit.
   insert into holdfast.session (id, identity, channel) values (me, request -> 'by', request ->> 'channel');
   insert into holdfast.deadline values (me, life, clock_timestamp(), clock_timestamp() + life);
+  if exists (select from holdfast.meta where starts_with(authority, 'moved-to-')) then
+    raise exception using errcode = 'HF007', message = 'the locks were moved out of this database with '
+      '`holdfast store copy --move`. Point the `locks` option, or the URL of this client, at their new backend';
+  end if;
   return (select jsonb_build_object('id', me, 'ttlMs', request -> 'ttlMs', 'authority', authority, 'history', history)
     from holdfast.meta);
 end $$;
