@@ -82,6 +82,20 @@ describe.concurrent('jobs that block the event loop', LIMIT, () => {
     context.expect(await notes.readAll()).toEqual({ 'a/0': 'stored' });
   });
 
+  test.for(['postgres', 'mysql'] as const)(
+    'a step that blocks its transaction for too long on %s logs the cause and the fix',
+    async (store, context) => {
+      const { jobs, logs, startReplica } = await setUp(context, store);
+      await startReplica({ ...LONG_STEP, shape: 'inside the commit' });
+      await jobs.start('a');
+      await context.expect
+        .poll(() => logs.join('\n'), { timeout: 150_000 })
+        .toMatch(/event loop was blocked .* steps shorter than 5 s/);
+      if (store === 'postgres')
+        context.expect((await jobs.get('a'))!.error).toContain('outside the transaction');
+    },
+  );
+
   test('a job that is taken over during a long step logs the cause and the fix', async (context) => {
     const { expect } = context;
     const { jobs, computed, logs, startReplica } = await setUp(context, 'postgres');

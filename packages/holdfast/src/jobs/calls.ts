@@ -87,7 +87,7 @@ export interface Job<Tx, Checkpoint = number> {
   finish<T>(work: (tx: Tx) => T | PromiseLike<T>): Promise<AsJson<T>>;
   /**
    * Calls an external API like `db.effect`, and ties the effect to this job. The job isn't done while the effect is pending,
-   * and it's parked while the effect is in doubt. A cancelled or replaced attempt can't start the call or run `store`.
+   * and it's parked if the handler lets an `in-doubt` error propagate. A cancelled or replaced attempt can't start the call or run `store`.
    */
   effect<Answer, T = Answer, Input = undefined>(
     id: string,

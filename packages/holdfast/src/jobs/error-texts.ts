@@ -57,7 +57,10 @@ export function describeFailure(error: unknown): Pick<JobRow, 'error' | 'error_d
 function summarize(chain: readonly unknown[]): string {
   const [error] = chain;
   const message = readPart(error, 'message');
-  if (message && HoldfastError.is(error, 'in-doubt')) return message;
+  // These two explain what to do, and never quote a query.
+  const isSafe =
+    HoldfastError.is(error, 'in-doubt') || HoldfastError.is(error, 'deadline-exceeded');
+  if (message && isSafe) return message;
   const isFromDatabase = chain.some((one) => DATABASE_PROPERTIES.some((name) => has(one, name)));
   const hasMessage = message !== undefined || typeof error === 'string';
   if (hasMessage && !isFromDatabase) return quote(error).split('\n')[0]!;

@@ -55,6 +55,12 @@ export function toWaiting({ crashes }: Pick<JobRow, 'crashes'>): JobChange {
   return { state: crashes >= SUSPECT_CRASHES ? 'suspect' : 'waiting' };
 }
 
+/** For a job that was taken but whose handler never started. That isn't an attempt, even with `atMostOnce`. */
+export function toGivenBack(row: Pick<JobRow, 'crashes' | 'attempts'>): JobChange {
+  const attempts = row.attempts - 1;
+  return { ...toWaiting(row), attempts, ...(attempts === 0 && { stalls_at: null }) };
+}
+
 /**
  * Whether this running job keeps further suspects out of its process. It may await one of them, or run for days, so that
  * ends after a TTL. Each further crash makes the time longer, because a job may need long to kill its worker.

@@ -1,8 +1,9 @@
 /** Jobs that make no progress, and the effects that are or aren't tied to them. */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
 import { fails, nothing, stayInside } from '../../database/scene.ts';
-import { type Case, cases, fail, hang, JOB, range, Stop, until } from '../scene.ts';
+import { type Case, cases, fail, hang, JOB, jobsFor, range, Stop, until } from '../scene.ts';
 
 const STALLED_AFTER_MS = 15 * 60_000;
 
@@ -39,9 +40,39 @@ export const STALL_CASES: Case[] = [
       const jobs = db.job(JOB, async (job) => {
         void job.effect(job.id, { call: () => calls.push(job.id) }).catch(nothing);
         if (job.id === 'finishes') await job.finish(nothing);
+        if (job.id === 'commits') await job.commit(1).then(hang);
       });
-      for (const id of ['returns', 'finishes']) await assert.rejects(jobs.run(id), /still pending/);
-      assert.deepEqual(calls, ['returns', 'finishes']);
+      const ids = ['returns', 'finishes', 'commits'];
+      for (const id of ids) await assert.rejects(jobs.run(id), /still pending/);
+      assert.deepEqual(calls, ids);
+    },
+    async "a waiting job is stalled during its backoff, but not while it's only waiting for a worker"({
+      db,
+      own,
+      changeRow,
+    }) {
+      await db.job(JOB).startMany(jobsFor(['backing off', 'queued']));
+      const nowMs = own.tables.now();
+      await changeRow('backing off', { stalls_at: nowMs - 1, due_at: nowMs + 3_600_000 });
+      await changeRow('queued', { stalls_at: nowMs - 1, due_at: nowMs - 1_000 });
+      const list = async (stalled: boolean) =>
+        (await db.jobs.list({ stalled })).items.map(({ id, isStalled }) => `${id} ${isStalled}`);
+      assert.deepEqual(await list(false), ['queued false', 'backing off true']);
+      assert.deepEqual(await list(true), ['backing off true']);
+      assert.equal((await db.jobs.overview()).names[0]!.stalled, 1);
+    },
+    async "a job that was taken but hasn't started at a shutdown is given back, even with atMostOnce"({
+      db,
+      open,
+    }) {
+      const old = await open();
+      const closed = deferred<unknown>();
+      let runs = 0;
+      await db.job(JOB).startMany(jobsFor(range(3)));
+      old.db.job(JOB, () => ++runs && closed.resolve(old.db.close()), { atMostOnce: true });
+      await closed.promise;
+      const { items } = await db.jobs.list({ state: 'waiting' });
+      assert.deepEqual([runs, items.map(({ attempts }) => attempts)], [1, [0, 0]]);
     },
     async 'a plain effect in a handler warns once, and its errors neither park nor cancel the job'({
       db,

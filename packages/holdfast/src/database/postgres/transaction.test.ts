@@ -356,7 +356,7 @@ describe.skipIf(lacking)('work that takes effect once', () => {
       ]);
       await Promise.all(calls);
       const nested = a.once('outer', async () => await a.effect('inner', { call: () => 1, store }));
-      await expect(nested).rejects.toThrow('was not called');
+      await expect(nested).rejects.toThrow("wasn't called");
       expect(await customers()).toHaveLength(3);
     },
   );

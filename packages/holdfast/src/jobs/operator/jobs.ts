@@ -17,7 +17,14 @@ import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 import { decodeValue } from '../values.ts';
 import { readOverview } from './overview.ts';
 import { cutPage, PAGE_OPTIONS, parsePage } from './pages.ts';
-import { ALL_STATES, REPORT_COLUMNS, type ReportedRow, reportJob, reportState } from './reports.ts';
+import {
+  ALL_STATES,
+  REPORT_COLUMNS,
+  type ReportedRow,
+  reportJob,
+  reportState,
+  whereStalled,
+} from './reports.ts';
 
 const FILTER_OPTIONS = { name: 'string', parent: true } as const;
 
@@ -123,20 +130,27 @@ async function listJobs(
     'number',
     'string',
   ]);
-  const states = (
-    options.stalled ? ALL_STATES.filter((one) => ACTIVE.includes(one)) : ALL_STATES
-  ).filter((state) => reportState(state) === (options.state ?? reportState(state)));
+  const states = ALL_STATES.filter(
+    (state) => reportState(state) === (options.state ?? reportState(state)),
+  );
   if (states.length === 0)
     throw invalidArgument(
       `state: expected one of ${[...new Set(ALL_STATES.map(reportState))].join(', ')}`,
     );
-  const stalled = options.stalled && { stalls_at: { atMost: tables.now() } };
+  const wanted = states
+    .slice(Math.max(0, states.indexOf(lastState as never)))
+    .filter((state) => !options.stalled || ACTIVE.includes(state));
+  if (wanted.length === 0) return { items: [], next: undefined };
   const cursor = { name, due_at: dueMs, id };
-  const parts = states.slice(Math.max(0, states.indexOf(lastState as never))).map((state) => {
+  const parts = wanted.map((state) => {
     const order = findOrder(state);
     return {
       ...order,
-      where: { state, ...toWhere(tables, options), ...stalled },
+      where: {
+        state,
+        ...toWhere(tables, options),
+        ...(options.stalled && whereStalled(state, tables.now())),
+      },
       after: state === lastState ? order.orderBy.map((column) => cursor[column]!) : undefined,
       limit: limit + 1,
     };

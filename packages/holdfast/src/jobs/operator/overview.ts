@@ -5,19 +5,21 @@ import type { Limits } from '../host.ts';
 import { ACTIVE, selectLiveWorkers, UNFINISHED } from '../job-rows.ts';
 import { count, READ_NAME } from '../store/statements.ts';
 import { type Tables, TEST_PREFIX } from '../store/tables.ts';
-import { sumByState } from './reports.ts';
+import { sumByState, whereStalled } from './reports.ts';
 
 export async function readOverview(tables: Tables, limits: Limits): Promise<JobsOverview> {
   const { namespace } = tables;
-  const [groups, stalled, effects, workers, store] = await tables.run(
+  const [groups, effects, workers, store, ...stalled] = await tables.run(
     [
       count('jobs', { state: UNFINISHED }, ['state', 'namespace', 'name']),
-      count('jobs', { state: ACTIVE, namespace, stalls_at: { atMost: tables.now() } }, ['name']),
       count('effects', { expires_at: null, state: ['call-again', 'called', 'answered', 'done'] }, [
         'namespace',
       ]),
       selectLiveWorkers(tables),
       READ_NAME,
+      ...ACTIVE.map((state) =>
+        count('jobs', { ...whereStalled(state, tables.now()), namespace }, ['name']),
+      ),
     ],
     limits,
   );
@@ -42,7 +44,9 @@ export async function readOverview(tables: Tables, limits: Limits): Promise<Jobs
   const summarize = (name: string): JobSummary => ({
     name,
     counts: sumByState(own.filter((group) => group.name === name)),
-    stalled: stalled.find((group) => group.name === name)?.count ?? 0,
+    stalled: stalled
+      .flat()
+      .reduce((sum, group) => sum + (group.name === name ? group.count : 0), 0),
     workers: polled.filter((one) => one === name).length,
     lacksWorker: orphans.some((group) => group.name === name),
   });

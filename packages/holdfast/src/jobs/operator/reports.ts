@@ -1,7 +1,7 @@
 /** What operators see of the row of a job. */
 import type { JobCounts, JobReport, JobState } from '../../model/work.ts';
-import { ACTIVE } from '../job-rows.ts';
 import type { JobRow } from '../store/schema.ts';
+import type { Where } from '../store/statements.ts';
 
 export const REPORT_COLUMNS = [
   'key',
@@ -40,6 +40,15 @@ export function reportState(state: JobRow['state']): JobState {
   return state === 'suspect' ? 'waiting' : state;
 }
 
+/** Selects the stalled jobs in an active state. A job that's already due is only waiting for a free worker, so it doesn't count. */
+export function whereStalled(state: JobRow['state'], nowMs: number): Where<JobRow> {
+  return {
+    state,
+    stalls_at: { atMost: nowMs },
+    ...(state !== 'running' && { due_at: { atLeast: nowMs } }),
+  };
+}
+
 export function reportJob(row: ReportedRow, nowMs: number): JobReport {
   const { name, id, attempts, commits, crashes } = row;
   const state = reportState(row.state);
@@ -47,7 +56,9 @@ export function reportJob(row: ReportedRow, nowMs: number): JobReport {
     name,
     id,
     state,
-    isStalled: ACTIVE.includes(row.state) && (row.stalls_at ?? Infinity) <= nowMs,
+    isStalled:
+      (state === 'running' || (state === 'waiting' && row.due_at >= nowMs)) &&
+      (row.stalls_at ?? Infinity) <= nowMs,
     isAtMostOnce: row.at_most_once === true,
     attempts,
     commits,
