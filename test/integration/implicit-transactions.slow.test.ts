@@ -252,7 +252,7 @@ describe.skipIf(!hasPostgres || !installed('mariadbd')).each(DATABASES)('on $nam
 
     it('finds a call that waits for its own caller', async () => {
       const { db } = await setUp(open);
-      const inner = async () => await db.withLock('a', () => {}, { wait: '10s' });
+      const inner = async () => await db.withLock('a', () => {});
       await expect(db.withLock('a', inner)).rejects.toMatchObject({ code: 'deadlock' });
     });
 

@@ -72,8 +72,9 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     await db.job('planned').startMany(IDS.map((id) => [id, undefined]));
     let begun = 0;
     db.job('planned', () => new Promise(() => begun++), { concurrency: 2 });
-    await eventually(() => begun > 0, 'the attempts');
-    expect(begun).toBe(2);
+    await eventually(() => begun >= 2, 'the attempts');
+    // Handlers start one at a time, so only the rows show how many jobs the worker took.
+    expect((await db.jobs.list({ name: 'planned', state: 'running' })).items).toHaveLength(2);
   });
 
   it('a worker keeps its jobs while starts that wait for a row occupy the spare connection', async () => {
