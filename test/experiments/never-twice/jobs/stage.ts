@@ -66,7 +66,11 @@ export class Stage {
     return (options.isAlone ? this.#alone : this.#shared).run(async () => {
       const scene = new Scene(await this.#openPlace(options));
       try {
-        return await run(scene).finally(() => scene.close());
+        const running = run(scene).catch(async (error) => {
+          await this.#logJobs(scene).catch(() => {});
+          throw error;
+        });
+        return await running.finally(() => scene.close());
       } catch (error) {
         for (const { output } of scene.replicas) if (output) this.context.log(output.slice(-1_000));
         throw error;
@@ -110,6 +114,12 @@ export class Stage {
       results: select(false),
       control: select(true),
     };
+  }
+
+  /** A stuck job logs nothing, so its row is the only clue. */
+  async #logJobs({ place, name }: Scene): Promise<void> {
+    const { items } = await place.db.jobs.list({ name, wait: '5s' });
+    this.context.log(`the jobs at ${Date.now()}: ${JSON.stringify(items)}`);
   }
 
   /** On SQLite, a paused transaction blocks the whole file, so each case gets its own. */
