@@ -87,13 +87,11 @@ describe.skipIf(!hasPostgres).each([...LIBRARIES, 'fastq'] as const)('behind %s'
     await old.db.job('newsletter', send, { atMostOnce: true }).start('a');
     await mailer.deploy(old);
     const job = await next.db.jobs.get('newsletter', 'a');
-    context
-      .expect(job)
-      .toMatchObject({
-        state: 'failed',
-        attempts: 1,
-        error: context.expect.stringContaining('shutdown rejected'),
-      });
+    context.expect(job).toMatchObject({
+      state: 'failed',
+      attempts: 1,
+      error: context.expect.stringContaining('shutdown rejected'),
+    });
   });
 
   test("a job isn't done if it didn't await its effects", async (context) => {
