@@ -40,6 +40,7 @@ export interface Slot {
   readonly granted: Deferred<void>;
   /** The locks and turns that the call holds, which open transactions may be waiting for. */
   readonly keys: readonly Key[];
+  readonly hasGrants: boolean;
   transaction?: Transaction;
   /** How long the pool took to provide the connection. */
   connectMs: number;
@@ -113,6 +114,7 @@ export class PoolShare {
       enclosing: this.#findEnclosing(),
       granted,
       keys: [...keys, ...findEnclosing().flatMap((callback) => [...callback.keys])],
+      hasGrants: keys.length > 0,
       connectMs: 0,
       hasStartedCallback: false,
       isLoan: false,
@@ -294,7 +296,11 @@ export class PoolShare {
 
   #chooseBorrower(): Slot | undefined {
     const granted = [...this.#granted];
-    if (this.#areAllWaiting()) return this.#listAwaited()[0];
+    if (this.#areAllWaiting()) {
+      // A cycle can pass through another process, so any call that holds a lease may be the one that everybody needs.
+      const holder = [...this.#urgent, ...this.#queued].find(({ hasGrants }) => hasGrants);
+      return this.#listAwaited()[0] ?? holder;
+    }
     if (!granted.some(isWaiting) || granted.some(({ isLoan }) => isLoan)) return undefined;
     // Some transaction may still finish and free a slot. If none does soon, help a callback that isn't making progress.
     const busy = new Set(granted.flatMap(({ enclosing }) => enclosing.at(-1) ?? []));
