@@ -40,6 +40,7 @@ const ALONE = [
   'test/suites/database/implicit.slow.test.ts',
   // The option `follow` patches `pg` for good.
   'test/integration/follow/*.test.ts',
+  'test/integration/planted-functions.slow.test.ts',
   'packages/holdfast/src/storage/file/progress-file.test.ts',
   'packages/etcd/test/storage/{handover,living-former-owner}.test.ts',
   'packages/holdfast/src/guard/file/permissions.test.ts',
