@@ -57,7 +57,7 @@ export interface DatabaseGuardOptions
 export interface DatabaseLockOptions<Tx> extends RunOptions, RepeatOption {
   /**
    * The `tx` of enclosing work. This work then runs in that transaction, which keeps the lock until it ends, and cannot
-   * commit if the work fails. `wait` is then 15 s by default.
+   * commit if the callback fails. `wait` is then 15 s by default.
    */
   readonly tx?: Tx | undefined;
 }
