@@ -34,6 +34,7 @@ async function setUp({ onTestFinished, skip }: TestContext, store: StoreName) {
       else computed.push(message.computed);
     });
     await once(child, 'message');
+    return child;
   };
   return { jobs: db.job('render'), notes, computed, logs, startReplica };
 }
@@ -68,6 +69,39 @@ describe.concurrent('jobs that block the event loop', LIMIT, () => {
       await Promise.all(ids.map((id) => jobs.run(id)));
       expect(computed.sort(), logs.join('\n')).toEqual(pages);
       expect(Object.keys(await notes.readAll()).sort()).toEqual(pages);
+      expect(logs).toEqual([]);
+    },
+  );
+
+  const together = {
+    store: 'postgres',
+    pages: 2,
+    stepMs: 2_400,
+    shape: 'after a download',
+  } as const;
+  test.for<Omit<Settings, 'address'>>([
+    ...(['postgres', 'mysql', 'mongodb', 'sqlite'] as const).map((store) => ({
+      ...together,
+      store,
+    })),
+    { ...together, stepMs: 4_500 },
+    { ...together, stepMs: 4_500, store: 'mongodb' },
+    { ...together, stepMs: 4_500, store: 'sqlite' },
+    { ...together, stepMs: 3_000, pages: 1, shape: 'before returning' },
+  ])(
+    'a worker keeps its jobs on $store when five $stepMs ms steps $shape run back to back',
+    async ({ store, ...settings }, context) => {
+      const { expect } = context;
+      const { jobs, computed, logs, startReplica } = await setUp(context, store);
+      const ids = times(5, String);
+      const pages = ids.flatMap((id) => times(settings.pages, (at) => `${id}/${at}`));
+      const standby = await startReplica({ ...settings, isStandby: true });
+      await jobs.startMany(ids.map((id) => [id, undefined]));
+      await startReplica(settings);
+      await expect.poll(() => computed.length, { timeout: 30_000 }).toBeGreaterThan(0);
+      standby.send('start');
+      await Promise.all(ids.map((id) => jobs.run(id)));
+      expect(computed.sort(), logs.join('\n')).toEqual(pages);
       expect(logs).toEqual([]);
     },
   );

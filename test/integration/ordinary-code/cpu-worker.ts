@@ -1,4 +1,5 @@
 /** A replica with default settings whose job blocks the event loop. It reports each step it computes, and each log entry. */
+import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { STORES, type StoreName } from '../../support/stores/index.ts';
 
@@ -8,12 +9,18 @@ export interface Settings {
   readonly pages: number;
   readonly stepMs: number;
   /** Where the handler computes. */
-  readonly shape: 'before the commit' | 'after a download' | 'inside the commit';
+  readonly shape:
+    | 'before the commit'
+    | 'after a download'
+    | 'inside the commit'
+    | 'before returning';
+  /** Only defines the job when it gets a message. */
+  readonly isStandby?: boolean;
 }
 
 export type Message = { readonly computed: string } | { readonly log: string } | 'ready';
 
-const { store, address, pages, stepMs, shape }: Settings = JSON.parse(process.argv[2]!);
+const { store, address, pages, stepMs, shape, isStandby }: Settings = JSON.parse(process.argv[2]!);
 const tell = (message: Message) => process.send!(message);
 const notes = await (await STORES[store]()).open(address);
 const db = await notes.guard({ log: (level, log) => level !== 'debug' && tell({ log }) });
@@ -24,7 +31,12 @@ function compute(page: string): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, stepMs);
 }
 
+if (isStandby) {
+  tell('ready');
+  await once(process, 'message');
+}
 db.job('render', async (job) => {
+  if (shape === 'before returning') return await sleep(50).then(() => compute(`${job.id}/0`));
   for (let at = job.checkpoint ?? 0; at < pages; at++) {
     const page = `${job.id}/${at}`;
     if (shape === 'after a download') await sleep(50);

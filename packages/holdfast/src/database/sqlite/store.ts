@@ -39,7 +39,9 @@ async function runWhenFree(
   isWanted: () => boolean,
 ): Promise<unknown[]> {
   const isWrite = statements.some(({ kind }) => WRITES.includes(kind));
-  const isRenewal = statements.some((one) => one.kind === 'put' && one.table === 'workers');
+  const isRenewal = statements.some(
+    (one) => (one.kind === 'put' || one.kind === 'update') && one.table === 'workers',
+  );
   const untilMs = realClock.now() + WAIT_MS_MAX;
   do {
     // A renewal can't wait for the event loop, because a handler may be about to block it.

@@ -21,6 +21,11 @@ export class SideConnection {
     return this.#run !== undefined;
   }
 
+  /** Whether a statement would be sent right away. */
+  get isReady(): boolean {
+    return this.isOpen && this.#users.isIdle;
+  }
+
   /** Does not call `use` if the client has no such connection. `signal` ends the wait for it. */
   borrow<T>(use: (run: Run) => Promise<T>, signal: AbortSignal): Promise<T | undefined> {
     return this.#users.run(async () => {

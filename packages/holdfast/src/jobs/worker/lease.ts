@@ -7,8 +7,9 @@ import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { afterHandOver, changeJob } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
+import type { Rows } from '../store/schema.ts';
 import { SideConnection } from '../store/side-connection.ts';
-import { put, remove, select } from '../store/statements.ts';
+import { put, remove, type Statement, select, update } from '../store/statements.ts';
 import type { Tables } from '../store/tables.ts';
 import type { Interruption, TakenJob } from './endings.ts';
 
@@ -49,6 +50,8 @@ export class WorkerLease {
   #storedNames: readonly string[] = this.#names;
   /** When the last confirmed renewal was sent. */
   #renewedAtMs = -Infinity;
+  /** When a renewal was last sent in between two blocking steps. */
+  #rescuedAtMs = -Infinity;
   /** The total time that this process couldn't run while it had attempts, and that total at `#renewedAtMs`. */
   #blockedMs = 0;
   #blockedAtRenewalMs = 0;
@@ -114,21 +117,23 @@ export class WorkerLease {
   }
 
   /**
+   * Call this after a handler's step, before using the database. If the step blocked the event loop, other handlers may be
+   * about to do the same. A transaction would sit idle during their steps, on a connection that a renewal may need.
+   */
+  async endStep(): Promise<void> {
+    this.#noticeBlock();
+    if (this.#blockedMs > this.#blockedAtRenewalMs) await yieldToEventLoop();
+  }
+
+  /**
    * Hands over all attempts if the database hasn't confirmed a renewal for almost a TTL. Time in which this process couldn't
    * run doesn't count: the next renewal shows which jobs were taken over, and the other attempts continue.
    */
   checkDeadline(): void {
-    const { clock, ttlMs } = this.#tables.host;
-    const lateMs = clock.now() - this.#checkDueAtMs;
-    if (lateMs > ttlMs / DEADLINE_CHECKS_PER_TTL) {
-      this.#blockedMs += lateMs;
-      this.#checkDueAtMs += lateMs;
-      // Other handlers may be about to block too, before any timer can fire, so send a renewal right now.
-      this.#loop.wake();
-    }
+    this.#noticeBlock();
     if (this.isValid) return;
     const blockedMs = this.#blockedMs - this.#blockedAtRenewalMs;
-    if (this.#ageMs - blockedMs < VALID_PART * ttlMs) {
+    if (this.#ageMs - blockedMs < VALID_PART * this.#tables.host.ttlMs) {
       this.#lapseMs = blockedMs;
       return;
     }
@@ -163,27 +168,23 @@ export class WorkerLease {
   async #renew(): Promise<number | undefined> {
     const tables = this.#tables;
     const { namespace, host } = tables;
-    const { clock, ttlMs, holder } = host;
+    const { clock, ttlMs } = host;
     if (!this.#isNeeded) return undefined;
     this.checkDeadline();
     const names = this.#names;
     const attempts = [...this.attempts];
     const sent = { atMs: clock.now(), blockedMs: this.#blockedMs, wasValid: this.isValid };
-    const row = {
-      key: this.key,
-      namespace,
-      holder,
-      names: JSON.stringify(names),
-      expires_at: tables.now() + ttlMs,
-    };
     const everyMs = ttlMs / RENEWALS_PER_TTL;
     const where = { state: 'running', namespace, worker: this.key } as const;
-    const [, rows] = await tables.send(
-      [put('workers', row), select('jobs', { columns: COLUMNS, where })],
-      attempts.length > 0 || this.#keepsConnection
-        ? { via: this.#connection, waitMs: everyMs }
-        : {},
+    const needsOwnConnection = attempts.length > 0 || this.#keepsConnection;
+    const options = needsOwnConnection ? { via: this.#connection, waitMs: everyMs } : {};
+    const renewal = attempts.length > 0 ? this.#extend() : this.#store();
+    const [count, rows] = await tables.send(
+      [renewal, select('jobs', { columns: COLUMNS, where })],
+      options,
     );
+    // The row was swept or lost in a restore, or a newer renewal has overtaken this one.
+    if (attempts.length > 0 && count === 0) await tables.send([this.#store()], options);
     this.checkDeadline();
     this.#storedNames = names;
     this.#renewedAtMs = sent.atMs;
@@ -192,6 +193,47 @@ export class WorkerLease {
     // A takeover may still be in flight at the first renewal after a lapse, so the lapse is kept until the second.
     if (sent.wasValid && this.isValid) this.#lapseMs = undefined;
     return everyMs - this.#ageMs;
+  }
+
+  #store(): Statement {
+    return put('workers', this.#createRow());
+  }
+
+  /** A renewal can be held up by blocking steps, and then it must not undo one that was sent in between them. */
+  #extend(): Statement<number> {
+    const { key, names, expires_at } = this.#createRow();
+    const where = { key, expires_at: { atMost: expires_at } };
+    return update('workers', { where, set: { names, expires_at } });
+  }
+
+  #createRow(): Rows['workers'] {
+    const { namespace, host } = this.#tables;
+    return {
+      key: this.key,
+      namespace,
+      holder: host.holder,
+      names: JSON.stringify(this.#names),
+      expires_at: this.#tables.now() + host.ttlMs,
+    };
+  }
+
+  /**
+   * Handlers that wake up from their own I/O run back to back, and no timer fires and no response arrives until the last one
+   * is done. Sending still works, so this sends a renewal whenever the lease might not outlast the next step. Each of those
+   * renewals needs a connection that's already open and idle, so it sends as few as possible.
+   */
+  #noticeBlock(): void {
+    const { clock, ttlMs } = this.#tables.host;
+    const nowMs = clock.now();
+    const lateMs = nowMs - this.#checkDueAtMs;
+    if (lateMs <= ttlMs / DEADLINE_CHECKS_PER_TTL) return;
+    this.#blockedMs += lateMs;
+    this.#checkDueAtMs = nowMs;
+    if (nowMs - Math.max(this.#renewedAtMs, this.#rescuedAtMs) < ttlMs / 2) return;
+    this.#rescuedAtMs = nowMs;
+    const via = this.#connection.isReady ? this.#connection : undefined;
+    // If this fails, the next regular renewal reports why.
+    this.#tables.send([this.#extend()], { via }).catch(() => {});
   }
 
   #checkLater(): void {
