@@ -14,6 +14,7 @@ import { type Copied, type CopyOptions, copy } from '../../engine/copy.ts';
 import { openEngine } from '../../engine/open.ts';
 import { HoldfastError, invalidArgument } from '../../model/errors.ts';
 import { importPeer } from '../../peer.ts';
+import { PIN_SEARCH_PATH } from '../../postgres/facts.ts';
 import { isPostgres, isRedis } from '../stores.ts';
 
 /** The old backend's ID gets this prefix. It then opens no more sessions, and no guard accepts its grants. */
@@ -71,9 +72,7 @@ async function switchOver(connectionString: string, old: Status, next: Status): 
     const driver = await chooseDriver(pool);
     const hasGuard = await hasSchema(driver, systemClock);
     await runStatements(driver, systemClock, async (query) => {
-      await query(
-        `set local search_path = pg_catalog, pg_temp; set local lock_timeout = ${WAIT_MS_MAX}`,
-      );
+      await query(`${PIN_SEARCH_PATH}; set local lock_timeout = ${WAIT_MS_MAX}`);
       if (hasGuard) await switchGuard(query, old, next);
       await retire(query, old, next);
     });

@@ -18,6 +18,7 @@ import { Evictor } from './eviction.ts';
 import { lendToMongoose, runOutside } from './mongoose.ts';
 import { lendSession, requireTransaction } from './session.ts';
 import { MongoStore } from './store.ts';
+import { failingStuckWrites } from './stuck-writes.ts';
 import { MongoTransaction } from './transaction.ts';
 
 /** A key to lock, and the text to store at once. */
@@ -53,12 +54,14 @@ export function mongoAdapter({ db, mongoose }: Driver): BuiltInAdapter<Session> 
         await transaction.commit();
       };
       const { ensureOpen } = scope;
-      try {
-        if (mongoose) await lendToMongoose(mongoose, { session, ensureOpen }, transact);
-        else await transact(lendSession(session, ensureOpen));
-      } finally {
-        await transaction.end(db, scope.signal.aborted);
-      }
+      await failingStuckWrites(db, async () => {
+        try {
+          if (mongoose) await lendToMongoose(mongoose, { session, ensureOpen }, transact);
+          else await transact(lendSession(session, ensureOpen));
+        } finally {
+          await transaction.end(db, scope.signal.aborted);
+        }
+      });
     },
     store,
     runOnTables: (session, statement) =>

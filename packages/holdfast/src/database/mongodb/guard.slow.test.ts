@@ -1,3 +1,5 @@
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
+import type { Socket } from 'node:net';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Admin, ClientSession, MongoClient, type MongoClientOptions } from 'mongodb';
 import {
@@ -346,6 +348,23 @@ describe.skipIf(!installed('mongod'))(
       };
       await db.schedule('blip', '0 0 1 1 *', work).run({ extra: true });
       expect(await readCount()).toBe(1);
+    });
+
+    test('a job continues if its callback sends a command on a connection that is just closing', async () => {
+      const sockets: Socket[] = [];
+      const collect = (message: unknown) => sockets.push(Object(message).socket);
+      subscribe('net.client.socket', collect);
+      onTestFinished(() => void unsubscribe('net.client.socket', collect));
+      const { db, add } = await open();
+      let runs = 0;
+      const job = db.job('a', ({ finish }) =>
+        finish((session) => {
+          if (++runs === 1) for (const socket of sockets) socket.destroy();
+          return add(session);
+        }),
+      );
+      await job.run('a', undefined, { wait: '20s' });
+      expect([runs, await readCount()]).toEqual([2, 1]);
     });
 
     test('a transaction that expires within an operation is reported as rolled back', async () => {

@@ -20,6 +20,7 @@ import {
   type TableStatement,
 } from './job-statements.ts';
 import { requireTransaction } from './session.ts';
+import { failingStuckWrites } from './stuck-writes.ts';
 
 /** A failover cannot undo what is written or read with these settings. */
 const DURABLE = {
@@ -51,12 +52,7 @@ export class MongoStore implements Store {
   }
 
   borrow<T>(use: (run: Run) => Promise<T>): Promise<T> {
-    return use(async (statements) => {
-      const results = [];
-      for (const statement of statements)
-        results.push(await this.#runAlone(statement).catch((error) => this.#fail(error)));
-      return results;
-    });
+    return use((statements) => failingStuckWrites(this.#db, () => this.#runAll(statements)));
   }
 
   join(tx: unknown): (statement: Statement) => Promise<unknown> {
@@ -76,6 +72,13 @@ export class MongoStore implements Store {
     if (kind === 'update' && result === 0)
       await this.#runDurably({ kind: 'delete', table, where: { key: '' } });
     return result;
+  }
+
+  async #runAll(statements: readonly Statement[]): Promise<unknown[]> {
+    const results = [];
+    for (const statement of statements)
+      results.push(await this.#runAlone(statement).catch((error) => this.#fail(error)));
+    return results;
   }
 
   async #runAlone(statement: Statement): Promise<unknown> {
