@@ -6,6 +6,7 @@ import PQueue from 'p-queue';
 import type pg from 'pg';
 import { defer, lastValueFrom } from 'rxjs';
 import { afterAll, beforeAll, type TestContext } from 'vitest';
+import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import {
   type DatabaseGuard,
   guardPostgres,
@@ -81,6 +82,16 @@ export function usePostgres(): (context: TestContext) => Promise<App> {
         }
       },
     };
+  };
+}
+
+/** Returns a function whose calls all wait until there have been `count` of them. */
+export function barrier(count: number): () => Promise<void> {
+  const { promise, resolve } = deferred<void>();
+  let calls = 0;
+  return () => {
+    if (++calls === count) resolve();
+    return promise;
   };
 }
 

@@ -7,7 +7,7 @@ import { TTL_MS_DEFAULT } from '../../../packages/holdfast/src/client/session/se
 import { hasPostgres } from '../../support/postgres-engine.ts';
 import { installed } from '../../support/servers/daemon.ts';
 import { startRedis } from '../../support/servers/redis.ts';
-import { type Replica, times, usePostgres } from './app.ts';
+import { barrier, type Replica, times, usePostgres } from './app.ts';
 
 const startApp = usePostgres();
 const hasServers = hasPostgres && installed('redis-server');
@@ -197,12 +197,10 @@ describe.skipIf(!hasServers).concurrent('a busy pool', () => {
   });
 
   const fillAndNest = ({ db }: Replica, nested: (tx: pg.PoolClient) => Promise<unknown>) => {
-    const allInside = deferred<void>();
-    let inside = 0;
+    const waitUntilAllAreInside = barrier(9);
     const order = (at: number) =>
       db.withLock(`orders/${at}`, async () => {
-        if (++inside === 9) allInside.resolve();
-        await allInside.promise;
+        await waitUntilAllAreInside();
         await db.withLock(`stock/${at}`, nested, { wait: '5m' });
       });
     return Promise.all(

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { hasPostgres } from '../../support/postgres-engine.ts';
-import { LIBRARIES, times, usePostgres } from './app.ts';
+import { barrier, LIBRARIES, times, usePostgres } from './app.ts';
 
 const startApp = usePostgres();
 const DEADLOCK = { code: 'deadlock' };
@@ -13,12 +13,10 @@ describe.skipIf(!hasPostgres).concurrent.each(LIBRARIES)('behind %s', (library) 
     const app = await startApp(context);
     const { db } = await app.open();
     const wrap = app.wrapIn(library);
-    const allInside = deferred<void>();
-    let inside = 0;
+    const waitUntilAllAreInside = barrier(9);
     const order = (at: number) =>
       db.withLock(`orders/${at}`, async () => {
-        if (++inside === 9) allInside.resolve();
-        await allInside.promise;
+        await waitUntilAllAreInside();
         return await wrap(() => db.withLock(`stock/${at}`, () => at, { wait: '20s' }));
       });
     context.expect(await Promise.all(times(12, order))).toEqual(times(12, (at) => at));
