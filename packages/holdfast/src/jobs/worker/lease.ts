@@ -219,7 +219,7 @@ export class WorkerLease {
 
   /**
    * Handlers that wake up from their own I/O run back to back, and no timer fires and no response arrives until the last one
-   * is done. Sending still works, so this sends a renewal whenever the lease might not outlast the next step. Each of those
+   * is done. Sending still works, so this sends a renewal whenever the lease could expire during the next step. Each of those
    * renewals needs a connection that's already open and idle, so it sends as few as possible.
    */
   #noticeBlock(): void {
