@@ -21,7 +21,7 @@ describe.skipIf(!installed(...postgresCommands, 'pgbouncer'))('PostgreSQL (Debia
     const second = await first.restart();
     expect((await second.psql('select n from t')).stdout).toBe('7');
     const pooler = await startPgBouncer(second);
-    expect(pooler.output()).toContain('pgbouncer');
+    await expect.poll(() => pooler.output(), { timeout: 10_000 }).toContain('pgbouncer');
     await pooler.stop();
     await second.stop();
     expect([alive(first.pid), alive(second.pid), alive(pooler.pid)]).toEqual([false, false, false]);

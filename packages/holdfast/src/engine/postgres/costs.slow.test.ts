@@ -27,14 +27,17 @@ describe.skipIf(!hasPostgres)('the costs on PostgreSQL', () => {
       expect(queries).toEqual(Array(40).fill('serve_plain'));
     });
 
-    test('a client that holds nothing is silent after one TTL', async () => {
+    test('a client that holds nothing only sends its contention summary after one TTL', async () => {
       const { pool, queries } = countingPool(servers[route].url);
       const lock = (await startClient(pool, { ttl: 1_500 })).lock('idle');
-      await Promise.all([lock.run(() => {}), lock.run(() => {})]);
+      // Only a wait of at least 100 ms is reported, so a shorter one would depend on the machine's speed.
+      const hold = () => lock.run(() => sleep(systemClock, 400));
+      await Promise.all([hold(), hold()]);
       await sleep(systemClock, 1_500);
       expect(queries.splice(0)).toContain('end');
+      await eventually(() => queries.includes('apply'), 'the summary');
       await sleep(systemClock, 1_500);
-      expect(queries).toEqual([]);
+      expect(queries).toEqual(['open', 'apply']);
     });
 
     test('a waiter and a view poll only behind a pooler', async () => {
