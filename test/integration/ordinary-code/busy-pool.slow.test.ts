@@ -4,6 +4,8 @@ import type pg from 'pg';
 import { afterAll, beforeAll, describe, type TestContext, test } from 'vitest';
 import { deferred } from '../../../packages/holdfast/src/base/deferred.ts';
 import { TTL_MS_DEFAULT } from '../../../packages/holdfast/src/client/session/sessions.ts';
+import { KEEP_ALIVE } from '../../../packages/holdfast/src/database/postgres/gate.ts';
+import { openPool } from '../../support/orms/database.ts';
 import { hasPostgres } from '../../support/postgres-engine.ts';
 import { installed } from '../../support/servers/daemon.ts';
 import { startRedis } from '../../support/servers/redis.ts';
@@ -112,6 +114,24 @@ describe.skipIf(!hasServers).concurrent.each(['PostgreSQL', 'Redis'])('locks on 
     await Promise.all([restock, ...orders]);
   });
 
+  test.for([500, 7_000])(
+    'nested calls finish after another replica held their lock for %i ms, while more callers are queued',
+    async (heldMs, context) => {
+      const { busy, idle } = await openTwo(context, backend);
+      const lock = idle.db.client.lock('stock');
+      const grant = await lock.acquire();
+      const order = (at: number) =>
+        busy.db.withLock(`orders/${at}`, () => busy.db.once(`${at}`, () => at, { lock: 'stock' }));
+      const orders = Promise.all(times(12, order));
+      await context.expect
+        .poll(async () => (await lock.inspect()).waiters.length)
+        .toBeGreaterThanOrEqual(9);
+      await sleep(heldMs);
+      await grant.release();
+      context.expect(await orders).toEqual(times(12, (at) => at));
+    },
+  );
+
   test('a call gets both a contended lock and a slot on a pool that frees one every five seconds', async (context) => {
     const { busy, idle } = await openTwo(context, backend);
     let isBusy = true;
@@ -188,6 +208,27 @@ describe.skipIf(!hasServers).concurrent('a busy pool', () => {
     },
   );
 
+  test("doesn't mistake a connection that's slow to open for a full pool", async (context) => {
+    const app = await startApp(context);
+    let opened = 0;
+    const onConnect = () => sleep(++opened === 4 ? 2_000 : 0);
+    const pool = openPool(app.url, { onConnect });
+    context.onTestFinished(() => pool.end());
+    const { db, logs } = await app.open({}, pool);
+    const isFreed = deferred<void>();
+    const calls = [];
+    // Callbacks that start one by one leave it to the check for a spare to open each new connection.
+    for (let at = 0; at < 5; at++) {
+      const isInside = deferred<void>();
+      const stay = () => Promise.all([isInside.resolve(), isFreed.promise]);
+      calls.push(db.withLock(`seats/${at}`, stay));
+      await isInside.promise;
+    }
+    isFreed.resolve();
+    await Promise.all(calls);
+    context.expect(logs.filter((text) => text.includes('`poolSize`'))).toEqual([]);
+  });
+
   test('keeps the spare connection free while a callback fans out into nested calls', async (context) => {
     const { db, pool } = await (await startApp(context)).open();
     const update = () => sleep(1_500).then(() => pool.query('select 1'));
@@ -216,6 +257,21 @@ describe.skipIf(!hasServers).concurrent('a busy pool', () => {
   test('rolls back one nested call that queries the full pool, and then finishes the rest', async (context) => {
     const replica = await (await startApp(context)).open();
     const outcomes = await fillAndNest(replica, () => replica.pool.query('select 1'));
+    context.expect(outcomes.sort()).toEqual(['deadlock', ...times(8, () => 'done')]);
+  });
+
+  test("doesn't mistake a keep-alive for the progress of a stuck nested call", async (context) => {
+    const app = await startApp(context);
+    const pool = openPool(app.url);
+    context.onTestFinished(() => pool.end());
+    // Keep-alives are sent every 2.5 seconds, so this leaves one in flight nearly all the time.
+    pool.on('connect', (client) => {
+      client.query = new Proxy(client.query, {
+        apply: (query, self, args) =>
+          Reflect.apply(query, self, args[0] === KEEP_ALIVE ? ['select pg_sleep(2.3)'] : args),
+      });
+    });
+    const outcomes = await fillAndNest(await app.open({}, pool), () => pool.query('select 1'));
     context.expect(outcomes.sort()).toEqual(['deadlock', ...times(8, () => 'done')]);
   });
 

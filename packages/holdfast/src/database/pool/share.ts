@@ -23,6 +23,8 @@ import { choosePatienceMs, PATIENCE_MS, type PoolUser, SpareCheck } from './spar
 export interface SlotRequest extends Pick<Wait, 'name' | 'hasTimeout'> {
   /** The locks of the caller's grants. Async context doesn't know about a grant that was passed in. */
   readonly keys?: readonly Key[];
+  /** True if the call was given a grant, which it can't release while it waits. */
+  readonly keepsGrant?: boolean;
   /** Puts the call at the front of the queue. Nested calls always go there. */
   readonly isUrgent?: boolean;
 }
@@ -40,7 +42,7 @@ export interface Slot {
   readonly granted: Deferred<void>;
   /** The locks and turns that the call holds, which open transactions may be waiting for. */
   readonly keys: readonly Key[];
-  readonly hasGrants: boolean;
+  readonly keepsGrant: boolean;
   transaction?: Transaction;
   /** How long the pool took to provide the connection. */
   connectMs: number;
@@ -49,6 +51,7 @@ export interface Slot {
 }
 
 const LEND_EVERY_MS = 20;
+const GUESS_AFTER_MS = 5_000;
 /** Long enough to take an uncontended lock. */
 const KEEP_MS_MIN = 100;
 /** How long a loan may keep everything else waiting, while no transaction sends a statement. */
@@ -63,9 +66,8 @@ let count = 0;
 export class PoolShare {
   /** For the deadlock detection, a transaction's callback holds this key. */
   readonly key: Key = `connection ${++count}`;
-  readonly #pool: { readonly waitingCount?: number };
   readonly #size: number;
-  readonly #spare = new SpareCheck(() => this.#countWorking());
+  readonly #spare: SpareCheck;
   readonly #granted = new Set<Slot>();
   readonly #urgent = new Set<Slot>();
   readonly #queued = new Set<Slot>();
@@ -81,8 +83,8 @@ export class PoolShare {
   #hasWarned = false;
 
   private constructor(pool: object, size: number) {
-    this.#pool = pool;
     this.#size = size;
+    this.#spare = new SpareCheck(pool, () => this.#countWorking());
     this.#limit = Math.max(1, size - 1);
   }
 
@@ -104,7 +106,7 @@ export class PoolShare {
     return this.isBehind ? realClock.now() - this.#connectedAtMs : 0;
   }
 
-  request(user: PoolUser, { keys = [], isUrgent, ...wait }: SlotRequest): Slot {
+  request(user: PoolUser, { keys = [], keepsGrant = false, isUrgent, ...wait }: SlotRequest): Slot {
     const granted = deferred<void>();
     const slot: Slot = {
       ready: granted.promise,
@@ -114,7 +116,7 @@ export class PoolShare {
       enclosing: this.#findEnclosing(),
       granted,
       keys: [...keys, ...findEnclosing().flatMap((callback) => [...callback.keys])],
-      hasGrants: keys.length > 0,
+      keepsGrant,
       connectMs: 0,
       hasStartedCallback: false,
       isLoan: false,
@@ -296,11 +298,7 @@ export class PoolShare {
 
   #chooseBorrower(): Slot | undefined {
     const granted = [...this.#granted];
-    if (this.#areAllWaiting()) {
-      // A cycle can pass through another process, so any call that holds a lease may be the one that everybody needs.
-      const holder = [...this.#urgent, ...this.#queued].find(({ hasGrants }) => hasGrants);
-      return this.#listAwaited()[0] ?? holder;
-    }
+    if (this.#areAllWaiting()) return this.#listAwaited()[0] ?? this.#guessAwaited();
     if (!granted.some(isWaiting) || granted.some(({ isLoan }) => isLoan)) return undefined;
     // Some transaction may still finish and free a slot. If none does soon, help a callback that isn't making progress.
     const busy = new Set(granted.flatMap(({ enclosing }) => enclosing.at(-1) ?? []));
@@ -319,6 +317,15 @@ export class PoolShare {
   }
 
   /**
+   * A cycle can pass through another process, where we can't see who's waiting for a queued call's grant. Guessing is a last
+   * resort, because a borrower that makes a nested call of its own leaves no connection for anyone.
+   */
+  #guessAwaited(): Slot | undefined {
+    if (realClock.now() - this.#connectedAtMs < GUESS_AFTER_MS) return undefined;
+    return [...this.#urgent, ...this.#queued].find(({ keepsGrant }) => keepsGrant);
+  }
+
+  /**
    * If the borrower's callback queries the pool, nothing can ever continue. That looks just like a slow API call, so the
    * loan is only recalled after a long time in which no transaction did anything and the pool had no connection to give.
    */
@@ -327,11 +334,10 @@ export class PoolShare {
       [...this.#granted].reduce((sum, { transaction }) => sum + (transaction?.statements ?? 0), 0);
     const before = countStatements();
     const check = async (): Promise<void> => {
-      // Only `pg` tells us when nobody is waiting for a connection.
       const isHarmless =
         !slot.isLoan ||
-        [...this.#granted].some(({ transaction }) => transaction?.driver.isBusy?.()) ||
-        this.#pool.waitingCount === 0 ||
+        [...this.#granted].some(({ transaction }) => transaction?.isRunningStatement) ||
+        this.#spare.isNobodyWaiting ||
         (await this.#spare.check(slot.user, PATIENCE_MS));
       if (!slot.isLoan) return;
       if (isHarmless || countStatements() !== before) return this.#watchLoan(slot);

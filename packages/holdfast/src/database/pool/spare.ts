@@ -20,12 +20,14 @@ export function choosePatienceMs(lastConnectMs: number): number {
 }
 
 export class SpareCheck {
+  readonly #pool: { readonly waitingCount?: number };
   readonly #countTransactions: () => number;
   #probing: Promise<boolean> | undefined;
   /** The most transactions that were recently open while the pool had another connection to give. */
   #confirmed = { transactions: 0, untilMs: 0 };
 
-  constructor(countTransactions: () => number) {
+  constructor(pool: object, countTransactions: () => number) {
+    this.#pool = pool;
     this.#countTransactions = countTransactions;
   }
 
@@ -35,11 +37,17 @@ export class SpareCheck {
     return realClock.now() < untilMs && this.#countTransactions() <= transactions;
   }
 
-  /** Resolves to false if the pool doesn't provide a connection in time. */
+  /** Only `pg` tells us this. It doesn't count a request for which it's already opening a connection. */
+  get isNobodyWaiting(): boolean {
+    return this.#pool.waitingCount === 0;
+  }
+
+  /** Resolves to false if the pool doesn't provide a connection in time, unless it's known to be opening one. */
   check(user: PoolUser, ms: number): Promise<boolean> {
     return new Promise((resolve) => {
       const atMs = realClock.now() + ms;
-      const cancelTimeout = setResponseTimeout(realClock, { atMs }, () => resolve(false));
+      const timeOut = () => resolve(this.isNobodyWaiting);
+      const cancelTimeout = setResponseTimeout(realClock, { atMs }, timeOut);
       void this.probe(user).then(resolve).finally(cancelTimeout);
     });
   }
