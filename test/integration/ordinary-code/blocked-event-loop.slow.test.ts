@@ -85,6 +85,7 @@ describe.concurrent('jobs that block the event loop', LIMIT, () => {
       store,
     })),
     { ...together, stepMs: 4_500 },
+    { ...together, stepMs: 4_500, pages: 1, shape: 'while the pool is busy' },
     { ...together, stepMs: 4_500, store: 'mongodb' },
     { ...together, stepMs: 4_500, store: 'sqlite' },
     { ...together, stepMs: 3_000, pages: 1, shape: 'before returning' },

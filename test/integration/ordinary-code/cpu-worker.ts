@@ -12,6 +12,7 @@ export interface Settings {
   readonly shape:
     | 'before the commit'
     | 'after a download'
+    | 'while the pool is busy'
     | 'inside the commit'
     | 'before returning';
   /** Only defines the job when it gets a message. */
@@ -39,7 +40,8 @@ db.job('render', async (job) => {
   if (shape === 'before returning') return await sleep(50).then(() => compute(`${job.id}/0`));
   for (let at = job.checkpoint ?? 0; at < pages; at++) {
     const page = `${job.id}/${at}`;
-    if (shape === 'after a download') await sleep(50);
+    if (shape === 'while the pool is busy') void notes.transaction(() => sleep(100));
+    if (shape === 'after a download' || shape === 'while the pool is busy') await sleep(50);
     if (shape !== 'inside the commit') compute(page);
     await job.commit(at + 1, (tx) => {
       if (shape === 'inside the commit') compute(page);

@@ -33,8 +33,10 @@ export function postgresStore(server: Server & { readonly poolSize: number }): S
     borrow,
     connectsThroughPool: !driver.reveal,
     async connect(signal) {
-      if (driver.reveal) return alone(await connectBesidePool(driver, signal));
-      return driver.borrow ? await holdConnection(borrow, server.poolSize, signal) : undefined;
+      if (!driver.reveal)
+        return driver.borrow ? await holdConnection(borrow, server.poolSize, signal) : undefined;
+      const { query, isPipelined } = await connectBesidePool(driver, signal);
+      return Object.assign(alone(query), { isPipelined });
     },
     join(tx) {
       const send = chooseSender(tx);

@@ -5,7 +5,11 @@ import type { Statement } from './statements.ts';
  * Runs statements in order, and returns their results. Errors: `conflict` or `deadline-exceeded` if a row stays locked;
  * `unavailable` if the database may work again later, also if it is read-only; `permission-denied`.
  */
-export type Run = (statements: readonly Statement[]) => Promise<unknown[]>;
+export interface Run {
+  (statements: readonly Statement[]): Promise<unknown[]>;
+  /** True if a call sends its statements right away, even while an earlier call is waiting for its response. */
+  readonly isPipelined?: boolean;
+}
 
 /**
  * Outside a transaction, `Run` sees all that is committed, commits its writes durably, and waits at most about a second for

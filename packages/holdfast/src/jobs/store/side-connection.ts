@@ -26,6 +26,11 @@ export class SideConnection {
     return this.isOpen && this.#users.isIdle;
   }
 
+  /** The open connection, if it can send statements without waiting for its other users. */
+  get pipeline(): Run | undefined {
+    return this.#run?.isPipelined ? this.#run : undefined;
+  }
+
   /** Does not call `use` if the client has no such connection. `signal` ends the wait for it. */
   borrow<T>(use: (run: Run) => Promise<T>, signal: AbortSignal): Promise<T | undefined> {
     return this.#users.run(async () => {

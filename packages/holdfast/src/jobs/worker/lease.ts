@@ -217,11 +217,6 @@ export class WorkerLease {
     };
   }
 
-  /**
-   * Handlers that wake up from their own I/O run back to back, and no timer fires and no response arrives until the last one
-   * is done. Sending still works, so this sends a renewal whenever the lease could expire during the next step. Each of those
-   * renewals needs a connection that's already open and idle, so it sends as few as possible.
-   */
   #noticeBlock(): void {
     const { clock, ttlMs } = this.#tables.host;
     const nowMs = clock.now();
@@ -229,11 +224,23 @@ export class WorkerLease {
     if (lateMs <= ttlMs / DEADLINE_CHECKS_PER_TTL) return;
     this.#blockedMs += lateMs;
     this.#checkDueAtMs = nowMs;
-    if (nowMs - Math.max(this.#renewedAtMs, this.#rescuedAtMs) < ttlMs / 2) return;
-    this.#rescuedAtMs = nowMs;
-    const via = this.#connection.isReady ? this.#connection : undefined;
     // If this fails, the next regular renewal reports why.
-    this.#tables.send([this.#extend()], { via }).catch(() => {});
+    this.#renewBetweenSteps(nowMs).catch(() => {});
+  }
+
+  /**
+   * Handlers that wake up from their own I/O run back to back, and no response arrives until the last one is done. Sending
+   * still works, though. Without pipelining, each renewal needs a connection that's already open and idle, so we only send
+   * one if the lease could expire during the next step.
+   */
+  async #renewBetweenSteps(nowMs: number): Promise<void> {
+    const { pipeline, isReady } = this.#connection;
+    const everyMs = this.#tables.host.ttlMs / (pipeline ? RENEWALS_PER_TTL : 2);
+    if (nowMs - Math.max(this.#renewedAtMs, this.#rescuedAtMs) < everyMs) return;
+    this.#rescuedAtMs = nowMs;
+    const renewal = [this.#extend()];
+    if (pipeline) await pipeline(renewal);
+    else await this.#tables.send(renewal, { via: isReady ? this.#connection : undefined });
   }
 
   #checkLater(): void {

@@ -15,7 +15,7 @@ export function evaluateUrgently(
   expression: string,
 ): Promise<Answer> {
   const besidePool = async (signal: AbortSignal): Promise<Answer> => {
-    const query = await connectBesidePool(driver, signal);
+    const { query } = await connectBesidePool(driver, signal);
     return await query(`select (${expression})::text as answer`);
   };
   const inPool = () => evaluate(driver, clock, expression);
@@ -23,10 +23,16 @@ export function evaluateUrgently(
 }
 
 /** Opens a connection with the settings that the driver reveals, and closes it when the signal aborts. */
-export async function connectBesidePool(driver: Driver, signal: AbortSignal): Promise<Query> {
+export async function connectBesidePool(
+  driver: Driver,
+  signal: AbortSignal,
+): Promise<{ readonly query: Query; readonly isPipelined: boolean }> {
   const { create, onConnect } = connectLikePool(await toPool(await driver.reveal!()));
   signal.throwIfAborted();
   const client: Foreign = flagAsOwn(create());
+  // `pg` can pipeline since 8.23. Its native client, which has no `connection`, still waits for the previous batch.
+  const isPipelined = 'pipeline' in client && 'connection' in client;
+  if (isPipelined) client.pipeline = true;
   // The running step rejects with the same error.
   client.on('error', () => {});
   onAbort(signal, () => {
@@ -36,5 +42,6 @@ export async function connectBesidePool(driver: Driver, signal: AbortSignal): Pr
   });
   await client.connect();
   await onConnect?.(client);
-  return new AutocommitSession(client, (text) => client.query(text).then(findAnswer)).query;
+  const { query } = new AutocommitSession(client, (text) => client.query(text).then(findAnswer));
+  return { query, isPipelined };
 }
