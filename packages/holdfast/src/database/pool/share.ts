@@ -12,6 +12,7 @@ import {
   findEnclosing,
   findWaitingFor,
   type Key,
+  type RunningWork,
   type Wait,
   watchForDeadlock,
 } from '../../client/nesting.ts';
@@ -108,14 +109,15 @@ export class PoolShare {
 
   request(user: PoolUser, { keys = [], keepsGrant = false, isUrgent, ...wait }: SlotRequest): Slot {
     const granted = deferred<void>();
+    const callbacks = findEnclosing();
     const slot: Slot = {
       ready: granted.promise,
       release: () => this.#release(slot),
       sinceMs: realClock.now(),
       user,
-      enclosing: this.#findEnclosing(),
+      enclosing: this.#findSlots(callbacks),
       granted,
-      keys: [...keys, ...findEnclosing().flatMap((callback) => [...callback.keys])],
+      keys: [...keys, ...callbacks.flatMap((callback) => [...callback.keys])],
       keepsGrant,
       connectMs: 0,
       hasStartedCallback: false,
@@ -195,7 +197,7 @@ export class PoolShare {
     user: PoolUser,
     wait: WaitLimits & Pick<Wait, 'name' | 'advice'>,
   ): Promise<void> {
-    const ends = this.#findEnclosing().map(
+    const ends = this.#findSlots(findEnclosing()).map(
       ({ transaction }) => new Promise<void>((resolve) => transaction!.onEnd(resolve)),
     );
     if (ends.length === 0) return;
@@ -216,8 +218,8 @@ export class PoolShare {
     return false;
   }
 
-  #findEnclosing(): Slot[] {
-    return findEnclosing()
+  #findSlots(callbacks: readonly RunningWork[]): Slot[] {
+    return callbacks
       .filter(({ keys }) => keys.has(this.key))
       .flatMap((work) => [...this.#granted].filter((slot) => slot.transaction?.running === work));
   }
@@ -254,7 +256,9 @@ export class PoolShare {
   }
 
   #countWorking(): number {
-    return [...this.#granted].filter(({ transaction }) => transaction?.phase === 'working').length;
+    let working = 0;
+    for (const { transaction } of this.#granted) if (transaction?.phase === 'working') working++;
+    return working;
   }
 
   #areAllWaiting(): boolean {
