@@ -1,6 +1,7 @@
 /** Repeats a step in the background, one round at a time. Its timer does not keep the process running. */
 import { type Deferred, deferred } from '../base/deferred.ts';
 import { errorMessage } from '../model/errors.ts';
+import { isTemporary } from './limits.ts';
 import type { Tables } from './store/tables.ts';
 
 /** Returns the time until the next round, or `undefined` to wait for a call of `wake`. */
@@ -16,6 +17,7 @@ export class Loop {
   #dueAtMs = Infinity;
   #loggedAtMs = -Infinity;
   #isRunning = false;
+  #hasLastRoundFailed = false;
   #nextRound: Deferred<void> | undefined;
   #cancelTimer = (): void => {};
 
@@ -62,8 +64,11 @@ export class Loop {
     this.#dueAtMs = Infinity;
     try {
       if (!this.#tables.closed.aborted) this.wake((await this.#step()) ?? Infinity);
+      this.#hasLastRoundFailed = false;
     } catch (error) {
-      this.#report(error);
+      // One timeout doesn't show that the database is down, because a handler may have been blocking the event loop.
+      if (this.#hasLastRoundFailed || !isTemporary(error)) this.#report(error);
+      this.#hasLastRoundFailed = true;
       this.wake(RETRY_MS);
     }
     this.#isRunning = false;
