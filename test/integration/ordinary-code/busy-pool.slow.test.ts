@@ -260,6 +260,29 @@ describe.skipIf(!hasServers).concurrent('a busy pool', () => {
     context.expect(outcomes.sort()).toEqual(['deadlock', ...times(8, () => 'done')]);
   });
 
+  test('leaves the freed connection to the rolled-back callback until it settles', async (context) => {
+    const replica = await (await startApp(context)).open();
+    const outcomes = await fillAndNest(replica, async () => {
+      await replica.pool.query('select 1');
+      await sleep(200);
+      await replica.pool.query('select 2');
+    });
+    context.expect(outcomes.sort()).toEqual(['deadlock', ...times(8, () => 'done')]);
+  }, 120_000);
+
+  test('finishes the other nested calls even if the rolled-back callback hangs', async (context) => {
+    const replica = await (await startApp(context)).open();
+    const othersHaveRun = deferred<void>();
+    let calls = 0;
+    const outcomes = await fillAndNest(replica, async () => {
+      if (++calls === 9) othersHaveRun.resolve();
+      if (calls > 1) return;
+      await replica.pool.query('select 1');
+      await othersHaveRun.promise;
+    });
+    context.expect(outcomes.sort()).toEqual(['deadlock', ...times(8, () => 'done')]);
+  }, 120_000);
+
   test("doesn't mistake a keep-alive for the progress of a stuck nested call", async (context) => {
     const app = await startApp(context);
     const pool = openPool(app.url);

@@ -57,6 +57,8 @@ const GUESS_AFTER_MS = 5_000;
 const KEEP_MS_MIN = 100;
 /** How long a loan may keep everything else waiting, while no transaction sends a statement. */
 const LOAN_SILENCE_MS = 30_000;
+/** How long a recalled borrower's callback has the spare connection to itself. It's limited because the callback may hang. */
+const RECALL_GRACE_MS = 10_000;
 const SHRINK_MS_MAX = 60_000;
 const SHRINK_AFTER_DEADLOCK_MS = 600_000;
 
@@ -81,6 +83,7 @@ export class PoolShare {
   /** The calls that gave up their leases and are still waiting for a connection. */
   #retries = 0;
   #isLendingPlanned = false;
+  #noLoanUntilMs = 0;
   #hasWarned = false;
 
   private constructor(pool: object, size: number) {
@@ -293,7 +296,8 @@ export class PoolShare {
   }
 
   #lend(): void {
-    const borrower = this.#granted.size < this.#size ? this.#chooseBorrower() : undefined;
+    if (this.#granted.size >= this.#size || realClock.now() < this.#noLoanUntilMs) return;
+    const borrower = this.#chooseBorrower();
     if (!borrower) return;
     borrower.isLoan = true;
     this.#grant(borrower);
@@ -344,11 +348,24 @@ export class PoolShare {
         this.#spare.isNobodyWaiting ||
         (await this.#spare.check(slot.user, PATIENCE_MS));
       if (!slot.isLoan) return;
-      if (isHarmless || countStatements() !== before) return this.#watchLoan(slot);
-      this.#shrink(this.#limit - 1, SHRINK_AFTER_DEADLOCK_MS);
-      slot.transaction?.abandon(recallError());
+      if (isHarmless || countStatements() !== before) this.#watchLoan(slot);
+      else this.#recall(slot);
     };
     realClock.wakeAt(realClock.now() + LOAN_SILENCE_MS, () => void check(), true);
+  }
+
+  /**
+   * Rolls back the borrower. Its callback still needs the freed connection to finish, and its outer transaction stays open
+   * until then, so lending that connection again right away would leave the next borrower just as stuck.
+   */
+  #recall({ transaction }: Slot): void {
+    this.#shrink(this.#limit - 1, SHRINK_AFTER_DEADLOCK_MS);
+    const untilMs = realClock.now() + RECALL_GRACE_MS;
+    this.#noLoanUntilMs = untilMs;
+    transaction?.onSettled(() => {
+      if (this.#noLoanUntilMs === untilMs) this.#noLoanUntilMs = 0;
+    });
+    transaction?.abandon(recallError());
   }
 
   #shrinkToFit({ log }: PoolUser): void {
