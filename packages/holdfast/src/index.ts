@@ -47,5 +47,6 @@ export {
   type Outcome,
 } from './model/errors.ts';
 export type { Fenceable, GrantKind, GrantRecord } from './model/grant.ts';
+export { NonRetryableError } from './model/non-retryable.ts';
 export type { SealedToken } from './model/seal.ts';
 export type { Token } from './model/token.ts';

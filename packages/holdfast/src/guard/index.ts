@@ -13,6 +13,7 @@ export type {
   EffectCall,
   EffectOptions,
   EffectRecovery,
+  EnqueueOptions,
   InTransaction,
   Job,
   JobHandle,

@@ -75,6 +75,7 @@ export interface EffectOptions<Tx, Answer, T = Answer, Input = undefined>
 /** One attempt of a job. */
 export interface Job<Tx, Checkpoint = number> {
   readonly id: string;
+  readonly orderingKey: string | undefined;
   /** The last committed checkpoint, of this attempt or an earlier one. */
   readonly checkpoint: AsJson<Checkpoint> | undefined;
   /** 1 for the first attempt. */
@@ -93,6 +94,22 @@ export interface Job<Tx, Checkpoint = number> {
     id: string,
     options: EffectOptions<Tx, Answer, T, Input>,
   ): Promise<AsJson<T>>;
+  /**
+   * Ends this attempt and runs the job again after `delay`, from its last checkpoint. This doesn't use up a retry, and the job
+   * keeps its ordering key. It always throws, and the attempt is over even if you catch the error.
+   * @example if (response.status === 429) throw job.snooze('30s');
+   */
+  snooze(delay: Duration): never;
+}
+
+/** When a job runs, and what it waits for. If the job's ID already exists, these options have no effect. */
+export interface EnqueueOptions {
+  /** Runs the job no earlier than this long from now, by the database's clock. A number is in milliseconds. */
+  readonly delay?: Duration | undefined;
+  /** Runs the job no earlier than this time, by the database's clock. You can't combine it with `delay`. */
+  readonly runAt?: Date | undefined;
+  /** Jobs of this type that share a key run one at a time, in the order they were enqueued. It can be up to 512 characters long. */
+  readonly orderingKey?: string | undefined;
 }
 
 export interface JobOptions {
@@ -108,12 +125,17 @@ export interface JobOptions {
   readonly stalledAfter?: Duration | undefined;
   /** Never repeats work that has begun. After an error, a crash or a shutdown, the job has failed. */
   readonly atMostOnce?: boolean | undefined;
-  /** With `false`, this process runs only the ids that it passes to `run`, and can end by itself. Default: true, except in a serverless function. */
+  /**
+   * Collapses waiting jobs that have the same ordering key and payload into one run. Right before a job starts, it absorbs the
+   * ones that are next in line, even if they're delayed. Jobs without an ordering key aren't affected.
+   */
+  readonly coalesce?: boolean | undefined;
+  /** With `false`, this process only runs the jobs it passes to `run` (and any that are ahead of them on an ordering key), and it can exit on its own. Default: true, except in a serverless function. */
   readonly worker?: boolean | undefined;
 }
 
 export interface CronJobOptions
-  extends Omit<JobOptions, 'worker'>,
+  extends Omit<JobOptions, 'worker' | 'coalesce'>,
     Omit<ScheduleOptions, keyof JobOptions> {
   readonly cron: Recurrence;
 }
@@ -128,19 +150,33 @@ export interface JobHandle<Tx, Input = void, Result = unknown, Checkpoint = unkn
    * Stores a job, which any worker finishes. With `tx`, it commits with that transaction. Returns `false` if the id is known,
    * and then changes nothing. Errors: `invalid-argument`, `input-differs`.
    */
-  start(id: string, input: Input, options: { readonly tx: Tx }): InTransaction<Tx, boolean>;
-  start(id: string, input: Input, options?: DatabaseWaitOptions): Promise<boolean>;
-  /** Like `start`. Returns how many of the ids were new. */
+  start(
+    id: string,
+    input: Input,
+    options: EnqueueOptions & { readonly tx: Tx },
+  ): InTransaction<Tx, boolean>;
+  start(id: string, input: Input, options?: EnqueueOptions & DatabaseWaitOptions): Promise<boolean>;
+  /** Like `start`. Jobs that share an ordering key run in the order of the list. Returns how many of the IDs were new. */
   startMany(
-    jobs: Iterable<readonly [id: string, input: Input]>,
+    jobs: Iterable<readonly [id: string, input: Input, options?: EnqueueOptions]>,
     options: { readonly tx: Tx },
   ): InTransaction<Tx, number>;
   startMany(
-    jobs: Iterable<readonly [id: string, input: Input]>,
+    jobs: Iterable<readonly [id: string, input: Input, options?: EnqueueOptions]>,
     options?: DatabaseWaitOptions,
   ): Promise<number>;
   /** Starts the job, and awaits its result. `wait` and `signal` end only the wait. Errors: `job-failed`, `cancelled`, `in-doubt`. */
-  run(id: string, input: Input, options?: DatabaseWaitOptions): Promise<AsJson<Result>>;
+  run(
+    id: string,
+    input: Input,
+    options?: EnqueueOptions & DatabaseWaitOptions,
+  ): Promise<AsJson<Result>>;
+  /**
+   * Cancels the delayed, waiting, and running jobs with this ordering key, and returns how many there were. A job that's parked on
+   * an in-doubt effect stays and keeps the key. To cancel that one, or any single job, use `db.jobs.cancel`.
+   * @example await timers.cancel({ orderingKey: `cart/${cartId}` });
+   */
+  cancel(options: { readonly orderingKey: string } & DatabaseWaitOptions): Promise<number>;
   get(
     id: string,
     options?: DatabaseWaitOptions,

@@ -48,7 +48,8 @@ export class Sweeper {
     const tables = this.#tables;
     const expired = { where: { expires_at: { atMost: tables.now() } }, limit: BATCH_ROWS };
     const counts = await tables.send([
-      ...(['once', 'jobs', 'workers'] as const).map((table) => remove(table, expired)),
+      ...(['once', 'workers'] as const).map((table) => remove(table, expired)),
+      remove('jobs', { ...expired, where: { ...expired.where, check_at: null } }),
       ...(tables.host.test ? removeTestRows(tables.now() - TEST_ROWS_MS) : []),
     ]);
     const effectCount = await this.#sweepEffects();

@@ -28,12 +28,17 @@ export interface JobId {
   readonly id: string;
 }
 
-/** A `parked` job waits for an effect in doubt. Only ticks are `skipped`. */
+/**
+ * A `waiting` job needs a free worker or its ordering key, or is backing off before a retry. A `delayed` job has a `delay` or
+ * `runAt`, or was snoozed. A `parked` job waits for an effect that's in doubt. A `skipped` job was coalesced into another one, or
+ * is a scheduled run that was left out.
+ */
 export type JobState =
   | 'failed'
   | 'parked'
   | 'running'
   | 'waiting'
+  | 'delayed'
   | 'cancelled'
   | 'done'
   | 'skipped';
@@ -56,7 +61,12 @@ export interface JobReport extends JobId {
   readonly effect: string | undefined;
   /** The job in whose transaction this one was started. */
   readonly parent: JobId | undefined;
-  /** When a waiting job may run. */
+  readonly orderingKey: string | undefined;
+  /** True if the job holds its ordering key, so that later jobs with that key have to wait for it. */
+  readonly holdsKey: boolean;
+  /** The ID of the job that ran in place of this one. */
+  readonly coalescedInto: string | undefined;
+  /** When a delayed or waiting job may run. */
   readonly dueAtMs: number | undefined;
   readonly startedAtMs: number | undefined;
   /** The time of the last commit or change of state. */
@@ -119,7 +129,7 @@ export interface Jobs {
       },
   ): Promise<ReportPage<JobReport>>;
   get(name: string, id: string, options?: DatabaseWaitOptions): Promise<JobDetails | undefined>;
-  /** Makes a failed, parked, cancelled or waiting job due now, with all its retries. It leaves a running one alone. */
+  /** Makes a failed, parked, cancelled, waiting or delayed job due now, with all its retries. It leaves a running one alone. */
   retry(name: string, id: string, options?: RetryOptions): Promise<void>;
   /** Like `retry`, but it also ends a running attempt, even one that hangs. */
   restart(name: string, id: string, options?: RetryOptions): Promise<void>;

@@ -1,6 +1,6 @@
 /** Creates the guard's collections and indexes. Those that exist need no right to create them, and no lock. */
 import { HoldfastError } from '../../model/errors.ts';
-import { listIndexes, TABLES, tableName } from '../tables/layout.ts';
+import { listIndexes, type NamedIndex, TABLES, tableName } from '../tables/layout.ts';
 import { type Db, MARKS, openCollection, SESSIONS } from './clients.ts';
 import { CODES, hasCode } from './errors.ts';
 import { toFields } from './job-statements.ts';
@@ -8,6 +8,8 @@ import { toFields } from './job-statements.ts';
 interface Index {
   readonly name: string;
   readonly key: object;
+  readonly unique?: boolean;
+  readonly partialFilterExpression?: object;
   readonly expireAfterSeconds?: number;
 }
 
@@ -15,14 +17,18 @@ const COLLECTIONS: readonly (readonly [name: string, indexes: readonly Index[]])
   [MARKS, []],
   // The server deletes the records of sessions that are no longer used.
   [SESSIONS, [{ name: 'aliveAt_1', key: { aliveAt: 1 }, expireAfterSeconds: 3_600 }]],
-  ...TABLES.map(
-    (table) =>
-      [
-        tableName(table),
-        listIndexes(table).map(({ name, columns }) => ({ name, key: toFields(columns, () => 1) })),
-      ] as const,
-  ),
+  ...TABLES.map((table) => [tableName(table), listIndexes(table).map(toIndex)] as const),
 ];
+
+/** MongoDB considers two nulls to be duplicates, so a unique index only covers the documents where its flag is true. */
+function toIndex({ name, columns, by, isPartial, isUnique }: NamedIndex): Index {
+  return {
+    name,
+    key: toFields(columns, () => 1),
+    ...(isUnique && { unique: true }),
+    ...(isPartial && { partialFilterExpression: { [by]: isUnique ? true : { $exists: true } } }),
+  };
+}
 
 /** Errors: `permission-denied`, and those of the driver. */
 export async function createCollections(db: Db): Promise<void> {

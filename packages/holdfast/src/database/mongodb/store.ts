@@ -35,6 +35,8 @@ const DURABLE = {
  */
 const LAGGING_WAIT_MS = 8_000;
 const LAGGING_FOR_MS = 60_000;
+/** This keeps a ticket within the range of safe integers. */
+const OPERATIONS_PER_SECOND_MAX = 2 ** 20;
 
 export class MongoStore implements Store {
   /**
@@ -42,6 +44,7 @@ export class MongoStore implements Store {
    * insert would use up its time limit on the documents that it has already stored.
    */
   readonly insertRowsMax = 100;
+  readonly insertsOneByOne = true;
   readonly #db: Db;
   readonly #evictor: Evictor;
   #laggingUntilMs = -Infinity;
@@ -84,9 +87,20 @@ export class MongoStore implements Store {
   async #runAlone(statement: Statement): Promise<unknown> {
     if ('table' in statement) return await this.#runDurably(statement);
     if (statement.kind === 'evict') return await this.#evictor.endTagged(statement.tag);
+    if (statement.kind === 'ticket') return await this.#readTicket();
+    if (statement.kind === 'notify') return undefined;
     const { localTime, me } = await readHello(this.#db);
     if (statement.kind === 'time') return localTime.getTime();
     return `MongoDB database "${this.#db.databaseName}"${me ? ` at ${me}` : ''}`;
+  }
+
+  /** The primary's operation time increases with every write. Unlike `hello`, a read also reports it through `mongos`. */
+  async #readTicket(): Promise<number> {
+    const read = { find: tableName('jobs'), filter: { _id: '' }, singleBatch: true };
+    const { t: seconds, i: increment } = Object(
+      await this.#db.command(read, COMMAND_SETTINGS),
+    ).operationTime;
+    return seconds * OPERATIONS_PER_SECOND_MAX + increment;
   }
 
   async #runDurably(statement: TableStatement): Promise<unknown> {

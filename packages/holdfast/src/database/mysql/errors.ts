@@ -10,6 +10,8 @@ const CODES: Readonly<Record<number, ErrorCode>> = {
   // The connection has no database, or an unknown one.
   1046: 'invalid-argument',
   1049: 'invalid-argument',
+  // A duplicate in a unique index.
+  1062: 'conflict',
   1142: 'permission-denied',
   // The wait for a row lock has ended.
   1205: 'deadline-exceeded',

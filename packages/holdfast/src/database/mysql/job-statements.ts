@@ -25,6 +25,8 @@ export interface Place {
 export const ROW_WAIT_SECONDS = 1;
 const NO_SUCH_CONNECTION = 1094;
 const KILL_DENIED = 1095;
+/** With `auto_increment`, an insert that waits for an open transaction would block unrelated inserts too. */
+const TICKET = `timestampdiff(microsecond, '1970-01-01', utc_timestamp(6))`;
 const SYNTAX: SqlSyntax = {
   quote: (column) => `\`${column}\``,
   literal(value, type) {
@@ -41,6 +43,10 @@ export async function runStatement(place: Place, statement: Statement): Promise<
   switch (statement.kind) {
     case 'time':
       return parseTime(await selectValue(query, 'utc_timestamp(3)'));
+    case 'ticket':
+      return Number(await selectValue(query, TICKET));
+    case 'notify':
+      return undefined;
     case 'name':
       return await readName(query);
     case 'hold':

@@ -18,7 +18,10 @@ export function createTableSql(table: Table): string {
   const parts = [
     ...Object.entries(COLUMNS[table]).map(([column, type]) => `\`${column}\` ${TYPES[type]}`),
     'primary key (`key`)',
-    ...listIndexes(table).map(({ name, columns }) => `index ${name} (${columns.join(', ')})`),
+    ...listIndexes(table).map(
+      ({ name, columns, isUnique }) =>
+        `${isUnique ? 'unique ' : ''}index ${name} (\`${columns.join('`, `')}\`)`,
+    ),
   ];
   return `create table if not exists ${tableName(table)} (${parts.join(', ')}) engine = InnoDB row_format = dynamic character set utf8mb4 collate utf8mb4_bin`;
 }

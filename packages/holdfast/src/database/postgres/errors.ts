@@ -51,6 +51,8 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
   [STATES.tooOld]: 'too-old',
   // A value cannot be stored, such as a text with a zero byte.
   '22': 'invalid-argument',
+  // A duplicate in a unique index.
+  '23505': 'conflict',
   [STATES.readOnlyTransaction]: 'invalid-argument',
   '28': 'unauthenticated',
   // There is no such schema or function.

@@ -14,6 +14,10 @@ const SYNTAX: SqlSyntax = {
   },
 };
 
+/** SQLite has one writer at a time, so the highest ticket can serve as a sequence. */
+const NEXT_TICKET = `select coalesce(max(ticket), 0) + 1 from main.holdfast_jobs where ticket is not null`;
+const CREATE_TICKET_INDEX = `create index if not exists main.holdfast_jobs_tickets on holdfast_jobs (ticket) where ticket is not null`;
+
 export function createTableSql(table: Table): string {
   const definitions = Object.entries(COLUMNS[table]).map(
     ([column, type]) =>
@@ -21,10 +25,11 @@ export function createTableSql(table: Table): string {
   );
   return [
     `create table if not exists main.${tableName(table)} (${definitions.join(', ')}, primary key (key))`,
-    ...listIndexes(table).map(
-      ({ name, columns }) =>
-        `create index if not exists main.${name} on ${tableName(table)} (${columns})`,
-    ),
+    ...listIndexes(table).map(({ name, columns, by, isPartial, isUnique }) => {
+      const filter = isPartial ? ` where ${by} is not null` : '';
+      return `create ${isUnique ? 'unique ' : ''}index if not exists main.${name} on ${tableName(table)} (${columns})${filter}`;
+    }),
+    ...(table === 'jobs' ? [CREATE_TICKET_INDEX] : []),
   ].join(';');
 }
 
@@ -32,6 +37,10 @@ export function runStatement(connection: Connection, statement: Statement): unkn
   switch (statement.kind) {
     case 'time':
       return parseTime(connection.query(`select strftime('%Y-%m-%d %H:%M:%f', 'now')`)[0]![0]!);
+    case 'ticket':
+      return Number(connection.query(NEXT_TICKET)[0]![0]);
+    case 'notify':
+      return undefined;
     case 'name':
       return `SQLite database "${connection.findFile() ?? ':memory:'}"`;
     // A transaction locks the whole file, and only its own process can end it.

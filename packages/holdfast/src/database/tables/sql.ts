@@ -15,6 +15,8 @@ export interface SqlSyntax {
   literal(value: NonNullable<Value>, type: ColumnType): string;
   /** Whether the database cannot find `(a, b) > (1, 2)` in an index. */
   readonly scansForRowValues?: boolean;
+  /** Whether the database has no index hints, and may prefer another index even if a statement names its rows' keys. */
+  readonly needsIndexesHidden?: boolean;
 }
 
 export class TableSql {
@@ -67,9 +69,11 @@ export class TableSql {
   /** `where … order by … limit …` */
   filter(selection: Selection): string {
     const { where, orderBy, isDescending, after, limit } = selection;
-    const conditions = Object.entries(where).map(([column, condition]) =>
-      this.#condition(column, condition!),
-    );
+    const hidesIndexes = this.#syntax.needsIndexesHidden && 'key' in where;
+    const conditions = Object.entries(where).map(([column, condition]) => {
+      const text = this.#condition(column, condition!);
+      return hidesIndexes && column !== 'key' ? `(${text}) is true` : text;
+    });
     if (after) conditions.push(this.#after(selection));
     const order = orderBy?.map(
       (column) => this.#syntax.quote(column) + (isDescending ? ' desc' : ''),

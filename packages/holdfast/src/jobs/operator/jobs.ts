@@ -9,10 +9,17 @@ import type {
   RetryOptions,
 } from '../../model/work.ts';
 import type { Limits } from '../host.ts';
-import { ACTIVE, changeJob, type JobChange, toCancelled, toResumed } from '../job-rows.ts';
+import {
+  ACTIVE,
+  changeJob,
+  type JobChange,
+  listRetries,
+  toCancelled,
+  toRetried,
+} from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';
 import type { JobRow } from '../store/schema.ts';
-import { count, union, update, type Where } from '../store/statements.ts';
+import { type Change, count, union, update, type Where } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 import { decodeValue } from '../values.ts';
 import { readOverview } from './overview.ts';
@@ -77,14 +84,14 @@ export async function resumeJob(
     if (
       row.at_most_once &&
       row.attempts > 0 &&
-      reportState(row.state) !== 'waiting' &&
+      (row.state === 'running' || !ACTIVE.includes(row.state)) &&
       !options.again
     )
       throw refusal(
         job,
         'has atMostOnce, and its work has begun. If that work may happen twice, confirm it with `again`',
       );
-    return toResumed(tables);
+    return toRetried(tables, row);
   };
   await decideJob(tables, { ...job, decide }, limits);
 }
@@ -94,8 +101,10 @@ export async function retryFailed(
   options: JobFilter & DatabaseWaitOptions,
 ): Promise<number> {
   const { where, limits } = parseBulkChange(tables, options);
-  const stopped = { ...where, state: ['failed', 'parked'], at_most_once: false } as const;
-  return await changeAll(tables, { where: stopped, set: toResumed(tables) }, limits);
+  let total = 0;
+  for (const change of listRetries(tables, { ...where, at_most_once: false }, 'failed'))
+    total += await changeAll(tables, change, limits);
+  return total;
 }
 
 /** A job's expiry depends on its own retention, so jobs with different retentions are cancelled separately. */
@@ -219,11 +228,7 @@ function parseBulkChange(
   return { where: { ...toWhere(tables, options), updated_at: { atMost: tables.now() } }, limits };
 }
 
-async function changeAll(
-  tables: Tables,
-  change: { readonly where: Where<JobRow>; readonly set: JobChange },
-  limits: Limits,
-): Promise<number> {
+async function changeAll(tables: Tables, change: Change<JobRow>, limits: Limits): Promise<number> {
   for (let total = 0; ; ) {
     const [changed] = await tables.run([update('jobs', { ...change, limit: BATCH_ROWS })], limits);
     if (changed === 0) return total;

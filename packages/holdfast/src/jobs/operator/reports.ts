@@ -1,5 +1,6 @@
 /** What operators see of the row of a job. */
 import type { JobCounts, JobReport, JobState } from '../../model/work.ts';
+import { holdsKey } from '../job-rows.ts';
 import type { JobRow } from '../store/schema.ts';
 import type { Where } from '../store/statements.ts';
 
@@ -21,6 +22,9 @@ export const REPORT_COLUMNS = [
   'started_at',
   'updated_at',
   'stalls_at',
+  'ordering_key',
+  'has_key',
+  'coalesced_into',
 ] as const;
 export type ReportedRow = Pick<JobRow, (typeof REPORT_COLUMNS)[number]>;
 
@@ -31,13 +35,15 @@ export const ALL_STATES: readonly JobRow['state'][] = [
   'running',
   'suspect',
   'waiting',
+  'queued',
+  'delayed',
   'cancelled',
   'done',
   'skipped',
 ];
 
 export function reportState(state: JobRow['state']): JobState {
-  return state === 'suspect' ? 'waiting' : state;
+  return state === 'suspect' || state === 'queued' ? 'waiting' : state;
 }
 
 /** Selects the stalled jobs in an active state. A job that's already due is only waiting for a free worker, so it doesn't count. */
@@ -52,12 +58,13 @@ export function whereStalled(state: JobRow['state'], nowMs: number): Where<JobRo
 export function reportJob(row: ReportedRow, nowMs: number): JobReport {
   const { name, id, attempts, commits, crashes } = row;
   const state = reportState(row.state);
+  const isPending = state === 'waiting' || state === 'delayed';
   return {
     name,
     id,
     state,
     isStalled:
-      (state === 'running' || (state === 'waiting' && row.due_at >= nowMs)) &&
+      (state === 'running' || (isPending && row.due_at >= nowMs)) &&
       (row.stalls_at ?? Infinity) <= nowMs,
     isAtMostOnce: row.at_most_once === true,
     attempts,
@@ -67,7 +74,10 @@ export function reportJob(row: ReportedRow, nowMs: number): JobReport {
     error: row.error ?? undefined,
     effect: row.effect_id ?? undefined,
     parent: row.parent_name === null ? undefined : { name: row.parent_name, id: row.parent_id! },
-    dueAtMs: state === 'waiting' ? row.due_at : undefined,
+    orderingKey: row.ordering_key ?? undefined,
+    holdsKey: holdsKey(row),
+    coalescedInto: row.coalesced_into ?? undefined,
+    dueAtMs: isPending ? row.due_at : undefined,
     startedAtMs: row.started_at ?? undefined,
     updatedAtMs: row.updated_at,
   };

@@ -2,23 +2,29 @@
 import { abortable } from '../../base/abort.ts';
 import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import type { Host } from '../host.ts';
-import type { Run } from './contract.ts';
+import type { Listener, Run } from './contract.ts';
 
 export class SideConnection {
   readonly #host: Host;
   readonly #idleMs: number;
+  readonly #listener: Listener | undefined;
   readonly #users = new ConcurrencyLimit(1);
   #closing: AbortController | undefined;
   #run: Run | undefined;
   #cancelIdleTimer = (): void => {};
 
-  constructor(host: Host, idleMs: number) {
+  constructor(host: Host, idleMs: number, listener?: Listener) {
     this.#host = host;
     this.#idleMs = idleMs;
+    this.#listener = listener;
   }
 
   get isOpen(): boolean {
     return this.#run !== undefined;
+  }
+
+  get isListening(): boolean {
+    return this.#run?.isListening === true;
   }
 
   /** Whether a statement would be sent right away. */
@@ -63,6 +69,8 @@ export class SideConnection {
   async #connect(): Promise<Run | undefined> {
     this.#closing = new AbortController();
     const { signal } = this.#closing;
-    return await this.#host.detach(() => this.#host.requireStore().connect?.(signal));
+    return await this.#host.detach(() =>
+      this.#host.requireStore().connect?.(signal, this.#listener),
+    );
   }
 }

@@ -36,6 +36,7 @@ const OPEN_COLUMNS = [
   'updated_at',
   'failures',
   'retention_ms',
+  'ordering_hash',
 ] as const;
 type OpenTick = Pick<JobRow, (typeof OPEN_COLUMNS)[number]>;
 

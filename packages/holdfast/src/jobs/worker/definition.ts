@@ -13,6 +13,7 @@ export interface Definition {
   readonly timeLimit: Duration | undefined;
   readonly stalledMs: number;
   readonly atMostOnce: boolean;
+  readonly coalesce: boolean;
   readonly isWorker: boolean;
 }
 
@@ -23,6 +24,7 @@ const OPTIONS: OptionNames<JobOptions> = {
   timeLimit: true,
   stalledAfter: true,
   atMostOnce: 'boolean',
+  coalesce: 'boolean',
   worker: 'boolean',
 };
 
@@ -52,6 +54,7 @@ export function parseDefinition(
     atMostOnce,
     backOffMs: parseDurationStrict(options.backOff ?? '1s', 'backOff'),
     stalledMs: Math.ceil(parseDurationStrict(options.stalledAfter ?? '15m', 'stalledAfter')),
+    coalesce: options.coalesce ?? false,
     isWorker: options.worker ?? true,
   };
 }

@@ -2,6 +2,7 @@
 import { systemRandom } from '../../base/node/system.ts';
 import { findRetryPauseMs } from '../../client/schedule/rules.ts';
 import { HoldfastError } from '../../model/errors.ts';
+import { isNonRetryable } from '../../model/non-retryable.ts';
 import { findObstacle } from '../effects/errors.ts';
 import { describeFailure } from '../error-texts.ts';
 import { afterCrash, afterHandOver, type JobChange, toCancelled, toWaiting } from '../job-rows.ts';
@@ -28,6 +29,10 @@ export const TAKEN_COLUMNS = [
   'started_at',
   'stalls_at',
   'retention_ms',
+  'is_awaited',
+  'input_hash',
+  'ordering_key',
+  'ordering_hash',
 ] as const;
 export type TakenJob = Pick<JobRow, (typeof TAKEN_COLUMNS)[number]>;
 
@@ -40,7 +45,10 @@ export interface Interruption {
   readonly error: unknown;
 }
 
-export type Ending = Interruption | { readonly kind: 'done'; readonly result: string | null };
+export type Ending =
+  | Interruption
+  | { readonly kind: 'done'; readonly result: string | null }
+  | { readonly kind: 'snooze'; readonly delayMs: number };
 
 export interface Subject {
   readonly tables: Tables;
@@ -79,6 +87,8 @@ export function toJobChange(subject: Subject, ending: Ending): JobChange {
         expires_at,
       };
     }
+    case 'snooze':
+      return toSnoozed(subject, ending.delayMs);
     case 'hand-over':
       return afterHandOver(row);
     case 'crash':
@@ -102,13 +112,22 @@ export function toJobChange(subject: Subject, ending: Ending): JobChange {
   }
 }
 
+/** Short snoozes add up to a stall, because the job may be polling for something that never happens. A long one is deliberate. */
+function toSnoozed({ tables, definition }: Subject, delayMs: number): JobChange {
+  return {
+    state: 'delayed',
+    due_at: tables.calendarNow() + delayMs,
+    ...(delayMs >= definition.stalledMs && { stalls_at: null }),
+  };
+}
+
 function afterError({ tables, definition, row }: Subject, error: unknown): JobChange {
   const obstacle = findObstacle(error);
   const isMistake = (['invalid-argument', 'input-differs'] as const).some((code) =>
     HoldfastError.is(error, code),
   );
   const canRetryHelp = obstacle ? obstacle.mayRetry : !isMistake;
-  if (canRetryHelp && row.failures < definition.retries) {
+  if (canRetryHelp && !isNonRetryable(error) && row.failures < definition.retries) {
     const pauseMs = findRetryPauseMs(definition.backOffMs, row.failures);
     return { ...toWaiting(row), due_at: tables.calendarNow() + Math.floor(pauseMs) };
   }

@@ -7,6 +7,7 @@ import { ConcurrencyLimit } from '../../model/concurrency-limit.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import { afterHandOver, changeJob } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
+import type { Listener } from '../store/contract.ts';
 import type { Rows } from '../store/schema.ts';
 import { SideConnection } from '../store/side-connection.ts';
 import { put, remove, type Statement, select, update } from '../store/statements.ts';
@@ -34,6 +35,7 @@ const COLUMNS = [
   'at_most_once',
   'error',
   'holder',
+  'ordering_hash',
 ] as const;
 
 export class WorkerLease {
@@ -41,7 +43,7 @@ export class WorkerLease {
   readonly attempts = new Set<LeasedAttempt>();
   readonly #tables: Tables;
   readonly #loop: Loop;
-  /** Carries the renewals, because the work of the jobs may fill the pool. */
+  /** Carries the renewals, because the handlers may fill the pool. It also receives notifications. */
   readonly #connection: SideConnection;
   /** The ids of the attempts that are being taken. */
   readonly #taking = new Set<string | null>();
@@ -60,10 +62,14 @@ export class WorkerLease {
   #checkDueAtMs = Infinity;
   readonly #steps = new ConcurrencyLimit(1);
 
-  constructor(tables: Tables) {
+  constructor(tables: Tables, listener: Listener) {
     this.#tables = tables;
     this.#loop = new Loop(tables, 'renew the lease for its jobs', () => this.#renew());
-    this.#connection = new SideConnection(tables.host, tables.host.ttlMs);
+    this.#connection = new SideConnection(tables.host, tables.host.ttlMs, listener);
+  }
+
+  get isListening(): boolean {
+    return this.#connection.isListening;
   }
 
   get isValid(): boolean {

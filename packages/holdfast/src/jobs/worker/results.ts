@@ -1,17 +1,21 @@
 /** Tells the callers of `run` when their jobs have stopped. One poll serves all of them. */
+import { onAbort } from '../../base/abort.ts';
 import { type Deferred, deferred } from '../../base/deferred.ts';
 import { refProcess, unrefProcess } from '../../base/node/system.ts';
 import { HoldfastError } from '../../model/errors.ts';
 import type { JobId } from '../../model/work.ts';
-import { ACTIVE, type JobChange } from '../job-rows.ts';
+import { ACTIVE, type JobChange, WAITING } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
+import { whereHolder } from '../ordering/lookups.ts';
+import type { Listener } from '../store/contract.ts';
+import { SideConnection } from '../store/side-connection.ts';
 import { select } from '../store/statements.ts';
 import { inBatches, type Tables } from '../store/tables.ts';
 import { decodeValue } from '../values.ts';
 import type { WorkerLease } from './lease.ts';
 
 /** The last state of a job, with the error itself if this process has met it. */
-export type JobOutcome = Pick<JobChange, 'state' | 'result' | 'error'> & {
+export type JobOutcome = Pick<JobChange, 'state' | 'result' | 'error' | 'coalesced_into'> & {
   readonly cause?: unknown;
 };
 
@@ -21,13 +25,25 @@ export interface Watch {
   end(): void;
 }
 
+export interface AwaitedJob extends JobId {
+  readonly key: string;
+  /** True if the caller enqueued the job itself. Only such a job sends a notification when it ends. */
+  readonly isNew: boolean;
+  readonly ordering_hash?: string | null;
+}
+
 interface WatchedJob {
-  readonly name: string;
+  readonly job: AwaitedJob;
   readonly callers: Set<Deferred<JobOutcome | undefined>>;
   isWaiting: boolean;
 }
 
 const POLL_MS = 200;
+/** With notifications, the poll only has to catch what they miss, such as a job that an operator cancelled. */
+const LISTENING_POLL_MS = 1_000;
+/** How long an unused listening connection stays open, and how long to wait before opening another one. */
+const LISTEN_MS = 30_000;
+const COLUMNS = ['key', 'state', 'result', 'error', 'coalesced_into'] as const;
 
 export class Results {
   readonly #tables: Tables;
@@ -35,20 +51,26 @@ export class Results {
   readonly #loop: Loop;
   /** The awaited jobs, by their keys. */
   readonly #watches = new Map<string, WatchedJob>();
+  /** Receives notifications if this process isn't a worker, and so has no connection for its lease. */
+  readonly #connection: SideConnection;
+  #connectAtMs = -Infinity;
 
-  constructor(tables: Tables, lease: WorkerLease) {
+  constructor(tables: Tables, lease: WorkerLease, listener: Listener) {
     this.#tables = tables;
     this.#lease = lease;
+    this.#connection = new SideConnection(tables.host, LISTEN_MS, listener);
+    onAbort(tables.closed, () => this.#connection.close());
     this.#loop = new Loop(tables, 'read the results of jobs', () => this.#poll());
   }
 
   /** The job must be stored already. A known one may have stopped long ago, so it is read at once. */
-  watch({ key, name, isNew }: { key: string; name: string; isNew: boolean }): Watch {
+  watch(job: AwaitedJob): Watch {
+    const { key, isNew } = job;
     const caller = deferred<JobOutcome | undefined>();
-    const watch = this.#watches.get(key) ?? { name, callers: new Set(), isWaiting: false };
+    const watch = this.#watches.get(key) ?? { job, callers: new Set(), isWaiting: false };
     this.#watches.set(key, watch);
     watch.callers.add(caller);
-    this.#loop.wake(isNew ? POLL_MS : 0);
+    this.#loop.wake(isNew && !this.#shouldConnect ? POLL_MS : 0);
     refProcess();
     const end = (): void => {
       unrefProcess();
@@ -60,20 +82,36 @@ export class Results {
     return { outcome: caller.promise, end };
   }
 
+  /** Reads the results right away, if any job of this type is being awaited. */
+  wake(name: string): void {
+    if (this.listKeys(name).length > 0) this.#loop.wake();
+  }
+
   /** The keys of the awaited jobs that do not run in this process. */
   listKeys(name?: string): string[] {
     const local = new Set([...this.#lease.attempts].map(({ row }) => row.key));
     const awaited = [...this.#watches].filter(
-      ([key, watch]) => !local.has(key) && (name === undefined || watch.name === name),
+      ([key, watch]) => !local.has(key) && (name === undefined || watch.job.name === name),
     );
     return awaited.map(([key]) => key);
+  }
+
+  /** Like `listKeys`, plus the jobs that hold their ordering keys. If no worker runs those, the awaited jobs would wait forever. */
+  async listNeededKeys(name: string): Promise<string[]> {
+    const keys = this.listKeys(name);
+    const hashes = keys.flatMap((key) => this.#watches.get(key)!.job.ordering_hash ?? []);
+    if (hashes.length === 0) return keys;
+    const [holders] = await this.#tables.send([
+      select('jobs', { columns: ['key'], where: whereHolder([...new Set(hashes)]) }),
+    ]);
+    return [...keys, ...holders.map(({ key }) => key)];
   }
 
   isAwaited(key: string): boolean {
     return this.#watches.has(key);
   }
 
-  /** Whether the job had no worker when it was last read. */
+  /** Whether the job only needed a free worker when it was last read. */
   isWaiting(key: string): boolean {
     return this.#watches.get(key)?.isWaiting === true;
   }
@@ -81,18 +119,41 @@ export class Results {
   report(key: string, outcome: JobOutcome | undefined): void {
     const watch = this.#watches.get(key);
     if (!watch) return;
-    if (outcome && ACTIVE.includes(outcome.state!)) watch.isWaiting = outcome.state !== 'running';
+    if (outcome && ACTIVE.includes(outcome.state!))
+      watch.isWaiting = WAITING.some((state) => state === outcome.state);
     else for (const caller of watch.callers) caller.resolve(outcome);
   }
 
   async #poll(): Promise<number | undefined> {
     for (const keys of inBatches(this.listKeys())) {
-      const columns = ['key', 'state', 'result', 'error'] as const;
-      const [rows] = await this.#tables.send([select('jobs', { columns, where: { key: keys } })]);
+      const read = select('jobs', { columns: COLUMNS, where: { key: keys } });
+      const [rows] = await this.#tables.send([read], { via: this.#chooseConnection() });
       const found = new Map(rows.map((row) => [row.key, row]));
       for (const key of keys) this.report(key, found.get(key));
     }
-    return this.#watches.size > 0 ? POLL_MS : undefined;
+    if (this.#watches.size === 0) return undefined;
+    const isNotified =
+      this.#isListening && [...this.#watches.values()].every(({ job }) => job.isNew);
+    return isNotified ? LISTENING_POLL_MS : POLL_MS;
+  }
+
+  /** Polling on the listening connection is what opens it, keeps it open, and reveals that it has gone silent. */
+  #chooseConnection(): SideConnection | undefined {
+    if (this.#connection.isListening) return this.#connection;
+    if (!this.#shouldConnect) return undefined;
+    this.#connectAtMs = this.#tables.host.clock.now() + LISTEN_MS;
+    return this.#connection;
+  }
+
+  get #isListening(): boolean {
+    return this.#lease.isListening || this.#connection.isListening;
+  }
+
+  get #shouldConnect(): boolean {
+    const { host } = this.#tables;
+    const { canNotify, connectsThroughPool } = host.requireStore();
+    if (!canNotify || connectsThroughPool || host.isServerless) return false;
+    return !this.#isListening && host.clock.now() >= this.#connectAtMs;
   }
 }
 

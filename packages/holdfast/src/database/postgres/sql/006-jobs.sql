@@ -33,11 +33,25 @@ create table holdfast_guard.jobs (
   updated_at timestamptz,
   stalls_at timestamptz,
   retention_ms bigint,
-  expires_at timestamptz
+  expires_at timestamptz,
+  is_awaited boolean,
+  ordering_key text collate "C",
+  ordering_hash uuid,
+  has_key boolean,
+  ticket bigint,
+  position bigint,
+  check_at timestamptz,
+  check_id uuid,
+  coalesced_into text collate "C"
 );
 create index on holdfast_guard.jobs (state, namespace, name, due_at, id);
 create index on holdfast_guard.jobs (parent, state) where parent is not null;
 create index on holdfast_guard.jobs (expires_at) where expires_at is not null;
+create index on holdfast_guard.jobs (namespace, name, check_at) where check_at is not null;
+create index on holdfast_guard.jobs (ordering_hash, state, ticket, position) where ticket is not null;
+create unique index on holdfast_guard.jobs (has_key, ordering_hash) where has_key is not null;
+
+create sequence holdfast_guard.tickets;
 
 create table holdfast_guard.workers (
   key uuid primary key,
@@ -163,7 +177,7 @@ exception when insufficient_privilege then
 end
 $body$;
 
--- Runs statements on these tables, and returns a JSON list: the value of each select, and the row count of each write.
+-- Runs statements on these tables, and returns a JSON list: the value of each query, and the row count of each write.
 -- It has only the rights of its caller, who could set that role too. The wait for a row is short, and the caller repeats
 -- it, so that waiters do not fill the pool. The statistics of a queue are always out of date, so only indexes are allowed.
 create function holdfast_guard.run(statements text[], other_role text, row_wait text default null) returns text
@@ -180,7 +194,7 @@ begin
   -- An intent that a crash can lose would allow a second call.
   if current_setting('synchronous_commit') = 'off' then result := set_config('synchronous_commit', 'on', true); end if;
   foreach statement in array statements loop
-    if starts_with(statement, 'select') then
+    if starts_with(statement, 'select') or starts_with(statement, 'with') then
       execute statement into result;
     else
       execute statement;

@@ -1,0 +1,76 @@
+/** Cancels all the jobs that have one ordering key. */
+import type { Limits } from '../host.ts';
+import { changeJob, FLAG, holdsKey, toCancelled } from '../job-rows.ts';
+import type { JobRow } from '../store/schema.ts';
+import { type Change, NEXT_TICKET, union, update } from '../store/statements.ts';
+import { BATCH_ROWS, type Tables } from '../store/tables.ts';
+import { firstInLine, whereHolder } from './lookups.ts';
+
+export const QUEUED_COLUMNS = ['key', 'attempts', 'retention_ms', 'updated_at'] as const;
+const COLUMNS = [
+  ...QUEUED_COLUMNS,
+  'state',
+  'attempt_id',
+  'ordering_hash',
+  'has_key',
+  'ticket',
+] as const;
+
+type QueuedJob = Pick<JobRow, (typeof QUEUED_COLUMNS)[number]>;
+
+/**
+ * Cancels the holder last, or each job would get the key and start just before it's cancelled. Jobs that are enqueued during
+ * the call have a newer ticket and are left alone, so that a busy producer can't keep it from finishing.
+ */
+export async function cancelByKey(tables: Tables, hash: string, limits: Limits): Promise<number> {
+  const [lastTicket] = await tables.run([NEXT_TICKET], limits);
+  const parts = [
+    firstInLine(hash, 'queued', BATCH_ROWS / 2),
+    firstInLine(hash, 'delayed', BATCH_ROWS / 2),
+    { where: whereHolder(hash) },
+  ];
+  for (let total = 0; ; ) {
+    // In one snapshot, a job that's getting the key is either queued or the holder.
+    const [found] = await tables.run([union('jobs', COLUMNS, parts)], limits);
+    const jobs = found.filter(({ ticket }) => ticket! <= lastTicket);
+    const queued = jobs.filter(isInLine);
+    if (queued.length > 0) {
+      total += await endQueuedJobs(tables, queued, { set: { state: 'cancelled' }, limits });
+      continue;
+    }
+    // Only an operator may decide that later jobs can overtake an effect that's in doubt.
+    const holder = jobs.find((job) => holdsKey(job) && job.state !== 'parked');
+    if (!holder) return total;
+    const change = toCancelled(tables, holder);
+    if (await changeJob(tables, { row: holder, change }, limits)) return total + 1;
+  }
+}
+
+/** A snoozed job is delayed too, but it's the holder. */
+function isInLine({ state, has_key }: Pick<JobRow, 'state' | 'has_key'>): boolean {
+  return state === 'queued' || (state === 'delayed' && !has_key);
+}
+
+/** Ends those of the jobs that are still queued or delayed, and returns how many that was. With `limit`, it skips locked rows. */
+export async function endQueuedJobs(
+  tables: Tables,
+  jobs: readonly QueuedJob[],
+  { where, set, limits, ...target }: Partial<Change<JobRow>> & { readonly limits: Limits },
+): Promise<number> {
+  if (jobs.length === 0) return 0;
+  const nowMs = tables.now();
+  const unchanged = {
+    state: ['queued', 'delayed'],
+    // A late copy of this statement must not undo an operator's retry.
+    updated_at: { atMost: Math.max(...jobs.map((job) => job.updated_at)) },
+  } as const;
+  const updates = [...new Set(jobs.map((job) => job.retention_ms))].map((retentionMs) => {
+    const key = jobs.filter((job) => job.retention_ms === retentionMs).map((job) => job.key);
+    return update('jobs', {
+      ...target,
+      where: { key, ...unchanged, ...where },
+      set: { ...set, ...FLAG, updated_at: nowMs, expires_at: nowMs + retentionMs },
+    });
+  });
+  return (await tables.run(updates, limits)).reduce((sum, count) => sum + count, 0);
+}

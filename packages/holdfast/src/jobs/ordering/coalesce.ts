@@ -1,0 +1,48 @@
+/**
+ * Lets a job absorb the identical jobs behind it, right before its handler starts. The handler then sees every change that
+ * those jobs were enqueued for.
+ */
+import type { FencedAttempt } from '../effects/request.ts';
+import type { JobRow } from '../store/schema.ts';
+import { union } from '../store/statements.ts';
+import { BATCH_ROWS, type Tables } from '../store/tables.ts';
+import { endQueuedJobs, QUEUED_COLUMNS } from './cancel.ts';
+import { comparePlaces, firstInLine } from './lookups.ts';
+
+interface Holder extends Pick<FencedAttempt, 'selectIfCurrent'> {
+  readonly row: Pick<JobRow, 'id' | 'attempts' | 'ordering_hash' | 'input_hash'>;
+}
+
+const COLUMNS = [...QUEUED_COLUMNS, 'ticket', 'position', 'input_hash'] as const;
+
+/** Never throws. If something fails, the remaining jobs just run on their own. */
+export async function coalesce(tables: Tables, holder: Holder, signal: AbortSignal): Promise<void> {
+  // A later attempt may resume from a checkpoint, so it could miss a change.
+  if (holder.row.ordering_hash === null || holder.row.attempts > 1) return;
+  try {
+    while ((await absorbBatch(tables, holder, signal)) === BATCH_ROWS);
+  } catch {
+    // The attempt finds out for itself if the database is down.
+  }
+}
+
+async function absorbBatch(tables: Tables, holder: Holder, signal: AbortSignal): Promise<number> {
+  const { id, ordering_hash, input_hash } = holder.row;
+  const parts = (['queued', 'delayed'] as const).map((state) =>
+    firstInLine(ordering_hash!, state, BATCH_ROWS),
+  );
+  // The check comes after the read. If this attempt is still current then, no handler can have started before those jobs committed.
+  const [found, current] = await tables.send(
+    [union('jobs', COLUMNS, parts), holder.selectIfCurrent()],
+    { signal },
+  );
+  if (current.length === 0) return 0;
+  const next = found.sort(comparePlaces).slice(0, BATCH_ROWS);
+  const firstOther = next.findIndex((job) => job.attempts > 0 || job.input_hash !== input_hash);
+  return await endQueuedJobs(tables, firstOther < 0 ? next : next.slice(0, firstOther), {
+    where: { attempts: 0 },
+    limit: BATCH_ROWS,
+    set: { state: 'skipped', coalesced_into: id, input: null },
+    limits: { signal },
+  });
+}

@@ -1,0 +1,181 @@
+/**
+ * Moves the jobs of one type to `waiting`, once they're due and have their ordering key. Every worker runs a dispatcher, and any
+ * of them may stop or freeze between two statements. ADR 239 explains why no key gets stuck.
+ */
+import { randomId } from '../../base/node/system.ts';
+import { isTemporary } from '../limits.ts';
+import { Loop } from '../loop.ts';
+import type { Shutdown } from '../shutdown.ts';
+import type { JobRow } from '../store/schema.ts';
+import { select, union, update, updateReturning } from '../store/statements.ts';
+import { BATCH_ROWS, inBatches, type Tables } from '../store/tables.ts';
+import { releaseDueJobs } from './delays.ts';
+import { comparePlaces, firstInLine, whereHolder } from './lookups.ts';
+
+interface Services {
+  readonly tables: Tables;
+  readonly shutdown: Shutdown;
+}
+
+type Flagged = Pick<JobRow, (typeof FLAGGED)[number]>;
+
+const FLAGGED = ['key', 'ordering_hash'] as const;
+const IN_LINE = [...FLAGGED, 'state', 'due_at', 'has_key', 'ticket', 'position'] as const;
+/** Each key is one branch of a union, and databases limit how many of those a statement can have. */
+const KEYS_PER_READ = 100;
+/** After this many tries, the flags stay claimed, so they become due again later. */
+const GRANT_TRIES_MAX = 3;
+/** Under a steady stream of delayed jobs, those that become due within this time are released together. */
+const RELEASE_EVERY_MS_MIN = 20;
+
+export class Dispatcher {
+  readonly #tables: Tables;
+  readonly #name: string;
+  readonly #onWaiting: (count: number) => void;
+  readonly #loops: Readonly<Record<'delayed' | 'flagged', Loop>>;
+  /** Claims alternate between the oldest flags and the newest, so that a burst on one key doesn't hold up the others. */
+  #claimsNewest = false;
+
+  /** `onWaiting` is called when this many jobs may have become ready to be taken. */
+  constructor({ tables, shutdown }: Services, name: string, onWaiting: (count: number) => void) {
+    this.#tables = tables;
+    this.#name = name;
+    this.#onWaiting = onWaiting;
+    // A shutdown waits for a round in progress, because claimed flags would block their keys for half a TTL.
+    const toLoop = (what: string, round: () => Promise<number | undefined>) =>
+      new Loop(tables, `${what} of "${name}"`, async () =>
+        shutdown.draining.aborted ? undefined : await shutdown.attempts.run(round),
+      );
+    this.#loops = {
+      delayed: toLoop('release the delayed jobs', () => this.#releaseDelayed()),
+      flagged: toLoop('hand out the ordering keys', () => this.#checkFlagged()),
+    };
+  }
+
+  wake(backlog: 'delayed' | 'flagged'): void {
+    this.#loops[backlog].wake();
+  }
+
+  async #releaseDelayed(): Promise<number | undefined> {
+    const { waiting, queued, nextInMs } = await releaseDueJobs(this.#tables, this.#name);
+    if (waiting > 0) this.#onWaiting(waiting);
+    if (queued > 0) this.wake('flagged');
+    const hasMore = waiting + queued === BATCH_ROWS;
+    return hasMore || nextInMs === undefined ? nextInMs : Math.max(nextInMs, RELEASE_EVERY_MS_MIN);
+  }
+
+  async #checkFlagged(): Promise<number | undefined> {
+    const check_id = randomId();
+    const claimed = await this.#claim(check_id);
+    const hashes = [...new Set(claimed.map((job) => job.ordering_hash!))];
+    const unsettled: string[] = [];
+    for (const batch of inBatches(hashes, KEYS_PER_READ))
+      unsettled.push(...(await this.#settle(batch)));
+    const key = claimed
+      .filter((job) => !unsettled.includes(job.ordering_hash!))
+      .map((job) => job.key);
+    if (key.length > 0) {
+      // A job that was flagged again in the meantime has lost this `check_id`, so it keeps its new flag.
+      const set = { check_at: null, check_id: null };
+      await this.#tables.send([
+        update('jobs', { where: { key, check_id }, set, limit: key.length }),
+      ]);
+    }
+    return claimed.length === BATCH_ROWS ? 0 : undefined;
+  }
+
+  /**
+   * Postpones some flags, so that other dispatchers only take over if this one stops. It also frees the keys of jobs that have
+   * ended. A claim is never resent, because a second copy could put this `check_id` on a newer flag.
+   */
+  async #claim(check_id: string): Promise<Flagged[]> {
+    const tables = this.#tables;
+    const check_at = tables.now() + Math.ceil(tables.host.ttlMs / 2);
+    this.#claimsNewest = !this.#claimsNewest;
+    const [claimed] = await tables.send([
+      updateReturning('jobs', FLAGGED, {
+        where: { ...this.#ofName, check_at: { atMost: tables.now() } },
+        orderBy: ['check_at'],
+        isDescending: this.#claimsNewest,
+        limit: BATCH_ROWS,
+        set: { check_at, check_id, has_key: null },
+      }),
+    ]);
+    if (typeof claimed !== 'number') return claimed;
+    if (claimed === 0) return [];
+    const where = { ...this.#ofName, check_at, check_id };
+    const [rows] = await tables.send([select('jobs', { columns: FLAGGED, where })]);
+    return rows;
+  }
+
+  /** Gives each free key to its first job. Returns the keys for which that may not have worked. */
+  async #settle(hashes: readonly string[]): Promise<readonly string[]> {
+    let unsettled = hashes;
+    for (let tries = 0; tries < GRANT_TRIES_MAX; tries++) {
+      const next = await this.#findNext(unsettled, this.#tables.calendarNow());
+      if (next === 'behind') await this.#loops.delayed.runOnce();
+      else if (await this.#grant(next)) return [];
+      else unsettled = next.map((job) => job.ordering_hash!);
+    }
+    return unsettled;
+  }
+
+  /**
+   * Returns the first queued job of each free key, unless an earlier delayed job is due. That job gets flagged when it's
+   * released. If too many jobs are due to tell, the result is `behind`.
+   */
+  async #findNext(hashes: readonly string[], nowMs: number): Promise<Flagged[] | 'behind'> {
+    const due = { state: 'delayed', ...this.#ofName, due_at: { atMost: nowMs } } as const;
+    // With separate reads, a job that's released in between would be missed.
+    const [jobs] = await this.#tables.send([
+      union('jobs', IN_LINE, [
+        { where: whereHolder(hashes) },
+        { where: { ...due, ordering_hash: hashes }, limit: BATCH_ROWS },
+        ...hashes.map((hash) => firstInLine(hash, 'queued', 1)),
+      ]),
+    ]);
+    const dueCount = jobs.filter(({ state }) => state === 'delayed').length;
+    if (dueCount >= BATCH_ROWS) return 'behind';
+    if (dueCount > 0) this.wake('delayed');
+    const firstJobs = new Map<string | null, (typeof jobs)[number]>();
+    for (const job of jobs.sort(comparePlaces))
+      if (!firstJobs.has(job.ordering_hash)) firstJobs.set(job.ordering_hash, job);
+    for (const { has_key, ordering_hash } of jobs) if (has_key) firstJobs.delete(ordering_hash);
+    const next = [...firstJobs.values()].filter(({ state }) => state === 'queued');
+    // If one of these became due after `nowMs`, then an earlier job with the same delay did too.
+    const latestMs = Math.max(...next.map(({ due_at }) => due_at));
+    return latestMs > nowMs ? await this.#findNext(hashes, latestMs) : next;
+  }
+
+  /** Returns false if any of the jobs has moved on or is locked, or if another job got its key first. */
+  async #grant(jobs: readonly Flagged[]): Promise<boolean> {
+    if (jobs.length === 0) return true;
+    const tables = this.#tables;
+    const grant = update('jobs', {
+      where: { key: jobs.map(({ key }) => key), state: 'queued' },
+      limit: jobs.length,
+      set: {
+        state: 'waiting',
+        has_key: true,
+        check_at: null,
+        check_id: null,
+        // The job goes to the back of the line for a worker, so keys with long queues can't starve the others.
+        due_at: tables.calendarNow(),
+        updated_at: tables.now(),
+      },
+    });
+    try {
+      const [count] = await tables.send([grant]);
+      return count === jobs.length;
+    } catch (error) {
+      if (isTemporary(error)) return false;
+      throw error;
+    } finally {
+      this.#onWaiting(jobs.length);
+    }
+  }
+
+  get #ofName(): { namespace: string; name: string } {
+    return { namespace: this.#tables.namespace, name: this.#name };
+  }
+}

@@ -1,0 +1,24 @@
+/** Finds the jobs of an ordering key. Each of these conditions selects an index, so a long queue doesn't slow it down. */
+import type { JobRow } from '../store/schema.ts';
+import type { UnionPart, Where } from '../store/statements.ts';
+
+type Place = Pick<JobRow, 'ticket' | 'position'>;
+
+/** The first jobs of a key that are in this state, in the order they were enqueued. */
+export function firstInLine(
+  ordering_hash: string,
+  state: 'queued' | 'delayed',
+  limit: number,
+): UnionPart<JobRow> {
+  const where = { ordering_hash, state, ticket: { atLeast: 0 } };
+  return { where, orderBy: ['ticket', 'position'], limit };
+}
+
+/** The jobs that have these keys. That includes a job that has ended, until its flag is claimed. */
+export function whereHolder(ordering_hash: string | readonly string[]): Where<JobRow> {
+  return { has_key: true, ordering_hash };
+}
+
+export function comparePlaces(a: Place, b: Place): number {
+  return a.ticket! - b.ticket! || a.position! - b.position!;
+}

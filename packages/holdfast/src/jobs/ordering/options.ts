@@ -1,0 +1,88 @@
+/** Validates `delay`, `runAt`, and `orderingKey`, and turns them into columns. */
+import { isDate } from 'node:util/types';
+import { type Duration, parseDuration } from '../../model/duration.ts';
+import { invalidArgument } from '../../model/errors.ts';
+import { checkText } from '../../model/names.ts';
+import { checkOptions, type OptionNames } from '../../model/options.ts';
+import type { EnqueueOptions } from '../calls.ts';
+import type { JobChange } from '../job-rows.ts';
+import { toKey } from '../store/schema.ts';
+import type { Tables } from '../store/tables.ts';
+
+export const ENQUEUE_OPTIONS: OptionNames<EnqueueOptions> = {
+  delay: true,
+  runAt: true,
+  orderingKey: 'string',
+};
+
+const KEY_LENGTH_MAX = 512;
+const DELAY_YEARS_MAX = 100;
+const DELAY_MS_MAX = DELAY_YEARS_MAX * 365.25 * 86_400_000;
+/** A flag is backdated so that it's already due for a worker whose estimate of the database's clock is a little behind. */
+const BACKDATE_MS = 1_000;
+
+/** Orders the jobs that got the same ticket. It's shared by all guards, since they may use the same database. */
+let nextPosition = 0;
+
+/** Returns the columns that differ from a plain job. `start.ts` adds the ticket and the exact due time. Errors: `invalid-argument`. */
+export function parseEnqueueOptions(
+  tables: Tables,
+  name: string,
+  options: EnqueueOptions,
+): JobChange & { readonly delayMs?: number } {
+  checkOptions(options, ENQUEUE_OPTIONS);
+  const { orderingKey } = options;
+  const delayed = parseDueTime(tables, options);
+  if (orderingKey === undefined) return delayed ?? {};
+  return {
+    ordering_key: orderingKey,
+    ordering_hash: hashOrderingKey(tables, name, orderingKey),
+    position: nextPosition++,
+    ...(delayed ?? { state: 'queued', check_at: tables.now() - BACKDATE_MS }),
+  };
+}
+
+/** Errors: `invalid-argument`. */
+export function hashOrderingKey(tables: Tables, name: string, orderingKey: string): string {
+  const { length } = checkText(orderingKey, 'orderingKey');
+  if (length > 0 && length <= KEY_LENGTH_MAX)
+    return toKey('ordering key', tables.namespace, tables.checkJobName(name), orderingKey);
+  const advice = length === 0 ? "Leave it out if the job doesn't need one" : 'Use an ID or a hash';
+  throw invalidArgument(
+    `orderingKey: expected 1 to ${KEY_LENGTH_MAX} characters, got ${length}. ${advice}`,
+  );
+}
+
+/** `what` names the option in the error. Errors: `invalid-argument`. */
+export function parseDelay(delay: Duration, what: string): number {
+  if (typeof delay === 'number' && delay < 0)
+    throw invalidArgument(
+      `${what}: can't be negative, got ${delay}. If you're computing it from a deadline, use Math.max(0, …)`,
+    );
+  const delayMs = Math.ceil(parseDuration(delay, what));
+  if (delayMs <= DELAY_MS_MAX) return delayMs;
+  throw invalidArgument(`${what}: expected at most ${DELAY_YEARS_MAX} years, got ${delay}`);
+}
+
+function parseDueTime(
+  tables: Tables,
+  { delay, runAt }: EnqueueOptions,
+): (JobChange & { readonly delayMs?: number }) | undefined {
+  if (delay !== undefined && runAt !== undefined)
+    throw invalidArgument('pass either delay or runAt, but not both');
+  if (runAt !== undefined) return { state: 'delayed', due_at: parseRunAt(tables, runAt) };
+  const delayMs = delay === undefined ? 0 : parseDelay(delay, 'delay');
+  if (delayMs === 0) return undefined;
+  return { state: 'delayed', due_at: tables.calendarNow() + delayMs, delayMs };
+}
+
+function parseRunAt(tables: Tables, runAt: Date): number {
+  if (!isDate(runAt) || Number.isNaN(runAt.getTime()))
+    throw invalidArgument(
+      `runAt: expected a valid Date, got ${String(runAt)}. For a duration such as "24h", use delay`,
+    );
+  if (runAt.getTime() > tables.calendarNow() + DELAY_MS_MAX)
+    throw invalidArgument(`runAt: expected a time within ${DELAY_YEARS_MAX} years, got ${runAt}`);
+  // Not every database can store a time before 1970.
+  return Math.max(runAt.getTime(), 0);
+}
