@@ -177,12 +177,124 @@ exception when insufficient_privilege then
 end
 $body$;
 
+-- The next three routines are the fast path for the most frequent statements, because each backend caches their plans.
+-- `job-routines.ts` lists the columns that they support. A column that's neither set nor in `cleared` keeps its value in place,
+-- so a large payload isn't copied.
+
+-- Inserts or updates rows with different keys in one statement, and returns the keys that it wrote. Only `run` calls this, and
+-- its settings apply. There are no joins, because a plan that was cached while the table was empty would scan all of it.
+create function holdfast_guard.write_rows(request jsonb) returns json
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
+declare
+  given jsonb := request -> 'given';
+  keys uuid[] := request ->> 'keys';
+  written json;
+begin
+  case request ->> 'action'
+  when 'update jobs' then
+    with changed as (
+      update holdfast_guard.jobs t set (state, commits, commit_id, failures, crashes, updated_at, stalls_at, check_at,
+        checkpoint, result, expires_at, input, error, error_detail, check_id) = (
+        select coalesce(n.state, t.state), coalesce(n.commits, t.commits), coalesce(n.commit_id, t.commit_id),
+          coalesce(n.failures, t.failures), coalesce(n.crashes, t.crashes), coalesce(n.updated_at, t.updated_at),
+          coalesce(n.stalls_at, t.stalls_at), coalesce(n.check_at, t.check_at),
+          case when 'checkpoint' <> all (cleared) then coalesce(n.checkpoint, t.checkpoint) end,
+          case when 'result' <> all (cleared) then coalesce(n.result, t.result) end,
+          case when 'expires_at' <> all (cleared) then coalesce(n.expires_at, t.expires_at) end,
+          case when 'input' <> all (cleared) then t.input end,
+          case when 'error' <> all (cleared) then t.error end,
+          case when 'error_detail' <> all (cleared) then t.error_detail end,
+          case when 'check_id' <> all (cleared) then t.check_id end
+        from jsonb_to_record(given -> t.key::text) n (state text, commits bigint, commit_id uuid, failures bigint, crashes bigint,
+          updated_at timestamptz, stalls_at timestamptz, check_at timestamptz, checkpoint text, result text,
+          expires_at timestamptz, cleared text[]))
+      where key = any (keys)
+        and given -> key::text -> 'expected' <@ jsonb_build_object('state', state, 'attempt_id', attempt_id, 'commits', commits)
+      returning key)
+    select json_agg(key) into written from changed;
+  when 'update effects' then
+    with changed as (
+      update holdfast_guard.effects t set (state, version, answered_by, answer_hash, updated_at,
+        answer, result, expires_at, input, error_detail) = (
+        select coalesce(n.state, t.state), coalesce(n.version, t.version), coalesce(n.answered_by, t.answered_by),
+          coalesce(n.answer_hash, t.answer_hash), coalesce(n.updated_at, t.updated_at),
+          case when 'answer' <> all (cleared) then coalesce(n.answer, t.answer) end,
+          case when 'result' <> all (cleared) then coalesce(n.result, t.result) end,
+          case when 'expires_at' <> all (cleared) then coalesce(n.expires_at, t.expires_at) end,
+          case when 'input' <> all (cleared) then t.input end,
+          case when 'error_detail' <> all (cleared) then t.error_detail end
+        from jsonb_to_record(given -> t.key::text) n (state text, version uuid, answered_by uuid, answer_hash uuid,
+          updated_at timestamptz, answer text, result text, expires_at timestamptz, cleared text[]))
+      where key = any (keys) and given -> key::text -> 'expected' <@ jsonb_build_object('version', version)
+      returning key)
+    select json_agg(key) into written from changed;
+  -- "on conflict" alone would wait for a transaction that has updated the existing row. "offset" prevents a join. The row type
+  -- is resolved in the same statement that locks the table, so it's right even if an upgrade adds a column.
+  when 'insert jobs' then
+    with added as (
+      insert into holdfast_guard.jobs select * from jsonb_populate_recordset(null::holdfast_guard.jobs, given) n
+      where not exists (select from holdfast_guard.jobs where key = n.key offset 0) on conflict do nothing returning key)
+    select json_agg(key) into written from added;
+  when 'insert effects' then
+    with added as (
+      insert into holdfast_guard.effects select * from jsonb_populate_recordset(null::holdfast_guard.effects, given) n
+      where not exists (select from holdfast_guard.effects where key = n.key offset 0) on conflict do nothing returning key)
+    select json_agg(key) into written from added;
+  end case;
+  return coalesce(written, '[]');
+end
+$body$;
+
+-- Starts a job's transaction by tagging it and updating the job's row, if the attempt is still current. The result is what `run`
+-- would return for those two statements. Typed arguments are faster to parse than JSON.
+create function holdfast_guard.fence_job(tag text, idle_ms integer, if_key uuid, if_state text, if_attempt_id uuid, if_commits bigint,
+  to_state text, to_commits bigint, to_commit_id uuid, to_failures bigint, to_crashes bigint, to_checkpoint text, to_result text,
+  to_updated_at timestamptz, to_stalls_at timestamptz, to_expires_at timestamptz, to_check_at timestamptz, cleared text[])
+returns text language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = '1s'
+set enable_seqscan = off set plan_cache_mode = force_generic_plan as $body$
+declare
+  is_held boolean := holdfast_guard.hold_tag(tag, idle_ms);
+begin
+  if current_setting('synchronous_commit') = 'off' then perform set_config('synchronous_commit', 'on', true); end if;
+  update holdfast_guard.jobs set state = coalesce(to_state, state), commits = coalesce(to_commits, commits),
+    commit_id = coalesce(to_commit_id, commit_id), failures = coalesce(to_failures, failures), crashes = coalesce(to_crashes, crashes),
+    updated_at = coalesce(to_updated_at, updated_at), stalls_at = coalesce(to_stalls_at, stalls_at),
+    check_at = coalesce(to_check_at, check_at),
+    checkpoint = case when 'checkpoint' <> all (cleared) then coalesce(to_checkpoint, checkpoint) end,
+    result = case when 'result' <> all (cleared) then coalesce(to_result, result) end,
+    expires_at = case when 'expires_at' <> all (cleared) then coalesce(to_expires_at, expires_at) end,
+    input = case when 'input' <> all (cleared) then input end,
+    error = case when 'error' <> all (cleared) then error end,
+    error_detail = case when 'error_detail' <> all (cleared) then error_detail end,
+    check_id = case when 'check_id' <> all (cleared) then check_id end
+  -- "is true" keeps the planner from using the index on `state`.
+  where key = if_key and (state = if_state) is true and attempt_id = if_attempt_id and commits = if_commits;
+  return '[' || is_held || ',' || found::integer || ']';
+end
+$body$;
+
+-- Like fence_job, for the transaction of a `once`.
+create function holdfast_guard.insert_once(tag text, idle_ms integer, new_key uuid, new_namespace text, new_id text,
+  new_input_hash uuid, new_result text, new_expires_at timestamptz)
+returns text language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $body$
+declare
+  is_held boolean := holdfast_guard.hold_tag(tag, idle_ms);
+begin
+  if current_setting('synchronous_commit') = 'off' then perform set_config('synchronous_commit', 'on', true); end if;
+  insert into holdfast_guard.once (key, namespace, id, input_hash, result, expires_at)
+  values (new_key, new_namespace, new_id, new_input_hash, new_result, new_expires_at) on conflict do nothing;
+  return '[' || is_held || ',' || found::integer || ']';
+end
+$body$;
+
 -- Runs statements on these tables, and returns a JSON list: the value of each query, and the row count of each write.
+-- A statement can also be a JSON request for write_rows.
 -- It has only the rights of its caller, who could set that role too. The wait for a row is short, and the caller repeats
 -- it, so that waiters do not fill the pool. The statistics of a queue are always out of date, so only indexes are allowed.
 create function holdfast_guard.run(statements text[], other_role text, row_wait text default null) returns text
 language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = '1s'
-set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off set jit = off as $body$
+set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off set jit = off
+set plan_cache_mode = force_generic_plan as $body$
 declare
   present_role text := current_setting('role');
   results text[] := '{}';
@@ -194,7 +306,9 @@ begin
   -- An intent that a crash can lose would allow a second call.
   if current_setting('synchronous_commit') = 'off' then result := set_config('synchronous_commit', 'on', true); end if;
   foreach statement in array statements loop
-    if starts_with(statement, 'select') or starts_with(statement, 'with') then
+    if starts_with(statement, '{') then
+      result := holdfast_guard.write_rows(statement::jsonb);
+    elsif starts_with(statement, 'select') or starts_with(statement, 'with') then
       execute statement into result;
     else
       execute statement;

@@ -1,0 +1,105 @@
+/**
+ * The fast path for the most frequent job statements. The routines in `sql/006-jobs.sql` run them with cached plans, and can write
+ * many callers' rows at once. Any statement that they can't express goes through the generic path in `job-statements.ts`.
+ */
+import { COLUMNS, type Table } from '../../jobs/store/schema.ts';
+import type { Statement, Value, Where } from '../../jobs/store/statements.ts';
+import { literal } from './literal.ts';
+
+/** Inserts or updates a single row, in a way that `write_rows` supports. */
+export type RowWrite = Extract<Statement, { kind: 'insert' | 'update' }>;
+
+/** The columns that a routine can compare, set to a value, and set to null. `fence_job` takes its arguments in this order. */
+const UPDATABLE: Partial<Record<Table, Record<'where' | 'set' | 'clear', readonly string[]>>> = {
+  jobs: {
+    where: ['key', 'state', 'attempt_id', 'commits'],
+    set: [
+      ...['state', 'commits', 'commit_id', 'failures', 'crashes', 'checkpoint', 'result'],
+      ...['updated_at', 'stalls_at', 'expires_at', 'check_at'],
+    ],
+    clear: ['input', 'checkpoint', 'result', 'error', 'error_detail', 'expires_at', 'check_id'],
+  },
+  effects: {
+    where: ['key', 'version'],
+    set: [
+      ...['state', 'version', 'answer', 'answered_by', 'answer_hash', 'result'],
+      ...['updated_at', 'expires_at'],
+    ],
+    clear: ['input', 'answer', 'result', 'error_detail', 'expires_at'],
+  },
+};
+/** As in `literal`, only plain ASCII reaches the SQL text. In JSON, all other characters are inside strings, so they can be escaped. */
+const UNSAFE = /[^\w ./:@",{}[\]\\+-]/g;
+
+export function isRowWrite(statement: Statement): statement is RowWrite {
+  if (statement.kind === 'insert')
+    return statement.rows.length === 1 && statement.table in UPDATABLE;
+  if (statement.kind !== 'update') return false;
+  const { table, where, set, limit, increment, setIfNull, returning } = statement;
+  const columns = UPDATABLE[table];
+  if (!columns || !where.key || limit || increment || setIfNull || returning) return false;
+  // Lists, ranges, and null are all objects.
+  const canCompare = (name: string) =>
+    columns.where.includes(name) && typeof where[name] !== 'object';
+  const canSet = (name: string) =>
+    columns[(set[name] ?? null) === null ? 'clear' : 'set'].includes(name);
+  return Object.keys(where).every(canCompare) && Object.keys(set).every(canSet);
+}
+
+export function keyOf(write: RowWrite): string {
+  return (write.kind === 'insert' ? write.rows[0]!.key : write.where.key) as string;
+}
+
+/** Returns the argument for `write_rows`. The writes must have the same kind and table, and different keys. */
+export function writeRowsJson(writes: readonly RowWrite[]): string {
+  const { kind, table } = writes[0]!;
+  const rows = writes.map((write) => {
+    if (write.kind === 'insert') return toFields(table, write.rows[0]!);
+    const { key, ...expected } = write.where;
+    return Object.assign(toFields(table, write.set), { expected, cleared: listNull(write.set) });
+  });
+  const keys = writes.map(keyOf);
+  const given =
+    kind === 'insert' ? rows : Object.fromEntries(keys.map((key, at) => [key, rows[at]]));
+  return JSON.stringify({ action: `${kind} ${table}`, keys: `{${keys}}`, given }).replace(
+    UNSAFE,
+    (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`,
+  );
+}
+
+/** Returns one typed call for the statements that start a job's transaction or a `once`, and `undefined` for any others. */
+export function openingSql(opening: readonly Statement[], idleMs: number): string | undefined {
+  const [first, write, ...others] = opening;
+  if (first?.kind !== 'hold' || others.length > 0) return undefined;
+  const hold = [literal(first.tag), idleMs];
+  if (write?.kind === 'insert' && write.table === 'once' && write.rows.length === 1) {
+    const row = toArguments('once', write.rows[0]!, Object.keys(COLUMNS.once));
+    return `holdfast_guard.insert_once(${hold},${row})`;
+  }
+  if (write?.kind !== 'update' || write.table !== 'jobs' || !isRowWrite(write)) return undefined;
+  const { where, set } = UPDATABLE.jobs!;
+  if (!where.every((column) => column in write.where)) return undefined;
+  const fence = [toArguments('jobs', write.where, where), toArguments('jobs', write.set, set)];
+  return `holdfast_guard.fence_job(${hold},${fence},'{${listNull(write.set)}}')`;
+}
+
+function toArguments(table: Table, row: Where, columns: readonly string[]): string[] {
+  const fields = toFields(table, row);
+  return columns.map((column) => literal(fields[column]));
+}
+
+/** Leaves out the null columns, and formats the times. */
+function toFields(table: Table, row: Where): Record<string, NonNullable<Value>> {
+  const types: Readonly<Record<string, string>> = COLUMNS[table];
+  const fields: Record<string, NonNullable<Value>> = {};
+  for (const column in row) {
+    const value = (row[column] ?? null) as Value;
+    if (value === null) continue;
+    fields[column] = types[column] === 'time' ? new Date(value as number).toISOString() : value;
+  }
+  return fields;
+}
+
+function listNull(set: Where): string[] {
+  return Object.keys(set).filter((column) => (set[column] ?? null) === null);
+}
