@@ -35,6 +35,7 @@ const ALONE = [
   'packages/holdfast/src/client/log.test.ts',
   'test/integration/production.slow.test.ts',
   'test/integration/round-trips.test.ts',
+  'test/suites/jobs/postgres-generic.slow.test.ts',
   // typeorm-transactional patches TypeORM for good.
   'test/integration/implicit-transactions.slow.test.ts',
   'test/suites/database/implicit.slow.test.ts',

@@ -1,0 +1,364 @@
+/** What makes jobs fast on PostgreSQL, and what that must not break: group commit, cached plans, and notifications. */
+import { randomUUID } from 'node:crypto';
+import type pg from 'pg';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { asRole, openPool, prepareShop } from '../../../../../test/support/orms/database.ts';
+import { installed } from '../../../../../test/support/servers/daemon.ts';
+import {
+  type Postgres,
+  postgresCommands,
+  startPgBouncer,
+  startPostgres,
+} from '../../../../../test/support/servers/postgres.ts';
+import { eventually } from '../../../../../test/support/waiting.ts';
+import type { Clock } from '../../base/clock.ts';
+import { deferred } from '../../base/deferred.ts';
+import { systemClock } from '../../base/node/system.ts';
+import { hold, insert, type Statement, update } from '../../jobs/store/statements.ts';
+import { guardPostgres, type PostgresGuardOptions } from './index.ts';
+import { isRowWrite, openingSql } from './job-routines.ts';
+import { runCall } from './job-statements.ts';
+
+const ids = (prefix: string, length = 7) => Array.from({ length }, (_, at) => `${prefix}${at}`);
+
+/** Polls never fire with this clock, so a job only moves if something wakes its worker. */
+const withoutPolls: Clock = {
+  ...systemClock,
+  wakeAt: (atMs, ...rest) =>
+    atMs - systemClock.now() > 100 ? () => {} : systemClock.wakeAt(atMs, ...rest),
+};
+
+describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
+  let server: Postgres;
+  let owner: pg.Pool;
+
+  beforeAll(async () => {
+    server = await startPostgres();
+    owner = await prepareShop(server);
+  });
+  afterAll(() => owner.end().finally(() => server.stop()));
+
+  async function open({
+    url = asRole(server.url, 'app'),
+    ...options
+  }: PostgresGuardOptions & { url?: string } = {}) {
+    const pool = openPool(url);
+    const db = await guardPostgres(pool, { log() {}, ...options });
+    onTestFinished(() => db.close().then(() => pool.end()));
+    return { db, pool };
+  }
+
+  async function openBouncer(): Promise<string> {
+    const bouncer = await startPgBouncer(server, { poolMode: 'transaction' });
+    onTestFinished(() => bouncer.stop());
+    return bouncer.url;
+  }
+
+  async function countJobs(condition: string, what = '*'): Promise<number> {
+    const { rows } = await owner.query(
+      `select count(${what}) from holdfast_guard.jobs where ${condition}`,
+    );
+    return Number(rows[0].count);
+  }
+
+  /** Stops reading from a connection as soon as it has sent a matching statement, like a frozen process. */
+  function freezeAfter(pool: pg.Pool, pattern: RegExp): () => void {
+    const frozen: { resume(): void }[] = [];
+    let isThawed = false;
+    pool.on('acquire', (client) => {
+      const { connection } = Object(client);
+      connection.query = (text: string) => {
+        if (!isThawed && pattern.test(text)) frozen.push(connection.stream.pause());
+        Object.getPrototypeOf(connection).query.call(connection, text);
+      };
+    });
+    const thaw = () => {
+      isThawed = true;
+      for (const stream of frozen) stream.resume();
+    };
+    onTestFinished(thaw);
+    return thaw;
+  }
+
+  describe('group commit', () => {
+    it('commits concurrent enqueues together, and tells each caller whether its ID was new', async () => {
+      const jobs = (await open()).db.job('shared');
+      await jobs.start('b');
+      const areNew = await Promise.all(['a', 'b', 'c', 'a'].map((id) => jobs.start(id)));
+      expect(areNew).toEqual([true, false, true, false]);
+      expect(await countJobs(`name = 'shared' and id <> 'b'`, 'distinct xmin::text')).toBe(1);
+    });
+
+    it('makes one call for an effect that two callers in the same group request', async () => {
+      const { db } = await open();
+      const seen: unknown[] = [];
+      const call = async ({ key }: { key: string }) => {
+        const { rows } = await owner.query(
+          'select state from holdfast_guard.effects where key = $1',
+          [key],
+        );
+        seen.push(rows);
+      };
+      await Promise.all(
+        [...ids('twice', 3), ...ids('twice', 3)].map((id) => db.effect(id, { call })),
+      );
+      expect(seen).toEqual(Array(3).fill([{ state: 'called' }]));
+    });
+
+    it('fails only the caller whose row the database rejects', async () => {
+      await owner.query(
+        `alter table holdfast_guard.jobs add constraint bad check (id <> 'bad0' or id::int > 0)`,
+      );
+      onTestFinished(
+        async () => void (await owner.query('alter table holdfast_guard.jobs drop constraint bad')),
+      );
+      const jobs = (await open()).db.job('rejected');
+      const [bad, ...others] = await Promise.allSettled(ids('bad').map((id) => jobs.start(id)));
+      expect(bad).toMatchObject({ reason: { code: 'invalid-argument' } });
+      expect(others).toEqual(Array(6).fill({ status: 'fulfilled', value: true }));
+    });
+
+    it('holds up only the caller whose row is locked', async () => {
+      const { db, pool } = await open();
+      const jobs = db.job('locked');
+      const tx = await pool.connect();
+      await tx.query('begin');
+      await jobs.start('locked0', undefined, { tx });
+      const [blocked, ...others] = ids('locked').map((id) => jobs.start(id));
+      expect(await Promise.all(others)).toEqual(Array(6).fill(true));
+      await tx.query('commit').finally(() => tx.release());
+      expect(await blocked).toBe(false);
+    });
+
+    it('writes nothing for a caller that aborts before its group is sent', async () => {
+      const jobs = (await open()).db.job('aborted');
+      const abort = new AbortController();
+      const [aborted, other] = [
+        jobs.start('a', undefined, { signal: abort.signal }),
+        jobs.start('b'),
+      ];
+      abort.abort();
+      await expect(aborted).rejects.toMatchObject({ code: 'cancelled', outcome: 'rejected' });
+      await other;
+      expect(await jobs.get('a')).toBeUndefined();
+    });
+
+    it("honors a short wait, although the others in the caller's group would wait longer", async () => {
+      const { db, pool } = await open();
+      const jobs = db.job('impatient');
+      const thaw = freezeAfter(pool, /impatient/);
+      const patient = jobs.start('a');
+      const settled = jobs.start('b', undefined, { wait: '200ms' }).catch(({ outcome }) => outcome);
+      const timeout = new Promise((resolve) => setTimeout(resolve, 8_000, 'still waiting').unref());
+      expect(await Promise.race([settled, timeout])).toMatch(/unknown|rejected/);
+      thaw();
+      await patient;
+    });
+
+    it('commits a group even if its process freezes right after sending it', async () => {
+      const { db, pool } = await open();
+      const thaw = freezeAfter(pool, /frozen group/);
+      const starts = ids('').map((id) => db.job('frozen group').start(id));
+      await eventually(async () => (await countJobs(`name = 'frozen group'`)) === 7, 'the commit');
+      thaw();
+      await Promise.all(starts);
+    });
+
+    it.for(['directly', 'behind PgBouncer'])(
+      'stores odd and large values %s',
+      async (way, { skip }) => {
+        skip(way !== 'directly' && !installed('pgbouncer'));
+        const { db } = await open(way === 'directly' ? {} : { url: await openBouncer() });
+        const odd = `'$hf$ ? \\ \\u0041 "\n ü 😀 :a`;
+        const payloads = [odd, `${odd}\0`, 'x'.repeat(60_000)];
+        const forEach = <T>(call: (id: string, payload: string) => Promise<T>) =>
+          Promise.all(payloads.map((payload, at) => call(`${way}${odd}${at}`, payload)));
+        expect(await forEach((id, payload) => db.effect(id, { call: () => payload }))).toEqual(
+          payloads,
+        );
+        expect(await forEach((id) => db.effect(id, { call: () => '' }))).toEqual(payloads);
+        await forEach((id, payload) => db.job<string>(way).start(id, payload));
+        const jobs = db.job<string, unknown, string>(way, async (job, payload) => {
+          await job.commit(payload);
+          return await job.finish(() => payload);
+        });
+        expect(await forEach(jobs.run)).toEqual(payloads);
+        expect(await forEach(async (id) => (await jobs.get(id))!.checkpoint)).toEqual(payloads);
+      },
+    );
+  });
+
+  it('a worker that freezes while it takes jobs with large payloads leaves no row locked', async () => {
+    const { db, pool } = await open();
+    // Together, these are larger than the socket buffers on both sides.
+    const jobs = ids('', 300).map((id) => [id, 'x'.repeat(60_000)] as const);
+    await db.job<string>('large').startMany(jobs);
+    const thaw = freezeAfter(pool, /attempts = attempts \+ 1/);
+    const lengths = new Set<number>();
+    db.job('large', (_, payload: string) => void lengths.add(payload.length), { concurrency: 300 });
+    const countIn = (state: string) => countJobs(`name = 'large' and state = '${state}'`);
+    await eventually(async () => (await countIn('running')) === 300, 'the commit');
+    thaw();
+    await eventually(async () => (await countIn('done')) === 300, 'the jobs');
+    expect([...lengths]).toEqual([60_000]);
+  });
+
+  it("plans that were cached for an empty table don't scan it once it's full", async () => {
+    await owner.query('truncate holdfast_guard.jobs; analyze holdfast_guard.jobs');
+    const client = await owner.connect();
+    onTestFinished(() => client.release(true));
+    const writeOneJob = async () => {
+      const where = {
+        key: randomUUID(),
+        state: 'running',
+        attempt_id: randomUUID(),
+        commits: 0,
+      } as const;
+      const [added, ended] = [
+        insert('jobs', [where as never]),
+        update('jobs', { where, set: { state: 'done' } }),
+      ];
+      const fence = [hold(where.key), update('jobs', { where, set: { commits: 0 } })];
+      const run = (statement: Statement) => runCall([statement], { role: 'none' }).sql;
+      expect([added, ended].every(isRowWrite)).toBe(true);
+      await client.query(
+        `select ${run(added)}; select ${openingSql(fence, 10_000)!}; select ${run(ended)}`,
+      );
+    };
+    const countRowsRead = async (): Promise<number> => {
+      const { rows } = await client.query(
+        `select seq_tup_read + idx_tup_fetch as count from pg_stat_xact_user_tables where relname = 'jobs'`,
+      );
+      return Number(rows[0].count);
+    };
+    for (const _ of ids('')) await writeOneJob();
+    await client.query(`begin; insert into holdfast_guard.jobs (key, state)
+      select gen_random_uuid(), 'running' from generate_series(1, 5000)`);
+    const before = await countRowsRead();
+    await writeOneJob();
+    expect((await countRowsRead()) - before).toBeLessThan(10);
+  });
+
+  describe('notifications', () => {
+    /** Returns a worker that has finished its first poll and will never poll again. */
+    async function openIdleWorker(
+      name: string,
+      handler: (job: { id: string }) => unknown,
+      concurrency = 5,
+    ) {
+      const { db } = await open({ clock: withoutPolls });
+      await db.job(name).start('first');
+      const jobs = db.job(name, (job) => job.id === 'first' || handler(job), { concurrency });
+      await eventually(async () => (await jobs.get('first'))?.state === 'done', 'the first poll');
+      return jobs;
+    }
+
+    async function listen(): Promise<string[]> {
+      const client = await owner.connect();
+      onTestFinished(() => client.release(true));
+      const messages: string[] = [];
+      await client
+        .on('notification', ({ payload }) => messages.push(payload!))
+        .query('listen holdfast_jobs');
+      return messages;
+    }
+
+    it.for([
+      ['a plain job', {}],
+      ['a job with an ordering key', { orderingKey: 'k' }],
+      ['a job with a short delay', { delay: '50ms' }],
+    ] as const)(
+      'wake a worker for %s, and the caller of run for its result',
+      async ([name, options]) => {
+        await openIdleWorker(name, ({ id }) => id);
+        const jobs = (await open({ clock: withoutPolls })).db.job(name);
+        for (const id of ids('', 3)) expect(await jobs.run(id, undefined, options)).toBe(id);
+      },
+    );
+
+    it('wake another worker when the enqueuing process has no free slot', async () => {
+      const [busy, ran] = [deferred<void>(), deferred<void>()];
+      const local = await openIdleWorker('overflow', () => busy.promise, 1);
+      await local.start('slow');
+      await eventually(async () => (await local.get('slow'))?.state === 'running', 'the slow job');
+      const { db } = await open({ clock: withoutPolls });
+      await db.job('overflow').start('probe');
+      await db.job('overflow', ({ id }) => id === 'next' && ran.resolve()).run('probe');
+      await local.start('next');
+      await ran.promise.finally(busy.resolve);
+    });
+
+    it("aren't sent from inside the transaction that enqueues the job", async () => {
+      const ran = deferred<void>();
+      await openIdleWorker('in a transaction', () => ran.resolve());
+      const { db, pool } = await open();
+      const messages = await listen();
+      const jobs = db.job('in a transaction');
+      const tx = await pool.connect();
+      await tx.query('begin');
+      await jobs.start('own', undefined, { tx });
+      await tx.query(`commit; notify holdfast_jobs, 'end'`).finally(() => tx.release());
+      await eventually(() => messages.length > 0, 'the marker');
+      expect(messages).toEqual(['end']);
+      // Holdfast knows when its own transactions end.
+      await db.once('in a transaction', (tx) => jobs.start('ours', undefined, { tx }));
+      await ran.promise;
+    });
+
+    it('are coalesced, and are still sent if the process closes right away', async () => {
+      const messages = await listen();
+      const { db } = await open();
+      await Promise.all(ids('', 60).map((id) => db.job('burst').start(id)));
+      await db.job('last').start('a');
+      await db.close();
+      await eventually(() => messages.some((one) => one.includes('last')), 'the last notification');
+      expect(messages.length).toBeLessThan(10);
+    });
+
+    it('are ignored if they are malformed', async () => {
+      await openIdleWorker('malformed', ({ id }) => id);
+      for (const message of [
+        '',
+        'null',
+        '{}',
+        '["", 1, "result"]',
+        '["", "malformed", "__proto__"]',
+      ])
+        await owner.query(`select pg_notify('holdfast_jobs', $1)`, [message]);
+      expect(await (await open({ clock: withoutPolls })).db.job('malformed').run('a')).toBe('a');
+    });
+
+    it('resume after the listening connection is lost', async () => {
+      const url = `${asRole(server.url, 'app')}?application_name=listener`;
+      // A shorter TTL just means that the lease, whose connection listens, is renewed sooner.
+      const { db, pool } = await open({ url, ttl: '3s' });
+      let listens = 0;
+      const { query } = Object(pool).Client.prototype;
+      Object(pool).Client.prototype.query = function (text: unknown, ...rest: unknown[]) {
+        if (text === 'listen holdfast_jobs') listens++;
+        return query.call(this, text, ...rest);
+      };
+      onTestFinished(() => void Object.assign(Object(pool).Client.prototype, { query }));
+      db.job('reconnected', () => {});
+      await eventually(() => listens === 1, 'the first connection');
+      await server.psql(
+        `select pg_terminate_backend(pid) from pg_stat_activity where application_name = 'listener'`,
+      );
+      await eventually(() => listens >= 2, 'the second connection');
+    });
+
+    it.skipIf(!installed('pgbouncer'))(
+      'give way to polling behind PgBouncer, and leave no backend listening',
+      async () => {
+        const url = await openBouncer();
+        const [worker, web] = [await open({ url }), await open({ url })];
+        worker.db.job('pooled', ({ id }) => id);
+        for (const id of ids('', 2)) expect(await web.db.job('pooled').run(id)).toBe(id);
+        const channels = ids('', 8).map(() =>
+          web.pool.query('select pg_listening_channels() from pg_sleep(0.2)'),
+        );
+        expect((await Promise.all(channels)).flatMap(({ rows }) => rows)).toEqual([]);
+      },
+    );
+  });
+});
