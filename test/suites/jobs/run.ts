@@ -3,9 +3,13 @@ import { rmSync } from 'node:fs';
 import { beforeAll, test } from 'vitest';
 import { freshDirectory } from '../../support/servers/daemon.ts';
 import { type DatabaseName, LACKS, type Server } from '../database/pair.ts';
+import { COALESCING_CASES } from './cases/coalescing.ts';
+import { DELAY_CASES } from './cases/delays.ts';
 import { EFFECT_CASES } from './cases/effects.ts';
 import { FENCE_CASES } from './cases/fence.ts';
 import { ONCE_CASES } from './cases/once.ts';
+import { OPERATOR_KEY_CASES } from './cases/operator-keys.ts';
+import { ORDERING_CASES } from './cases/ordering.ts';
 import { REPAIR_CASES } from './cases/repairs.ts';
 import { SHUTDOWN_CASES } from './cases/shutdown.ts';
 import { STALL_CASES } from './cases/stalls.ts';
@@ -19,11 +23,15 @@ import { type Case, Scene } from './scene.ts';
 const CASES = [
   WORKER_CASES,
   REPAIR_CASES,
+  ORDERING_CASES,
   FENCE_CASES,
   ONCE_CASES,
   EFFECT_CASES,
   START_CASES,
+  DELAY_CASES,
+  COALESCING_CASES,
   STALL_CASES,
+  OPERATOR_KEY_CASES,
   THROWN_VALUE_CASES,
 ].flat();
 

@@ -4,6 +4,9 @@
  */
 import type { Duration } from './duration.ts';
 
+/** `get` stops counting a key's waiting jobs here, so that a long queue doesn't slow it down. */
+export const WAITING_FOR_KEY_MAX = 1_000;
+
 export interface DatabaseWaitOptions {
   /** How long to wait for the database, and for another caller with the same id. */
   readonly wait?: Duration | undefined;
@@ -46,7 +49,7 @@ export type JobCounts = Readonly<Partial<Record<JobState, number>>>;
 
 export interface JobReport extends JobId {
   readonly state: JobState;
-  /** The job is running or waiting for a retry, and none of its attempts has committed for `stalledAfter`. */
+  /** The job is running, backing off, or snoozing briefly, and none of its attempts has committed for `stalledAfter`. */
   readonly isStalled: boolean;
   readonly isAtMostOnce: boolean;
   readonly attempts: number;
@@ -80,6 +83,13 @@ export interface JobDetails<Result = unknown, Checkpoint = unknown> extends JobR
   readonly result: Result | undefined;
   /** The whole message of the last error, with its causes. It may contain the values of a query. */
   readonly errorDetail: string | undefined;
+  /** The job that holds this job's ordering key, which may be this job itself. It's undefined if the key is free or there isn't one. */
+  readonly keyHolder: { readonly id: string; readonly state: JobState } | undefined;
+  /**
+   * How many jobs are waiting for this job's ordering key, including this one if it's waiting too. Delayed jobs aren't counted.
+   * Counting stops at 1,000, so that value means "1,000 or more". It's undefined if the job doesn't have a key.
+   */
+  readonly waitingForKey: number | undefined;
 }
 
 /** Selects the jobs of a name, or those that a job or tick has started. */
@@ -93,9 +103,11 @@ export interface JobSummary {
   readonly name: string;
   readonly counts: JobCounts;
   readonly stalled: number;
+  /** How many ordering keys are held by a parked job. Later jobs with those keys can't run until it's resolved or cancelled. */
+  readonly blockedKeys: number;
   /** The live processes that poll for this name. */
   readonly workers: number;
-  /** No worker defines this name, and a job has been waiting for one for a minute. */
+  /** No worker defines this name, and a job has been due for a minute. A delayed job only counts from its due time. */
   readonly lacksWorker: boolean;
 }
 
@@ -124,12 +136,17 @@ export interface Jobs {
     options?: JobFilter &
       PageOptions & {
         readonly state?: JobState | undefined;
+        /** Lists only the jobs with this ordering key, sorted within each state by when they were enqueued. Requires `name`. */
+        readonly orderingKey?: string | undefined;
         /** Lists only the stalled jobs. @beta */
         readonly stalled?: boolean | undefined;
       },
   ): Promise<ReportPage<JobReport>>;
   get(name: string, id: string, options?: DatabaseWaitOptions): Promise<JobDetails | undefined>;
-  /** Makes a failed, parked, cancelled, waiting or delayed job due now, with all its retries. It leaves a running one alone. */
+  /**
+   * Makes a failed, parked, cancelled, waiting, or delayed job due now, with all its retries. A job with an ordering key still
+   * waits its turn, and a running job is left alone.
+   */
   retry(name: string, id: string, options?: RetryOptions): Promise<void>;
   /** Like `retry`, but it also ends a running attempt, even one that hangs. */
   restart(name: string, id: string, options?: RetryOptions): Promise<void>;

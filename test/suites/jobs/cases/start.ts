@@ -34,6 +34,7 @@ export const START_CASES: Case[] = [
         name: JOB,
         counts: { waiting: 1 },
         stalled: 0,
+        blockedKeys: 0,
         workers: 0,
         lacksWorker: true,
       });

@@ -31,7 +31,7 @@ export function operateEffects(tables: Tables): Effects {
   return {
     async list(options = {}) {
       const limits = parseLimits(options, PAGE_OPTIONS);
-      const { limit, after } = parsePage(options, ['number', 'string']);
+      const { limit, after } = parsePage(options, ['time', 'string']);
       const where = { expires_at: null, namespace: tables.namespace };
       const page = select('effects', {
         columns: REPORT_COLUMNS,

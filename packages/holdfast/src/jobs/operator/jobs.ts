@@ -18,22 +18,36 @@ import {
   toRetried,
 } from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';
+import { hashOrderingKey } from '../ordering/options.ts';
 import type { JobRow } from '../store/schema.ts';
 import { type Change, count, union, update, type Where } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 import { decodeValue } from '../values.ts';
+import { readKeyStatus } from './ordering-keys.ts';
 import { readOverview } from './overview.ts';
 import { cutPage, PAGE_OPTIONS, parsePage } from './pages.ts';
-import {
-  ALL_STATES,
-  REPORT_COLUMNS,
-  type ReportedRow,
-  reportJob,
-  reportState,
-  whereStalled,
-} from './reports.ts';
+import { ALL_STATES, REPORT_COLUMNS, reportJob, reportState, whereStalled } from './reports.ts';
+
+type ListOptions = NonNullable<Parameters<Jobs['list']>[0]>;
+type ListedRow = Pick<JobRow, (typeof LISTED_COLUMNS)[number]>;
+type SortColumn = 'name' | 'due_at' | 'id' | 'ticket' | 'position';
+
+/** The columns that sort a list, and their types in a cursor. They follow an index, so a long list doesn't slow down a page. */
+interface Sorting {
+  readonly columns: readonly SortColumn[];
+  readonly types: Parameters<typeof parsePage>[1];
+}
 
 const FILTER_OPTIONS = { name: 'string', parent: true } as const;
+const LISTED_COLUMNS = [...REPORT_COLUMNS, 'ticket', 'position'] as const;
+const BY_DUE_TIME: Sorting = {
+  columns: ['name', 'due_at', 'id'],
+  types: ['string', 'time', 'string'],
+};
+const BY_PLACE_IN_LINE: Sorting = {
+  columns: ['ticket', 'position'],
+  types: ['integer', 'integer'],
+};
 
 export function operateJobs(tables: Tables): Jobs {
   return {
@@ -58,10 +72,12 @@ export async function getJob(
   { name, id }: JobId,
   options: DatabaseWaitOptions,
 ): Promise<JobDetails | undefined> {
-  const row = await tables.read('jobs', tables.keyOfJob(name, id), parseLimits(options));
+  const limits = parseLimits(options);
+  const row = await tables.read('jobs', tables.keyOfJob(name, id), limits);
   if (!row || tables.hasExpired(row)) return undefined;
   return {
     ...reportJob(row, tables.now()),
+    ...(await readKeyStatus(tables, row, limits)),
     input: decodeValue(row.input),
     checkpoint: decodeValue(row.checkpoint),
     result: decodeValue(row.result),
@@ -123,21 +139,19 @@ async function cancelFailed(
   return total;
 }
 
-async function listJobs(
-  tables: Tables,
-  options: NonNullable<Parameters<Jobs['list']>[0]>,
-): ReturnType<Jobs['list']> {
+async function listJobs(tables: Tables, options: ListOptions): ReturnType<Jobs['list']> {
   const limits = parseLimits(options, {
     ...FILTER_OPTIONS,
     ...PAGE_OPTIONS,
     state: 'string',
+    orderingKey: 'string',
     stalled: 'boolean',
   });
-  const { limit, after: [lastState, name, dueMs, id] = [] } = parsePage(options, [
+  const where = toListWhere(tables, options);
+  const sorting = options.orderingKey === undefined ? BY_DUE_TIME : BY_PLACE_IN_LINE;
+  const { limit, after: [lastState, ...lastValues] = [] } = parsePage(options, [
     'string',
-    'string',
-    'number',
-    'string',
+    ...sorting.types,
   ]);
   const states = ALL_STATES.filter(
     (state) => reportState(state) === (options.state ?? reportState(state)),
@@ -150,53 +164,59 @@ async function listJobs(
     .slice(Math.max(0, states.indexOf(lastState as never)))
     .filter((state) => !options.stalled || ACTIVE.includes(state));
   if (wanted.length === 0) return { items: [], next: undefined };
-  const cursor = { name, due_at: dueMs, id };
+  const readCursor = (column: SortColumn) => lastValues[sorting.columns.indexOf(column)]!;
   const parts = wanted.map((state) => {
-    const order = findOrder(state);
+    const order = findOrder(state, sorting);
     return {
       ...order,
-      where: {
-        state,
-        ...toWhere(tables, options),
-        ...(options.stalled && whereStalled(state, tables.now())),
-      },
-      after: state === lastState ? order.orderBy.map((column) => cursor[column]!) : undefined,
+      where: { state, ...where, ...(options.stalled && whereStalled(state, tables.now())) },
+      after: state === lastState ? order.orderBy.map(readCursor) : undefined,
       limit: limit + 1,
     };
   });
   // With one query per state, a job that changes state in between would be listed twice or not at all.
-  const [found] = await tables.run([union('jobs', REPORT_COLUMNS, parts)], limits);
-  found.sort(compareJobs);
+  const [found] = await tables.run([union('jobs', LISTED_COLUMNS, parts)], limits);
+  found.sort((a, b) => compareJobs(a, b, sorting));
   const { rows, next } = cutPage(found, limit, (last) => [
     last.state,
-    last.name,
-    last.due_at,
-    last.id,
+    ...sorting.columns.map((column) => last[column]),
   ]);
   return { items: rows.map((row) => reportJob(row, tables.now())), next };
 }
 
+function toListWhere(tables: Tables, { name, parent, orderingKey }: ListOptions): Where<JobRow> {
+  if (orderingKey === undefined) return toWhere(tables, { name, parent });
+  if (name === undefined)
+    throw invalidArgument("an ordering key belongs to one job type, so pass the job's name too");
+  return {
+    ...(parent !== undefined && toWhere(tables, { parent })),
+    // The hash already covers the namespace and the name. The condition on `ticket` selects the index.
+    ordering_hash: hashOrderingKey(tables, name, orderingKey),
+    ticket: { atLeast: 0 },
+  };
+}
+
 /** How the jobs in one state are sorted. */
-function findOrder(state: JobRow['state']): {
-  readonly orderBy: readonly ('name' | 'due_at' | 'id')[];
-  readonly isDescending: boolean;
-} {
+function findOrder(
+  state: JobRow['state'],
+  { columns }: Sorting,
+): { readonly orderBy: readonly SortColumn[]; readonly isDescending: boolean } {
   return {
     // Workers keep moving the time at which a parked job is checked.
-    orderBy: state === 'parked' ? ['name', 'id'] : ['name', 'due_at', 'id'],
+    orderBy: columns.filter((column) => state !== 'parked' || column !== 'due_at'),
     isDescending: state === 'done' || state === 'skipped',
   };
 }
 
 /** Compares strings as bytes, like the database, so that the next page starts where this one ends. */
-function compareJobs(a: ReportedRow, b: ReportedRow): number {
+function compareJobs(a: ListedRow, b: ListedRow, sorting: Sorting): number {
   if (a.state !== b.state) return ALL_STATES.indexOf(a.state) - ALL_STATES.indexOf(b.state);
-  const { orderBy, isDescending } = findOrder(a.state);
+  const { orderBy, isDescending } = findOrder(a.state, sorting);
   const column = orderBy.find((one) => a[one] !== b[one]) ?? 'id';
   const order =
-    column === 'due_at'
-      ? a.due_at - b.due_at
-      : Buffer.compare(Buffer.from(a[column]), Buffer.from(b[column]));
+    column === 'name' || column === 'id'
+      ? Buffer.compare(Buffer.from(a[column]), Buffer.from(b[column]))
+      : a[column]! - b[column]!;
   return isDescending ? -order : order;
 }
 

@@ -9,7 +9,7 @@ import { sumByState, whereStalled } from './reports.ts';
 
 export async function readOverview(tables: Tables, limits: Limits): Promise<JobsOverview> {
   const { namespace } = tables;
-  const [groups, effects, workers, store, ...stalled] = await tables.run(
+  const [groups, effects, workers, store, blocked, ...stalled] = await tables.run(
     [
       count('jobs', { state: UNFINISHED }, ['state', 'namespace', 'name']),
       count('effects', { expires_at: null, state: ['call-again', 'called', 'answered', 'done'] }, [
@@ -17,6 +17,7 @@ export async function readOverview(tables: Tables, limits: Limits): Promise<Jobs
       ]),
       selectLiveWorkers(tables),
       READ_NAME,
+      count('jobs', { has_key: true, state: 'parked', namespace }, ['name']),
       ...ACTIVE.map((state) =>
         count('jobs', { ...whereStalled(state, tables.now()), namespace }, ['name']),
       ),
@@ -47,6 +48,7 @@ export async function readOverview(tables: Tables, limits: Limits): Promise<Jobs
     stalled: stalled
       .flat()
       .reduce((sum, group) => sum + (group.name === name ? group.count : 0), 0),
+    blockedKeys: blocked.find((group) => group.name === name)?.count ?? 0,
     workers: polled.filter((one) => one === name).length,
     lacksWorker: orphans.some((group) => group.name === name),
   });

@@ -5,22 +5,24 @@ import type { Value } from '../store/statements.ts';
 
 export const PAGE_OPTIONS = { after: 'string', limit: 'number' } as const;
 const LIMIT_MAX = 1_000;
-const TIME_MS_MAX = Date.UTC(9999, 0);
+const NUMBER_MAX = { time: Date.UTC(9999, 0), integer: Number.MAX_SAFE_INTEGER };
 
 /** `types` are those of the values in a cursor. Errors: `invalid-argument`. */
 export function parsePage(
   { after, limit = 100 }: PageOptions,
-  types: readonly ('string' | 'number')[],
+  types: readonly ('string' | keyof typeof NUMBER_MAX)[],
 ): { readonly limit: number; readonly after: Value[] | undefined } {
   if (!Number.isInteger(limit) || limit < 1 || limit > LIMIT_MAX)
     throw invalidArgument(`limit: expected a whole number from 1 to ${LIMIT_MAX}`);
   if (after === undefined) return { limit, after };
   const texts = Buffer.from(after, 'base64url').toString().split('\0');
-  const isValid = (text: string, at: number) =>
-    types[at] === 'string' || (/^\d+$/.test(text) && Number(text) < TIME_MS_MAX);
+  const isValid = (text: string, at: number) => {
+    const type = types[at]!;
+    return type === 'string' || (/^\d+$/.test(text) && Number(text) < NUMBER_MAX[type]);
+  };
   if (texts.length !== types.length || !texts.every(isValid))
     throw invalidArgument('after: expected the `next` of the previous page');
-  return { limit, after: texts.map((text, at) => (types[at] === 'number' ? Number(text) : text)) };
+  return { limit, after: texts.map((text, at) => (types[at] === 'string' ? text : Number(text))) };
 }
 
 /** `rows` has one more than `limit` if a further page follows. */

@@ -1,0 +1,125 @@
+/** What operators see of delayed jobs and ordering keys. */
+import assert from 'node:assert/strict';
+import { fails, nothing } from '../../database/scene.ts';
+import { type Case, cases, fail, JOB, range, type Scene, Stop } from '../scene.ts';
+
+const KEY = { orderingKey: 'account/7' };
+
+function jobsWithKey(ids: readonly string[]): [string, undefined, typeof KEY][] {
+  return ids.map((id) => [id, undefined, KEY]);
+}
+
+async function readKey({ db }: Scene, id: string): Promise<unknown[]> {
+  const { keyHolder, waitingForKey } = (await db.jobs.get(JOB, id))!;
+  return [keyHolder, waitingForKey];
+}
+
+async function readSummary({ db }: Scene) {
+  return (await db.jobs.overview()).names.find(({ name }) => name === JOB)!;
+}
+
+export const OPERATOR_KEY_CASES: Case[] = cases([], {
+  async 'get tells which job holds the ordering key and how many are waiting for it'(scene) {
+    const stop = new Stop();
+    const jobs = scene.db.job(JOB, stop.wait);
+    await jobs.startMany(jobsWithKey(['a', 'b', 'c']));
+    await jobs.start('later', undefined, { ...KEY, delay: '1h' });
+    await jobs.start('other', undefined, { orderingKey: 'account/8', delay: '1h' });
+    await stop.reached;
+    for (const id of ['a', 'c', 'later'])
+      assert.deepEqual(await readKey(scene, id), [{ id: 'a', state: 'running' }, 2]);
+    assert.deepEqual(await readKey(scene, 'other'), [undefined, 0]);
+    stop.release();
+    await scene.untilJob('c', 'done');
+    assert.deepEqual(await readKey(scene, 'a'), [undefined, 0]);
+  },
+  async 'a retried job that has not lost its ordering key yet counts once, as waiting'(scene) {
+    await scene.db.job(JOB).start('a', undefined, KEY);
+    await scene.changeRow('a', { state: 'failed', has_key: true });
+    assert.deepEqual(await readKey(scene, 'a'), [undefined, 0]);
+    await scene.db.jobs.retry(JOB, 'a');
+    assert.deepEqual(await readKey(scene, 'a'), [undefined, 1]);
+  },
+  async 'get stops counting the jobs that wait for an ordering key at 1,000'(scene) {
+    await scene.db.job(JOB).startMany(jobsWithKey(range(1_010)));
+    assert.deepEqual(await readKey(scene, '1005'), [undefined, 1_000]);
+  },
+  async 'get takes one round trip for a job without an ordering key'(scene) {
+    await scene.db.job(JOB).start('a');
+    let reads = 0;
+    scene.own.intercept = (text, send) => {
+      if (/"kind":"(select|union|count)","table":"jobs"/.test(text)) reads++;
+      return send();
+    };
+    assert.deepEqual(await readKey(scene, 'a'), [undefined, undefined]);
+    assert.equal(reads, 1);
+  },
+  async "list pages through one ordering key's jobs in the order they were enqueued"({
+    db,
+    changeRow,
+  }) {
+    const jobs = db.job(JOB);
+    await jobs.start('later', undefined, { ...KEY, delay: '1h' });
+    await jobs.startMany(jobsWithKey(['old', 'new', 'z', 'y', 'x']));
+    await jobs.start('w', undefined, KEY);
+    await jobs.start('other key', undefined, { orderingKey: 'account/8' });
+    await jobs.start('no key');
+    await db.job('export').start('other type', undefined, KEY);
+    for (const id of ['old', 'new']) await changeRow(id, { state: 'done' });
+    await changeRow('z', { state: 'parked', has_key: true });
+    for (const limit of [1, 2, 100]) {
+      const ids: string[] = [];
+      let after: string | undefined;
+      do {
+        const page = await db.jobs.list({ name: JOB, ...KEY, limit, after });
+        ids.push(...page.items.map(({ id }) => id));
+        after = page.next;
+      } while (after !== undefined);
+      assert.deepEqual(ids, ['z', 'y', 'x', 'w', 'later', 'new', 'old']);
+    }
+    const { items } = await db.jobs.list({ name: JOB, ...KEY, state: 'delayed' });
+    assert.deepEqual(
+      items.map(({ id }) => id),
+      ['later'],
+    );
+  },
+  async 'list rejects an ordering key that is empty, has no job name, or has a foreign cursor'({
+    db,
+  }) {
+    await db.job(JOB).startMany(jobsWithKey(['a', 'b']));
+    const { next: after } = await db.jobs.list({ limit: 1 });
+    for (const options of [KEY, { name: JOB, orderingKey: '' }, { name: JOB, ...KEY, after }])
+      await fails(db.jobs.list(options), 'invalid-argument');
+  },
+  async 'the overview counts an ordering key as blocked until its in-doubt job is resolved'(scene) {
+    const jobs = scene.db.job(JOB, (job) =>
+      job.effect(job.id, { call: job.id === 'b' ? nothing : fail }),
+    );
+    await jobs.startMany([...jobsWithKey(['a', 'b']), ['no key', undefined]]);
+    for (const id of ['a', 'no key']) await scene.untilJob(id, 'parked');
+    assert.equal((await readSummary(scene)).blockedKeys, 1);
+    assert.deepEqual(await readKey(scene, 'b'), [{ id: 'a', state: 'parked' }, 1]);
+    await scene.decide('a', { answer: null });
+    await scene.untilJob('b', 'done');
+    assert.equal((await readSummary(scene)).blockedKeys, 0);
+  },
+  async 'a delayed job only lacks a worker once it has been due for a minute'(scene) {
+    await scene.db.job(JOB).start('a', undefined, { delay: '1h' });
+    const nowMs = scene.own.tables.now();
+    for (const [dueInMs, lacksWorker] of [
+      [3_600_000, false],
+      [-1_000, false],
+      [-61_000, true],
+    ] as const) {
+      await scene.changeRow('a', { due_at: nowMs + dueInMs, updated_at: nowMs - 86_400_000 });
+      assert.deepEqual(await readSummary(scene), {
+        name: JOB,
+        counts: { delayed: 1 },
+        stalled: 0,
+        blockedKeys: 0,
+        workers: 0,
+        lacksWorker,
+      });
+    }
+  },
+});
