@@ -29,7 +29,7 @@ const SECTIONS: Readonly<Record<string, readonly string[]>> = {
     'benchmarks',
     'laboratory',
   ],
-  Coordinate: inFolder('guides', 'locks schedules leader limits queues'),
+  Coordinate: inFolder('guides', 'locks schedules delays-and-ordering leader limits queues'),
   'Other stores': inFolder('guides', 'mysql sqlite mongodb files redis'),
   Tools: inFolder('guides', 'frameworks testing console command-line'),
   Production: [
