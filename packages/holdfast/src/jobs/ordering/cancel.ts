@@ -20,10 +20,10 @@ type QueuedJob = Pick<JobRow, (typeof QUEUED_COLUMNS)[number]>;
 
 /**
  * Cancels the holder last, or each job would get the key and start just before it's cancelled. Jobs that are enqueued during
- * the call have a newer ticket and are left alone, so that a busy producer can't keep it from finishing.
+ * the call are left alone, so that a busy producer can't keep it from finishing.
  */
 export async function cancelByKey(tables: Tables, hash: string, limits: Limits): Promise<number> {
-  const [lastTicket] = await tables.run([NEXT_TICKET], limits);
+  const [ownTicket] = await tables.run([NEXT_TICKET], limits);
   const parts = [
     firstInLine(hash, 'queued', BATCH_ROWS / 2),
     firstInLine(hash, 'delayed', BATCH_ROWS / 2),
@@ -32,7 +32,8 @@ export async function cancelByKey(tables: Tables, hash: string, limits: Limits):
   for (let total = 0; ; ) {
     // In one snapshot, a job that's getting the key is either queued or the holder.
     const [found] = await tables.run([union('jobs', COLUMNS, parts)], limits);
-    const jobs = found.filter(({ ticket }) => ticket! <= lastTicket);
+    // On SQLite and MongoDB, the next job that's enqueued may get the same ticket as this call.
+    const jobs = found.filter(({ ticket }) => ticket! < ownTicket);
     const queued = jobs.filter(isInLine);
     if (queued.length > 0) {
       total += await endQueuedJobs(tables, queued, { set: { state: 'cancelled' }, limits });
