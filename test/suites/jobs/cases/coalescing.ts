@@ -1,0 +1,153 @@
+/** Coalescing: a job absorbs the identical jobs behind it, but a handler always starts after the last of them was enqueued. */
+import assert from 'node:assert/strict';
+import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
+import { BATCH_ROWS } from '../../../../packages/holdfast/src/jobs/store/tables.ts';
+import { fails, stayInside } from '../../database/scene.ts';
+import { holdNext, KEY, keyed } from '../keys.ts';
+import { type Case, cases, fail, JOB, range, Stop } from '../scene.ts';
+
+const COALESCE = { coalesce: true } as const;
+const READ_NEXT = /"position","input_hash"\]/;
+const ABSORB = /"set":\{"state":"skipped"/;
+
+const returnId = (job: Job<unknown>) => job.id;
+
+export const COALESCING_CASES: Case[] = [
+  ...cases([], {
+    async 'a job absorbs the identical jobs behind it, even delayed ones'({ db }) {
+      await db
+        .job(JOB)
+        .startMany([
+          ...keyed('ab'),
+          ...keyed('c', { ...KEY, delay: '1h' }),
+          ...keyed('d'),
+          ...keyed('k', { orderingKey: 'another key' }),
+          ...keyed('xy', {}),
+        ]);
+      const jobs = db.job(JOB, returnId, COALESCE);
+      const results = await Promise.all([...'abcdkxy'].map((id) => jobs.run(id)));
+      assert.deepEqual(results, [...'aaaakxy']);
+      const { state, coalescedInto, attempts } = (await jobs.get('c'))!;
+      assert.deepEqual([state, coalescedInto, attempts], ['skipped', 'a', 0]);
+      assert.equal(await jobs.start('c', undefined, KEY), false);
+    },
+    async 'coalescing stops at a different payload, so the last change always wins'({ db }) {
+      const ran: string[] = [];
+      await db.job<string>(JOB).startMany([...'xxyxx'].map((input, at) => [`${at}`, input, KEY]));
+      const jobs = db.job(JOB, (job, input: string) => ran.push(job.id + input), COALESCE);
+      await jobs.run('4', 'x');
+      assert.deepEqual(ran, ['0x', '2y', '3x']);
+    },
+    async 'run in another process gets the outcome of the job that absorbed its own'({
+      db,
+      open,
+      untilJob,
+    }) {
+      const web = (await open()).db.job(JOB);
+      const failing = { orderingKey: 'failing' };
+      await web.startMany([...keyed('a'), ...keyed('x', failing)]);
+      const outcomes = Promise.all([
+        web.run('b', undefined, KEY),
+        fails(web.run('y', undefined, failing), 'job-failed', 'unknown'),
+      ]);
+      for (const id of 'by') await untilJob(id, 'waiting');
+      db.job(JOB, (job) => (job.id === 'x' ? fail() : job.id), { ...COALESCE, retries: 0 });
+      assert.equal((await outcomes)[0], 'a');
+      assert.equal((await web.get('y'))!.coalescedInto, 'x');
+    },
+    async 'a job absorbs more than one page of jobs'({ db }) {
+      const ids = range(BATCH_ROWS + 10);
+      await db.job(JOB).startMany([...keyed('a'), ...keyed(ids, { ...KEY, delay: '1h' })]);
+      const jobs = db.job(JOB, returnId, COALESCE);
+      assert.equal(await jobs.run(ids.at(-1)!, undefined, { wait: '50s' }), 'a');
+    },
+    async 'jobs that are enqueued after the handler has started get one more run'({ db }) {
+      const stop = new Stop();
+      const jobs = db.job(JOB, (job) => stop.wait().then(() => job.id), COALESCE);
+      await jobs.start('a', undefined, KEY);
+      await stop.reached;
+      await jobs.startMany(keyed('bc'));
+      stop.release();
+      assert.deepEqual(await Promise.all([...'abc'].map((id) => jobs.run(id))), [...'abb']);
+    },
+    async 'a job starts even though identical jobs keep arriving'({ db, own, open }) {
+      const producer = (await open()).db.job(JOB);
+      let added = 0;
+      own.intercept = async (text, send) => {
+        if (READ_NEXT.test(text) && added < 10) await producer.start(`${added++}`, undefined, KEY);
+        return await send();
+      };
+      assert.equal(await db.job(JOB, () => added, COALESCE).run('a', undefined, KEY), 1);
+    },
+    async "a retry doesn't absorb jobs, because it resumes from its checkpoint"({ db }) {
+      const jobs = db.job(
+        JOB,
+        async (job): Promise<string> => {
+          if (job.id === 'b' || job.checkpoint) return job.id;
+          await job.commit(1);
+          await jobs.start('b', undefined, KEY);
+          return fail();
+        },
+        { ...COALESCE, backOff: 0 },
+      );
+      assert.deepEqual([await jobs.run('a', undefined, KEY), await jobs.run('b')], [...'ab']);
+    },
+    async "a job that has already run isn't absorbed after a manual retry"({ db, untilJob }) {
+      await db.job(JOB).startMany(keyed('ab'));
+      await db.jobs.cancel(JOB, 'a');
+      const failing = db.job(JOB, fail, { retries: 0 });
+      await untilJob('b', 'failed');
+      await failing.stop();
+      for (const id of 'ab') await db.jobs.retry(JOB, id);
+      assert.equal(await db.job(JOB, returnId, COALESCE).run('b'), 'b');
+    },
+    async "a replaced worker doesn't absorb a job that its successor started too early to see"({
+      db,
+      open,
+    }) {
+      // The worker freezes either before it reads the next jobs, or before it skips them.
+      for (const [id, pattern] of Object.entries({ read: READ_NEXT, absorb: ABSORB })) {
+        const [old, stop] = [await open(), new Stop()];
+        await db.job(JOB).startMany(keyed([id, `${id} duplicate`]));
+        const frozen = holdNext(old, pattern);
+        old.db.job(JOB, returnId, { ...COALESCE, concurrency: 1 });
+        await frozen.reached;
+        await db.jobs.restart(JOB, id);
+        const jobs = db.job(JOB, (job) => stop.wait().then(() => job.id));
+        await stop.reached;
+        await jobs.start(`${id} late`, undefined, KEY);
+        await frozen.resume();
+        await old.db.close();
+        stop.release();
+        assert.equal(await jobs.run(`${id} late`), `${id} late`);
+        await jobs.stop();
+      }
+    },
+    async 'jobs run separately if coalescing fails'({ db, own }) {
+      await db.job(JOB).startMany(keyed('ab'));
+      own.intercept = async (text, send) => (ABSORB.test(text) ? fail() : await send());
+      const jobs = db.job(JOB, returnId, { ...COALESCE, retries: 0 });
+      assert.deepEqual([await jobs.run('a'), await jobs.run('b')], [...'ab']);
+    },
+  }),
+  ...cases(['work that awaits'], {
+    async 'a job that commits late still runs, even though a newer one has already started'({
+      db,
+      open,
+    }) {
+      const [web, stop] = [await open(), new Stop()];
+      const jobs = db.job(JOB, (job) => stop.wait().then(() => job.id), COALESCE);
+      const commit = await stayInside((stay) =>
+        web.client.transact(async (tx) => {
+          await web.db.job(JOB).start('older', undefined, { tx, ...KEY });
+          await stay();
+        }),
+      );
+      await jobs.start('newer', undefined, KEY);
+      await stop.reached;
+      await commit();
+      stop.release();
+      assert.equal(await jobs.run('older'), 'older');
+    },
+  }),
+];

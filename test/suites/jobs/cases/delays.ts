@@ -1,0 +1,252 @@
+/** Delayed jobs, snoozing, errors that skip the retries, and invalid options. */
+import assert from 'node:assert/strict';
+import { NonRetryableError } from '../../../../packages/holdfast/src/index.ts';
+import type { EnqueueOptions } from '../../../../packages/holdfast/src/jobs/calls.ts';
+import { READ_TIME } from '../../../../packages/holdfast/src/jobs/store/statements.ts';
+import { fails, nothing } from '../../database/scene.ts';
+import { HOUR_MS, isBlocked, KEY, keyed, READ_DELAYED, readRow, skewEstimate } from '../keys.ts';
+import type { Replica } from '../replica.ts';
+import { type Case, cases, fail, JOB, range } from '../scene.ts';
+
+const INVALID_OPTIONS = [
+  { delay: -1 },
+  { delay: Number.NaN },
+  { delay: Infinity },
+  { delay: 'soon' },
+  { delay: '5' },
+  { delay: '-5s' },
+  { delay: '99999d' },
+  { delay: null },
+  { delay: new Date() },
+  { delay: '1s', runAt: new Date() },
+  { delay: 0, runAt: new Date() },
+  { runAt: new Date(Number.NaN) },
+  { runAt: new Date(8e15) },
+  { runAt: '2030-01-01' },
+  { runAt: Date.now() },
+  { orderingKey: '' },
+  { orderingKey: 'x'.repeat(513) },
+  { orderingKey: 'a\0b' },
+  { orderingKey: 7 },
+  { orderingKey: null },
+  { orderingkey: 'a' },
+  { runat: new Date() },
+] as unknown as EnqueueOptions[];
+
+async function readTime({ tables }: Replica): Promise<number> {
+  return (await tables.run([READ_TIME], {}))[0];
+}
+
+export const DELAY_CASES: Case[] = cases([], {
+  async 'a delayed job runs once it is due, with or without an ordering key'({ db, own }) {
+    const jobs = db.job(JOB, () => readTime(own));
+    await jobs.start('tomorrow', undefined, { delay: '24h' });
+    const dueMs = (await readTime(own)) + 300;
+    const startedMs = await Promise.all([
+      jobs.run('delay', undefined, { delay: '300ms' }),
+      jobs.run('runAt', undefined, { runAt: new Date(dueMs) }),
+      jobs.run('key', undefined, { delay: 300, ...KEY }),
+    ]);
+    assert.ok(Math.min(...startedMs) >= dueMs, `${startedMs} should be at least ${dueMs}`);
+    assert.equal((await jobs.get('tomorrow'))!.state, 'delayed');
+  },
+  async 'a job with no delay left runs right away'({ db }) {
+    const jobs = db.job(JOB, (job) => job.id);
+    const results = await Promise.all([
+      jobs.run('zero', undefined, { delay: 0 }),
+      jobs.run('past', undefined, { runAt: new Date(Date.now() - HOUR_MS) }),
+      jobs.run('ancient', undefined, { runAt: new Date(-8e15), ...KEY }),
+    ]);
+    assert.deepEqual(results, ['zero', 'past', 'ancient']);
+  },
+  async "a delay counts from the database's clock, even inside the producer's first transaction"({
+    db,
+    own,
+    open,
+  }) {
+    await db.jobs.get(JOB, 'any');
+    for (const skewMs of [-HOUR_MS, HOUR_MS]) {
+      const { client, db: web } = await open({ skewMs });
+      const [jobs, delay] = [web.job(JOB), 2 * HOUR_MS];
+      const earliestMs = (await readTime(own)) + delay;
+      await client.transact(async (tx) => {
+        await jobs.start(`inside ${skewMs}`, undefined, { tx, delay });
+      });
+      await jobs.start(`outside ${skewMs}`, undefined, { delay });
+      const latestMs = (await readTime(own)) + delay + 1;
+      for (const id of [`inside ${skewMs}`, `outside ${skewMs}`]) {
+        const { dueAtMs } = (await jobs.get(id))!;
+        assert.ok(dueAtMs! >= earliestMs && dueAtMs! <= latestMs, `"${id}" is due at ${dueAtMs}`);
+      }
+    }
+  },
+  async "a worker whose clock is ahead doesn't start a delayed job early"({ db, own, untilJob }) {
+    await skewEstimate(own, 2 * HOUR_MS);
+    const jobs = db.job(JOB, nothing);
+    await jobs.startMany([
+      ['plain', undefined, { delay: '1h' }],
+      ['keyed', undefined, { delay: '1h', ...KEY }],
+      ['due', undefined, { delay: 1 }],
+    ]);
+    await untilJob('due', 'done');
+    for (const _ of range(2)) await own.once(READ_DELAYED, (send) => send());
+    for (const id of ['plain', 'keyed']) assert.equal((await jobs.get(id))!.state, 'delayed');
+  },
+  async 'a delayed job commits or rolls back with its transaction'({ db, changeRow, untilJob }) {
+    const jobs = db.job(JOB, nothing);
+    const options = { delay: '1h', ...KEY };
+    // On SQLite, these callbacks are synchronous, and so is `start`.
+    const startAndFail = (tx: unknown) => {
+      const started: unknown = jobs.start('rolled back', undefined, { tx, ...options });
+      return started instanceof Promise ? started.then(fail) : fail();
+    };
+    await assert.rejects(db.once('first', startAndFail), /bad line/);
+    assert.equal(
+      await db.once('second', (tx) => jobs.start('a', undefined, { tx, ...options })),
+      true,
+    );
+    assert.equal(await jobs.get('rolled back'), undefined);
+    assert.equal((await jobs.get('a'))!.state, 'delayed');
+    await changeRow('a', { due_at: 0 });
+    await untilJob('a', 'done');
+  },
+  async "enqueuing a duplicate ID doesn't change its delay or its key"({ db, own }) {
+    const jobs = db.job(JOB);
+    await jobs.start('a', undefined, { delay: '1h' });
+    const before = await readRow(own, 'a');
+    assert.equal(await jobs.start('a', undefined, KEY), false);
+    assert.deepEqual(await readRow(own, 'a'), before);
+  },
+  async 'a snoozed job keeps its key and its checkpoint, and uses no retry'({
+    db,
+    own,
+    changeRow,
+    untilJob,
+  }) {
+    const ran: string[] = [];
+    const jobs = db.job(
+      JOB,
+      async (job) => {
+        ran.push(`${job.id} ${job.checkpoint}`);
+        if (job.id === 'b' || job.attempt > 3) return;
+        if (job.attempt === 1) await job.commit(7);
+        throw job.snooze(job.attempt === 1 ? '1h' : 0);
+      },
+      { retries: 0 },
+    );
+    const earliestMs = Date.now() + HOUR_MS / 2;
+    await jobs.startMany(keyed('ab'));
+    const { holdsKey, dueAtMs, error } = await untilJob('a', 'delayed');
+    assert.deepEqual([holdsKey, dueAtMs! > earliestMs, error], [true, true, undefined]);
+    await jobs.start('c', undefined, { ...KEY, delay: '2h' });
+    assert.ok(await isBlocked(own, 'b'));
+    await changeRow('a', { due_at: 0 });
+    await untilJob('b', 'done');
+    assert.deepEqual(ran, ['a undefined', 'a 7', 'a 7', 'a 7', 'b undefined']);
+    assert.deepEqual(
+      own.logs.filter((text) => text.includes('snooze')),
+      [],
+    );
+  },
+  async 'a snooze ends the attempt even if the handler swallows the error'({
+    db,
+    writing,
+    expectRows,
+    untilJob,
+  }) {
+    const outcomes: unknown[] = [];
+    const jobs = db.job(JOB, async (job) => {
+      if (job.id === 'not thrown') job.snooze('1h');
+      assert.throws(() => job.snooze('1h'));
+      if (job.id === 'commits')
+        await job.finish(writing('too late')).catch(({ code }) => outcomes.push(code));
+      if (job.id === 'throws') throw new NonRetryableError('too late');
+      return 'too late';
+    });
+    const ids = ['not thrown', 'returns', 'commits', 'throws'];
+    await jobs.startMany(keyed(ids, {}));
+    for (const id of ids) assert.equal((await untilJob(id, 'delayed')).attempts, 1);
+    assert.deepEqual(outcomes, ['cancelled']);
+    await expectRows();
+  },
+  async 'a snooze inside a commit rolls that commit back'({ db, writing, expectRows }) {
+    const jobs = db.job(
+      JOB,
+      async (job) => {
+        if (job.attempt > 1) return [job.attempt, job.checkpoint ?? 'no checkpoint'];
+        const snooze = () => {
+          if (job.id.endsWith('swallowed')) assert.throws(() => job.snooze(0));
+          else job.snooze(0);
+        };
+        const work = (tx: unknown) => {
+          const written = writing(job.id)(tx);
+          return written instanceof Promise ? written.then(snooze) : snooze();
+        };
+        return await (job.id.startsWith('commit') ? job.commit(1, work) : job.finish(work));
+      },
+      { retries: 0 },
+    );
+    for (const id of ['commit', 'finish', 'commit, swallowed', 'finish, swallowed'])
+      assert.deepEqual([id, await jobs.run(id, undefined, KEY)], [id, [2, 'no checkpoint']]);
+    await expectRows();
+  },
+  async 'a snooze fails the job if it has atMostOnce or the delay is invalid'({ db }) {
+    const once = db.job('once', (job) => job.snooze('1s'), { atMostOnce: true });
+    await assert.rejects(once.run('a'), { code: 'job-failed', message: /atMostOnce can't snooze/ });
+    const jobs = db.job(JOB, (job) => job.snooze(-1));
+    await assert.rejects(jobs.run('a'), { code: 'job-failed', message: /can't be negative/ });
+    assert.equal((await jobs.get('a'))!.attempts, 1);
+  },
+  async "short snoozes add up to a stall, but a long one doesn't"({ db, changeRow, untilJob }) {
+    const jobs = db.job(JOB, async (job) => {
+      await changeRow(job.id, { stalls_at: 0 });
+      throw job.snooze(job.id);
+    });
+    await jobs.startMany(keyed(['10m', '1h'], {}));
+    assert.equal((await untilJob('10m', 'delayed')).isStalled, true);
+    assert.equal((await untilJob('1h', 'delayed')).isStalled, false);
+  },
+  async 'a NonRetryableError fails the job on its first attempt and releases its key'({ db }) {
+    class MissingUserError extends NonRetryableError {
+      override name = 'MissingUserError';
+    }
+    const jobs = db.job(JOB, (job) => {
+      if (job.attempt > 1 || job.id === 'next') return 'done';
+      throw new (job.id === 'plain' ? NonRetryableError : MissingUserError)('no such user');
+    });
+    await jobs.startMany(keyed(['plain', 'subclass']));
+    assert.equal(await jobs.run('next', undefined, KEY), 'done');
+    const { items } = await db.jobs.list({ state: 'failed' });
+    assert.deepEqual(items.map(({ error, attempts }) => [error, attempts]).sort(), [
+      ['MissingUserError: no such user', 1],
+      ['NonRetryableError: no such user', 1],
+    ]);
+    await db.jobs.retry(JOB, 'plain');
+    assert.equal(await jobs.run('plain'), 'done');
+  },
+  async 'invalid options are rejected before anything is stored'({ db, own }) {
+    const jobs = db.job(JOB);
+    for (const options of INVALID_OPTIONS) {
+      await fails(jobs.start('a', undefined, options), 'invalid-argument');
+      await fails(jobs.run('a', undefined, options), 'invalid-argument');
+      await fails(jobs.startMany([...keyed('a'), ...keyed('b', options)]), 'invalid-argument');
+    }
+    await own.client.transact(async (tx) => {
+      for (const options of INVALID_OPTIONS)
+        await fails(
+          (async () => jobs.start('a', undefined, { ...options, tx }))(),
+          'invalid-argument',
+        );
+    });
+    for (const options of [KEY, { delay: '1s' }])
+      await fails(jobs.startMany(keyed('a'), options as never), 'invalid-argument');
+    for (const options of [null, 'key', { tx: {} }])
+      await fails(jobs.startMany(keyed('a', options as never)), 'invalid-argument');
+    for (const options of [undefined, 'key', {}, { orderingKey: '' }, { ...KEY, tx: {} }])
+      await fails(jobs.cancel(options as never), 'invalid-argument');
+    assert.throws(() => db.job(JOB, nothing, { coalesce: 'yes' as never }), {
+      code: 'invalid-argument',
+    });
+    assert.deepEqual((await db.jobs.list()).items, []);
+  },
+});
