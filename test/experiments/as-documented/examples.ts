@@ -24,7 +24,10 @@ export const experiment: Experiment = {
       ? String(context.options.only).split(',')
       : stories.map(({ name }) => name);
     const other = names.find((name) => !stories.some((story) => story.name === name));
-    if (other) throw new Error(`${other} is no example, or belongs to \`prove applications\``);
+    if (other)
+      throw new Error(
+        `${other} isn't an example, or belongs to \`prove applications\` or \`prove fedify\``,
+      );
     await installFor(context.scratch, names);
     const typeErrors = await checkTypes(context.scratch, names);
     if (typeErrors) context.log(typeErrors);

@@ -20,7 +20,7 @@ interface Plot extends Omit<Story, 'run'> {
   readonly name: string;
   /** It creates network namespaces, which needs root. */
   readonly hasHosts?: boolean;
-  /** It installs a real application from npm. `prove applications` runs it, and `prove examples` does not. */
+  /** It installs a real application from npm. `prove applications` or `prove fedify` runs it instead of `prove examples`. */
   readonly isStandalone?: boolean;
   /** For a fault that cannot come from outside the process. All copies get it. */
   readonly fault?: Edit;

@@ -1,0 +1,70 @@
+// Fedify's MessageQueue on Holdfast. Each message is a job. This is the only file you need to copy.
+import { createHash, randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import type {
+  MessageQueue,
+  MessageQueueEnqueueOptions,
+  MessageQueueListenOptions,
+} from '@fedify/fedify';
+import type { DatabaseGuard, JobHandle } from 'holdfast/guard';
+
+const KEY_LENGTH_MAX = 512;
+
+export interface HoldfastQueueOptions {
+  /** The job type. Give each queue its own. @default 'fedify' */
+  readonly name?: string;
+  /** How many messages this process handles at once. @default 5 */
+  readonly concurrency?: number;
+}
+
+export class HoldfastQueue<Tx> implements MessageQueue {
+  /** A large list is stored in several batches, so an error can leave part of it enqueued. */
+  readonly atomicEnqueueMany = false;
+  readonly #db: DatabaseGuard<Tx>;
+  readonly #concurrency: number | undefined;
+  readonly #jobs: JobHandle<Tx, unknown, unknown, number>;
+
+  constructor(db: DatabaseGuard<Tx>, { name = 'fedify', concurrency }: HoldfastQueueOptions = {}) {
+    this.#db = db;
+    this.#concurrency = concurrency;
+    // There's no handler yet, so a process that never calls `listen` only enqueues.
+    this.#jobs = db.job<unknown>(name);
+  }
+
+  enqueue(message: unknown, options?: MessageQueueEnqueueOptions): Promise<void> {
+    return this.enqueueMany([message], options);
+  }
+
+  async enqueueMany(
+    messages: readonly unknown[],
+    { delay, orderingKey }: MessageQueueEnqueueOptions = {},
+  ): Promise<void> {
+    const options = {
+      delay: delay?.total('milliseconds'),
+      orderingKey: orderingKey ? shorten(orderingKey) : undefined,
+    };
+    // Fedify reuses a message's ID when it retries, and Holdfast would drop that as a duplicate.
+    await this.#jobs.startMany(messages.map((message) => [randomUUID(), message, options]));
+  }
+
+  async listen(
+    handler: (message: unknown) => Promise<void> | void,
+    { signal = new AbortController().signal }: MessageQueueListenOptions = {},
+  ): Promise<void> {
+    if (signal.aborted) return;
+    const worker = this.#db.job(
+      this.#jobs.name,
+      async (_job, message: unknown) => {
+        await handler(message);
+      },
+      { concurrency: this.#concurrency },
+    );
+    await once(signal, 'abort');
+    await worker.stop();
+  }
+}
+
+/** Fedify builds its keys from URLs, which can be longer than Holdfast allows. Short keys stay readable for operators. */
+function shorten(key: string): string {
+  return key.length <= KEY_LENGTH_MAX ? key : createHash('sha256').update(key).digest('hex');
+}

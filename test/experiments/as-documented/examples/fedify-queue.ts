@@ -1,0 +1,45 @@
+/** Runs Fedify's own suite for message queues, and has Fedify deliver a Create and a Delete to a slow server. */
+import type { Application } from './support/application.ts';
+import { POSTGRES_NEEDS, startDatabase } from './support/services.ts';
+import { defineStory } from './support/story.ts';
+
+export const story = defineStory({
+  name: 'fedify-queue',
+  about: "Fedify's queue suite passes, and a Delete can't overtake its Create",
+  needs: POSTGRES_NEEDS,
+  isStandalone: true,
+  columns: ['with ordering keys', 'without'],
+  expected: {
+    testMessageQueue: 'passed',
+    'testMessageQueue with slow handlers': 'passed',
+    'deleted posts still visible': 0,
+  },
+  controls: [
+    {
+      change: 'queue.ts drops the ordering key',
+      edits: [['queue.ts', 'orderingKey ? shorten(orderingKey) : undefined', 'undefined']],
+      harm: {
+        'testMessageQueue with slow handlers': 'out of order',
+        'deleted posts still visible': 1,
+      },
+    },
+  ],
+  async drive(app, context) {
+    await startDatabase(app, context);
+    const delivery = await app.run('deliver', 'deliver.ts');
+    return {
+      testMessageQueue: await runSuite(app, 'conformance.ts'),
+      'testMessageQueue with slow handlers': await runSuite(app, 'conformance.ts --slow'),
+      'deleted posts still visible': Number(/still visible: (\d+)/.exec(delivery)?.[1]),
+    };
+  },
+});
+
+/** Tells an ordering failure from any other, so that the control can't count a crash or a timeout as damage. */
+async function runSuite(app: Application, command: string): Promise<string> {
+  const suite = app.start('suite', command);
+  const output = await suite.ended();
+  if (output.includes('should be processed in order')) return 'out of order';
+  await suite.succeeded();
+  return output.includes('testMessageQueue passed') ? 'passed' : 'unfinished';
+}
