@@ -67,7 +67,7 @@ export interface JobReport extends JobId {
   readonly orderingKey: string | undefined;
   /** True if the job holds its ordering key, so that later jobs with that key have to wait for it. */
   readonly holdsKey: boolean;
-  /** The ID of the job that ran in place of this one. */
+  /** The ID of the job that ran instead of this one. */
   readonly coalescedInto: string | undefined;
   /** When a delayed or waiting job may run. */
   readonly dueAtMs: number | undefined;

@@ -18,7 +18,8 @@ export async function readOverview(tables: Tables, limits: Limits): Promise<Jobs
       selectLiveWorkers(tables),
       READ_NAME,
       count('jobs', { has_key: true, state: 'parked', namespace }, ['name']),
-      ...ACTIVE.map((state) =>
+      // A queued job never has a stall time, so there's no need to scan a key's backlog.
+      ...ACTIVE.filter((state) => state !== 'queued').map((state) =>
         count('jobs', { ...whereStalled(state, tables.now()), namespace }, ['name']),
       ),
     ],
