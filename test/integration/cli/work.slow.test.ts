@@ -440,6 +440,88 @@ describe.skipIf(!installed(...postgresCommands))('on PostgreSQL', () => {
     await expectFindings(db, []);
   });
 
+  test('doctor reports an ordering key that an in-doubt job blocks, and its commands unblock it', async () => {
+    const { db, run, expectFindings } = await start();
+    const sync = db.job('sync', (job, input: string) =>
+      job.effect(job.id, { call: () => (job.id === 'a' ? fail() : input) }),
+    );
+    await sync.startMany(['a', 'c', 'b'].map((id) => [id, SECRET, { orderingKey: '-7' }] as const));
+    await sync.start('other', SECRET, { orderingKey: '8', delay: '1h' });
+    await reach(db, 'sync', { parked: 1, waiting: 2, delayed: 1 });
+    const doctor = await expectFindings(db, ['effect-in-doubt', 'blocked-key']);
+    expect(doctor).toContain(
+      'key "-7" of "sync" is blocked by the in-doubt job "a", with 2 jobs waiting',
+    );
+    expect((await ask(db.console(MOUNT), 'overview')).text).not.toMatch(DATA);
+    expect((await follow(doctor, '--ordering-key')).out.match(/^sync .*/gm)).toEqual([
+      expect.stringMatching(/^sync +a +parked +-7 \(holds it\)/),
+      expect.stringMatching(/^sync +c +waiting +-7 .*waiting for its ordering key$/),
+      expect.stringMatching(/^sync +b +waiting/),
+    ]);
+    expect((await run('jobs show sync b')).out).toMatch(
+      /ordering key +-7\n.*key held by +a \(parked\)\nwaiting for key +2 jobs\n/s,
+    );
+    expect((await run('jobs retry sync b')).out).toContain('as soon as it gets its ordering key');
+    expect(await run('jobs --ordering-key 8')).toEqual(failed(EXIT.usage, 'name'));
+
+    await follow((await follow(doctor, 'effects show')).out, 'answer', '"found"');
+    await reach(db, 'sync', { delayed: 1 });
+    await expectFindings(db, []);
+  });
+
+  test('a delayed job shows its due time, and only needs a worker once it is overdue', async () => {
+    const { url, db, run, expectFindings } = await start();
+    const runAt = new Date(Date.now() + 86_400_000);
+    for (const id of ['a', 'b', 'c']) await db.job('remind').start(id, undefined, { runAt });
+    await expectFindings(db, []);
+    for (const line of ['jobs --state delayed', 'jobs show remind a'])
+      expect((await run(line)).out).toMatch(new RegExp(`delayed\\s+(due +)?${runAt.toJSON()}`));
+    expect(await scrape(db)).toContain('holdfast_jobs{name="remind",state="delayed"} 3');
+
+    await query(url, `update holdfast_guard.jobs set due_at = ${LONG_AGO} where id = 'a'`);
+    const doctor = await expectFindings(db, ['no-worker']);
+    expect(doctor).toContain('at least one of its delayed jobs is overdue');
+    expect((await follow(doctor, '--state delayed')).out).toMatch(/remind +a +delayed +2020/);
+
+    expect((await run('jobs cancel remind b')).out).toContain('not at its original time');
+    expect((await run('jobs retry remind c')).out).toContain('rest of its delay was skipped');
+    db.job('remind', () => {});
+    await reach(db, 'remind', {});
+  });
+
+  test('a snoozed run of a schedule shows when it resumes, and its delayed jobs leave nothing to resume', async () => {
+    const { db, run, expectFindings } = await start();
+    const reminders = db.job('remind');
+    db.job(
+      'billing',
+      (job) =>
+        job.attempt === 1
+          ? job.snooze('1h')
+          : job.finish((tx) => reminders.start('a', undefined, { tx, delay: '1h' })),
+      { cron: RARELY },
+    );
+    await poll(() => db.schedules.list()).toHaveLength(1);
+    await run('cron run billing --extra');
+    await reach(db, 'billing', { delayed: 1 });
+    await expectFindings(db, []);
+    for (const line of ['cron ls', 'cron history billing'])
+      expect((await run(line)).out).toMatch(/delayed.*snoozed until \d{4}-/);
+
+    await run('cron run billing');
+    await reach(db, 'billing', {});
+    expect((await run('cron ls')).out).toContain('done; items: 1 delayed');
+    expect(await run('cron run billing')).toEqual(failed(EXIT.unavailable, '--extra'));
+  });
+
+  test('a job that keeps snoozing briefly is reported as stalled and snoozing', async () => {
+    const { url, db, expectFindings } = await start();
+    await db.job('poll', (job) => job.snooze('10m')).start('a', undefined);
+    await reach(db, 'poll', { delayed: 1 });
+    await expectFindings(db, []);
+    await query(url, `update holdfast_guard.jobs set stalls_at = ${LONG_AGO}`);
+    expect(await expectFindings(db, ['stalled-job'])).toContain('has stalled, snoozing');
+  });
+
   test('jobs that wait for the same effect are one finding, and a parked job without one is reported', async () => {
     const { url, db, expectFindings } = await start();
     const orders = db.job('order', (job) => job.effect('pay', { call: fail }));

@@ -14,7 +14,7 @@ import type { JobOperations } from '../model/work.ts';
 
 /** Well below the usual timeout of a scrape. */
 const WAIT_MS = 4_000;
-const UNFINISHED = ['waiting', 'running', 'parked', 'failed'] as const;
+const UNFINISHED = ['delayed', 'waiting', 'running', 'parked', 'failed'] as const;
 const SCHEDULE_STATES = ['waiting', 'running', 'paused', 'late'] as const;
 
 interface Metric {

@@ -4,6 +4,7 @@ import {
   adviseOnJob,
   describeCause,
   describeState,
+  describeWaiting,
   JOB_STATES,
 } from '../../client/survey/advice.ts';
 import {
@@ -39,10 +40,15 @@ const AGAIN_OPTION = [
   'confirm that a job with atMostOnce may do its work a second time',
 ] as const;
 
+/** A list leaves out these columns if none of its jobs has a value for them. */
+const OPTIONAL_COLUMNS = ['DUE', 'ORDERING KEY'];
 const COLUMNS: Columns<JobReport> = {
   NAME: (job) => job.name,
   ID: (job) => job.id,
   STATE: describeState,
+  DUE: (job) => (job.state === 'delayed' ? formatDueTime(job) : undefined),
+  'ORDERING KEY': ({ orderingKey, holdsKey }) =>
+    holdsKey ? `${orderingKey} (holds it)` : orderingKey,
   ATTEMPTS: (job) => job.attempts,
   COMMITS: (job) => job.commits,
   UPDATED: (job) => new Date(job.updatedAtMs).toJSON(),
@@ -52,7 +58,11 @@ const COLUMNS: Columns<JobReport> = {
 const DETAILS: Columns<JobDetails> = {
   ...COLUMNS,
   CRASHES: (job) => job.crashes || undefined,
-  DUE: ({ dueAtMs }) => dueAtMs && new Date(dueAtMs).toJSON(),
+  DUE: formatDueTime,
+  'ORDERING KEY': (job) => job.orderingKey,
+  'KEY HELD BY': ({ keyHolder }) => keyHolder && `${keyHolder.id} (${keyHolder.state})`,
+  'WAITING FOR KEY': ({ waitingForKey }) =>
+    waitingForKey === undefined ? undefined : describeWaiting(waitingForKey),
   'STARTED BY': ({ parent }) => parent && `${parent.name}/${parent.id}`,
   INPUT: (job) => JSON.stringify(job.input),
   CHECKPOINT: (job) => JSON.stringify(job.checkpoint),
@@ -65,6 +75,7 @@ export const command = addStoreOptions(
 
   holdfast jobs --database postgres://app@db/shop
   holdfast jobs --name invoice --state failed
+  holdfast jobs --name sync --ordering-key account/7
   holdfast jobs show invoice 2027-01/ada
   holdfast jobs retry invoice 2027-01/ada
   holdfast jobs retry invoice --failed
@@ -73,14 +84,23 @@ export const command = addStoreOptions(
 A job always goes on from its checkpoint, and keeps the effects that it has had.`)
     .option('--name <name>', 'only the jobs of this name')
     .option('--state <state>', JOB_STATES.join(', '), oneOf(JOB_STATES))
+    .option('--ordering-key <key>', 'only the jobs with this ordering key (requires --name)')
     .option(...TICK_OPTION)
     .option(...LIMIT_OPTION)
     .option(...AFTER_OPTION),
-).handle(({ name, state, tick, limit, after, ...values }) =>
+).handle(({ name, state, orderingKey, tick, limit, after, ...values }) =>
   withDatabase(values, async ({ jobs }, stores) => {
-    const page = await jobs.list({ ...LIMITS, name, state, parent: tick, limit, after });
+    const page = await jobs.list({
+      ...LIMITS,
+      name,
+      state,
+      orderingKey,
+      parent: tick,
+      limit,
+      after,
+    });
     if (values.json) return print(JSON.stringify(page));
-    printPage(page, COLUMNS, 'jobs');
+    printPage(page, chooseColumns(page.items), 'jobs');
     await printFindings(stores);
   }),
 );
@@ -109,7 +129,7 @@ addStoreOptions(
 addStoreOptions(
   verbForMany(
     'retry',
-    'make a failed, parked, cancelled or waiting job due now',
+    'make a failed, parked, cancelled, waiting, or delayed job due now',
     'all failed and parked jobs',
   ).option(...AGAIN_OPTION),
 ).handle((values) => repairSelected('retry', values));
@@ -127,6 +147,19 @@ addStoreOptions(
     'all failed jobs',
   ),
 ).handle((values) => repairSelected('cancel', values));
+
+function chooseColumns(jobs: readonly JobReport[]): Columns<JobReport> {
+  return Object.fromEntries(
+    Object.entries(COLUMNS).filter(
+      ([title, cell]) =>
+        !OPTIONAL_COLUMNS.includes(title) || jobs.some((job) => cell(job) !== undefined),
+    ),
+  );
+}
+
+function formatDueTime({ dueAtMs }: JobReport): string | undefined {
+  return dueAtMs === undefined ? undefined : new Date(dueAtMs).toJSON();
+}
 
 function verbForOne(name: string, about: string) {
   return command.verb(name, about).argument('<name>').argument('<id>');

@@ -97,6 +97,9 @@ function toCommand(remedy: Remedy): [verb: string, parts: CommandParts] {
   switch (remedy.action) {
     case 'list-jobs':
       return ['jobs', { flags: ['--name', remedy.name, '--state', remedy.state] }];
+    case 'list-key':
+      // With `=`, a key that starts with a dash can't be mistaken for an option.
+      return ['jobs', { flags: ['--name', remedy.name, `--ordering-key=${remedy.orderingKey}`] }];
     case 'retry-failed':
       return ['jobs retry', { words: [remedy.name], flags: ['--failed'] }];
     case 'restart-job':

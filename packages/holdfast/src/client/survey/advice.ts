@@ -1,5 +1,11 @@
 /** What the console and the command say about one job or effect. Pure, also for browsers. */
-import type { EffectReport, JobCounts, JobReport, JobState } from '../../model/work.ts';
+import {
+  type EffectReport,
+  type JobCounts,
+  type JobReport,
+  type JobState,
+  WAITING_FOR_KEY_MAX,
+} from '../../model/work.ts';
 import { ADVICE } from './findings.ts';
 
 export type Decision = EffectReport['actions'][number];
@@ -9,6 +15,7 @@ export const JOB_STATES: readonly JobState[] = [
   'parked',
   'running',
   'waiting',
+  'delayed',
   'cancelled',
   'done',
   'skipped',
@@ -46,22 +53,31 @@ export function adviseOnEffect(effect: EffectReport): string | undefined {
   return sentences.filter(Boolean).join(' ');
 }
 
-export function adviseOnJob({
-  state,
-  effect,
-  isStalled,
-  isAtMostOnce,
-}: JobReport): string | undefined {
-  if (state === 'parked')
-    return `The effect "${effect}" tells whether a retry helps. Otherwise resolve it, and the job goes on by itself.`;
+export function adviseOnJob(job: JobReport): string | undefined {
+  const { state, effect, isStalled, isAtMostOnce, holdsKey } = job;
+  if (state === 'parked') {
+    const blocked = holdsKey ? ' Until then, it blocks later jobs with the same ordering key.' : '';
+    return `The effect "${effect}" tells whether a retry helps. Otherwise resolve it, and the job resumes automatically.${blocked}`;
+  }
   if (state === 'cancelled')
     return effect === undefined
-      ? 'To undo the cancellation, retry the job.'
+      ? "To undo the cancellation, retry the job. It's then due immediately, even if it was delayed."
       : `The effect "${effect}" was abandoned. To go on, reopen it.`;
   if (state === 'failed' && isAtMostOnce)
     return 'This job has atMostOnce. Find out what it has done, and retry it only if that may happen twice. Otherwise cancel it.';
   if (state === 'failed') return ADVICE['failed-job'];
+  if (isWaitingForKey(job))
+    return "This job runs after the earlier jobs with the same ordering key. Retrying it won't move it ahead.";
   return isStalled ? ADVICE['stalled-job'] : undefined;
+}
+
+export function isWaitingForKey({ state, orderingKey, holdsKey }: JobReport): boolean {
+  return state === 'waiting' && orderingKey !== undefined && !holdsKey;
+}
+
+/** Formats `waitingForKey`, such as `3 jobs` or `1000 or more jobs`. */
+export function describeWaiting(count: number): string {
+  return count < WAITING_FOR_KEY_MAX ? countNoun(count, 'job') : `${count} or more jobs`;
 }
 
 export function describeState({ state, isStalled }: JobReport): JobState | 'stalled' {
@@ -69,7 +85,10 @@ export function describeState({ state, isStalled }: JobReport): JobState | 'stal
 }
 
 /** The error of a job that an effect has stopped would only repeat the report on that effect. */
-export function describeCause({ state, effect, error }: JobReport): string | undefined {
+export function describeCause(job: JobReport): string | undefined {
+  const { state, effect, error, coalescedInto } = job;
+  if (coalescedInto !== undefined) return `coalesced into "${coalescedInto}"`;
+  if (isWaitingForKey(job)) return 'waiting for its ordering key';
   if (effect === undefined) return error;
   return state === 'cancelled'
     ? `the effect "${effect}" was abandoned`

@@ -14,6 +14,8 @@ export const ADVICE = {
   deadlock: 'Break one of the locks. Then take them in one order, or together with hf.locks().',
   'effect-in-doubt':
     'Ask the provider whether each call has happened, and resolve its effect. Its job then goes on by itself. A retry is safe, but helps only with idempotentFor or recover.',
+  'blocked-key':
+    "A job that's in doubt keeps its ordering key, so that later jobs can't overtake it. Resolve its effect to unblock the key. Canceling the job also frees the key, but later jobs then run while the effect is still in doubt.",
   'late-answer':
     'The call may have happened twice, or after it was abandoned. Check that at the provider. Then acknowledge the answer, or reopen an abandoned effect to store it.',
   'unfinished-effect':
@@ -23,7 +25,7 @@ export const ADVICE = {
   'parked-job':
     'The effect that has stopped the job needs no decision now. Check that a worker runs, and retry the job.',
   'stalled-job':
-    'If the job keeps failing, fix its error. If it hangs, restart it, and it resumes from its checkpoint.',
+    "If the job keeps failing, fix its error. If it keeps snoozing, check what it's waiting for. If it hangs, restart it, and it resumes from its checkpoint.",
   'no-worker':
     'Start a process that defines this name in this namespace. The jobs are kept until then. If the name is a mistake, cancel them.',
   'refused-write':
@@ -50,6 +52,7 @@ export const PASSING_KINDS: readonly FindingKind[] = [
 /** A step that is always safe. The console makes a link or a button of it, and the command a line for the shell. */
 export type Remedy =
   | { readonly action: 'list-jobs'; readonly name: string; readonly state: JobState }
+  | { readonly action: 'list-key'; readonly name: string; readonly orderingKey: string }
   | { readonly action: 'retry-failed'; readonly name: string }
   | { readonly action: 'restart-job'; readonly name: string; readonly id: string }
   | { readonly action: 'list-effects' }

@@ -8,6 +8,7 @@ import type {
   JobFilter,
   JobId,
   JobOperations,
+  JobReport,
   RetryOptions,
 } from '../../model/work.ts';
 import { adviseOnJob, countNoun, DECISIONS, type Decision } from './advice.ts';
@@ -59,10 +60,10 @@ export async function repairJob(
   { name, id, again, ...limits }: JobId & RetryOptions,
 ): Promise<Outcome> {
   if (repair === 'cancel') {
+    const job = await database.jobs.get(name, id, limits);
     await database.jobs.cancel(name, id, limits);
-    return {
-      text: 'The job is cancelled. Its commits and effects stay. To undo that, retry the job.',
-    };
+    const text = 'The job is cancelled. Its commits and effects stay. To undo that, retry the job.';
+    return { text: text + (job ? describeCancelCaveat(job) : '') };
   }
   const before = await requireJob(database, { name, id }, limits);
   await database.jobs[repair](name, id, { ...limits, again });
@@ -70,7 +71,19 @@ export async function repairJob(
     return { text: 'The job is running already. If it hangs, restart it.' };
   if (before.effect !== undefined)
     return { text: `The job is due, but its effect may stop it again. ${adviseOnJob(before)}` };
+  if (before.orderingKey !== undefined && !before.holdsKey)
+    return { text: 'The job is due, and it runs as soon as it gets its ordering key.' };
+  if (before.state === 'delayed')
+    return { text: 'The job is due now. The rest of its delay was skipped.' };
   return { text: 'The job is due. A worker continues it from its checkpoint.' };
+}
+
+/** What a retry can't undo about a cancellation. */
+function describeCancelCaveat({ state, holdsKey }: JobReport): string {
+  return [
+    state === 'delayed' ? ' A retry makes it due immediately, not at its original time.' : '',
+    holdsKey ? ' Its ordering key is free now, so later jobs may run before a retry does.' : '',
+  ].join('');
 }
 
 export async function repairFailed(

@@ -72,6 +72,7 @@ export function fromDatabaseSchedule({
     state: isPaused ? 'paused' : isLate ? 'late' : activity,
     latest: joinNotes(
       last && describeState(last),
+      last && describeSnooze(last),
       last && describeItems(last),
       earlier && `items of earlier ticks: ${earlier}`,
     ),
@@ -82,9 +83,11 @@ export function fromDatabaseSchedule({
   };
 }
 
-/** Items that a person has cancelled stay so. */
+/** Resuming a run doesn't touch its cancelled or delayed jobs, so they don't count as something to resume. */
 export function isResumable({ state, items }: TickJobReport): boolean {
-  return state !== 'done' || Object.keys(items).some((one) => one !== 'cancelled');
+  return (
+    state !== 'done' || Object.keys(items).some((one) => one !== 'cancelled' && one !== 'delayed')
+  );
 }
 
 export function fromEngineTick(report: TickReport): TickRow {
@@ -109,12 +112,17 @@ export function fromDatabaseTick(tick: TickJobReport): TickRow {
     tookMs: hasEnded ? updatedAtMs - startedAtMs : undefined,
     holder,
     notes: joinNotes(
+      describeSnooze(tick),
       describeItems(tick),
       attempts > 1 && `${attempts} attempts`,
       describeCause(tick),
     ),
     items,
   };
+}
+
+function describeSnooze({ state, dueAtMs }: TickJobReport): string | false {
+  return state === 'delayed' && `snoozed until ${new Date(dueAtMs!).toJSON()}`;
 }
 
 function describeItems({ items }: TickJobReport): string {

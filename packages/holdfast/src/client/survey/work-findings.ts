@@ -2,13 +2,16 @@
 import type {
   DatabaseScheduleReport,
   EffectReport,
+  JobDetails,
   JobReport,
   JobState,
   JobSummary,
   JobsOverview,
 } from '../../model/work.ts';
-import { countNoun, findEffectKind } from './advice.ts';
+import { countNoun, describeWaiting, findEffectKind } from './advice.ts';
 import type { Finding, Remedy } from './findings.ts';
+
+export type Blocker = Pick<JobDetails, 'name' | 'id' | 'effect' | 'orderingKey' | 'waitingForKey'>;
 
 export interface Work extends JobsOverview {
   readonly schedules: readonly DatabaseScheduleReport[];
@@ -16,6 +19,8 @@ export interface Work extends JobsOverview {
   readonly effects: readonly EffectReport[];
   /** For each name, at most one failed, one parked and one stalled job. No effect explains their trouble. */
   readonly examples: readonly JobReport[];
+  /** For each name, at most one parked job that holds an ordering key. */
+  readonly blockers: readonly Blocker[];
 }
 
 const EFFECT_TEXTS = {
@@ -28,6 +33,7 @@ export function listWorkFindings(work: Work): Finding[] {
   const late = work.schedules.filter(({ isLate }) => isLate).map(({ name }) => name);
   return [
     ...groupEffects(work.effects).map(describeEffects),
+    ...work.blockers.map((job) => describeBlockedKeys(job, work)),
     ...work.examples.flatMap((job) => describeJobs(job, work)),
     ...work.names
       .filter(({ name, lacksWorker }) => lacksWorker && !late.includes(name))
@@ -88,6 +94,21 @@ function describeEffects(group: readonly EffectReport[]): Finding {
   };
 }
 
+function describeBlockedKeys(job: Blocker, work: Work): Finding {
+  const { name, id, effect, orderingKey, waitingForKey } = job;
+  const { blockedKeys } = work.names.find((one) => one.name === name)!;
+  const others = blockedKeys > 1 ? ` (one of ${blockedKeys} blocked keys)` : '';
+  return {
+    kind: 'blocked-key',
+    name,
+    text: `the ordering key "${orderingKey}" of "${name}" is blocked by the in-doubt job "${id}", with ${describeWaiting(waitingForKey!)} waiting${others}`,
+    remedies: [
+      { action: 'list-key', name, orderingKey: orderingKey! },
+      { action: 'show-effect', id: effect! },
+    ],
+  };
+}
+
 function describeJobs(example: JobReport, work: Work): Finding[] {
   const { name, id, state, parent, error } = example;
   const { counts, stalled, lacksWorker } = work.names.find((one) => one.name === name)!;
@@ -105,7 +126,8 @@ function describeJobs(example: JobReport, work: Work): Finding[] {
     ...(example.isAtMostOnce || isOvertaken ? [] : [repair]),
   ];
   if (example.isStalled) {
-    const where = state === 'running' ? `on ${example.holder}` : 'waiting for a retry';
+    const pause = state === 'delayed' ? 'snoozing' : 'waiting for a retry';
+    const where = state === 'running' ? `on ${example.holder}` : pause;
     const text = `${describe(stalled, 'stalled')}, ${where}`;
     return lacksWorker
       ? []
@@ -127,6 +149,14 @@ function describeJobs(example: JobReport, work: Work): Finding[] {
 }
 
 function describeOrphans({ name, counts: { waiting = 0, running = 0 } }: JobSummary): Finding {
+  // Only a worker releases delayed jobs, so without one they stay `delayed` past their due time.
+  if (waiting + running === 0)
+    return {
+      kind: 'no-worker',
+      name,
+      text: `no worker defines "${name}", and at least one of its delayed jobs is overdue`,
+      remedies: [{ action: 'list-jobs', name, state: 'delayed' }],
+    };
   return {
     kind: 'no-worker',
     name,

@@ -8,7 +8,7 @@ import type {
   PageOptions,
   ReportPage,
 } from '../../model/work.ts';
-import { listDoubtedJobs, type Work } from './work-findings.ts';
+import { type Blocker, listDoubtedJobs, type Work } from './work-findings.ts';
 
 const PAGE_LENGTH = 1_000;
 /** More effects would only raise the counts of the findings. */
@@ -25,9 +25,30 @@ export async function readWork(
   for await (const effect of readAll((page) => database.effects.list({ ...page, ...limits })))
     if (effect.needsPerson && effects.push(effect) === EFFECTS_MAX) break;
   const examples: JobReport[] = [];
-  for (const summary of overview.names)
+  const blockers: Blocker[] = [];
+  for (const summary of overview.names) {
     examples.push(...(await findExamples(database, summary, { effects, limits })));
-  return { ...overview, schedules, effects, examples };
+    if (summary.blockedKeys > 0)
+      blockers.push(...(await findBlocker(database, summary.name, limits)));
+  }
+  return { ...overview, schedules, effects, examples, blockers };
+}
+
+/** Finds one parked job that holds an ordering key. Its payload is left out, because read-only users see the findings. */
+async function findBlocker(
+  { jobs }: JobOperations,
+  name: string,
+  limits: DatabaseWaitOptions,
+): Promise<Blocker[]> {
+  for await (const { id, holdsKey } of readAll((page) =>
+    jobs.list({ name, state: 'parked', ...page, ...limits }),
+  )) {
+    const job = holdsKey ? await jobs.get(name, id, limits) : undefined;
+    if (job?.state !== 'parked') continue;
+    const { effect, orderingKey, waitingForKey } = job;
+    return [{ name, id, effect, orderingKey, waitingForKey }];
+  }
+  return [];
 }
 
 /** Finds a failed, a parked and a stalled job of a name whose trouble none of the `effects` explains. */
