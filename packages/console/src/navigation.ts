@@ -17,6 +17,10 @@ export function linkToJob({ name, id }: JobId): string {
   return linkTo('jobs', id, { name });
 }
 
+export function linkToOrderingKey(name: string, orderingKey: string): string {
+  return linkTo('jobs', '', { name, orderingKey });
+}
+
 /** The jobs that a job or tick has started. */
 export function linkToItems({ name, id }: JobId): string {
   return linkTo('jobs', '', { parentName: name, parentId: id });

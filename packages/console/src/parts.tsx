@@ -58,6 +58,14 @@ export function State({ of }: { readonly of: string }): JSX.Element {
   return <span class={GOOD.includes(of) ? 'done' : BAD.includes(of) ? 'refused' : ''}>{of}</span>;
 }
 
+/** `in 3 h`, `5 min ago`. */
+export function Moment({ ms }: { readonly ms: number | undefined }): JSX.Element {
+  if (ms === undefined) return <span class="faint">never</span>;
+  const inMs = ms - now.value;
+  const text = inMs > 0 ? `in ${formatDuration(inMs)}` : `${formatDuration(-inMs)} ago`;
+  return <time title={new Date(ms).toLocaleString()}>{text}</time>;
+}
+
 export function Ago({ ms }: { readonly ms: number | undefined }): JSX.Element {
   if (ms === undefined) return <span class="faint">not known</span>;
   return <span title={formatTime(ms)}>{formatDuration(now.value - ms)}</span>;

@@ -17,16 +17,22 @@ import {
 } from 'vitest';
 import { buildConsole } from '../../../scripts/console.mjs';
 import { locate } from '../../../scripts/packages.mjs';
+import { temporaryDirectory } from '../../../test/support/directory.ts';
 import { lockNetwork, NETWORK_LOCK_MS } from '../../../test/support/network-lock.ts';
+import { hasPostgres } from '../../../test/support/postgres-engine.ts';
 import { installed } from '../../../test/support/servers/daemon.ts';
 import { holdfast, waitForOutput } from '../../../test/support/servers/holdfast.ts';
 import { startPostgres } from '../../../test/support/servers/postgres.ts';
+import { STORES } from '../../../test/support/stores/index.ts';
 import { clockWithoutTimeouts } from '../../../test/support/waiting.ts';
 import { etcdEngine } from '../../etcd/src/engine/engine.ts';
 import { AuthService } from '../../etcd/src/wire/messages/methods.ts';
 import { PASSWORDS, ServerFixture } from '../../etcd/test/security/server-fixture.ts';
 import { utf8 } from '../../holdfast/src/base/bytes.ts';
+import { listenAt } from '../../holdfast/src/cli/metrics-server.ts';
 import { type Client, connect } from '../../holdfast/src/client/client.ts';
+import type { DatabaseGuard } from '../../holdfast/src/database/guard.ts';
+import { loopbackServer } from '../../holdfast/src/http/loopback-server.ts';
 
 const FLAGS = ['--no-sandbox', '--ignore-certificate-errors'];
 const WAIT_MS = 20_000;
@@ -387,6 +393,77 @@ describe.skipIf(!installed('chromium'))('the console', () => {
     }
     await shop.close();
     expectedErrors = /status of 40[0-3]/;
+  });
+
+  describe.skipIf(!hasPostgres)('with jobs', () => {
+    async function openJobs() {
+      const scope = {
+        cleanup: (end: () => unknown) => onTestFinished(async () => void (await end())),
+      };
+      const store = await STORES.postgres();
+      const { address } = await store.start({ ...scope, scratch: temporaryDirectory() });
+      const notes = await store.open(address);
+      scope.cleanup(() => notes.close());
+      const db = (await notes.guard({ log: () => {} })) as DatabaseGuard<unknown>;
+      scope.cleanup(() => db.close());
+      const server = loopbackServer(
+        db.console({ path: '/', authorize: () => true, allowActions: true }),
+      );
+      scope.cleanup(() => server.close().closeAllConnections());
+      const page = await open(`http://${await listenAt(server)}/`);
+      const click = (role: 'link' | 'button', name: string | RegExp) =>
+        page.getByRole(role, { name, exact: true }).click();
+      const facts = () =>
+        expect.poll(() => page.locator('.facts').textContent(), { timeout: WAIT_MS });
+      return { db, page, click, facts };
+    }
+
+    test('leads from a blocked ordering key to its holder, and confirms before freeing the key', async () => {
+      const { db, page, click, facts } = await openJobs();
+      const call = () => Promise.reject(new Error('timed out'));
+      const sync = db.job('sync', (job) => job.id === 'first' && job.effect('push', { call }), {
+        coalesce: true,
+      });
+      await sync.start('first', undefined, { orderingKey: 'account/7' });
+      await page.getByText('is blocked by the in-doubt job "first"').waitFor();
+      for (const id of ['second', 'third'])
+        await sync.start(id, undefined, { orderingKey: 'account/7' });
+      await sync.start('other', undefined, { orderingKey: 'account/8', delay: '1h' });
+      await page.getByText('with 2 jobs waiting').waitFor();
+      await click('link', "List the key's jobs");
+      await page.getByText('account/7 (holds it)').waitFor();
+      expect(await page.locator('a.row b').allTextContents()).toEqual(['first', 'second', 'third']);
+      expect(await page.getByText('Retry all failed').count()).toBe(0);
+
+      await click('link', /^third/);
+      await facts().toMatch(/key held byfirst \(parked\)waiting for key2 jobs/);
+      const waiting = page.url();
+      await click('link', 'first');
+      await facts().toMatch(/key held bythis job/);
+      await click('button', 'Cancel the job');
+      await page.getByText("this job's effect is still in doubt").waitFor();
+      expect((await sync.get('first'))?.state).toBe('parked');
+      await click('button', 'Confirm');
+
+      await page.goto(waiting);
+      await click('link', 'coalesced into "second"');
+      await facts().toMatch(/statedone/);
+    });
+
+    test('shows when a delayed job is due, and runs it early only after a confirmation', async () => {
+      const { db, page, click, facts } = await openJobs();
+      const reminders = db.job('remind', () => {});
+      await reminders.start('welcome/ada', undefined, { delay: '24h' });
+      await click('link', '1 jobs delayed');
+      await page.getByText('due in 24 h').waitFor();
+      await click('link', /^welcome/);
+      await facts().toMatch(/due.*\(in 24 h\)/);
+      await click('button', 'Run now');
+      await page.getByText("This skips the rest of the job's delay").waitFor();
+      expect((await reminders.get('welcome/ada'))?.state).toBe('delayed');
+      await click('button', 'Confirm');
+      await facts().toMatch(/statedone/);
+    });
   });
 
   test('fits on a phone, also in dark mode', async () => {

@@ -50,7 +50,7 @@ function JobTotals({ names, otherNamespaces }: JobsOverview): JSX.Element {
         </p>
       )}
       <section class="stats">
-        {(['waiting', 'running', 'parked', 'failed'] as const).map((state) => (
+        {(['delayed', 'waiting', 'running', 'parked', 'failed'] as const).map((state) => (
           <Stat
             key={state}
             name={`jobs ${state}`}

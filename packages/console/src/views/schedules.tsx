@@ -5,7 +5,7 @@ import { ActionButton, IfAllowed, useAction } from '../actions.tsx';
 import { act, actionCount, namespace, read } from '../api.ts';
 import { formatDuration, now } from '../clock.ts';
 import { linkTo, linkToItems, linkToJob, route } from '../navigation.ts';
-import { asKey, type Column, Command, holdfast, State, Table } from '../parts.tsx';
+import { asKey, type Column, Command, holdfast, Moment, State, Table } from '../parts.tsx';
 import { usePolling } from '../polling.ts';
 
 const HISTORY_MAX = 100;
@@ -100,14 +100,6 @@ const COLUMNS: readonly Column<ScheduleRow>[] = [
 function NextTick({ of: { nextMs, state } }: { readonly of: ScheduleRow }): JSX.Element {
   const isDue = nextMs !== undefined && nextMs <= now.value && state !== 'late';
   return isDue ? <span>now</span> : <Moment ms={nextMs} />;
-}
-
-/** `in 3 h`, `5 min ago`. */
-function Moment({ ms }: { readonly ms: number | undefined }): JSX.Element {
-  if (ms === undefined) return <span class="faint">never</span>;
-  const inMs = ms - now.value;
-  const text = inMs > 0 ? `in ${formatDuration(inMs)}` : `${formatDuration(-inMs)} ago`;
-  return <time title={new Date(ms).toLocaleString()}>{text}</time>;
 }
 
 const HISTORY: readonly Column<TickRow>[] = [

@@ -10,13 +10,14 @@ import {
 import type { Trouble } from '../../../holdfast/src/http/console-protocol.ts';
 import { ActionButton, IfAllowed, useAction } from '../actions.tsx';
 import { program } from '../api.ts';
-import { linkTo } from '../navigation.ts';
+import { linkTo, linkToOrderingKey } from '../navigation.ts';
 import type { Page } from '../route.ts';
 
 /** A kind without a page has remedies. Each of its findings stands for many jobs or effects, so its title has no number. */
 const KINDS: Readonly<Record<FindingKind, readonly [title: string, page?: Page]>> = {
   deadlock: ['Possible deadlock', 'queue'],
   'effect-in-doubt': ['Effects in doubt'],
+  'blocked-key': ['Blocked ordering keys'],
   'unfinished-effect': ['Unfinished effects'],
   'late-answer': ['Late answers'],
   'failed-job': ['Failed jobs'],
@@ -84,6 +85,8 @@ function RemedyControl({ remedy }: { readonly remedy: Remedy }): JSX.Element {
       return (
         <a href={linkTo('jobs', '', { name: remedy.name, state: remedy.state })}>List the jobs</a>
       );
+    case 'list-key':
+      return <a href={linkToOrderingKey(remedy.name, remedy.orderingKey)}>List the key's jobs</a>;
     case 'list-effects':
       return <a href={linkTo('effects')}>List the effects</a>;
     case 'show-effect':

@@ -63,9 +63,9 @@ export interface Overview {
 
 /** A job is named by `name` and `id`, an effect by `id`. Lists take `after` and `limit`. */
 export interface WorkReads {
-  /** Filters: `name`, `state`, and `parentName` with `parentId` for the items of a tick. */
+  /** Filters: `name`, `state`, `orderingKey` (with `name`), and `parentName` with `parentId` for the items of a tick. */
   readonly jobs: ReportPage<JobReport>;
-  readonly job: JobReport;
+  readonly job: JobReport & Pick<JobDetails, 'keyHolder' | 'waitingForKey'>;
   readonly effects: ReportPage<EffectReport>;
   readonly effect: EffectReport;
   /** Only users that may act get inputs, answers, results, checkpoints and whole errors. */

@@ -42,7 +42,13 @@ const readEffect = withDatabase(({ database, id, limits }) => requireEffect(data
 export const WORK_READS: ReadRoutes<WorkReads> = {
   jobs: withDatabase((call) => {
     const state = (call.query.get('state') || undefined) as JobState | undefined;
-    return call.database.jobs.list({ ...parseFilter(call), ...parsePage(call), state });
+    const orderingKey = call.query.get('orderingKey') || undefined;
+    return call.database.jobs.list({
+      ...parseFilter(call),
+      ...parsePage(call),
+      state,
+      orderingKey,
+    });
   }),
   async job(call) {
     const { input, checkpoint, result, errorDetail, ...report } = await readJob(call);
