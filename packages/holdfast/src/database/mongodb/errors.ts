@@ -11,6 +11,7 @@ export const CODES = {
   writeConflict: 112,
   snapshotUnavailable: 246,
   lifetimeExceeded: 290,
+  duplicateKey: 11_000,
   interrupted: 11_601,
 } as const;
 
@@ -79,6 +80,7 @@ export function storeError(cause: unknown): HoldfastError {
   const text = `MongoDB: ${errorMessage(cause)}`;
   if (hasCode(cause, CODES.unauthorized))
     return new HoldfastError('permission-denied', text, { cause });
+  if (hasCode(cause, CODES.duplicateKey)) return new HoldfastError('conflict', text, { cause });
   const isLate =
     hasCode(cause, CODES.maxTimeExpired) || Object(cause).name === 'MongoOperationTimeoutError';
   return new HoldfastError(isLate ? 'deadline-exceeded' : 'unavailable', text, { cause });

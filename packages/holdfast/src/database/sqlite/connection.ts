@@ -19,6 +19,7 @@ interface Statement {
 }
 
 const SQLITE_BUSY = 5;
+const SQLITE_CONSTRAINT_UNIQUE = 2_067;
 
 export function isDatabase(given: unknown): given is SqliteDatabase {
   const database = Object(given);
@@ -31,6 +32,11 @@ export function isDatabase(given: unknown): given is SqliteDatabase {
 export function isBusy(error: unknown): boolean {
   const [code, errcode] = [readText(error, 'code'), Number(readText(error, 'errcode'))];
   return code?.startsWith('SQLITE_BUSY') || (errcode & 0xff) === SQLITE_BUSY;
+}
+
+export function isDuplicate(error: unknown): boolean {
+  const [code, errcode] = [readText(error, 'code'), Number(readText(error, 'errcode'))];
+  return code === 'SQLITE_CONSTRAINT_UNIQUE' || errcode === SQLITE_CONSTRAINT_UNIQUE;
 }
 
 export class Connection {

@@ -3,9 +3,9 @@ import { sleep } from '../../base/clock.ts';
 import { realClock } from '../../base/node/system.ts';
 import type { Store } from '../../jobs/store/contract.ts';
 import type { Statement } from '../../jobs/store/statements.ts';
-import { HoldfastError } from '../../model/errors.ts';
+import { errorMessage, HoldfastError } from '../../model/errors.ts';
 import { adapterError } from '../adapter/connection.ts';
-import { type Connection, isBusy } from './connection.ts';
+import { type Connection, isBusy, isDuplicate } from './connection.ts';
 import { runStatement } from './job-statements.ts';
 import type { OwnConnection } from './own-connection.ts';
 import { nextTurn } from './pace.ts';
@@ -50,6 +50,8 @@ async function runWhenFree(
     try {
       if (!own.isInTransaction) return (isWrite ? commitAll : runAll)(own, statements);
     } catch (error) {
+      if (isDuplicate(error))
+        throw new HoldfastError('conflict', `sqlite: ${errorMessage(error)}`, { cause: error });
       if (!isBusy(error)) throw adapterError('sqlite', error);
     }
     await sleep(realClock, isRenewal ? RENEWAL_POLL_MS : POLL_MS);
