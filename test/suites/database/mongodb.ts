@@ -57,8 +57,8 @@ function mongooseClient(hasStorage: boolean): OpenClient {
   };
 }
 
-export async function startMongoShop(): Promise<Server> {
-  const server = await startMongo({ hasLogin: true });
+export async function startMongoShop({ hasLogin = true } = {}): Promise<Server> {
+  const server = await startMongo({ hasLogin });
   admin = new MongoClient(server.url);
   const [sold, counters] = [
     await admin.db().createCollection('sales'),

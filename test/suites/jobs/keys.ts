@@ -10,7 +10,7 @@ export const HOUR_MS = 3_600_000;
 
 /** These patterns match the dispatcher's statements. */
 export const READ_DELAYED = /"columns":\["key","due_at"/;
-export const RELEASE = /"state":"delayed","has_key"/;
+export const RELEASE = /"where":\{"key":\[[^\]]*\],"state":"delayed"/;
 export const CLAIM = /"set":\{"check_at":\d+,"check_id":"/;
 export const GRANT = /"set":\{"state":"waiting","has_key":true/;
 export const CLEAR = /"set":\{"check_at":null,"check_id":null\}/;

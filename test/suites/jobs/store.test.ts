@@ -8,6 +8,7 @@ import {
   evict,
   hold,
   insert,
+  NEXT_TICKET,
   put,
   READ_NAME,
   READ_TIME,
@@ -16,6 +17,7 @@ import {
   type Statement,
   select,
   update,
+  updateReturning,
   type Where,
 } from '../../../packages/holdfast/src/jobs/store/statements.ts';
 import { hasPostgres } from '../../support/postgres-engine.ts';
@@ -108,6 +110,7 @@ for (const { name, start, isPresent } of DATABASES) {
       expect(await run(READ_NAME)).toContain(`${name} database "`);
     });
     testRows();
+    testOrdering();
     describe.skipIf(name === 'SQLite')('beside an open transaction (SQLite has one writer)', () =>
       testLocks(name),
     );
@@ -233,6 +236,59 @@ function testRows(): void {
     });
     await expect(async () => jobs.start('a', undefined, { tx: ended })).rejects.toThrow();
     expect(await listIds()).toEqual([]);
+  });
+}
+
+function testOrdering(): void {
+  test('a new ticket is higher than every committed ticket, whichever process draws it', async () => {
+    const other = await scene.open();
+    let highest = -1;
+    for (const [at, id] of range(20).entries()) {
+      const replica = at % 2 ? other : scene.own;
+      const ticket = await run(NEXT_TICKET, replica);
+      expect(Number.isSafeInteger(ticket)).toBe(true);
+      expect(ticket).toBeGreaterThan(highest);
+      await run(insert('jobs', [job(id, { ticket })]), replica);
+      expect(await listIds({ ticket })).toEqual([id]);
+      highest = ticket;
+    }
+  });
+
+  test('only one job can hold an ordering key, and a second grant is a conflict', async () => {
+    const [ordering_hash, otherHash] = [randomUUID(), randomUUID()];
+    const rows = [...'abc'].map((id) => job(id, { ordering_hash }));
+    await run(insert('jobs', [...rows, job('x', { ordering_hash: otherHash })]));
+    const setKey = (id: string, has_key: true | null) =>
+      scene.own.tables.send([
+        update('jobs', { where: { key: [job(id).key] }, set: { has_key }, limit: 1 }),
+      ]);
+    expect([await setKey('a', true), await setKey('x', true)]).toEqual([[1], [1]]);
+    await expect(setKey('b', true)).rejects.toMatchObject({ code: 'conflict' });
+    await setKey('a', null);
+    await Promise.allSettled([setKey('b', true), setKey('c', true)]);
+    expect(await listIds({ has_key: true, ordering_hash })).toHaveLength(1);
+  });
+
+  test('updateReturning returns the rows that it changed, or else their count', async () => {
+    await add(...'cadb');
+    const change = {
+      where: waiting(),
+      orderBy: ['due_at', 'id'],
+      set: { state: 'running' },
+    } as const;
+    const takeLast = (limit: number) =>
+      run(updateReturning('jobs', ['id', 'state'], { ...change, isDescending: true, limit }));
+    const rows = [...'cd'].map((id) => expect.objectContaining({ id, state: 'running' }));
+    expect(await takeLast(2)).toBeOneOf([2, rows]);
+    expect(await listIds()).toEqual(['a', 'b']);
+    await takeLast(9);
+    expect(await takeLast(9)).toBeOneOf([0, []]);
+  });
+
+  test("updateReturning only counts rows that are too large to send before they're committed", async () => {
+    await run(insert('jobs', [job('a', { input: 'x'.repeat(100_000) })]));
+    const change = { where: waiting(), limit: 1, set: { state: 'running' } } as const;
+    expect(await run(updateReturning('jobs', ['input'], change))).toBe(1);
   });
 }
 

@@ -224,6 +224,27 @@ export function testDatabaseSchedules(name: StoreName): void {
     await db.close();
     expect(await notes.readAll()).toMatchObject({ faked: FIRST_TICK });
   });
+
+  test("the runner's fake timers release a job that's delayed by a day", async ({
+    onTestFinished,
+  }) => {
+    const notes = await openNotes();
+    onTestFinished(async () => void (await notes.close()));
+    vi.useFakeTimers({ now: BEGIN_MS });
+    onTestFinished(() => void vi.useRealTimers());
+    await using hf = await connect('memory:');
+    const db = await notes.guard({ hf });
+    const reminders = db.job('remind', () => (Date.now() - BEGIN_MS) / 3_600_000);
+    await reminders.start('plain', undefined, { delay: '24h' });
+    await reminders.start('keyed', undefined, { delay: '24h', orderingKey: 'ada' });
+    await reminders.start('sooner', undefined, { delay: '1h', orderingKey: 'ada' });
+    await vi.advanceTimersByTimeAsync(3_600_000);
+    expect(await reminders.run('sooner')).toBe(1);
+    expect(await reminders.get('plain')).toMatchObject({ state: 'delayed' });
+    await vi.advanceTimersByTimeAsync(23 * 3_600_000);
+    expect([await reminders.run('plain'), await reminders.run('keyed')]).toEqual([24, 24]);
+    await db.close();
+  });
 }
 
 function useStore(name: StoreName): (onStatement?: (text: string) => void) => Promise<Notes> {

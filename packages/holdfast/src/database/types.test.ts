@@ -62,3 +62,42 @@ test('on SQLite, a start within a transaction is synchronous', () => {
     db.once('a', (tx) => db.job('import').start('a', undefined, { tx }));
   expectTypeOf(use).returns.resolves.toEqualTypeOf<boolean>();
 });
+
+test('delays and ordering keys are accepted wherever a job is enqueued', () => {
+  const use = (db: DatabaseGuard<ClientSession>, tx: ClientSession) => {
+    const reminders = db.job('remind', (job, _: number) => job.orderingKey ?? job.snooze('1m'), {
+      coalesce: true,
+    });
+    void reminders.start('a', 1, { tx, delay: '24h', orderingKey: 'ada' });
+    void reminders.startMany(
+      [
+        ['a', 1, { runAt: new Date() }],
+        ['b', 2],
+      ],
+      { tx },
+    );
+    expectTypeOf(reminders.cancel({ orderingKey: 'ada' })).resolves.toEqualTypeOf<number>();
+    // @ts-expect-error: runAt takes a Date
+    void reminders.start('a', 1, { runAt: '24h' });
+    // @ts-expect-error: delay takes a duration
+    void reminders.start('a', 1, { delay: new Date() });
+    // @ts-expect-error: an ordering key is a string
+    void reminders.run('a', 1, { orderingKey: 7 });
+    // @ts-expect-error: each entry has its own options
+    void reminders.startMany([['a', 1]], { delay: '24h' });
+    // @ts-expect-error: cancel needs a key
+    void reminders.cancel({});
+    // @ts-expect-error: cancel can't join a transaction
+    void reminders.cancel({ orderingKey: 'ada', tx });
+    // @ts-expect-error: scheduled runs have no key to coalesce on
+    db.job('nightly', () => {}, { cron: '0 2 * * *', coalesce: true });
+    return reminders.run('a', 1, { delay: 500, wait: '1m' });
+  };
+  expectTypeOf(use).returns.resolves.toEqualTypeOf<string>();
+});
+
+test('on SQLite, a delayed start within a transaction is synchronous too', () => {
+  const use = (db: SqliteGuard<Database.Database>, tx: Database.Database) =>
+    db.job('remind').start('a', undefined, { tx, delay: '24h', orderingKey: 'ada' });
+  expectTypeOf(use).returns.toEqualTypeOf<boolean>();
+});

@@ -1,9 +1,11 @@
 /** Coalescing: a job absorbs the identical jobs behind it, but a handler always starts after the last of them was enqueued. */
 import assert from 'node:assert/strict';
+import { setImmediate } from 'node:timers/promises';
 import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
 import { BATCH_ROWS } from '../../../../packages/holdfast/src/jobs/store/tables.ts';
 import { fails, stayInside } from '../../database/scene.ts';
-import { holdNext, KEY, keyed } from '../keys.ts';
+import { holdNext, KEY, keyed, untilDispatched } from '../keys.ts';
+import type { Replica } from '../replica.ts';
 import { type Case, cases, fail, JOB, range, Stop } from '../scene.ts';
 
 const COALESCE = { coalesce: true } as const;
@@ -12,9 +14,16 @@ const ABSORB = /"set":\{"state":"skipped"/;
 
 const returnId = (job: Job<unknown>) => job.id;
 
+/** Coalescing skips rows that a dispatcher has locked, and those jobs then run on their own. This rules that race out. */
+function coalesceAfterDispatch(replica: Replica): void {
+  replica.intercept = (text, send) =>
+    READ_NEXT.test(text) ? untilDispatched(replica).then(send) : send();
+}
+
 export const COALESCING_CASES: Case[] = [
   ...cases([], {
-    async 'a job absorbs the identical jobs behind it, even delayed ones'({ db }) {
+    async 'a job absorbs the identical jobs behind it, even delayed ones'({ db, own }) {
+      coalesceAfterDispatch(own);
       await db
         .job(JOB)
         .startMany([
@@ -31,7 +40,8 @@ export const COALESCING_CASES: Case[] = [
       assert.deepEqual([state, coalescedInto, attempts], ['skipped', 'a', 0]);
       assert.equal(await jobs.start('c', undefined, KEY), false);
     },
-    async 'coalescing stops at a different payload, so the last change always wins'({ db }) {
+    async 'coalescing stops at a different payload, so the last change always wins'({ db, own }) {
+      coalesceAfterDispatch(own);
       const ran: string[] = [];
       await db.job<string>(JOB).startMany([...'xxyxx'].map((input, at) => [`${at}`, input, KEY]));
       const jobs = db.job(JOB, (job, input: string) => ran.push(job.id + input), COALESCE);
@@ -40,9 +50,11 @@ export const COALESCING_CASES: Case[] = [
     },
     async 'run in another process gets the outcome of the job that absorbed its own'({
       db,
+      own,
       open,
       untilJob,
     }) {
+      coalesceAfterDispatch(own);
       const web = (await open()).db.job(JOB);
       const failing = { orderingKey: 'failing' };
       await web.startMany([...keyed('a'), ...keyed('x', failing)]);
@@ -55,13 +67,15 @@ export const COALESCING_CASES: Case[] = [
       assert.equal((await outcomes)[0], 'a');
       assert.equal((await web.get('y'))!.coalescedInto, 'x');
     },
-    async 'a job absorbs more than one page of jobs'({ db }) {
+    async 'a job absorbs more than one page of jobs'({ db, own }) {
+      coalesceAfterDispatch(own);
       const ids = range(BATCH_ROWS + 10);
       await db.job(JOB).startMany([...keyed('a'), ...keyed(ids, { ...KEY, delay: '1h' })]);
       const jobs = db.job(JOB, returnId, COALESCE);
       assert.equal(await jobs.run(ids.at(-1)!, undefined, { wait: '50s' }), 'a');
     },
-    async 'jobs that are enqueued after the handler has started get one more run'({ db }) {
+    async 'jobs that are enqueued after the handler has started get one more run'({ db, own }) {
+      coalesceAfterDispatch(own);
       const stop = new Stop();
       const jobs = db.job(JOB, (job) => stop.wait().then(() => job.id), COALESCE);
       await jobs.start('a', undefined, KEY);
@@ -103,20 +117,33 @@ export const COALESCING_CASES: Case[] = [
     },
     async "a replaced worker doesn't absorb a job that its successor started too early to see"({
       db,
+      own,
       open,
     }) {
       // The worker freezes either before it reads the next jobs, or before it skips them.
       for (const [id, pattern] of Object.entries({ read: READ_NEXT, absorb: ABSORB })) {
         const [old, stop] = [await open(), new Stop()];
         await db.job(JOB).startMany(keyed([id, `${id} duplicate`]));
+        let absorbing: Promise<unknown> | undefined;
+        old.intercept = (text, send) => {
+          const sent = send();
+          if (ABSORB.test(text)) absorbing = sent;
+          return sent;
+        };
         const frozen = holdNext(old, pattern);
         old.db.job(JOB, returnId, { ...COALESCE, concurrency: 1 });
         await frozen.reached;
+        await untilDispatched(own);
+        old.freeze();
         await db.jobs.restart(JOB, id);
         const jobs = db.job(JOB, (job) => stop.wait().then(() => job.id));
         await stop.reached;
         await jobs.start(`${id} late`, undefined, KEY);
+        await untilDispatched(own);
         await frozen.resume();
+        // Once it thaws, the worker finds out that it was replaced, so any write has to finish first.
+        await setImmediate().then(() => absorbing);
+        old.thaw();
         await old.db.close();
         stop.release();
         assert.equal(await jobs.run(`${id} late`), `${id} late`);

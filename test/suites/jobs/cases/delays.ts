@@ -59,17 +59,16 @@ export const DELAY_CASES: Case[] = cases([], {
     ]);
     assert.deepEqual(results, ['zero', 'past', 'ancient']);
   },
-  async "a delay counts from the database's clock, even inside the producer's first transaction"({
-    db,
+  async "a delay counts from the database's clock, even if the producer's estimate is wrong"({
     own,
     open,
   }) {
-    await db.jobs.get(JOB, 'any');
     for (const skewMs of [-HOUR_MS, HOUR_MS]) {
-      const { client, db: web } = await open({ skewMs });
-      const [jobs, delay] = [web.job(JOB), 2 * HOUR_MS];
+      const web = await open({ skewMs });
+      await skewEstimate(web, skewMs);
+      const [jobs, delay] = [web.db.job(JOB), 2 * HOUR_MS];
       const earliestMs = (await readTime(own)) + delay;
-      await client.transact(async (tx) => {
+      await web.client.transact(async (tx) => {
         await jobs.start(`inside ${skewMs}`, undefined, { tx, delay });
       });
       await jobs.start(`outside ${skewMs}`, undefined, { delay });

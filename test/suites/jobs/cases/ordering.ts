@@ -36,22 +36,23 @@ function recording(ran: string[], work: (job: Job<unknown>) => unknown = nothing
 }
 
 const ORDER_CASES = cases([], {
-  async 'jobs with the same key run one at a time and in order, across workers'({ db, open }) {
+  async 'jobs with the same key run one at a time and in order, across workers'({ db, own, open }) {
     const events: string[] = [];
-    for (const worker of [await open(), await open()])
+    const workers = [await open(), await open()];
+    // The order of the calls counts, not the order of the IDs or the producers' clocks.
+    await db.job(JOB).startMany(keyed('zy'));
+    await skewEstimate(own, -HOUR_MS);
+    await db.job(JOB).startMany(keyed('ba'));
+    for (const worker of workers)
       worker.db.job(JOB, async (job) => {
         events.push(`start ${job.id}`);
         await job.commit(1);
         events.push(`end ${job.id}`);
       });
-    // The order of the calls counts, not the order of the IDs or the producers' clocks.
-    const [ahead, behind] = [db.job(JOB), (await open({ skewMs: -HOUR_MS })).db.job(JOB)];
-    await ahead.startMany(keyed('zyx'));
-    await behind.startMany(keyed('cab'));
-    await ahead.run('m', undefined, KEY);
+    await db.job(JOB).run('m', undefined, KEY);
     assert.deepEqual(
       events,
-      [...'zyxcabm'].flatMap((id) => [`start ${id}`, `end ${id}`]),
+      [...'zybam'].flatMap((id) => [`start ${id}`, `end ${id}`]),
     );
   },
   async 'a key only blocks jobs of the same type that have the same key'({ db, own }) {
@@ -423,12 +424,13 @@ const PROGRESS_CASES = cases([], {
 });
 
 const RUN_CASES = cases([], {
-  async "run waits for its turn, even if there's a free slot"({ db, own, untilJob }) {
+  async "run waits for its turn, even if there's a free slot"({ db, own, open, untilJob }) {
     const stop = new Stop();
     const jobs = db.job(JOB, (job) => job.id === 'a' && stop.wait());
     await jobs.start('a', undefined, KEY);
     await stop.reached;
-    const result = jobs.run('b', undefined, KEY);
+    const idle = (await open()).db.job(JOB, nothing, { worker: false });
+    const result = idle.run('b', undefined, KEY);
     await until('the job to be stored', async () => (await jobs.get('b')) !== undefined);
     assert.ok(await isBlocked(own, 'b'));
     stop.release();

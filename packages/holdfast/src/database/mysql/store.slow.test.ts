@@ -12,6 +12,8 @@ import {
   server,
   useShop,
 } from '../../../../../test/support/orms/mysql-shop.ts';
+import { eventually } from '../../../../../test/support/waiting.ts';
+import { deferred } from '../../base/deferred.ts';
 import { evict, put, type Statement } from '../../jobs/store/statements.ts';
 import { chooseDriver } from './clients/index.ts';
 import { openAdapter } from './guard.ts';
@@ -105,5 +107,74 @@ describe.skipIf(lacking)('the store', () => {
     await expect(
       db.job('a').start('a', undefined, { tx: await pool.getConnection() }),
     ).rejects.toMatchObject({ code: 'invalid-argument' });
+  });
+});
+
+describe.skipIf(lacking)('ordering keys', () => {
+  /** Far below the 50 seconds that the application's transactions wait for a lock. */
+  const SOON = { wait: '20s' } as const;
+
+  async function open() {
+    const { db, pool } = await guardPool();
+    const tx = await pool.getConnection();
+    onTestFinished(() => tx.destroy());
+    await tx.query('set transaction isolation level repeatable read');
+    await tx.query('begin');
+    return { db, tx, name: randomUUID() };
+  }
+
+  it("a duplicate start in an open transaction doesn't block other keys", async () => {
+    const { db, tx, name } = await open();
+    const producer = db.job(name);
+    await tx.query('select * from sales');
+    // The transaction's snapshot doesn't have this job, so its insert runs into the row and locks it.
+    await producer.start('known', undefined, { orderingKey: 'known' });
+    expect(await producer.start('known', undefined, { tx, orderingKey: 'known' })).toBe(false);
+    await producer.start('open', undefined, { tx, orderingKey: '0' });
+    const jobs = db.job(name, () => {});
+    const ids = Array.from({ length: 12 }, (_, at) => at);
+    await Promise.all(
+      ids.map((at) => jobs.run(`${at}`, undefined, { ...SOON, orderingKey: `${at % 6}` })),
+    );
+    await tx.query('commit');
+    await Promise.all([jobs.run('known'), jobs.run('open')]);
+  });
+
+  it("a start that's waiting for an open duplicate doesn't block unrelated starts", async () => {
+    const { db, tx, name } = await open();
+    const jobs = db.job(name);
+    await jobs.start('a', undefined, { tx, orderingKey: 'a' });
+    const duplicate = db.once(name, (own) =>
+      jobs.start('a', undefined, { tx: own, orderingKey: 'a' }),
+    );
+    const isWaiting = async () =>
+      Number((await select("show global status like 'Innodb_row_lock_current_waits'"))[0]!.Value) >
+      0;
+    await eventually(isWaiting, 'the duplicate to wait');
+    expect(await jobs.start('b', undefined, { ...SOON, orderingKey: 'b' })).toBe(true);
+    await tx.query('commit');
+    expect(await duplicate).toBe(false);
+  });
+
+  it("a job's open final commit doesn't block a neighboring key", async () => {
+    const { db, tx, name } = await open();
+    // InnoDB only checks a neighbor if the key's previous index entry is still there. This snapshot keeps it from being purged.
+    await tx.query('select * from sales');
+    const [entered, resume] = [deferred<void>(), deferred<void>()];
+    const stay = () => {
+      entered.resolve();
+      return resume.promise;
+    };
+    const jobs = db.job(name, (job) => job.id === 'slow' && job.finish(stay));
+    const runOn = (orderingKey: string) =>
+      jobs.run(randomUUID(), undefined, { ...SOON, orderingKey });
+    await Promise.all([runOn('a'), runOn('b')]);
+    const keys = await select(
+      `select ordering_key from holdfast_jobs where name = '${name}' order by ordering_hash`,
+    );
+    const [lower, higher] = keys.map((row) => String(row.ordering_key));
+    await jobs.start('slow', undefined, { orderingKey: higher });
+    await entered.promise;
+    await runOn(lower!).finally(resume.resolve);
   });
 });
