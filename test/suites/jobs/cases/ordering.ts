@@ -411,7 +411,7 @@ const PROGRESS_CASES = cases([], {
     stop.release();
     await until('the job to end', async () => (await readRow(worker, 'a'))?.state !== 'running');
     await worker.once(SWEEP, (send) => send());
-    // A claim that was already on its way may have passed the key on.
+    // A claim that was already in flight may have passed the key on.
     if (!(await readRow(worker, 'b'))?.has_key && ran.length === 1) {
       await untilJob('a', 'done');
       assert.equal(await jobs.start('a'), false);
