@@ -1,0 +1,166 @@
+/**
+ * Spin searches every state of a model of ordering keys, with three jobs, two dispatchers, and two workers. Jobs that share a
+ * key run one at a time and in order, none is stranded, and coalescing never loses a change.
+ *
+ * Control: the same model with one bug at a time. For each bug, Spin must report the property that we expect it to violate.
+ */
+import { execFile } from 'node:child_process';
+import { copyFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+
+/** Values for the model's macros. */
+type Macros = Readonly<Record<string, number | string>>;
+type Property = 'exclusion' | 'order' | 'wakeUp' | 'lastChange';
+
+interface Bug {
+  /** The bug's macro in the model. */
+  readonly name: string;
+  /** The bounds of the search. Small ones find the bug sooner. */
+  readonly bounds: Macros;
+  readonly violates: Property;
+}
+
+const MODEL = 'ordering.pml';
+
+/** Delays, coalescing, and faults each multiply the states, so searches with more features get fewer faults. */
+const SEARCHES: readonly Macros[] = [
+  { FAULTS: 2, DELAYS: 1 },
+  { FAULTS: 2, COALESCING: 1 },
+  { FAULTS: 1, DELAYS: 1, COALESCING: 1 },
+];
+const LONG_SEARCHES: readonly Macros[] = [...SEARCHES, { FAULTS: 4, DELAYS: 1 }];
+
+const NO_FAULTS = { FAULTS: 0 };
+const ONE_FAULT = { FAULTS: 1 };
+const DELAYS = { FAULTS: 1, DELAYS: 1 };
+const COALESCING = { FAULTS: 1, COALESCING: 1 };
+
+const BUGS: readonly Bug[] = [
+  // Two dispatchers can grant the key to different jobs.
+  { name: 'NO_UNIQUE_INDEX', bounds: NO_FAULTS, violates: 'exclusion' },
+  // A worker can commit after its job was taken over.
+  { name: 'NO_FENCE', bounds: ONE_FAULT, violates: 'exclusion' },
+  // A retried job goes straight to `waiting`, even if it doesn't hold the key.
+  { name: 'RETRY_BYPASSES_QUEUE', bounds: ONE_FAULT, violates: 'exclusion' },
+  // A job that's in doubt gives up its key, and is queued again when it resumes.
+  { name: 'DOUBT_RELEASES_KEY', bounds: ONE_FAULT, violates: 'exclusion' },
+  // A snoozed holder is queued and flagged when it's due, like any other delayed job.
+  { name: 'SNOOZE_RELEASES_KEY', bounds: DELAYS, violates: 'exclusion' },
+  // A late release matches a job that has since run and been snoozed.
+  { name: 'RELEASE_IGNORES_HAS_KEY', bounds: DELAYS, violates: 'exclusion' },
+  // The key goes to the job whose flag was claimed instead of the first one in the queue.
+  { name: 'GRANT_CLAIMED_ROW', bounds: NO_FAULTS, violates: 'order' },
+  // The key is granted even though an earlier delayed job is due.
+  { name: 'IGNORE_DUE_DELAYS', bounds: DELAYS, violates: 'order' },
+  // Queued and delayed jobs are read separately, so both reads miss a job that's released in between.
+  { name: 'READ_TWO_SNAPSHOTS', bounds: DELAYS, violates: 'order' },
+  // A late clear erases a newer flag.
+  { name: 'CLEAR_WITHOUT_ID', bounds: ONE_FAULT, violates: 'wakeUp' },
+  // Cancelling a job that doesn't hold the key leaves its row unflagged.
+  { name: 'ONLY_HOLDERS_FLAG', bounds: DELAYS, violates: 'wakeUp' },
+  // A finished job's row expires while it's still flagged.
+  { name: 'SWEEP_FLAGGED_ROWS', bounds: NO_FAULTS, violates: 'wakeUp' },
+  // A due job is queued without a flag.
+  { name: 'RELEASE_WITHOUT_FLAG', bounds: DELAYS, violates: 'wakeUp' },
+  // Dispatchers drop every queued job but the newest, instead of letting the holder absorb them.
+  { name: 'REPLACE_BY_NEWER', bounds: NO_FAULTS, violates: 'lastChange' },
+  // An attempt that may resume from a checkpoint absorbs jobs too.
+  { name: 'COALESCE_IN_EVERY_ATTEMPT', bounds: COALESCING, violates: 'lastChange' },
+  // A worker absorbs jobs after its own job was taken over.
+  { name: 'COALESCE_WITHOUT_CONFIRMING', bounds: COALESCING, violates: 'lastChange' },
+  // The update also skips jobs that were committed after the read.
+  { name: 'COALESCE_BY_RANGE', bounds: COALESCING, violates: 'lastChange' },
+];
+
+/** The searches must reach each of these, or finding no violation wouldn't mean much. */
+const SITUATIONS = [
+  'the unique index rejects a grant',
+  'a grant finds its job no longer queued',
+  'a key is skipped for a due delayed job',
+  'a snoozed holder is released',
+  'a late release finds its job delayed again',
+  'a job in doubt resumes ahead of a queued job',
+  'a job is retried before it loses its key',
+  'a replaced worker tries to commit',
+  'a queued job is absorbed',
+  'a delayed job is absorbed',
+];
+
+function toAssignments(macros: Macros): string[] {
+  return Object.entries(macros).map(([name, value]) => `${name}=${value}`);
+}
+
+/** Builds and runs a verifier, and returns what it printed. */
+async function search(context: Context, macros: Macros): Promise<string> {
+  const stop = new AbortController();
+  context.cleanup(() => stop.abort());
+  const options = { cwd: context.scratch, signal: stop.signal, timeout: 900_000 };
+  const execute = (command: string, args: string[]) => promisify(execFile)(command, args, options);
+  // A bug turns up so early that optimizing the verifier would take longer than the search.
+  const [optimization, hashBits] = 'BUG' in macros ? ['-O0', 20] : ['-O2', 25];
+  const settings = ['-DSAFETY', '-DNOREDUCE', '-DMEMLIM=2000'];
+  await execute('spin', [...toAssignments(macros).map((macro) => `-D${macro}`), '-a', MODEL]);
+  await execute('gcc', [optimization, '-w', ...settings, '-o', 'pan', 'pan.c']);
+  return (await execute('./pan', ['-n', `-w${hashBits}`])).stdout;
+}
+
+/** The verifier also reports zero errors when it runs out of depth or memory. */
+function isComplete(output: string): boolean {
+  return (
+    output.includes('Full statespace search') &&
+    !/not completed|too small|MEMLIM|out of memory/.test(output)
+  );
+}
+
+function findViolation(output: string): string {
+  return /assertion violated\W+(\w+)/.exec(output)?.[1] ?? 'none';
+}
+
+function countStates(output: string): number {
+  return Number(/(\S+) states, stored/.exec(output)?.[1]);
+}
+
+function readMemoryMiB(output: string): number {
+  return Number(/(\S+)\s+total actual memory/.exec(output)?.[1]);
+}
+
+async function checkSoundModel(context: Context): Promise<Pick<Report, 'ok' | 'results'>> {
+  const outputs: string[] = [];
+  for (const bounds of context.long ? LONG_SEARCHES : SEARCHES) {
+    const output = await search(context, bounds);
+    context.log(`${toAssignments(bounds).join(', ')}: ${countStates(output)} states`);
+    outputs.push(output);
+  }
+  const failures = outputs.filter((one) => !isComplete(one) || !one.includes('errors: 0'));
+  for (const failure of failures) context.log(failure);
+  const combined = outputs.join('\n');
+  const missed = SITUATIONS.filter((name) => !combined.includes(`reached: ${name}`));
+  return {
+    ok: failures.length === 0 && missed.length === 0,
+    results: {
+      states: outputs.map(countStates).reduce((sum, count) => sum + count),
+      'memory, MiB': Math.max(...outputs.map(readMemoryMiB)),
+      'search complete': outputs.every(isComplete),
+      violation: findViolation(combined),
+      'situations not reached': missed.join(', ') || 'none',
+    },
+  };
+}
+
+async function run(context: Context): Promise<Report> {
+  await copyFile(new URL(`ordering-model/${MODEL}`, import.meta.url), join(context.scratch, MODEL));
+  const { ok, results } = await checkSoundModel(context);
+  const violations: Record<string, string> = {};
+  for (const { name, bounds } of BUGS)
+    violations[name] = findViolation(await search(context, { ...bounds, BUG: name }));
+  const broke = BUGS.every(({ name, violates }) => violations[name] === violates);
+  return { ok: ok && broke, results, control: { broke, ...violations } };
+}
+
+export const experiment: Experiment = {
+  about: 'Spin finds no overlapping, reordered, stranded, or lost jobs in a model of ordering keys',
+  needs: { spin: 'spin', gcc: 'gcc' },
+  run,
+};
