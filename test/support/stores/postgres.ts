@@ -37,12 +37,14 @@ export const store: Store = {
     return {
       guard: (options) => guardPostgres(pool, options),
       async transaction(work) {
-        const tx = await pool.connect();
+        // A lost connection fails the query too, but pg would crash the process if nobody listened.
+        const ignore = () => {};
+        const tx = (await pool.connect()).on('error', ignore);
         try {
           await tx.query('begin');
           const result = await work(tx);
           await tx.query('commit');
-          tx.release();
+          tx.off('error', ignore).release();
           return result;
         } catch (error) {
           tx.release(true);

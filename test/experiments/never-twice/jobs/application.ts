@@ -16,7 +16,7 @@ import type { Steps } from './steps.ts';
 
 export type Guard = Awaited<ReturnType<Notes['guard']>>;
 
-interface Application {
+export interface Application {
   readonly db: Guard;
   readonly notes: Notes;
   readonly steps: Steps;
@@ -40,8 +40,6 @@ export interface Charge {
   readonly mode: 'key' | 'no key' | 'recover' | 'no effect';
   readonly killsWorkerIn?: 'call' | 'store';
 }
-
-export type Calls = ReturnType<typeof createCalls>;
 
 const PAGES_MIN = 3;
 const DOWNLOAD_MS = 250;
@@ -164,7 +162,7 @@ function describeCharge(
 }
 
 /** It ignores the signal, which is the worst case: a paused process still calls after its deadline. */
-async function callProvider(
+export async function callProvider(
   { steps, provider }: Application,
   id: string,
   key: string | undefined,

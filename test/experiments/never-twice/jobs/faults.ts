@@ -48,7 +48,7 @@ export function startVictim(scene: Scene, { kind, step }: Fault): Promise<Replic
 export async function strike(
   scene: Scene,
   { victim, kind, step }: Fault & { readonly victim: Replica },
-  takeOver: () => Promise<unknown>,
+  takeOver: (stop: { atMs: number; isInTransaction: boolean }) => Promise<unknown>,
 ): Promise<number | undefined> {
   const { atMs, isInTransaction } = await victim.waitForBreakpoint();
   if (kind === 'SIGKILL') await victim.kill();
@@ -57,7 +57,10 @@ export async function strike(
   // On SQLite, nothing can end a paused transaction. Such a case proves only that no harm follows.
   const blocksOthers = !scene.hasServer && isInTransaction && kind.endsWith('SIGSTOP');
   const resumeLate = () => pause(1.5 * TTL_MS).then(() => victim.signal('SIGCONT'));
-  await unlessStuck(Promise.all([takeOver(), blocksOthers && resumeLate()]), 'the takeover');
+  await unlessStuck(
+    Promise.all([takeOver({ atMs, isInTransaction }), blocksOthers && resumeLate()]),
+    'the takeover',
+  );
   victim.signal('SIGCONT');
   return blocksOthers || kind === 'lost answer' || kind === 'SIGTERM'
     ? undefined

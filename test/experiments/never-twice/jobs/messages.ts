@@ -1,4 +1,4 @@
-/** What `prove jobs`, `prove effects` and `prove billing` share with their worker processes. */
+/** What the proofs `jobs`, `effects`, `billing`, and `ordering` share with their worker processes. */
 import type { StoreName } from '../../../support/stores/index.ts';
 
 /** The library's default. No process of these proofs sets it. */

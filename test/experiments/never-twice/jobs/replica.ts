@@ -7,9 +7,9 @@ import { bundled } from '../../../../scripts/bundled.ts';
 import { isStopped } from '../../../support/servers/daemon.ts';
 import type { TcpProxy } from '../../../support/servers/proxy.ts';
 import { trySetPriority } from '../../support/priority.ts';
-import type { Calls } from './application.ts';
 import type { Message, Outcome, Request, Settings } from './messages.ts';
 import { unlessStuck, until } from './waiting.ts';
+import type { Calls } from './worker.ts';
 
 export class Replica {
   /** The way to the database, if the process was started with one. */

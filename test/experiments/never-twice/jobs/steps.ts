@@ -25,6 +25,7 @@ export class Steps {
   #firstTake: 'ahead' | 'running' | 'over' = 'ahead';
   #isInTransaction = false;
   #requests = 0;
+  #nextRequest: RegExp | undefined;
   #next: { readonly name: string; readonly timer: NodeJS.Timeout } | undefined;
 
   constructor(breakpoint: Breakpoint | undefined) {
@@ -60,12 +61,18 @@ export class Steps {
     this.#next = { name, timer: setTimeout(() => this.#stop(), IDLE_MS) };
   }
 
+  /** Stops the process before its next request that matches, even if the library sends it in the background. */
+  stopAtRequest(pattern: RegExp): void {
+    this.#nextRequest = pattern;
+  }
+
   async waitForSilence(): Promise<void> {
     for (let seen = -1; seen < this.#requests; await pause(SILENCE_MS)) seen = this.#requests;
   }
 
   onRequest(text: string): void {
     this.#requests++;
+    if (this.#nextRequest?.test(text)) this.#stop();
     if (this.#firstTake === 'ahead' && TAKE.test(text)) this.#firstTake = 'running';
     const phase = this.#firstTake === 'running' ? 'take' : this.#context.getStore()?.phase;
     if (!OCCASIONAL.test(text))
@@ -86,6 +93,7 @@ export class Steps {
   #stop(): void {
     clearTimeout(this.#next?.timer);
     this.#next = undefined;
+    this.#nextRequest = undefined;
     const stoppedAtMs = performance.now();
     tell({ type: 'stopped', isInTransaction: this.#isInTransaction });
     process.kill(process.pid, 'SIGSTOP');

@@ -1,6 +1,7 @@
 /** A replica of an application, with default settings and no engine. It repeats no failed call, so all recovery is the library's. */
 import { randomUUID } from 'node:crypto';
 import { STORES } from '../../../support/stores/index.ts';
+import { createOrderingCalls } from '../ordering/application.ts';
 import { createCalls } from './application.ts';
 import { type Outcome, type Request, type Settings, tell } from './messages.ts';
 import { Steps } from './steps.ts';
@@ -15,7 +16,9 @@ const notes = await store.open(
   settings.poolSize,
 );
 const db = await notes.guard({ namespace: settings.namespace });
-const calls = createCalls({ db, notes, steps, provider: settings.provider });
+const app = { db, notes, steps, provider: settings.provider };
+const calls = { ...createCalls(app), ...createOrderingCalls(app) };
+export type Calls = typeof calls;
 
 if (settings.breakpoint) {
   // The first call of a process starts a sweep, whose requests must not pass for steps.

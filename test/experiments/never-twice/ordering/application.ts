@@ -1,0 +1,202 @@
+/** The code that a user would write: a handler that increments one counter per ordering key, and producers that enqueue its jobs. */
+import { randomUUID } from 'node:crypto';
+import { setTimeout as pause } from 'node:timers/promises';
+import { deferred } from '../../../../packages/holdfast/src/base/deferred.ts';
+import type { Job } from '../../../../packages/holdfast/src/jobs/calls.ts';
+import { NonRetryableError } from '../../../../packages/holdfast/src/model/non-retryable.ts';
+import { andThen } from '../../../../packages/holdfast/src/testing/guard/and-then.ts';
+import { type Application, callProvider } from '../jobs/application.ts';
+import { tell } from '../jobs/messages.ts';
+
+export interface Payload {
+  /** What the handler does between reading the counter and writing it. It only throws, fails, or snoozes in its first attempt. */
+  readonly plan?: 'throw' | 'fail' | 'snooze' | 'pay' | 'stop the dispatcher';
+  /** Only there to make payloads differ, so that they can't be coalesced. */
+  readonly variant?: number;
+}
+
+export interface NewJob {
+  readonly name: string;
+  readonly id: string;
+  readonly payload: Payload;
+  /** `runAt` is in milliseconds, because a job is sent to its producer as JSON. */
+  readonly options: {
+    readonly orderingKey: string;
+    readonly delay?: number;
+    readonly runAt?: number;
+  };
+}
+
+/** The data that a producer changes in the transaction that enqueues its jobs. Each producer counts up its own version. */
+export interface Change {
+  readonly producer: (typeof PRODUCERS)[number];
+  readonly version: number;
+}
+
+/** The row that a handler inserts in each of its transactions. */
+export interface Entry {
+  /** Counts the transactions of one key, in the order they committed. */
+  readonly sequence: number;
+  readonly id: string;
+  readonly attempt: number;
+  readonly kind: 'read' | 'add';
+  readonly startedAtMs: number;
+  readonly writtenAtMs: number;
+  /** The version of each producer's data that a `read` saw. */
+  readonly versions: Readonly<Record<string, number>>;
+}
+
+const PRODUCERS = ['first', 'second', 'slow'] as const;
+const WORK_MS = 250;
+const SNOOZE_MS = 1_500;
+/** The dispatcher reads its keys with a union, after it has claimed their flags. */
+const DISPATCHER_READ = /position.*union all|^aggregate .*jobs/s;
+/** The databases run on this machine, so this is their clock too. An unnoticed freeze replaces `Date.now`, but not this copy. */
+const readDatabaseClock = Date.now;
+
+/** The prefix of a key's rows. Keys belong to a job type, so two types can use the same one. */
+export function toResource(name: string, orderingKey: string): string {
+  return `${name}/${orderingKey}`;
+}
+
+export function createOrderingCalls(app: Application) {
+  let endTransaction = (_: 'commit' | 'rollback'): Promise<void> => Promise.resolve();
+  return {
+    defineCounter(name: string, { isFenced = true, coalesce = false } = {}): void {
+      const handler = (job: Job<unknown>, payload: Payload) =>
+        increment(app, job, { name, payload, isFenced });
+      app.db.job(name, handler, { coalesce });
+    },
+    enqueue: (jobs: readonly NewJob[]) => enqueue(app, jobs),
+    /** Resolves when the jobs are inserted, and leaves the transaction open until `endTransaction`. */
+    async enqueueInTransaction(jobs: readonly NewJob[], change: Change): Promise<void> {
+      endTransaction = await enqueueInTransaction(app, jobs, change);
+    },
+    endTransaction: (ending: 'commit' | 'rollback') => endTransaction(ending),
+  };
+}
+
+/** The read and the write are separate transactions, so no isolation level can stand in for the ordering key or the fence. */
+async function increment(
+  app: Application,
+  job: Job<unknown>,
+  { name, payload, isFenced }: { name: string; payload: Payload; isFenced: boolean },
+): Promise<void> {
+  const { notes, steps } = app;
+  const resource = toResource(name, job.orderingKey!);
+  const run = { resource, id: job.id, attempt: job.attempt, startedAtMs: readDatabaseClock() };
+  // This is the only place where the control differs.
+  const route = async (work: (tx: unknown) => unknown) => {
+    if (isFenced) return work;
+    await steps.run('unfenced', () => inOwnTransaction(app, async (tx) => work(tx)));
+    return () => {};
+  };
+  let counter = 0;
+  const read = (tx: unknown) =>
+    andThen(notes.read(tx, `${resource}/counter`), (value) => {
+      counter = Number(value ?? 0);
+      return insertEntry(app, tx, { ...run, kind: 'read' });
+    });
+  const add = (tx: unknown) =>
+    andThen(notes.write(tx, `${resource}/counter`, String(counter + 1)), () =>
+      insertEntry(app, tx, { ...run, kind: 'add' }),
+    );
+  await job.commit(job.attempt, await route(read));
+  await pause(WORK_MS);
+  await followPlan(app, job, payload);
+  await steps.run('add', async () => await job.finish(await route(add)));
+  tell({ type: 'committed', id: job.id });
+}
+
+async function followPlan(app: Application, job: Job<unknown>, { plan }: Payload): Promise<void> {
+  if (plan === 'pay')
+    await job.effect(job.id, { call: () => callProvider(app, job.id, undefined) });
+  if (job.attempt > 1) return;
+  if (plan === 'throw') throw new Error('a planned error');
+  if (plan === 'fail') throw new NonRetryableError('a planned failure');
+  if (plan === 'snooze') throw job.snooze(SNOOZE_MS);
+  if (plan === 'stop the dispatcher') app.steps.stopAtRequest(DISPATCHER_READ);
+}
+
+/** Each entry is a new row, so a repeated transaction can't overwrite the evidence. */
+function insertEntry(
+  app: Application,
+  tx: unknown,
+  { resource, ...run }: Omit<Entry, 'sequence' | 'writtenAtMs' | 'versions'> & { resource: string },
+): unknown {
+  const { notes } = app;
+  const names = ['sequence', ...(run.kind === 'read' ? PRODUCERS : [])];
+  return andThen(readNumbers(app, tx, { resource, names }), ({ sequence = 0, ...versions }) => {
+    const entry: Entry = { ...run, sequence, versions, writtenAtMs: readDatabaseClock() };
+    const written = notes.write(tx, `${resource}/sequence`, String(sequence + 1));
+    return andThen(written, () =>
+      andThen(notes.write(tx, `${resource}#${randomUUID()}`, JSON.stringify(entry)), () => {}),
+    );
+  });
+}
+
+/** Uses `andThen` instead of `await`, because the callback of a SQLite transaction has to be synchronous. */
+function readNumbers(
+  app: Application,
+  tx: unknown,
+  { resource, names: [name, ...names] }: { resource: string; names: readonly string[] },
+): Record<string, number> | PromiseLike<Record<string, number>> {
+  if (name === undefined) return {};
+  return andThen(app.notes.read(tx, `${resource}/${name}`), (value) =>
+    andThen(readNumbers(app, tx, { resource, names }), (others) => ({
+      [name]: Number(value ?? 0),
+      ...others,
+    })),
+  );
+}
+
+async function enqueue({ db }: Application, jobs: readonly NewJob[], tx?: unknown): Promise<void> {
+  const within = tx === undefined ? {} : { tx };
+  for (const name of new Set(jobs.map((job) => job.name))) {
+    const handle = db.job<Payload>(name);
+    const list = jobs
+      .filter((job) => job.name === name)
+      .map(
+        ({ id, payload, options: { runAt, ...options } }) =>
+          [id, payload, { ...options, runAt: runAt ? new Date(runAt) : undefined }] as const,
+      );
+    const [id, payload, options] = list[0]!;
+    if (list.length === 1) await handle.start(id, payload, { ...options, ...within });
+    else await handle.startMany(list, within as object);
+  }
+}
+
+/** Returns a function that ends the transaction. */
+async function enqueueInTransaction(
+  app: Application,
+  jobs: readonly NewJob[],
+  { producer, version }: Change,
+): Promise<(ending: 'commit' | 'rollback') => Promise<void>> {
+  const inserted = deferred<void>();
+  const decision = deferred<'commit' | 'rollback'>();
+  const rollback = new Error('a planned rollback');
+  const ended = inOwnTransaction(app, async (tx) => {
+    await enqueue(app, jobs, tx);
+    for (const { name, options } of jobs) {
+      const resource = toResource(name, options.orderingKey);
+      await app.notes.write(tx, `${resource}/${producer}`, String(version));
+    }
+    inserted.resolve();
+    if ((await decision.promise) === 'rollback') throw rollback;
+  });
+  await Promise.race([inserted.promise, ended]);
+  return async (ending) => {
+    decision.resolve(ending);
+    await ended.catch((error) => {
+      if (error !== rollback) throw error;
+    });
+  };
+}
+
+/** Starts with a write, because a SQLite transaction that reads first fails instead of waiting for the write lock. */
+function inOwnTransaction({ notes }: Application, work: (tx: unknown) => Promise<unknown>) {
+  return notes.transaction(async (tx) => {
+    await notes.write(tx, `transaction#${randomUUID()}`, '');
+    await work(tx);
+  });
+}

@@ -1,0 +1,51 @@
+/** Crashes a worker between two jobs of a key, when its dispatcher has claimed the key but hasn't passed it on yet. */
+import assert from 'node:assert/strict';
+import { type Fault, strike } from '../jobs/faults.ts';
+import { TTL_MS } from '../jobs/messages.ts';
+import type { Scene } from '../jobs/scene.ts';
+import type { Counts } from '../jobs/stage.ts';
+import { until } from '../jobs/waiting.ts';
+import { newJob } from './producers.ts';
+
+const POLL_MS = 1_000;
+/** Half a TTL and a poll, plus two seconds for running the next job on a busy machine. */
+const HANDOFF_MS_MAX = TTL_MS / 2 + POLL_MS + 2_000;
+const TRIES_MAX = 5;
+
+/** A worker's poll can look like the dispatcher's read, so the fault is repeated if it hits the wrong request. */
+export async function crashBetweenJobs(scene: Scene, kind: Fault['kind']): Promise<Counts> {
+  for (let tries = 0; tries < TRIES_MAX; tries++) {
+    const tookMs = await measureHandoff(scene, `${scene.name}-${tries}`, kind);
+    if (tookMs === undefined) continue;
+    assert(tookMs <= HANDOFF_MS_MAX, `the next job finished after ${Math.round(tookMs)} ms`);
+    return { [`next job after a ${kind} between jobs, ms`]: Math.round(tookMs) };
+  }
+  assert.fail('the fault never hit a dispatcher that had claimed the key');
+}
+
+/**
+ * Returns how long it took until the second job was done, unless the fault missed. Nothing else happens on this key, because a
+ * new job would wake another dispatcher and hide a stuck key.
+ */
+async function measureHandoff(
+  scene: Scene,
+  name: string,
+  kind: Fault['kind'],
+): Promise<number | undefined> {
+  const { jobs } = scene.place.db;
+  const key = { name, orderingKey: 'quiet' };
+  const [first, second] = [newJob(key, { plan: 'stop the dispatcher' }), newJob(key)];
+  const [victim, successor] = [await scene.start(), await scene.start()];
+  await successor.call('enqueue', [first, second]);
+  await victim.call('defineCounter', name);
+  let isBetweenJobs = false;
+  const tookMs = await strike(scene, { kind, step: 'dispatch', victim }, async () => {
+    const [before, after] = [await jobs.get(name, first.id), await jobs.get(name, second.id)];
+    isBetweenJobs = before?.state === 'done' && !after?.holdsKey;
+    await successor.call('defineCounter', name);
+    await until(() => successor.commits.has(second.id), 'the second job');
+  });
+  assert.deepEqual((await scene.readRows())(`${name}/quiet/counter`), ['2']);
+  // If nobody had claimed the key, the successor gets it right away.
+  return isBetweenJobs && tookMs !== undefined && tookMs > TTL_MS / 4 ? tookMs : undefined;
+}

@@ -1,0 +1,134 @@
+/**
+ * Records what the producers, the operator, and the faults did, so that it can be compared with what the handlers wrote. Times
+ * are taken before a call is sent and after its response arrives, so "committed before called" is never a guess.
+ */
+import type { Random } from '../../../../packages/holdfast/src/base/random.ts';
+import type { JobReport } from '../../../../packages/holdfast/src/model/work.ts';
+import type { Fault } from '../jobs/faults.ts';
+import type { Scene } from '../jobs/scene.ts';
+import { type Change, type Entry, type NewJob, toResource } from './application.ts';
+
+export interface Call {
+  readonly calledAtMs: number;
+  readonly returnedAtMs: number;
+}
+
+/** For a job in a transaction, `returnedAtMs` is when that transaction ended. */
+export interface Enqueued extends NewJob, Call {
+  readonly resource: string;
+  readonly isCommitted: boolean;
+  /** The jobs that came before this one in the same call. */
+  readonly listedAfter: readonly string[];
+  readonly change: Change | undefined;
+}
+
+/** A cancel without an `id` was by key. */
+export interface Cancel extends Call {
+  readonly resource: string;
+  readonly id: string | undefined;
+}
+
+export interface Retry extends Call {
+  readonly id: string;
+  readonly hadFailed: boolean;
+}
+
+export interface Crash {
+  readonly fault: Fault;
+  readonly atMs: number;
+  /** What the database said the victim was running. */
+  readonly jobs: readonly JobReport[];
+  /** A process that's frozen inside a SQLite transaction blocks the whole file, so no deadline applies. */
+  readonly blocksDatabase: boolean;
+}
+
+export interface Hold extends Call {
+  /** The keys on which no later job finished while the transaction was open. */
+  readonly blocked: readonly string[];
+}
+
+export class History {
+  readonly jobs = new Map<string, Enqueued>();
+  readonly cancels: Cancel[] = [];
+  readonly retries: Retry[] = [];
+  readonly crashes: Crash[] = [];
+  readonly holds: Hold[] = [];
+  /** The long transaction is only still open because a key has to catch up. Another crash on that key would look like a block. */
+  isCatchingUp = false;
+  /** The snoozed jobs as the operator saw them, by ID. */
+  readonly snoozes = new Map<string, JobReport>();
+  /** The jobs that must run in exactly this order, although the first one was in doubt until `resolvedAtMs`. */
+  doubt: { readonly ids: readonly string[]; readonly resolvedAtMs: number } | undefined;
+  readonly counts: Record<string, number> = {};
+
+  count(event: string): void {
+    this.counts[event] = (this.counts[event] ?? 0) + 1;
+  }
+
+  addJobs(jobs: readonly NewJob[], call: Pick<Enqueued, keyof Call | 'isCommitted' | 'change'>) {
+    for (const [at, job] of jobs.entries()) {
+      const resource = toResource(job.name, job.options.orderingKey);
+      const listedAfter = jobs.slice(0, at).map(({ id }) => id);
+      this.jobs.set(job.id, { ...job, ...call, resource, listedAfter });
+    }
+  }
+}
+
+export interface Key {
+  readonly name: string;
+  readonly orderingKey: string;
+}
+
+/** What the parts of a running workload share. */
+export interface Workload {
+  readonly scene: Scene;
+  readonly history: History;
+  readonly random: Random;
+  /** The two job types. They have the same handler, but only the second one coalesces. */
+  readonly names: { readonly plain: string; readonly coalescing: string };
+  /** The keys that the producers keep busy. */
+  readonly keys: readonly Key[];
+  /** How many jobs were waiting on each ordering key when the operator last looked. */
+  readonly backlogs: Map<string, number>;
+  /** Aborts after the last fault. */
+  readonly signal: AbortSignal;
+}
+
+/** What's in the database after a workload. */
+export interface Evidence {
+  readonly history: History;
+  readonly hasServer: boolean;
+  readonly reports: ReadonlyMap<string, JobReport>;
+  /** By resource. The entries are in the order they committed. */
+  readonly resources: ReadonlyMap<string, { readonly counter: number; readonly entries: Entry[] }>;
+}
+
+export function countLostUpdates({ resources }: Evidence): { updates: number; lost: number } {
+  let [updates, lost] = [0, 0];
+  for (const { counter, entries } of resources.values()) {
+    const adds = entries.filter(({ kind }) => kind === 'add').length;
+    updates += adds;
+    lost += adds - counter;
+  }
+  return { updates, lost };
+}
+
+export async function timeCall(call: () => Promise<unknown>): Promise<Call> {
+  const calledAtMs = Date.now();
+  await call();
+  return { calledAtMs, returnedAtMs: Date.now() };
+}
+
+/** The resources on which a worker has finished a job that passes `filter`. That's given the job and its `performance.now()`. */
+export function findActiveResources(
+  { scene, history }: Workload,
+  filter: (job: Enqueued, finishedAtMs: number) => boolean,
+): Set<string> {
+  const finished = scene.replicas.flatMap(({ commits }) => [...commits]);
+  return new Set(
+    finished.flatMap(([id, timesMs]) => {
+      const job = history.jobs.get(id);
+      return job && filter(job, timesMs.at(-1)!) ? [job.resource] : [];
+    }),
+  );
+}
