@@ -18,15 +18,33 @@ const JOBS = 3_000;
 const PACKAGES = ['pg', 'pg-boss', 'graphile-worker'];
 const OURS = 'Holdfast (fenced)';
 const CROWDED = 'Holdfast beside 1,000,000 finished and 100,000 waiting jobs';
+const KEYS = 'Holdfast with 100 ordering keys';
+const BACKLOG = `${KEYS}, next to 100,000 jobs on one key and 100,000 delayed jobs`;
+const BURST = `${KEYS}, right after a burst of 100,000 jobs on one key`;
+const KEYS_RATIO_MIN = 0.4;
+const PICKUP_RATIO_MAX = 3;
 const CROWDED_RATIO_MIN = 0.8;
 const HEAP_RATIO_MAX = 1.1;
 const PEERS = [
-  { title: 'pg-boss with transactions (fenced)', side: 'boss', ratioMin: 2 },
+  { title: 'pg-boss with transactions (fenced)', side: 'boss', ratioMin: 2.5 },
   { title: 'pg-boss in batches (unfenced)', side: 'boss-batches', ratioMin: 0 },
-  { title: 'Graphile Worker in batches (unfenced)', side: 'graphile', ratioMin: 0.35 },
+  { title: 'Graphile Worker in batches (unfenced)', side: 'graphile', ratioMin: 0.36 },
 ];
 
-type Figures = Record<'perSecond' | 'heapMb' | 'repeated', number>;
+const PICKUPS = [
+  { title: 'Holdfast', side: 'holdfast', mode: 'pickup' },
+  { title: 'Graphile Worker', side: 'graphile', mode: 'pickup' },
+];
+const RATES = [
+  ...PEERS.map(({ title, side }) => ({ title, side, mode: 'plain' })),
+  { title: OURS, side: 'holdfast', mode: 'plain' },
+  { title: KEYS, side: 'holdfast', mode: 'keys' },
+  { title: BACKLOG, side: 'holdfast', mode: 'backlog' },
+  { title: BURST, side: 'holdfast', mode: 'burst' },
+  { title: CROWDED, side: 'holdfast', mode: 'crowded' },
+];
+
+type Figures = Record<'perSecond' | 'heapMb' | 'repeated' | 'pickupMs', number>;
 type Round = Record<string, Figures>;
 
 export const experiment: Experiment = {
@@ -45,7 +63,7 @@ export const experiment: Experiment = {
     const median = (read: (round: Round) => number) => quantile(rounds.map(read), 0.5);
     const ratio = (a: string, b: string) =>
       median((round) => round[a]!.perSecond / round[b]!.perSecond);
-    for (const title of Object.keys(rounds[0]!))
+    for (const { title } of RATES)
       note(
         `${title}: jobs/s`,
         median((round) => round[title]!.perSecond),
@@ -57,6 +75,25 @@ export const experiment: Experiment = {
     met.push(
       note(`crowded ÷ empty (≥ ${CROWDED_RATIO_MIN})`, ratio(CROWDED, OURS)) >= CROWDED_RATIO_MIN,
     );
+    met.push(
+      note(`100 keys ÷ no key (≥ ${KEYS_RATIO_MIN})`, ratio(KEYS, OURS)) >= KEYS_RATIO_MIN,
+      note(
+        `100 keys next to a backlog ÷ 100 keys (≥ ${CROWDED_RATIO_MIN})`,
+        ratio(BACKLOG, KEYS),
+      ) >= CROWDED_RATIO_MIN,
+    );
+    note('100 keys after a burst ÷ 100 keys', ratio(BURST, KEYS));
+    for (const { title } of PICKUPS)
+      note(
+        `${title}: median pickup, ms`,
+        median((round) => round[title]!.pickupMs),
+      );
+    const pickupRatio = median(
+      (round) => round.Holdfast!.pickupMs / round['Graphile Worker']!.pickupMs,
+    );
+    met.push(
+      note(`pickup ÷ Graphile Worker (≤ ${PICKUP_RATIO_MAX})`, pickupRatio) <= PICKUP_RATIO_MAX,
+    );
     const [heap, crowdedHeap] = [OURS, CROWDED].map((title) =>
       note(
         `${title}: heap, MB`,
@@ -64,9 +101,7 @@ export const experiment: Experiment = {
       ),
     );
     met.push(crowdedHeap! <= HEAP_RATIO_MAX * heap!);
-    const ok = rounds
-      .flatMap((round) => Object.values(round))
-      .every(({ repeated }) => repeated === 0);
+    const ok = rounds.every((round) => RATES.every(({ title }) => round[title]!.repeated === 0));
     return { ok, meetsTargets: met.every(Boolean), results, control: {} };
   },
 };
@@ -91,22 +126,12 @@ async function runRound({ scratch, log }: Context, server: Postgres): Promise<Ro
   const node = installProgram(resolve('.cache/runtimes'), 'nodejs=24', 'node');
   const url = server.url.replace(/postgres$/, 'jobs');
   const round: Round = {};
-  for (const { title, side } of [
-    ...PEERS,
-    { title: OURS, side: 'holdfast' },
-    { title: CROWDED, side: 'holdfast' },
-  ]) {
+  for (const { title, side, mode } of [...RATES, ...PICKUPS]) {
     await server.psql('create database jobs');
-    const args = [
-      '--expose-gc',
-      'side.mjs',
-      side,
-      url,
-      String(JOBS),
-      ...(title === CROWDED ? ['crowded'] : []),
-    ];
-    round[title] = JSON.parse((await run(node, args, { cwd: scratch, timeout: 300_000 })).stdout);
-    log(`  ${title}: ${Math.round(round[title]!.perSecond)}`);
+    const args = ['--expose-gc', 'side.mjs', side, url, String(JOBS), mode];
+    const { stdout } = await run(node, args, { cwd: scratch, timeout: 300_000 });
+    round[title] = JSON.parse(stdout);
+    log(`  ${title}: ${stdout.trim()}`);
     await server.psql('drop database jobs with (force)');
   }
   return round;

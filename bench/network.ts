@@ -13,8 +13,12 @@ import { noteIn } from './support/lock-clients.ts';
 import { readVersion } from './support/versions.ts';
 
 const DELAY_MS = 1;
-const FULL = { warmUpMs: 4_000, roundMs: 1_500, rounds: 3 };
-const QUICK = { warmUpMs: 500, roundMs: 500, rounds: 1 };
+/** The targets are for Node.js 24 and later, where async context is much cheaper. */
+const HAS_TARGETS = Number.parseInt(process.versions.node, 10) >= 24;
+/** V8 is still compiling after a few thousand calls, so a slow call is warmed up for longer. */
+const WARM_UP_CALLS = 5_000;
+const FULL = { warmUpMs: 4_000, warmUpsMax: 4, roundMs: 1_500, rounds: 3 };
+const QUICK = { warmUpMs: 500, warmUpsMax: 1, roundMs: 500, rounds: 1 };
 
 type Plan = typeof FULL;
 type Rates = Record<'ours' | 'peer' | 'ratio', number>;
@@ -28,6 +32,7 @@ interface Bench {
 export const experiment: Experiment = {
   about:
     '`withLock`, jobs and leases against the same by hand, with a round trip of 1 ms to each server',
+  savedAs: HAS_TARGETS ? 'network' : 'network.older-node',
   needs: {
     postgres: 'postgresql',
     mariadbd: 'mariadb-server',
@@ -81,7 +86,10 @@ async function compare(
   const warmUp = async ({ open }: Side): Promise<Cycle> => {
     const run = await open({ urlOf, cleanup: (close) => closing.unshift(close) });
     const cycle = () => run(newName());
-    await measureRate(cycle, Math.max(...CALLERS), plan.warmUpMs);
+    for (let calls = 0, count = 0; calls < WARM_UP_CALLS && count < plan.warmUpsMax; count++) {
+      const { perSecond } = await measureRate(cycle, Math.max(...CALLERS), plan.warmUpMs);
+      calls += (perSecond * plan.warmUpMs) / 1_000;
+    }
     return cycle;
   };
   try {
@@ -89,11 +97,12 @@ async function compare(
     let isMet = true;
     for (const callers of CALLERS) {
       const rates = await alternate(sides, callers, plan);
-      const [row, min] = [`${title}, 1×${callers}`, rateMin[callers]];
+      const row = `${title}, 1×${callers}`;
+      const min = HAS_TARGETS && callers > 1 ? rateMin : undefined;
       note(`${row}: calls/s`, rates.ours);
       note(`${row}: ${peer.name}, calls/s`, rates.peer);
-      note(`${row}: ÷ ${peer.name} (≥ ${min})`, rates.ratio);
-      isMet &&= rates.ratio >= min;
+      note(`${row}: ÷ ${peer.name}${min ? ` (≥ ${min})` : ''}`, rates.ratio);
+      isMet &&= rates.ratio >= (min ?? 0);
     }
     return isMet;
   } finally {

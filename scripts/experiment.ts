@@ -32,6 +32,8 @@ export interface Report {
 }
 
 export interface Experiment {
+  /** The file in `bench/results/` for `--save`, without `.json`. Default: the benchmark's name. */
+  readonly savedAs?: string;
   /** One line for `--list`. */
   readonly about: string;
   /** The required Debian packages: command to look for → package that contains it. */

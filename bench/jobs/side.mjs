@@ -1,7 +1,9 @@
 /**
- * `node --expose-gc side.mjs SIDE URL JOBS [crowded]` times one library on an empty database, and prints JSON. Each job
+ * `node --expose-gc side.mjs SIDE URL JOBS MODE` times one library on an empty database, and prints JSON. Each job
  * is a transaction with one insert. It runs in a project of its own, because the peers need a newer Node.js.
  */
+import { fork } from 'node:child_process';
+import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 
@@ -10,8 +12,11 @@ const POOL_SIZE = 20;
 const WARM_UP_JOBS = 1_000;
 const FINISHED_JOBS = 1_000_000;
 const WAITING_JOBS = 100_000;
+const ORDERING_KEYS = 100;
+const PICKUPS = { warmUp: 50, timed: 50, pauseMs: 40 };
 
-const [side, connectionString, jobs, isCrowded] = process.argv.slice(2);
+const [side, connectionString, jobs, mode] = process.argv.slice(2);
+const hasKeys = ['keys', 'backlog', 'burst'].includes(mode);
 const openPool = () =>
   new pg.Pool({ connectionString, max: POOL_SIZE, idleTimeoutMillis: 0 })
     .on('error', console.error)
@@ -20,6 +25,8 @@ const admin = openPool();
 let worked = 0;
 
 async function work(tx, id) {
+  if (id.startsWith('backlog'))
+    return void (await tx.query('insert into backlog values ($1)', [id]));
   await tx.query('insert into output values ($1)', [id]);
   worked++;
 }
@@ -32,13 +39,20 @@ async function workAlone(pool, id) {
   tx.release();
 }
 
-/** Each side has `add(name, ids)`, and `begin(name)`, which returns a function that stops the workers. */
+/**
+ * Each side has `add(name, ids)`, and `begin(name)`, which returns a function that stops the workers. For the pickup latency, it
+ * also has `addOne(id)` and `listen(handler)`, which use the library's default settings.
+ */
 async function openHoldfast() {
   const { guardPostgres } = await import('holdfast/guard/postgres');
   const db = await guardPostgres(openPool());
   const finish = (job, { id }) => job.finish((tx) => work(tx, id));
+  const byKey = (at) => (hasKeys ? { orderingKey: `key${at % ORDERING_KEYS}` } : {});
   return {
-    add: (name, ids) => db.job(name).startMany(ids.map((id) => [id, { id }])),
+    add: (name, ids, optionsOf = byKey) =>
+      db.job(name).startMany(ids.map((id, at) => [id, { id }, optionsOf(at)])),
+    addOne: (id) => db.job('pickup').start(id),
+    listen: (handler) => db.job('pickup', handler),
     begin: (name) => db.job(name, finish, { concurrency: AT_ONCE }).stop,
   };
 }
@@ -88,6 +102,8 @@ async function openGraphile() {
   };
   return {
     add: (identifier, ids) => utils.addJobs(ids.map((id) => ({ identifier, payload: { id } }))),
+    addOne: (id) => utils.addJob('pickup', { id }),
+    listen: (pickup) => run({ ...common, crontab: '', taskList: { pickup } }),
     async begin(name) {
       const taskList = { [name]: ({ id }) => workAlone(common.pgPool, id) };
       const runner = await run({ ...common, preset: { worker }, crontab: '', taskList });
@@ -130,7 +146,50 @@ async function time(library, name, count) {
   return { perSecond, heapMb };
 }
 
-await admin.query('create table output (id text)');
+/** A backlog has built up while workers were running, so they've seen each job. A burst has only just been enqueued. */
+async function addBacklog(library) {
+  await library.add('timed', listIds('backlog', WAITING_JOBS), () => ({ orderingKey: 'busy' }));
+  if (mode === 'burst') return;
+  await library.add('timed', listIds('delayed', WAITING_JOBS), (at) => ({
+    orderingKey: `key${at % ORDERING_KEYS}`,
+    delay: '1h',
+  }));
+  const stop = await library.begin('timed');
+  const unseen = `select from holdfast_guard.jobs where check_at is not null and state = 'queued' limit 1`;
+  while ((await admin.query(unseen)).rowCount > 0) await sleep(500);
+  await stop();
+}
+
+async function measureRate(library) {
+  await admin.query('create table output (id text); create table backlog (id text)');
+  await library.add('warm', listIds('warm', WARM_UP_JOBS));
+  await time(library, 'warm', WARM_UP_JOBS);
+  if (mode === 'backlog' || mode === 'burst') await addBacklog(library);
+  await library.add('timed', listIds('timed', Number(jobs)));
+  if (mode === 'crowded')
+    await copyJobs('done', FINISHED_JOBS).then(() => copyJobs('waiting', WAITING_JOBS));
+  await admin.query('vacuum analyze');
+  await admin.query('checkpoint');
+  const figures = await time(library, 'timed', Number(jobs));
+  const { all, distinct } = await countOutput();
+  return { ...figures, repeated: all - distinct };
+}
+
+/** Measures the time from the call that enqueues a job until its handler starts in another process. Both read the same clock. */
+async function measurePickup(library) {
+  const worker = fork(import.meta.filename, [side, connectionString, jobs, 'listen']);
+  process.on('exit', () => worker.kill('SIGKILL'));
+  const timesMs = [];
+  for (const id of listIds('pickup', PICKUPS.warmUp + PICKUPS.timed)) {
+    await sleep(PICKUPS.pauseMs * (1 + Math.random()));
+    const fromMs = readClockMs();
+    const [[startedAtMs]] = await Promise.all([once(worker, 'message'), library.addOne(id)]);
+    timesMs.push(startedAtMs - fromMs);
+  }
+  return { pickupMs: timesMs.slice(PICKUPS.warmUp).sort((a, b) => a - b)[PICKUPS.timed / 2] };
+}
+
+const readClockMs = () => Number(process.hrtime.bigint()) / 1e6;
 const SIDES = {
   holdfast: openHoldfast,
   boss: () => openBoss(true),
@@ -138,13 +197,9 @@ const SIDES = {
   graphile: openGraphile,
 };
 const library = await SIDES[side]();
-await library.add('warm', listIds('warm', WARM_UP_JOBS));
-await time(library, 'warm', WARM_UP_JOBS);
-await library.add('timed', listIds('timed', Number(jobs)));
-if (isCrowded) await copyJobs('done', FINISHED_JOBS).then(() => copyJobs('waiting', WAITING_JOBS));
-await admin.query('vacuum analyze');
-await admin.query('checkpoint');
-const figures = await time(library, 'timed', Number(jobs));
-const { all, distinct } = await countOutput();
-console.log(JSON.stringify({ ...figures, repeated: all - distinct }));
-process.exit(0);
+if (mode === 'listen') {
+  await library.listen(() => void process.send(readClockMs()));
+} else {
+  console.log(JSON.stringify(await (mode === 'pickup' ? measurePickup : measureRate)(library)));
+  process.exit(0);
+}

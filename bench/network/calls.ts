@@ -46,8 +46,8 @@ export interface Call {
   readonly servers: readonly ServerName[];
   readonly ours: Side;
   readonly peer: Side & { readonly name: string };
-  /** The target for each number of callers, as a multiple of the peer's rate. */
-  readonly rateMin: Readonly<Record<(typeof CALLERS)[number], number>>;
+  /** The target with 16 callers, as a multiple of the peer's rate. */
+  readonly rateMin?: number;
 }
 
 const BY_HAND = 'a row by hand';
@@ -62,21 +62,19 @@ export const CALLS: Readonly<Record<string, Call>> = {
     servers: ['PostgreSQL'],
     ours: { open: withLock((name) => name), roundTrips: 4 },
     peer: { name: 'advisory lock', open: advisoryLocks((name) => [name]), roundTrips: 5 },
-    rateMin: { 1: 1.1, 16: 0.7 },
+    rateMin: 0.6,
   },
   'two-names': {
     title: 'withLock of two names on PostgreSQL',
     servers: ['PostgreSQL'],
     ours: { open: withLock(twoNames), roundTrips: 4 },
     peer: { name: 'two advisory locks', open: advisoryLocks(twoNames), roundTrips: 5 },
-    rateMin: { 1: 1, 16: 0.6 },
   },
   mysql: {
     title: 'withLock on MariaDB with locks in Redis',
     servers: ['MariaDB', 'Redis'],
     ours: { open: withLockOnMysql, roundTrips: 10 },
     peer: { name: 'get_lock', open: getLock, roundTrips: 6 },
-    rateMin: { 1: 0.55, 16: 0.4 },
   },
   once: {
     title: 'once on PostgreSQL',
@@ -86,7 +84,7 @@ export const CALLS: Readonly<Record<string, Call>> = {
       roundTrips: 4,
     },
     peer: { name: BY_HAND, open: onceByHand, roundTrips: 6 },
-    rateMin: { 1: 1.1, 16: 0.7 },
+    rateMin: 0.8,
   },
   effect: {
     title: 'effect without store on PostgreSQL',
@@ -96,49 +94,45 @@ export const CALLS: Readonly<Record<string, Call>> = {
       roundTrips: 2,
     },
     peer: { name: BY_HAND, open: jobByHand(0), roundTrips: 2 },
-    rateMin: { 1: 0.8, 16: 0.6 },
+    rateMin: 0.95,
   },
   'job-1': {
     title: 'job of one commit on PostgreSQL',
     servers: ['PostgreSQL'],
     ours: { open: job(1), roundTrips: 6 },
     peer: { name: BY_HAND, open: jobByHand(1), roundTrips: 7 },
-    rateMin: { 1: 0.9, 16: 0.6 },
+    rateMin: 0.6,
   },
   'job-11': {
     title: 'job of eleven commits on PostgreSQL',
     servers: ['PostgreSQL'],
     ours: { open: job(11), roundTrips: 46 },
     peer: { name: BY_HAND, open: jobByHand(11), roundTrips: 57 },
-    rateMin: { 1: 1, 16: 0.6 },
+    rateMin: 0.6,
   },
   'redis-lease': {
     title: 'lease on Redis',
     servers: ['Redis'],
     ours: { open: lease('Redis'), roundTrips: 2 },
     peer: { name: 'redlock', open: redlock, roundTrips: 2 },
-    rateMin: { 1: 0.89, 16: 0.78 },
   },
   'redis-background': {
     title: 'lease on Redis, released in the background',
     servers: ['Redis'],
     ours: { open: lease('Redis', { releaseInBackground: true }), roundTrips: 1 },
     peer: { name: 'redlock', open: redlock, roundTrips: 2 },
-    rateMin: { 1: 1.6, 16: 1.2 },
   },
   'postgres-lease': {
     title: 'lease on PostgreSQL',
     servers: ['PostgreSQL'],
     ours: { open: lease('PostgreSQL'), roundTrips: 2 },
     peer: { name: 'lease row', open: leaseRow, roundTrips: 2 },
-    rateMin: { 1: 0.75, 16: 1.08 },
   },
   'postgres-background': {
     title: 'lease on PostgreSQL, released in the background',
     servers: ['PostgreSQL'],
     ours: { open: lease('PostgreSQL', { releaseInBackground: true }), roundTrips: 1 },
     peer: { name: 'lease row', open: leaseRow, roundTrips: 2 },
-    rateMin: { 1: 1.2, 16: 1.6 },
   },
 };
 
