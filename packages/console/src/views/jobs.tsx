@@ -8,6 +8,8 @@ import {
   describeWaiting,
   isWaitingForKey,
   JOB_STATES,
+  mayRunOutOfOrder,
+  OUT_OF_ORDER,
 } from '../../../holdfast/src/client/survey/advice.ts';
 import type { WorkReads } from '../../../holdfast/src/http/console-protocol.ts';
 import type { JobDetails, JobId, JobReport } from '../../../holdfast/src/model/work.ts';
@@ -271,7 +273,7 @@ function Repair({ job }: { readonly job: JobReport }): JSX.Element {
           warning={
             repeats
               ? 'This job has atMostOnce, and has begun. Its work may happen twice.'
-              : warnBeforeRunningEarly(job)
+              : warnBeforeRetry(job)
           }
           start={start}
         />
@@ -296,7 +298,9 @@ function labelRetry({ state }: JobReport): string {
   return state === 'delayed' ? 'Run now' : 'Retry now';
 }
 
-function warnBeforeRunningEarly({ state, orderingKey, holdsKey }: JobReport): string | undefined {
+function warnBeforeRetry(job: JobReport): string | undefined {
+  const { state, orderingKey, holdsKey } = job;
+  if (mayRunOutOfOrder(job)) return OUT_OF_ORDER;
   if (state !== 'delayed') return undefined;
   const turn =
     orderingKey === undefined || holdsKey ? '' : ' The job still has to wait for its ordering key.';
@@ -304,12 +308,13 @@ function warnBeforeRunningEarly({ state, orderingKey, holdsKey }: JobReport): st
 }
 
 /** A cancellation only needs a confirmation if a retry can't fully undo it. */
-function warnBeforeCancel({ state, holdsKey }: JobReport): string | undefined {
+function warnBeforeCancel({ state, orderingKey, holdsKey }: JobReport): string | undefined {
   if (state === 'parked' && holdsKey)
     return "Later jobs with this ordering key will run, even though this job's effect is still in doubt.";
-  const overtaking = holdsKey
-    ? 'Later jobs with this ordering key will run without waiting for this one. '
-    : '';
+  const overtaking =
+    orderingKey && state !== 'failed'
+      ? 'Later jobs with this ordering key will run without waiting for this one. '
+      : '';
   const delay =
     state === 'delayed'
       ? "If you retry the job later, it's due immediately, not at its original time."

@@ -172,8 +172,8 @@ export interface JobHandle<Tx, Input = void, Result = unknown, Checkpoint = unkn
     options?: EnqueueOptions & DatabaseWaitOptions,
   ): Promise<AsJson<Result>>;
   /**
-   * Cancels the delayed, waiting, and running jobs with this ordering key, and returns how many there were. A job that's parked on
-   * an in-doubt effect stays and keeps the key. To cancel that one, or any single job, use `db.jobs.cancel`.
+   * Cancels the delayed, waiting, and running jobs with this ordering key, and returns how many there were. A job with an
+   * in-doubt effect stays and keeps the key. To cancel that one, or any single job, use `db.jobs.cancel`.
    * @example await timers.cancel({ orderingKey: `cart/${cartId}` });
    */
   cancel(options: { readonly orderingKey: string } & DatabaseWaitOptions): Promise<number>;

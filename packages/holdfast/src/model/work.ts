@@ -152,7 +152,10 @@ export interface Jobs {
   restart(name: string, id: string, options?: RetryOptions): Promise<void>;
   /** The job commits nothing more, and begins no effect. `retry` undoes this. */
   cancel(name: string, id: string, options?: DatabaseWaitOptions): Promise<void>;
-  /** Retries the failed and parked jobs, except those with `atMostOnce`. Returns their number. */
+  /**
+   * Retries the failed and parked jobs, and returns how many there were. It leaves out jobs with `atMostOnce`, and jobs that a later
+   * one with the same ordering key has overtaken. You can retry those one at a time.
+   */
   retryFailed(options: JobFilter & DatabaseWaitOptions): Promise<number>;
   /** Cancels the failed jobs, so that they need no person any more. Returns their number. */
   cancelFailed(options: JobFilter & DatabaseWaitOptions): Promise<number>;

@@ -71,6 +71,14 @@ export function adviseOnJob(job: JobReport): string | undefined {
   return isStalled ? ADVICE['stalled-job'] : undefined;
 }
 
+export const OUT_OF_ORDER =
+  'If later jobs with the same ordering key have already run, this one may overwrite their changes.';
+
+/** Whether retrying this job could run it after later jobs with its ordering key. */
+export function mayRunOutOfOrder({ state, orderingKey }: JobReport): boolean {
+  return orderingKey !== undefined && (state === 'failed' || state === 'cancelled');
+}
+
 export function isWaitingForKey({ state, orderingKey, holdsKey }: JobReport): boolean {
   return state === 'waiting' && orderingKey !== undefined && !holdsKey;
 }

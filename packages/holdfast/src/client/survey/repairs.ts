@@ -11,7 +11,14 @@ import type {
   JobReport,
   RetryOptions,
 } from '../../model/work.ts';
-import { adviseOnJob, countNoun, DECISIONS, type Decision } from './advice.ts';
+import {
+  adviseOnJob,
+  countNoun,
+  DECISIONS,
+  type Decision,
+  mayRunOutOfOrder,
+  OUT_OF_ORDER,
+} from './advice.ts';
 
 export interface Outcome {
   readonly text: string;
@@ -71,6 +78,7 @@ export async function repairJob(
     return { text: 'The job is running already. If it hangs, restart it.' };
   if (before.effect !== undefined)
     return { text: `The job is due, but its effect may stop it again. ${adviseOnJob(before)}` };
+  if (mayRunOutOfOrder(before)) return { text: `The job is due. ${OUT_OF_ORDER}` };
   if (before.orderingKey !== undefined && !before.holdsKey)
     return { text: 'The job is due, and it runs as soon as it gets its ordering key.' };
   if (before.state === 'delayed')
@@ -79,10 +87,10 @@ export async function repairJob(
 }
 
 /** What a retry can't undo about a cancellation. */
-function describeCancelCaveat({ state, holdsKey }: JobReport): string {
+function describeCancelCaveat({ state, orderingKey }: JobReport): string {
   return [
     state === 'delayed' ? ' A retry makes it due immediately, not at its original time.' : '',
-    holdsKey ? ' Its ordering key is free now, so later jobs may run before a retry does.' : '',
+    orderingKey ? ' Later jobs with its ordering key may run before a retry does.' : '',
   ].join('');
 }
 
@@ -100,10 +108,14 @@ export async function repairFailed(
   }
   const count = await jobs.retryFailed(options);
   const [left] = (await jobs.list({ ...options, state: 'failed', limit: 1 })).items;
-  const rest = left?.isAtMostOnce
-    ? ' A job with atMostOnce needs a retry of its own, with a confirmation.'
-    : '';
+  const rest = left ? explainLeftOut(left) : '';
   return { count, text: `Made ${countNoun(count, 'failed or parked job')} due again.${rest}` };
+}
+
+function explainLeftOut({ isAtMostOnce, orderingKey }: JobReport): string {
+  if (isAtMostOnce) return ' A job with atMostOnce needs a retry of its own, with a confirmation.';
+  if (orderingKey === undefined) return '';
+  return " A job stays failed if a later one with its ordering key has already run. Retry it on its own if it's safe to run out of order, or cancel it.";
 }
 
 export async function resolveEffect(

@@ -116,7 +116,9 @@ function reportEffect(row: EffectRow, job: LinkedJob | undefined, nowMs: number)
 function needsPerson(row: EffectRow, job: LinkedJob | undefined, nowMs: number): boolean {
   const state = findState(row, nowMs);
   if (state === 'late-answer') return true;
-  if (job && ACTIVE.includes(job.state)) return false;
+  // A snoozed job won't settle the doubt any time soon.
+  const isSnoozedOnDoubt = state === 'in-doubt' && job?.state === 'delayed';
+  if (job && ACTIVE.includes(job.state) && !isSnoozedOnDoubt) return false;
   if (state !== 'answered' && state !== 'call-again') return state === 'in-doubt';
   return (
     job?.state === 'failed' ||

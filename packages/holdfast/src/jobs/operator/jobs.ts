@@ -13,8 +13,8 @@ import {
   ACTIVE,
   changeJob,
   type JobChange,
-  listRetries,
   toCancelled,
+  toResumed,
   toRetried,
 } from '../job-rows.ts';
 import { parseLimits } from '../limits.ts';
@@ -23,7 +23,7 @@ import type { JobRow } from '../store/schema.ts';
 import { type Change, count, union, update, type Where } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 import { decodeValue } from '../values.ts';
-import { readKeyStatus } from './ordering-keys.ts';
+import { readKeyStatus, requeueInOrder } from './ordering-keys.ts';
 import { readOverview } from './overview.ts';
 import { cutPage, PAGE_OPTIONS, parsePage } from './pages.ts';
 import { ALL_STATES, REPORT_COLUMNS, reportJob, reportState, whereStalled } from './reports.ts';
@@ -117,10 +117,14 @@ export async function retryFailed(
   options: JobFilter & DatabaseWaitOptions,
 ): Promise<number> {
   const { where, limits } = parseBulkChange(tables, options);
-  let total = 0;
-  for (const change of listRetries(tables, { ...where, at_most_once: false }, 'failed'))
-    total += await changeAll(tables, change, limits);
-  return total;
+  const repeatable = { ...where, at_most_once: false };
+  const set = toResumed(tables);
+  const failed = { ...repeatable, state: 'failed' } as const;
+  return (
+    (await changeAll(tables, { where: { ...repeatable, state: 'parked' }, set }, limits)) +
+    (await changeAll(tables, { where: { ...failed, ordering_hash: null }, set }, limits)) +
+    (await requeueInOrder(tables, failed, limits))
+  );
 }
 
 /** A job's expiry depends on its own retention, so jobs with different retentions are cancelled separately. */

@@ -4,11 +4,14 @@ import { changeJob, FLAG, holdsKey, toCancelled } from '../job-rows.ts';
 import type { JobRow } from '../store/schema.ts';
 import { type Change, NEXT_TICKET, union, update } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
+import { hasDoubt } from './doubts.ts';
 import { firstInLine, whereHolder } from './lookups.ts';
 
 export const QUEUED_COLUMNS = ['key', 'attempts', 'retention_ms', 'updated_at'] as const;
 const COLUMNS = [
   ...QUEUED_COLUMNS,
+  'name',
+  'id',
   'state',
   'attempt_id',
   'ordering_hash',
@@ -39,9 +42,10 @@ export async function cancelByKey(tables: Tables, hash: string, limits: Limits):
       total += await endQueuedJobs(tables, queued, { set: { state: 'cancelled' }, limits });
       continue;
     }
+    const holder = jobs.find(holdsKey);
     // Only an operator may decide that later jobs can overtake an effect that's in doubt.
-    const holder = jobs.find((job) => holdsKey(job) && job.state !== 'parked');
-    if (!holder) return total;
+    if (!holder || holder.state === 'parked' || (await hasDoubt(tables, holder, limits)))
+      return total;
     const change = toCancelled(tables, holder);
     if (await changeJob(tables, { row: holder, change }, limits)) return total + 1;
   }

@@ -10,7 +10,7 @@ import type { JobRow } from '../store/schema.ts';
 import { select, union, update, updateReturning } from '../store/statements.ts';
 import { BATCH_ROWS, inBatches, type Tables } from '../store/tables.ts';
 import { releaseDueJobs } from './delays.ts';
-import { comparePlaces, firstInLine, whereHolder } from './lookups.ts';
+import { comparePlaces, firstInLine, KEYS_PER_READ, whereHolder } from './lookups.ts';
 
 interface Services {
   readonly tables: Tables;
@@ -21,8 +21,6 @@ type Flagged = Pick<JobRow, (typeof FLAGGED)[number]>;
 
 const FLAGGED = ['key', 'ordering_hash'] as const;
 const IN_LINE = [...FLAGGED, 'state', 'due_at', 'has_key', 'ticket', 'position'] as const;
-/** Each key is one branch of a union, and databases limit how many of those a statement can have. */
-const KEYS_PER_READ = 100;
 /** After this many tries, the flags stay claimed, so they become due again later. */
 const GRANT_TRIES_MAX = 3;
 /** Under a steady stream of delayed jobs, those that become due within this time are released together. */

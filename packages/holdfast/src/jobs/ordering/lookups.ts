@@ -4,10 +4,13 @@ import type { UnionPart, Where } from '../store/statements.ts';
 
 type Place = Pick<JobRow, 'ticket' | 'position'>;
 
+/** Each key is one branch of a union, and databases limit how many of those a statement can have. */
+export const KEYS_PER_READ = 100;
+
 /** The first jobs of a key that are in this state, in the order they were enqueued. */
 export function firstInLine(
   ordering_hash: string,
-  state: 'queued' | 'delayed',
+  state: JobRow['state'],
   limit: number,
 ): UnionPart<JobRow> {
   const where = { ordering_hash, state, ticket: { atLeast: 0 } };

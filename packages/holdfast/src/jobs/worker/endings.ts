@@ -113,11 +113,13 @@ export function toJobChange(subject: Subject, ending: Ending): JobChange {
 }
 
 /** Short snoozes add up to a stall, because the job may be polling for something that never happens. A long one is deliberate. */
-function toSnoozed({ tables, definition }: Subject, delayMs: number): JobChange {
+function toSnoozed({ tables, definition, row }: Subject, delayMs: number): JobChange {
+  // A scheduled run holds back the later ones, so it has to be reported either way.
+  const isDeliberate = delayMs >= definition.stalledMs && row.scheduled_at === null;
   return {
     state: 'delayed',
     due_at: tables.calendarNow() + delayMs,
-    ...(delayMs >= definition.stalledMs && { stalls_at: null }),
+    ...(isDeliberate && { stalls_at: null }),
   };
 }
 

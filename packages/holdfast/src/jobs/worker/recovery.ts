@@ -8,6 +8,7 @@ import {
   toResumed,
   updateJob,
 } from '../job-rows.ts';
+import { parkIfInDoubt } from '../ordering/doubts.ts';
 import { evict, select, update } from '../store/statements.ts';
 import { BATCH_ROWS, type Tables } from '../store/tables.ts';
 import { logEnding, TAKEN_COLUMNS } from './endings.ts';
@@ -35,7 +36,7 @@ export async function takeOver(
         job: row.name,
         worker: host.holder,
       });
-    const change = afterCrash(row);
+    const change = await parkIfInDoubt(tables, { row, change: afterCrash(row) }, {});
     const [count] = await tables.send([updateJob(tables, row, change)]);
     const error = `${row.holder} stopped renewing its lease. It crashed, was paused, had its event loop blocked, or can't reach the database`;
     if (count === 1) logEnding(tables, { ...row, ...change }, { kind: 'crash', error });

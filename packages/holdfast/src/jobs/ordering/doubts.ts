@@ -1,0 +1,49 @@
+/**
+ * Keeps later jobs from overtaking an effect whose outcome is unknown. This asks the effects table, because a job's last error
+ * doesn't always tell: the attempt may have timed out or crashed mid-call, or the handler may have thrown an error of its own.
+ */
+import type { Limits } from '../host.ts';
+import type { JobChange } from '../job-rows.ts';
+import type { EffectRow, JobRow } from '../store/schema.ts';
+import { select } from '../store/statements.ts';
+import type { Tables } from '../store/tables.ts';
+
+type Job = Pick<JobRow, 'name' | 'id'>;
+type OpenCall = Pick<EffectRow, (typeof COLUMNS)[number]>;
+
+const COLUMNS = ['id', 'calls', 'error', 'deadline_at'] as const;
+
+/**
+ * Parks a job that's about to fail, if it has an ordering key and a call without a response. A job with `atMostOnce` still
+ * fails, because resuming it would run its handler again.
+ */
+export async function parkIfInDoubt(
+  tables: Tables,
+  { row, change }: { row: Job & Pick<JobRow, 'ordering_hash' | 'at_most_once'>; change: JobChange },
+  limits: Limits,
+): Promise<JobChange> {
+  if (change.state !== 'failed' || row.ordering_hash === null || row.at_most_once) return change;
+  const [call] = await findOpenCalls(tables, row, limits);
+  if (!call) return change;
+  return { ...change, state: 'parked', effect_id: call.id, due_at: tables.calendarNow() };
+}
+
+/** A first call that's still within its time limit doesn't count. */
+export async function hasDoubt(tables: Tables, job: Job, limits: Limits): Promise<boolean> {
+  return (await findOpenCalls(tables, job, limits)).some(
+    ({ calls, error, deadline_at }) => calls > 1 || error !== null || deadline_at <= tables.now(),
+  );
+}
+
+async function findOpenCalls(tables: Tables, job: Job, limits: Limits): Promise<OpenCall[]> {
+  const { namespace } = tables;
+  const where = {
+    expires_at: null,
+    namespace,
+    state: 'called',
+    job_name: job.name,
+    job_id: job.id,
+  } as const;
+  const [calls] = await tables.run([select('effects', { columns: COLUMNS, where })], limits);
+  return calls;
+}
