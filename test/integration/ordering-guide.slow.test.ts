@@ -15,7 +15,7 @@ import { type Postgres, postgresCommands, startPostgres } from '../support/serve
 import { eventually } from '../support/waiting.ts';
 
 const BLOCKS = findBlocks(readFileSync('docs/guides/delays-and-ordering.md', 'utf8'));
-const [SCHEMA, SETUP, REMINDER, WEBHOOKS, REINDEX, TIMER, CANCEL, SNOOZE] = BLOCKS.map(
+const [SCHEMA, SETUP, REMINDER, WEBHOOKS, REINDEX, TIMER, CANCEL, SNOOZE, PAYMENT] = BLOCKS.map(
   ({ code }) => code,
 );
 const HOUR_MS = 3_600_000;
@@ -31,6 +31,7 @@ interface App {
   readonly reminders: JobHandle<Tx, unknown>;
   readonly webhooks: JobHandle<Tx, unknown>;
   readonly downloads: JobHandle<Tx, { url: string }>;
+  readonly payments: JobHandle<Tx, { orderId: string }>;
   signUp(tx: Tx, email: string): Promise<void>;
   receiveWebhook(event: { id: string; accountId: string; plan: string }): Promise<void>;
   saveDocument(tx: Tx, id: string, body: string): Promise<void>;
@@ -98,7 +99,7 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
   afterAll(() => postgres?.stop());
 
   test('every block on the page is run here', () => {
-    expect(BLOCKS.at(-1)!.code).toBe(SNOOZE);
+    expect(BLOCKS.at(-1)!.code).toBe(PAYMENT);
   });
 
   describe('a reminder', () => {
@@ -258,6 +259,14 @@ describe.skipIf(!installed(...postgresCommands))('the guide (needs PostgreSQL)',
       expect(await app.cancel('c')).toBe(2);
       expect(await countJobs(app, 'delayed')).toBe(1);
     });
+  });
+
+  test('a payment snoozes on 429, fails on 402, and is in doubt after any other error', async () => {
+    const charge = (status: string) => Promise.reject({ status: Number(status) });
+    const app = await open(PAYMENT!, { charge });
+    for (const orderId of ['429', '402', '500']) await app.payments.start(orderId, { orderId });
+    for (const state of ['delayed', 'failed', 'parked'] as const) await waitForJobs(app, state, 1);
+    expect((await app.db.effects.list()).items).toMatchObject([{ id: 'charge/500' }]);
   });
 
   test('a download snoozes on 429, and fails on 404 without a retry', async () => {

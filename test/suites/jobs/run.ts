@@ -10,6 +10,7 @@ import { FENCE_CASES } from './cases/fence.ts';
 import { ONCE_CASES } from './cases/once.ts';
 import { OPERATOR_KEY_CASES } from './cases/operator-keys.ts';
 import { ORDERING_CASES } from './cases/ordering.ts';
+import { ORDERING_REPAIR_CASES } from './cases/ordering-repairs.ts';
 import { REPAIR_CASES } from './cases/repairs.ts';
 import { SHUTDOWN_CASES } from './cases/shutdown.ts';
 import { STALL_CASES } from './cases/stalls.ts';
@@ -23,6 +24,7 @@ import { type Case, Scene } from './scene.ts';
 const CASES = [
   WORKER_CASES,
   REPAIR_CASES,
+  ORDERING_REPAIR_CASES,
   ORDERING_CASES,
   FENCE_CASES,
   ONCE_CASES,

@@ -16,7 +16,8 @@ export class Loop {
   readonly #step: Step;
   #dueAtMs = Infinity;
   #loggedAtMs = -Infinity;
-  #isRunning = false;
+  /** The round that's in progress. */
+  #round: Promise<void> | undefined;
   #hasLastRoundFailed = false;
   #nextRound: Deferred<void> | undefined;
   #cancelTimer = (): void => {};
@@ -33,7 +34,7 @@ export class Loop {
     const atMs = this.#tables.host.clock.now() + inMs;
     if (atMs >= this.#dueAtMs) return;
     this.#dueAtMs = atMs;
-    if (!this.#isRunning) this.#plan();
+    if (!this.#round) this.#plan();
   }
 
   /** Resolves when a round that begins after this call has ended, even if it has failed. */
@@ -41,22 +42,28 @@ export class Loop {
     this.#nextRound ??= deferred();
     const { promise } = this.#nextRound;
     this.#dueAtMs = -Infinity;
-    if (!this.#isRunning) this.#plan();
+    if (!this.#round) this.#plan();
     return promise;
+  }
+
+  async finishRound(): Promise<void> {
+    await this.#round;
   }
 
   #plan(): void {
     const { host } = this.#tables;
     this.#cancelTimer();
     if (this.#dueAtMs === Infinity) return;
+    const start = (): void => {
+      this.#round = this.#runRound();
+    };
     host.detach(() => {
-      if (this.#dueAtMs <= host.clock.now()) void this.#runRound();
-      else this.#cancelTimer = host.clock.wakeAt(this.#dueAtMs, () => void this.#runRound(), true);
+      if (this.#dueAtMs <= host.clock.now()) start();
+      else this.#cancelTimer = host.clock.wakeAt(this.#dueAtMs, start, true);
     });
   }
 
   async #runRound(): Promise<void> {
-    this.#isRunning = true;
     // Calls of `wake` in the same task share this round.
     await undefined;
     const round = this.#nextRound;
@@ -71,7 +78,7 @@ export class Loop {
       this.#hasLastRoundFailed = true;
       this.wake(RETRY_MS);
     }
-    this.#isRunning = false;
+    this.#round = undefined;
     round?.resolve();
     this.#plan();
   }

@@ -222,20 +222,24 @@ const HOLDER_CASES = cases([], {
   async 'retried jobs wait for the current holder, and then take their original places'({
     db,
     own,
+    untilJob,
   }) {
     const ran: string[] = [];
     const stop = new Stop();
     const work = (job: Job<unknown>) =>
-      job.id === 'holder' ? stop.wait() : job.id !== 'last' && job.attempt === 1 && fail();
+      job.attempt === 1 ? job.id !== 'last' && fail() : job.id === 'holder' && stop.wait();
     const jobs = db.job(JOB, recording(ran, work), { retries: 0 });
-    await jobs.startMany(keyed([...'cba', 'holder', 'last']));
+    await jobs.startMany(keyed(['holder', ...'cba']));
+    await untilJob('a', 'failed');
+    await db.jobs.retry(JOB, 'holder');
     await stop.reached;
+    await jobs.start('last', undefined, KEY);
     await db.jobs.retry(JOB, 'b');
     assert.equal(await db.jobs.retryFailed({ name: JOB }), 2);
     for (const id of 'cba') assert.ok(await isBlocked(own, id));
     stop.release();
     await jobs.run('last');
-    assert.deepEqual(ran, [...'cba', 'holder', ...'cba', 'last']);
+    assert.deepEqual(ran, ['holder', ...'cba', 'holder', ...'cba', 'last']);
   },
   async 'a job whose abandoned effect is reopened waits for the current holder'({
     db,

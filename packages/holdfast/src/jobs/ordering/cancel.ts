@@ -1,4 +1,5 @@
 /** Cancels all the jobs that have one ordering key. */
+import { withOutcome } from '../../model/errors.ts';
 import type { Limits } from '../host.ts';
 import { changeJob, FLAG, holdsKey, toCancelled } from '../job-rows.ts';
 import type { JobRow } from '../store/schema.ts';
@@ -19,36 +20,50 @@ const COLUMNS = [
   'ticket',
 ] as const;
 
+type FrontJob = Pick<JobRow, (typeof COLUMNS)[number]>;
 type QueuedJob = Pick<JobRow, (typeof QUEUED_COLUMNS)[number]>;
 
 /**
  * Cancels the holder last, or each job would get the key and start just before it's cancelled. Jobs that are enqueued during
- * the call are left alone, so that a busy producer can't keep it from finishing.
+ * the call are usually left alone, so that a busy producer can't keep it from finishing.
  */
 export async function cancelByKey(tables: Tables, hash: string, limits: Limits): Promise<number> {
-  const [ownTicket] = await tables.run([NEXT_TICKET], limits);
+  let [ownTicket] = await tables.run([NEXT_TICKET], limits);
+  let total = 0;
+  try {
+    for (;;) {
+      // On SQLite and MongoDB, the next job that's enqueued may get the same ticket as this call.
+      const jobs = (await readFront(tables, hash, limits)).filter(
+        ({ ticket }) => ticket! < ownTicket,
+      );
+      const queued = jobs.filter(isInLine);
+      if (queued.length > 0) {
+        total += await endQueuedJobs(tables, queued, { set: { state: 'cancelled' }, limits });
+        continue;
+      }
+      const holder = jobs.find(holdsKey);
+      // Only an operator may decide that later jobs can overtake an effect that's in doubt.
+      if (!holder || holder.state === 'parked' || (await hasDoubt(tables, holder, limits)))
+        return total;
+      const change = toCancelled(tables, holder);
+      if (await changeJob(tables, { row: holder, change }, limits)) return total + 1;
+      // The holder may have enqueued a successor in its last commit, as a timer does.
+      [ownTicket] = await tables.run([NEXT_TICKET], limits);
+    }
+  } catch (error) {
+    throw total > 0 ? withOutcome(error, 'unknown') : error;
+  }
+}
+
+/** Reads the holder and the next jobs from one snapshot, so a job that's getting the key shows up as one or the other. */
+async function readFront(tables: Tables, hash: string, limits: Limits): Promise<FrontJob[]> {
   const parts = [
     firstInLine(hash, 'queued', BATCH_ROWS / 2),
     firstInLine(hash, 'delayed', BATCH_ROWS / 2),
     { where: whereHolder(hash) },
   ];
-  for (let total = 0; ; ) {
-    // In one snapshot, a job that's getting the key is either queued or the holder.
-    const [found] = await tables.run([union('jobs', COLUMNS, parts)], limits);
-    // On SQLite and MongoDB, the next job that's enqueued may get the same ticket as this call.
-    const jobs = found.filter(({ ticket }) => ticket! < ownTicket);
-    const queued = jobs.filter(isInLine);
-    if (queued.length > 0) {
-      total += await endQueuedJobs(tables, queued, { set: { state: 'cancelled' }, limits });
-      continue;
-    }
-    const holder = jobs.find(holdsKey);
-    // Only an operator may decide that later jobs can overtake an effect that's in doubt.
-    if (!holder || holder.state === 'parked' || (await hasDoubt(tables, holder, limits)))
-      return total;
-    const change = toCancelled(tables, holder);
-    if (await changeJob(tables, { row: holder, change }, limits)) return total + 1;
-  }
+  const [jobs] = await tables.run([union('jobs', COLUMNS, parts)], limits);
+  return jobs;
 }
 
 /** A snoozed job is delayed too, but it's the holder. */

@@ -17,6 +17,13 @@ interface Services {
   readonly shutdown: Shutdown;
 }
 
+/** The queue that takes the jobs. */
+interface Consumer {
+  readonly isWanted: boolean;
+  /** Called when this many jobs may have become ready to be taken. */
+  offer(backlog: 'waiting', count: number): void;
+}
+
 type Flagged = Pick<JobRow, (typeof FLAGGED)[number]>;
 
 const FLAGGED = ['key', 'ordering_hash'] as const;
@@ -29,20 +36,19 @@ const RELEASE_EVERY_MS_MIN = 20;
 export class Dispatcher {
   readonly #tables: Tables;
   readonly #name: string;
-  readonly #onWaiting: (count: number) => void;
+  readonly #queue: Consumer;
   readonly #loops: Readonly<Record<'delayed' | 'flagged', Loop>>;
   /** Claims alternate between the oldest flags and the newest, so that a burst on one key doesn't hold up the others. */
   #claimsNewest = false;
 
-  /** `onWaiting` is called when this many jobs may have become ready to be taken. */
-  constructor({ tables, shutdown }: Services, name: string, onWaiting: (count: number) => void) {
+  constructor({ tables, shutdown }: Services, name: string, queue: Consumer) {
     this.#tables = tables;
     this.#name = name;
-    this.#onWaiting = onWaiting;
+    this.#queue = queue;
     // A shutdown waits for a round in progress, because claimed flags would block their keys for half a TTL.
     const toLoop = (what: string, round: () => Promise<number | undefined>) =>
       new Loop(tables, `${what} of "${name}"`, async () =>
-        shutdown.draining.aborted ? undefined : await shutdown.attempts.run(round),
+        queue.isWanted ? await shutdown.attempts.run(round) : undefined,
       );
     this.#loops = {
       delayed: toLoop('release the delayed jobs', () => this.#releaseDelayed()),
@@ -54,9 +60,14 @@ export class Dispatcher {
     this.#loops[backlog].wake();
   }
 
+  /** Resolves when the rounds that are in progress have ended. */
+  async finishRounds(): Promise<void> {
+    await Promise.all(Object.values(this.#loops).map((loop) => loop.finishRound()));
+  }
+
   async #releaseDelayed(): Promise<number | undefined> {
     const { waiting, queued, nextInMs } = await releaseDueJobs(this.#tables, this.#name);
-    if (waiting > 0) this.#onWaiting(waiting);
+    if (waiting > 0) this.#queue.offer('waiting', waiting);
     if (queued > 0) this.wake('flagged');
     const hasMore = waiting + queued === BATCH_ROWS;
     return hasMore || nextInMs === undefined ? nextInMs : Math.max(nextInMs, RELEASE_EVERY_MS_MIN);
@@ -169,7 +180,7 @@ export class Dispatcher {
       if (isTemporary(error)) return false;
       throw error;
     } finally {
-      this.#onWaiting(jobs.length);
+      this.#queue.offer('waiting', jobs.length);
     }
   }
 

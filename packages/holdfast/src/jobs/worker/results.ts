@@ -8,6 +8,7 @@ import { ACTIVE, type JobChange, WAITING } from '../job-rows.ts';
 import { Loop } from '../loop.ts';
 import { whereHolder } from '../ordering/lookups.ts';
 import type { Listener } from '../store/contract.ts';
+import type { JobRow } from '../store/schema.ts';
 import { SideConnection } from '../store/side-connection.ts';
 import { select } from '../store/statements.ts';
 import { inBatches, type Tables } from '../store/tables.ts';
@@ -35,6 +36,8 @@ export interface AwaitedJob extends JobId {
 interface WatchedJob {
   readonly job: AwaitedJob;
   readonly callers: Set<Deferred<JobOutcome | undefined>>;
+  /** If the job's ID already existed, the stored key may differ from the caller's. */
+  orderingHash: string | null;
   isWaiting: boolean;
 }
 
@@ -43,7 +46,7 @@ const POLL_MS = 200;
 const LISTENING_POLL_MS = 1_000;
 /** How long an unused listening connection stays open, and how long to wait before opening another one. */
 const LISTEN_MS = 30_000;
-const COLUMNS = ['key', 'state', 'result', 'error', 'coalesced_into'] as const;
+const COLUMNS = ['key', 'state', 'result', 'error', 'coalesced_into', 'ordering_hash'] as const;
 
 export class Results {
   readonly #tables: Tables;
@@ -65,9 +68,14 @@ export class Results {
 
   /** The job must be stored already. A known one may have stopped long ago, so it is read at once. */
   watch(job: AwaitedJob): Watch {
-    const { key, isNew } = job;
+    const { key, isNew, ordering_hash: orderingHash = null } = job;
     const caller = deferred<JobOutcome | undefined>();
-    const watch = this.#watches.get(key) ?? { job, callers: new Set(), isWaiting: false };
+    const watch = this.#watches.get(key) ?? {
+      job,
+      callers: new Set(),
+      orderingHash,
+      isWaiting: false,
+    };
     this.#watches.set(key, watch);
     watch.callers.add(caller);
     this.#loop.wake(isNew && !this.#shouldConnect ? POLL_MS : 0);
@@ -99,7 +107,7 @@ export class Results {
   /** Like `listKeys`, plus the jobs that hold their ordering keys. If no worker runs those, the awaited jobs would wait forever. */
   async listNeededKeys(name: string): Promise<string[]> {
     const keys = this.listKeys(name);
-    const hashes = keys.flatMap((key) => this.#watches.get(key)!.job.ordering_hash ?? []);
+    const hashes = keys.flatMap((key) => this.#watches.get(key)!.orderingHash ?? []);
     if (hashes.length === 0) return keys;
     const [holders] = await this.#tables.send([
       select('jobs', { columns: ['key'], where: whereHolder([...new Set(hashes)]) }),
@@ -111,7 +119,16 @@ export class Results {
     return this.#watches.has(key);
   }
 
-  /** Whether the job only needed a free worker when it was last read. */
+  /** Whether a call is waiting for this job, or for a later one with its ordering key. */
+  isNeeded({ key, ordering_hash }: Pick<JobRow, 'key' | 'ordering_hash'>): boolean {
+    if (this.isAwaited(key)) return true;
+    return (
+      ordering_hash !== null &&
+      [...this.#watches.values()].some((one) => one.orderingHash === ordering_hash)
+    );
+  }
+
+  /** Whether the job, or the one that holds its ordering key, only needed a free worker when it was last read. */
   isWaiting(key: string): boolean {
     return this.#watches.get(key)?.isWaiting === true;
   }
@@ -119,8 +136,7 @@ export class Results {
   report(key: string, outcome: JobOutcome | undefined): void {
     const watch = this.#watches.get(key);
     if (!watch) return;
-    if (outcome && ACTIVE.includes(outcome.state!))
-      watch.isWaiting = WAITING.some((state) => state === outcome.state);
+    if (outcome && ACTIVE.includes(outcome.state!)) watch.isWaiting = needsWorker(outcome);
     else for (const caller of watch.callers) caller.resolve(outcome);
   }
 
@@ -129,12 +145,33 @@ export class Results {
       const read = select('jobs', { columns: COLUMNS, where: { key: keys } });
       const [rows] = await this.#tables.send([read], { via: this.#chooseConnection() });
       const found = new Map(rows.map((row) => [row.key, row]));
-      for (const key of keys) this.report(key, found.get(key));
+      const holders = await this.#readHolders(rows.filter(({ state }) => state === 'queued'));
+      for (const key of keys) {
+        const [row, watch] = [found.get(key), this.#watches.get(key)];
+        this.report(key, row);
+        if (!row || !watch) continue;
+        watch.orderingHash = row.ordering_hash;
+        watch.isWaiting ||= holders.some(
+          (one) => one.ordering_hash === row.ordering_hash && needsWorker(one),
+        );
+      }
     }
     if (this.#watches.size === 0) return undefined;
     const isNotified =
       this.#isListening && [...this.#watches.values()].every(({ job }) => job.isNew);
     return isNotified ? LISTENING_POLL_MS : POLL_MS;
+  }
+
+  /** Only deadlock detection needs this, so it's skipped unless a handler might be the one that's waiting. */
+  async #readHolders(
+    jobs: readonly Pick<JobRow, 'ordering_hash'>[],
+  ): Promise<Pick<JobRow, 'ordering_hash' | 'state'>[]> {
+    if (jobs.length === 0 || this.#lease.attempts.size === 0) return [];
+    const where = whereHolder(jobs.map((job) => job.ordering_hash!));
+    const [holders] = await this.#tables.send([
+      select('jobs', { columns: ['ordering_hash', 'state'], where }),
+    ]);
+    return holders;
   }
 
   /** Polling on the listening connection is what opens it, keeps it open, and reveals that it has gone silent. */
@@ -155,6 +192,10 @@ export class Results {
     if (!canNotify || connectsThroughPool || host.isServerless) return false;
     return !this.#isListening && host.clock.now() >= this.#connectAtMs;
   }
+}
+
+function needsWorker(job: Pick<JobChange, 'state'>): boolean {
+  return WAITING.some((state) => state === job.state);
 }
 
 /** A job that has stopped may have committed a part of its work, so no outcome is `rejected`. */

@@ -1,0 +1,181 @@
+/** Ordering keys when things go wrong: calls without a response, bulk retries, cancellations, and waits that can't end. */
+import assert from 'node:assert/strict';
+import type { Job } from '../../../../packages/holdfast/src/guard/index.ts';
+import { NonRetryableError } from '../../../../packages/holdfast/src/index.ts';
+import { fails, nothing } from '../../database/scene.ts';
+import { holdNext, isBlocked, KEY, keyed, readRow } from '../keys.ts';
+import { type Case, cases, fail, hang, JOB, Stop, until } from '../scene.ts';
+
+const CANCEL = /"set":\{"state":"cancelled"/;
+
+/** Returns a handler that does nothing for any job but the first. */
+function first(handler: (job: Job<unknown>) => unknown) {
+  return (job: Job<unknown>) => job.id === 'a' && handler(job);
+}
+
+const DOUBT_CASES = cases([], {
+  async 'a job that times out in the middle of a call keeps its key until the call returns'({
+    db,
+    own,
+    untilJob,
+  }) {
+    const call = new Stop();
+    const jobs = db.job(
+      JOB,
+      first((job) => job.effect('charge', { call: call.wait })),
+      { retries: 0, timeLimit: '3s' },
+    );
+    await jobs.startMany(keyed('ab'));
+    await call.reached;
+    await untilJob('a', 'parked');
+    assert.ok(await isBlocked(own, 'b'));
+    call.release();
+    await untilJob('b', 'done');
+    assert.equal((await jobs.get('a'))!.state, 'done');
+  },
+  async 'a job keeps its key even if its handler replaces the in-doubt error'({
+    db,
+    own,
+    decide,
+    untilJob,
+  }) {
+    const charge = first((job) => job.effect('charge', { call: fail }).catch(fail));
+    await db.job(JOB, charge, { retries: 0 }).startMany(keyed('ab'));
+    assert.equal((await untilJob('a', 'parked')).effect, 'charge');
+    assert.ok(await isBlocked(own, 'b'));
+    await decide('charge', { answer: 'paid' });
+    await untilJob('b', 'done');
+  },
+  async 'a job keeps its key if its last crash happens in the middle of a call'({
+    db,
+    own,
+    open,
+    changeRow,
+    loseWorker,
+    untilJob,
+  }) {
+    const [worker, call] = [await open(), new Stop()];
+    await worker.db
+      .job(JOB, (job) => job.effect('charge', { call: call.wait }))
+      .startMany(keyed('ab'));
+    await call.reached;
+    await changeRow('a', { crashes: 4 });
+    await loseWorker(worker, 'a');
+    db.job(JOB, nothing);
+    await untilJob('a', 'parked');
+    assert.ok(await isBlocked(own, 'b'));
+    call.release();
+  },
+  async 'a job that snoozes on an in-doubt effect is reported, and survives a cancel by key'({
+    db,
+    untilJob,
+  }) {
+    const jobs = db.job(JOB, (job) =>
+      job.effect('charge', { call: fail }).catch(() => job.snooze('1h')),
+    );
+    await jobs.startMany(keyed('ab'));
+    await untilJob('a', 'delayed');
+    assert.equal((await db.effects.get('charge'))!.needsPerson, true);
+    assert.equal(await jobs.cancel(KEY), 1);
+    assert.equal((await jobs.get('a'))!.holdsKey, true);
+  },
+  async "a call that throws NonRetryableError isn't repeated, even if it's idempotent"({
+    db,
+    untilJob,
+  }) {
+    let calls = 0;
+    const call = () => Promise.reject(new NonRetryableError(`declined ${++calls}`));
+    await db.job(JOB, (job) => job.effect('charge', { call, idempotentFor: '1h' })).start('a');
+    await untilJob('a', 'parked');
+    assert.equal(calls, 1);
+  },
+});
+
+const REPAIR_CASES = cases([], {
+  async 'retryFailed leaves out a job that a later one with its key has overtaken'({
+    db,
+    untilJob,
+  }) {
+    const work = (job: Job<unknown>) =>
+      job.id === 'running' ? hang() : job.id !== 'done' && job.attempt === 1 && fail();
+    const jobs = db.job(JOB, work, { retries: 0 });
+    await jobs.startMany([
+      ...keyed(['a', 'done', 'b']),
+      ...keyed(['c', 'running'], { orderingKey: 'other' }),
+    ]);
+    await Promise.all([untilJob('b', 'failed'), untilJob('running', 'running')]);
+    assert.equal(await db.jobs.retryFailed({ name: JOB }), 1);
+    await untilJob('b', 'done');
+    for (const id of 'ac') assert.equal((await jobs.get(id))!.state, 'failed');
+  },
+  async "a cancel by key also cancels the successor from the holder's last commit"({
+    db,
+    own,
+    open,
+    untilJob,
+  }) {
+    const stop = new Stop();
+    const work = async (job: Job<unknown>): Promise<void> => {
+      await stop.wait();
+      await job.finish((tx) => timers.start('next', undefined, { tx, ...KEY, delay: '1h' }));
+    };
+    const timers = (await open()).db.job(JOB, work);
+    await timers.start('a', undefined, KEY);
+    await stop.reached;
+    const write = holdNext(own, CANCEL);
+    const cancelling = db.job(JOB).cancel(KEY);
+    await write.reached;
+    stop.release();
+    await untilJob('a', 'done');
+    await write.resume();
+    assert.equal(await cancelling, 1);
+    assert.equal((await timers.get('next'))!.state, 'cancelled');
+  },
+  async "a cancel by key that's aborted halfway has an unknown outcome"({ db, own }) {
+    const abort = new AbortController();
+    await db.job(JOB).startMany(keyed('ab'));
+    void own.once(CANCEL, (send) => send().finally(() => abort.abort()));
+    await fails(db.job(JOB).cancel({ ...KEY, signal: abort.signal }), 'cancelled', 'unknown');
+  },
+  async "run fails with a deadlock if the job ahead on its key needs the caller's slot"({ db }) {
+    const parent = async (): Promise<unknown> => {
+      await jobs.start('b', undefined, KEY);
+      return await jobs.run('c', undefined, KEY).catch(({ code }) => code);
+    };
+    const jobs = db.job(JOB, first(parent), { concurrency: 1 });
+    assert.equal(await jobs.run('a'), 'deadlock');
+  },
+  async "with worker: false, run uses a known job's stored key to run the jobs ahead of it"({
+    db,
+  }) {
+    const jobs = db.job(JOB, (job) => job.id, { worker: false });
+    await jobs.startMany(keyed('ab'));
+    assert.equal(await jobs.run('b'), 'b');
+  },
+  async 'a serverless run that gives up also hands back the job ahead of it'({ db, open }) {
+    const [stop, abort] = [new Stop(), new AbortController()];
+    const jobs = (await open({ serverless: true })).db.job(JOB, stop.wait, { worker: false });
+    await jobs.start('a', undefined, KEY);
+    const running = jobs.run('b', undefined, { ...KEY, signal: abort.signal });
+    await stop.reached;
+    abort.abort();
+    await fails(running, 'cancelled', 'unknown');
+    assert.equal((await db.jobs.get(JOB, 'a'))!.state, 'waiting');
+  },
+  async 'a serverless run leaves no flag claimed when it returns'({ own, open }) {
+    const jobs = (await open({ serverless: true })).db.job(JOB, nothing, { worker: false });
+    await jobs.run('a', undefined, KEY);
+    const { check_at, has_key } = await readRow(own, 'a');
+    assert.deepEqual([check_at, has_key], [null, null]);
+  },
+  async 'a scheduled run is reported as stalled during a long snooze'({ db }) {
+    db.job(JOB, (job) => job.snooze('1h'), { cron: '* * * * * *', stalledAfter: '1s' });
+    await until(
+      'the stall',
+      async () =>
+        (await db.jobs.list({ name: JOB, state: 'delayed', stalled: true })).items.length > 0,
+    );
+  },
+});
+
+export const ORDERING_REPAIR_CASES: Case[] = [...DOUBT_CASES, ...REPAIR_CASES];
