@@ -410,8 +410,11 @@ describe.skipIf(!installed('mongod'))(
       await jobs.run('a');
       expect([...concerns].sort()).toEqual([
         '{"level":"majority"}',
+        // The worker's poll. A snapshot only contains writes that a majority has, too.
+        '{"level":"snapshot"}',
         '{"w":"majority","j":true,"maxTimeMS":1000}',
       ]);
+      await jobs.run('b', undefined, { orderingKey: 'k', delay: 1 });
       expect(await root.db().collection('holdfast_jobs').findOne()).toMatchObject({
         state: 'done',
         due_at: expect.any(Date),

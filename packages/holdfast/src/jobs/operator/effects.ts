@@ -116,7 +116,7 @@ function reportEffect(row: EffectRow, job: LinkedJob | undefined, nowMs: number)
 function needsPerson(row: EffectRow, job: LinkedJob | undefined, nowMs: number): boolean {
   const state = findState(row, nowMs);
   if (state === 'late-answer') return true;
-  // A snoozed job won't settle the doubt any time soon.
+  // A snoozed job won't retry its call any time soon.
   const isSnoozedOnDoubt = state === 'in-doubt' && job?.state === 'delayed';
   if (job && ACTIVE.includes(job.state) && !isSnoozedOnDoubt) return false;
   if (state !== 'answered' && state !== 'call-again') return state === 'in-doubt';

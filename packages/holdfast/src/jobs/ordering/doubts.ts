@@ -1,6 +1,6 @@
 /**
  * Keeps later jobs from overtaking an effect whose outcome is unknown. This asks the effects table, because a job's last error
- * doesn't always tell: the attempt may have timed out or crashed mid-call, or the handler may have thrown an error of its own.
+ * doesn't always tell: the attempt may have timed out or crashed mid-call, or the handler may have thrown its own error.
  */
 import type { Limits } from '../host.ts';
 import type { JobChange } from '../job-rows.ts';
