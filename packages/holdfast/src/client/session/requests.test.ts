@@ -1,0 +1,17 @@
+import { expect, test } from 'vitest';
+import { ManualClock } from '../../base/clock.ts';
+import { seededRandom } from '../../base/random.ts';
+import { HoldfastError } from '../../model/errors.ts';
+import { Requests } from './requests.ts';
+
+test("a call that times out reports the backend's reason, even if its last request was too slow", async () => {
+  const clock = new ManualClock();
+  const requests = new Requests(clock, seededRandom(1), () => {});
+  const { signal } = new AbortController();
+  const reject = () => Promise.reject(new HoldfastError('unavailable', 'still recovering'));
+  await expect(requests.once(reject, 100, signal)).rejects.toThrow('still recovering');
+  const slow = requests.once(() => new Promise(() => {}), 100, signal).catch((error) => error);
+  clock.advance(100);
+  expect(await slow).toMatchObject({ message: 'no answer in time' });
+  expect(requests.timeoutError(2_000).message).toContain('still recovering');
+});
