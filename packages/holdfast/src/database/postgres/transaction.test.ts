@@ -873,6 +873,8 @@ describe.skipIf(lacking)('the particular cases of each client', () => {
         const { stream } = (tx as unknown as Wired).connection;
         stream.pause();
         const reading = tx.query(`select repeat('x', 1000) from generate_series(1, 100000)`);
+        // This can fail before it's awaited.
+        reading.catch(() => {});
         await pool
           .query(`select holdfast_guard.admit('r', 6, 'fence')`)
           .finally(() => stream.resume());
