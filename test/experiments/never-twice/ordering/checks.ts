@@ -210,7 +210,7 @@ function checkDoubt({ history, resources }: Evidence): Counts {
   assert.deepEqual(adds, ids, 'the jobs behind the payment ran out of order');
   const early = entries.find(({ id, startedAtMs }) => id !== ids[0] && startedAtMs < resolvedAtMs);
   ensure(!early, 'a job overtook one that was in doubt', early);
-  return { 'jobs that waited behind a doubt': ids.length - 1 };
+  return { 'jobs that waited behind an in-doubt job': ids.length - 1 };
 }
 
 /** Each crash has to cost a job its attempt, and that job's key has to get another commit within two TTLs. */

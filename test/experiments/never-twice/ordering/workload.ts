@@ -97,7 +97,7 @@ async function injectFault(workload: Workload, define: Define, fault: Fault): Pr
   await victim.terminate();
 }
 
-/** A cancel that was already on its way can free the victim's key before any takeover, and then the fault has to be repeated. */
+/** A cancel that was already in flight can free the victim's key before any takeover, and then the fault has to be repeated. */
 function discardIfRescued({ crashes, cancels }: History): boolean {
   const { atMs, jobs } = crashes.at(-1)!;
   const resources = jobs.map(({ name, orderingKey }) => toResource(name, orderingKey!));

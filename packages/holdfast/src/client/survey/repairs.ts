@@ -113,7 +113,8 @@ export async function repairFailed(
 }
 
 function explainLeftOut({ isAtMostOnce, orderingKey }: JobReport): string {
-  if (isAtMostOnce) return ' A job with atMostOnce needs a retry of its own, with a confirmation.';
+  if (isAtMostOnce)
+    return ' A job with atMostOnce has to be retried separately, with a confirmation.';
   if (orderingKey === undefined) return '';
   return " A job stays failed if a later one with its ordering key has already run. Retry it on its own if it's safe to run out of order, or cancel it.";
 }
