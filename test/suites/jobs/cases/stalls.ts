@@ -97,7 +97,8 @@ export const STALL_CASES: Case[] = [
     }) {
       // Without `repeat`, as with most ORMs, each conflict ends the attempt.
       const { db, client } = await open({ repeat: false });
-      const [mine, ...theirs] = range(6).map((name) => namespace + name);
+      // MySQL counts locks as well as changed rows, so the rival needs a wide margin to always win.
+      const [mine, ...theirs] = range(20).map((name) => namespace + name);
       await server.addCounters([mine!, ...theirs]);
       const rivals: Promise<unknown>[] = [];
       // The job loses, because it's the first to wait (PostgreSQL), has changed fewer rows (MySQL), or writes last (MongoDB).
