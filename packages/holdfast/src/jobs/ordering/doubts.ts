@@ -2,6 +2,7 @@
  * Keeps later jobs from overtaking an effect whose outcome is unknown. This asks the effects table, because a job's last error
  * doesn't always tell: the attempt may have timed out or crashed mid-call, or the handler may have thrown its own error.
  */
+import { findState } from '../effects/rules.ts';
 import type { Limits } from '../host.ts';
 import type { JobChange } from '../job-rows.ts';
 import type { EffectRow, JobRow } from '../store/schema.ts';
@@ -11,7 +12,7 @@ import type { Tables } from '../store/tables.ts';
 type Job = Pick<JobRow, 'name' | 'id'>;
 type OpenCall = Pick<EffectRow, (typeof COLUMNS)[number]>;
 
-const COLUMNS = ['id', 'calls', 'error', 'deadline_at'] as const;
+const COLUMNS = ['id', 'state', 'calls', 'error', 'deadline_at', 'has_unseen_answer'] as const;
 
 /**
  * Parks a job that's about to fail, if it has an ordering key and a call without a response. A job with `atMostOnce` still
@@ -31,7 +32,7 @@ export async function parkIfInDoubt(
 /** A first call that's still within its time limit doesn't count. */
 export async function hasDoubt(tables: Tables, job: Job, limits: Limits): Promise<boolean> {
   return (await findOpenCalls(tables, job, limits)).some(
-    ({ calls, error, deadline_at }) => calls > 1 || error !== null || deadline_at <= tables.now(),
+    (call) => call.calls > 1 || findState(call, tables.now()) !== 'calling',
   );
 }
 

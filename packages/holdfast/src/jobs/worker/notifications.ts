@@ -6,8 +6,8 @@ import { Loop } from '../loop.ts';
 import { notify } from '../store/statements.ts';
 import type { Tables } from '../store/tables.ts';
 
-const TOPICS = ['waiting', 'suspect', 'delayed', 'flagged', 'result'] as const;
-type Topic = (typeof TOPICS)[number];
+const TOPICS = ['waiting', 'delayed', 'flagged', 'result'] as const;
+export type Topic = (typeof TOPICS)[number];
 
 /** The first notification goes out right away. Those that follow within this time are sent together. */
 const PAUSE_MS = 25;
