@@ -2,8 +2,10 @@
  * The fast path for the most frequent job statements. The routines in `sql/006-jobs.sql` run them with cached plans, and can write
  * many callers' rows at once. Any statement that they can't express goes through the generic path in `job-statements.ts`.
  */
+import { isDeepStrictEqual } from 'node:util';
 import { COLUMNS, type Table } from '../../jobs/store/schema.ts';
 import type { Statement, Value, Where } from '../../jobs/store/statements.ts';
+import { TAKEN_COLUMNS } from '../../jobs/worker/endings.ts';
 import { literal } from './literal.ts';
 
 /** Inserts or updates a single row, in a way that `write_rows` supports. */
@@ -27,6 +29,16 @@ const UPDATABLE: Partial<Record<Table, Record<'where' | 'set' | 'clear', readonl
     ],
     clear: ['input', 'answer', 'result', 'error_detail', 'expires_at'],
   },
+};
+/** The only statement that `take_jobs` can run. The column names are sorted. */
+const TAKE = {
+  table: 'jobs',
+  where: ['due_at', 'name', 'namespace', 'state'],
+  orderBy: ['due_at', 'id'],
+  set: ['at_most_once', 'attempt_id', 'holder', 'started_at', 'state', 'updated_at', 'worker'],
+  setIfNull: ['stalls_at'],
+  increment: 'attempts',
+  returning: TAKEN_COLUMNS,
 };
 /** As in `literal`, only plain ASCII reaches the SQL text. In JSON, all other characters are inside strings, so they can be escaped. */
 const UNSAFE = /[^\w ./:@",{}[\]\\+-]/g;
@@ -61,10 +73,21 @@ export function writeRowsJson(writes: readonly RowWrite[]): string {
   const keys = writes.map(keyOf);
   const given =
     kind === 'insert' ? rows : Object.fromEntries(keys.map((key, at) => [key, rows[at]]));
-  return JSON.stringify({ action: `${kind} ${table}`, keys: `{${keys}}`, given }).replace(
-    UNSAFE,
-    (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`,
-  );
+  return toSafeJson({ action: `${kind} ${table}`, keys: `{${keys}}`, given });
+}
+
+/** Returns the argument for `take_jobs` if the statement is a worker's usual fetch, and `undefined` for any other. */
+export function takeJobsJson(statement: Statement, bytesMax: number): string | undefined {
+  if (!isTake(statement)) return undefined;
+  const { where, set, setIfNull, limit } = statement;
+  const { atMost } = where.due_at as { atMost: number };
+  return toSafeJson({
+    action: 'take jobs',
+    where: toFields('jobs', { ...where, due_at: atMost }),
+    set: toFields('jobs', { ...set, ...setIfNull }),
+    limit,
+    bytesMax,
+  });
 }
 
 /** Returns one typed call for the statements that start a job's transaction or a `once`, and `undefined` for any others. */
@@ -83,6 +106,21 @@ export function openingSql(opening: readonly Statement[], idleMs: number): strin
   return `holdfast_guard.fence_job(${hold},${fence},'{${listNull(write.set)}}')`;
 }
 
+function isTake(statement: Statement): statement is Extract<Statement, { kind: 'update' }> {
+  if (statement.kind !== 'update' || !statement.limit) return false;
+  const { table, where, orderBy, set, setIfNull = {}, increment, returning } = statement;
+  const columns = (row: object) => Object.keys(row).sort();
+  const changes = { set: columns(set), setIfNull: columns(setIfNull), increment };
+  return isDeepStrictEqual({ table, where: columns(where), orderBy, ...changes, returning }, TAKE);
+}
+
+function toSafeJson(request: object): string {
+  return JSON.stringify(request).replace(
+    UNSAFE,
+    (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`,
+  );
+}
+
 function toArguments(table: Table, row: Where, columns: readonly string[]): string[] {
   const fields = toFields(table, row);
   return columns.map((column) => literal(fields[column]));
@@ -95,9 +133,17 @@ function toFields(table: Table, row: Where): Record<string, NonNullable<Value>> 
   for (const column in row) {
     const value = (row[column] ?? null) as Value;
     if (value === null) continue;
-    fields[column] = types[column] === 'time' ? new Date(value as number).toISOString() : value;
+    fields[column] = types[column] === 'time' ? formatTime(value as number) : value;
   }
   return fields;
+}
+
+let lastTime = { ms: NaN, text: '' };
+
+/** Formatting a date is slow, and most of the times in a row are the same. */
+function formatTime(ms: number): string {
+  if (ms !== lastTime.ms) lastTime = { ms, text: new Date(ms).toISOString() };
+  return lastTime.text;
 }
 
 function listNull(set: Where): string[] {

@@ -1,5 +1,6 @@
 /** What makes jobs fast on PostgreSQL, and what that must not break: group commit, cached plans, and notifications. */
 import { randomUUID } from 'node:crypto';
+import type { Socket } from 'node:net';
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { asRole, openPool, prepareShop } from '../../../../../test/support/orms/database.ts';
@@ -15,6 +16,7 @@ import type { Clock } from '../../base/clock.ts';
 import { deferred } from '../../base/deferred.ts';
 import { systemClock } from '../../base/node/system.ts';
 import { hold, insert, type Statement, update } from '../../jobs/store/statements.ts';
+import { TAKEN_COLUMNS } from '../../jobs/worker/endings.ts';
 import { guardPostgres, type PostgresGuardOptions } from './index.ts';
 import { isRowWrite, openingSql } from './job-routines.ts';
 import { runCall } from './job-statements.ts';
@@ -27,6 +29,24 @@ const withoutPolls: Clock = {
   wakeAt: (atMs, ...rest) =>
     atMs - systemClock.now() > 100 ? () => {} : systemClock.wakeAt(atMs, ...rest),
 };
+
+async function countRowsRead(client: pg.PoolClient): Promise<number> {
+  const { rows } = await client.query(
+    `select seq_tup_read + idx_tup_fetch as count from pg_stat_xact_user_tables where relname = 'jobs'`,
+  );
+  return Number(rows[0].count);
+}
+
+/** Calls `listener` right before the pool sends a query. */
+function watchQueries(pool: pg.Pool, listener: (text: string, socket: Socket) => void): void {
+  pool.on('acquire', (client) => {
+    const { connection } = Object(client);
+    connection.query = (text: string) => {
+      listener(text, connection.stream);
+      Object.getPrototypeOf(connection).query.call(connection, text);
+    };
+  });
+}
 
 describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   let server: Postgres;
@@ -65,12 +85,8 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
   function freezeAfter(pool: pg.Pool, pattern: RegExp): () => void {
     const frozen: { resume(): void }[] = [];
     let isThawed = false;
-    pool.on('acquire', (client) => {
-      const { connection } = Object(client);
-      connection.query = (text: string) => {
-        if (!isThawed && pattern.test(text)) frozen.push(connection.stream.pause());
-        Object.getPrototypeOf(connection).query.call(connection, text);
-      };
+    watchQueries(pool, (text, socket) => {
+      if (!isThawed && pattern.test(text)) frozen.push(socket.pause());
     });
     const thaw = () => {
       isThawed = true;
@@ -193,7 +209,7 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     // Together, these are larger than the socket buffers on both sides.
     const jobs = ids('', 300).map((id) => [id, 'x'.repeat(60_000)] as const);
     await db.job<string>('large').startMany(jobs);
-    const thaw = freezeAfter(pool, /attempts = attempts \+ 1/);
+    const thaw = freezeAfter(pool, /take jobs/);
     const lengths = new Set<number>();
     db.job('large', (_, payload: string) => void lengths.add(payload.length), { concurrency: 300 });
     const countIn = (state: string) => countJobs(`name = 'large' and state = '${state}'`);
@@ -201,6 +217,30 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
     thaw();
     await eventually(async () => (await countIn('done')) === 300, 'the jobs');
     expect([...lengths]).toEqual([60_000]);
+  });
+
+  it("a worker's cached plan for taking jobs doesn't scan a table that has grown", async () => {
+    await owner.query('truncate holdfast_guard.jobs; analyze holdfast_guard.jobs');
+    const { db, pool } = await open();
+    let take = '';
+    watchQueries(pool, (text) => {
+      if (text.includes('take jobs')) take = text.slice(text.indexOf('select'));
+    });
+    await db.job('taken').start('first');
+    const worker = db.job('taken', () => {});
+    await eventually(async () => (await countJobs(`state = 'done'`)) === 1, 'the job');
+    await worker.stop();
+    expect(take).not.toBe('');
+    const client = await owner.connect();
+    onTestFinished(() => client.release(true));
+    for (const _ of ids('')) await client.query(take);
+    await client.query(`begin; insert into holdfast_guard.jobs (key, namespace, name, id, state, due_at, attempts)
+      select gen_random_uuid(), namespace, name, n, 'waiting', due_at, 0 from holdfast_guard.jobs, generate_series(1, 5000) n`);
+    const before = await countRowsRead(client);
+    const { rows } = await client.query(take);
+    const [taken] = JSON.parse(rows[0].answer);
+    expect(Object.keys(taken[0])).toEqual(expect.arrayContaining([...TAKEN_COLUMNS]));
+    expect((await countRowsRead(client)) - before).toBeLessThan(5 * taken.length);
   });
 
   it("plans that were cached for an empty table don't scan it once it's full", async () => {
@@ -225,18 +265,12 @@ describe.skipIf(!installed(...postgresCommands))('jobs on PostgreSQL', () => {
         `select ${run(added)}; select ${openingSql(fence, 10_000)!}; select ${run(ended)}`,
       );
     };
-    const countRowsRead = async (): Promise<number> => {
-      const { rows } = await client.query(
-        `select seq_tup_read + idx_tup_fetch as count from pg_stat_xact_user_tables where relname = 'jobs'`,
-      );
-      return Number(rows[0].count);
-    };
     for (const _ of ids('')) await writeOneJob();
     await client.query(`begin; insert into holdfast_guard.jobs (key, state)
       select gen_random_uuid(), 'running' from generate_series(1, 5000)`);
-    const before = await countRowsRead();
+    const before = await countRowsRead(client);
     await writeOneJob();
-    expect((await countRowsRead()) - before).toBeLessThan(10);
+    expect((await countRowsRead(client)) - before).toBeLessThan(10);
   });
 
   describe('notifications', () => {

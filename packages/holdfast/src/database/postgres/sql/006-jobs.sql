@@ -121,8 +121,10 @@ create index on holdfast_guard.once (expires_at);
 -- Begins a transaction that shows no grant.
 create function holdfast_guard.begin_work(idle_ms integer) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $body$
+declare
+  -- An assignment is much cheaper than `perform`, which plans and runs a query.
+  settings text := holdfast_guard.limit_idle(idle_ms);
 begin
-  perform holdfast_guard.limit_idle(idle_ms);
   return holdfast_guard.backend_id();
 end
 $body$;
@@ -147,10 +149,10 @@ create function holdfast_guard.hold_tag(tag text, idle_ms integer) returns boole
 language plpgsql set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $body$
 declare
   key bigint := hashtextextended(tag, 1219);
+  -- As with a transaction lock, this lock only publishes the idle limit in pg_locks.
+  is_published boolean := pg_try_advisory_xact_lock_shared(1215, idle_ms);
   stalled record;
 begin
-  -- As with a transaction lock, this lock only publishes the idle limit in pg_locks.
-  perform pg_try_advisory_xact_lock_shared(1215, idle_ms);
   if pg_try_advisory_xact_lock(key) then return true; end if;
   select * into stalled from holdfast_guard.find_stalled(key);
   begin
@@ -177,7 +179,7 @@ exception when insufficient_privilege then
 end
 $body$;
 
--- The next three routines are the fast path for the most frequent statements, because each backend caches their plans.
+-- The next four routines are the fast path for the most frequent statements, because each backend caches their plans.
 -- `job-routines.ts` lists the columns that they support. A column that's neither set nor in `cleared` keeps its value in place,
 -- so a large payload isn't copied.
 
@@ -245,6 +247,32 @@ begin
 end
 $body$;
 
+-- Marks the oldest due jobs as running, and returns them. Like the generic statement, it returns just their count if they're
+-- too large. Only `run` calls this, and its settings apply.
+create function holdfast_guard.take_jobs(request jsonb) returns text
+language plpgsql set search_path = pg_catalog, pg_temp as $body$
+declare
+  given jsonb := request -> 'set';
+  wanted jsonb := request -> 'where';
+  counted integer;
+  found_rows text;
+begin
+  with taken as (
+    update holdfast_guard.jobs set attempts = attempts + 1, state = given ->> 'state', attempt_id = (given ->> 'attempt_id')::uuid,
+      worker = (given ->> 'worker')::uuid, holder = given ->> 'holder', at_most_once = (given -> 'at_most_once')::boolean,
+      started_at = (given ->> 'started_at')::timestamptz, updated_at = (given ->> 'updated_at')::timestamptz,
+      stalls_at = coalesce(stalls_at, (given ->> 'stalls_at')::timestamptz)
+    where key = any (array(select key from holdfast_guard.jobs
+      where state = wanted ->> 'state' and namespace = wanted ->> 'namespace' and name = wanted ->> 'name'
+        and due_at <= (wanted ->> 'due_at')::timestamptz
+      order by due_at, id limit (request -> 'limit')::integer for update skip locked))
+    returning key, name, id, state, input, checkpoint, error, attempt_id, commits, attempts, failures, crashes, holder,
+      at_most_once, scheduled_at, started_at, stalls_at, retention_ms, is_awaited, input_hash, ordering_key, ordering_hash, due_at)
+  select count(*), json_agg(taken order by due_at, id) into counted, found_rows from taken;
+  return case when octet_length(found_rows) <= (request -> 'bytesMax')::integer then found_rows else counted::text end;
+end
+$body$;
+
 -- Starts a job's transaction by tagging it and updating the job's row, if the attempt is still current. The result is what `run`
 -- would return for those two statements. Typed arguments are faster to parse than JSON.
 create function holdfast_guard.fence_job(tag text, idle_ms integer, if_key uuid, if_state text, if_attempt_id uuid, if_commits bigint,
@@ -288,7 +316,7 @@ end
 $body$;
 
 -- Runs statements on these tables, and returns a JSON list: the value of each query, and the row count of each write.
--- A statement can also be a JSON request for write_rows.
+-- A statement can also be a JSON request for write_rows or take_jobs.
 -- It has only the rights of its caller, who could set that role too. The wait for a row is short, and the caller repeats
 -- it, so that waiters do not fill the pool. The statistics of a queue are always out of date, so only indexes are allowed.
 create function holdfast_guard.run(statements text[], other_role text, row_wait text default null) returns text
@@ -306,7 +334,9 @@ begin
   -- An intent that a crash can lose would allow a second call.
   if current_setting('synchronous_commit') = 'off' then result := set_config('synchronous_commit', 'on', true); end if;
   foreach statement in array statements loop
-    if starts_with(statement, '{') then
+    if starts_with(statement, '{"action":"take jobs"') then
+      result := holdfast_guard.take_jobs(statement::jsonb);
+    elsif starts_with(statement, '{') then
       result := holdfast_guard.write_rows(statement::jsonb);
     elsif starts_with(statement, 'select') or starts_with(statement, 'with') then
       execute statement into result;
