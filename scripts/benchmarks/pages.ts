@@ -128,6 +128,9 @@ ${networkSection()}${targetsSection()}## Jobs
 ${versions('jobs/PostgreSQL', 'jobs/pg-boss', 'jobs/graphile-worker')}, on loopback. Each job inserts one row in a transaction. A *fenced* job ends in that
 transaction, so a worker that was frozen cannot commit it a second time.
 
+A job that's enqueued in another process starts after ${readFigure('jobs/Holdfast: median pickup, ms')} ms, compared with ${readFigure('jobs/Graphile Worker: median pickup, ms')} ms for Graphile Worker (medians,
+measured from the call that enqueues it).
+
 ## PostgreSQL
 
 ![Transactions a second with withLock and with an advisory lock, by the number of clients](charts/transactions.svg)
@@ -162,7 +165,7 @@ function allFigures(): string {
       ([key, value]) =>
         `| ${key} | ${typeof value === 'number' ? value.toLocaleString('en-US') : value} |`,
     );
-    return `## ${name}\n\n\`npm run bench -- ${name}\`: ${about}. ${setting}.\n\n| figure | measured |\n|---|--:|\n${rows.join('\n')}`;
+    return `## ${name}\n\n\`npm run bench -- ${name.split('.')[0]}\`: ${about}. ${setting}.\n\n| figure | measured |\n|---|--:|\n${rows.join('\n')}`;
   });
   return `${GENERATED}\n\n# All figures\n\n${METHOD}\n\n${networkSection()}${targetsSection()}${sections.join('\n\n')}\n`;
 }
