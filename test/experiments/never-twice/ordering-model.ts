@@ -4,14 +4,17 @@
  *
  * Control: the same model with one bug at a time. For each bug, Spin must report the property that we expect it to violate.
  */
-import { execFile } from 'node:child_process';
-import { copyFile } from 'node:fs/promises';
-import { join } from 'node:path';
-import { promisify } from 'node:util';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+import {
+  countStates,
+  findViolation,
+  isComplete,
+  type Macros,
+  readMemoryMiB,
+  runSpin,
+  toAssignments,
+} from '../support/spin.ts';
 
-/** Values for the model's macros. */
-type Macros = Readonly<Record<string, number | string>>;
 type Property = 'exclusion' | 'order' | 'wakeUp' | 'lastChange';
 
 interface Bug {
@@ -22,7 +25,7 @@ interface Bug {
   readonly violates: Property;
 }
 
-const MODEL = 'ordering.pml';
+const MODEL = new URL('ordering-model/ordering.pml', import.meta.url);
 
 /** Delays, coalescing, and faults each multiply the states, so searches with more features get fewer faults. */
 const SEARCHES: readonly Macros[] = [
@@ -88,42 +91,8 @@ const SITUATIONS = [
   'a delayed job is absorbed',
 ];
 
-function toAssignments(macros: Macros): string[] {
-  return Object.entries(macros).map(([name, value]) => `${name}=${value}`);
-}
-
-/** Builds and runs a verifier, and returns what it printed. */
-async function search(context: Context, macros: Macros): Promise<string> {
-  const stop = new AbortController();
-  context.cleanup(() => stop.abort());
-  const options = { cwd: context.scratch, signal: stop.signal, timeout: 900_000 };
-  const execute = (command: string, args: string[]) => promisify(execFile)(command, args, options);
-  // A bug turns up so early that optimizing the verifier would take longer than the search.
-  const [optimization, hashBits] = 'BUG' in macros ? ['-O0', 20] : ['-O2', 25];
-  const settings = ['-DSAFETY', '-DNOREDUCE', '-DMEMLIM=2000'];
-  await execute('spin', [...toAssignments(macros).map((macro) => `-D${macro}`), '-a', MODEL]);
-  await execute('gcc', [optimization, '-w', ...settings, '-o', 'pan', 'pan.c']);
-  return (await execute('./pan', ['-n', `-w${hashBits}`])).stdout;
-}
-
-/** The verifier also reports zero errors when it runs out of depth or memory. */
-function isComplete(output: string): boolean {
-  return (
-    output.includes('Full statespace search') &&
-    !/not completed|too small|MEMLIM|out of memory/.test(output)
-  );
-}
-
-function findViolation(output: string): string {
-  return /assertion violated\W+(\w+)/.exec(output)?.[1] ?? 'none';
-}
-
-function countStates(output: string): number {
-  return Number(/(\S+) states, stored/.exec(output)?.[1]);
-}
-
-function readMemoryMiB(output: string): number {
-  return Number(/(\S+)\s+total actual memory/.exec(output)?.[1]);
+function search(context: Context, macros: Macros): Promise<string> {
+  return runSpin(context, { model: MODEL, macros, timeoutMs: 900_000, isShort: 'BUG' in macros });
 }
 
 async function checkSoundModel(context: Context): Promise<Pick<Report, 'ok' | 'results'>> {
@@ -150,7 +119,6 @@ async function checkSoundModel(context: Context): Promise<Pick<Report, 'ok' | 'r
 }
 
 async function run(context: Context): Promise<Report> {
-  await copyFile(new URL(`ordering-model/${MODEL}`, import.meta.url), join(context.scratch, MODEL));
   const { ok, results } = await checkSoundModel(context);
   const violations: Record<string, string> = {};
   for (const { name, bounds } of BUGS)

@@ -5,16 +5,18 @@
  *
  * Control: four weakened rules, for each of which Spin must find the violation.
  */
-import { execFile } from 'node:child_process';
-import { copyFile } from 'node:fs/promises';
-import { join } from 'node:path';
-import { promisify } from 'node:util';
 import type { Context, Experiment, Report } from '../../../scripts/experiment.ts';
+import {
+  countStates,
+  findViolation,
+  isComplete,
+  type Macros,
+  readMemoryMiB,
+  runSpin,
+  toAssignments,
+} from '../support/spin.ts';
 
-/** Values for the macros of the model. */
-type Macros = Readonly<Record<string, number>>;
-
-const MODEL = 'admission.pml';
+const MODEL = new URL('witness-model/admission.pml', import.meta.url);
 const TIMING = { SKEW: 1, WINDOW: 2, LEASE_MAX: 2, JUMPS: 0 };
 const SHORT = { GRANTS: 2, TOKEN_MAX: 3, EXPIRY_MAX: 4, ...TIMING };
 const LONG = { GRANTS: 3, TOKEN_MAX: 3, EXPIRY_MAX: 3, ...TIMING };
@@ -43,51 +45,14 @@ const SITUATIONS = [
   'a vote after forgetting',
 ];
 
-function assignments(macros: Macros): string[] {
-  return Object.entries(macros).map(([name, value]) => `${name}=${value}`);
-}
-
-/** Builds and runs a verifier, and returns what it printed. */
-async function search(context: Context, macros: Macros): Promise<string> {
-  const stop = new AbortController();
-  context.cleanup(() => stop.abort());
-  const options = {
-    cwd: context.scratch,
-    signal: stop.signal,
-    timeout: context.long ? 1_800_000 : 180_000,
-  };
-  const execute = (command: string, args: string[]) => promisify(execFile)(command, args, options);
-  await execute('spin', [...assignments(macros).map((macro) => `-D${macro}`), '-a', MODEL]);
-  await execute('gcc', [
-    '-O2',
-    '-w',
-    '-DSAFETY',
-    '-DNOREDUCE',
-    '-DMEMLIM=1500',
-    '-o',
-    'pan',
-    'pan.c',
-  ]);
-  return (await execute('./pan', ['-n'])).stdout;
-}
-
-/** The verifier also reports no errors when it runs out of depth or memory. */
-function isComplete(output: string): boolean {
-  return (
-    output.includes('Full statespace search') &&
-    !/not completed|too small|MEMLIM|out of memory/.test(output)
-  );
-}
-
-function findViolation(output: string): string {
-  return /assertion violated\W+(\w+)/.exec(output)?.[1] ?? 'none';
+function search(context: Context, macros: Macros): Promise<string> {
+  return runSpin(context, { model: MODEL, macros, timeoutMs: context.long ? 1_800_000 : 180_000 });
 }
 
 async function run(context: Context): Promise<Report> {
-  await copyFile(new URL(`witness-model/${MODEL}`, import.meta.url), join(context.scratch, MODEL));
   const outputs: string[] = [];
   for (const bounds of context.long ? [LONG, JUMPING_LONG] : [SHORT, JUMPING]) {
-    context.log(`four witnesses, one liar; ${assignments(bounds).join(', ')}`);
+    context.log(`four witnesses, one liar; ${toAssignments(bounds).join(', ')}`);
     outputs.push(await search(context, bounds));
   }
   const missed = SITUATIONS.filter((name) => !outputs[0]!.includes(`reached: ${name}`));
@@ -95,7 +60,6 @@ async function run(context: Context): Promise<Report> {
     outputs.every((one) => isComplete(one) && one.includes('errors: 0')) && missed.length === 0;
   const output = outputs.join('\n');
   if (!hasHeld) context.log(output);
-  const read = (figure: RegExp) => outputs.map((one) => Number(figure.exec(one)?.[1]));
   const control: Record<string, string> = {};
   let broke = true;
   for (const { name, rule, expected } of CONTROLS) {
@@ -106,8 +70,8 @@ async function run(context: Context): Promise<Report> {
   return {
     ok: hasHeld && broke,
     results: {
-      states: read(/(\S+) states, stored/).reduce((sum, one) => sum + one),
-      'memory, MiB': Math.max(...read(/(\S+)\s+total actual memory/)),
+      states: outputs.map(countStates).reduce((sum, one) => sum + one),
+      'memory, MiB': Math.max(...outputs.map(readMemoryMiB)),
       'search complete': outputs.every(isComplete),
       violation: findViolation(output),
       'situations not reached': missed.join(', ') || 'none',
