@@ -70,7 +70,9 @@ export class Steps {
     for (let seen = -1; seen < this.#requests; await pause(SILENCE_MS)) seen = this.#requests;
   }
 
-  onRequest(text: string): void {
+  onRequest(request: string): void {
+    // On PostgreSQL, a routine runs the update that takes jobs.
+    const text = request.replace('take jobs', 'update jobs');
     this.#requests++;
     if (this.#nextRequest?.test(text)) this.#stop();
     if (this.#firstTake === 'ahead' && TAKE.test(text)) this.#firstTake = 'running';
