@@ -76,7 +76,10 @@ export class Steps {
     this.#requests++;
     if (this.#nextRequest?.test(text)) this.#stop();
     if (this.#firstTake === 'ahead' && TAKE.test(text)) this.#firstTake = 'running';
-    const phase = this.#firstTake === 'running' ? 'take' : this.#context.getStore()?.phase;
+    const phase =
+      this.#firstTake === 'running'
+        ? 'take'
+        : (this.#context.getStore()?.phase ?? findGroupPhase(text));
     if (!OCCASIONAL.test(text))
       this.#reach(phase, (COMMIT.exec(text) ?? WRITE.exec(text) ?? /\w+/.exec(text)!)[0]);
     if (/^(begin|commit|rollback$)/.test(text)) this.#isInTransaction = text.startsWith('begin');
@@ -101,6 +104,12 @@ export class Steps {
     process.kill(process.pid, 'SIGSTOP');
     if (this.#breakpoint?.stopsClocks) turnClocksBack(performance.now() - stoppedAtMs);
   }
+}
+
+/** A group commit runs outside its callers' async contexts, so only its content tells which phase of an effect it belongs to. */
+function findGroupPhase(text: string): string | undefined {
+  if (!/"action":"\w+ effects"/.test(text)) return undefined;
+  return text.includes('"state":"called"') ? 'intent' : 'answer';
 }
 
 function turnClocksBack(ms: number): void {
