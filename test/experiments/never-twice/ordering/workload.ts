@@ -77,8 +77,11 @@ function listFaults({ place, hasServer }: Scene): Fault[] {
 
 async function injectFaults(workload: Workload, define: Define): Promise<void> {
   for (const fault of listFaults(workload.scene)) {
+    const { crashes } = workload.history;
+    const before = crashes.length;
+    const isMissing = () => fault.kind !== 'lost answer' && crashes.length === before;
     do await injectFault(workload, define, fault);
-    while (discardIfRescued(workload.history));
+    while (isMissing() || discardIfRescued(workload.history));
     if (countLostUpdates(await collectEvidence(workload)).lost > 0) return;
   }
 }
@@ -116,10 +119,13 @@ async function waitForTakeover(
 ): Promise<void> {
   const { scene, history } = workload;
   const { fault, victim, atMs, isInTransaction } = stop;
-  const jobs = (await listRecentJobs(workload)).filter(
-    // The payment is allowed to block its key.
-    (job) => isRunningOn(job, victim) && job.orderingKey !== 'payments',
-  );
+  const running = (await listRecentJobs(workload)).filter((job) => isRunningOn(job, victim));
+  // The payment is allowed to block its key. If the fault hit nothing else, it isn't recorded, and so it's repeated.
+  const jobs = running.filter((job) => job.orderingKey !== 'payments');
+  if (running.length > 0 && jobs.length === 0) {
+    history.count('faults repeated because they only hit a payment');
+    return;
+  }
   const blocksDatabase = !scene.hasServer && isInTransaction && fault.kind !== 'SIGKILL';
   history.crashes.push({
     fault,
