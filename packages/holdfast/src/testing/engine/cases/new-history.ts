@@ -5,14 +5,15 @@ import { type Cases, expectLost, put, retry, type TestStore, write } from '../te
 import { replay } from './records.ts';
 
 async function begin({ other }: TestStore): Promise<Status> {
-  return await other.beginHistory({ after: (await other.status()).history, above: 1 });
+  const { history } = await retry(() => other.status());
+  return await retry(() => other.beginHistory({ after: history, above: 1 }));
 }
 
 export const NEW_HISTORY: Cases = {
   async 'tokens and versions go on above the given token'(store) {
-    const before = await store.engine.status();
+    const before = await retry(() => store.engine.status());
     const above = before.lastToken + 1e9;
-    const status = await store.other.beginHistory({ after: before.history, above });
+    const status = await retry(() => store.other.beginHistory({ after: before.history, above }));
     assert(status.history !== before.history && status.lastToken >= above);
     assert.equal(status.authority, before.authority);
     const { token, session } = await store.claim(store.a);
@@ -32,13 +33,15 @@ export const NEW_HISTORY: Cases = {
 
   async 'a request can name the authority, and its late copy does nothing'(store) {
     const request = {
-      after: (await store.engine.status()).history,
+      after: (await retry(() => store.engine.status())).history,
       above: 1,
       authority: '0123456789abcdef',
     };
-    const { history } = await store.engine.beginHistory(request);
+    const { history } = await retry(() => store.engine.beginHistory(request));
     const session = await store.session();
-    const status = await store.other.beginHistory({ ...request, authority: 'fedcba9876543210' });
+    const status = await retry(() =>
+      store.other.beginHistory({ ...request, authority: 'fedcba9876543210' }),
+    );
     assert.deepEqual([status.history, status.authority], [history, request.authority]);
     await session.renew();
   },
